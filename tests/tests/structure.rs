@@ -325,6 +325,6 @@ fn only_the_simulator_is_left_out_of_what_cargo_builds_by_default() {
 fn the_node_under_test_has_no_bugs_that_can_be_planted() {
     let program = fs::read(binary("raft-kv")).unwrap();
     let holds = |text: &str| program.windows(text.len()).any(|part| part == text.as_bytes());
-    assert!(holds("the merge was cancelled"), "the rules' texts are not found");
+    assert!(holds("the change was cancelled"), "the rules' texts are not found");
     assert!(!holds("absorb after cancel"), "it was built with the feature `simulation`");
 }

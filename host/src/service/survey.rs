@@ -165,6 +165,12 @@ impl Survey {
         })
     }
 
+    /// The nodes that did not answer.
+    pub(super) fn unreachable(&self) -> impl Iterator<Item = &String> {
+        let silent = self.replicas.iter().filter(|(_, found)| matches!(found, Found::Unreachable));
+        silent.map(|(node, _)| node)
+    }
+
     /// A node's replica.
     pub(super) fn on(&self, node: &str) -> Option<&Replica> {
         self.found().find(|(on, _)| *on == node).map(|(_, replica)| replica)

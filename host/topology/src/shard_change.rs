@@ -9,6 +9,7 @@
 //!   beyond both epochs;
 //! - the log of a merge's target alone decides: `Absorb` counts only while `Prepare`
 //!   stands, and `Cancel` ends that for good: a merge that came to its end never begins again;
+//! - a deletion that was cancelled never takes effect;
 //! - a split makes a group that is newer than all that its slots belonged to: whoever is behind can
 //!   not have a shard made again that has ended;
 //! - a shard that is frozen, prepared or retired changes in no other way;
@@ -81,6 +82,8 @@ pub enum ShardChange {
     },
     /// Ends the shard.
     Retire {
+        /// The deletion, numbered as merges are: an `Unfreeze` of this number cancels it for good.
+        deletion: MergeId,
         /// Even if there is data in it.
         force: bool,
     },
@@ -116,8 +119,8 @@ pub enum Refusal {
     /// It does not own the slots, or would be left without any.
     #[error("the shard does not own these slots, or would be left without any")]
     WrongSlots = 4,
-    /// The merge was cancelled, or is over.
-    #[error("the merge was cancelled")]
+    /// The merge or deletion was cancelled, or is over.
+    #[error("the change was cancelled")]
     Cancelled = 5,
     /// The merge is done.
     #[error("the merge is done")]
@@ -279,7 +282,10 @@ impl ShardChange {
                 Phase::Serving => after.end(*merge),
                 _ => return Ok(Err(Refusal::Busy)),
             },
-            ShardChange::Retire { force } => {
+            ShardChange::Retire { deletion, force } => {
+                if *deletion <= record.last_merge && !planted("cancelled deletion takes effect") {
+                    return Ok(Err(Refusal::Cancelled));
+                }
                 if let Err(refusal) = check_settled(record, None) {
                     return Ok(Err(refusal));
                 }
@@ -463,8 +469,8 @@ impl ShardChange {
                 stored.merge = merge.0;
                 Kind::Unfreeze
             }
-            ShardChange::Retire { force } => {
-                stored.force = *force;
+            ShardChange::Retire { deletion, force } => {
+                (stored.merge, stored.force) = (deletion.0, *force);
                 Kind::Retire
             }
             ShardChange::Activate { plugin, allowance, force } => {
@@ -506,7 +512,7 @@ impl ShardChange {
             }
             Kind::Cancel => ShardChange::Cancel { merge, source: other },
             Kind::Unfreeze => ShardChange::Unfreeze { merge },
-            Kind::Retire => ShardChange::Retire { force: stored.force },
+            Kind::Retire => ShardChange::Retire { deletion: merge, force: stored.force },
             Kind::Activate => ShardChange::Activate {
                 plugin: stored.plugin.try_into().map_err(|_| "a plugin's hash has 32 bytes")?,
                 allowance: Allowance {

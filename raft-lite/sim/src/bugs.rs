@@ -14,6 +14,7 @@ pub const RULES: &[Bug] = &[
     ("absorb after cancel", "an absorb takes effect although its merge was cancelled"),
     ("shard is made twice", "a split that took effect long ago does so again"),
     ("merge begins again", "a merge that was cancelled is carried out by whoever has not heard"),
+    ("cancelled deletion takes effect", "a controller that lags behind deletes the shard"),
     ("another merge unfreezes", "a frozen shard goes on though its merge may be carried out"),
     ("absorb stays behind the source's epoch", "an old record of the source takes its slots back"),
     ("child is no newer than its parent", "an old record of the parent takes the slots back"),

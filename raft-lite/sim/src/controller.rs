@@ -111,7 +111,7 @@ impl Sim {
             OperationStep::Found => self.found(view, operation),
             OperationStep::Split => self.split(id, view, operation),
             OperationStep::Move => self.spread_new(id, view, operation),
-            OperationStep::Retire => self.retire(id, operation),
+            OperationStep::Retire => self.retire(id, view, operation),
             _ => self.merge(id, view, operation),
         };
         let mut after = operation.clone();
@@ -205,8 +205,11 @@ impl Sim {
         }
     }
 
-    fn retire(&mut self, id: NodeId, operation: &Operation) -> Attempt {
+    fn retire(&mut self, id: NodeId, view: &MetaState, operation: &Operation) -> Attempt {
         let group = GroupId(operation.group);
+        if view.has_ended(group) {
+            return Attempt::Over(Outcome::Done);
+        }
         let Some((leader, record)) = self.inspect(group) else { return Attempt::Wait };
         if record.phase == Phase::Retired {
             let last = self.nodes[&leader].machine.applied(group).applied.index;
@@ -215,14 +218,16 @@ impl Sim {
             let records = vec![record.encode().into()];
             let _ = self.tell_meta(Change::Observe(Observe { records }));
             let _ = self.tell_meta(Change::EndShard(EndShard { group: group.0, last_index }));
-            return Attempt::Over(Outcome::Done);
+            return Attempt::Wait;
         }
-        let retire = ShardChange::Retire { force: operation.task.force };
-        if self.orders.answer(id, group, &retire) == Some(Answer::Refused(Refusal::NotEmpty)) {
+        let change = operation.retirement();
+        let undone =
+            if operation.cancelled { Answer::Applied } else { Answer::Refused(Refusal::NotEmpty) };
+        if self.orders.answer(id, group, &change) == Some(undone) {
             return Attempt::Over(Outcome::RolledBack);
         }
         if self.settle_members(&record) {
-            self.order(Some(id), leader, &record, &retire);
+            self.order(Some(id), leader, &record, &change);
         }
         Attempt::Wait
     }
@@ -438,6 +443,9 @@ impl Sim {
                 let (child, slots) = (GroupId(operation.child), operation.slot_ranges());
                 let name = operation.task.new_shard.clone();
                 vec![(group, ShardChange::Split { child, name, slots })]
+            }
+            TaskKind::Delete if operation.task.force => {
+                vec![(group, Operation { cancelled: false, ..operation.clone() }.retirement())]
             }
             _ => return,
         };

@@ -99,9 +99,11 @@ pub(crate) enum Command {
         #[arg(key)]
         epoch: Option<u64>,
     },
-    /// `retire 1 force=true`
+    /// `retire 1 force=true`. `deletion=` is its number, which `unfreeze` cancels.
     Retire {
         shard: u64,
+        #[arg(key)]
+        deletion: Option<u64>,
         #[arg(key, optional)]
         force: bool,
     },
@@ -285,8 +287,9 @@ impl<S: Subject> Node<S> {
             Command::Unfreeze { shard, merge, epoch } => {
                 self.change(*shard, *epoch, &ShardChange::Unfreeze { merge: merge_id(merge) })
             }
-            Command::Retire { shard, force } => {
-                self.change(*shard, None, &ShardChange::Retire { force: *force })
+            Command::Retire { shard, deletion, force } => {
+                let deletion = MergeId(deletion.unwrap_or(u64::MAX));
+                self.change(*shard, None, &ShardChange::Retire { deletion, force: *force })
             }
             Command::Limit { shard, fuel } => {
                 let allowance = Allowance { fuel: *fuel, ..Allowance::default() };

@@ -106,7 +106,7 @@ fn changes() -> [(&'static str, ShardChange); 9] {
         ("change: absorb", ShardChange::Absorb { merge, source, frozen_at }),
         ("change: cancel", ShardChange::Cancel { merge, source }),
         ("change: unfreeze", ShardChange::Unfreeze { merge }),
-        ("change: retire", ShardChange::Retire { force: true }),
+        ("change: retire", ShardChange::Retire { deletion: merge, force: true }),
         ("change: activate", ShardChange::Activate { plugin, allowance, force: true }),
         ("change: set time", ShardChange::SetTime { time_ms: 16 }),
     ]

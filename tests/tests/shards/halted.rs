@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually, wait_for};
 
-use crate::support::{Data, client_of, done, id};
+use crate::support::{Data, begun, client_of, done, ended, id};
 
 /// The guard looks every few seconds; each replica that is rebuilt takes a snapshot.
 const REBUILT_WITHIN: Duration = Duration::from_secs(90);
@@ -76,5 +76,36 @@ async fn a_node_that_dies_while_its_replica_is_rebuilt_can_be_removed() {
         cluster.view_at(0).running().is_empty().then_some(())
     })
     .await;
+    data.check(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forced_deletion_that_is_cancelled_ends_once_the_lost_nodes_are_being_removed() {
+    let node = NodeOptions::new().shards(1).config("[balancer]\nsettle-ms = 500\n");
+    let mut cluster =
+        ClusterOptions::new().node(node.env("RAFTKV_FAILPOINTS", "delete=sleep(3000)")).start();
+    cluster.stop_balancer();
+    let lost = cluster.join(0);
+    cluster.wait_until_ready();
+    done(&cluster, 0, "POST", "/admin/shard", r#"{"shard_id":"s","nodes":["node1","node4"]}"#);
+    let data = Data::put(&cluster.client().await, "kept/", 50).await;
+    cluster.assert_replicas_identical().await;
+    cluster.kill(lost);
+    let deletion = cluster.request(0, "DELETE", "/admin/shard/s?force=true&timeout=0", "").json();
+    let target = format!("/admin/operation/{}", deletion["id"]);
+    cluster.request(0, "DELETE", &format!("{target}?timeout=0"), "");
+    wait_for("advice", REBUILT_WITHIN, || {
+        let operation = cluster.request(0, "GET", &format!("{target}?timeout=0"), "").text();
+        operation.contains("its log may hold the deletion").then_some(())
+    });
+    let removal = begun(&cluster, 0, "DELETE", "/admin/node/node4", "");
+    let deletion = ended(&cluster, deletion["id"].as_u64().unwrap()).await;
+    assert_eq!(deletion["state"], "rolled_back", "{deletion}");
+    // The removal tries to move the shard's replica meanwhile.
+    wait_for("the shard to be rebuilt", REBUILT_WITHIN, || {
+        let body = r#"{"from":"node1","force":true}"#;
+        (cluster.request(0, "POST", "/admin/shard/s/rebuild", body).status == 200).then_some(())
+    });
+    ended(&cluster, removal).await;
     data.check(&cluster).await;
 }

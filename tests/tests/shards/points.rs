@@ -312,6 +312,16 @@ tests! {
         driver_dies_undoing("merge-unfreeze");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_ends_though_its_driver_dies_once_the_shard_is_gone() {
+    let mut scene = Scene::begin(3, "delete-ended=abort").await;
+    scene.load.stop().await;
+    let operation = scene.ask_for(DELETE).await;
+    let ended = scene.see_through(operation).await;
+    assert!(scene.revived > 0, "no node came to the point");
+    assert_eq!(ended["state"], "done", "{ended}");
+}
+
 /// Deleting and creating in turn, with a driver that dies; nothing writes meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_and_a_creation_from_nothing_survive_their_drivers() {

@@ -123,7 +123,7 @@ fn a_merge_takes_effect_only_while_it_is_prepared_and_of_what_is_frozen() {
     // Neither changes in any other way, and the source takes nothing.
     let split = ShardChange::Split { child: GroupId(9), name: "c".into(), slots: slots(0, 1) };
     refused(fixture.change(GROUP, 3, &split), Refusal::Busy);
-    let retire = ShardChange::Retire { force: true };
+    let retire = ShardChange::Retire { deletion: MergeId(99), force: true };
     refused(fixture.change(CHILD, 3, &retire), Refusal::Busy);
     let reader = fixture.machine.reader(CHILD, Freshness::Latest);
     assert!(matches!(reader, Err(QueryError::Frozen)));
@@ -172,7 +172,8 @@ fn a_cancelled_merge_is_over_for_good() {
 fn a_shard_with_data_is_retired_by_force_alone() {
     let fixture = fixture();
     fixture.apply(vec![entry(6, 7, vec![put(1, "a", "1")])]);
-    let retire = |force| fixture.change(GROUP, 1, &ShardChange::Retire { force }).0;
+    let retire =
+        |force| fixture.change(GROUP, 1, &ShardChange::Retire { deletion: MergeId(99), force }).0;
     let refused = retire(false);
     assert!(matches!(refused, CommandOutcome::Failed(f) if f.code == Refusal::NotEmpty as u32));
     assert!(matches!(retire(true), CommandOutcome::Applied(_)));

@@ -220,7 +220,7 @@ impl Service {
         }
         // What it began may yet take effect if the nodes come back. That must not cost data.
         let may_cost_data = kind == TaskKind::Delete && operation.task.force;
-        let gone_if_unreachable = !may_cost_data && self.is_given_up(operation);
+        let is_given_up = self.is_given_up(operation);
         for group in operation.groups() {
             let Some(survey) = self.survey(copy, group).await else { continue };
             // It may have been cancelled since this attempt began.
@@ -235,7 +235,18 @@ impl Service {
                 let message = "it had no leader: its replicas are removed as they are".to_owned();
                 return Some(Attempt::Over(Outcome::Done, message));
             }
-            if !survey.is_lost(gone_if_unreachable) {
+            let stays = |node: &&String| copy.nodes.get(*node).is_some_and(|entry| !entry.draining);
+            if may_cost_data
+                && !survey.is_lost(false)
+                && survey.is_lost(is_given_up)
+                && let Some(node) = survey.unreachable().find(stays)
+            {
+                return Some(Attempt::Wait(format!(
+                    "node {node} can not be reached, and its log may hold the deletion: start it, \
+                     or begin to remove it if it is gone for good"
+                )));
+            }
+            if !survey.is_lost(is_given_up) {
                 continue;
             }
             let target = GroupId(operation.group);

@@ -36,7 +36,7 @@ impl Service {
             | OperationStep::Freeze
             | OperationStep::Absorb
             | OperationStep::RollBack => self.merge(copy, operation, since).await,
-            OperationStep::Retire => self.retire(operation).await,
+            OperationStep::Retire => self.retire(copy, operation).await,
             OperationStep::Drain => self.drain(copy, operation).await,
             OperationStep::Spread => self.spread(copy, operation).await,
             OperationStep::Activate => self.activate_next(copy, operation).await,
@@ -274,8 +274,16 @@ impl Service {
         Ok((!answer.done).then_some(answer.message))
     }
 
-    async fn retire(&self, operation: &Operation) -> Result<Attempt, ServiceError> {
+    async fn retire(
+        &self,
+        copy: &MetaState,
+        operation: &Operation,
+    ) -> Result<Attempt, ServiceError> {
         let group = GroupId(operation.group);
+        if copy.has_ended(group) {
+            return Attempt::done();
+        }
+        failpoint::hit("delete").await;
         let look = self.look(group, FIND_WITHIN).await.map_err(failed)?;
         if look.record.phase == Phase::Retired {
             failpoint::hit("delete-end").await;
@@ -284,14 +292,12 @@ impl Service {
             self.tell_meta(Change::Observe(Observe { records })).await?;
             let end = EndShard { group: group.0, last_index: look.last_index };
             self.tell_meta(Change::EndShard(end)).await?;
+            failpoint::hit("delete-ended").await;
             return Attempt::done();
         }
-        if operation.cancelled {
-            return self.cancelled_at(&look.record).await;
-        }
-        let retire = ShardChange::Retire { force: operation.task.force };
-        let epoch = look.record.epoch;
-        match self.change_shard(group, epoch, &retire, FIND_WITHIN).await.map_err(failed)? {
+        let (epoch, change) = (look.record.epoch, operation.retirement());
+        match self.change_shard(group, epoch, &change, FIND_WITHIN).await.map_err(failed)? {
+            ChangeOutcome::Applied(_) if operation.cancelled => Attempt::undone("it was cancelled"),
             ChangeOutcome::Applied(_) | ChangeOutcome::StaleEpoch => {
                 Attempt::wait("the shard is being retired")
             }

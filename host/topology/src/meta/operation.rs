@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use raft_lite::GroupId;
 
-use crate::{Allowance, MergeId, PluginId, Slot, SlotRange};
+use crate::{Allowance, MergeId, PluginId, ShardChange, Slot, SlotRange};
 
 /// What is to be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -371,6 +371,15 @@ impl Operation {
     pub fn merge(&self) -> MergeId {
         let merged = self.task.sources.len().saturating_sub(self.sources.len());
         MergeId::new(self.id, merged as u64, self.attempt)
+    }
+
+    /// The change that a deletion asks of its shard. Once it is cancelled, that is the change which
+    /// voids any `Retire` of a controller that lags behind.
+    pub fn retirement(&self) -> ShardChange {
+        match self.cancelled {
+            true => ShardChange::Unfreeze { merge: self.merge() },
+            false => ShardChange::Retire { deletion: self.merge(), force: self.task.force },
+        }
     }
 
     /// What it does, in a few words.

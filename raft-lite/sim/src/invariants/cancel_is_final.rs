@@ -1,7 +1,8 @@
 //! A merge that was cancelled in the target's log is never carried out after: its source
-//! goes on by itself as soon as it was (tikv#8034 is what happens otherwise).
+//! goes on by itself as soon as it was (tikv#8034 is what happens otherwise). Nor is a deletion
+//! that was cancelled.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft_kv_topology::{MergeId, ShardChange};
 use raft_lite::Index;
@@ -11,6 +12,8 @@ pub(crate) struct CancelIsFinal {
     /// Where the target's log has each merge's first cancel, and its absorb.
     cancelled: BTreeMap<MergeId, Index>,
     absorbed: BTreeMap<MergeId, Index>,
+    /// The numbers that an `Unfreeze` has ended.
+    unfrozen: BTreeSet<MergeId>,
 }
 
 impl CancelIsFinal {
@@ -26,6 +29,14 @@ impl CancelIsFinal {
                 let first = *self.absorbed.entry(*merge).or_insert(at);
                 assert_eq!(first, at, "{merge:?} absorbs twice");
                 merge
+            }
+            ShardChange::Unfreeze { merge } => {
+                self.unfrozen.insert(*merge);
+                return;
+            }
+            ShardChange::Retire { deletion, .. } => {
+                assert!(!self.unfrozen.contains(deletion), "{deletion:?} was cancelled");
+                return;
             }
             _ => return,
         };
