@@ -16,6 +16,7 @@ use tokio::{sync::oneshot, task, time::sleep};
 
 use super::{Service, ServiceError, moves::Move, routing::ShardRoute};
 use crate::{
+    failpoint,
     machine::{Refusal, Shard, ShardChange},
     meta::{Change, META_GROUP, MetaReply},
     network::outcome_to_wire,
@@ -273,18 +274,18 @@ impl Service {
         if record.rebuilt_from.is_some_and(|old| !self.raft.is_halted(old)) {
             return Err(refused("the replica it is to begin with is in service".to_owned()));
         }
-        let machine = Arc::clone(&self.machine);
+        let (machine, raft) = (Arc::clone(&self.machine), Arc::clone(&self.raft));
         let record = ShardRecord { replica, ..record };
-        let founding = task::spawn_blocking(move || match record.rebuilt_from {
-            Some(old) => machine.refound_shard(record, old),
-            None => machine.found_shard(record),
-        });
-        let founding = founding.await;
-        let founded = founding.map_err(|error| RequestError::Unavailable(error.to_string()))?;
-        let descriptor = founded.map_err(|error| RequestError::Unavailable(error.to_string()))?;
-        // It may have to wait for room.
-        task::block_in_place(|| self.raft.add_replica(descriptor));
-        Ok(())
+        // In one piece, since the caller may give up: a replica that is on record has to start.
+        off_thread(move || {
+            let founded = match record.rebuilt_from {
+                Some(old) => machine.refound_shard(record, old),
+                None => machine.found_shard(record),
+            };
+            failpoint::hit_here("founded");
+            founded.map(|descriptor| raft.add_replica(descriptor))
+        })
+        .await
     }
 
     /// Takes a replica out of service, for good: first at once, then on record.
@@ -293,16 +294,12 @@ impl Service {
         let (group, replica) = (GroupId(group), ReplicaId(replica));
         self.raft.halt(group, replica, &reason);
         let machine = Arc::clone(&self.machine);
-        let fenced = task::spawn_blocking(move || machine.fence(group, replica, &reason)).await;
-        let failed = |error: String| RequestError::Unavailable(error);
-        fenced.map_err(|e| failed(e.to_string()))?.map_err(|e| failed(e.to_string()))
+        off_thread(move || machine.fence(group, replica, &reason)).await
     }
 
     async fn flush_here(&self) -> Result<(), RequestError> {
         let storage = Arc::clone(self.machine.storage());
-        let flushed = task::spawn_blocking(move || storage.flush()).await;
-        let failed = |error: String| RequestError::Unavailable(error);
-        flushed.map_err(|e| failed(e.to_string()))?.map_err(|e| failed(e.to_string()))
+        off_thread(move || storage.flush()).await
     }
 
     async fn look_here(&self, group: GroupId) -> Result<ReplicaReport, RequestError> {
@@ -366,6 +363,15 @@ impl Service {
             time_ms: shard.applied().time_ms,
         }
     }
+}
+
+/// Does work that waits for the disk on a blocking thread. It runs to its end even if the future is
+/// dropped.
+async fn off_thread<E: ToString>(
+    work: impl FnOnce() -> Result<(), E> + Send + 'static,
+) -> Result<(), RequestError> {
+    let done = task::spawn_blocking(|| work().map_err(|error| error.to_string())).await;
+    done.unwrap_or_else(|error| Err(error.to_string())).map_err(RequestError::Unavailable)
 }
 
 fn checkpoint((index, state_hash): (u64, u64)) -> Checkpoint {

@@ -34,7 +34,7 @@ pub use command::{
 };
 pub use operation::{Operation, OperationStep, Outcome, Switch, Task, TaskKind};
 pub use plugin::{PluginDescription, PluginEntry};
-pub use state::{MetaState, NodeEntry};
+pub use state::{EPOCHS_SKIPPED, MetaState, NodeEntry};
 
 /// The group that keeps this.
 pub const META_GROUP: GroupId = GroupId(0);

@@ -136,6 +136,7 @@ fn meta() -> MetaState {
         shards: [(GroupId(7), record())].into(),
         unborn: [GroupId(8)].into(),
         last_index: 10,
+        last_epoch: 11,
         operations: [(1, operation)].into(),
         plugins: [(plugin.id(), plugin)].into(),
         split_off: [(GroupId(8), GroupId(7))].into(),

@@ -322,6 +322,22 @@ async fn a_deletion_ends_though_its_driver_dies_once_the_shard_is_gone() {
     assert_eq!(ended["state"], "done", "{ended}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_shard_starts_though_its_driver_dies_while_it_is_put_on_record() {
+    let mut scene = Scene::begin(4, "founded=sleep(2000)").await;
+    scene.load.stop().await;
+    let deletion = scene.ask_for(DELETE).await;
+    scene.see_through(deletion).await;
+    let body = r#"{"shard_id":"shard_9","nodes":["node4"]}"#;
+    let creation = scene.ask_for(Asked { body, ..CREATE }).await;
+    // The driver is one of the first three nodes.
+    scene.kill_at("founded", Victim::Node(0)).await;
+    (1..3).for_each(|place| scene.cluster.kill(place));
+    (0..3).for_each(|place| scene.cluster.restart(place));
+    let ended = scene.see_through(creation).await;
+    assert_eq!(ended["state"], "done", "{ended}");
+}
+
 /// Deleting and creating in turn, with a driver that dies; nothing writes meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_and_a_creation_from_nothing_survive_their_drivers() {

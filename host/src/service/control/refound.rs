@@ -18,7 +18,10 @@ use super::{Attempt, failed, steps::next_spread};
 use crate::{
     failpoint,
     machine::{Refusal, ShardChange},
-    meta::{Change, EndShard, MetaState, Operation, OperationStep, Outcome, TaskKind},
+    meta::{
+        Change, EPOCHS_SKIPPED, EndShard, MetaState, Observe, Operation, OperationStep, Outcome,
+        TaskKind,
+    },
     service::{
         Service, ServiceError,
         orders::{self, ChangeOutcome},
@@ -30,8 +33,6 @@ use crate::{
 /// By how much indexes go beyond those of all replicas that were asked, as plugins see them: others
 /// may have had more. At a million entries a second it takes an hour to write so many.
 const INDEXES_SKIPPED: u64 = 1 << 32;
-/// By how much its epoch does, for the same reason.
-const EPOCHS_SKIPPED: u64 = 1 << 16;
 
 impl Service {
     /// Founds the new group.
@@ -108,7 +109,7 @@ impl Service {
         fenced.into_iter().try_for_each(|fenced| fenced.map(drop)).map_err(failed)
     }
 
-    /// Has the new group take commands; the cluster hears of that from its leader. It is given up only if
+    /// Has the new group take commands, and tells the cluster. It is given up only if
     /// its one replica is lost, never worked, or is on a node that an operator removes.
     async fn open_anew(
         &self,
@@ -136,13 +137,17 @@ impl Service {
                 ));
             }
         };
-        let founded = found.and_then(|replica| {
-            let record = ShardRecord::decode(&replica.record).ok()?;
-            record.is_closed().then_some((record, replica.halted))
-        });
+        let founded = found
+            .and_then(|replica| Some((ShardRecord::decode(&replica.record).ok()?, replica.halted)));
         let Some((record, halted)) = founded else {
-            return Attempt::wait("the cluster is being told of the new group");
+            return Attempt::wait(format!("node {from} does not show the new group"));
         };
+        if !record.is_closed() {
+            // Its leader may have halted before it could say so.
+            let records = vec![record.encode().into()];
+            self.tell_meta(Change::Observe(Observe { records })).await?;
+            return Attempt::wait("the cluster is being told of the new group");
+        }
         if !halted.is_empty() {
             if !operation.cancelled {
                 return Attempt::wait(format!(

@@ -141,7 +141,11 @@ impl MetaState {
             group,
             replica: first_replica(group),
             name: operation.task.new_shard.clone(),
-            epoch: 1 + self.shards.values().map(|shard| shard.epoch).max().unwrap_or(0),
+            epoch: 1 + self
+                .shards
+                .values()
+                .map(|shard| shard.epoch)
+                .fold(self.last_epoch, u64::max),
             slots: operation.slot_ranges(),
             membership: Membership::of_voters([(first_replica(group), number)].into()),
             nodes: [(number, node.to_owned())].into(),

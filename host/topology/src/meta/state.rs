@@ -21,6 +21,10 @@ use crate::{
 /// that was must not be forgotten because of others, since the next time waits for it.
 const ENDED_OPERATIONS_KEPT: usize = 100;
 
+/// By how much an epoch goes beyond the last known one of a group that ended without a leader:
+/// replicas that are out of reach may have gone on.
+pub const EPOCHS_SKIPPED: u64 = 1 << 16;
+
 /// A node.
 #[derive(Clone, PartialEq, Message)]
 pub struct NodeEntry {
@@ -68,6 +72,8 @@ pub struct MetaState {
     pub unborn: BTreeSet<GroupId>,
     /// No plugin was shown a higher index in a shard that is no more.
     pub last_index: u64,
+    /// No shard that was deleted, and none that it split off unheard of, had a higher epoch.
+    pub last_epoch: u64,
     /// Operations under way, and those that ended last.
     pub operations: BTreeMap<u64, Operation>,
     /// The plugins that shards may run.
@@ -132,6 +138,10 @@ impl MetaState {
             Change::EndShard(EndShard { group, last_index }) => {
                 let is_higher = last_index > self.last_index;
                 self.last_index = self.last_index.max(last_index);
+                if let Some(shard) = self.shards.get(&GroupId(group)) {
+                    let unheard = if shard.phase == Phase::Retired { 0 } else { EPOCHS_SKIPPED };
+                    self.last_epoch = self.last_epoch.max(shard.epoch + unheard);
+                }
                 self.end(GroupId(group), None) || is_higher
             }
             Change::Cancel(id) => {
@@ -211,7 +221,7 @@ impl MetaState {
     pub fn is_left_closed(&self, record: &ShardRecord) -> bool {
         record.is_closed()
             && self.shards.contains_key(&record.group)
-            && self.operation_on(record.group).is_none()
+            && self.operation_on(record.group).is_none_or(|other| other.child != record.group.0)
     }
 
     /// Whether nobody needs a node's replica of a group that has ended, given all replicas that are
@@ -455,6 +465,8 @@ struct StoredState {
     plugins: Vec<PluginEntry>,
     #[prost(btree_map = "uint64, uint64", tag = "12")]
     split_off: BTreeMap<u64, u64>,
+    #[prost(uint64, tag = "13")]
+    last_epoch: u64,
 }
 
 impl MetaState {
@@ -472,6 +484,7 @@ impl MetaState {
             plugins: self.plugins.values().cloned().collect(),
             unborn: self.unborn.iter().map(|group| group.0).collect(),
             last_index: self.last_index,
+            last_epoch: self.last_epoch,
             split_off: self.split_off.iter().map(|(child, of)| (child.0, of.0)).collect(),
         }
         .encode_to_vec()
@@ -498,6 +511,7 @@ impl MetaState {
             shards,
             unborn: stored.unborn.into_iter().map(GroupId).collect(),
             last_index: stored.last_index,
+            last_epoch: stored.last_epoch,
             operations: stored.operations.into_iter().map(|o| (o.id, o)).collect(),
             plugins: stored.plugins.into_iter().map(|plugin| (plugin.id(), plugin)).collect(),
             split_off: stored

@@ -420,6 +420,9 @@ fn a_new_shard_is_opened_by_its_leader_only_once_nobody_else_is_at_it() {
     tell(&mut state, Change::Step(Step { after: 0, operation })).unwrap();
     undo(&mut state, id);
     assert!(state.is_left_closed(&record));
+    let delete = Task { kind: TaskKind::Delete as i32, shard: "new".into(), ..Task::default() };
+    begin(&mut state, delete).unwrap();
+    assert!(state.is_left_closed(&record), "the deletion waits for it to open");
     assert!(!state.is_left_closed(&ShardRecord { phase: Phase::Serving, ..record }));
 }
 
@@ -525,4 +528,18 @@ fn limits_that_a_node_can_not_afford_are_refused_by_name() {
     // This one is asked for a plugin that there is not.
     let unknown = begin(&mut state, activate(4_000_000_000, 1 << 30));
     assert!(matches!(unknown, Err(MetaError::NotFound { .. })), "{unknown:?}");
+}
+
+#[test]
+fn a_late_child_of_a_deleted_shard_takes_no_slots_from_its_successor() {
+    let mut state = state();
+    observe(&mut state, &[record(1, 50, &[(0, 8)])]);
+    let id = begin(&mut state, split("shard_0", "shard_9")).unwrap();
+    undo(&mut state, id);
+    tell(&mut state, end(1)).unwrap();
+    let (kind, nodes) = (TaskKind::Create as i32, vec!["node4".into()]);
+    let id = begin(&mut state, Task { kind, new_shard: "new".into(), nodes, ..Task::default() });
+    let new = state.to_be_founded(&state.operations[&id.unwrap()], "node4", Default::default());
+    observe(&mut state, &[new, record(3, 51, &[(4, 8)])]);
+    assert_eq!(state.shard_named("new").unwrap().slots, [range(0, 8)]);
 }
