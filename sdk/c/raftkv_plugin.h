@@ -80,7 +80,7 @@ RAFTKV_STATIC_ASSERT(sizeof(void *) == 4, "plugins are built for wasm32");
 /* What the log says about a command, the same on every replica. */
 typedef struct raftkv_context {
     uint64_t log_index; /* index of the entry; queries: of the last one applied */
-    uint64_t time_ms;   /* replicated time, milliseconds since 1970-01-01 UTC; never goes back */
+    uint64_t time_ms;   /* replicated time, milliseconds since 1970-01-01 UTC; only an operator sets it back */
     uint32_t slot;      /* whose keys the command sees */
     uint32_t position;  /* of the command in its entry, from 0 */
     uint64_t reserved;  /* 0 */

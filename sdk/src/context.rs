@@ -21,7 +21,8 @@ use crate::{Buffer, Random, Scan, Values};
 pub struct Place {
     /// Index of the entry in its shard's log; in a query, of the last entry applied.
     pub log_index: u64,
-    /// Replicated time in milliseconds since 1970-01-01 UTC; never goes back.
+    /// Replicated time in milliseconds since 1970-01-01 UTC. It goes back only when an operator sets
+    /// the shard's time: use `saturating_sub` for the time since a stored one.
     pub time_ms: u64,
     /// The slot the command runs in.
     pub slot: u32,

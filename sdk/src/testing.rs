@@ -97,12 +97,8 @@ impl<M: StateMachine> TestHost<M> {
         self.slot = slot;
     }
 
-    /// Sets the replicated time.
-    ///
-    /// # Panics
-    /// If it would go back: the real one never does.
+    /// Sets the replicated time. It may go back, as when an operator sets a shard's time.
     pub fn set_time_ms(&mut self, time_ms: u64) {
-        assert!(time_ms >= self.time_ms, "replicated time does not go back");
         self.time_ms = time_ms;
     }
 

@@ -163,11 +163,11 @@ fn facts_follow_the_log() {
 }
 
 #[test]
-#[should_panic(expected = "replicated time does not go back")]
-fn time_does_not_go_back() {
+fn time_can_be_set_back() {
     let mut host = TestHost::<Script>::new();
     host.set_time_ms(2);
     host.set_time_ms(1);
+    assert!(query(&mut host, "facts").contains(", 1, "));
 }
 
 #[test]

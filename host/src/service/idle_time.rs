@@ -32,8 +32,14 @@ impl Service {
     /// The time by which a shard's writes are judged that are to take effect once, as far as
     /// this node knows: the cluster's, unless the shard or its sessions are ahead of that.
     pub(super) fn time_of(&self, route: &ShardRoute) -> u64 {
-        let here = self.machine.shard(route.group).map_or(0, |shard| shard.applied().time_ms);
-        here.max(self.unix_ms()).saturating_add(route.session_ahead_ms)
+        let of_cluster = self.unix_ms().saturating_add(route.session_ahead_ms);
+        of_cluster.max(self.own_time_of(route).unwrap_or(0))
+    }
+
+    /// The same by the last entry that this node's replica has applied, if it has one.
+    pub(super) fn own_time_of(&self, route: &ShardRoute) -> Option<u64> {
+        let shard = self.machine.shard(route.group)?;
+        Some(shard.applied().time_ms.saturating_add(route.session_ahead_ms))
     }
 
     /// Moves a shard's replicated time on, as far as its leader lets it.

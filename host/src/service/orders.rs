@@ -36,8 +36,6 @@ pub(super) struct Look {
     pub(super) all_caught_up: bool,
     /// Commands that failed there by the plugin's fault since its node started.
     pub(super) plugin_faults: u64,
-    /// How far its time is ahead of the cluster's, in milliseconds, if that is much.
-    pub(super) time_ahead_ms: u64,
     /// Its time after the last entry applied, milliseconds since 1970.
     pub(super) time_ms: u64,
 }
@@ -176,8 +174,8 @@ impl Service {
         let record = ShardRecord::decode(&report.record).map_err(|_| strange())?;
         let all_caught_up = report.members.iter().all(|member| member.is_caught_up);
         let last_index = record.shown_index(Index(report.applied_index));
-        let ReplicaReport { plugin_faults, time_ahead_ms, time_ms, .. } = report;
-        Ok(Look { record, last_index, all_caught_up, plugin_faults, time_ahead_ms, time_ms })
+        let ReplicaReport { plugin_faults, time_ms, .. } = report;
+        Ok(Look { record, last_index, all_caught_up, plugin_faults, time_ms })
     }
 
     /// Changes a shard that was at `epoch`. An outcome that is unknown is an error.
@@ -359,7 +357,6 @@ impl Service {
             plugin_faults: shard.plugin_faults(),
             commit_index: 0,
             last_index: 0,
-            time_ahead_ms: self.time_ahead_ms(shard),
             time_ms: shard.applied().time_ms,
         }
     }

@@ -244,7 +244,11 @@ impl Service {
         }
         for ((slot, operation), reply) in asked.into_iter().zip(&mut replies) {
             match reply {
-                Err(ServiceError::NotOpen { unix_ms, .. }) => *unix_ms = self.time_of(route),
+                Err(ServiceError::NotOpen { unix_ms, is_over }) => {
+                    // A shard that finds a limit too far off is far behind the cluster's time.
+                    let own = self.own_time_of(route).filter(|_| !*is_over);
+                    *unix_ms = own.unwrap_or_else(|| self.time_of(route));
+                }
                 Err(error) => self.explain(error, slot, operation),
                 Ok(_) => {}
             }

@@ -155,7 +155,7 @@ impl Service {
     }
 
     /// How far a shard's time is ahead of the cluster's; 0 unless that is much.
-    pub(super) fn time_ahead_ms(&self, shard: &Shard) -> u64 {
+    fn time_ahead_ms(&self, shard: &Shard) -> u64 {
         let ahead_ms = shard.applied().time_ms.saturating_sub(self.unix_ms());
         if ahead_ms > USUAL_LEAD_MS { ahead_ms } else { 0 }
     }

@@ -21,6 +21,9 @@ use std::time::Duration;
 use super::Group;
 use crate::{clock::BootTime, message::Envelope, planted::planted, shared::AppliedTime};
 
+/// A group that is further behind the agreed time takes more than ten minutes to catch up.
+const FAR_BEHIND: Duration = Duration::from_secs(60);
+
 /// A time that the group had, from which on it goes with boot time.
 #[derive(Debug)]
 pub(super) struct GroupTime {
@@ -30,12 +33,14 @@ pub(super) struct GroupTime {
     set_back: u64,
     /// As long as no time is known, entries wait until then for the nodes to agree on one.
     patience: BootTime,
+    /// Whether it was far behind the agreed time when that was last known.
+    is_far_behind: bool,
 }
 
 impl GroupTime {
     /// Not known yet.
     pub(super) fn new(patience: BootTime) -> Self {
-        GroupTime { known: None, set_back: 0, patience }
+        GroupTime { known: None, set_back: 0, patience, is_far_behind: false }
     }
 
     /// The replica came to lead. After a start that takes at least an election timeout, in
@@ -102,7 +107,24 @@ impl Group {
         } else {
             self.time.advance(now, agreed, applied)
         };
+        if let Some(agreed) = agreed {
+            self.report_lag(agreed.saturating_sub(time));
+        }
         millis(time)
+    }
+
+    /// Warns once of a time that is far behind: it jumps when all replicas start again.
+    fn report_lag(&mut self, lag: Duration) {
+        let is_far_behind = lag > FAR_BEHIND;
+        if is_far_behind && !self.time.is_far_behind {
+            tracing::warn!(
+                group = self.id().0,
+                "the group's time is {} s behind the nodes' clocks and catches up slowly; if it is \
+                 set, or all replicas restart, it jumps and keys expire that much earlier",
+                lag.as_secs()
+            );
+        }
+        self.time.is_far_behind = is_far_behind;
     }
 
     /// The time that this leader tells its followers; 0 if it has none to go on from, or has
@@ -154,7 +176,7 @@ mod tests {
 
     /// A group whose time was right when it was last looked at.
     fn right() -> GroupTime {
-        GroupTime { known: Some((TODAY, BOOT)), set_back: 0, patience: BOOT }
+        GroupTime { known: Some((TODAY, BOOT)), ..GroupTime::new(BOOT) }
     }
 
     /// Nothing ever set the time back.

@@ -199,3 +199,42 @@ async fn a_shard_that_is_a_year_ahead_is_set_back_and_writes_still_take_effect_o
     let meta = admin.try_set_time("meta", None).await.unwrap();
     assert!(meta.from <= meta.to + TEN_MINUTES, "{meta:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_that_is_years_behind_takes_writes_and_is_reported() {
+    let (cluster, clocks) = cluster_with_clocks_ahead(-2 * YEAR_MS);
+    let client = cluster.client().await;
+    client.put_with_ttl("long", "v", TEN_MINUTES).await.unwrap();
+    let wrong = told_by(cluster.node(0)).await;
+    clocks.iter().for_each(|clock| clock.set_ahead(0));
+    for place in 0..3 {
+        eventually("the right time", NOTICED_WITHIN, async || {
+            (told_by(cluster.node(place)).await > wrong + YEAR_MS as u64).then_some(())
+        })
+        .await;
+    }
+    assert_all_nodes_take_writes(&cluster).await;
+    assert!(client.get("long").await.unwrap().is_some());
+    wait_for("a warning", NOTICED_WITHIN, || {
+        (0..3).find(|place| cluster.node(*place).stderr().contains("s behind the nodes' clocks"))
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shards_whose_times_are_far_apart_are_not_merged() {
+    let cluster = ClusterOptions::new().node(NodeOptions::new().shards(2)).start();
+    cluster.stop_balancer();
+    let client = cluster.client().await;
+    let merge = |source: &str, target: &str| {
+        let body = format!(r#"{{"sources":["{source}"],"target":"{target}"}}"#);
+        cluster.request(0, "POST", "/admin/shard/merge?timeout=60", &body)
+    };
+    let ahead = SystemTime::now() + 100 * TEN_MINUTES;
+    client.admin().set_time("shard_0", Some(ahead)).await.unwrap();
+    for (source, target) in [("shard_1", "shard_0"), ("shard_0", "shard_1")] {
+        let refused = merge(source, target);
+        assert!(refused.status == 409 && refused.text().contains("set-time"), "{}", refused.text());
+    }
+    client.admin().set_time("shard_0", None).await.unwrap();
+    assert_eq!(merge("shard_1", "shard_0").json()["state"], "done");
+}

@@ -19,7 +19,7 @@ use crate::{
     machine::{Refusal, ShardChange},
     meta::{MetaState, Operation, OperationStep, Outcome, why_no_merge},
     service::{
-        Service, ServiceError,
+        CallOptions, Service, ServiceError,
         orders::{self, ChangeOutcome, Look},
     },
     storage::{MergeId, Phase, ShardRecord},
@@ -30,6 +30,8 @@ const ATTEMPTS: u64 = 8;
 /// For so long the replicas may take to be well, once both shards have them on the same nodes, before
 /// a merge is given up.
 const READY_WITHIN: Duration = Duration::from_secs(60);
+/// A merged shard has the later of both times: keys of the other expire early by at most this.
+const LONGEST_TIME_GAP: Duration = Duration::from_millis(500);
 /// Between two looks at whether all replicas are frozen.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// What is waited for once the target has taken the source in.
@@ -109,6 +111,20 @@ impl Service {
         Ok((from, into))
     }
 
+    /// How far the replicated times of both shards are apart, at least.
+    async fn time_gap(&self, operation: &Operation) -> Result<Duration, ServiceError> {
+        let (source, target, _) = ids(operation);
+        let began = Instant::now();
+        for group in [source, target] {
+            // An idle shard shows the time of its last entry.
+            let route = self.route_of(group).map_err(failed)?;
+            self.move_time_on(&route, CallOptions::default()).await?;
+        }
+        let (from, into) = self.look_both(operation).await?;
+        let gap = Duration::from_millis(from.time_ms.abs_diff(into.time_ms));
+        Ok(gap.saturating_sub(began.elapsed()))
+    }
+
     /// Bars changes of the target.
     async fn prepare(
         &self,
@@ -135,14 +151,6 @@ impl Service {
         if let Some(reason) = why_no_merge(&from.record, &into.record) {
             return Attempt::undone(reason);
         }
-        if from.time_ahead_ms != 0 {
-            // The target would take that over, and its values would end early.
-            return Attempt::undone(format!(
-                "the time of shard {} is {} ms ahead of the nodes' clocks: merge it once they have \
-                 caught up",
-                from.record.name, from.time_ahead_ms
-            ));
-        }
         let nodes = nodes_of(&into.record);
         if nodes_of(&from.record) != nodes
             || from.record.settled_nodes().is_none()
@@ -156,6 +164,19 @@ impl Service {
                 return Attempt::undone("not all replicas of both shards are up");
             }
             return Attempt::wait("not all replicas of both shards are up");
+        }
+        let gap = self.time_gap(operation).await?;
+        if gap > LONGEST_TIME_GAP {
+            let reason = format!(
+                "the times of shards {} and {} are {} ms apart, and keys would expire that much \
+                 earlier: set both to the cluster's time first (raft-kv-client shard set-time SHARD)",
+                from.record.name,
+                into.record.name,
+                gap.as_millis()
+            );
+            // A shard catches up by a tenth of the time that passes.
+            let closes_soon = since.elapsed() + 10 * gap < READY_WITHIN;
+            return if closes_soon { Attempt::wait(reason) } else { Attempt::undone(reason) };
         }
         // What comes now has to be on the disk: let there be little of it.
         self.flush_nodes(&into.record).await;
