@@ -237,10 +237,14 @@ impl Disasters {
             view.shard(shard).unwrap()["state"] == "serving"
                 && view.learners(shard).unwrap().is_empty()
                 && replicas.len() == 3
-                && replicas.iter().all(|node| works(&self.cluster, node, shard))
+        };
+        let is_caught_up = |node: &String| {
+            view.node(node)
+                .is_some_and(|node| node["state"] == "up" && node["catching_up"] == false)
         };
         // An operation may still be bringing the cluster's own group along.
         metas == if nodes.len() < 5 { 3 } else { 5 }
+            && nodes.iter().all(is_caught_up)
             && view.running().is_empty()
             && view.shard_ids().iter().all(is_served)
     }
@@ -251,18 +255,6 @@ fn view_at(cluster: &Cluster, place: usize) -> Option<ClusterView> {
     let mut node = http::Connection::open(cluster.node(place).address()).ok()?;
     let answer = node.get("/admin/cluster").ok()?;
     (answer.status == 200).then(|| ClusterView::of(&answer))
-}
-
-/// Whether a node says that its replica of a shard works.
-fn works(cluster: &Cluster, node: &str, shard: &str) -> bool {
-    let status = || {
-        let place = cluster.place_of(node)?;
-        let mut node = http::Connection::open(cluster.node(place).address()).ok()?;
-        Some(node.get("/status").ok()?.json())
-    };
-    let status = status().unwrap_or_default();
-    let mut shards = status["shards"].as_array().into_iter().flatten();
-    shards.any(|found| found["name"] == shard && found["role"] != "quarantined")
 }
 
 /// What the nodes said, for whoever looks into a failure.

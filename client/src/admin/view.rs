@@ -43,6 +43,9 @@ pub struct ClusterNode {
     pub state: String,
     /// Whether it is being removed.
     pub draining: bool,
+    /// Whether it is up, and one of its replicas, that of the cluster's own state included, is
+    /// missing, out of service or not a voter yet.
+    pub catching_up: bool,
     /// Whether it replicates the state of the cluster itself.
     pub meta: bool,
     /// How many replicas it has.
@@ -199,6 +202,7 @@ impl From<v1::ClusterNode> for ClusterNode {
             address: node.address,
             state: node.state,
             draining: node.draining,
+            catching_up: node.catching_up,
             meta: node.meta,
             replicas: node.replicas,
             leaders: node.leaders,

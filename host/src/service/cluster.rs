@@ -3,7 +3,7 @@
 mod view;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
@@ -127,11 +127,18 @@ impl Service {
         let copy = self.copy.borrow().clone();
         let mut replicas: BTreeMap<GroupId, Vec<(NodeId, ReplicaReport)>> = BTreeMap::new();
         let mut leads: BTreeMap<&str, u32> = BTreeMap::new();
+        // The replicas that work, and have applied their logs as far as to know that they vote.
+        let mut voters = BTreeSet::new();
         for (node, report) in &reports {
             for replica in &report.replicas {
                 let Ok(record) = ShardRecord::decode(&replica.record) else { continue };
                 if replica.leads && record.group != META_GROUP {
                     *leads.entry(node).or_default() += 1;
+                }
+                if replica.halted.is_empty()
+                    && record.membership.voters.contains_key(&record.replica)
+                {
+                    voters.insert((record.group, record.replica));
                 }
                 let of_group = replicas.entry(record.group).or_default();
                 of_group.push((node_number(node), replica.clone()));
@@ -140,11 +147,16 @@ impl Service {
         let meta = copy.shards.get(&META_GROUP);
         let node = |(id, entry): (&String, &crate::meta::NodeEntry)| {
             let report = reports.get(id);
+            let votes = |shard: &ShardRecord| {
+                let replica = shard.membership.replica_on(node_number(id));
+                replica.is_some_and(|replica| voters.contains(&(shard.group, replica)))
+            };
             NodeView {
                 node_id: id.clone(),
                 address: entry.address.clone(),
                 state: if report.is_some() { "up" } else { "down" },
                 draining: entry.draining,
+                catching_up: report.is_some() && !copy.shards_on(id).all(votes),
                 meta: meta.is_some_and(|meta| meta.nodes.values().any(|on| on == id)),
                 replicas: copy.shards_on(id).filter(|s| s.group != META_GROUP).count() as u32,
                 leaders: leads.get(id.as_str()).copied().unwrap_or(0),

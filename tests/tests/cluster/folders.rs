@@ -163,11 +163,41 @@ fn held_shards(cluster: &Cluster, place: usize) -> usize {
     cluster.node(place).status()["shards"].as_array().unwrap().len()
 }
 
+/// Copies the data folder of the second node while it is stopped, and starts it again.
+fn copy_stopped(cluster: &mut Cluster) -> PathBuf {
+    cluster.node_mut(1).stop();
+    let copy = cluster.node(1).folder().join("copy");
+    copy_folder(cluster.node(1).data_dir(), &copy);
+    cluster.node_mut(1).restart();
+    copy
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_copy_of_a_folder_and_a_node_that_was_away_lose_no_acknowledged_write() {
+async fn a_copy_of_a_running_folder_loses_no_acknowledged_write() {
+    put_a_copy_back_while_a_node_is_away(|cluster| copy_of(cluster.node(1))).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_a_stopped_folder_loses_no_acknowledged_write() {
+    put_a_copy_back_while_a_node_is_away(copy_stopped).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_from_one_start_ago_loses_no_acknowledged_write() {
+    put_a_copy_back_while_a_node_is_away(|cluster| {
+        let copy = copy_of(cluster.node(1));
+        cluster.kill(1);
+        cluster.node_mut(1).restart();
+        copy
+    })
+    .await;
+}
+
+/// As [`lose_a_folder_while_a_node_is_away`], with a copy from before the writes.
+async fn put_a_copy_back_while_a_node_is_away(copy: impl FnOnce(&mut Cluster) -> PathBuf) {
     let mut cluster = impatient();
+    let copy = copy(&mut cluster);
     let client = cluster.client().await;
-    let copy = copy_of(cluster.node(1));
     cluster.kill(2);
     put_all(&client).await;
     cluster.kill(0);
@@ -240,6 +270,7 @@ async fn a_folder_that_went_back_in_time_is_noticed_by_the_others() {
     cluster.restart(1);
     cluster.wait_until_ready();
     assert!(has_set_aside(cluster.node(1)) && held_shards(&cluster, 1) == 0);
+    assert_eq!(cluster.view().node("node2").unwrap()["catching_up"], true);
     assert!(state.is_symlink() && disk.join("CURRENT").exists());
     assert_all_found(&cluster);
 }

@@ -25,7 +25,7 @@ const POINTS: &str = "RAFTKV_FAILPOINTS";
 const BROKEN: &str = "command=refuse(broken)";
 
 /// A plugin that keeps the last command and answers it.
-fn last_command() -> Vec<u8> {
+fn last_command(version: &str) -> Vec<u8> {
     let text = r#"(module
     (@custom "raftkv" "name=deep\nversion=1.0.0\nabi=1\n")
     (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
@@ -48,7 +48,7 @@ fn last_command() -> Vec<u8> {
             (call $respond (i32.const 8192) (i32.wrap_i64
                 (call $get (i32.const 0) (i32.const 1) (i32.const 8192) (i32.const 4096))))
             (br $again))))"#;
-    wat::parse_str(text).unwrap()
+    wat::parse_str(text.replace("1.0.0", version)).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -122,7 +122,7 @@ async fn last(client: &RaftKVClient, key: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shard_whose_replicas_all_fail_is_rebuilt_from_one_of_them_or_given_up() {
-    let node = NodeOptions::new().shards(2).plugin_module(last_command());
+    let node = NodeOptions::new().shards(2).plugin_module(last_command("0.9.0"));
     let mut cluster = ClusterOptions::new().node(node).create();
     // Whichever nodes come to drive the operation, each stops at another point.
     for (place, point) in ["refounded", "refound-open", "respread"].into_iter().enumerate() {
@@ -132,6 +132,10 @@ async fn a_shard_whose_replicas_all_fail_is_rebuilt_from_one_of_them_or_given_up
     cluster.wait_until_ready();
     cluster.stop_balancer();
     let client = cluster.client().await;
+    let uploaded = cluster.node(0).http().request("POST", "/admin/plugin", &last_command("1.0.0"));
+    assert_eq!(uploaded.unwrap().status, 200);
+    let body = r#"{"version": "1.0.0", "shards": "all"}"#;
+    assert_eq!(cluster.request(0, "POST", "/admin/plugin/deep/activate", body).status, 200);
     // One key in each of the two shards.
     let mut seen = BTreeSet::new();
     let mut keys = keys(12);
@@ -157,6 +161,12 @@ async fn a_shard_whose_replicas_all_fail_is_rebuilt_from_one_of_them_or_given_up
         "POST",
         "/admin/plugin/deep/activate",
         r#"{"version": "1.0.0", "shards": ["shard_0"], "fuel": 1000000}"#,
+    );
+    assert_refused_at_once(
+        &cluster,
+        "POST",
+        "/admin/plugin/deep/rollback",
+        r#"{"shards": ["shard_0"]}"#,
     );
     let target = "/admin/shard/shard_0/rebuild";
     let preview = cluster.request(0, "POST", target, r#"{"from": "node2", "dry_run": true}"#);

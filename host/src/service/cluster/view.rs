@@ -15,6 +15,9 @@ pub struct NodeView {
     pub state: &'static str,
     /// Whether it is being removed.
     pub draining: bool,
+    /// Whether it is up, and one of its replicas, that of the cluster's own state included, is
+    /// missing, out of service or not a voter yet.
+    pub catching_up: bool,
     /// Whether it replicates the cluster's own group.
     pub meta: bool,
     /// Replicas of shards on it.

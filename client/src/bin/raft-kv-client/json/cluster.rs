@@ -30,6 +30,7 @@ pub fn node(node: &ClusterNode) -> Value {
         "address": node.address,
         "state": node.state,
         "draining": node.draining,
+        "catching_up": node.catching_up,
         "meta": node.meta,
         "replicas": node.replicas,
         "leaders": node.leaders,

@@ -61,7 +61,8 @@ pub fn nodes(nodes: &[ClusterNode]) -> String {
 }
 
 fn node_state(node: &ClusterNode) -> String {
-    let remarks = [(node.draining, ", draining"), (node.meta, ", meta")];
+    let remarks =
+        [(node.draining, ", draining"), (node.catching_up, ", catching up"), (node.meta, ", meta")];
     let remarks = remarks.into_iter().filter(|(applies, _)| *applies);
     remarks.fold(node.state.clone(), |state, (_, remark)| state + remark)
 }

@@ -72,6 +72,7 @@ fn node(node: NodeView) -> v1::ClusterNode {
         address: node.address,
         state: node.state.to_owned(),
         draining: node.draining,
+        catching_up: node.catching_up,
         meta: node.meta,
         replicas: node.replicas,
         leaders: node.leaders,
