@@ -26,6 +26,8 @@ pub(crate) struct Climate {
     pub(crate) set_time: f64,
     /// A replica fails for good.
     pub(crate) fail_replica: f64,
+    /// A node loses its disk, and comes back with an empty one.
+    pub(crate) wipe: f64,
     /// A command has a time after which it must not take effect, and is sent again.
     pub(crate) send_again: f64,
     /// A node looks after its replicas.
@@ -144,6 +146,7 @@ impl Climate {
             lose_node: *pick(rng, &[false, false, true]),
             lease_reads: *pick(rng, &[true, true, true, true, true, true, true, false]),
             lying_clocks: *pick(rng, &[2, 5]),
+            wipe: *pick(rng, &[0.0, 0.0, 0.0, 0.01]),
         }
     }
 }

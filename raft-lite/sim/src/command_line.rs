@@ -11,13 +11,13 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
     thread,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use crate::{Options, Summary, bugs};
 
-const USAGE: &str = "usage: raft-lite-sim [--seeds N] [--from SEED] [--steps N] [--nodes N] \
-                     [--groups N] [--threads N] [--bug NAME]";
+const USAGE: &str = "usage: raft-lite-sim [--seeds N | --seconds N] [--from SEED] [--steps N] \
+                     [--nodes N] [--groups N] [--threads N] [--bug NAME]";
 
 /// So many seeds have some of everything: else the storms are not what they should be.
 const SEEDS_FOR_ALL: u64 = 2000;
@@ -25,6 +25,8 @@ const SEEDS_FOR_ALL: u64 = 2000;
 struct Arguments {
     options: Options,
     seeds: u64,
+    /// No seed is begun after this.
+    until: Option<Instant>,
     from: u64,
     threads: usize,
     bug: Option<&'static str>,
@@ -32,8 +34,14 @@ struct Arguments {
 
 fn parse() -> Option<Arguments> {
     let threads = thread::available_parallelism().map_or(1, usize::from);
-    let mut parsed =
-        Arguments { options: Options::default(), seeds: 100, from: 0, threads, bug: None };
+    let mut parsed = Arguments {
+        options: Options::default(),
+        seeds: 100,
+        until: None,
+        from: 0,
+        threads,
+        bug: None,
+    };
     let mut arguments = env::args().skip(1);
     while let Some(name) = arguments.next() {
         let value = arguments.next()?;
@@ -44,6 +52,10 @@ fn parse() -> Option<Arguments> {
         let number = value.parse::<u64>().ok()?;
         match name.as_str() {
             "--seeds" => parsed.seeds = number,
+            "--seconds" => {
+                parsed.seeds = u32::MAX.into();
+                parsed.until = Some(Instant::now().checked_add(Duration::from_secs(number))?);
+            }
             "--from" => parsed.from = number,
             "--steps" => parsed.options.steps = number,
             "--nodes" => parsed.options.nodes = number.max(1),
@@ -60,7 +72,7 @@ fn work(next: &AtomicU64, end: u64, arguments: &Arguments, sum: &Mutex<Summary>)
     let (options, bug) = (arguments.options, arguments.bug);
     loop {
         let seed = next.fetch_add(1, Ordering::Relaxed);
-        if seed >= end {
+        if seed >= end || arguments.until.is_some_and(|until| Instant::now() >= until) {
             return None;
         }
         let run = move || {
@@ -94,9 +106,9 @@ pub(crate) fn run() -> ExitCode {
         workers.into_iter().filter_map(|worker| worker.join().expect("it catches all")).collect()
     });
     let seconds = started.elapsed().as_secs_f64();
-    let rate = arguments.seeds as f64 / seconds;
-    println!("seeds {from}..{end} in {seconds:.1} s, {rate:.0} a second");
     let sum = *sum.lock().expect("nobody panics with it");
+    let rate = sum.seeds as f64 / seconds;
+    println!("seeds from {from} on for {seconds:.1} s, {rate:.0} a second");
     println!("{sum}");
     let Options { nodes, groups, steps } = arguments.options;
     for seed in &failed {
@@ -106,7 +118,7 @@ pub(crate) fn run() -> ExitCode {
         );
     }
     let missing = sum.missing();
-    if failed.is_empty() && arguments.seeds >= SEEDS_FOR_ALL && !missing.is_empty() {
+    if failed.is_empty() && sum.seeds >= SEEDS_FOR_ALL && !missing.is_empty() {
         println!("none of these: {}", missing.join(", "));
         return ExitCode::from(101);
     }

@@ -10,7 +10,7 @@ use raft_kv_topology::{
 };
 use raft_lite::{GroupId, NodeId};
 
-use crate::{Sim, node::SimNode, pick};
+use crate::Sim;
 
 /// A shard may be frozen for so long, in true time.
 const MERGE_WITHIN: Duration = Duration::from_millis(1500);
@@ -99,48 +99,5 @@ impl Sim {
         } else if self.nodes[&id].copy.shards.contains_key(&target) {
             self.undo_merge(id, merge, group, target);
         }
-    }
-
-    /// A random replica fails for good, if its group can do without.
-    pub(crate) fn fail_replica(&mut self) {
-        let group = self.random_group();
-        let Some((_, record)) = self.inspect(group) else { return };
-        let voters: Vec<NodeId> = record.membership.voters.values().copied().collect();
-        let may_change = self.nodes.values().any(|node| {
-            let applied = node.machine.applied(group).applied.index;
-            node.log.changes_members_after(group, applied)
-        });
-        let is_whole = record.settled_nodes().is_some() && !self.has_failed(group);
-        if voters.len() < 3 || !is_whole || may_change {
-            return;
-        }
-        let node = *pick(&mut self.rng, &voters);
-        if self.nodes[&node].is_at_work() && self.nodes[&node].machine.replica(group).is_some() {
-            self.summary.failures += 1;
-            self.nodes.get_mut(&node).unwrap().fail(group);
-        }
-    }
-
-    /// Has failed replicas leave their groups, one after the other: their nodes remove them then.
-    pub(crate) fn expel_failed(&mut self) {
-        for (id, group) in self.failed() {
-            let Some((leader, status)) = self.leader(group) else { continue };
-            if let Some(replica) = status.membership.replica_on(id) {
-                self.remove_member(leader, group, replica);
-            }
-        }
-    }
-
-    pub(crate) fn has_failed(&self, group: GroupId) -> bool {
-        self.failed().iter().any(|(_, failed)| *failed == group)
-    }
-
-    /// The replicas that failed, and are still there.
-    pub(crate) fn failed(&self) -> Vec<(NodeId, GroupId)> {
-        let failed = |(id, node): (&NodeId, &SimNode)| {
-            let id = *id;
-            node.machine.fenced().into_iter().map(move |group| (id, group))
-        };
-        self.nodes.iter().flat_map(failed).collect()
     }
 }

@@ -125,21 +125,20 @@ impl State {
 }
 
 pub(crate) struct SimMachine {
-    /// There was a disk before this one.
-    has_lost: bool,
+    /// Groups below this may have had replicas on an earlier disk.
+    fresh_from: GroupId,
     state: Mutex<State>,
     snapshots: Arc<Snapshots>,
 }
 
 impl SimMachine {
     pub(crate) fn new(snapshots: Arc<Snapshots>) -> Self {
-        SimMachine { has_lost: false, state: Mutex::default(), snapshots }
+        SimMachine { fresh_from: GroupId(0), state: Mutex::default(), snapshots }
     }
 
     /// The machine on an empty disk in the place of one that was lost.
-    #[cfg(test)]
-    pub(crate) fn after_loss(&self) -> Self {
-        SimMachine { has_lost: true, ..SimMachine::new(Arc::clone(&self.snapshots)) }
+    pub(crate) fn after_loss(&self, fresh_from: GroupId) -> Self {
+        SimMachine { fresh_from, ..SimMachine::new(Arc::clone(&self.snapshots)) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -377,8 +376,8 @@ impl StateMachine for SimMachine {
         self.state().now.installed(&snapshot.record, replica).is_some()
     }
 
-    fn never_lost(&self, _group: GroupId) -> bool {
-        !self.has_lost
+    fn never_lost(&self, group: GroupId) -> bool {
+        group >= self.fresh_from
     }
 
     fn install_snapshot(

@@ -27,6 +27,7 @@ mod duties;
 mod history;
 mod invariants;
 mod log;
+mod losses;
 mod machine;
 mod members;
 mod network;
@@ -132,6 +133,8 @@ struct Sim {
     is_busy: bool,
     /// A node that is gone for good.
     lost: Option<NodeId>,
+    /// Voters that were lost with their disks.
+    wiped: Vec<(GroupId, ReplicaId)>,
     /// The node that came to lead last, if it is to be struck, and the step.
     doomed: Option<(NodeId, u64)>,
     /// How likely a node is to crash at a given point of a round.
@@ -219,6 +222,7 @@ impl Sim {
             climate,
             is_busy: true,
             lost: None,
+            wiped: Vec::new(),
             doomed: None,
             crashes: 0.0,
             seed,
@@ -421,6 +425,7 @@ impl Sim {
         let acknowledged: usize = history.acknowledged.values().map(Vec::len).sum();
         let installed: u64 = self.nodes.values().map(|node| node.machine.installed()).sum();
         Summary {
+            seeds: 1,
             acknowledged: acknowledged as u64,
             reads: history.reads as u64,
             lease_reads: history.lease_reads as u64,

@@ -59,11 +59,7 @@ impl Sim {
     /// Proposes a change of a group's members, at its leader. Nobody else goes as long as one has
     /// failed: those that stay could not go on.
     pub(crate) fn change(&mut self, group: GroupId, leader: NodeId, change: MembershipChange) {
-        let is_failed = |replica: &u64| {
-            let mut failed = self.failed().into_iter().filter(|(_, of)| *of == group);
-            failed
-                .any(|(id, _)| self.nodes[&id].machine.replica(group) == Some(ReplicaId(*replica)))
-        };
+        let is_failed = |replica: &u64| self.failed().contains(&(group, ReplicaId(*replica)));
         if self.has_failed(group) && !change.remove.iter().all(is_failed) {
             return;
         }

@@ -11,7 +11,6 @@ use raft_lite::{GroupId, GroupStatus, INITIAL_POSITION, Membership, NodeId, Repl
 use crate::{
     Sim,
     machine::{Place, after_write},
-    pick,
 };
 
 /// Steps after which a healed cluster must have settled.
@@ -57,47 +56,6 @@ impl Sim {
             }
         }
         panic!("the cluster made no progress after it was healed:\n{}", self.picture());
-    }
-
-    /// Takes a node away for good, if there is one whose replicas are a minority of their
-    /// groups, whoever knows of what members. Operations that are under way need all nodes, and
-    /// after a change of members that still waits in a log the node may be needed for a majority.
-    fn lose_node(&mut self) {
-        let is_busy = self.meta.operations.values().any(Operation::is_running)
-            || !self.meta.unowned().is_empty()
-            || !self.failed().is_empty();
-        if is_busy || self.may_change() {
-            return;
-        }
-        let records = self.nodes.values().flat_map(|node| node.machine.records());
-        let memberships: Vec<Membership> =
-            records.map(|record| record.membership.clone()).collect();
-        let can_do_without = |id: &NodeId| {
-            let mut halves = memberships.iter().flat_map(Membership::halves);
-            halves.all(|half| {
-                let left = half.values().filter(|node| *node != id).count();
-                left > half.len() / 2
-            })
-        };
-        let spare: Vec<NodeId> = self.nodes.keys().copied().filter(can_do_without).collect();
-        if !spare.is_empty() {
-            let node = *pick(&mut self.rng, &spare);
-            self.crash(node);
-            self.summary.deaths += 1;
-            self.lost = Some(node);
-            self.find_groups();
-        }
-    }
-
-    /// Whether some shard takes part in a merge, or some log holds a change of members that its node
-    /// has not applied.
-    fn may_change(&self) -> bool {
-        self.nodes.values().any(|node| {
-            node.machine.records().iter().any(|record| {
-                let applied = node.machine.applied(record.group).applied.index;
-                !record.may_change() || node.log.changes_members_after(record.group, applied)
-            })
-        })
     }
 
     /// All groups as all nodes see them.

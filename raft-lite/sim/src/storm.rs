@@ -107,6 +107,9 @@ impl Sim {
         if self.chance(climate.fail_replica) {
             self.fail_replica();
         }
+        if climate.wipe > 0.0 && self.chance(climate.wipe) {
+            self.lose_disk();
+        }
         if self.chance(0.02) {
             self.expel_failed();
         }

@@ -28,6 +28,8 @@ macro_rules! counts {
 }
 
 counts! {
+    /// Seeds that ran to their end.
+    seeds,
     /// Steps, those of the peace included.
     steps,
     /// Commands acknowledged.
@@ -46,6 +48,8 @@ counts! {
     crashes,
     /// Nodes that were gone for good.
     deaths,
+    /// Disks with voters on them that were lost.
+    wiped_disks,
     /// Replicas that failed for good.
     failures,
     /// Replicas that came to a shard, and that left one.

@@ -34,6 +34,7 @@ const CALM: Climate = Climate {
     activate: 0.0,
     set_time: 0.0,
     fail_replica: 0.0,
+    wipe: 0.0,
     send_again: 0.0,
     duties: 0.2,
     control: 0.3,
@@ -367,9 +368,7 @@ fn what_all_groups_keep_for_a_dead_node_is_bounded_together() {
 #[test]
 fn no_snapshot_is_made_for_a_voter_that_lost_its_disk() {
     let (mut sim, leader, away) = far_behind(31);
-    let node = sim.nodes.get_mut(&away).unwrap();
-    node.log = std::sync::Arc::default();
-    node.machine = std::sync::Arc::new(node.machine.after_loss());
+    sim.wipe(away);
     sim.start(away);
     for _ in 0..3000 {
         sim.step();

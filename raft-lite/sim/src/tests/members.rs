@@ -1,7 +1,5 @@
 //! Voters that are replaced while something fails.
 
-use std::sync::Arc;
-
 use raft_lite::{GroupId, Membership, MembershipChange, ReplicaId};
 
 use super::*;
@@ -230,10 +228,7 @@ pub(super) fn lose_a_disk(seed: u64) {
     await_snapshot(&mut sim, leader);
     // From here on the offer leaves, is on its way, or has arrived.
     (0..seed % 40).for_each(|_| sim.step());
-    sim.crash(lost);
-    let node = sim.nodes.get_mut(&lost).unwrap();
-    node.log = Arc::default();
-    node.machine = Arc::new(node.machine.after_loss());
+    sim.wipe(lost);
     sim.start(lost);
     for _ in 0..600 {
         sim.step();

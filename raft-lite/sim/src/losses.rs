@@ -1,0 +1,135 @@
+//! Replicas, disks and nodes that are lost for good. Each loss leaves every group a majority.
+
+use std::sync::Arc;
+
+use raft_kv_topology::meta::Operation;
+use raft_lite::{GroupId, Membership, NodeId, ReplicaId};
+
+use crate::{Sim, pick};
+
+impl Sim {
+    /// A random replica fails for good, if its group can do without.
+    pub(crate) fn fail_replica(&mut self) {
+        let group = self.random_group();
+        let Some((_, record)) = self.inspect(group) else { return };
+        let voters: Vec<NodeId> = record.membership.voters.values().copied().collect();
+        let may_change = self.nodes.values().any(|node| {
+            let applied = node.machine.applied(group).applied.index;
+            node.log.changes_members_after(group, applied)
+        });
+        let is_whole = record.settled_nodes().is_some() && !self.has_failed(group);
+        if voters.len() < 3 || !is_whole || may_change {
+            return;
+        }
+        let node = *pick(&mut self.rng, &voters);
+        if self.nodes[&node].is_at_work() && self.nodes[&node].machine.replica(group).is_some() {
+            self.summary.failures += 1;
+            self.nodes.get_mut(&node).unwrap().fail(group);
+        }
+    }
+
+    /// Takes a node away for good, if the groups can do without one.
+    pub(crate) fn lose_node(&mut self) {
+        let Some(node) = self.spare_node() else { return };
+        self.crash(node);
+        self.summary.deaths += 1;
+        self.lost = Some(node);
+        self.find_groups();
+    }
+
+    /// Takes a node's disk away, if the groups can do without one and the cluster knows all their members.
+    pub(crate) fn lose_disk(&mut self) {
+        let mut records = self.nodes.values().flat_map(|node| node.machine.records());
+        let are_known = records.all(|record| {
+            let known = self.meta.shards.get(&record.group);
+            known
+                .is_some_and(|known| known.epoch == record.epoch && known.settled_nodes().is_some())
+        });
+        if are_known
+            && self.meta.unborn.is_empty()
+            && let Some(node) = self.spare_node()
+        {
+            let lost = self
+                .meta
+                .shards
+                .values()
+                .filter_map(|shard| Some((shard.group, shard.membership.replica_on(node)?)));
+            self.wiped = lost.collect();
+            self.summary.wiped_disks += u64::from(!self.wiped.is_empty());
+            self.wipe(node);
+        }
+    }
+
+    /// Stops a node and gives it an empty disk.
+    pub(crate) fn wipe(&mut self, id: NodeId) {
+        self.crash(id);
+        let node = self.nodes.get_mut(&id).unwrap();
+        node.log = Arc::default();
+        node.machine = Arc::new(node.machine.after_loss(GroupId(self.meta.next_group)));
+        self.versions.remove(&id);
+    }
+
+    /// A node whose replicas are a minority of their groups, by the members that any replica knows of.
+    /// Operations that are under way need all nodes, and after a change of members that still waits in a
+    /// log the node may be needed for a majority.
+    fn spare_node(&mut self) -> Option<NodeId> {
+        let is_busy = self.meta.operations.values().any(Operation::is_running)
+            || !self.meta.unowned().is_empty()
+            || !self.failed().is_empty();
+        if is_busy || self.may_change() {
+            return None;
+        }
+        let records = self.nodes.values().flat_map(|node| node.machine.records());
+        let memberships: Vec<Membership> =
+            records.map(|record| record.membership.clone()).collect();
+        let can_do_without = |id: &NodeId| {
+            let mut halves = memberships.iter().flat_map(Membership::halves);
+            halves.all(|half| {
+                let left = half.values().filter(|node| *node != id).count();
+                left > half.len() / 2
+            })
+        };
+        let spare: Vec<NodeId> = self.nodes.keys().copied().filter(can_do_without).collect();
+        (!spare.is_empty()).then(|| *pick(&mut self.rng, &spare))
+    }
+
+    /// Whether some shard takes part in a merge, or some log holds a change of members that its node
+    /// has not applied.
+    fn may_change(&self) -> bool {
+        self.nodes.values().any(|node| {
+            node.machine.records().iter().any(|record| {
+                let applied = node.machine.applied(record.group).applied.index;
+                !record.may_change() || node.log.changes_members_after(record.group, applied)
+            })
+        })
+    }
+
+    /// Has failed replicas leave their groups, one after the other: their nodes remove them then.
+    pub(crate) fn expel_failed(&mut self) {
+        for (group, replica) in self.failed() {
+            let Some((leader, status)) = self.leader(group) else { continue };
+            if status.membership.node_of(replica).is_some() {
+                self.remove_member(leader, group, replica);
+            }
+        }
+    }
+
+    pub(crate) fn has_failed(&self, group: GroupId) -> bool {
+        self.failed().iter().any(|(failed, _)| *failed == group)
+    }
+
+    /// The replicas that failed and are still there, and those that were lost and are still members.
+    pub(crate) fn failed(&self) -> Vec<(GroupId, ReplicaId)> {
+        let fenced = self.nodes.values().flat_map(|node| {
+            let groups = node.machine.fenced().into_iter();
+            groups.filter_map(|group| Some((group, node.machine.replica(group)?)))
+        });
+        let is_member = |(group, replica): &(GroupId, ReplicaId)| {
+            self.meta
+                .shards
+                .get(group)
+                .is_some_and(|shard| shard.membership.node_of(*replica).is_some())
+        };
+        fenced.chain(self.wiped.iter().copied().filter(is_member)).collect()
+    }
+}
