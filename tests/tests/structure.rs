@@ -12,7 +12,7 @@ use std::{
 use raft_kv_tests::{binary, files::files_below, workspace};
 use toml::{Table, Value};
 
-/// The crates, their folders, and which of ours they may depend on; tests and
+/// The crates, their folders, and which of ours they may depend on, directly or not; tests and
 /// benchmarks may depend on all.
 const CRATES: [(&str, &str, &[&str]); 12] = [
     ("raft-kv-sdk", "sdk", &[]),
@@ -20,8 +20,8 @@ const CRATES: [(&str, &str, &[&str]); 12] = [
     ("raft-kv-proto", "proto", &["raft-kv-formats"]),
     ("raft-lite", "raft-lite", &[]),
     ("raft-kv-topology", "host/topology", &["raft-kv-formats", "raft-lite"]),
-    ("raft-lite-sim", "raft-lite/sim", &["raft-kv-topology", "raft-lite"]),
-    ("raft-kv-client", "client", &["raft-kv-proto"]),
+    ("raft-lite-sim", "raft-lite/sim", &["raft-kv-formats", "raft-kv-topology", "raft-lite"]),
+    ("raft-kv-client", "client", &["raft-kv-formats", "raft-kv-proto"]),
     ("raft-kv-plugin-kv", "plugins/kv", &["raft-kv-sdk"]),
     ("raft-kv-plugin-counter", "plugins/counter", &["raft-kv-sdk"]),
     ("raft-kv-plugin-ledger", "plugins/ledger", &["raft-kv-sdk"]),
@@ -86,7 +86,9 @@ fn crates_depend_only_on_those_they_may() {
     for (name, folder, allowed) in CRATES {
         let manifest = manifest(folder);
         assert_eq!(manifest["package"]["name"].as_str(), Some(name));
-        let dependencies = dependencies(&manifest);
+        let tree = cargo_tree(&["-p", name, "-e", "no-dev", "--prefix", "none"]);
+        let names = tree.lines().skip(1).filter_map(|line| line.split(' ').next());
+        let dependencies: BTreeSet<String> = names.map(str::to_owned).collect();
         let wrong: Vec<&String> = dependencies
             .intersection(&ours)
             .filter(|dependency| !allowed.contains(&dependency.as_str()))
@@ -291,14 +293,19 @@ fn light_crates_link_no_heavy_ones() {
     }
 }
 
-/// Whether crates that are built together get a feature of the simulator.
-fn have_simulation(selection: &[&str]) -> bool {
+/// What `cargo tree` prints.
+fn cargo_tree(arguments: &[&str]) -> String {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut tree = std::process::Command::new(cargo);
-    tree.current_dir(workspace()).args(["tree", "--locked", "--offline", "-e", "features"]);
-    let output = tree.args(selection).output().unwrap();
+    tree.current_dir(workspace()).args(["tree", "--locked", "--offline"]);
+    let output = tree.args(arguments).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap().contains("feature \"simulation\"")
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Whether crates that are built together get a feature of the simulator.
+fn have_simulation(selection: &[&str]) -> bool {
+    cargo_tree(&[&["-e", "features"], selection].concat()).contains("feature \"simulation\"")
 }
 
 #[test]

@@ -162,4 +162,21 @@ mod tests {
         let key = record_key(GroupId(u64::MAX));
         assert!(low.as_slice() < key.as_slice() && key.as_slice() < high.as_slice());
     }
+
+    #[test]
+    fn the_bytes_of_keys_stay_as_they_are() {
+        let (slot, group) = (Slot(258), GroupId(3));
+        let samples = [
+            ("data", data_key(slot, b"k")),
+            ("session", session_key((slot, 4)).to_vec()),
+            ("outcome", outcome_key((slot, 4), 5).to_vec()),
+            ("record", record_key(group).to_vec()),
+            ("apply state", applied_key(group).to_vec()),
+            ("tombstone", tombstone_key(group).to_vec()),
+            ("fence", fence_key(group).to_vec()),
+            ("founded", founded_key().to_vec()),
+            ("meta", meta_key().to_vec()),
+        ];
+        raft_kv_golden::check_stored("keys", &samples.into());
+    }
 }

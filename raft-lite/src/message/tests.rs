@@ -122,3 +122,22 @@ fn messages_that_would_harm_raft_are_refused() {
     gap.entries[1].index = 13;
     assert_eq!(gap.into_raft(), Err(InvalidMessage::EntriesNotContiguous(11)));
 }
+
+#[test]
+fn the_bytes_of_messages_stay_as_they_are() {
+    let append = RaftMessage::from_raft(GroupId(4), append(), envelope());
+    let clocks = ClockSign { boot_us: 1, unix_ms: 2, echoed_us: 3, held_us: 4 };
+    let others = RaftMessage {
+        kind: SIGN_OF_LIFE,
+        commit_term: 1,
+        reject: true,
+        reject_hint: 2,
+        context: vec![3].into(),
+        priority: 4,
+        snapshot: vec![5].into(),
+        life: Some(Box::new(SignOfLife { start: 6, disk_full: true, clocks })),
+        ..Default::default()
+    };
+    let samples = [("append", append.encode_to_vec()), ("other fields", others.encode_to_vec())];
+    raft_kv_golden::check_sent("raft_messages", &samples.into());
+}

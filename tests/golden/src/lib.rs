@@ -2,7 +2,7 @@
 //! the simulator run the same, in `shards/`.
 //!
 //! A script is a plain text file: commands, a line `---`, and what they print. With
-//! `UPDATE_GOLDENFILES=1` the tests write that themselves; what changed is for a person to judge.
+//! `UPDATE_GOLDEN=1` the tests write that themselves; what changed is for a person to judge.
 //! So a new case needs no Rust. The nodes `a` and `b` each begin with a replica of shard 1, which
 //! owns slots 0 to 9. What each command does stands in `src/script.rs`.
 //!
@@ -19,6 +19,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::missing_panics_doc, reason = "it is a test")]
 
+mod files;
 mod script;
 mod show;
 
@@ -29,6 +30,8 @@ use std::{
 
 use raft_kv_topology::{ApplyState, ShardRecord};
 use raft_lite::{Command, GroupId, SnapshotMeta, StateMachine};
+
+pub use files::{Samples, check_script, check_sent, check_stored};
 
 /// A node's state machine under test.
 pub trait Subject {
@@ -61,10 +64,8 @@ pub trait Subject {
 /// If one prints something else than it says.
 pub fn run_all<S: Subject>() {
     for path in scripts() {
-        println!("{}", path.display());
-        for crashes in [false, true] {
-            goldenscript::run(&mut script::Runner::<S>::new(crashes), &path).unwrap();
-        }
+        check_script(&mut script::Runner::<S>::new(false), &path);
+        goldenscript::run(&mut script::Runner::<S>::new(true), &path).unwrap();
     }
 }
 

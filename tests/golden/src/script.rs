@@ -224,7 +224,12 @@ impl<S: Subject> Node<S> {
 
     /// What was not on the disk is in the logs still.
     fn crash(&mut self) {
+        let shards = |subject: &S| -> Vec<String> {
+            subject.replicas().iter().map(|(record, _)| show::record(record)).collect()
+        };
+        let before = shards(self.subject());
         self.subject = self.subject.take().map(S::crash);
+        assert_eq!(shards(self.subject()), before, "a change counts only once it is on the disk");
         for (record, state) in self.subject().replicas() {
             let log = self.logs.get(&record.group).into_iter().flatten();
             for entry in log.filter(|entry| entry.position.index > state.applied.index) {

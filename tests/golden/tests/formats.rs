@@ -1,53 +1,31 @@
 //! Golden bytes of what nodes store and send, in `formats/`. What is on disks already has to be read
 //! for ever, and nodes of different versions may meet.
 //!
-//! With `UPDATE_GOLDENFILES=1` the test writes them anew, new samples included. Bytes that were there
+//! With `UPDATE_GOLDEN=1` the test writes them anew, new samples included. Bytes that were there
 //! before change only together with the format's number, in `raft-kv-formats`.
-
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-use std::{collections::BTreeMap, env, fs, path::Path};
 
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_formats::{
-    PROTOCOL, STORED_FORMAT,
     peer::{
-        ChangeOrder, CommandOutcome, ForwardRequest, ForwardResponse, Hello, LogMark, Order,
+        self, ChangeOrder, CommandOutcome, ForwardRequest, ForwardResponse, Hello, LogMark, Order,
         OrderRequest, PeerFrame, Remembered, command_outcome::Outcome, order::Kind,
     },
     stored::{SnapshotData, SnapshotFile},
 };
+use raft_kv_golden::{Samples, check_sent, check_stored};
 use raft_kv_topology::{
     Allowance, ApplyState, Frozen, MergeId, Phase, ShardChange, ShardRecord, Slot, SlotRange,
-    meta::{Begin, Change, MetaState, NodeEntry, Operation, PluginDescription, PluginEntry, Task},
+    meta::{
+        Begin, Change, EndShard, HavePlugin, MetaState, NodeEntry, Observe, Operation,
+        PluginDescription, PluginEntry, PutNode, PutPlugin, Step, Switch, Task,
+    },
     node_number,
 };
 use raft_lite::{
     Command, EntryKind, GroupId, Index, LogPosition, Membership, MembershipChange, NewReplica,
     Payload, ReplicaId, Term,
 };
-
-type Samples = BTreeMap<&'static str, Vec<u8>>;
-
-/// Compares samples with what is on file under a number.
-#[track_caller]
-fn check(name: &str, number: u32, samples: &Samples) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("formats").join(name);
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let line = |(name, bytes): (&&str, &Vec<u8>)| format!("{name} {}\n", hex(bytes));
-    let now = format!("format {number}\n{}", samples.iter().map(line).collect::<String>());
-    let before = fs::read_to_string(&path).unwrap_or_default();
-    if before.lines().next() == now.lines().next() {
-        let changed = before.lines().find(|line| !now.lines().any(|now| now == *line));
-        assert_eq!(changed, None, "these bytes changed: that takes a new number of the format");
-    }
-    if env::var("UPDATE_GOLDENFILES").is_ok_and(|update| update == "1") {
-        fs::write(&path, now).unwrap();
-    } else {
-        assert_eq!(before, now, "run it with UPDATE_GOLDENFILES=1, and look at what changed");
-    }
-}
 
 fn slots(start: u32, end: u32) -> Vec<SlotRange> {
     vec![SlotRange { start: Slot(start), end: Slot(end) }]
@@ -113,19 +91,154 @@ fn changes() -> [(&'static str, ShardChange); 9] {
 }
 
 fn task() -> Task {
-    Task { kind: 2, shard: "a".to_owned(), new_shard: "b".to_owned(), ..Task::default() }
+    Task {
+        kind: 2,
+        shard: "a".into(),
+        new_shard: "b".into(),
+        from: "c".into(),
+        to: "d".into(),
+        nodes: vec!["e".into()],
+        sources: vec!["f".into()],
+        force: true,
+        plugin: "g".into(),
+        version: "h".into(),
+        canary: "i".into(),
+        canary_ms: 3,
+        fuel: 4,
+        memory_bytes: 5,
+    }
+}
+
+fn operation() -> Operation {
+    let switch = Switch {
+        from: vec![1].into(),
+        to: vec![2].into(),
+        index: 3,
+        fuel_before: 4,
+        memory_bytes_before: 5,
+        fresh_instances_before: true,
+    };
+    Operation {
+        id: 1,
+        request_id: 2,
+        task: task(),
+        group: 7,
+        child: 8,
+        sources: vec![3],
+        slots: vec![4, 5],
+        step: 6,
+        steps: 9,
+        message: "a".into(),
+        reason: "b".into(),
+        started_ms: 10,
+        ended_ms: 11,
+        outcome: 2,
+        cancelled: true,
+        attempt: 12,
+        switched: [(13, switch)].into(),
+        watched_until_ms: 14,
+        faults_before: 15,
+        fault: "c".into(),
+    }
+}
+
+fn description() -> PluginDescription {
+    PluginDescription {
+        plugin: Bytes::from_static(&[9; 32]),
+        name: "kv".into(),
+        version: "1.0.0".into(),
+        bytes: 2,
+        migrates: true,
+        source_hash: "a".into(),
+    }
+}
+
+fn meta_commands() -> [(&'static str, Change); 11] {
+    let (node, bytes) = (|| "node1".to_owned(), || Bytes::from_static(&[9]));
+    let put_node =
+        PutNode { node: node(), address: "a".into(), folder: 2, joins: true, was_known: true };
+    let put_plugin = PutPlugin { description: description(), node: node(), folder: 2 };
+    let have = HavePlugin { plugin: bytes(), node: node(), folder: 2, refusal: "a".into() };
+    [
+        ("meta: observe", Change::Observe(Observe { records: vec![bytes()] })),
+        ("meta: begin", Change::Begin(Begin { task: task(), request_id: 6, reason: "a".into() })),
+        ("meta: step", Change::Step(Step { operation: operation(), after: 2 })),
+        ("meta: put node", Change::PutNode(put_node)),
+        ("meta: drop node", Change::DropNode(node())),
+        ("meta: balancer", Change::Balancer(true)),
+        ("meta: end shard", Change::EndShard(EndShard { group: 1, last_index: 2 })),
+        ("meta: cancel", Change::Cancel(1)),
+        ("meta: put plugin", Change::PutPlugin(put_plugin)),
+        ("meta: have plugin", Change::HavePlugin(have)),
+        ("meta: drop plugin", Change::DropPlugin(bytes())),
+    ]
+}
+
+fn orders() -> [(&'static str, Kind); 9] {
+    let (group, bytes, text) = (1, || Bytes::from_static(&[9]), || "a".to_owned());
+    let queries = vec![peer::SlotQuery { slot: 2, request: bytes() }];
+    let query = peer::QueryOrder { group, queries, stale: true, timeout_ms: 3 };
+    let switch =
+        peer::TrySwitchOrder { group, plugin: bytes(), fuel: 2, memory_bytes: 3, force: true };
+    [
+        ("order: report", Kind::Report(peer::ReportOrder {})),
+        ("order: move", Kind::Move(peer::MoveOrder { group, from: text(), to: "b".into() })),
+        ("order: found", Kind::Found(peer::FoundOrder { record: bytes(), folder: 2 })),
+        ("order: query", Kind::Query(query)),
+        ("order: flush", Kind::Flush(peer::FlushOrder {})),
+        ("order: transfer", Kind::Transfer(peer::TransferOrder { group, to: text() })),
+        ("order: look", Kind::Look(peer::LookOrder { group, anywhere: true })),
+        ("order: try switch", Kind::TrySwitch(switch)),
+        ("order: fence", Kind::Fence(peer::FenceOrder { group, replica: 2, reason: text() })),
+    ]
+}
+
+fn order_response() -> peer::OrderResponse {
+    let member = peer::MemberReport { replica: 1, node: 2, is_voter: true, is_caught_up: true };
+    let replica = peer::ReplicaReport {
+        record: vec![1].into(),
+        leads: true,
+        leader: 2,
+        applied_index: 3,
+        bytes: 4,
+        operations: 5,
+        halted: "a".into(),
+        members: vec![member],
+        checkpoints: vec![peer::Checkpoint { index: 1, state_hash: 2 }],
+        plugin_faults: 6,
+        commit_index: 7,
+        last_index: 8,
+        disputed: true,
+        time_ms: 9,
+    };
+    let report = peer::NodeReport {
+        version: "a".into(),
+        disk_usage_bytes: 1,
+        disk_free_bytes: 2,
+        disk_full: true,
+        replicas: vec![replica.clone()],
+        folder: 3,
+        disk_room_bytes: 4,
+        snapshot_bytes_received: 5,
+    };
+    let failure = peer::CommandFailure { kind: 1, code: 2, message: "a".into() };
+    let outcome = |outcome| Some(CommandOutcome { outcome: Some(outcome) });
+    let trial =
+        peer::SwitchTrial { refusal: "a".into(), slots: 1, rows: 2, bytes: 3, fuel: 4, micros: 5 };
+    peer::OrderResponse {
+        error: Some(peer::ForwardError { kind: 1, message: "a".into(), node: 2 }),
+        report: Some(report),
+        outcome: outcome(Outcome::Failed(failure)),
+        r#move: Some(peer::MoveAnswer { done: true, message: "a".into() }),
+        answers: vec![peer::QueryAnswer { outcome: outcome(Outcome::Applied(vec![1].into())) }],
+        replica: Some(replica),
+        trial: Some(trial),
+    }
 }
 
 fn meta() -> MetaState {
     let node = NodeEntry { address: "host:1".to_owned(), folder: 2, draining: true, fresh_from: 3 };
-    let description = PluginDescription {
-        plugin: Bytes::from_static(&[9; 32]),
-        name: "kv".to_owned(),
-        version: "1.0.0".to_owned(),
-        ..PluginDescription::default()
-    };
-    let plugin = PluginEntry::held_by(description, [("node1".to_owned(), 4)].into());
-    let operation = Operation { id: 1, task: task(), group: 7, child: 8, ..Operation::default() };
+    let plugin = PluginEntry::held_by(description(), [("node1".to_owned(), 4)].into());
     MetaState {
         version: 5,
         slots: 64,
@@ -137,7 +250,7 @@ fn meta() -> MetaState {
         unborn: [GroupId(8)].into(),
         last_index: 10,
         last_epoch: 11,
-        operations: [(1, operation)].into(),
+        operations: [(1, operation())].into(),
         plugins: [(plugin.id(), plugin)].into(),
         split_off: [(GroupId(8), GroupId(7))].into(),
     }
@@ -175,19 +288,18 @@ fn what_is_stored_stays_as_it_is() {
         state: vec![8],
         meta: Some(vec![9]),
     };
-    let begin = Begin { task: task(), request_id: 6, reason: "user".to_owned() };
     let mut samples = Samples::from([
         ("record", record().encode()),
         ("apply state", state.encode().to_vec()),
         ("snapshot", snapshot.encode_to_vec()),
         ("meta", meta().encode()),
-        ("meta: begin", Change::Begin(begin).to_bytes().to_vec()),
         ("entry: commands", entry(EntryKind::Commands).encode_entry()),
         ("entry: structural", entry(EntryKind::Structural).encode_entry()),
         ("entry: membership", entry(EntryKind::Membership).encode_entry()),
     ]);
     samples.extend(changes().map(|(name, change)| (name, change.encode().to_vec())));
-    check("stored", STORED_FORMAT, &samples);
+    samples.extend(meta_commands().map(|(name, change)| (name, change.to_bytes().to_vec())));
+    check_stored("stored", &samples);
     // And it is read as it was meant.
     assert_eq!(ShardRecord::decode(&samples["record"]), Ok(record()));
     assert_eq!(ApplyState::decode(&samples["apply state"]), Some(state));
@@ -230,7 +342,11 @@ fn what_nodes_say_to_each_other_stays_as_it_is() {
     let change = ChangeOrder { group: 1, epoch: 2, change: vec![3].into() };
     let order = Order { kind: Some(Kind::Change(change)) };
     let order = OrderRequest { hello: Some(hello), order: Some(order) };
-    let samples =
-        [("frame", frame.encode_to_vec()), ("order: change", order.encode_to_vec())].into();
-    check("sent", PROTOCOL, &samples);
+    let mut samples = Samples::from([
+        ("frame", frame.encode_to_vec()),
+        ("order: change", order.encode_to_vec()),
+        ("order's response", order_response().encode_to_vec()),
+    ]);
+    samples.extend(orders().map(|(name, kind)| (name, Order { kind: Some(kind) }.encode_to_vec())));
+    check_sent("sent", &samples);
 }

@@ -202,8 +202,6 @@ impl Runner for Cluster {
 fn the_cluster_knows_of_itself_what_the_scripts_say() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("meta");
     for file in fs::read_dir(folder).unwrap() {
-        let path = file.unwrap().path();
-        println!("{}", path.display());
-        goldenscript::run(&mut Cluster::new(), path).unwrap();
+        raft_kv_golden::check_script(&mut Cluster::new(), &file.unwrap().path());
     }
 }

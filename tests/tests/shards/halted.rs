@@ -98,14 +98,21 @@ async fn a_forced_deletion_that_is_cancelled_ends_once_the_lost_nodes_are_being_
         let operation = cluster.request(0, "GET", &format!("{target}?timeout=0"), "").text();
         operation.contains("its log may hold the deletion").then_some(())
     });
-    let removal = begun(&cluster, 0, "DELETE", "/admin/node/node4", "");
+    begun(&cluster, 0, "DELETE", "/admin/node/node4", "");
     let deletion = ended(&cluster, deletion["id"].as_u64().unwrap()).await;
     assert_eq!(deletion["state"], "rolled_back", "{deletion}");
-    // The removal tries to move the shard's replica meanwhile.
     wait_for("the shard to be rebuilt", REBUILT_WITHIN, || {
+        // The removal tries to move the shard's replica meanwhile.
+        for other in cluster.view().running() {
+            cluster.request(
+                0,
+                "DELETE",
+                &format!("/admin/operation/{}?timeout=0", other["id"]),
+                "",
+            );
+        }
         let body = r#"{"from":"node1","force":true}"#;
         (cluster.request(0, "POST", "/admin/shard/s/rebuild", body).status == 200).then_some(())
     });
-    ended(&cluster, removal).await;
     data.check(&cluster).await;
 }

@@ -293,3 +293,23 @@ pub(super) fn decode_outcome(stored: &[u8]) -> Result<CommandOutcome, StorageErr
     let answered = Answered::decode(stored);
     answered.map(|answered| answered.outcome()).map_err(|e| StorageError::Session(e.to_string()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_a_row_stay_as_they_are() {
+        let answered = Answered {
+            sequence: 1,
+            not_after_ms: 2,
+            response: vec![3].into(),
+            failure: Some(Failure { kind: 4, code: 5, message: "a".into() }),
+            fingerprint: 6,
+            kept: Kept::Apart as i32,
+            pending: 0,
+        };
+        let row = Row { acked_below: 7, expires_ms: 8, answered: vec![answered], first_end_ms: 9 };
+        raft_kv_golden::check_stored("sessions", &[("row", row.encode_to_vec())].into());
+    }
+}

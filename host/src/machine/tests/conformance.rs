@@ -1,9 +1,21 @@
 //! The machine that serves does with shards what the scripts in `tests/golden/shards` say.
 
+use std::{collections::BTreeMap, fs, io, path::PathBuf};
+
 use raft_kv_golden::{Subject, run_all};
 use raft_kv_topology::Surroundings;
 
 use super::*;
+
+/// The files of a folder at one moment, although a compaction may be running.
+fn image_of(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let read = || -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
+        let paths = fs::read_dir(folder)?.map(|file| file.unwrap().path());
+        paths.map(|path| Ok((path.clone(), fs::read(path)?))).collect()
+    };
+    let steady = |_| read().ok().filter(|image| read().is_ok_and(|again| again == *image));
+    (0..10_000).find_map(steady).expect("compactions end")
+}
 
 impl Subject for Fixture {
     fn new(record: ShardRecord) -> Self {
@@ -20,7 +32,13 @@ impl Subject for Fixture {
 
     fn crash(self) -> Self {
         let Fixture { machine, folder } = self;
+        // RocksDB flushes when it is closed: its files are put back as they were before.
+        let state = folder.path().join("state");
+        let image = image_of(&state);
         drop(machine);
+        fs::remove_dir_all(&state).unwrap();
+        fs::create_dir(&state).unwrap();
+        image.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
         let (machine, _) = open(folder.path());
         Fixture { machine, folder }
     }

@@ -92,4 +92,11 @@ mod tests {
         backwards.last.index = Index(3);
         decode(&encode(&backwards)).unwrap_err();
     }
+
+    #[test]
+    fn the_bytes_of_a_record_stay_as_they_are() {
+        let samples =
+            [("key", RECORD_KEY.to_vec()), ("record", encode(&state(Some(ReplicaId(2)))))];
+        raft_kv_golden::check_stored("raft_log", &samples.into());
+    }
 }
