@@ -75,8 +75,8 @@ bench: ## Run the benchmarks; the table of what plugins cost goes into the READM
 compare: ## Measure a cluster of three nodes beside one of etcd, or with BASE=COMMIT beside that commit's build
 ifdef BASE
 	@scripts/install-deps.sh build
-	scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))'
 	$(CARGO) build $(RELEASE) --bins
+	scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))'
 	scripts/compare-base.sh '$(TARGET_DIR)/release' '$(TARGET_DIR)/base/bin'
 else
 	@scripts/install-deps.sh compare

@@ -3,8 +3,9 @@
 #
 # Usage: scripts/build-base.sh COMMIT TARGET_DIR
 #
-# The commit is checked out to TARGET_DIR/base/source, its programs go to TARGET_DIR/base/bin. It is built in the
-# same target folder as today's code, so that RocksDB and the other dependencies are not compiled again.
+# The commit is checked out to TARGET_DIR/base/source, its programs go to TARGET_DIR/base/bin. It is built in a
+# copy of the target folder: RocksDB and the other dependencies are not compiled again, and cargo can not take
+# one commit's crates for the other's, as it would in the same folder.
 set -eu
 
 cd "$(dirname "$0")/.."
@@ -16,9 +17,16 @@ source=$2/base/source
 programs=$2/base/bin
 if [ "$(cat "$programs/COMMIT" 2>/dev/null)" = "$commit" ]; then exit 0; fi
 
-rm -rf -- "$source" "$programs"
-mkdir -p "$source" "$programs"
-git archive "$commit" | tar -x -C "$source"
-(cd "$source" && "${CARGO:-cargo}" build --release --workspace --exclude raft-lite-sim --bins --locked --target-dir "$2")
-cp -- "$2/release/raft-kv" "$2/release/raft-kv-benchmark" "$programs/"
+target=$2/base/target
+rm -rf -- "$2/base"
+mkdir -p "$source" "$programs" "$target/release"
+for part in .fingerprint build deps; do
+    [ ! -d "$2/release/$part" ] || cp -a --reflink=auto -- "$2/release/$part" "$target/release/"
+done
+# Cargo goes by the files' times: they have to be newer than what was built.
+git archive "$commit" | tar -x -m -C "$source"
+(cd "$source" && "${CARGO:-cargo}" build --release --workspace --exclude raft-lite-sim --locked \
+    --bin raft-kv --bin raft-kv-benchmark --target-dir "$target")
+cp -- "$target/release/raft-kv" "$target/release/raft-kv-benchmark" "$programs/"
+rm -rf -- "$target"
 echo "$commit" >"$programs/COMMIT"

@@ -23,7 +23,8 @@ seed=${3:-$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')}
 case $seed in *[!0-9]*) usage ;; esac
 
 table=docs/soak.md
-commit=$(git describe --always --dirty)
+commit=$(git rev-parse --short HEAD)
+git diff --quiet HEAD -- . ":!$table" || commit=$commit-dirty
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 result=passed
@@ -37,21 +38,15 @@ case $name in
         ;;
     sim)
         cargo build --release --workspace --bin raft-lite-sim --locked
-        batch=200
-        from=$seed
-        end=$(($(date +%s) + seconds))
-        while [ "$(date +%s)" -lt "$end" ]; do
-            "${CARGO_TARGET_DIR:-target}/release/raft-lite-sim" --seeds "$batch" --from "$from" \
-                >"$log" 2>&1 || { result="failed between seeds $from and $((from + batch))"; break; }
-            from=$((from + batch))
-        done
-        [ "$result" != passed ] || result="passed, $((from - seed)) seeds"
+        "${CARGO_TARGET_DIR:-target}/release/raft-lite-sim" --seconds "$seconds" --from "$seed" \
+            >"$log" 2>&1 || result=failed
         ;;
     *) usage ;;
 esac
 
-echo "| $(date -u +%F) | $commit | $name | $seed | $seconds | $result |" >>"$table"
+counts=$(sed -n 's/^in all//p' "$log")
+echo "| $(date -u +%F) | $commit | $name | $seed | $seconds | $result$counts |" >>"$table"
 tail -n 1 "$table"
 case $result in
-    failed*) tail -n 100 "$log"; exit 1 ;;
+    failed) trap - EXIT; tail -n 100 "$log"; echo "soak: all of the output is in $log"; exit 1 ;;
 esac

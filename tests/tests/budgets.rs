@@ -54,6 +54,12 @@ fn terms(node: &Node) -> Option<BTreeMap<String, u64>> {
     Some(terms.map(|(shard, term)| (shard.to_owned(), term.parse().unwrap())).collect())
 }
 
+fn cached_bytes(node: &Node) -> u64 {
+    let metrics = node.http().get("/metrics").unwrap().text();
+    let bytes = metrics.lines().find_map(|line| line.strip_prefix("raftkv_raft_cached_bytes "));
+    bytes.unwrap().parse().unwrap()
+}
+
 async fn settled_terms(cluster: &Cluster) -> [BTreeMap<String, u64>; 2] {
     eventually("a leader for every shard", LED_WITHIN, async || {
         Some([terms(cluster.node(0))?, terms(cluster.node(1))?])
@@ -86,13 +92,14 @@ async fn a_node_that_stays_down_costs_the_others_no_more_than_their_bounds() {
         }
     });
     let writing = puts.buffer_unordered(CALLERS).for_each(|()| async {});
-    let (mut most_log, mut most_memory) = (0, 0);
+    let (mut most_log, mut most_memory, mut most_cached) = (0, 0, 0);
     let watching = async {
         while done.load(Relaxed) < written {
             for place in [0, 1] {
                 let node = cluster.node(place);
                 most_log = most_log.max(bytes_below(&node.data_dir().join("raft")));
                 most_memory = most_memory.max(node.resident_bytes());
+                most_cached = most_cached.max(cached_bytes(node));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -104,6 +111,7 @@ async fn a_node_that_stays_down_costs_the_others_no_more_than_their_bounds() {
     assert_eq!(settled_terms(&cluster).await, before, "a shard has changed its leader");
     let meanwhile = written as f64 * GIVEN_BACK_WITHIN.div_duration_f64(took);
     assert!(most_log <= log + meanwhile as u64, "{} MiB", most_log / MIB);
+    assert!(most_cached <= 2 * cache, "{} MiB of entries in memory", most_cached / MIB);
     assert!(most_memory <= BASE_BYTES + 2 * cache, "{} MiB", most_memory / MIB);
     eventually("the logs to be within their bound", SETTLED_WITHIN, async || {
         let logs = [0, 1].map(|place| bytes_below(&cluster.node(place).data_dir().join("raft")));

@@ -301,6 +301,8 @@ async fn nothing_acknowledged_is_lost_while_the_disks_of_a_majority_are_whole() 
     load.check(&cluster.client().await).await;
     cluster.assert_every_slot_is_owned_once().await;
     cluster.assert_replicas_identical().await;
-    println!("{:?}", disasters.counts);
-    println!("{:?}", load.tally());
+    let counts: Vec<String> =
+        disasters.counts.iter().map(|(what, count)| format!("{count} × {what}")).collect();
+    let (nodes, writes) = (cluster.size(), load.tally().acknowledged);
+    println!("in all: {nodes} nodes, {writes} writes acknowledged; {}", counts.join(", "));
 }

@@ -109,7 +109,7 @@ pub(crate) fn run() -> ExitCode {
     let sum = *sum.lock().expect("nobody panics with it");
     let rate = sum.seeds as f64 / seconds;
     println!("seeds from {from} on for {seconds:.1} s, {rate:.0} a second");
-    println!("{sum}");
+    println!("in all: {sum}");
     let Options { nodes, groups, steps } = arguments.options;
     for seed in &failed {
         println!(
