@@ -155,7 +155,9 @@ impl Service {
             }
             let requests = wave.iter().map(|operation| self.request_of(operation)).collect();
             let mut replies = self.run_checked(requests, options).await;
-            for reply in &mut replies {
+            // A write has taken effect by now, and its reply is short.
+            let reads = wave.iter().zip(&mut replies).filter(|(operation, _)| operation.is_read());
+            for (_, reply) in reads {
                 let bytes = reply.as_ref().map_or(0, Bytes::len);
                 match left.checked_sub(bytes) {
                     Some(rest) => left = rest,

@@ -210,3 +210,16 @@ async fn a_scan_passes_what_is_over_however_much_there_is() {
         assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_is_answered_behind_reads_that_fill_the_answer_to_a_batch() {
+    let node = Node::start();
+    // With their versions, eight of these are exactly as long as an answer may be.
+    node.client().await.put("large", vec![1; LARGE - 8]).await.unwrap();
+    let increment = v1::IncrementRequest { key: "n".into(), delta: 1, once: None };
+    let mut operations = vec![get("large"); 8];
+    operations.push(v1::Operation { operation: Some(Wire::Increment(increment)) });
+    let answer = grpc::kv(node.channel().await).batch(BatchRequest { operations }).await;
+    let last = answer.unwrap().into_inner().results.pop().unwrap().result;
+    assert!(matches!(last, Some(Outcome::Increment(_))), "{last:?}");
+}
