@@ -20,6 +20,11 @@ use crate::bounds::Bound;
 
 /// Shorter answers are not counted: requests under way are bounded otherwise.
 const COUNTED_BYTES: usize = 4 << 10;
+/// This far beyond the limit, commands are refused even if their answers are usually short.
+const CLOSED_BEYOND_BYTES: usize = 128 << 20;
+/// This far beyond the limit, long answers of applied commands are dropped. The distance between the
+/// two is for commands that are in a log already.
+const CEILING_BEYOND_BYTES: usize = 384 << 20;
 
 /// The answers that a node holds.
 #[derive(Clone)]
@@ -57,6 +62,25 @@ impl Answers {
     /// Whether there is no room for an answer of so many bytes.
     pub(super) fn lack_room(&self, bytes: usize) -> bool {
         bytes >= COUNTED_BYTES && self.bytes() >= self.0.limit
+    }
+
+    /// Whether a command may be proposed whose answer can have any length and usually has this one.
+    pub(super) fn admit(&self, usual_bytes: usize) -> bool {
+        !self.lack_room(usual_bytes) && self.excess_bytes() < CLOSED_BEYOND_BYTES
+    }
+
+    /// Whether an answer of this length has to be dropped, though its command was applied.
+    pub(super) fn overflow(&self, bytes: usize) -> bool {
+        bytes >= COUNTED_BYTES && self.excess_bytes() >= CEILING_BEYOND_BYTES
+    }
+
+    fn excess_bytes(&self) -> usize {
+        self.bytes().saturating_sub(self.0.limit)
+    }
+
+    /// Reserves room for answers that are not made yet, unless they are short.
+    pub(super) fn reserve(&self, bytes: usize) -> Option<Share> {
+        (bytes >= COUNTED_BYTES).then(|| self.share(bytes))
     }
 
     /// Whether they take up half of the room or more.
@@ -151,5 +175,20 @@ mod tests {
         let short = Bytes::from_static(b"short");
         assert_eq!(answers.hold(short.clone()).as_ptr(), short.as_ptr());
         assert_eq!(answers.bytes(), 0);
+    }
+
+    #[test]
+    fn commands_are_refused_long_before_their_answers_are_dropped() {
+        let long = 1 << 20;
+        let answers = Answers::new(long);
+        let state = || (answers.admit(long), answers.admit(8), answers.overflow(long));
+        assert_eq!(state(), (true, true, false));
+        let _reserved = answers.reserve(long);
+        assert_eq!(state(), (false, true, false));
+        let mut excess = answers.share(CLOSED_BEYOND_BYTES);
+        assert_eq!(state(), (false, false, false));
+        excess.set(CEILING_BEYOND_BYTES);
+        assert_eq!(state(), (false, false, true));
+        assert!(!answers.overflow(8));
     }
 }

@@ -60,7 +60,8 @@ impl<'a> Asked<'a> {
             let answer_bytes = expected_bytes(*operation, usual_bytes);
             asked += command.size();
             let fits = asked <= PROPOSAL_BYTES && answered + answer_bytes <= MAX_OUTPUT_BYTES;
-            if answers.lack_room(answer_bytes) || (count > 0 && !fits) {
+            let is_refused = is_open_ended(*operation) && !answers.admit(usual_bytes);
+            if is_refused || (count > 0 && !fits) {
                 break;
             }
             answered += answer_bytes;
@@ -180,6 +181,7 @@ impl Service {
         output_bytes: usize,
         options: CallOptions,
     ) -> Answered {
+        let _reserved = self.answers.reserve(output_bytes);
         let makes_room = operations.iter().all(removes);
         let (group, until) = (route.group, self.deadline(options));
         let forward = Forward { group, commands, makes_room, output_bytes, until };
@@ -296,7 +298,7 @@ impl Service {
     /// What a command's outcome says to whoever asked.
     fn reply(&self, outcome: CommandOutcome, route: &ShardRoute) -> Reply {
         match outcome {
-            CommandOutcome::Applied(response) if self.answers.lack_room(response.len()) => {
+            CommandOutcome::Applied(response) if self.answers.overflow(response.len()) => {
                 Bound::AnswerBytes.reached();
                 let reason = "its answer found no room (answer-bytes)".to_owned();
                 Err(ServiceError::OutcomeUnknown { reason })

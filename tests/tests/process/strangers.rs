@@ -2,7 +2,9 @@
 
 use std::{io::Write, net::TcpStream, time::Duration};
 
-use raft_kv_proto::v1::{GetRequest, PipelineRequest, pipeline_request::Request};
+use raft_kv_proto::v1::{
+    self, GetRequest, PipelineRequest, operation::Operation, pipeline_request::Request,
+};
 use raft_kv_tests::{Node, NodeOptions, grpc, http, wait_for};
 use tokio::{
     sync::mpsc,
@@ -205,4 +207,31 @@ fn a_limit_of_open_files_that_is_too_low_is_refused_with_the_number_needed() {
     assert_eq!(node.wait_until_ended(SOON).code(), Some(3));
     let said = node.stderr();
     assert!(said.contains("the limit of open files is 100, and a node needs 256"), "{said}");
+}
+
+/// Starts a node whose room for answers is taken up for as long as the stream is not read.
+async fn node_without_room() -> (Node, tonic::Streaming<v1::PipelineResponse>) {
+    let settings = "[server]\nsilence-ms = 300000\n[limits]\nanswer-bytes = 4194304\n";
+    let node = NodeOptions::new().config(settings).start();
+    assert_eq!(put(&node).status, 200);
+    let mut machine = grpc::state_machine(node.channel().await);
+    let unread = machine.pipeline(tokio_stream::iter([get(0, "whole")])).await.unwrap();
+    wait_for("the answer to wait", SOON, || {
+        (metric(&node, "raftkv_answer_bytes ") >= 8e6).then_some(())
+    });
+    (node, unread.into_inner())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_applied_command_is_answered_while_others_take_up_the_room_for_answers() {
+    let (node, _unread) = node_without_room().await;
+    node.client().await.put("k", vec![7; 100_000]).await.unwrap();
+    let read = Operation::Get(GetRequest { key: "k".into(), consistency: 0 });
+    let delete = Operation::Delete(v1::DeleteRequest { key: "k".into(), ..Default::default() });
+    let operations = [read, delete].map(|one| v1::Operation { operation: Some(one) }).to_vec();
+    let take = v1::AtomicRequest { operations, ..Default::default() };
+    let mut kv = grpc::kv(node.channel().await);
+    assert!(kv.atomic(take.clone()).await.unwrap().into_inner().held);
+    // The shard's answers are known to be long now.
+    assert_eq!(kv.atomic(take).await.unwrap_err().code(), tonic::Code::ResourceExhausted);
 }
