@@ -42,7 +42,7 @@ const HEALTH_NAMES: [&str; 3] = ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine"];
 
 /// All services, with reflection and health.
 pub(super) fn router(doors: Doors, health: HealthServer<impl Health>) -> io::Result<Router> {
-    let Doors { service, network, introduction, .. } = doors;
+    let Doors { service, network, introduction, limits } = doors;
     // What exceeds the service's own limits is refused by it, with a detail; the
     // decoder's limit only bounds memory and must lie above.
     let limit = service.limits().message_bytes();
@@ -53,8 +53,10 @@ pub(super) fn router(doors: Doors, health: HealthServer<impl Health>) -> io::Res
         .build_v1()
         .map_err(io::Error::other)?;
     let kv = KvServer::new(kv::KvApi { service: Arc::clone(&service) });
-    let state_machine =
-        StateMachineServer::new(state_machine::StateMachineApi { service: Arc::clone(&service) });
+    let state_machine = StateMachineServer::new(state_machine::StateMachineApi {
+        service: Arc::clone(&service),
+        silence: limits.silence,
+    });
     let admin = AdminServer::new(admin::AdminApi { service: Arc::clone(&service) });
     let raft = raft::RaftApi { network: Some(network), service: Some(service), introduction };
     let raft = raft_server(raft);

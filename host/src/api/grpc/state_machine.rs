@@ -1,18 +1,19 @@
 //! `raftkv.v1.StateMachine`.
 
 use std::{
+    collections::VecDeque,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use futures::{
-    FutureExt, Stream, StreamExt, future::BoxFuture, stream::BoxStream, stream::FuturesUnordered,
+    FutureExt, StreamExt, future::BoxFuture, stream::BoxStream, stream::FuturesUnordered,
 };
 use raft_kv_proto::v1::{
     self, pipeline_request::Request as ProtoRequest, pipeline_response::Result as ProtoResult,
     state_machine_server::StateMachine,
 };
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -36,9 +37,13 @@ const ANSWERS_WAITING: usize = 1024;
 
 pub(super) struct StateMachineApi {
     pub(super) service: Arc<Service>,
+    /// A pipeline is ended when its client takes no answer for this long.
+    pub(super) silence: Duration,
 }
 
 type Answers = Vec<v1::PipelineResponse>;
+type AnswerSender = mpsc::Sender<Result<v1::PipelineResponse, Status>>;
+type UnderWay = FuturesUnordered<BoxFuture<'static, Answers>>;
 
 #[tonic::async_trait]
 impl StateMachine for StateMachineApi {
@@ -71,8 +76,11 @@ impl StateMachine for StateMachineApi {
         request: Request<Streaming<v1::PipelineRequest>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
         let (answers, receiver) = mpsc::channel(ANSWERS_WAITING);
-        let pipeline =
-            Pipeline { service: Arc::clone(&self.service), options: options(request.metadata()) };
+        let pipeline = Pipeline {
+            service: Arc::clone(&self.service),
+            options: options(request.metadata()),
+            silence: self.silence,
+        };
         tokio::spawn(run_pipeline(pipeline, request.into_inner(), answers));
         Ok(Response::new(ReceiverStream::new(receiver).boxed()))
     }
@@ -110,17 +118,39 @@ fn shard_route(route: LeaderRoute) -> v1::ShardRoute {
 struct Pipeline {
     service: Arc<Service>,
     options: CallOptions,
+    silence: Duration,
+}
+
+/// Serves a pipeline until it ends or its client leaves.
+async fn run_pipeline(
+    pipeline: Pipeline,
+    requests: Streaming<v1::PipelineRequest>,
+    answers: AnswerSender,
+) {
+    // A failure needs a place in the queue even if the client does not read.
+    let Ok(last) = answers.reserve().await else { return };
+    let ended = tokio::select! {
+        biased;
+        ended = answer_requests(&pipeline, requests, &answers) => ended,
+        () = answers.closed() => return,
+    };
+    if let Err(mut status) = ended {
+        if status.code() == Code::OutOfRange {
+            status = oversized_message(pipeline.service.limits().message_bytes());
+        }
+        last.send(Err(status));
+    }
 }
 
 /// Takes what has arrived, starts it in the order it came, and answers as it
 /// ends. A client that does not read its answers is not read from either.
-async fn run_pipeline(
-    pipeline: Pipeline,
-    requests: impl Stream<Item = Result<v1::PipelineRequest, Status>> + Unpin,
-    answers: mpsc::Sender<Result<v1::PipelineResponse, Status>>,
-) {
+async fn answer_requests(
+    pipeline: &Pipeline,
+    requests: Streaming<v1::PipelineRequest>,
+    answers: &AnswerSender,
+) -> Result<(), Status> {
     let mut chunks = requests.ready_chunks(CHUNK_REQUESTS).fuse();
-    let mut under_way: FuturesUnordered<BoxFuture<'static, Answers>> = FuturesUnordered::new();
+    let mut under_way = UnderWay::new();
     let mut failure = None;
     let stopped = pipeline.service.stopped();
     tokio::pin!(stopped);
@@ -132,29 +162,19 @@ async fn run_pipeline(
                 let Some(chunk) = chunk else { break };
                 let (chunk, error) = until_error(chunk);
                 failure = error;
-                start_chunk(&pipeline, chunk, &mut under_way)
+                start_chunk(pipeline, chunk, &mut under_way)
             }
             Some(done) = under_way.next() => done,
         };
-        if send_all(&answers, done).await.is_err() {
-            return;
-        }
+        send_all(answers, done, &mut under_way, pipeline.silence).await?;
         if failure.is_some() {
             break;
         }
     }
     while let Some(done) = under_way.next().await {
-        if send_all(&answers, done).await.is_err() {
-            return;
-        }
+        send_all(answers, done, &mut under_way, pipeline.silence).await?;
     }
-    if let Some(mut status) = failure {
-        if status.code() == Code::OutOfRange {
-            status = oversized_message(pipeline.service.limits().message_bytes());
-        }
-        // The client may be gone.
-        let _ = answers.send(Err(status)).await;
-    }
+    failure.map_or(Ok(()), Err)
 }
 
 /// The requests before the first failure of the stream, and that failure.
@@ -171,12 +191,33 @@ fn until_error(
     (requests, None)
 }
 
+/// Sends answers. Requests under way go on while the client does not read, since they hold room that
+/// other clients need; their answers are sent as well.
 async fn send_all(
-    answers: &mpsc::Sender<Result<v1::PipelineResponse, Status>>,
+    answers: &AnswerSender,
     done: Answers,
-) -> Result<(), mpsc::error::SendError<Result<v1::PipelineResponse, Status>>> {
-    for answer in done {
-        answers.send(Ok(answer)).await?;
+    under_way: &mut UnderWay,
+    silence: Duration,
+) -> Result<(), Status> {
+    let mut waiting = VecDeque::from(done);
+    while let Some(answer) = waiting.pop_front() {
+        if answers.capacity() == 0 {
+            let room = async {
+                loop {
+                    tokio::select! {
+                        // The place stays free: there is no other sender.
+                        _ = answers.reserve() => break,
+                        Some(done) = under_way.next() => waiting.extend(done),
+                    }
+                }
+            };
+            if timeout(silence, room).await.is_err() {
+                return Err(Status::deadline_exceeded("the client takes no answers (silence-ms)"));
+            }
+        }
+        if answers.send(Ok(answer)).await.is_err() {
+            return Err(Status::cancelled("the client has left"));
+        }
     }
     Ok(())
 }
@@ -186,7 +227,7 @@ async fn send_all(
 fn start_chunk(
     pipeline: &Pipeline,
     chunk: Vec<v1::PipelineRequest>,
-    under_way: &mut FuturesUnordered<BoxFuture<'static, Answers>>,
+    under_way: &mut UnderWay,
 ) -> Answers {
     let service = &pipeline.service;
     let longest = chunk.iter().map(|request| request.timeout_ms).max().unwrap_or_default();
@@ -309,4 +350,20 @@ fn answer(
 
 fn failed(tag: u64, error: ServiceError) -> v1::PipelineResponse {
     v1::PipelineResponse { tag, result: Some(ProtoResult::Error(operation_error(error))) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn requests_end_while_their_client_does_not_read_and_then_the_stream_does() {
+        let (answers, _unread) = mpsc::channel(1);
+        let done = vec![v1::PipelineResponse::default(); 2];
+        let mut under_way = UnderWay::new();
+        under_way.push(std::future::ready(done.clone()).boxed());
+        let sent = send_all(&answers, done, &mut under_way, Duration::from_millis(50)).await;
+        assert_eq!(sent.unwrap_err().code(), Code::DeadlineExceeded);
+        assert!(under_way.is_empty());
+    }
 }
