@@ -15,6 +15,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out, descriptors.encode_to_vec())?;
     tonic_prost_build::configure()
         .bytes(".")
+        .codec_path("crate::codec::BoundedCodec")
         .extern_path(".raftkv.peer", "::raft_kv_formats::peer")
         .compile_fds(descriptors)?;
     Ok(())

@@ -3,6 +3,7 @@
 //! tell each other, and the slots, come from `raft-kv-formats`.
 
 mod cluster;
+mod codec;
 mod detail;
 
 /// Generated from `proto/raftkv/v1/*.proto`; see there for what each means.
@@ -18,6 +19,7 @@ pub mod v1 {
 }
 
 pub use cluster::{CLUSTER_METADATA, ClusterId};
+pub use codec::MAX_MESSAGE_ITEMS;
 pub use detail::{detail_of, status_with_detail};
 pub use raft_kv_formats::{routing_key, slot_of};
 

@@ -39,6 +39,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("key-bytes", bytes(limits.key_bytes as u64)),
         ("value-bytes", bytes(limits.value_bytes as u64)),
         ("batch-operations", count(limits.batch_operations as u64)),
+        ("message-items", count(raft_kv_proto::MAX_MESSAGE_ITEMS as u64)),
         ("request-bytes", bytes(limits.request_bytes as u64)),
         ("request-timeout-ms", count(limits.timeout.as_millis() as u64)),
         ("answer-bytes", bytes(limits.answer_bytes as u64)),

@@ -223,3 +223,22 @@ async fn a_write_is_answered_behind_reads_that_fill_the_answer_to_a_batch() {
     let last = answer.unwrap().into_inner().results.pop().unwrap().result;
     assert!(matches!(last, Some(Outcome::Increment(_))), "{last:?}");
 }
+
+#[test]
+fn long_lists_are_refused_before_they_are_decoded() {
+    let node = shared_node();
+    let items = b"\x0a\0".repeat(1 << 20);
+    let message = [&[0_u8, 0, 0x20, 0, 0][..], &items[..]].concat();
+    let headers = [("content-type", "application/grpc")];
+    for method in ["Kv/Batch", "Kv/Atomic", "Admin/MergeShards"] {
+        let target = format!("/raftkv.v1.{method}");
+        let answer = node.http().request_with_headers("POST", &target, &headers, &message).unwrap();
+        assert!(answer.header("grpc-message").unwrap().contains("message-items"), "{answer:?}");
+    }
+    let post = |body: String| node.http().request("POST", "/kv-atomic", body.as_bytes()).unwrap();
+    let items = "{},".repeat(1 << 20);
+    let answer = post(format!(r#"{{"operations": [], "compares": [{items}{{}}]}}"#));
+    assert!(answer.text().contains("too many operations"), "{}", answer.text());
+    let put = json!({"put": {"key": "bounds/lists", "value": format!("\"{items}")}});
+    assert_eq!(post(json!({"operations": [put]}).to_string()).status, 200, "a string is one value");
+}

@@ -7,7 +7,8 @@ use std::{
 };
 
 use futures::{
-    FutureExt, StreamExt, future::BoxFuture, stream::BoxStream, stream::FuturesUnordered,
+    FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream::BoxStream,
+    stream::FuturesUnordered,
 };
 use raft_kv_proto::v1::{
     self, pipeline_request::Request as ProtoRequest, pipeline_response::Result as ProtoResult,
@@ -121,6 +122,21 @@ struct Pipeline {
     silence: Duration,
 }
 
+/// A request of a pipeline, as the service takes it.
+struct Parsed {
+    tag: u64,
+    timeout_ms: u32,
+    kind: Kind,
+    request: Result<service::Request, ServiceError>,
+}
+
+impl Parsed {
+    fn new(service: &Service, message: v1::PipelineRequest) -> Self {
+        let (kind, request) = parse(service, message.request);
+        Parsed { tag: message.tag, timeout_ms: message.timeout_ms, kind, request }
+    }
+}
+
 /// Serves a pipeline until it ends or its client leaves.
 async fn run_pipeline(
     pipeline: Pipeline,
@@ -149,6 +165,9 @@ async fn answer_requests(
     requests: Streaming<v1::PipelineRequest>,
     answers: &AnswerSender,
 ) -> Result<(), Status> {
+    // One by one: a decoded message can take far more memory than its command.
+    let service = Arc::clone(&pipeline.service);
+    let requests = requests.map_ok(move |message| Parsed::new(&service, message));
     let mut chunks = requests.ready_chunks(CHUNK_REQUESTS).fuse();
     let mut under_way = UnderWay::new();
     let mut failure = None;
@@ -178,9 +197,7 @@ async fn answer_requests(
 }
 
 /// The requests before the first failure of the stream, and that failure.
-fn until_error(
-    chunk: Vec<Result<v1::PipelineRequest, Status>>,
-) -> (Vec<v1::PipelineRequest>, Option<Status>) {
+fn until_error(chunk: Vec<Result<Parsed, Status>>) -> (Vec<Parsed>, Option<Status>) {
     let mut requests = Vec::with_capacity(chunk.len());
     for request in chunk {
         match request {
@@ -224,11 +241,7 @@ async fn send_all(
 
 /// Starts the requests of a chunk, those of each shard together. Returns the
 /// answers that are there at once; the rest is under way.
-fn start_chunk(
-    pipeline: &Pipeline,
-    chunk: Vec<v1::PipelineRequest>,
-    under_way: &mut UnderWay,
-) -> Answers {
+fn start_chunk(pipeline: &Pipeline, chunk: Vec<Parsed>, under_way: &mut UnderWay) -> Answers {
     let service = &pipeline.service;
     let longest = chunk.iter().map(|request| request.timeout_ms).max().unwrap_or_default();
     let is_limited = chunk.iter().all(|request| request.timeout_ms != 0);
@@ -236,8 +249,7 @@ fn start_chunk(
     let options = CallOptions { deadline, ..pipeline.options };
     let mut tags = Vec::with_capacity(chunk.len());
     let mut requests = Vec::with_capacity(chunk.len());
-    for v1::PipelineRequest { tag, request, .. } in chunk {
-        let (kind, request) = parse(service, request);
+    for Parsed { tag, kind, request, .. } in chunk {
         tags.push((tag, kind));
         requests.push(request);
     }

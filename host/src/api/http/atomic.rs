@@ -26,6 +26,9 @@ use crate::service::{
     OperationReply, PutTerms, Service, Versioned,
 };
 
+/// An operation or a condition has fewer JSON values than this.
+const VALUES_PER_OPERATION: usize = 8;
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Asked {
@@ -93,6 +96,12 @@ pub(super) async fn atomic(
     // Base64 takes a third more, escapes within JSON up to six times as much.
     let limit = 6 * (limits.key_bytes + limits.value_bytes);
     let body = body::read(body, "request", limit).await?;
+    let most = limits.batch_operations;
+    if count_values(&body) / VALUES_PER_OPERATION > most {
+        return Err(ApiError::bad_request(format!(
+            "the request has too many operations and conditions, the limit is {most} together"
+        )));
+    }
     let asked: Asked = serde_json::from_slice(&body)
         .map_err(|error| ApiError::bad_request(format!("the request makes no sense: {error}")))?;
     let compares = asked.compares.into_iter().enumerate();
@@ -115,6 +124,21 @@ pub(super) async fn atomic(
         }
     };
     Ok(Json(answer).into_response())
+}
+
+/// About how many values a JSON text has. Parsed, each takes many times its length.
+fn count_values(text: &[u8]) -> usize {
+    let (mut count, mut is_string, mut is_escaped) = (0, false, false);
+    for byte in text {
+        match *byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_string = !is_string,
+            b',' | b'[' | b'{' if !is_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 fn compare(asked: AskedCompare) -> Result<Compare, ApiError> {

@@ -1,0 +1,184 @@
+//! Prost's codec, with a bound on the lists of a request.
+//!
+//! An empty item of a list takes two bytes in a message and more than a hundred in memory. So the items
+//! of a long request are counted before it is decoded. A request that gets a repeated field needs an
+//! entry in `lists_of`.
+
+use std::any::TypeId;
+
+use bytes::Buf;
+use prost::{
+    Message,
+    encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field},
+};
+use tonic::{
+    Code, Status,
+    codec::{Codec, DecodeBuf, Decoder},
+};
+use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
+
+use crate::{
+    status_with_detail,
+    v1::{self, error_detail::Detail},
+};
+use Field::{List, Nested, Packed};
+
+/// Most items that the lists of one request may have together.
+pub const MAX_MESSAGE_ITEMS: usize = 500_000;
+
+/// A field that is counted, by its number.
+#[derive(Clone, Copy)]
+enum Field {
+    /// Strings, or messages without lists.
+    List(u32),
+    /// Numbers; each byte may be one.
+    Packed(u32),
+    /// One message or many, with these lists.
+    Nested(u32, &'static [Field]),
+}
+
+impl Field {
+    fn number(self) -> u32 {
+        let (List(number) | Packed(number) | Nested(number, _)) = self;
+        number
+    }
+}
+
+/// The field that an error names, and the lists of a request that has any.
+fn lists_of(message: TypeId) -> Option<(&'static str, &'static [Field])> {
+    const ATOMIC: &[Field] = &[List(1), List(2)];
+    const FRAME: &[Field] = &[List(2), Nested(3, &[List(3)]), Nested(4, &[List(2)])];
+    const ORDER: &[Field] = &[Nested(2, &[Nested(5, &[List(2)])])];
+    const MEET: &[Field] = &[Nested(3, &[List(1)])];
+    const PIPELINE: &[Field] = &[Nested(8, ATOMIC)];
+    const SLOTS: &[Field] = &[Packed(3)];
+    const FIRST: &[Field] = &[List(1)];
+    const SECOND: &[Field] = &[List(2)];
+    const THIRD: &[Field] = &[List(3)];
+    let requests = [
+        (TypeId::of::<v1::BatchRequest>(), "operations", FIRST),
+        (TypeId::of::<v1::AtomicRequest>(), "operations", ATOMIC),
+        (TypeId::of::<v1::PipelineRequest>(), "operations", PIPELINE),
+        (TypeId::of::<v1::CreateShardRequest>(), "nodes", SECOND),
+        (TypeId::of::<v1::SplitShardRequest>(), "new_shards", SECOND),
+        (TypeId::of::<v1::MergeShardsRequest>(), "sources", FIRST),
+        (TypeId::of::<v1::ActivatePluginRequest>(), "shards", THIRD),
+        (TypeId::of::<v1::RollBackPluginRequest>(), "shards", SECOND),
+        (TypeId::of::<v1::MeetRequest>(), "members", MEET),
+        (TypeId::of::<v1::OrderRequest>(), "queries", ORDER),
+        (TypeId::of::<v1::ScanShardRequest>(), "slots", SLOTS),
+        (TypeId::of::<v1::PeerFrame>(), "messages", FRAME),
+    ];
+    let (_, name, fields) = requests.into_iter().find(|request| request.0 == message)?;
+    Some((name, fields))
+}
+
+/// Counts items until they are too many. None if the message is malformed.
+fn count(mut message: &[u8], fields: &[Field]) -> Option<usize> {
+    let mut items = 0;
+    while !message.is_empty() && items <= MAX_MESSAGE_ITEMS {
+        let (number, wire_type) = decode_key(&mut message).ok()?;
+        let mut content: &[u8] = &[];
+        if wire_type == WireType::LengthDelimited {
+            let length = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
+            (content, message) = message.split_at_checked(length)?;
+        } else {
+            skip_field(wire_type, number, &mut message, DecodeContext::default()).ok()?;
+        }
+        items += match fields.iter().find(|field| field.number() == number) {
+            Some(List(_)) => 1,
+            Some(Packed(_)) => content.len().max(1),
+            Some(Nested(_, inner)) => 1 + count(content, inner)?,
+            None => 0,
+        };
+    }
+    Some(items)
+}
+
+/// Why a message of this type is not decoded, if it is not.
+fn refusal<U: 'static>(message: &[u8]) -> Option<Status> {
+    if message.len() <= MAX_MESSAGE_ITEMS {
+        return None;
+    }
+    let (field, lists) = lists_of(TypeId::of::<U>())?;
+    let Some(items) = count(message, lists) else {
+        // The code that gRPC prescribes.
+        return Some(Status::internal("the message is not valid Protobuf"));
+    };
+    (items > MAX_MESSAGE_ITEMS).then(|| {
+        let limit = format!("at most {MAX_MESSAGE_ITEMS}");
+        let text = format!("the request has too many {field}: {limit} are read (message-items)");
+        let detail = v1::InvalidArgument { field: field.to_owned(), limit, unix_ms: 0 };
+        status_with_detail(Code::InvalidArgument, text, Detail::InvalidArgument(detail))
+    })
+}
+
+/// The codec of all services: it encodes `T` and decodes `U`.
+pub struct BoundedCodec<T, U>(ProstCodec<T, U>);
+
+impl<T, U> Default for BoundedCodec<T, U> {
+    fn default() -> Self {
+        BoundedCodec(ProstCodec::new())
+    }
+}
+
+impl<T, U> Codec for BoundedCodec<T, U>
+where
+    T: Message + Send + 'static,
+    U: Message + Default + Send + 'static,
+{
+    type Encode = T;
+    type Decode = U;
+    type Encoder = ProstEncoder<T>;
+    type Decoder = BoundedDecoder<U>;
+
+    fn encoder(&mut self) -> Self::Encoder {
+        self.0.encoder()
+    }
+
+    fn decoder(&mut self) -> Self::Decoder {
+        BoundedDecoder(self.0.decoder())
+    }
+}
+
+/// Decodes messages whose lists are not too long.
+pub struct BoundedDecoder<U>(ProstDecoder<U>);
+
+impl<U: Message + Default + 'static> Decoder for BoundedDecoder<U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        // Tonic keeps a message in one piece.
+        if let Some(status) = refusal::<U>(buffer.chunk()) {
+            let length = buffer.remaining();
+            buffer.advance(length);
+            return Err(status);
+        }
+        self.0.decode(buffer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    fn items<U: Message + 'static>(message: U) -> usize {
+        count(&message.encode_to_vec(), lists_of(TypeId::of::<U>()).unwrap().1).unwrap()
+    }
+
+    #[test]
+    fn items_are_counted_at_any_depth() {
+        let compares = vec![v1::Compare::default(); 2];
+        let operations = vec![v1::Operation::default(); 3];
+        let atomic = v1::AtomicRequest { compares, operations, once: None };
+        assert_eq!(items(atomic.clone()), 5);
+        let request = Some(v1::pipeline_request::Request::Atomic(atomic));
+        assert_eq!(items(v1::PipelineRequest { tag: 7, request, timeout_ms: 7 }), 6);
+        let forward = v1::ForwardRequest { commands: vec![Bytes::new(); 3], ..Default::default() };
+        assert_eq!(items(v1::PeerFrame { requests: vec![forward; 2], ..Default::default() }), 8);
+        assert_eq!(items(v1::ScanShardRequest { slots: vec![1; 9], ..Default::default() }), 9);
+    }
+}
