@@ -2,7 +2,8 @@
 //!
 //! A request takes up room from its first byte on, long before it is known what it asks for. So there
 //! are only so many at once, and so many bytes of those that have not come whole; and one that stops on
-//! its way, or comes too slowly, is given up. Other nodes and operators are let in whatever clients do.
+//! its way, or comes too slowly, is given up. Operators are let in whatever clients do, and so are short
+//! requests of other nodes. Any client can pose as a node, so those have no more time than others.
 
 use std::{
     convert::Infallible,
@@ -44,6 +45,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 const PIPELINE: &str = "/raftkv.v1.StateMachine/Pipeline";
 /// So many for each connection that there may be: the client library opens no more.
 const PIPELINES: usize = 2;
+/// The stream that another node keeps open.
+const EXCHANGE: &str = "/raftkv.v1.Raft/Exchange";
+/// Bytes of a node's request that need no room: enough for a hello and an order.
+const FREE_BYTES_OF_NODES: usize = 16 << 10;
 
 /// Lets requests in, as far as there is room.
 #[derive(Clone, Debug)]
@@ -93,7 +98,7 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let path = request.uri().path();
-        if is_of_node(path) || is_of_operator(path) {
+        if is_of_operator(path) {
             return Box::pin(self.inner.call(request.map(Body::new)));
         }
         let (is_grpc, is_stream) = (is_grpc(request.headers()), path == PIPELINE);
@@ -101,14 +106,27 @@ where
             true => (&self.room.pipelines, Bound::MaxConnections),
             false => (&self.room.requests, Bound::MaxRequests),
         };
-        let Ok(place) = Arc::clone(places).try_acquire_owned() else {
+        let (place, free_bytes) = if is_of_node(path) {
+            (None, FREE_BYTES_OF_NODES)
+        } else if let Ok(place) = Arc::clone(places).try_acquire_owned() {
+            (Some(Arc::new(place)), 0)
+        } else {
             return Box::pin(async move { Ok(refuse(bound, is_grpc)) });
         };
-        let place = Arc::new(place);
+        // The path decides how a body is read, whatever its content type says.
+        let is_own_service = path.starts_with("/raftkv.v1.");
+        let sequel = match path {
+            EXCHANGE => Sequel::Trusted,
+            _ if is_own_service && !is_stream => Sequel::End,
+            _ => Sequel::Watched,
+        };
         let arriving = Arriving {
-            _place: Arc::clone(&place),
+            _place: place.clone(),
             room: Arc::clone(&self.room),
-            messages: is_grpc.then(Messages::default),
+            messages: (is_own_service || path.starts_with("/grpc.")).then(Messages::default),
+            sequel,
+            has_message: false,
+            free_bytes,
             is_stream,
             held: 0,
             turn: None,
@@ -124,12 +142,28 @@ where
     }
 }
 
+/// The part of a body behind its first message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sequel {
+    /// More messages, under the same bounds.
+    Watched,
+    /// A node's messages. They are read only if the hello in the first one was accepted.
+    Trusted,
+    /// Nothing.
+    End,
+}
+
 /// A request whose body is on its way.
 struct Arriving {
-    _place: Arc<OwnedSemaphorePermit>,
+    _place: Option<Arc<OwnedSemaphorePermit>>,
     room: Arc<Room>,
     /// None if the body is one message.
     messages: Option<Messages>,
+    sequel: Sequel,
+    /// Whether the first message has come whole.
+    has_message: bool,
+    /// Bytes of a message that need no room.
+    free_bytes: usize,
     /// Whether there may be any time between two messages.
     is_stream: bool,
     /// What it has taken of the room for bytes.
@@ -160,6 +194,36 @@ impl Arriving {
 
     /// The next piece of the body.
     async fn next(&mut self, body: &mut BodyDataStream) -> Option<Result<Bytes, BoxError>> {
+        if self.is_at(Sequel::End) {
+            return None;
+        }
+        if self.is_at(Sequel::Trusted) {
+            return Some(body.next().await?.map_err(axum::Error::into_inner));
+        }
+        let piece = self.receive(body).await?;
+        if self.is_at(Sequel::End) {
+            // The last piece is held back: tonic would wait for the end with the decoded message.
+            while let Some(more) = self.receive(body).await {
+                match more {
+                    Ok(more) if more.is_empty() => {}
+                    Ok(_) => {
+                        let status = Status::invalid_argument("the call takes only one message");
+                        return Some(Err(status.into()));
+                    }
+                    Err(error) => return Some(Err(error)),
+                }
+            }
+        }
+        Some(piece)
+    }
+
+    /// Whether the first message is whole, and this follows it.
+    fn is_at(&self, sequel: Sequel) -> bool {
+        self.has_message && self.sequel == sequel
+    }
+
+    /// The next piece, if it comes in time and finds room.
+    async fn receive(&mut self, body: &mut BodyDataStream) -> Option<Result<Bytes, BoxError>> {
         let (asked, rests) = (Instant::now(), self.rests());
         let patience = if rests { Duration::MAX } else { self.patience() };
         let Ok(piece) = timeout(patience, body.next()).await else {
@@ -201,11 +265,17 @@ impl Arriving {
         self.come += data.len();
         let held = match &mut self.messages {
             Some(messages) => {
-                if messages.pass(data) && self.is_stream {
+                let has_ended = messages.pass(data);
+                self.has_message |= has_ended;
+                if has_ended && self.is_stream {
                     (self.come, self.waited) = (messages.held, Duration::ZERO);
                     self.turn = None;
                 }
-                messages.held
+                match self.sequel {
+                    Sequel::End if self.has_message => self.held,
+                    Sequel::Trusted if self.has_message => 0,
+                    _ => messages.held.saturating_sub(self.free_bytes),
+                }
             }
             None => LARGEST_BODY.min(self.come),
         };
@@ -318,9 +388,12 @@ mod tests {
     fn arriving(room: &Arc<Room>, is_grpc: bool, is_stream: bool) -> Arriving {
         let place = Arc::clone(&room.requests).try_acquire_owned().unwrap();
         Arriving {
-            _place: Arc::new(place),
+            _place: Some(Arc::new(place)),
             room: Arc::clone(room),
             messages: is_grpc.then(Messages::default),
+            sequel: Sequel::Watched,
+            has_message: false,
+            free_bytes: 0,
             is_stream,
             held: 0,
             turn: None,
@@ -427,5 +500,22 @@ mod tests {
             assert_eq!(pieces.next().await.unwrap().unwrap(), expected);
         }
         pieces.next().await.unwrap().unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn the_only_message_of_a_call_is_not_decoded_before_its_body_ends() {
+        let whole: &[u8] = &[0, 0, 0, 0, 1, 7];
+        let mut call = arriving(&room(9), true, false);
+        call.sequel = Sequel::End;
+        let mut pieces = call.watch(slowly(vec![whole], Duration::ZERO)).into_data_stream();
+        pieces.next().await.unwrap().unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn only_a_short_message_of_a_node_needs_no_room() {
+        let mut call = arriving(&room(0), true, false);
+        call.free_bytes = 2;
+        call.take(&[0, 0, 0, 0, 9, 7, 7]).await.unwrap();
+        call.take(&[7]).await.unwrap_err();
     }
 }

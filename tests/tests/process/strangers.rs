@@ -51,8 +51,10 @@ fn a_request_that_does_not_go_on_is_given_up() {
         connection.send(head.as_bytes()).unwrap();
         connection.receive().unwrap()
     };
-    let answer = begin_call("Kv/Put");
-    assert_eq!(answer.header("grpc-status"), Some("4"), "{answer:?}");
+    for method in ["Kv/Put", "Raft/Meet", "Raft/Order"] {
+        let answer = begin_call(method);
+        assert_eq!(answer.header("grpc-status"), Some("4"), "{method}: {answer:?}");
+    }
     // Of a stream the answer begins at once, and ends with the status.
     let answer = begin_call("StateMachine/Pipeline");
     assert_eq!((answer.status, answer.body.len()), (200, 0), "{answer:?}");
