@@ -1,6 +1,6 @@
 //! Places for connections. There are only so many, and other nodes always get one.
 //!
-//! The first request on a connection shows whether a node has made it. So some places are kept for
+//! Only an accepted hello on a connection shows that a node has made it. So some places are kept for
 //! nodes: a connection that comes when all others are taken gets one of these, and is served only if
 //! it is a node's or asks how this one is, or once a place for anybody is free again. If these are taken
 //! as well, the oldest one on which no node has spoken is closed.
@@ -16,7 +16,7 @@ use std::{
 
 use axum::response::Response;
 use futures::future::Either;
-use http::Request;
+use http::{Extensions, Request};
 use raft_kv_proto::v1::raft_server;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -64,7 +64,7 @@ pub(super) struct Guest<S> {
 /// What entitles a connection that has a place kept for nodes to be served.
 #[derive(Debug)]
 struct Right {
-    /// A node has spoken.
+    /// A node's hello was accepted.
     is_node: AtomicBool,
     /// A place for anybody that it was given later.
     place: OnceLock<OwnedSemaphorePermit>,
@@ -74,15 +74,30 @@ struct Right {
 impl Right {
     /// Whether a request is served that is a node's or not.
     fn admits(&self, is_of_node: bool) -> bool {
-        if is_of_node {
-            self.is_node.store(true, Ordering::Relaxed);
-        }
-        if self.is_node.load(Ordering::Relaxed) || self.place.get().is_some() {
+        if is_of_node || self.is_node.load(Ordering::Relaxed) || self.place.get().is_some() {
             return true;
         }
         let place = Arc::clone(&self.for_anybody).try_acquire_owned();
         // Of two requests at once one gives its place back.
         place.is_ok_and(|place| self.place.set(place).is_ok() || self.place.get().is_some())
+    }
+}
+
+/// Comes with a request, and lets its connection keep a place that is kept for nodes.
+#[derive(Clone, Default)]
+pub(super) struct Claim(Weak<Right>);
+
+impl Claim {
+    /// The claim of the request that has these extensions.
+    pub(super) fn of(extensions: &Extensions) -> Self {
+        extensions.get::<Claim>().cloned().unwrap_or_default()
+    }
+
+    /// The request's hello was accepted.
+    pub(super) fn confirm(self) {
+        if let Some(right) = self.0.upgrade() {
+            right.is_node.store(true, Ordering::Relaxed);
+        }
     }
 }
 
@@ -148,13 +163,16 @@ where
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<B>) -> Self::Future {
+    fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let path = request.uri().path();
         let is_admitted = is_of_operator(path)
             || self.right.as_ref().is_none_or(|right| right.admits(is_of_node(path)));
         if !is_admitted {
             let refusal = refuse(Bound::MaxConnections, is_grpc(request.headers()));
             return Either::Left(ready(Ok(refusal)));
+        }
+        if let Some(right) = &self.right {
+            request.extensions_mut().insert(Claim(Arc::downgrade(right)));
         }
         Either::Right(self.inner.call(request))
     }
@@ -194,11 +212,12 @@ mod tests {
             assert!(matches!(come(&mut places), (true, None)));
         }
         let kept = [come(&mut places).1.unwrap(), come(&mut places).1.unwrap()];
-        assert!(kept[0].admits(true) && !kept[1].admits(false));
+        Claim(Arc::downgrade(&kept[0])).confirm();
+        assert!(kept[1].admits(true) && !kept[1].admits(false), "a path proves nothing");
         let next = come(&mut places).1.unwrap();
         let left: Vec<_> = places.of_nodes.iter().filter_map(Kept::right).collect();
         assert!(Arc::ptr_eq(&left[0], &kept[0]) && Arc::ptr_eq(&left[1], &next));
-        assert!(next.admits(true));
+        Claim(Arc::downgrade(&next)).confirm();
         assert!(!places.make_room(), "nodes have them all");
     }
 

@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::status::status_of;
 use crate::{
+    api::places::Claim,
     network::{Answers, Chunks, Introduction, MetaCopies, Network, ScannedPages, error_to_wire},
     service::{Pair, Scanner, Service},
 };
@@ -54,7 +55,10 @@ impl Raft for RaftApi {
         &self,
         request: Request<Streaming<v1::PeerFrame>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        Ok(Response::new(self.network()?.accept(request.into_inner()).await?))
+        let claim = Claim::of(request.extensions());
+        let answers = self.network()?.accept(request.into_inner()).await?;
+        claim.confirm();
+        Ok(Response::new(answers))
     }
 
     type FetchSnapshotStream = Chunks;
@@ -63,15 +67,20 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::FetchSnapshotRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
-        Ok(Response::new(self.network()?.send_snapshot(request.into_inner()).await?))
+        let claim = Claim::of(request.extensions());
+        let chunks = self.network()?.send_snapshot(request.into_inner()).await?;
+        claim.confirm();
+        Ok(Response::new(chunks))
     }
 
     async fn order(
         &self,
         request: Request<v1::OrderRequest>,
     ) -> Result<Response<v1::OrderResponse>, Status> {
+        let claim = Claim::of(request.extensions());
         let v1::OrderRequest { hello, order } = request.into_inner();
         self.network()?.check_order(hello)?;
+        claim.confirm();
         let carried_out = self.service()?.carry_out(order.unwrap_or_default()).await;
         Ok(Response::new(carried_out.unwrap_or_else(|error| v1::OrderResponse {
             error: Some(error_to_wire(error)),
@@ -85,8 +94,10 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::WatchMetaRequest>,
     ) -> Result<Response<Self::WatchMetaStream>, Status> {
+        let claim = Claim::of(request.extensions());
         let v1::WatchMetaRequest { hello, version } = request.into_inner();
         self.network()?.check_order(hello)?;
+        claim.confirm();
         let service = self.service()?;
         let stopped = service.stopped();
         let copies = stream::unfold(
@@ -114,8 +125,10 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::ScanShardRequest>,
     ) -> Result<Response<Self::ScanShardStream>, Status> {
+        let claim = Claim::of(request.extensions());
         let mut request = request.into_inner();
         self.network()?.check_order(request.hello.take())?;
+        claim.confirm();
         let service = self.service()?;
         let scanner = service.scan_here(request).await.map_err(status_of)?;
         let pages = stream::unfold(Some((service, scanner)), |scan| async move {
@@ -137,8 +150,10 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::FetchPluginRequest>,
     ) -> Result<Response<Self::FetchPluginStream>, Status> {
+        let claim = Claim::of(request.extensions());
         let v1::FetchPluginRequest { hello, plugin } = request.into_inner();
         self.network()?.check_order(hello)?;
+        claim.confirm();
         let module = self.service()?.module_of_plugin(&plugin).await.map_err(status_of)?;
         Ok(Response::new(self.network()?.send_module(module)))
     }
