@@ -10,19 +10,18 @@
 
 use std::{
     future::Future,
-    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use raft_kv_proto::v1;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{sleep, timeout, timeout_at};
 use tonic::{Response, Status};
 
 use crate::{
     atomic,
     attempts::{Attempts, Budget, Way},
-    channel::{Connection, Node, Pool, is_there},
+    channel::{Connection, Node, Pool, is_there, is_working},
     client::{kv, machine, set_direct},
     error::{Error, Result},
     failure::{Failure, Kind},
@@ -61,6 +60,31 @@ struct Target {
 impl Target {
     fn leader(node: Arc<Node>) -> Self {
         Self { node, way: Way::Leader }
+    }
+}
+
+/// How a node that is slow to answer a call has to show that it is there.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Probe {
+    /// Soon: the call is cheap to make elsewhere.
+    Prompt,
+    /// In any time: the call should not be begun twice. Keep-alive finds a dead connection.
+    Patient,
+}
+
+impl Probe {
+    /// Resolves when the node is not worth waiting for any more.
+    async fn fails(self, node: &Node) {
+        loop {
+            sleep(ASKED_AFTER).await;
+            let has_passed = match self {
+                Probe::Prompt => is_there(node.channel.clone()).await,
+                Probe::Patient => is_working(node.channel.clone()).await,
+            };
+            if !has_passed {
+                return;
+            }
+        }
     }
 }
 
@@ -234,7 +258,7 @@ impl Cluster {
         let is_leader = target.way == Way::Leader;
         if size_of(&request) > LARGEST_SHARED_BYTES {
             let answer = call_alone(node.channel_until(by), request, is_leader);
-            return self.answer(node, by, answer).await;
+            return self.answer(node, by, Probe::Prompt, answer).await;
         }
         let pipeline = if is_leader { &node.direct } else { &node.forwarding };
         match pipeline.ask(node, request, now, by).await {
@@ -271,6 +295,22 @@ impl Cluster {
         S: Fn(Connection, Q) -> F,
         F: Future<Output = Result<Response<A>, Status>>,
     {
+        self.call_probing(Probe::Prompt, time, request, send).await
+    }
+
+    /// [`Cluster::call_within`] that gives a node up when `probe` fails.
+    pub async fn call_probing<Q, A, S, F>(
+        self: &Arc<Self>,
+        probe: Probe,
+        time: Duration,
+        request: Q,
+        send: S,
+    ) -> Result<Called<A>>
+    where
+        Q: Clone,
+        S: Fn(Connection, Q) -> F,
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
         let now = Instant::now();
         let mut attempts = Attempts::new(now, time, time, &self.budget);
         // What is sent may be large, or keep the nodes busy for long: one that is there has all the time.
@@ -281,7 +321,7 @@ impl Cluster {
         let mut node = self.pool.preferred(now);
         loop {
             let answer = send(node.channel_until(by), request.clone());
-            let failure = match self.answer(&node, by, answer).await {
+            let failure = match self.answer(&node, by, probe, answer).await {
                 Ok(answer) => {
                     self.budget.earn();
                     let (answer, doubtful) = (answer.into_inner(), attempts.is_doubtful());
@@ -316,16 +356,14 @@ impl Cluster {
         &self,
         node: &Node,
         by: Instant,
+        probe: Probe,
         answer: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Failure> {
-        let mut answer = pin!(answer);
-        let answered = loop {
-            let look = by.min(Instant::now() + ASKED_AFTER);
-            match timeout_at(look.into(), &mut answer).await {
-                Err(_) if look < by => {}
-                answered => break answered,
-            }
-            if !is_there(node.channel.clone()).await {
+        let answered = tokio::select! {
+            biased;
+            answered = timeout_at(by.into(), answer) => answered,
+            // On the heap, so that the futures of all requests stay small.
+            () = Box::pin(probe.fails(node)) => {
                 node.health.silent(Instant::now());
                 return Err(Failure::late(&node.endpoint, self.request_timeout));
             }

@@ -77,12 +77,15 @@ impl Interceptor for Heading {
     }
 }
 
-/// Whether a node answers at all, be it with an error, unless it says that it stands still.
+/// Whether a node shows soon that it [`is_working`].
 pub(crate) async fn is_there(connection: Connection) -> bool {
-    match timeout(SIGN_WITHIN, machine(connection).routing(RoutingRequest {})).await {
-        Ok(Err(status)) => status.code() != Code::Unavailable,
-        answer => answer.is_ok(),
-    }
+    timeout(SIGN_WITHIN, is_working(connection)).await.unwrap_or(false)
+}
+
+/// Whether a node answers at all, be it with an error, unless it says that it stands still.
+pub(crate) async fn is_working(connection: Connection) -> bool {
+    let answer = machine(connection).routing(RoutingRequest {}).await;
+    !answer.is_err_and(|status| status.code() == Code::Unavailable)
 }
 
 /// A node that can be asked.

@@ -11,8 +11,8 @@ use std::{
 };
 
 use common::{
-    BATCH_KEY, Node, Proxy, ROUTING_KEY, Running, SLOTS, Store, dead_endpoint, eventually,
-    not_leader,
+    BATCH_KEY, Node, Proxy, ROUTING_KEY, Running, SLOTS, Store, UPLOAD_KEY, dead_endpoint,
+    eventually, not_leader,
 };
 use futures::{
     FutureExt, TryFutureExt,
@@ -348,4 +348,19 @@ async fn a_doubtful_write_is_not_said_to_have_had_no_effect() {
     nodes[0].node.fail_next([Status::deadline_exceeded("unknown")].into_iter().chain(no_leader));
     let error = client.put("k", "v").await.unwrap_err();
     assert!(matches!(&error, Error::Unavailable { message } if message == "unknown"), "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upload_is_begun_once_and_answered_though_the_probe_is_not() {
+    let running = Running::start().await;
+    let client = RaftKVClient::new(running.endpoint()).await.unwrap();
+    running.node.hold(UPLOAD_KEY);
+    running.node.hold(ROUTING_KEY);
+    let admin = client.admin();
+    let mut upload = Box::pin(admin.upload_plugin("module"));
+    // Twice as long as it takes to give up a call that is cheap to make again.
+    assert!(timeout(Duration::from_secs(3), &mut upload).await.is_err());
+    assert!(running.node.requests() <= 1);
+    running.node.release(UPLOAD_KEY);
+    upload.await.unwrap();
 }

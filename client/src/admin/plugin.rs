@@ -4,6 +4,7 @@ use raft_kv_proto::v1;
 
 use super::{Admin, ClusterOperation, operation_in, poll_ms};
 use crate::{
+    call::Probe,
     channel::Connection,
     client::admin,
     error::{Error, Result},
@@ -120,7 +121,8 @@ impl Admin {
             admin(channel).upload_plugin(request).await
         };
         // A large one takes a while to be compiled.
-        let answer = self.cluster.call_within(self.timeout, request, upload).await?.answer;
+        let call = self.cluster.call_probing(Probe::Patient, self.timeout, request, upload);
+        let answer = call.await?.answer;
         let missing = || Error::BadResponse { message: "without the plugin".to_owned() };
         let plugin = answer.plugin.ok_or_else(missing)?;
         let operation = operation_in(answer.operation)?;
@@ -142,7 +144,8 @@ impl Admin {
             admin(channel).activate_plugin(request).await
         };
         let request = activation.request(true);
-        Ok(self.cluster.call_within(self.timeout, request, activate).await?.answer.trials)
+        let call = self.cluster.call_probing(Probe::Patient, self.timeout, request, activate);
+        Ok(call.await?.answer.trials)
     }
 
     /// Makes the cluster forget a plugin.

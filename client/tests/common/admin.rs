@@ -143,7 +143,8 @@ impl Node {
 }
 
 fn plugin(operation: v1::ClusterOperation) -> Response<v1::PluginResponse> {
-    Response::new(v1::PluginResponse { operation: Some(operation), ..Default::default() })
+    let plugin = Some(v1::PluginInfo::default());
+    Response::new(v1::PluginResponse { operation: Some(operation), plugin, trials: Vec::new() })
 }
 
 #[tonic::async_trait]
@@ -303,7 +304,9 @@ impl Admin for Node {
     ) -> Answer<v1::PluginResponse> {
         let v1::UploadPluginRequest { module, request_id, .. } = request.into_inner();
         let description = format!("add a plugin of {} bytes", module.len());
-        self.operate("plugins", description, request_id).map(plugin)
+        let answer = self.operate("plugins", description, request_id).map(plugin);
+        self.until_released(&super::UPLOAD_KEY.into()).await;
+        answer
     }
 
     async fn list_plugins(

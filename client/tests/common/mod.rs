@@ -50,6 +50,9 @@ pub const ROUTING_KEY: &str = "routing";
 /// While this key is held, batches are carried out and not answered.
 pub const BATCH_KEY: &str = "batch";
 
+/// While this key is held, uploads are carried out and not answered.
+pub const UPLOAD_KEY: &str = "upload";
+
 /// Slots of the keys.
 pub const SLOTS: u32 = 256;
 
