@@ -31,11 +31,17 @@ pub enum Bound {
     NodeRequestBytes,
     /// Modules that wait to be compiled.
     Uploads,
+    /// Reads on threads of their own.
+    LongReads,
+    /// Commands that are not answered yet.
+    ProposalBytes,
+    /// The time for one request.
+    RequestTimeout,
 }
 
 impl Bound {
     /// All of them.
-    pub const ALL: [Bound; 10] = [
+    pub const ALL: [Bound; 13] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
@@ -46,6 +52,9 @@ impl Bound {
         Bound::MaxIncomingBytes,
         Bound::NodeRequestBytes,
         Bound::Uploads,
+        Bound::LongReads,
+        Bound::ProposalBytes,
+        Bound::RequestTimeout,
     ];
 
     /// Its name.
@@ -61,6 +70,9 @@ impl Bound {
             Bound::MaxIncomingBytes => "max-incoming-bytes",
             Bound::NodeRequestBytes => "node-request-bytes",
             Bound::Uploads => "uploads",
+            Bound::LongReads => "long-reads",
+            Bound::ProposalBytes => "proposal-bytes",
+            Bound::RequestTimeout => "request-timeout-ms",
         }
     }
 

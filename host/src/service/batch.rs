@@ -147,10 +147,8 @@ impl Service {
         let mut left = self.limits.request_bytes;
         for wave in waves(operations) {
             if Instant::now() >= deadline {
-                let late = || ServiceError::ResourceExhausted {
-                    resource: "the time for one batch".to_owned(),
-                };
-                results.extend(wave.iter().map(|_| Err(late())));
+                let late = ServiceError::of_bound(Bound::RequestTimeout);
+                results.extend(wave.iter().map(|_| Err(late.clone())));
                 continue;
             }
             let requests = wave.iter().map(|operation| self.request_of(operation)).collect();

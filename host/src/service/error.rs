@@ -207,6 +207,9 @@ impl ServiceError {
             Bound::MaxIncomingBytes => "too much is on its way in",
             Bound::NodeRequestBytes => "the requests under way are too long",
             Bound::Uploads => "too many modules wait to be compiled",
+            Bound::LongReads => "there are too many long reads at once",
+            Bound::ProposalBytes => "too many commands wait to be applied",
+            Bound::RequestTimeout => "the time for the request is over",
         };
         ServiceError::ResourceExhausted { resource: format!("{what} ({})", bound.name()) }
     }
@@ -233,10 +236,7 @@ impl ServiceError {
             RequestError::Overloaded => {
                 ServiceError::ResourceExhausted { resource: format!("queue of shard {shard}") }
             }
-            RequestError::Abandoned => {
-                let resource = "its time was over before it was the request's turn".to_owned();
-                ServiceError::ResourceExhausted { resource }
-            }
+            RequestError::Abandoned => ServiceError::of_bound(Bound::RequestTimeout),
             RequestError::Unavailable(reason) => ServiceError::ShardUnavailable { shard, reason },
             RequestError::OutcomeUnknown(reason) => ServiceError::OutcomeUnknown { reason },
             RequestError::Refused(reason) => ServiceError::Conflict {

@@ -234,13 +234,18 @@ impl Service {
         loop {
             let asking = self.ask(target, route, &forward, options);
             let Ok(result) = timeout_at(deadline.into(), asking).await else {
-                let reason = format!("no answer from shard {} in time", route.name);
+                Bound::RequestTimeout.reached();
+                let reason =
+                    format!("no answer from shard {} in time (request-timeout-ms)", route.name);
                 return Err(ServiceError::OutcomeUnknown { reason });
             };
             let error = match result {
                 Ok(outcomes) => {
                     self.note_leader(route, target);
                     return Ok(outcomes);
+                }
+                Err(RequestError::Overloaded) => {
+                    return Err(ServiceError::of_bound(Bound::ProposalBytes));
                 }
                 Err(error) => error,
             };

@@ -126,8 +126,7 @@ impl Service {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
         let Ok(place) = Arc::clone(&self.long_reads).try_acquire_owned() else {
-            let resource = "threads for long reads".to_owned();
-            return Err(ServiceError::ResourceExhausted { resource });
+            return Err(ServiceError::of_bound(Bound::LongReads));
         };
         let run = move || {
             // It has its place until it is over, though nobody may wait for it any more.
