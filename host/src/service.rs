@@ -44,7 +44,7 @@ use crate::{
 };
 
 pub use crate::{metrics::OperationKind, storage::SlotRange, wasm::MAX_MODULE_BYTES};
-pub use answers::Answers;
+pub use answers::{Answers, Share};
 pub use atomic::{AtomicReply, AtomicRequest, Compare, Condition};
 pub use batch::{KvKind, Operation, OperationReply};
 pub use checksum::Checksum;

@@ -93,6 +93,11 @@ impl Answers {
         if bytes.len() < COUNTED_BYTES {
             return bytes;
         }
+        self.hold_any(bytes)
+    }
+
+    /// [`Answers::hold`] for one of many answers, which is counted however short it is.
+    pub(super) fn hold_any(&self, bytes: Bytes) -> Bytes {
         let share = self.share(bytes.len());
         Bytes::from_owner(Held { bytes, _share: share })
     }

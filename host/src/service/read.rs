@@ -28,6 +28,8 @@ use crate::{
 
 /// Queries that are answered on the thread that received them, if they are short.
 const INLINE_QUERIES: usize = 64;
+/// Short answers are counted too once those of one read come to this.
+const MANY_ANSWERS_BYTES: usize = 256 << 10;
 
 impl Service {
     /// Answers queries of one shard, from one of its states as long as the answers are not large.
@@ -40,7 +42,7 @@ impl Service {
     ) -> Result<Vec<Reply>, ServiceError> {
         let deadline = self.deadline(options);
         let mut replies: Vec<Reply> = Vec::new();
-        let mut held = 0;
+        let mut held: usize = 0;
         while replies.len() < items.len() {
             let left = &items[replies.len()..];
             let part = match self.is_elsewhere(route) {
@@ -48,12 +50,18 @@ impl Service {
                 false => self.read_here(route, left, consistency, options).await?,
             };
             let longest = part.iter().flatten().map(Bytes::len).max().unwrap_or(0);
+            let bytes = held + part.iter().flatten().map(Bytes::len).sum::<usize>();
+            let are_many = bytes >= MANY_ANSWERS_BYTES;
+            let counted = if are_many { bytes } else { longest };
             // Whoever has much already leaves the other half of the room to others.
             let is_greedy = held >= MAX_OUTPUT_BYTES && self.answers.are_many();
-            if !self.answers.lack_room(longest) && !is_greedy {
-                held += part.iter().flatten().map(Bytes::len).sum::<usize>();
-                let hold = |reply: Reply| reply.map(|response| self.answers.hold(response));
-                replies.extend(part.into_iter().map(hold));
+            if !self.answers.lack_room(counted) && !is_greedy {
+                held = bytes;
+                let hold = |response: Bytes| match are_many {
+                    true => self.answers.hold_any(response),
+                    false => self.answers.hold(response),
+                };
+                replies.extend(part.into_iter().map(|reply| reply.map(hold)));
                 continue;
             }
             drop(part);

@@ -26,7 +26,7 @@ use raft_lite::{GroupId, Rejection};
 use tonic::Streaming;
 
 use super::{
-    CallOptions, Consistency, Service, ServiceError, propose::Pauses, routing::ShardRoute,
+    CallOptions, Consistency, Service, ServiceError, Share, propose::Pauses, routing::ShardRoute,
 };
 use crate::{
     metrics::OperationKind,
@@ -64,6 +64,13 @@ pub struct Pair {
     pub version: u64,
 }
 
+impl Pair {
+    /// The memory that it takes, in bytes.
+    pub fn held_bytes(&self) -> usize {
+        size_of::<Pair>() + self.key.len() + self.value.len()
+    }
+}
+
 /// A shard and those of its slots that are scanned.
 type Routed = (Arc<ShardRoute>, Vec<Slot>);
 
@@ -80,6 +87,8 @@ struct Part {
     source: Source,
     /// Pairs that wait for their turn.
     pairs: VecDeque<Pair>,
+    /// Counts the page that they are of.
+    share: Share,
     /// There may be more to read.
     more: bool,
 }
@@ -119,6 +128,9 @@ impl Scanner {
                 break;
             }
             page.extend(next.pairs.pop_front());
+            if next.pairs.is_empty() {
+                next.share.set(0);
+            }
             self.left -= 1;
         }
         if let Some(last) = page.last() {
@@ -129,8 +141,8 @@ impl Scanner {
 }
 
 impl Part {
-    fn new(source: Source) -> Self {
-        Part { source, pairs: VecDeque::new(), more: true }
+    fn new(source: Source, service: &Service) -> Self {
+        Part { source, pairs: VecDeque::new(), share: service.answers.share(0), more: true }
     }
 
     /// Reads the next pairs, if none wait.
@@ -155,6 +167,7 @@ impl Part {
                 Err(_) => return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, "")),
             },
         }
+        self.share.set(self.pairs.iter().map(Pair::held_bytes).sum());
         Ok(())
     }
 }
@@ -188,6 +201,8 @@ impl Service {
                 if !error.is_passing() || Instant::now() >= deadline {
                     return Err(error);
                 }
+                // They must not hold the room that the new ones wait for.
+                scanner.parts.clear();
                 scanner.parts = self.open_parts(&scanner.request).await?;
                 continue;
             }
@@ -229,7 +244,7 @@ impl Service {
         }
         if !local.is_empty() {
             let scan = LocalScan::new(request.clone(), local, &self.answers);
-            parts.push(Part::new(Source::Here(Some(scan))));
+            parts.push(Part::new(Source::Here(Some(scan)), self));
         }
         Ok(parts)
     }
@@ -297,7 +312,7 @@ impl Service {
             route.hint.store(0, std::sync::atomic::Ordering::Relaxed);
             passing()
         })?;
-        Ok(Part::new(Source::Elsewhere(Box::new(pages))))
+        Ok(Part::new(Source::Elsewhere(Box::new(pages)), self))
     }
 
     /// Opens the part of another node's scan that runs over a replica of this one.
@@ -320,7 +335,7 @@ impl Service {
         let local = self.local_part(route, &slots, &request).await?;
         let left = request.limit.unwrap_or(u64::MAX);
         let scan = LocalScan::new(request.clone(), vec![local], &self.answers);
-        Ok(Scanner { request, parts: vec![Part::new(Source::Here(Some(scan)))], left })
+        Ok(Scanner { request, parts: vec![Part::new(Source::Here(Some(scan)), self)], left })
     }
 
     /// The next page of [`Service::scan_here`]. What is lost is not looked for again here:

@@ -242,3 +242,14 @@ fn long_lists_are_refused_before_they_are_decoded() {
     let put = json!({"put": {"key": "bounds/lists", "value": format!("\"{items}")}});
     assert_eq!(post(json!({"operations": [put]}).to_string()).status, 200, "a string is one value");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_short_answers_are_counted_like_a_long_one() {
+    let node = NodeOptions::new().config("[limits]\nanswer-bytes = 1048576\n").start();
+    node.client().await.put("short", vec![1; 4000]).await.unwrap();
+    let operations = vec![get("short"); 10_000];
+    let answer = grpc::kv(node.channel().await).batch(BatchRequest { operations }).await;
+    let last = answer.unwrap().into_inner().results.pop().unwrap().result;
+    let Some(Outcome::Error(error)) = last else { panic!("all were answered") };
+    assert!(error.message.contains("answer-bytes"), "{}", error.message);
+}

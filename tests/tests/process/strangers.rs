@@ -237,3 +237,26 @@ async fn an_applied_command_is_answered_while_others_take_up_the_room_for_answer
     // The shard's answers are known to be long now.
     assert_eq!(kv.atomic(take).await.unwrap_err().code(), tonic::Code::ResourceExhausted);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unread_pages_of_a_scan_and_unread_json_are_counted() {
+    let node = Node::start();
+    let await_held = |bytes: f64| {
+        wait_for(format!("{bytes} bytes of answers"), SOON, || {
+            (metric(&node, "raftkv_answer_bytes ") >= bytes).then_some(())
+        });
+    };
+    let client = node.client().await;
+    for key in ["a", "b", "c"] {
+        client.put(key, vec![1; 8 * MIB]).await.unwrap();
+    }
+    let mut kv = grpc::kv(node.channel().await);
+    let _pages = kv.scan(v1::ScanRequest::default()).await.unwrap();
+    await_held(24e6);
+    let body = r#"{"operations": [{"get": {"key": "a"}}]}"#;
+    let head = "POST /kv-atomic HTTP/1.1\r\nhost: node\r\ncontent-length";
+    let mut connection = node.http();
+    connection.send(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes()).unwrap();
+    // Each byte of the value takes six in JSON.
+    await_held(48e6);
+}

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt, stream::BoxStream};
+use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use raft_kv_proto::v1::{
     self, kv_server::Kv, operation::Operation as ProtoOperation, operation_result::Result as Proto,
 };
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::service::{
     Consistency, Expected, Number, Once, Operation, OperationReply, Pair, PutTerms, ScanRequest,
-    Scanner, Service, ServiceError, Versioned, WriteOptions,
+    Scanner, Service, ServiceError, Share, Versioned, WriteOptions,
 };
 
 /// How long a scan waits for its client to take a page.
@@ -101,7 +101,8 @@ impl Kv for KvApi {
         let scanner = service.scan(request).await.map_err(status_of)?;
         let (pages, receiver) = mpsc::channel(1);
         tokio::spawn(run_scan(service, scanner, pages));
-        Ok(Response::new(ReceiverStream::new(receiver).boxed()))
+        let responses = ReceiverStream::new(receiver).map_ok(|(response, _share)| response);
+        Ok(Response::new(responses.boxed()))
     }
 
     async fn batch(
@@ -125,13 +126,14 @@ impl Kv for KvApi {
 async fn run_scan(
     service: Arc<Service>,
     mut scanner: Scanner,
-    pages: mpsc::Sender<Result<v1::ScanResponse, Status>>,
+    pages: mpsc::Sender<Result<(v1::ScanResponse, Share), Status>>,
 ) {
     loop {
         let response = match service.scan_page(scanner).await {
             Ok((rest, page)) => {
                 scanner = rest;
-                scan_response(page, scanner.is_exhausted())
+                let share = service.answers().share(page.iter().map(Pair::held_bytes).sum());
+                (scan_response(page, scanner.is_exhausted()), share)
             }
             Err(error) => {
                 // The client may be gone.

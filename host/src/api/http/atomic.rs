@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use axum::{
-    Json,
     body::Body,
     extract::State,
     response::{IntoResponse, Response},
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
+use http::header;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -123,7 +123,8 @@ pub(super) async fn atomic(
             json!({"held": false, "failed": failed})
         }
     };
-    Ok(Json(answer).into_response())
+    let text = service.answers().hold(Bytes::from(answer.to_string()));
+    Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
 }
 
 /// About how many values a JSON text has. Parsed, each takes many times its length.
