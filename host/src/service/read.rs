@@ -33,6 +33,7 @@ const MANY_ANSWERS_BYTES: usize = 256 << 10;
 
 impl Service {
     /// Answers queries of one shard, from one of its states as long as the answers are not large.
+    /// No further job is begun after the deadline, or once the caller has dropped the future.
     pub(super) async fn read(
         &self,
         route: &ShardRoute,
@@ -44,6 +45,10 @@ impl Service {
         let mut replies: Vec<Reply> = Vec::new();
         let mut held: usize = 0;
         while replies.len() < items.len() {
+            if !replies.is_empty() && Instant::now() >= deadline {
+                replies.resize(items.len(), Err(ServiceError::of_bound(Bound::RequestTimeout)));
+                break;
+            }
             let left = &items[replies.len()..];
             let part = match self.is_elsewhere(route) {
                 true => self.read_elsewhere(route, left, consistency, options).await?,

@@ -29,6 +29,7 @@ use super::{
     CallOptions, Consistency, Service, ServiceError, Share, propose::Pauses, routing::ShardRoute,
 };
 use crate::{
+    bounds::Bound,
     metrics::OperationKind,
     storage::{Slot, slot_of},
 };
@@ -209,6 +210,9 @@ impl Service {
             let page = scanner.take_page();
             if !page.is_empty() || scanner.is_done() {
                 return Ok((scanner, page));
+            }
+            if Instant::now() >= deadline {
+                return Err(ServiceError::of_bound(Bound::RequestTimeout));
             }
         }
     }

@@ -253,3 +253,19 @@ async fn many_short_answers_are_counted_like_a_long_one() {
     let Some(Outcome::Error(error)) = last else { panic!("all were answered") };
     assert!(error.message.contains("answer-bytes"), "{}", error.message);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_end_at_their_deadline_which_is_named_and_counted() {
+    let node = Node::start();
+    node.client().await.put("large", vec![1; LARGE]).await.unwrap();
+    let get = GetRequest { key: "large".into(), consistency: v1::Consistency::Stale.into() };
+    let request = PipelineRequest { tag: 0, request: Some(Request::Get(get)), timeout_ms: 1 };
+    let mut machine = grpc::state_machine(node.channel().await);
+    let answers = machine.pipeline(tokio_stream::iter(vec![request; 12])).await.unwrap();
+    let mut answers: Vec<_> = answers.into_inner().collect().await;
+    let last = answers.pop().unwrap().unwrap().result;
+    let Some(Answer::Error(error)) = last else { panic!("all were answered") };
+    assert!(error.message.contains("request-timeout-ms"), "{}", error.message);
+    let metrics = node.http().get("/metrics").unwrap().text();
+    assert!(metrics.contains(r#"{bound="request-timeout-ms"}"#), "{metrics}");
+}

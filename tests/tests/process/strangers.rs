@@ -260,3 +260,11 @@ async fn unread_pages_of_a_scan_and_unread_json_are_counted() {
     // Each byte of the value takes six in JSON.
     await_held(48e6);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scan_waits_for_room_no_longer_than_its_caller() {
+    let (node, _unread) = node_without_room().await;
+    let headers = [("content-type", "application/grpc"), ("grpc-timeout", "100m")];
+    let answer = node.http().request_with_headers("POST", "/raftkv.v1.Kv/Scan", &headers, &[0; 5]);
+    assert_eq!(answer.unwrap().header("grpc-status"), Some("4"));
+}

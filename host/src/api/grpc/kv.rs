@@ -6,7 +6,7 @@ use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use raft_kv_proto::v1::{
     self, kv_server::Kv, operation::Operation as ProtoOperation, operation_result::Result as Proto,
 };
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
@@ -92,13 +92,21 @@ impl Kv for KvApi {
         &self,
         request: Request<v1::ScanRequest>,
     ) -> Result<Response<Self::ScanStream>, Status> {
+        let call = options(request.metadata());
         let request = request.into_inner();
         let consistency = consistency(request.consistency).map_err(status_of)?;
         let limit = (request.limit != 0).then_some(request.limit);
         let (prefix, after) = (request.prefix, request.cursor);
         let request = ScanRequest { prefix, after, limit, consistency };
         let service = Arc::clone(&self.service);
-        let scanner = service.scan(request).await.map_err(status_of)?;
+        // Once it is open the caller ends it: the client library gives each page the time anew.
+        let opening = self.service.scan(request);
+        let opened = match call.deadline {
+            Some(deadline) => timeout_at(deadline.into(), opening).await,
+            None => Ok(opening.await),
+        };
+        let late = |_| Status::deadline_exceeded("the scan could not be opened in time");
+        let scanner = opened.map_err(late)?.map_err(status_of)?;
         let (pages, receiver) = mpsc::channel(1);
         tokio::spawn(run_scan(service, scanner, pages));
         let responses = ReceiverStream::new(receiver).map_ok(|(response, _share)| response);
@@ -129,7 +137,11 @@ async fn run_scan(
     pages: mpsc::Sender<Result<(v1::ScanResponse, Share), Status>>,
 ) {
     loop {
-        let response = match service.scan_page(scanner).await {
+        let scanned = tokio::select! {
+            scanned = service.scan_page(scanner) => scanned,
+            () = pages.closed() => return,
+        };
+        let response = match scanned {
             Ok((rest, page)) => {
                 scanner = rest;
                 let share = service.answers().share(page.iter().map(Pair::held_bytes).sum());
