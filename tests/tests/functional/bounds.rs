@@ -210,3 +210,62 @@ async fn a_scan_passes_what_is_over_however_much_there_is() {
         assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_is_answered_behind_reads_that_fill_the_answer_to_a_batch() {
+    let node = Node::start();
+    // With their versions, eight of these are exactly as long as an answer may be.
+    node.client().await.put("large", vec![1; LARGE - 8]).await.unwrap();
+    let increment = v1::IncrementRequest { key: "n".into(), delta: 1, once: None };
+    let mut operations = vec![get("large"); 8];
+    operations.push(v1::Operation { operation: Some(Wire::Increment(increment)) });
+    let answer = grpc::kv(node.channel().await).batch(BatchRequest { operations }).await;
+    let last = answer.unwrap().into_inner().results.pop().unwrap().result;
+    assert!(matches!(last, Some(Outcome::Increment(_))), "{last:?}");
+}
+
+#[test]
+fn long_lists_are_refused_before_they_are_decoded() {
+    let node = shared_node();
+    let items = b"\x0a\0".repeat(1 << 20);
+    let message = [&[0_u8, 0, 0x20, 0, 0][..], &items[..]].concat();
+    let headers = [("content-type", "application/grpc")];
+    for method in ["Kv/Batch", "Kv/Atomic", "Admin/MergeShards"] {
+        let target = format!("/raftkv.v1.{method}");
+        let answer = node.http().request_with_headers("POST", &target, &headers, &message).unwrap();
+        assert!(answer.header("grpc-message").unwrap().contains("message-items"), "{answer:?}");
+    }
+    let post = |body: String| node.http().request("POST", "/kv-atomic", body.as_bytes()).unwrap();
+    let items = "{},".repeat(1 << 20);
+    let answer = post(format!(r#"{{"operations": [], "compares": [{items}{{}}]}}"#));
+    assert!(answer.text().contains("too many operations"), "{}", answer.text());
+    let put = json!({"put": {"key": "bounds/lists", "value": format!("\"{items}")}});
+    assert_eq!(post(json!({"operations": [put]}).to_string()).status, 200, "a string is one value");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_short_answers_are_counted_like_a_long_one() {
+    let node = NodeOptions::new().config("[limits]\nanswer-bytes = 1048576\n").start();
+    node.client().await.put("short", vec![1; 4000]).await.unwrap();
+    let operations = vec![get("short"); 10_000];
+    let answer = grpc::kv(node.channel().await).batch(BatchRequest { operations }).await;
+    let last = answer.unwrap().into_inner().results.pop().unwrap().result;
+    let Some(Outcome::Error(error)) = last else { panic!("all were answered") };
+    assert!(error.message.contains("answer-bytes"), "{}", error.message);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_end_at_their_deadline_which_is_named_and_counted() {
+    let node = Node::start();
+    node.client().await.put("large", vec![1; LARGE]).await.unwrap();
+    let get = GetRequest { key: "large".into(), consistency: v1::Consistency::Stale.into() };
+    let request = PipelineRequest { tag: 0, request: Some(Request::Get(get)), timeout_ms: 1 };
+    let mut machine = grpc::state_machine(node.channel().await);
+    let answers = machine.pipeline(tokio_stream::iter(vec![request; 12])).await.unwrap();
+    let mut answers: Vec<_> = answers.into_inner().collect().await;
+    let last = answers.pop().unwrap().unwrap().result;
+    let Some(Answer::Error(error)) = last else { panic!("all were answered") };
+    assert!(error.message.contains("request-timeout-ms"), "{}", error.message);
+    let metrics = node.http().get("/metrics").unwrap().text();
+    assert!(metrics.contains(r#"{bound="request-timeout-ms"}"#), "{metrics}");
+}

@@ -2,7 +2,9 @@
 
 use std::{io::Write, net::TcpStream, time::Duration};
 
-use raft_kv_proto::v1::{GetRequest, PipelineRequest, pipeline_request::Request};
+use raft_kv_proto::v1::{
+    self, GetRequest, PipelineRequest, operation::Operation, pipeline_request::Request,
+};
 use raft_kv_tests::{Node, NodeOptions, grpc, http, wait_for};
 use tokio::{
     sync::mpsc,
@@ -49,8 +51,10 @@ fn a_request_that_does_not_go_on_is_given_up() {
         connection.send(head.as_bytes()).unwrap();
         connection.receive().unwrap()
     };
-    let answer = begin_call("Kv/Put");
-    assert_eq!(answer.header("grpc-status"), Some("4"), "{answer:?}");
+    for method in ["Kv/Put", "Raft/Meet", "Raft/Order"] {
+        let answer = begin_call(method);
+        assert_eq!(answer.header("grpc-status"), Some("4"), "{method}: {answer:?}");
+    }
     // Of a stream the answer begins at once, and ends with the status.
     let answer = begin_call("StateMachine/Pipeline");
     assert_eq!((answer.status, answer.body.len()), (200, 0), "{answer:?}");
@@ -205,4 +209,62 @@ fn a_limit_of_open_files_that_is_too_low_is_refused_with_the_number_needed() {
     assert_eq!(node.wait_until_ended(SOON).code(), Some(3));
     let said = node.stderr();
     assert!(said.contains("the limit of open files is 100, and a node needs 256"), "{said}");
+}
+
+/// Starts a node whose room for answers is taken up for as long as the stream is not read.
+async fn node_without_room() -> (Node, tonic::Streaming<v1::PipelineResponse>) {
+    let settings = "[server]\nsilence-ms = 300000\n[limits]\nanswer-bytes = 4194304\n";
+    let node = NodeOptions::new().config(settings).start();
+    assert_eq!(put(&node).status, 200);
+    let mut machine = grpc::state_machine(node.channel().await);
+    let unread = machine.pipeline(tokio_stream::iter([get(0, "whole")])).await.unwrap();
+    wait_for("the answer to wait", SOON, || {
+        (metric(&node, "raftkv_answer_bytes ") >= 8e6).then_some(())
+    });
+    (node, unread.into_inner())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_applied_command_is_answered_while_others_take_up_the_room_for_answers() {
+    let (node, _unread) = node_without_room().await;
+    node.client().await.put("k", vec![7; 100_000]).await.unwrap();
+    let read = Operation::Get(GetRequest { key: "k".into(), consistency: 0 });
+    let delete = Operation::Delete(v1::DeleteRequest { key: "k".into(), ..Default::default() });
+    let operations = [read, delete].map(|one| v1::Operation { operation: Some(one) }).to_vec();
+    let take = v1::AtomicRequest { operations, ..Default::default() };
+    let mut kv = grpc::kv(node.channel().await);
+    assert!(kv.atomic(take.clone()).await.unwrap().into_inner().held);
+    // The shard's answers are known to be long now.
+    assert_eq!(kv.atomic(take).await.unwrap_err().code(), tonic::Code::ResourceExhausted);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unread_pages_of_a_scan_and_unread_json_are_counted() {
+    let node = Node::start();
+    let await_held = |bytes: f64| {
+        wait_for(format!("{bytes} bytes of answers"), SOON, || {
+            (metric(&node, "raftkv_answer_bytes ") >= bytes).then_some(())
+        });
+    };
+    let client = node.client().await;
+    for key in ["a", "b", "c"] {
+        client.put(key, vec![1; 8 * MIB]).await.unwrap();
+    }
+    let mut kv = grpc::kv(node.channel().await);
+    let _pages = kv.scan(v1::ScanRequest::default()).await.unwrap();
+    await_held(24e6);
+    let body = r#"{"operations": [{"get": {"key": "a"}}]}"#;
+    let head = "POST /kv-atomic HTTP/1.1\r\nhost: node\r\ncontent-length";
+    let mut connection = node.http();
+    connection.send(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes()).unwrap();
+    // Each byte of the value takes six in JSON.
+    await_held(48e6);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scan_waits_for_room_no_longer_than_its_caller() {
+    let (node, _unread) = node_without_room().await;
+    let headers = [("content-type", "application/grpc"), ("grpc-timeout", "100m")];
+    let answer = node.http().request_with_headers("POST", "/raftkv.v1.Kv/Scan", &headers, &[0; 5]);
+    assert_eq!(answer.unwrap().header("grpc-status"), Some("4"));
 }

@@ -2,11 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt, stream::BoxStream};
+use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use raft_kv_proto::v1::{
     self, kv_server::Kv, operation::Operation as ProtoOperation, operation_result::Result as Proto,
 };
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::service::{
     Consistency, Expected, Number, Once, Operation, OperationReply, Pair, PutTerms, ScanRequest,
-    Scanner, Service, ServiceError, Versioned, WriteOptions,
+    Scanner, Service, ServiceError, Share, Versioned, WriteOptions,
 };
 
 /// How long a scan waits for its client to take a page.
@@ -92,16 +92,25 @@ impl Kv for KvApi {
         &self,
         request: Request<v1::ScanRequest>,
     ) -> Result<Response<Self::ScanStream>, Status> {
+        let call = options(request.metadata());
         let request = request.into_inner();
         let consistency = consistency(request.consistency).map_err(status_of)?;
         let limit = (request.limit != 0).then_some(request.limit);
         let (prefix, after) = (request.prefix, request.cursor);
         let request = ScanRequest { prefix, after, limit, consistency };
         let service = Arc::clone(&self.service);
-        let scanner = service.scan(request).await.map_err(status_of)?;
+        // Once it is open the caller ends it: the client library gives each page the time anew.
+        let opening = self.service.scan(request);
+        let opened = match call.deadline {
+            Some(deadline) => timeout_at(deadline.into(), opening).await,
+            None => Ok(opening.await),
+        };
+        let late = |_| Status::deadline_exceeded("the scan could not be opened in time");
+        let scanner = opened.map_err(late)?.map_err(status_of)?;
         let (pages, receiver) = mpsc::channel(1);
         tokio::spawn(run_scan(service, scanner, pages));
-        Ok(Response::new(ReceiverStream::new(receiver).boxed()))
+        let responses = ReceiverStream::new(receiver).map_ok(|(response, _share)| response);
+        Ok(Response::new(responses.boxed()))
     }
 
     async fn batch(
@@ -125,13 +134,18 @@ impl Kv for KvApi {
 async fn run_scan(
     service: Arc<Service>,
     mut scanner: Scanner,
-    pages: mpsc::Sender<Result<v1::ScanResponse, Status>>,
+    pages: mpsc::Sender<Result<(v1::ScanResponse, Share), Status>>,
 ) {
     loop {
-        let response = match service.scan_page(scanner).await {
+        let scanned = tokio::select! {
+            scanned = service.scan_page(scanner) => scanned,
+            () = pages.closed() => return,
+        };
+        let response = match scanned {
             Ok((rest, page)) => {
                 scanner = rest;
-                scan_response(page, scanner.is_exhausted())
+                let share = service.answers().share(page.iter().map(Pair::held_bytes).sum());
+                (scan_response(page, scanner.is_exhausted()), share)
             }
             Err(error) => {
                 // The client may be gone.
