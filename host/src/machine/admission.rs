@@ -12,15 +12,12 @@ use super::{
     sessions::{Admission, BatchRows, MAX_ENTRY_BYTES},
 };
 use crate::{
-    storage::{ApplyState, SessionKey, ShardRecord, Slot},
+    storage::{ApplyState, ShardRecord, Slot},
     wasm::{Call, Seed},
 };
 
 /// Of how many entries one sweeps a slot's sessions.
 const SWEEP_INTERVAL_ENTRIES: u64 = 256;
-/// Where a sweep begins, by its number: each next one lands in the widest gap that those before it
-/// left (the golden ratio's part of 2^64).
-const SWEEP_STRIDE: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// A group's entries on their way through the plugin.
 pub(super) struct Batch {
@@ -110,23 +107,23 @@ impl Machine {
             }
             batch.admissions.push(admission);
         }
-        if let Some(start) = sessions_to_sweep(record, batch.state.applied.index.0) {
-            sessions.sweep(&mut batch.sessions, &self.storage, start, now_ms)?;
+        sessions.sweep_for_created(&mut batch.sessions, &self.storage, now_ms)?;
+        if let Some(slot) = sessions_to_sweep(record, batch.state.applied.index.0) {
+            sessions.sweep(&mut batch.sessions, &self.storage, slot, now_ms)?;
         }
         Ok(())
     }
 }
 
-/// From where on a slot's sessions are swept at this index, if one's are: all have their turn. What a
+/// The slot whose sessions are swept at this index, if any: all have their turn. What a
 /// frozen shard has may be another's by now.
-fn sessions_to_sweep(record: &ShardRecord, index: u64) -> Option<SessionKey> {
+fn sessions_to_sweep(record: &ShardRecord, index: u64) -> Option<Slot> {
     if record.is_frozen() || !index.is_multiple_of(SWEEP_INTERVAL_ENTRIES) {
         return None;
     }
     let slots: Vec<Slot> = record.slots.iter().flat_map(|range| range.slots()).collect();
     let (sweep, count) = (index / SWEEP_INTERVAL_ENTRIES, slots.len() as u64);
-    let slot = slots.get(sweep.checked_rem(count)? as usize)?;
-    Some((*slot, (sweep / count).wrapping_mul(SWEEP_STRIDE)))
+    slots.get(sweep.checked_rem(count)? as usize).copied()
 }
 
 /// The change of members that an entry makes, if it makes one. Kinds of entries that

@@ -19,10 +19,10 @@
 //!   come to is bounded.
 
 mod row;
+mod sweep;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
-    ops::ControlFlow,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
@@ -42,8 +42,6 @@ const KEPT_IN_ANY_CASE: usize = 1 << 10;
 /// Bytes of rows and of earlier answers that the commands of one log entry may touch; the rest of the
 /// entry is rejected.
 pub(super) const MAX_ENTRY_BYTES: usize = 16 << 20;
-/// Rows, and outcomes in them, that one sweep looks at.
-const SWEPT_AT_ONCE: usize = 1 << 12;
 
 /// What all shards of the process keep in memory.
 static IN_MEMORY: AtomicUsize = AtomicUsize::new(0);
@@ -78,6 +76,8 @@ pub(super) struct BatchRows {
     /// The number of the entry among those of the batch, from 1, and what its commands touched.
     entry: usize,
     entry_bytes: usize,
+    /// The number of rows that the entry has created in each slot.
+    created: BTreeMap<Slot, u64>,
 }
 
 #[derive(Default)]
@@ -107,10 +107,7 @@ impl Sessions {
         let row = match batch.rows.entry(key) {
             Entry::Occupied(row) => row.into_mut(),
             Entry::Vacant(place) => {
-                let row = match self.rows.get(&key) {
-                    Some(row) => row.clone(),
-                    None => load(storage, key)?,
-                };
+                let row = self.stored(storage, key)?;
                 batch.bytes += row.bytes();
                 place.insert(BatchRow { row, ..BatchRow::default() })
             }
@@ -119,7 +116,11 @@ impl Sessions {
             row.entry = batch.entry;
             batch.entry_bytes += row.row.bytes();
         }
+        let is_new = row.row.expires_ms == 0;
         let admitted = row.row.admit(command, now_ms, next_call, &mut row.gone);
+        if is_new && admitted.changes {
+            *batch.created.entry(key.0).or_default() += 1;
+        }
         batch.entry_bytes += admitted.cost_bytes;
         row.changed |= admitted.changes;
         let mut what = admitted.what;
@@ -135,6 +136,14 @@ impl Sessions {
             Admission::Run | Admission::Rejected(_) => 0,
         };
         Ok(what)
+    }
+
+    /// A row as it is stored; an empty one if there is none.
+    fn stored(&self, storage: &Storage, key: SessionKey) -> Result<Row, StorageError> {
+        match self.rows.get(&key) {
+            Some(row) => Ok(row.clone()),
+            None => load(storage, key),
+        }
     }
 
     /// The batch was stored.
@@ -153,52 +162,6 @@ impl Sessions {
         if self.held > MOST_IN_MEMORY || is_full {
             *self = Sessions::default();
         }
-    }
-
-    /// Forgets, in a batch's rows, sessions of a slot whose time has passed: of so many of them as one
-    /// sweep looks at, from `start` on.
-    pub(super) fn sweep(
-        &self,
-        batch: &mut BatchRows,
-        storage: &Storage,
-        (slot, start): SessionKey,
-        now_ms: u64,
-    ) -> Result<(), StorageError> {
-        let mut stored = Vec::new();
-        let mut looked_at = 0;
-        storage.sessions((slot, start), &mut |session, row| {
-            // Of those in the batch, that knows more.
-            if !batch.rows.contains_key(&(slot, session)) {
-                let row = decode(row);
-                looked_at += row.as_ref().map_or(0, Row::weight);
-                stored.push((session, row));
-            }
-            match looked_at < SWEPT_AT_ONCE {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            }
-        })?;
-        for (session, row) in stored {
-            let row = BatchRow { row: row?, ..BatchRow::default() };
-            batch.rows.insert((slot, session), row);
-        }
-        // The same ones on every replica, whether they are stored yet or not.
-        let mut left = SWEPT_AT_ONCE;
-        for (_, row) in batch.rows.range_mut((slot, start)..=(slot, u64::MAX)) {
-            if left == 0 {
-                break;
-            }
-            if row.row == Row::default() {
-                continue;
-            }
-            left = left.saturating_sub(row.row.weight());
-            if row.row.expires_ms < now_ms {
-                let old = std::mem::take(&mut row.row);
-                row.gone.extend(old.stored_apart());
-                row.changed = true;
-            }
-        }
-        Ok(())
     }
 }
 

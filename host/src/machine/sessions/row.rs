@@ -40,6 +40,12 @@ pub(super) struct Row {
     /// `not_after` of those is at least this.
     #[prost(uint64, tag = "4")]
     first_end_ms: u64,
+    /// Only in a slot's cursor: the last session that was swept; 0 at the start of a round.
+    #[prost(uint64, tag = "5")]
+    pub(super) swept_until: u64,
+    /// Only in a slot's cursor: the number of rows that are due to be swept.
+    #[prost(uint64, tag = "6")]
+    pub(super) rows_due: u64,
 }
 
 /// A command's outcome.

@@ -1,5 +1,7 @@
 //! Sessions on a real database, in batches cut in several ways.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use raft_lite::CommandFailure;
 
@@ -125,7 +127,7 @@ fn a_session_is_forgotten_once_all_its_commands_time_has_passed() {
     for (now, left) in [(200, 1), (201, 0)] {
         fixture.forget();
         let mut rows = BatchRows::default();
-        let swept = fixture.sessions.sweep(&mut rows, &fixture.storage, (Slot(SLOT), 0), now);
+        let swept = fixture.sessions.sweep(&mut rows, &fixture.storage, Slot(SLOT), now);
         swept.unwrap();
         let mut writes = WriteSet::new();
         rows.finish(&[], &mut writes);
@@ -156,7 +158,7 @@ fn a_long_outcome_is_stored_by_itself_until_it_is_acknowledged() {
     fixture.batch(10, &[command(3, 2, 100)], &[applied("three")]);
     assert!(!stored(&fixture, 1) && stored(&fixture, 2));
     let mut rows = BatchRows::default();
-    fixture.sessions.sweep(&mut rows, &fixture.storage, (Slot(SLOT), 0), 101).unwrap();
+    fixture.sessions.sweep(&mut rows, &fixture.storage, Slot(SLOT), 101).unwrap();
     let mut writes = WriteSet::new();
     rows.finish(&[], &mut writes);
     fixture.storage.write(writes).unwrap();

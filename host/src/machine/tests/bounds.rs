@@ -46,3 +46,37 @@ fn a_batch_stops_where_much_is_held() {
     assert_eq!(effects.outcomes.len(), 17);
     assert_eq!(fixture.state().applied.index, Index(6));
 }
+
+#[test]
+fn expired_sessions_are_swept_as_fast_as_they_are_created_however_entries_are_batched() {
+    const EACH: u64 = 50;
+    // Sessions live for ten entries. Their ids ascend in slot 1, descend in 2 and are scattered in 3.
+    let commands = |index: u64| -> Vec<Command> {
+        let ids = |n: u64| [(1, n), (2, u64::MAX - n), (3, n.wrapping_mul(0x9e37_79b9_7f4a_7c15))];
+        let command = |(slot, session): (u32, u64)| Command {
+            session,
+            sequence: 1,
+            not_after_ms: index + 9,
+            ..put(slot, "a", "x")
+        };
+        (index * EACH..(index + 1) * EACH).flat_map(ids).map(command).collect()
+    };
+    let entries: Vec<_> = (6..106).map(|index| entry(index, index, commands(index))).collect();
+    let run = |batch: usize, is_cached: bool| {
+        let fixture = fixture();
+        for part in entries.chunks(batch) {
+            fixture.apply(part.to_vec());
+            if !is_cached {
+                let shard = fixture.machine.shard(GROUP).unwrap();
+                *shard.sessions.lock() = Sessions::default();
+            }
+        }
+        let reader = fixture.machine.reader(GROUP, Freshness::Latest).unwrap();
+        reader.checksum().unwrap()
+    };
+    let alone = run(1, true);
+    let (rows, live) = (alone.2, 3 * 10 * EACH);
+    assert!((live..2 * live).contains(&rows), "{rows} rows for {live} live sessions");
+    assert_eq!(run(7, false), alone);
+    assert_eq!(run(100, true), alone);
+}
