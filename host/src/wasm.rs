@@ -34,7 +34,9 @@
 //! 4. *What comes to too much ends with an entry.* Responses and writes are held until a batch is
 //!    stored. A job takes no further command once those of one log entry, or of all, came to
 //!    [`MAX_OUTPUT_BYTES`]. What is left of an entry is rejected, and that depends on the entry alone;
-//!    the entries behind it are given anew.
+//!    the entries behind it are given anew. The same holds for [`MAX_ENTRY_COST`], which counts only
+//!    what is equal on all instances: the fuel of failures, which by (2) ran alone, and values read by
+//!    key. Other fuel, and how far a scan reads ahead, may depend on an instance's buffers.
 //! 5. *Nothing else gets in.* No clock, no randomness, one code generator for all nodes, pinned fuel
 //!    costs, canonical NaNs; recorded texts are ours, not wasmtime's.
 //!
@@ -80,8 +82,8 @@ pub use engine::PluginEngine;
 pub use error::{FailureKind, HostError, ModuleError, PluginFailure, PluginResult, StorageError};
 pub use executor::{BatchOutcome, Executor, QueryOutcome, QueryResult, Reuse};
 pub use limits::{
-    Limits, MAX_LOG_LINES_PER_SECOND, MAX_MESSAGE_BYTES, MAX_OUTPUT_BYTES, MAX_RESPONSE_BYTES,
-    MAX_WRITTEN_BYTES,
+    Limits, MAX_ENTRY_COST, MAX_LOG_LINES_PER_SECOND, MAX_MESSAGE_BYTES, MAX_OUTPUT_BYTES,
+    MAX_RESPONSE_BYTES, MAX_WRITTEN_BYTES,
 };
 pub use manifest::{Manifest, is_plugin_name};
 pub use memory::{MemoryStorage, Writes};

@@ -39,7 +39,7 @@ pub enum QueryReply {
 /// The replies to some queries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryReplies {
-    /// One for each, in order; at least one, and not all if they are large.
+    /// One for each, in order; at least one, and not all if they are large or take long.
     pub replies: Vec<QueryReply>,
     /// Whether one of them may depend on the shard's replicated time.
     pub depends_on_time: bool,
@@ -147,7 +147,8 @@ impl ShardReader {
     }
 
     /// Answers queries, in order, until the answers come to
-    /// [`MAX_OUTPUT_BYTES`](crate::wasm::MAX_OUTPUT_BYTES). `inline`: those that take long are given up
+    /// [`MAX_OUTPUT_BYTES`](crate::wasm::MAX_OUTPUT_BYTES) or their fuel to
+    /// [`MAX_ENTRY_COST`](crate::wasm::MAX_ENTRY_COST). `inline`: those that take long are given up
     /// as [`QueryReply::TooLong`].
     pub fn query(&self, queries: &[Query], inline: bool) -> Result<QueryReplies, QueryError> {
         let owned = |query: &Query| self.shard.record.owns(query.slot);

@@ -9,8 +9,8 @@ use crate::{
     metrics::Metrics,
     service::{MAX_LONG_READS, MAX_PAGE_PAIRS, RequestLimits},
     wasm::{
-        Limits, MAX_LOG_LINES_PER_SECOND, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES, MAX_RESPONSE_BYTES,
-        MAX_WRITTEN_BYTES,
+        Limits, MAX_ENTRY_COST, MAX_LOG_LINES_PER_SECOND, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES,
+        MAX_RESPONSE_BYTES, MAX_WRITTEN_BYTES,
     },
 };
 
@@ -47,6 +47,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("long-reads", count(MAX_LONG_READS as u64)),
         ("proposal-bytes", bytes(raft.proposal_budget_bytes as u64)),
         ("entry-output", bytes(MAX_OUTPUT_BYTES as u64)),
+        ("entry-cost", count(MAX_ENTRY_COST)),
         ("response-bytes", bytes(MAX_RESPONSE_BYTES as u64)),
         ("written-bytes", bytes(MAX_WRITTEN_BYTES as u64)),
         ("fuel", count(plugin.fuel_per_command)),

@@ -199,7 +199,7 @@ impl ServiceError {
         let what = match bound {
             Bound::AnswerBytes => "answers wait to be sent",
             Bound::RequestBytes => "the answers to one request are too long",
-            Bound::EntryOutput => "the commands of one log entry answer or write too much",
+            Bound::EntryOutput => "the commands of one log entry answer, write or cost too much",
             Bound::SessionResults => "the session has too many results that were not acknowledged",
             Bound::PluginLog => "a plugin logs too much",
             Bound::MaxConnections => "there are too many connections",

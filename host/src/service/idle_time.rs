@@ -88,6 +88,8 @@ impl Service {
             // A plugin too old to know the question has no such values.
             QueryReply::Done(Err(_)) | QueryReply::SlotNotOwned | QueryReply::TooLong => false,
         };
-        Ok((reader, answers.replies.into_iter().any(is_expiring)))
+        // A slot that was not asked may have such a value.
+        let is_cut_short = answers.replies.len() < slots.len();
+        Ok((reader, is_cut_short || answers.replies.into_iter().any(is_expiring)))
     }
 }

@@ -19,7 +19,8 @@ const MAX_KEPT_MEMORY_BYTES: usize = 32 << 20;
 
 /// What a batch of commands came to.
 pub struct BatchOutcome {
-    /// One result a call, in order; fewer if those came to [`MAX_OUTPUT_BYTES`](super::MAX_OUTPUT_BYTES).
+    /// One result a call, in order; fewer if those came to [`MAX_OUTPUT_BYTES`](super::MAX_OUTPUT_BYTES)
+    /// or [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST).
     pub results: Vec<PluginResult>,
     /// Bytes of the results and of what was written.
     pub output_bytes: usize,
@@ -43,7 +44,8 @@ pub enum QueryResult {
 
 /// What a batch of queries came to.
 pub struct QueryOutcome {
-    /// One result a call, in order; fewer if those came to [`MAX_OUTPUT_BYTES`](super::MAX_OUTPUT_BYTES).
+    /// One result a call, in order; fewer if those came to [`MAX_OUTPUT_BYTES`](super::MAX_OUTPUT_BYTES)
+    /// or [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST).
     pub results: Vec<QueryResult>,
     /// Whether a query asked for its context, which tells it the time.
     pub asked_context: bool,
@@ -246,6 +248,7 @@ impl Executor {
 fn run_alone(module: &PluginModule, budget: &mut Budget, job: &mut Job) -> Result<(), HostError> {
     let limits = budget.alone();
     let before = job.results.len();
+    let fuel_before = job.fuel;
     job.offer_one();
     let visit = match Instance::new(module, limits) {
         Ok(mut instance) => instance.visit(job)?,
@@ -256,6 +259,11 @@ fn run_alone(module: &PluginModule, budget: &mut Budget, job: &mut Job) -> Resul
     match visit {
         Visit::Trapped(failure) => {
             if !budget.give_up(limits, &failure, job) {
+                let cost = match failure.kind {
+                    FailureKind::OutOfFuel => limits.fuel_per_command,
+                    _ => job.fuel - fuel_before,
+                };
+                job.charge_entry(cost);
                 job.push(Err(failure), 0);
             }
         }

@@ -199,6 +199,7 @@ fn get(mut guest: Guest<'_>, key: u32, key_len: u32, buf: u32, cap: u32) -> wasm
     };
     state.job.storage.get(&state.scratch, &mut read).map_err(Stop::storage)?;
     let value_len = usize::try_from(size).unwrap_or(0);
+    state.note_read(value_len, cap);
     let left = fuel::pay(left, fuel::moved(key_len as usize + value_len), state)?;
     guest.set_fuel(left)?;
     Ok(size)
@@ -241,6 +242,7 @@ fn get_many(
         charge(&mut guest, fuel::moved(size - before))?;
     }
     let (memory, state) = parts(&mut guest)?;
+    state.note_read(size, cap);
     if size <= cap as usize {
         deliver(&mut memory[buffer], &out);
     }

@@ -14,7 +14,9 @@ use wasmtime::{Memory, ResourceLimiter};
 
 use super::abi;
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult, Stop};
-use super::limits::{Limits, MAX_OUTPUT_BYTES, MAX_TABLE_ELEMENTS, MAX_WRITTEN_BYTES};
+use super::limits::{
+    Limits, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, MAX_TABLE_ELEMENTS, MAX_WRITTEN_BYTES,
+};
 use super::log::PluginLog;
 use super::seed::Seed;
 use super::storage::{Detached, PluginStorage, ScanId};
@@ -86,6 +88,8 @@ pub(super) struct Job {
     pub(super) output_bytes: usize,
     /// Of these what is due to the log entry of the last one.
     entry_bytes: usize,
+    /// The cost of that entry so far, the same on every replica: see [`MAX_ENTRY_COST`].
+    entry_cost: u64,
 }
 
 impl Job {
@@ -101,6 +105,7 @@ impl Job {
             fuel: 0,
             output_bytes: 0,
             entry_bytes: 0,
+            entry_cost: 0,
         }
     }
 
@@ -123,6 +128,11 @@ impl Job {
         self.until = self.end;
     }
 
+    /// Adds to the cost of the next call's entry, before that call's result is pushed.
+    pub(super) fn charge_entry(&mut self, cost: u64) {
+        self.entry_cost = self.entry_cost.saturating_add(cost);
+    }
+
     /// Notes what the next call came to, and how many bytes it wrote.
     ///
     /// The job ends with the call whose entry has reached the limit by itself, so that the same
@@ -136,12 +146,16 @@ impl Job {
         let Some(next) = self.calls.get(done) else { return };
         let is_same_entry = next.index == self.calls[done - 1].index;
         let bytes = if is_same_entry { self.entry_bytes } else { self.output_bytes };
-        if bytes >= MAX_OUTPUT_BYTES {
+        // Fuel differs between replicas: it may end a job only where that rejects no command.
+        let rejects = is_same_entry && self.entry != Entry::Query;
+        let cost = if rejects { self.entry_cost } else { self.fuel };
+        if bytes >= MAX_OUTPUT_BYTES || cost >= MAX_ENTRY_COST {
             self.end = done;
             self.until = self.until.min(done);
         }
         if !is_same_entry {
             self.entry_bytes = 0;
+            self.entry_cost = 0;
         }
     }
 }
@@ -173,6 +187,9 @@ pub(super) struct GuestState {
     open_scans: u16,
     /// Bytes of keys and values that the running command has written.
     written_bytes: usize,
+    /// Bytes that its reads by key have delivered, and the largest read, delivered or not.
+    delivered_bytes: usize,
+    largest_read_bytes: usize,
 }
 
 impl GuestState {
@@ -189,6 +206,8 @@ impl GuestState {
             failure: None,
             open_scans: 0,
             written_bytes: 0,
+            delivered_bytes: 0,
+            largest_read_bytes: 0,
         }
     }
 
@@ -221,7 +240,20 @@ impl GuestState {
         let Some(slot) = self.call().map(|call| call.slot) else { return };
         self.job.storage.begin(slot);
         self.written_bytes = 0;
+        self.delivered_bytes = 0;
+        self.largest_read_bytes = 0;
         self.phase = Phase::Running;
+    }
+
+    /// The running command has read `bytes` by key, for a buffer of `cap` bytes.
+    ///
+    /// A read that is repeated with a larger buffer must count once, because another replica's instance
+    /// may have had that buffer already.
+    pub(super) fn note_read(&mut self, bytes: usize, cap: u32) {
+        self.largest_read_bytes = self.largest_read_bytes.max(bytes);
+        if bytes <= cap as usize {
+            self.delivered_bytes += bytes;
+        }
     }
 
     /// The running command writes so much more: keys and values of all its writes are held in memory
@@ -255,6 +287,7 @@ impl GuestState {
         } else {
             self.job.storage.discard();
         }
+        self.job.charge_entry(self.delivered_bytes.max(self.largest_read_bytes) as u64);
         self.job.push(result, if is_kept { self.written_bytes } else { 0 });
         self.phase = Phase::Idle;
     }

@@ -208,12 +208,16 @@ async fn ask(target: &Target) -> Option<TcpStream> {
     Some(connection)
 }
 
-/// A command that only its fuel ends.
+/// Commands that only their fuel ends, more than one entry runs.
 async fn endless(target: &Target) {
     let is_foreign = |key: &String| raft_kv_proto::slot_of(key.as_bytes(), SLOTS) >= FOREIGN;
     let key = (0..).map(|n| format!("endless{n}")).find(is_foreign).unwrap_or_default();
     let apply = ApplyRequest { key: key.into(), command: "l".into(), once: None };
-    let _ = grpc::state_machine(target.channel()).apply(apply).await;
+    let requests = requests(5, |_| Request::Apply(apply.clone()));
+    let mut machine = grpc::state_machine(target.channel());
+    let Ok(answers) = machine.pipeline(tokio_stream::iter(requests)).await else { return };
+    let mut answers = answers.into_inner();
+    while let Ok(Some(_)) = answers.message().await {}
 }
 
 /// Modules that are none, that are too large, and that are given up.

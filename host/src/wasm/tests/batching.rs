@@ -231,3 +231,48 @@ fn a_batch_ends_with_the_entry_whose_output_is_much() {
     assert_eq!(run(&[10, 10, 1]), 20);
     assert_eq!(run(&[10, 20, 1]), 26);
 }
+
+/// How many commands run, of entries with these numbers of commands.
+fn commands_run(
+    module: &PluginModule,
+    reuse: Reuse,
+    entries: &[usize],
+    storage: TestStorage,
+) -> usize {
+    let entry = |(index, count): (u64, &usize)| vec![Call { index, ..call("k") }; *count];
+    let calls = (0..).zip(entries).flat_map(entry).collect();
+    let mut executor = Executor::new(engine(), reuse).unwrap();
+    executor.apply(module, &Limits::default(), calls, Box::new(storage)).unwrap().results.len()
+}
+
+#[test]
+fn endless_commands_fill_their_entry_and_endless_queries_end_their_batch() {
+    let module = each("(loop $l (br $l))");
+    for reuse in [Reuse::Keep, Reuse::Never] {
+        assert_eq!(commands_run(&module, reuse, &[9], TestStorage::default()), 2);
+        // An entry is not charged for the one before it.
+        assert_eq!(commands_run(&module, reuse, &[1, 9], TestStorage::default()), 3);
+    }
+    let (calls, storage) = (vec![call(""); 9], Box::new(TestStorage::default()));
+    let outcome = executor().query(&module, &Limits::default(), None, calls, storage).unwrap();
+    assert_eq!(outcome.results.len(), 2);
+}
+
+#[test]
+fn large_reads_fill_their_entry_whatever_buffer_an_instance_has() {
+    // An instance's first read finds its buffer too small, and is repeated.
+    let get =
+        "(drop (call $get (i32.const 4096) (i32.const 1) (i32.const 8192) (global.get $cap)))";
+    let module = each_with(
+        r#"(memory (export "memory") 129) (global $cap (mut i32) (i32.const 0))"#,
+        &format!(
+            "(if (i32.eqz (global.get $cap)) (then {get} (global.set $cap (i32.const 8000000))))
+             {get} (call $fail (i32.const 1) (i32.const 0) (i32.const 0))"
+        ),
+    );
+    let value = vec![7_u8; 8_000_000];
+    for reuse in [Reuse::Keep, Reuse::Never] {
+        let storage = TestStorage::with(&[(b"k".as_slice(), value.as_slice())]);
+        assert_eq!(commands_run(&module, reuse, &[100], storage), 25);
+    }
+}
