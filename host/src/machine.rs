@@ -436,7 +436,7 @@ impl Machine {
 }
 
 /// What a shard's commands may use.
-fn limits_of(Allowance { fuel, memory_bytes, fresh_instances }: Allowance) -> Limits {
+pub(crate) fn limits_of(Allowance { fuel, memory_bytes, fresh_instances }: Allowance) -> Limits {
     let default = Limits::default();
     Limits {
         fuel_per_command: if fuel == 0 { default.fuel_per_command } else { fuel },

@@ -131,7 +131,8 @@ impl Machine {
         let module = self.plugins.module(&after.plugin)?;
         let from = shard.module().ok_or("it has no plugin")?;
         let view = ReadView::Latest(Arc::clone(&self.storage));
-        let switch = Switch { record: after, from, to: &module, state, force };
+        let before = shard.record.allowance;
+        let switch = Switch { record: after, before, from, to: &module, state, force };
         let mut overlay = Overlay::new(view.clone());
         let carried = match switch.carry_over(&self.appliers, &view, &mut overlay)? {
             Ok(carried) => carried,
@@ -195,7 +196,8 @@ impl Machine {
         }
         let record = ShardRecord { allowance, ..shard.record.clone() };
         let view = ReadView::Snapshot(snapshot);
-        let switch = Switch { record: &record, from, to: &module, state: shard.applied(), force };
+        let (before, state) = (shard.record.allowance, shard.applied());
+        let switch = Switch { record: &record, before, from, to: &module, state, force };
         let mut overlay = Overlay::new(view.clone());
         switch.carry_over(&self.long_readers, &view, &mut overlay)
     }
@@ -204,6 +206,8 @@ impl Machine {
 /// A switch of a shard from one plugin to another.
 struct Switch<'a> {
     record: &'a ShardRecord,
+    /// The allowance of `from`.
+    before: Allowance,
     from: &'a PluginModule,
     to: &'a PluginModule,
     /// That of the entry which switches.
@@ -233,12 +237,14 @@ impl Switch<'_> {
             Carrier::Nobody | Carrier::Missing => return Ok(Ok(done)),
         };
         let request = self.request(is_upgrade);
+        let mut allowed = limits_of(self.record.allowance);
+        if !is_upgrade {
+            // The version that goes runs `migrate`, and may need more than the one that comes.
+            allowed.memory_bytes = allowed.memory_bytes.max(limits_of(self.before).memory_bytes);
+        }
         for (position, slot) in slots_with_data(self.record, view).enumerate() {
             let slot = slot?;
-            let limits = Limits {
-                fuel_per_command: MAX_FUEL.saturating_sub(done.fuel),
-                ..limits_of(self.record.allowance)
-            };
+            let limits = Limits { fuel_per_command: MAX_FUEL.saturating_sub(done.fuel), ..allowed };
             let call = self.call(slot, position, request.clone());
             let storage = Box::new(std::mem::replace(overlay, Overlay::new(view.clone())));
             let outcome =

@@ -43,6 +43,8 @@ pub struct ShardRecord {
     pub allowance: Allowance,
     /// The plugin that did so before; none if there was no other.
     pub previous: Option<PluginId>,
+    /// The allowance that the previous plugin had last; a rollback restores it.
+    pub previous_allowance: Allowance,
     /// The index, as plugins see it, of the entry from which on the present one does.
     pub activated_at: u64,
     /// What it takes part in, if anything.
@@ -356,6 +358,9 @@ impl ShardRecord {
             memory_bytes: self.allowance.memory_bytes,
             fresh_instances: self.allowance.fresh_instances,
             previous: self.previous.map(Vec::from).unwrap_or_default(),
+            previous_fuel: self.previous_allowance.fuel,
+            previous_memory_bytes: self.previous_allowance.memory_bytes,
+            previous_fresh_instances: self.previous_allowance.fresh_instances,
             activated_at: self.activated_at,
             rebuilt_from: self.rebuilt_from.map_or(0, |group| group.0),
             session_ahead_ms: self.session_ahead_ms,
@@ -412,6 +417,11 @@ impl ShardRecord {
             },
             // None is written as no bytes.
             previous: stored.previous.try_into().ok(),
+            previous_allowance: Allowance {
+                fuel: stored.previous_fuel,
+                memory_bytes: stored.previous_memory_bytes,
+                fresh_instances: stored.previous_fresh_instances,
+            },
             activated_at: stored.activated_at,
             rebuilt_from: Some(stored.rebuilt_from).filter(|group| *group != 0).map(GroupId),
             session_ahead_ms: stored.session_ahead_ms,

@@ -297,6 +297,7 @@ impl ShardChange {
                 }
                 if record.plugin != *plugin {
                     after.previous = Some(record.plugin);
+                    after.previous_allowance = record.allowance;
                     after.activated_at = record.shown_index(state.applied.index);
                 }
                 (after.plugin, after.allowance) = (*plugin, *allowance);
@@ -375,6 +376,7 @@ fn child_of(
         plugin: parent.plugin,
         allowance: parent.allowance,
         previous: parent.previous,
+        previous_allowance: parent.previous_allowance,
         activated_at: parent.activated_at,
         index_base: match planted("index goes back in a split") {
             true => 0,

@@ -81,6 +81,7 @@ fn record() -> ShardRecord {
         plugin: [9; 32],
         allowance: allowance(),
         previous: Some([14; 32]),
+        previous_allowance: Allowance::default(),
         activated_at: 15,
         phase: Phase::Frozen(frozen()),
         last_merge: MergeId(17),

@@ -286,3 +286,28 @@ async fn an_activation_that_is_undone_gives_the_limits_back() {
     let error = client.apply(&first, "i").await.unwrap_err().to_string();
     assert!(error.contains("more than its 300 units of fuel"), "{error}");
 }
+
+#[tokio::test]
+async fn a_rollback_restores_the_limits_of_the_previous_version_in_a_child_too() {
+    let (one, two) = (Version::new(1), Version::new(2));
+    let cluster = three_nodes(&one, 1);
+    upload(&cluster, 0, &two);
+    for (version, fuel) in [(&one, 5_000_000), (&two, 1)] {
+        let answer = activate(&cluster, 0, version, &json!({"fuel": fuel}));
+        assert_eq!(answer.status, 200, "{}", answer.text());
+    }
+    crate::support::split(&cluster, "shard_0", "shard_7");
+    active_as(&cluster, 0, 2);
+    let answer = cluster.request(0, "POST", "/admin/plugin/vers/rollback", "{}");
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    assert_eq!(active_as(&cluster, 0, 1).len(), 2);
+    let shown = cluster.request(0, "GET", "/admin/plugin", "").json();
+    let plugins = shown["plugins"].as_array().unwrap();
+    for shard in plugins.iter().flat_map(|plugin| plugin["active"].as_array().unwrap()) {
+        assert_eq!(shard["fuel"], 5_000_000, "{shard}");
+        assert_eq!(shard["memory_bytes"], 67_108_864, "{shard}");
+        assert_eq!(shard["fresh_instances"], json!(false), "{shard}");
+    }
+    let client = cluster.client().await;
+    assert_eq!(Answer::read(&client.apply("a", "i").await.unwrap()).version, 1);
+}

@@ -63,6 +63,15 @@ pub fn activated(cluster: &Cluster, place: usize, version: &Version) -> Value {
     answer.json()
 }
 
+/// Splits `child` off a shard.
+#[track_caller]
+pub fn split(cluster: &Cluster, shard: &str, child: &str) {
+    let target = format!("/admin/shard/{shard}/split?timeout=60");
+    let body = json!({"new_shards": [shard, child]}).to_string();
+    let answer = cluster.request(0, "POST", &target, &body);
+    assert_eq!(answer.status, 200, "{}", answer.text());
+}
+
 /// Which version each shard runs, from which index on; by the shards' names.
 pub fn active(cluster: &Cluster, place: usize) -> BTreeMap<String, (u8, u64)> {
     let answer = cluster.request(place, "GET", "/admin/plugin", "").json();

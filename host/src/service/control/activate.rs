@@ -111,7 +111,7 @@ impl Service {
             _ => named,
         };
         let mut after = operation.clone();
-        let before = look.record.allowance;
+        let (before, previous) = (look.record.allowance, look.record.previous_allowance);
         let switch = Switch {
             from: bytes_of(&look.record.plugin),
             to: bytes_of(&to),
@@ -119,6 +119,9 @@ impl Service {
             fuel_before: before.fuel,
             memory_bytes_before: before.memory_bytes,
             fresh_instances_before: before.fresh_instances,
+            previous_fuel: previous.fuel,
+            previous_memory_bytes: previous.memory_bytes,
+            previous_fresh_instances: previous.fresh_instances,
         };
         after.switched.insert(shard.group.0, switch);
         after.message = format!("shard {} is next", shard.name);
@@ -346,10 +349,11 @@ fn allowance_of(operation: &Operation) -> Allowance {
 /// What each command of a shard may use once it is switched.
 fn allowance_after(operation: &Operation, switch: &Switch) -> Allowance {
     match operation.task.kind() {
-        // The other plugin need not suffer for what this one did.
-        TaskKind::RollBackPlugin => {
-            Allowance { fresh_instances: false, ..switch.allowance_before() }
-        }
+        TaskKind::RollBackPlugin => Allowance {
+            fuel: switch.previous_fuel,
+            memory_bytes: switch.previous_memory_bytes,
+            fresh_instances: switch.previous_fresh_instances,
+        },
         _ => allowance_of(operation),
     }
 }
@@ -384,7 +388,6 @@ mod tests {
         back.task.set_kind(TaskKind::RollBackPlugin);
         let expected = Allowance { fuel: 7, fresh_instances: true, ..Allowance::default() };
         assert_eq!(switch.allowance_before(), expected);
-        let after = allowance_after(&back, &switch);
-        assert!(after.has_limits_of(&expected) && !after.fresh_instances, "{after:?}");
+        assert_eq!(allowance_after(&back, &switch), Allowance::default());
     }
 }

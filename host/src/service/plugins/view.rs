@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::{
+    machine::limits_of,
     meta::{MetaState, PluginDescription, PluginEntry},
-    storage::PluginId,
+    storage::{PluginId, ShardRecord},
     wasm::ModuleHash,
 };
 
@@ -46,6 +47,23 @@ pub struct ActiveShard {
     pub shard_id: String,
     /// The index from which on it does, as plugins see indexes.
     pub index: u64,
+    /// Fuel for each command.
+    pub fuel: u64,
+    /// Bytes of memory that an instance may have.
+    pub memory_bytes: u64,
+    /// Whether each command runs on an instance of its own.
+    pub fresh_instances: bool,
+}
+
+fn active_shard(shard: &ShardRecord) -> ActiveShard {
+    let limits = limits_of(shard.allowance);
+    ActiveShard {
+        shard_id: shard.name.clone(),
+        index: shard.activated_at,
+        fuel: limits.fuel_per_command,
+        memory_bytes: limits.memory_bytes as u64,
+        fresh_instances: limits.fresh_instances,
+    }
 }
 
 pub(super) fn view_of(copy: &MetaState, id: &PluginId, entry: &PluginEntry) -> PluginView {
@@ -63,9 +81,7 @@ pub(super) fn view_of(copy: &MetaState, id: &PluginId, entry: &PluginEntry) -> P
         uploaded_unix_ms: entry.uploaded_ms,
         nodes: copy.holders_of(id),
         refusals: entry.refusals.clone(),
-        active: active
-            .map(|shard| ActiveShard { shard_id: shard.name.clone(), index: shard.activated_at })
-            .collect(),
+        active: active.map(active_shard).collect(),
         previous: previous.map(|shard| shard.name.clone()).collect(),
     }
 }

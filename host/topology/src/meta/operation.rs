@@ -297,6 +297,15 @@ pub struct Switch {
     /// Whether each command had an instance of its own.
     #[prost(bool, tag = "6")]
     pub fresh_instances_before: bool,
+    /// The fuel that a rollback restores.
+    #[prost(uint64, tag = "7")]
+    pub previous_fuel: u64,
+    /// The bytes of memory that a rollback restores.
+    #[prost(uint64, tag = "8")]
+    pub previous_memory_bytes: u64,
+    /// Whether a rollback returns to a plugin that ran on fresh instances.
+    #[prost(bool, tag = "9")]
+    pub previous_fresh_instances: bool,
 }
 
 impl Switch {

@@ -18,6 +18,7 @@ fn records_survive_storage() {
         plugin: [9; 32],
         allowance: Allowance { fuel: 12, memory_bytes: 13, fresh_instances: true },
         previous: Some([14; 32]),
+        previous_allowance: Allowance { fuel: 19, memory_bytes: 20, fresh_instances: true },
         activated_at: 15,
         phase: Phase::Serving,
         last_merge: MergeId(17),

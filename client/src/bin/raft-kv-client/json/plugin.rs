@@ -7,7 +7,15 @@ use super::{bytes, cluster};
 
 /// A plugin, the nodes that have it, and the shards that run it.
 pub fn view(plugin: &PluginView) -> Value {
-    let active = plugin.active.iter();
+    let active = plugin.active.iter().map(|shard| {
+        json!({
+            "shard_id": shard.shard,
+            "index": shard.index,
+            "fuel": shard.fuel,
+            "memory_bytes": shard.memory_bytes,
+            "fresh_instances": shard.fresh_instances,
+        })
+    });
     json!({
         "name": plugin.name,
         "version": plugin.version,
@@ -18,9 +26,7 @@ pub fn view(plugin: &PluginView) -> Value {
         "uploaded_unix_ms": plugin.uploaded_unix_ms,
         "nodes": plugin.nodes,
         "refusals": plugin.refusals,
-        "active": active
-            .map(|shard| json!({"shard_id": shard.shard, "index": shard.index}))
-            .collect::<Vec<_>>(),
+        "active": active.collect::<Vec<_>>(),
         "previous": plugin.previous,
     })
 }

@@ -1,6 +1,6 @@
 //! Plugins for people.
 
-use std::{fmt::Write, time::Duration};
+use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
 use raft_kv_client::{PluginView, ShardTrial};
 
@@ -53,6 +53,7 @@ pub fn status(plugins: &[PluginView], now: Duration) -> String {
             ["  uploaded".to_owned(), uploaded(plugin, now)],
             ["  sha256".to_owned(), plugin.sha256.clone()],
         ];
+        rows.extend(limits(plugin));
         if !plugin.source_hash.is_empty() {
             rows.push(["  sources".to_owned(), plugin.source_hash.clone()]);
         }
@@ -62,6 +63,20 @@ pub fn status(plugins: &[PluginView], now: Duration) -> String {
         let _ = writeln!(text, "{}", table(&rows));
     }
     text
+}
+
+/// A row for each set of limits that shards run a plugin with.
+fn limits(plugin: &PluginView) -> Vec<[String; 2]> {
+    let mut shards: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for shard in &plugin.active {
+        let fresh = if shard.fresh_instances { ", fresh instances" } else { "" };
+        let limits = format!("fuel {}, memory {}{fresh}", shard.fuel, size(shard.memory_bytes));
+        shards.entry(limits).or_default().push(&shard.shard);
+    }
+    shards
+        .into_iter()
+        .map(|(limits, names)| ["  limits".to_owned(), format!("{limits}: {}", names.join(", "))])
+        .collect()
 }
 
 /// What an activation would do.

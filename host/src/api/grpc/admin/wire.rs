@@ -141,7 +141,13 @@ fn slots(slots: &[Slots]) -> Vec<v1::SlotRange> {
 }
 
 pub(super) fn plugin_view(plugin: PluginView) -> v1::PluginView {
-    let active = |shard: ActiveShard| v1::ActiveShard { shard: shard.shard_id, index: shard.index };
+    let active = |shard: ActiveShard| v1::ActiveShard {
+        shard: shard.shard_id,
+        index: shard.index,
+        fuel: shard.fuel,
+        memory_bytes: shard.memory_bytes,
+        fresh_instances: shard.fresh_instances,
+    };
     v1::PluginView {
         name: plugin.name,
         version: plugin.version,
