@@ -19,7 +19,7 @@ use crate::{
         Service, ServiceError,
         orders::{ChangeOutcome, Look},
     },
-    storage::{Allowance, PluginId, ShardRecord},
+    storage::{Allowance, PluginId, ShardRecord, overlap},
 };
 
 /// A trial may take so long: as long as what it tries.
@@ -122,6 +122,7 @@ impl Service {
             previous_fuel: previous.fuel,
             previous_memory_bytes: previous.memory_bytes,
             previous_fresh_instances: previous.fresh_instances,
+            slots: look.record.slots.iter().flat_map(|run| [run.start.0, run.end.0]).collect(),
         };
         after.switched.insert(shard.group.0, switch);
         after.message = format!("shard {} is next", shard.name);
@@ -231,7 +232,8 @@ impl Service {
         }
     }
 
-    /// Has the next shard that was switched run what it ran before, with the limits it had.
+    /// Has the next shard that was switched run what it ran before, with the limits it had. Shards
+    /// that were split off it meanwhile are added to those that are to be switched back.
     pub(super) async fn revert_next(
         &self,
         copy: &MetaState,
@@ -246,6 +248,7 @@ impl Service {
         let (from, to) = (id_of(&switch.from), id_of(&switch.to));
         let (Some(from), Some(to)) = (from, to) else { return Ok(Attempt::Changed(after.into())) };
         let (before, allowed) = (switch.allowance_before(), allowance_after(operation, switch));
+        add_heirs(&mut after, copy, group, switch);
         if copy.has_ended(group) || (from == to && before.has_limits_of(&allowed)) {
             return Ok(Attempt::Changed(after.into()));
         }
@@ -256,6 +259,13 @@ impl Service {
                 return Ok(Attempt::Changed(after.into()));
             }
         };
+        // This copy knows every split that the record shows. A later split changes the epoch, and the
+        // step is then repeated.
+        let newest = self.copy.borrow().clone();
+        if has_unknown_child(&newest, &record) {
+            return Attempt::wait(format!("shard {} is being split", record.name));
+        }
+        add_heirs(&mut after, &newest, group, switch);
         if !runs(&record, &to, &allowed) {
             // The switch must not come once the plugin is forgotten.
             return match self.stop_changes(&record).await? {
@@ -311,6 +321,35 @@ impl Service {
     async fn faults_of(&self, group: GroupId) -> Result<u64, ServiceError> {
         Ok(self.look(group, FIND_WITHIN).await.map_err(failed)?.plugin_faults)
     }
+}
+
+/// The shards that have inherited a switch: they were split off its group, or rebuilt from it.
+fn heirs(copy: &MetaState, group: GroupId, switch: &Switch) -> Vec<GroupId> {
+    let slots = switch.slot_ranges();
+    let is_heir = |shard: &&ShardRecord| {
+        shard.group > group
+            && overlap(&slots, &shard.slots)
+            && id_of(&switch.to) == Some(shard.plugin)
+            && (switch.index == 0 || switch.index == shard.activated_at.max(1))
+    };
+    copy.user_shards().filter(is_heir).map(|shard| shard.group).collect()
+}
+
+fn add_heirs(operation: &mut Operation, copy: &MetaState, group: GroupId, switch: &Switch) {
+    for heir in heirs(copy, group, switch) {
+        operation.switched.entry(heir.0).or_insert_with(|| switch.clone());
+    }
+}
+
+/// Whether a shard has given slots to a child that the cluster has not heard of yet.
+fn has_unknown_child(copy: &MetaState, parent: &ShardRecord) -> bool {
+    copy.operations.values().any(|split| {
+        split.is_running()
+            && split.step() == OperationStep::Split
+            && split.group == parent.group.0
+            && !copy.shards.contains_key(&GroupId(split.child))
+            && !overlap(&split.slot_ranges(), &parent.slots)
+    })
 }
 
 /// Undoes what was done, and says why.

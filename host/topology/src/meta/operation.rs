@@ -306,9 +306,18 @@ pub struct Switch {
     /// Whether a rollback returns to a plugin that ran on fresh instances.
     #[prost(bool, tag = "9")]
     pub previous_fresh_instances: bool,
+    /// The shard's slots before the switch: starts and ends, in turn.
+    #[prost(uint32, repeated, tag = "10")]
+    pub slots: Vec<u32>,
 }
 
 impl Switch {
+    /// The shard's slots before the switch.
+    pub fn slot_ranges(&self) -> Vec<SlotRange> {
+        let range = |[start, end]: &[u32; 2]| SlotRange { start: Slot(*start), end: Slot(*end) };
+        self.slots.as_chunks::<2>().0.iter().map(range).collect()
+    }
+
     /// What each command could use before.
     pub fn allowance_before(&self) -> Allowance {
         Allowance {
