@@ -36,6 +36,7 @@ mod plugins;
 mod query;
 mod sessions;
 mod snapshots;
+mod tally;
 
 use std::{
     collections::BTreeMap,
@@ -71,6 +72,7 @@ pub use query::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardRea
 pub use raft_kv_topology::{Refusal, ShardChange};
 use sessions::Sessions;
 pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES};
+pub use tally::Tally;
 
 /// A shard's replica on this node.
 pub struct Shard {
@@ -95,6 +97,8 @@ struct ShardPlugin {
     module: PluginModule,
     limits: Limits,
     meter: Arc<PluginMeter>,
+    /// Of this shard alone, whereas the meter is shared by all shards that run the module.
+    tally: Arc<Mutex<Tally>>,
 }
 
 impl Shard {
@@ -136,9 +140,9 @@ impl Shard {
         checkpoints
     }
 
-    /// Commands that failed here by the plugin's fault since the node started.
-    pub fn plugin_faults(&self) -> u64 {
-        self.plugin.as_ref().map_or(0, |plugin| plugin.meter.faults())
+    /// The results of its commands here since the last activation.
+    pub fn tally(&self) -> Tally {
+        self.plugin.as_ref().map(|plugin| plugin.tally.lock().clone()).unwrap_or_default()
     }
 
     /// The same replica with another record.
@@ -319,7 +323,7 @@ impl Machine {
 
     fn shard_plugin(&self, module: PluginModule, allowance: Allowance) -> ShardPlugin {
         let meter = self.plugins.meter(&module.hash().0);
-        ShardPlugin { module, limits: limits_of(allowance), meter }
+        ShardPlugin { module, limits: limits_of(allowance), meter, tally: Arc::default() }
     }
 
     /// The slots that no shard on this node owns.

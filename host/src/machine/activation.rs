@@ -152,7 +152,9 @@ impl Machine {
             carried.slots,
             carried.micros
         );
-        Ok(Ok(Switched { plugin: self.shard_plugin(module, after.allowance), hash }))
+        let plugin = self.shard_plugin(module, after.allowance);
+        *plugin.tally.lock() = shard.tally().successor();
+        Ok(Ok(Switched { plugin, hash }))
     }
 
     /// What a change of a shard lacks to be applied: the plugin that it activates.

@@ -257,7 +257,8 @@ impl Machine {
         }
         let asked = calls.len();
         let no_plugin = || ApplyError { group: group.group, message: "it has no plugin".into() };
-        let ShardPlugin { module, limits, meter } = shard.plugin.as_ref().ok_or_else(no_plugin)?;
+        let ShardPlugin { module, limits, meter, tally } =
+            shard.plugin.as_ref().ok_or_else(no_plugin)?;
         let overlay = Box::new(Overlay::new(ReadView::Latest(Arc::clone(&self.storage))));
         let started = Instant::now();
         let outcome = self
@@ -266,6 +267,7 @@ impl Machine {
             .map_err(|error| fail(&error))?;
         let BatchOutcome { results, output_bytes, storage, fuel, memory_bytes } = outcome;
         meter.count_commands(&results, fuel, started.elapsed());
+        tally.lock().count(&results);
         meter.note_memory(memory_bytes);
         let storage: Box<dyn Any> = storage;
         let mut overlay =

@@ -65,12 +65,6 @@ impl PluginMeter {
         self.memory_bytes.store(bytes as u64, Relaxed);
     }
 
-    /// Commands that failed by the plugin's fault: in any other way than by its own `fail`.
-    pub fn faults(&self) -> u64 {
-        let kinds = FailureKind::ALL.into_iter().filter(|kind| *kind != FailureKind::Failed);
-        kinds.map(|kind| self.failed[kind as usize].load(Relaxed)).sum()
-    }
-
     /// What was counted.
     pub fn counts(&self) -> PluginCounts {
         let failed = FailureKind::ALL.into_iter();

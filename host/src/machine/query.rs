@@ -170,7 +170,8 @@ impl ShardReader {
         };
         let overlay = Box::new(Overlay::new(view));
         let no_plugin = QueryError::NoShard(self.shard.record.group);
-        let ShardPlugin { module, limits, meter } = self.shard.plugin.as_ref().ok_or(no_plugin)?;
+        let ShardPlugin { module, limits, meter, .. } =
+            self.shard.plugin.as_ref().ok_or(no_plugin)?;
         let started = Instant::now();
         let outcome = readers.run(|executor| executor.query(module, limits, fuel, calls, overlay));
         if inline && outcome.as_ref().is_err_and(is_incomplete) {

@@ -33,8 +33,11 @@ pub(super) struct Look {
     pub(super) last_index: u64,
     /// Whether every member is heard of and has all but a few entries.
     pub(super) all_caught_up: bool,
-    /// Commands that failed there by the plugin's fault since its node started.
+    /// Commands that failed there by the plugin's fault since the last activation, and all that ran.
     pub(super) plugin_faults: u64,
+    pub(super) plugin_commands: u64,
+    /// Describes a failure code that is much more frequent than before; empty if none is.
+    pub(super) plugin_regression: String,
     /// How far its time is ahead of the cluster's, in milliseconds, if that is much.
     pub(super) time_ahead_ms: u64,
     /// Its time after the last entry applied, milliseconds since 1970.
@@ -175,8 +178,24 @@ impl Service {
         let record = ShardRecord::decode(&report.record).map_err(|_| strange())?;
         let all_caught_up = report.members.iter().all(|member| member.is_caught_up);
         let last_index = record.shown_index(Index(report.applied_index));
-        let ReplicaReport { plugin_faults, time_ahead_ms, time_ms, .. } = report;
-        Ok(Look { record, last_index, all_caught_up, plugin_faults, time_ahead_ms, time_ms })
+        let ReplicaReport {
+            plugin_faults,
+            plugin_commands,
+            plugin_regression,
+            time_ahead_ms,
+            time_ms,
+            ..
+        } = report;
+        Ok(Look {
+            record,
+            last_index,
+            all_caught_up,
+            plugin_faults,
+            plugin_commands,
+            plugin_regression,
+            time_ahead_ms,
+            time_ms,
+        })
     }
 
     /// Changes a shard that was at `epoch`. An outcome that is unknown is an error.
@@ -348,6 +367,7 @@ impl Service {
         let leads = status.as_ref().is_some_and(|status| status.role == Role::Leader);
         let table = self.table();
         let route = table.group(record.group);
+        let tally = shard.tally();
         ReplicaReport {
             record: record.encode().into(),
             leads: leads && self.raft.leads_settled(record.group),
@@ -359,7 +379,9 @@ impl Service {
             halted: status.and_then(|status| status.halted).unwrap_or_default(),
             members: Vec::new(),
             checkpoints: shard.checkpoints().into_iter().map(checkpoint).collect(),
-            plugin_faults: shard.plugin_faults(),
+            plugin_faults: tally.faults(),
+            plugin_commands: tally.commands(),
+            plugin_regression: tally.regression().unwrap_or_default(),
             commit_index: 0,
             last_index: 0,
             time_ahead_ms: self.time_ahead_ms(shard),

@@ -4,7 +4,7 @@
 //! Which shard is switched from what to what is on record before it is: whoever takes the operation up
 //! knows what is left to do, and what there is to undo.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_proto::v1::{SwitchTrial, TrySwitchOrder, order::Kind};
@@ -123,6 +123,7 @@ impl Service {
             previous_memory_bytes: previous.memory_bytes,
             previous_fresh_instances: previous.fresh_instances,
             slots: look.record.slots.iter().flat_map(|run| [run.start.0, run.end.0]).collect(),
+            saw_no_commands: false,
         };
         after.switched.insert(shard.group.0, switch);
         after.message = format!("shard {} is next", shard.name);
@@ -151,7 +152,7 @@ impl Service {
         };
         let allowance = allowance_after(operation, switch);
         if runs(&record, &to, &allowance) {
-            return Ok(self.note_switched(operation, &record).await);
+            return Ok(self.note_switched(operation, &record));
         }
         let missing: Vec<&str> = record
             .nodes
@@ -174,7 +175,7 @@ impl Service {
         match self.change_shard(group, record.epoch, &change, FIND_WITHIN).await.map_err(failed)? {
             ChangeOutcome::Applied(record) => {
                 failpoint::hit("activated").await;
-                Ok(self.note_switched(operation, &record).await)
+                Ok(self.note_switched(operation, &record))
             }
             ChangeOutcome::StaleEpoch => Attempt::wait("the shard changed meanwhile"),
             ChangeOutcome::Refused(Refusal::Busy | Refusal::Active, reason) => {
@@ -187,7 +188,7 @@ impl Service {
     }
 
     /// A shard runs what it is to run: it is noted from when on.
-    async fn note_switched(&self, operation: &Operation, record: &ShardRecord) -> Attempt {
+    fn note_switched(&self, operation: &Operation, record: &ShardRecord) -> Attempt {
         let mut after = operation.clone();
         if let Some(switch) = after.switched.get_mut(&record.group.0) {
             switch.index = record.activated_at.max(1);
@@ -198,12 +199,12 @@ impl Service {
         if record.name == task.canary && task.canary_ms > 0 {
             after.set_step(OperationStep::Watch);
             after.watched_until_ms = self.unix_ms() + task.canary_ms;
-            after.faults_before = self.faults_of(record.group).await.unwrap_or(0);
         }
         Attempt::Changed(Box::new(after))
     }
 
-    /// Waits whether the canary's commands fail by the plugin's fault.
+    /// Watches the canary and the shards split off it. A fault of the plugin undoes the activation at
+    /// once; failure codes are compared at the end, so that a burst does not decide.
     pub(super) async fn watch_canary(
         &self,
         copy: &MetaState,
@@ -216,20 +217,38 @@ impl Service {
         let Ok(shard) = copy.shard_named(name) else {
             return Ok(give_up(operation, format!("shard {name} is gone")));
         };
-        let faults = match self.look_or_why(copy, shard.group).await? {
-            Ok(look) => look.plugin_faults.saturating_sub(operation.faults_before),
-            Err(reason) => return Ok(give_up(operation, reason)),
+        // The canary is switched first; it has another group by now if it was rebuilt.
+        let switched = &operation.switched;
+        let own = switched.get_key_value(&shard.group.0);
+        let Some((first, switch)) = own.or(switched.first_key_value()) else {
+            return Ok(Attempt::Next(OperationStep::Activate));
         };
-        if faults > 0 {
-            let reason = format!(
-                "{faults} commands failed by the plugin's fault on the canary, shard {name}"
-            );
+        let mut watched = BTreeSet::from([shard.group]);
+        watched.extend(heirs(copy, GroupId(*first), switch));
+        let is_over = self.unix_ms() >= operation.watched_until_ms;
+        let mut commands = 0;
+        for group in watched {
+            let look = match self.look_or_why(copy, group).await? {
+                Ok(look) => look,
+                Err(reason) => return Ok(give_up(operation, reason)),
+            };
+            commands += look.plugin_commands;
+            let finding = match look.plugin_faults {
+                0 if is_over && !look.plugin_regression.is_empty() => look.plugin_regression,
+                0 => continue,
+                faults => format!("{faults} commands failed by the plugin's fault"),
+            };
+            let reason = format!("{finding} on the canary, shard {}", look.record.name);
             return Ok(give_up(operation, reason));
         }
-        match self.unix_ms() >= operation.watched_until_ms {
-            true => Ok(Attempt::Next(OperationStep::Activate)),
-            false => Attempt::wait(format!("the canary, shard {name}, is watched")),
+        if !is_over {
+            return Attempt::wait(format!("the canary, shard {name}, is watched"));
         }
+        let mut after = operation.clone();
+        after.switched.insert(*first, Switch { saw_no_commands: commands == 0, ..switch.clone() });
+        after.set_step(OperationStep::Activate);
+        after.message.clear();
+        Ok(Attempt::Changed(Box::new(after)))
     }
 
     /// Has the next shard that was switched run what it ran before, with the limits it had. Shards
@@ -316,11 +335,6 @@ impl Service {
             },
         }
     }
-
-    /// Commands that failed by the plugin's fault at a shard's leader.
-    async fn faults_of(&self, group: GroupId) -> Result<u64, ServiceError> {
-        Ok(self.look(group, FIND_WITHIN).await.map_err(failed)?.plugin_faults)
-    }
 }
 
 /// The shards that have inherited a switch: they were split off its group, or rebuilt from it.
@@ -368,10 +382,14 @@ fn summary(copy: &MetaState, operation: &Operation, label: &str) -> String {
     let shards: Vec<String> = switched
         .filter_map(|(group, switch)| Some(format!("{} from index {}", name(group)?, switch.index)))
         .collect();
+    let warning = match operation.switched.values().any(|switch| switch.saw_no_commands) {
+        true => format!("; warning: the canary, shard {}, saw no commands", operation.task.canary),
+        false => String::new(),
+    };
     match (shards.as_slice(), operation.task.kind()) {
         ([], _) => format!("the shards ran {label} already"),
         (shards, TaskKind::RollBackPlugin) => format!("rolled back: {}", shards.join(", ")),
-        (shards, _) => format!("{label}: {}", shards.join(", ")),
+        (shards, _) => format!("{label}: {}{warning}", shards.join(", ")),
     }
 }
 

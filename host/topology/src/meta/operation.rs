@@ -268,9 +268,7 @@ pub struct Operation {
     /// When the watching of the canary ends, milliseconds since 1970.
     #[prost(uint64, tag = "18")]
     pub watched_until_ms: u64,
-    /// Commands that had failed by the plugin's fault when it began.
-    #[prost(uint64, tag = "19")]
-    pub faults_before: u64,
+    // Tag 19 is reserved.
     /// Why it is being undone; empty if it is not.
     #[prost(string, tag = "20")]
     pub fault: String,
@@ -309,6 +307,9 @@ pub struct Switch {
     /// The shard's slots before the switch: starts and ends, in turn.
     #[prost(uint32, repeated, tag = "10")]
     pub slots: Vec<u32>,
+    /// The shard was the canary, and ran no command while it was watched.
+    #[prost(bool, tag = "11")]
+    pub saw_no_commands: bool,
 }
 
 impl Switch {

@@ -284,7 +284,6 @@ impl MetaState {
         operation.sources = after.sources;
         operation.switched = after.switched;
         operation.watched_until_ms = after.watched_until_ms;
-        operation.faults_before = after.faults_before;
         operation.fault = after.fault;
         operation.attempt = after.attempt;
         operation.message = after.message;

@@ -1,0 +1,114 @@
+//! The results of one shard's commands since its plugin was activated, by which a canary is judged.
+//!
+//! Each replica counts in memory, and starts again when its node does.
+
+use std::collections::BTreeMap;
+
+use crate::wasm::{FailureKind, PluginResult};
+
+/// The SDK's code for stored data that the plugin cannot read (`codes::UNREADABLE`).
+const UNREADABLE: u32 = 1_000_002;
+/// Failure codes that are told apart.
+const MAX_CODES: usize = 64;
+/// Shares of fewer commands are not compared.
+const MIN_COMMANDS: u64 = 20;
+/// The rise of a code's share of all commands, in percentage points, that counts as a regression.
+const REGRESSION_POINTS: u64 = 50;
+
+#[derive(Clone, Debug, Default)]
+struct Counts {
+    commands: u64,
+    /// Commands that the plugin refused, by its code.
+    refused: BTreeMap<u32, u64>,
+}
+
+impl Counts {
+    /// The share of the commands that were refused with a code, if enough is known.
+    fn percent(&self, code: u32) -> Option<u64> {
+        let unlisted = (self.refused.len() < MAX_CODES).then_some(0);
+        let refused = self.refused.get(&code).copied().or(unlisted)?;
+        (self.commands >= MIN_COMMANDS).then(|| refused * 100 / self.commands)
+    }
+}
+
+/// The results of a shard's commands on this node since the last activation.
+#[derive(Clone, Debug, Default)]
+pub struct Tally {
+    faults: u64,
+    now: Counts,
+    before: Counts,
+}
+
+impl Tally {
+    /// The tally that the next activation starts with.
+    pub(super) fn successor(&self) -> Tally {
+        Tally { before: self.now.clone(), ..Tally::default() }
+    }
+
+    pub(super) fn count(&mut self, results: &[PluginResult]) {
+        self.now.commands += results.len() as u64;
+        let refused = &mut self.now.refused;
+        for failure in results.iter().filter_map(|result| result.as_ref().err()) {
+            if failure.kind != FailureKind::Failed || failure.code == UNREADABLE {
+                self.faults += 1;
+            } else if refused.len() < MAX_CODES || refused.contains_key(&failure.code) {
+                *refused.entry(failure.code).or_default() += 1;
+            }
+        }
+    }
+
+    /// Commands that ran.
+    pub fn commands(&self) -> u64 {
+        self.now.commands
+    }
+
+    /// Commands that trapped, exceeded a limit or could not read the stored data.
+    pub fn faults(&self) -> u64 {
+        self.faults
+    }
+
+    /// Describes a failure code that is much more frequent than before the activation, if any is.
+    pub fn regression(&self) -> Option<String> {
+        self.now.refused.keys().find_map(|code| {
+            let (now, before) = (self.now.percent(*code)?, self.before.percent(*code)?);
+            (now >= before + REGRESSION_POINTS).then(|| {
+                format!("{now} % of the commands ({before} % before) failed with code {code}")
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wasm::PluginFailure;
+
+    fn refusals(code: u32, count: usize) -> Vec<PluginResult> {
+        vec![Err(PluginFailure { kind: FailureKind::Failed, code, message: String::new() }); count]
+    }
+
+    #[test]
+    fn unreadable_data_is_the_plugins_fault_and_other_refusals_are_not() {
+        let mut tally = Tally::default();
+        tally.count(&refusals(1, 3));
+        tally.count(&refusals(UNREADABLE, 2));
+        assert_eq!((tally.commands(), tally.faults()), (5, 2));
+        assert_eq!(tally.successor().faults(), 0);
+    }
+
+    #[test]
+    fn a_code_is_a_regression_only_if_it_was_much_rarer_before() {
+        let mut old = Tally::default();
+        old.count(&refusals(1, 30));
+        assert_eq!(old.regression(), None, "there is nothing to compare with");
+        let mut new = old.successor();
+        new.count(&refusals(1, 30));
+        new.count(&refusals(2, 10));
+        assert_eq!(new.regression(), None);
+        new.count(&refusals(2, 80));
+        assert_eq!(
+            new.regression().unwrap(),
+            "75 % of the commands (0 % before) failed with code 2"
+        );
+    }
+}
