@@ -112,3 +112,16 @@ async fn a_switch_of_what_is_not_there_is_refused_and_says_what() {
         .await
         .unwrap();
 }
+
+#[tokio::test]
+async fn limits_within_which_no_instance_can_start_are_refused() {
+    let one = Version::new(1);
+    let cluster = three_nodes(&one, 1);
+    // The module starts with two pages.
+    let answer = activate(&cluster, 0, &one, &json!({"memory_bytes": 65_536}));
+    assert_eq!(answer.status, 409, "{}", answer.text());
+    let reason = "no instance of vers 0.1.0 can start within these limits";
+    assert!(answer.text().contains(reason), "{}", answer.text());
+    let client = cluster.client().await;
+    assert_eq!(Answer::read(&client.apply("a", "i").await.unwrap()).count, 1);
+}
