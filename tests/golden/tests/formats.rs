@@ -59,6 +59,7 @@ fn record() -> ShardRecord {
         plugin: [9; 32],
         allowance: allowance(),
         previous: Some([14; 32]),
+        previous_allowance: Allowance { fuel: 19, ..allowance() },
         activated_at: 15,
         phase: Phase::Frozen(frozen()),
         last_merge: MergeId(17),
@@ -117,6 +118,11 @@ fn operation() -> Operation {
         fuel_before: 4,
         memory_bytes_before: 5,
         fresh_instances_before: true,
+        previous_fuel: 6,
+        previous_memory_bytes: 7,
+        previous_fresh_instances: true,
+        slots: vec![8, 9],
+        saw_no_commands: true,
     };
     Operation {
         id: 1,
@@ -137,7 +143,7 @@ fn operation() -> Operation {
         attempt: 12,
         switched: [(13, switch)].into(),
         watched_until_ms: 14,
-        faults_before: 15,
+
         fault: "c".into(),
     }
 }
@@ -206,6 +212,8 @@ fn order_response() -> peer::OrderResponse {
         members: vec![member],
         checkpoints: vec![peer::Checkpoint { index: 1, state_hash: 2 }],
         plugin_faults: 6,
+        plugin_commands: 10,
+        plugin_regression: "b".into(),
         commit_index: 7,
         last_index: 8,
         disputed: true,

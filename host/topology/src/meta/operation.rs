@@ -268,9 +268,7 @@ pub struct Operation {
     /// When the watching of the canary ends, milliseconds since 1970.
     #[prost(uint64, tag = "18")]
     pub watched_until_ms: u64,
-    /// Commands that had failed by the plugin's fault when it began.
-    #[prost(uint64, tag = "19")]
-    pub faults_before: u64,
+    // Tag 19 is reserved.
     /// Why it is being undone; empty if it is not.
     #[prost(string, tag = "20")]
     pub fault: String,
@@ -297,9 +295,30 @@ pub struct Switch {
     /// Whether each command had an instance of its own.
     #[prost(bool, tag = "6")]
     pub fresh_instances_before: bool,
+    /// The fuel that a rollback restores.
+    #[prost(uint64, tag = "7")]
+    pub previous_fuel: u64,
+    /// The bytes of memory that a rollback restores.
+    #[prost(uint64, tag = "8")]
+    pub previous_memory_bytes: u64,
+    /// Whether a rollback returns to a plugin that ran on fresh instances.
+    #[prost(bool, tag = "9")]
+    pub previous_fresh_instances: bool,
+    /// The shard's slots before the switch: starts and ends, in turn.
+    #[prost(uint32, repeated, tag = "10")]
+    pub slots: Vec<u32>,
+    /// The shard was the canary, and ran no command while it was watched.
+    #[prost(bool, tag = "11")]
+    pub saw_no_commands: bool,
 }
 
 impl Switch {
+    /// The shard's slots before the switch.
+    pub fn slot_ranges(&self) -> Vec<SlotRange> {
+        let range = |[start, end]: &[u32; 2]| SlotRange { start: Slot(*start), end: Slot(*end) };
+        self.slots.as_chunks::<2>().0.iter().map(range).collect()
+    }
+
     /// What each command could use before.
     pub fn allowance_before(&self) -> Allowance {
         Allowance {
