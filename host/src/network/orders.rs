@@ -16,6 +16,10 @@ use super::{Network, Peer, dial, wire};
 
 /// An order takes at most so long, unless it says otherwise.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// Unread bytes of one call: about a page of a scan.
+const CALL_WINDOW_BYTES: u32 = 1 << 20;
+/// Enough for all calls at once, so that unread pages of a scan do not block the other calls.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
 /// Copies of the cluster's own state.
 pub type MetaCopies = Pin<Box<dyn Stream<Item = Result<MetaCopy, Status>> + Send>>;
@@ -30,7 +34,11 @@ impl Peer {
                 let endpoint = dial::endpoint(&self.config.dial);
                 let bad =
                     |error: tonic::transport::Error| RequestError::Unavailable(error.to_string());
-                let channel = endpoint.map_err(bad)?.connect_lazy();
+                let channel = endpoint
+                    .map_err(bad)?
+                    .initial_stream_window_size(CALL_WINDOW_BYTES)
+                    .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+                    .connect_lazy();
                 self.channel.get_or_init(|| channel)
             }
         };
@@ -111,6 +119,10 @@ pub async fn join_cluster(address: &str, request: JoinRequest) -> Result<JoinRes
 /// What a call that failed says of the order: only if the node was never reached, or
 /// refused it, did nothing happen for certain.
 fn failed(node: &str, status: &Status) -> RequestError {
+    // The detail shows that the node refused it: a broken connection can have the same code.
+    if status.code() == Code::ResourceExhausted && raft_kv_proto::detail_of(status).is_some() {
+        return RequestError::Overloaded;
+    }
     let reason = format!("node {node}: {}", dial::describe(status));
     let was_refused = matches!(
         status.code(),

@@ -23,6 +23,7 @@ use raft_kv_proto::{
     v1::{ScanShardPage, ScanShardRequest, ScannedPair},
 };
 use raft_lite::{GroupId, Rejection};
+use tokio::time::timeout;
 use tonic::Streaming;
 
 use super::{
@@ -151,6 +152,7 @@ impl Part {
         if !self.pairs.is_empty() || !self.more {
             return Ok(());
         }
+        let patience = service.limits.timeout;
         match &mut self.source {
             Source::Here(scan) => {
                 let lost = || ServiceError::Internal("a scan lost its place".to_owned());
@@ -161,11 +163,12 @@ impl Part {
                 *scan = Some(local);
                 self.pairs.extend(page);
             }
-            Source::Elsewhere(pages) => match pages.message().await {
-                Ok(Some(page)) => self.pairs.extend(page.pairs.into_iter().map(pair)),
-                Ok(None) => self.more = false,
+            Source::Elsewhere(pages) => match timeout(patience, pages.message()).await {
+                Ok(Ok(Some(page))) => self.pairs.extend(page.pairs.into_iter().map(pair)),
+                Ok(Ok(None)) => self.more = false,
                 // Wherever it was, it is looked for again.
-                Err(_) => return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, "")),
+                Ok(Err(_)) => return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, "")),
+                Err(_) => return Err(ServiceError::of_bound(Bound::RequestTimeout)),
             },
         }
         self.share.set(self.pairs.iter().map(Pair::held_bytes).sum());

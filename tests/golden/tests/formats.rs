@@ -143,7 +143,6 @@ fn operation() -> Operation {
         attempt: 12,
         switched: [(13, switch)].into(),
         watched_until_ms: 14,
-
         fault: "c".into(),
     }
 }

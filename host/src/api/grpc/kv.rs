@@ -14,9 +14,12 @@ use super::{
     atomic, options,
     status::{operation_error, status_of},
 };
-use crate::service::{
-    Consistency, Expected, Number, Once, Operation, OperationReply, Pair, PutTerms, ScanRequest,
-    Scanner, Service, ServiceError, Share, Versioned, WriteOptions,
+use crate::{
+    bounds::Bound,
+    service::{
+        Consistency, Expected, Number, Once, Operation, OperationReply, Pair, PutTerms,
+        ScanRequest, Scanner, Service, ServiceError, Share, Versioned, WriteOptions,
+    },
 };
 
 /// How long a scan waits for its client to take a page.
@@ -105,7 +108,10 @@ impl Kv for KvApi {
             Some(deadline) => timeout_at(deadline.into(), opening).await,
             None => Ok(opening.await),
         };
-        let late = |_| Status::deadline_exceeded("the scan could not be opened in time");
+        let late = |_| {
+            Bound::RequestTimeout.reached();
+            Status::deadline_exceeded("the scan could not be opened in time (request-timeout-ms)")
+        };
         let scanner = opened.map_err(late)?.map_err(status_of)?;
         let (pages, receiver) = mpsc::channel(1);
         tokio::spawn(run_scan(service, scanner, pages));
