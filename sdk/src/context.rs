@@ -104,8 +104,8 @@ impl<'h> QueryContext<'h> {
         self.place().log_index
     }
 
-    /// Replicated time in milliseconds since 1970-01-01 UTC: the same on every replica, never going
-    /// back; in a query, that of the last entry applied.
+    /// Replicated time in milliseconds since 1970-01-01 UTC: the same on every replica, going back
+    /// only when an operator sets it; in a query, that of the last entry applied.
     #[must_use]
     #[inline]
     pub fn time_ms(&self) -> u64 {

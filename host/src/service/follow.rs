@@ -257,7 +257,7 @@ impl Service {
                 && copy.operation_on(group).is_none()
             {
                 let last_index = record.shown_index(shard.applied().applied.index);
-                let end = EndShard { group: group.0, last_index };
+                let end = EndShard { group: group.0, last_index, deletion: None };
                 if let Err(error) = self.tell_meta(Change::EndShard(end)).await {
                     tracing::debug!("cannot end shard {}: {error}", record.name);
                 }

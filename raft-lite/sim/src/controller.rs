@@ -217,7 +217,11 @@ impl Sim {
             // What it took in has ended, too.
             let records = vec![record.encode().into()];
             let _ = self.tell_meta(Change::Observe(Observe { records }));
-            let _ = self.tell_meta(Change::EndShard(EndShard { group: group.0, last_index }));
+            let _ = self.tell_meta(Change::EndShard(EndShard {
+                group: group.0,
+                last_index,
+                deletion: None,
+            }));
             return Attempt::Wait;
         }
         let change = operation.retirement();

@@ -171,7 +171,10 @@ fn meta_commands() -> [(&'static str, Change); 11] {
         ("meta: put node", Change::PutNode(put_node)),
         ("meta: drop node", Change::DropNode(node())),
         ("meta: balancer", Change::Balancer(true)),
-        ("meta: end shard", Change::EndShard(EndShard { group: 1, last_index: 2 })),
+        (
+            "meta: end shard",
+            Change::EndShard(EndShard { group: 1, last_index: 2, deletion: Some(3) }),
+        ),
         ("meta: cancel", Change::Cancel(1)),
         ("meta: put plugin", Change::PutPlugin(put_plugin)),
         ("meta: have plugin", Change::HavePlugin(have)),

@@ -148,9 +148,11 @@ impl Cluster {
                 let outcome = if *undone { Outcome::RolledBack } else { Outcome::Done };
                 self.step(*operation, None, |operation| operation.set_outcome(outcome))?
             }
-            Command::End { group, last_index } => {
-                Change::EndShard(EndShard { group: *group, last_index: *last_index })
-            }
+            Command::End { group, last_index } => Change::EndShard(EndShard {
+                group: *group,
+                last_index: *last_index,
+                deletion: None,
+            }),
             Command::Node { id } => {
                 let (node, address) = (id.clone(), id.clone());
                 Change::PutNode(PutNode { node, address, joins: true, ..PutNode::default() })

@@ -228,14 +228,10 @@ impl Service {
         let is_given_up = self.is_given_up(operation);
         for group in operation.groups() {
             let Some(survey) = self.survey(copy, group).await else { continue };
-            // It may have been cancelled since this attempt began.
-            let now = self.copy.borrow().operations.get(&operation.id).cloned();
-            let is_wanted = now.is_some_and(|now| now.is_running() && !now.cancelled);
-            if kind == TaskKind::Delete && operation.task.force && is_wanted && survey.is_lost(true)
-            {
+            if may_cost_data && !operation.cancelled && survey.is_lost(true) {
                 let ends = survey.found().map(|(_, replica)| replica.end_of_indexes());
                 let last_index = ends.max().unwrap_or(0) + INDEXES_SKIPPED;
-                let end = EndShard { group: group.0, last_index };
+                let end = EndShard { group: group.0, last_index, deletion: Some(operation.id) };
                 self.tell_meta(Change::EndShard(end)).await.ok()?;
                 let message = "it had no leader: its replicas are removed as they are".to_owned();
                 return Some(Attempt::Over(Outcome::Done, message));

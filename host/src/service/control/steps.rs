@@ -290,7 +290,7 @@ impl Service {
             // What it took in has ended, too.
             let records = vec![look.record.encode().into()];
             self.tell_meta(Change::Observe(Observe { records })).await?;
-            let end = EndShard { group: group.0, last_index: look.last_index };
+            let end = EndShard { group: group.0, last_index: look.last_index, deletion: None };
             self.tell_meta(Change::EndShard(end)).await?;
             failpoint::hit("delete-ended").await;
             return Attempt::done();

@@ -121,6 +121,9 @@ pub struct EndShard {
     /// from there.
     #[prost(uint64, tag = "2")]
     pub last_index: u64,
+    /// The operation that ends it, unless the shard's own log has: it must still be wanted.
+    #[prost(uint64, optional, tag = "3")]
+    pub deletion: Option<u64>,
 }
 
 /// See [`Change::Observe`].

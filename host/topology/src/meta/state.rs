@@ -135,15 +135,7 @@ impl MetaState {
             Change::PutPlugin(plugin) => self.put_plugin(plugin, now_ms)?,
             Change::HavePlugin(have) => self.have_plugin(have)?,
             Change::DropPlugin(plugin) => self.drop_plugin(&plugin)?,
-            Change::EndShard(EndShard { group, last_index }) => {
-                let is_higher = last_index > self.last_index;
-                self.last_index = self.last_index.max(last_index);
-                if let Some(shard) = self.shards.get(&GroupId(group)) {
-                    let unheard = if shard.phase == Phase::Retired { 0 } else { EPOCHS_SKIPPED };
-                    self.last_epoch = self.last_epoch.max(shard.epoch + unheard);
-                }
-                self.end(GroupId(group), None) || is_higher
-            }
+            Change::EndShard(end) => self.end_shard(end)?,
             Change::Cancel(id) => {
                 let not_found = MetaError::NotFound { what: "operation", name: id.to_string() };
                 let operation = self.operations.get_mut(&id).ok_or(not_found)?;
@@ -192,6 +184,21 @@ impl MetaState {
     pub(super) fn expect_group(&mut self) {
         self.unborn.insert(GroupId(self.next_group));
         self.next_group += 1;
+    }
+
+    fn end_shard(&mut self, end: EndShard) -> Result<bool, MetaError> {
+        let is_wanted =
+            |id| self.operations.get(&id).is_some_and(|o| o.is_running() && !o.cancelled);
+        if !end.deletion.is_none_or(is_wanted) {
+            return Err(MetaError::Conflict("the deletion was cancelled".to_owned()));
+        }
+        let is_higher = end.last_index > self.last_index;
+        self.last_index = self.last_index.max(end.last_index);
+        if let Some(shard) = self.shards.get(&GroupId(end.group)) {
+            let unheard = if shard.phase == Phase::Retired { 0 } else { EPOCHS_SKIPPED };
+            self.last_epoch = self.last_epoch.max(shard.epoch + unheard);
+        }
+        Ok(self.end(GroupId(end.group), None) || is_higher)
     }
 
     /// A group is no more: its shard was deleted, or merged into that of another group.

@@ -52,7 +52,7 @@ fn observe(state: &mut MetaState, records: &[ShardRecord]) {
 }
 
 fn end(group: u64) -> Change {
-    Change::EndShard(EndShard { group, last_index: 0 })
+    Change::EndShard(EndShard { group, last_index: 0, deletion: None })
 }
 
 fn begin(state: &mut MetaState, task: Task) -> Result<u64, MetaError> {
@@ -436,7 +436,7 @@ fn undo(state: &mut MetaState, id: u64) {
 fn what_comes_to_own_the_slots_of_a_deleted_shard_goes_on_from_its_last_index() {
     let mut state = state();
     for (group, last_index) in [(1, 900), (2, 40)] {
-        tell(&mut state, Change::EndShard(EndShard { group, last_index })).unwrap();
+        tell(&mut state, Change::EndShard(EndShard { group, last_index, deletion: None })).unwrap();
     }
     assert_eq!(state.last_index, 900);
     assert_eq!(MetaState::decode(&state.encode()), Ok(state));
@@ -542,4 +542,15 @@ fn a_late_child_of_a_deleted_shard_takes_no_slots_from_its_successor() {
     let new = state.to_be_founded(&state.operations[&id.unwrap()], "node4", Default::default());
     observe(&mut state, &[new, record(3, 51, &[(4, 8)])]);
     assert_eq!(state.shard_named("new").unwrap().slots, [range(0, 8)]);
+}
+
+#[test]
+fn a_deletion_that_was_cancelled_ends_no_shard_without_a_leader() {
+    let mut state = state();
+    let delete = Task { kind: TaskKind::Delete as i32, shard: "shard_0".into(), ..Task::default() };
+    let id = begin(&mut state, delete).unwrap();
+    tell(&mut state, Change::Cancel(id)).unwrap();
+    let late = EndShard { group: 1, last_index: 0, deletion: Some(id) };
+    assert!(tell(&mut state, Change::EndShard(late)).is_err());
+    assert!(!state.has_ended(GroupId(1)));
 }
