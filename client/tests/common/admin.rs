@@ -305,7 +305,7 @@ impl Admin for Node {
         let v1::UploadPluginRequest { module, request_id, .. } = request.into_inner();
         let description = format!("add a plugin of {} bytes", module.len());
         let answer = self.operate("plugins", description, request_id).map(plugin);
-        self.until_released(&super::UPLOAD_KEY.into()).await;
+        self.until_released(&UPLOAD_KEY.into()).await;
         answer
     }
 
