@@ -107,7 +107,7 @@ impl Climate {
             transfer: usual(rng, 0.01),
             split: usual(rng, 0.03) * shards,
             merge: usual(rng, 0.15) * shards,
-            delete: usual(rng, 0.002) * shards.min(1.0),
+            delete: usual(rng, 0.004) * shards,
             create: usual(rng, 0.05).max(0.01),
             activate: usual(rng, 0.003) * pick(rng, &[0.0, 1.0]),
             set_time: usual(rng, 0.003) * pick(rng, &[0.0, 0.0, 1.0]),

@@ -85,9 +85,11 @@ impl fmt::Display for Summary {
 }
 
 impl Summary {
-    /// What never happened.
+    /// The events that never happened. Replicas go with a snapshot in one seed of a thousand, too
+    /// seldom to ask for: a test of its own brings that about.
     pub(crate) fn missing(&self) -> Vec<String> {
-        self.counts().filter(|(_, count)| *count == 0).map(|(name, _)| name).collect()
+        let usual = Summary { went_with_snapshot: 1, ..*self };
+        usual.counts().filter(|(_, count)| *count == 0).map(|(name, _)| name).collect()
     }
 
     pub(crate) fn count(&mut self, change: &ShardChange) {

@@ -73,7 +73,7 @@ const CALM: Climate = Climate {
 #[test]
 fn storms_break_nothing() {
     let mut sum = Summary::default();
-    for seed in 0..200 {
+    for seed in 0..700 {
         sum += run(seed, Options::default());
     }
     // A storm in which nothing happened would prove nothing.
@@ -86,7 +86,7 @@ fn storms_break_nothing() {
     assert!(sum.crashes > 300, "{sum:?}");
     assert!(sum.splits > 200 && sum.merges > 50 && sum.cancelled > 50, "{sum:?}");
     assert!(sum.deletions > 20 && sum.creations > 20, "{sum:?}");
-    assert!(sum.deaths > 5 && sum.failures > 5, "{sum:?}");
+    assert!(sum.deaths > 5 && sum.failures > 5 && sum.wiped_disks > 5, "{sum:?}");
 }
 
 /// A storm of leaders that are struck as soon as they lead, as in figure 8 of the

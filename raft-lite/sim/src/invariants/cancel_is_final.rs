@@ -9,20 +9,18 @@ use raft_lite::Index;
 
 #[derive(Default)]
 pub(crate) struct CancelIsFinal {
-    /// Where the target's log has each merge's first cancel, and its absorb.
-    cancelled: BTreeMap<MergeId, Index>,
+    /// The numbers that a `Cancel` or an `Unfreeze` has ended.
+    cancelled: BTreeSet<MergeId>,
+    /// Where the target's log has each merge's absorb.
     absorbed: BTreeMap<MergeId, Index>,
-    /// The numbers that an `Unfreeze` has ended.
-    unfrozen: BTreeSet<MergeId>,
 }
 
 impl CancelIsFinal {
     /// A change took effect at an index of its group's log.
     pub(crate) fn check(&mut self, at: Index, change: &ShardChange) {
         let merge = match change {
-            ShardChange::Cancel { merge, .. } => {
-                let first = self.cancelled.entry(*merge).or_insert(at);
-                *first = at.min(*first);
+            ShardChange::Cancel { merge, .. } | ShardChange::Unfreeze { merge } => {
+                self.cancelled.insert(*merge);
                 merge
             }
             ShardChange::Absorb { merge, .. } => {
@@ -30,26 +28,20 @@ impl CancelIsFinal {
                 assert_eq!(first, at, "{merge:?} absorbs twice");
                 merge
             }
-            ShardChange::Unfreeze { merge } => {
-                self.unfrozen.insert(*merge);
-                return;
-            }
             ShardChange::Retire { deletion, .. } => {
-                assert!(!self.unfrozen.contains(deletion), "{deletion:?} was cancelled");
+                assert!(!self.is_cancelled(*deletion), "{deletion:?} was cancelled");
                 return;
             }
             _ => return,
         };
-        if let (Some(cancelled), Some(absorbed)) =
-            (self.cancelled.get(merge), self.absorbed.get(merge))
-        {
-            panic!("{merge:?} was cancelled at {cancelled} and carried out at {absorbed}");
-        }
+        let is_both = self.is_cancelled(*merge) && self.is_absorbed(*merge);
+        assert!(!is_both, "{merge:?} was cancelled and carried out, the later at {at}");
     }
 
-    /// Whether a cancel of the merge took effect.
+    /// Whether the merge has ended without effect. A target that was deleted cancels nothing: its
+    /// source unfreezes all the same.
     pub(crate) fn is_cancelled(&self, merge: MergeId) -> bool {
-        self.cancelled.contains_key(&merge)
+        self.cancelled.contains(&merge)
     }
 
     /// Whether its absorb did, on some replica.

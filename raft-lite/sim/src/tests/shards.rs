@@ -45,7 +45,7 @@ pub(super) fn shuffle_shards(seed: u64) -> Summary {
 #[test]
 fn groups_that_are_split_and_merged_break_nothing() {
     let mut sum = Summary::default();
-    (0..60).for_each(|seed| sum += shuffle_shards(seed));
+    (0..80).for_each(|seed| sum += shuffle_shards(seed));
     assert!(sum.splits > 200 && sum.merges > 100 && sum.cancelled > 100, "{sum:?}");
 }
 
@@ -262,7 +262,8 @@ fn a_change_that_found_no_room_bars_no_later_one() {
         sim.network.lock().unwrap().mend();
         sim.await_steps("caught up", |sim| {
             let applied = |node: NodeId| sim.nodes[&node].machine.applied(group).applied.index;
-            applied(other).0 > 5 && applied(other) == applied(leader)
+            let last = sim.nodes[&leader].log_state(group).unwrap().last.index;
+            applied(other) == last && applied(leader) == last
         });
         let (leader, _) = sim.leader(group).unwrap();
         let second = remove(&mut sim, leader, other);
