@@ -132,6 +132,8 @@ fn a_child_has_a_leader_a_few_round_trips_after_its_parent_was_split() {
 fn a_replica_that_is_born_after_the_others_needs_no_snapshot() {
     for seed in 0..20 {
         let (mut sim, leader, slow) = three(seed);
+        // Its node expects the replica for one election timeout: the others have to be quicker.
+        sim.nodes.values_mut().for_each(|node| (node.speed, node.aside_speed) = (1.0, 1.0));
         let child = split(&mut sim);
         sim.nodes.get_mut(&slow).unwrap().aside_speed = 0.0;
         sim.await_steps("split", |sim| sim.nodes[&leader].leads_settled(child));

@@ -114,7 +114,7 @@ pub(super) fn come_back(seed: u64) {
     }
     let of_group = |node| sim.nodes[&node].statuses(&[group]).remove(0);
     let (there, here) = (of_group(leader), of_group(away));
-    assert_eq!((here.leader, here.applied), (there.leader, there.applied));
+    assert_eq!((here.leader, here.commit), (there.leader, there.commit));
     assert_eq!(there.term, before.term);
     sim.await_steps("fell asleep again", Sim::all_sleep);
 }
