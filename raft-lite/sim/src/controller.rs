@@ -140,7 +140,7 @@ impl Sim {
         let record = view.to_be_founded(operation, node, plugin);
         let node = node_number(node);
         if self.nodes[&node].is_at_work()
-            && let Some(descriptor) = self.nodes[&node].machine.found(record, 0)
+            && let Some(descriptor) = self.nodes[&node].machine.found(record, operation.started_ms)
         {
             self.summary.creations += 1;
             // It may crash in between.
