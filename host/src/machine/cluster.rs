@@ -237,13 +237,14 @@ impl Machine {
     }
 
     /// Puts a shard on record that is made of slots nobody owned. What is stored in them
-    /// is removed first.
+    /// is removed first. Its time begins at `time_ms`, milliseconds since 1970.
     ///
     /// # Errors
     /// If a replica here owns some of the slots, or the shard was here before.
     pub fn found_shard(
         &self,
         record: ShardRecord,
+        time_ms: u64,
     ) -> Result<raft_lite::GroupDescriptor, OpenError> {
         let _turn = self.changing.lock();
         let replicas = self.replicas();
@@ -256,7 +257,7 @@ impl Machine {
         self.storage.wipe(&record.slots)?;
         let mut writes = WriteSet::new();
         writes.put_record(&record);
-        writes.put_apply_state(record.group, &ApplyState::INITIAL);
+        writes.put_apply_state(record.group, &ApplyState { time_ms, ..ApplyState::INITIAL });
         self.storage.write(writes)?;
         self.storage.flush()?;
         let descriptor = record.descriptor(INITIAL_POSITION);

@@ -239,7 +239,7 @@ fn a_replica_whose_plugin_is_damaged_is_out_of_service_alone() {
         plugin,
         ..machine.shard(GROUP).unwrap().record().clone()
     };
-    machine.found_shard(record).unwrap();
+    machine.found_shard(record, 0).unwrap();
     let modules = [GROUP, GroupId(2)].map(|group| machine.shard(group).unwrap().module().cloned());
     for module in modules {
         let file = format!("{}.wasm", module.unwrap().hash());

@@ -284,13 +284,20 @@ impl Service {
         if record.rebuilt_from.is_some_and(|old| !self.raft.is_halted(old)) {
             return Err(refused("the replica it is to begin with is in service".to_owned()));
         }
+        // This node's own clock may be wrong: without a majority the time is that of the cluster's log.
+        let asked_ms = self.copy.borrow().operation_on(group).map(|operation| operation.started_ms);
+        let Some(time_ms) = self.agreed_unix_ms().or(asked_ms) else {
+            return Err(RequestError::Unavailable(
+                "the cluster's time is not known yet".to_owned(),
+            ));
+        };
         let (machine, raft) = (Arc::clone(&self.machine), Arc::clone(&self.raft));
         let record = ShardRecord { replica, ..record };
         // In one piece, since the caller may give up: a replica that is on record has to start.
         off_thread(move || {
             let founded = match record.rebuilt_from {
                 Some(old) => machine.refound_shard(record, old),
-                None => machine.found_shard(record),
+                None => machine.found_shard(record, time_ms),
             };
             failpoint::hit_here("founded");
             founded.map(|descriptor| raft.add_replica(descriptor))

@@ -84,7 +84,8 @@ fn a_child_that_came_by_a_snapshot_without_its_slots_stays_as_it_is_when_its_spl
         phase: Phase::Retired,
         ..fixture.record(GROUP)
     };
-    fixture.machine.found_shard(ended.clone()).unwrap();
+    fixture.machine.found_shard(ended.clone(), 7).unwrap();
+    assert_eq!(fixture.machine.time_ms(ended.group), 7);
     let split = ShardChange::Split { child: CHILD, name: "b".into(), slots: slots(5, 10) };
     let (outcome, effects) = fixture.change(GROUP, 1, &split);
     assert!(matches!(outcome, CommandOutcome::Applied(_)), "{outcome:?}");
