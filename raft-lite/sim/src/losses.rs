@@ -13,12 +13,8 @@ impl Sim {
         let group = self.random_group();
         let Some((_, record)) = self.inspect(group) else { return };
         let voters: Vec<NodeId> = record.membership.voters.values().copied().collect();
-        let may_change = self.nodes.values().any(|node| {
-            let applied = node.machine.applied(group).applied.index;
-            node.log.changes_members_after(group, applied)
-        });
         let is_whole = record.settled_nodes().is_some() && !self.has_failed(group);
-        if voters.len() < 3 || !is_whole || may_change {
+        if voters.len() < 3 || !is_whole || self.may_change_members(group) {
             return;
         }
         let node = *pick(&mut self.rng, &voters);
@@ -93,15 +89,18 @@ impl Sim {
         (!spare.is_empty()).then(|| *pick(&mut self.rng, &spare))
     }
 
-    /// Whether some shard takes part in a merge, or some log holds a change of members that its node
-    /// has not applied.
+    /// Whether some shard takes part in a merge, or may change its members.
     fn may_change(&self) -> bool {
-        self.nodes.values().any(|node| {
-            node.machine.records().iter().any(|record| {
-                let applied = node.machine.applied(record.group).applied.index;
-                !record.may_change() || node.log.changes_members_after(record.group, applied)
+        let mut records = self.nodes.values().flat_map(|node| node.machine.records());
+        records.any(|record| !record.may_change() || self.may_change_members(record.group))
+    }
+
+    /// Whether a change of members is on its way to a log, or is in one of the group's and not applied.
+    fn may_change_members(&self, group: GroupId) -> bool {
+        Arc::strong_count(&self.proposed) > 1
+            || self.nodes.values().any(|node| {
+                node.log.changes_members_after(group, node.machine.applied(group).applied.index)
             })
-        })
     }
 
     /// Has failed replicas leave their groups, one after the other: their nodes remove them then.

@@ -123,6 +123,8 @@ struct Sim {
     meta: Arc<MetaState>,
     controllers: [Controller; 2],
     orders: Orders,
+    /// Each change of members holds a clone until it is answered: it may be in no log yet.
+    proposed: Arc<()>,
     clients: Clients,
     /// Changes of shards and members that took effect.
     changed: BTreeSet<(GroupId, Index)>,
@@ -215,6 +217,7 @@ impl Sim {
             controllers: [Controller::new(0, &meta), Controller::new(1, &meta)],
             meta,
             orders: Orders::default(),
+            proposed: Arc::default(),
             clients: Clients::default(),
             changed: BTreeSet::new(),
             invariants: Invariants::default(),

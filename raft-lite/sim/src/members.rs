@@ -63,7 +63,10 @@ impl Sim {
         if self.has_failed(group) && !change.remove.iter().all(is_failed) {
             return;
         }
-        self.with_raft(leader, |raft| raft.change_members(group, change, Box::new(drop)));
+        let proposed = Arc::clone(&self.proposed);
+        self.with_raft(leader, |raft| {
+            raft.change_members(group, change, Box::new(|_| drop(proposed)))
+        });
     }
 
     pub(crate) fn remove_member(&mut self, leader: NodeId, group: GroupId, replica: ReplicaId) {
