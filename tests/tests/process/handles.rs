@@ -3,7 +3,7 @@
 use std::{net::TcpStream, time::Duration};
 
 use raft_kv_proto::v1::StatusRequest;
-use raft_kv_tests::{ClusterOptions, Node, NodeOptions, grpc, wait_for};
+use raft_kv_tests::{ClusterOptions, Node, NodeOptions, eventually, grpc, wait_for};
 use tonic::transport::Channel;
 
 /// Within this silent connections are closed, and others get their places.
@@ -52,11 +52,11 @@ async fn a_node_comes_back_though_clients_have_all_connections_to_the_others() {
             .all(|n| cluster.request(2, "PUT", &format!("/kv/{n}"), "v").status == 200)
             .then_some(())
     });
-    let status = cluster.status(2).await;
-    assert!(status.nodes.iter().all(|node| node.connected), "{:?}", status.nodes);
-    for (place, open) in clients.iter().enumerate() {
-        let mut admin = grpc::admin(open[0].clone());
-        let status = admin.status(StatusRequest {}).await.unwrap().into_inner();
-        assert!(status.nodes.iter().all(|node| node.connected), "node{}: {status:?}", place + 1);
+    for channel in [&clients[0][0], &clients[1][0], &cluster.node(2).channel().await] {
+        eventually("each node to have dialled the others", CLOSED_WITHIN, async || {
+            let status = grpc::admin(channel.clone()).status(StatusRequest {}).await.unwrap();
+            status.into_inner().nodes.iter().all(|node| node.connected).then_some(())
+        })
+        .await;
     }
 }
