@@ -26,6 +26,9 @@ const READERS: usize = 8;
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Within this everything is as it should be again.
 const WHOLE_WITHIN: Duration = Duration::from_secs(120);
+/// Disasters go on for this long after a disk was lost, and then pause until its node is whole. Else it
+/// would hardly ever be, and few disks would be lost.
+const STORM_AFTER_LOSS: Duration = Duration::from_secs(12);
 /// By how much a wrong clock is off: a second, two minutes, two hours, a year.
 const SHIFTS_MS: [i64; 4] = [1000, 120_000, 7_200_000, 31_536_000_000];
 
@@ -50,6 +53,7 @@ struct Disasters {
     copied: BTreeSet<usize>,
     /// The node that lost its disk: it counts as lost until all its replicas are voters again.
     lost: Option<usize>,
+    lost_at: Instant,
     /// Its folder is empty, and it has not been a member again since.
     is_new: bool,
     counts: BTreeMap<&'static str, u32>,
@@ -73,6 +77,7 @@ impl Disasters {
             wrong: BTreeSet::new(),
             copied: BTreeSet::new(),
             lost: None,
+            lost_at: Instant::now(),
             is_new: false,
             counts: BTreeMap::new(),
         }
@@ -112,6 +117,13 @@ impl Disasters {
 
     /// Does one harm, or none.
     fn strike(&mut self, now: Instant) {
+        if let Some(place) = self.lost
+            && now >= self.lost_at + STORM_AFTER_LOSS
+        {
+            let is_in_time = now < self.lost_at + STORM_AFTER_LOSS + WHOLE_WITHIN;
+            assert!(is_in_time, "node{} is not whole: {:?}", place + 1, view_at(&self.cluster, 0));
+            return;
+        }
         // Now and then more than a minority is away for a while.
         let most = if self.rng.random_ratio(1, 5) { self.states.len() } else { self.minority() };
         let up = self.up();
@@ -195,7 +207,7 @@ impl Disasters {
             self.copied.remove(&place);
             fs::rename(self.copy_of(place), data_dir).unwrap();
         }
-        (self.lost, self.is_new) = (Some(place), !comes_back);
+        (self.lost, self.lost_at, self.is_new) = (Some(place), Instant::now(), !comes_back);
         let what = if comes_back { "gets its old disk back" } else { "loses its disk" };
         self.count(what, Some(place));
     }
