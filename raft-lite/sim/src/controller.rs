@@ -317,7 +317,11 @@ impl Sim {
         {
             return Attempt::Next(OperationStep::RollBack);
         }
-        self.order(Some(id), *at_target, into, &prepare);
+        // A node without the target's replica would remove the source's before it is taken in there.
+        let members = self.progress(into.group);
+        if !members.is_empty() && members.iter().all(|member| member.is_caught_up) {
+            self.order(Some(id), *at_target, into, &prepare);
+        }
         Attempt::Wait
     }
 
