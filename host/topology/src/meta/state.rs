@@ -435,12 +435,23 @@ impl MetaState {
         without(&all, &normalized(owned))
     }
 
-    /// How many replicas of shards a node has, or is about to get.
+    /// How many replicas of shards a node has once the operations under way are done. The number does
+    /// not change while a replica moves: else one move would give the balancer reason for the next.
     pub fn replicas_on(&self, node: &str) -> usize {
-        let has = self.shards_on(node).filter(|shard| shard.group != META_GROUP).count();
-        let running = self.operations.values().filter(|operation| operation.is_running());
-        let comes = |o: &&Operation| o.task.to == node || o.task.nodes.iter().any(|n| n == node);
-        has + running.filter(comes).count()
+        let mut groups: BTreeSet<u64> = self.shards_on(node).map(|shard| shard.group.0).collect();
+        for operation in self.operations.values().filter(|operation| operation.is_running()) {
+            let task = &operation.task;
+            let leaves = matches!(task.kind(), TaskKind::Migrate | TaskKind::RemoveReplica);
+            if task.to == node {
+                groups.insert(operation.group);
+            } else if task.nodes.iter().any(|on| on == node) {
+                groups.insert(operation.child);
+            } else if leaves && task.from == node {
+                groups.remove(&operation.group);
+            }
+        }
+        groups.remove(&META_GROUP.0);
+        groups.len()
     }
 }
 

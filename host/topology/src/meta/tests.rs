@@ -554,3 +554,16 @@ fn a_deletion_that_was_cancelled_ends_no_shard_without_a_leader() {
     assert!(tell(&mut state, Change::EndShard(late)).is_err());
     assert!(!state.has_ended(GroupId(1)));
 }
+
+#[test]
+fn a_replica_that_moves_counts_once_and_at_its_new_node() {
+    let mut state = state();
+    begin(&mut state, migrate("shard_0", "node1", "node4")).unwrap();
+    let loads = |state: &MetaState| ["node1", "node2", "node4"].map(|node| state.replicas_on(node));
+    assert_eq!(loads(&state), [1, 2, 1]);
+    let mut moving = record(1, 2, &[(0, 8)]);
+    moving.membership.learners.insert(ReplicaId(4), node_number("node4"));
+    moving.nodes.insert(node_number("node4"), "node4".into());
+    observe(&mut state, &[moving]);
+    assert_eq!(loads(&state), [1, 2, 1]);
+}
