@@ -173,10 +173,12 @@ impl Attempts {
     /// Waits before the next attempt.
     ///
     /// # Errors
-    /// If the deadline comes first.
+    /// If the deadline comes first, or so soon after a long pause that the attempt would hardly end.
     pub async fn pause(&mut self) -> Result<()> {
         let pause = self.longest_pause().mul_f64(rand::random_range(0.5..1.0));
-        if Instant::now() + pause >= self.deadline {
+        // An attempt with hardly any time left would time out, and hide why those before it failed.
+        let for_attempt = pause.min(LONGEST_PAUSE);
+        if Instant::now() + pause + for_attempt >= self.deadline {
             return Err(self.verdict());
         }
         if !pause.is_zero() {
@@ -280,5 +282,13 @@ mod tests {
         assert_eq!(attempts.longest_pause(), Duration::ZERO);
         let left = Duration::from_millis(400);
         assert_eq!(attempts.budget.pause(Duration::ZERO, left), left / 4, "it may be answered yet");
+    }
+
+    #[tokio::test]
+    async fn no_attempt_follows_a_long_pause_just_before_the_deadline() {
+        let mut attempts = attempts(Duration::from_secs(60));
+        attempts.failed(answered(Code::Unavailable)).unwrap();
+        (attempts.pause, attempts.deadline) = (LONGEST_PAUSE, Instant::now() + LONGEST_PAUSE);
+        assert!(matches!(attempts.pause().await, Err(Error::Unavailable { .. })));
     }
 }
