@@ -38,6 +38,8 @@ pub(crate) struct GroupStorage {
     hard_state: HardState,
     start: LogPosition,
     last: LogPosition,
+    /// All entries from here on have the term of the last one, so it needs no read of the disk.
+    last_term_since: Index,
     cache: VecDeque<Cached>,
     /// Bytes of entries beyond which they are dropped before they are applied and
     /// replicated.
@@ -98,6 +100,7 @@ impl GroupStorage {
             hard_state,
             start: state.start,
             last: state.last,
+            last_term_since: state.last.index,
             cache: VecDeque::new(),
             cache_limit: u64::MAX,
             appended_bytes: 0,
@@ -179,6 +182,10 @@ impl GroupStorage {
         for entry in entries {
             self.appended_bytes += entry.size() as u64;
             self.cache.push_back(Cached { entry: entry.clone(), end: self.appended_bytes });
+        }
+        if last.term() != self.last.term || first.index() <= self.last.index {
+            let older = entries.partition_point(|entry| entry.term() < last.term());
+            self.last_term_since = Index(first.index().0 + older as u64);
         }
         self.last = LogPosition { index: last.index(), term: last.term() };
     }
@@ -275,7 +282,7 @@ impl GroupStorage {
         if index == self.start.index {
             return Ok(self.start.term);
         }
-        if index == self.last.index {
+        if (self.last_term_since.max(self.start.index)..=self.last.index).contains(&index) {
             return Ok(self.last.term);
         }
         let entries = self.read(index, index.next(), u64::MAX)?;
@@ -403,6 +410,24 @@ mod tests {
         assert!(read(19, 31, Some(450)).into_iter().eq(19..23));
         assert!(read(16, 31, Some(450)).into_iter().eq(16..20));
         assert!(read(20, 31, Some(0)).into_iter().eq(20..21));
+    }
+
+    #[test]
+    fn the_newest_term_is_known_without_a_read_of_the_log() {
+        let start = LogPosition { index: Index(5), term: Term(5) };
+        let state = LogState { hard_state: HardState::default(), start, last: start };
+        // The log is empty, so every read of it fails.
+        let log = Arc::new(MemoryLogStore::new());
+        let mut storage = GroupStorage::new(GroupId(1), log, ConfState::default(), state, Index(5));
+        let mut known_after = |first: u64, terms: &[u64]| -> Vec<Option<u64>> {
+            let entry = |(at, term): (_, &u64)| LogEntry::new(Index(at), Term(*term), "x".into());
+            storage.append(&(first..).zip(terms).map(entry).collect::<Vec<_>>());
+            storage.evict(Index(u64::MAX), Index(u64::MAX));
+            (6..=9).map(|index| storage.term(index).ok()).collect()
+        };
+        assert_eq!(known_after(6, &[6, 8, 8]), [None, Some(8), Some(8), None]);
+        assert_eq!(known_after(9, &[8]), [None, Some(8), Some(8), Some(8)]);
+        assert_eq!(known_after(7, &[6, 7, 7]), [None, None, Some(7), Some(7)]);
     }
 
     #[test]
