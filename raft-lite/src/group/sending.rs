@@ -75,6 +75,7 @@ impl Group {
     fn cut_large(&self, messages: Vec<eraftpb::Message>) -> Vec<eraftpb::Message> {
         let mut cut = Vec::with_capacity(messages.len());
         for mut message in messages {
+            drop_misplaced_entries(&mut message);
             if message.get_msg_type() != MessageType::MsgAppend || message.entries.len() < 2 {
                 cut.push(message);
                 continue;
@@ -148,6 +149,16 @@ impl Group {
     }
 }
 
+/// raft-rs 0.7.0 adds entries to an empty append that waits to be sent, even if they belong elsewhere
+/// in the log. The append leaves as it was made, and the entries are sent again like lost ones.
+fn drop_misplaced_entries(message: &mut eraftpb::Message) {
+    if message.get_msg_type() == MessageType::MsgAppend
+        && message.entries.first().is_some_and(|first| first.index != message.index + 1)
+    {
+        message.entries.clear();
+    }
+}
+
 /// An append without its entries.
 fn header(append: &eraftpb::Message) -> eraftpb::Message {
     eraftpb::Message {
@@ -162,4 +173,20 @@ fn header(append: &eraftpb::Message) -> eraftpb::Message {
 
 fn is_heartbeat(kind: MessageType) -> bool {
     matches!(kind, MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_append_leaves_without_entries_that_do_not_follow_its_index() {
+        for (first, kept) in [(8, 1), (7, 0), (20, 0)] {
+            let mut append = eraftpb::Message { index: 7, ..Default::default() };
+            append.set_msg_type(MessageType::MsgAppend);
+            append.entries.push(eraftpb::Entry { index: first, ..Default::default() });
+            drop_misplaced_entries(&mut append);
+            assert_eq!(append.entries.len(), kept, "entry {first}");
+        }
+    }
 }
