@@ -68,8 +68,9 @@ pub struct Config {
     pub log_bytes_for_snapshots: usize,
     /// Snapshots that may be there for others at a time, or be made.
     pub most_snapshots: usize,
-    /// Bytes of the logs of all groups together. Beyond, what is kept for replicas which lag
-    /// behind goes, the largest part first.
+    /// Bytes of the logs of all groups together. An entry is kept for replicas which lag behind
+    /// until the node has appended half of this after it. Beyond the bound, what is still kept for them
+    /// goes, the largest part first.
     pub node_log_bytes: u64,
     /// Bytes of log entries in memory, of all groups together. Others are read back from
     /// the log when they are needed.

@@ -52,6 +52,7 @@ use lease::Lease;
 pub use members::MemberProgress;
 use quiescence::Quiescence;
 use requests::EntrySize;
+pub(crate) use retention::KEPT_GENERATIONS;
 use retention::LogSize;
 use standstill::Standstill;
 use stepping::{is_echo, is_leader_contact};
@@ -200,6 +201,8 @@ pub(crate) struct Group {
     found_log: Option<(Index, Index)>,
     /// Up to where the log is kept for nobody, for want of room.
     given_up: Index,
+    /// The last index at the end of each recent generation of the node's log, the oldest first.
+    generation_ends: [Index; KEPT_GENERATIONS],
 
     /// The snapshot that is being fetched for this replica; 0 if none is.
     installing: Index,
@@ -304,6 +307,7 @@ impl Group {
             log_bytes_for_snapshots: config.log_bytes_for_snapshots as u64,
             found_log: (start < last).then_some((start, last)),
             given_up: Index(0),
+            generation_ends: [Index(0); KEPT_GENERATIONS],
             installing: Index(0),
             standstill: Standstill::new(config.apply_patience),
             installers: BTreeMap::new(),

@@ -7,7 +7,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -33,6 +36,7 @@ pub(crate) struct Upkeep {
     state: Mutex<State>,
     news: Condvar,
     stops: Condvar,
+    appended_bytes: AtomicU64,
 }
 
 #[derive(Default)]
@@ -65,8 +69,18 @@ impl Wanted {
 
 impl Upkeep {
     pub(crate) fn new(log: Arc<dyn LogStore>, state_machine: Arc<dyn StateMachine>) -> Self {
-        let (state, news, stops) = Default::default();
-        Upkeep { log, state_machine, state, news, stops }
+        let (state, news, stops, appended_bytes) = Default::default();
+        Upkeep { log, state_machine, state, news, stops, appended_bytes }
+    }
+
+    /// Counts entries that a worker appends.
+    pub(crate) fn note_appended(&self, bytes: usize) {
+        self.appended_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Bytes of the entries that all workers have appended since the node started.
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.appended_bytes.load(Ordering::Relaxed)
     }
 
     fn want(&self, add: impl FnOnce(&mut Wanted)) {

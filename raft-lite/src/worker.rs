@@ -98,6 +98,8 @@ pub(crate) struct Worker {
     lives_of_peers: BTreeMap<NodeId, (u64, bool)>,
     /// Bytes appended since the state machine was last asked to flush.
     unflushed_bytes: usize,
+    /// The generation of the node's log at the last look.
+    generation: u64,
     /// Replicas started so far.
     starts: u64,
     usage: Arc<Usage>,
@@ -140,6 +142,7 @@ impl Worker {
             is_first,
             lives_of_peers: BTreeMap::new(),
             unflushed_bytes: 0,
+            generation: 0,
             starts: 0,
             usage: Arc::default(),
             outside: Outside::default(),
@@ -383,6 +386,7 @@ impl Worker {
         if !outside.must_sync {
             round.flush(&*self.parts.transport);
         }
+        self.parts.upkeep.note_appended(round.appended_bytes);
         self.unflushed_bytes += round.appended_bytes;
         if self.unflushed_bytes >= self.parts.config.flush_after_bytes {
             self.unflushed_bytes = 0;
@@ -504,6 +508,7 @@ impl Worker {
     /// Truncates logs up to what the state machine has on disk and no replica needs.
     /// How much that is of those that could be shorter is there at the next look.
     fn compact(&mut self) {
+        self.age_logs();
         let mut truncatable = Vec::new();
         let ids: Vec<GroupId> = self.groups.keys().copied().collect();
         let usual = self.parts.config.compact_threshold_entries;

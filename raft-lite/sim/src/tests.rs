@@ -8,7 +8,7 @@ mod sleep;
 
 use std::time::Duration;
 
-use raft_lite::{LogState, LogStore, NodeId, Role};
+use raft_lite::{GroupId, LogState, LogStore, NodeId, Role};
 use rand::{SeedableRng, rngs::SmallRng};
 
 use super::{
@@ -333,23 +333,63 @@ fn a_snapshot_is_kept_for_nobody_who_is_gone() {
     sim.settle();
 }
 
-#[test]
-fn what_all_groups_keep_for_a_dead_node_is_bounded_together() {
-    let (node_bytes, quiesce_after_ticks) = (40_000, 0);
-    let climate = Climate { node_bytes, quiesce_after_ticks, ..CALM };
-    let mut sim = Sim::new(37, climate, 3, 20);
+/// Twenty groups on three nodes whose logs are bounded; the third node is down.
+fn with_a_dead_node(node_bytes: u64) -> Sim {
+    let mut sim = Sim::new(37, Climate { node_bytes, quiesce_after_ticks: 0, ..CALM }, 3, 20);
     sim.settle();
     sim.crash(node(3));
+    sim
+}
+
+/// Writes `count` entries, to each of these groups in turn.
+fn write_in_turn(sim: &mut Sim, groups: &[GroupId], count: usize) {
     let mut written = 0;
-    // By then each log has more than is kept for one that lags.
-    while written < 20 * 100 {
-        for group in sim.groups.clone() {
-            if let Some((leader, _)) = sim.leader(group) {
-                sim.write_to(group, leader);
+    while written < count {
+        for group in groups {
+            if let Some((leader, _)) = sim.leader(*group) {
+                sim.write_to(*group, leader);
                 written += 1;
             }
         }
         (0..3).for_each(|_| sim.step());
+    }
+}
+
+#[test]
+fn old_entries_are_not_kept_for_a_dead_node_although_the_logs_are_within_their_bound() {
+    let mut sim = with_a_dead_node(40_000);
+    let groups = sim.groups.clone();
+    let kept = |sim: &Sim, group: GroupId| {
+        [node(1), node(2)].map(|node| {
+            let state = sim.nodes[&node].log.state(group).unwrap().unwrap();
+            state.last.index.0 - state.start.index.0
+        })
+    };
+    write_in_turn(&mut sim, &groups[..1], 40);
+    write_in_turn(&mut sim, &groups[1..2], 1);
+    write_in_turn(&mut sim, &groups[2..4], 100);
+    (0..300).for_each(|_| sim.step());
+    assert!(kept(&sim, groups[0]).iter().all(|kept| *kept > 20), "they are still young");
+    write_in_turn(&mut sim, &groups[2..4], 1000);
+    (0..300).for_each(|_| sim.step());
+    assert_eq!(kept(&sim, groups[0]), [0, 0]);
+    assert!(!kept(&sim, groups[1]).contains(&0), "one entry is not worth a snapshot");
+    sim.settle();
+}
+
+#[test]
+fn what_all_groups_keep_for_a_dead_node_is_bounded_together() {
+    let node_bytes = 40_000;
+    let mut sim = with_a_dead_node(node_bytes);
+    let groups = sim.groups.clone();
+    // In the end each log has more than is kept for one that lags. A start forgets the age of entries.
+    for _ in 0..10 {
+        for node in [node(1), node(2)] {
+            sim.crash(node);
+            sim.start(node);
+        }
+        (0..300).for_each(|_| sim.step());
+        write_in_turn(&mut sim, &groups, 200);
     }
     // The second time one of them has started anew, and found its logs.
     for _ in 0..2 {

@@ -1,12 +1,16 @@
 //! How large a group's log is, and how much of it is kept for replicas that lag behind.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, mem};
 
 use super::Group;
 use crate::{log_store::LogEntry, types::Index};
 
 /// The log is measured in so many steps of what is kept for those who lag behind.
 const STEPS: u64 = 16;
+/// Generations of the node's log for which an entry is kept for a replica that lags behind.
+pub(crate) const KEPT_GENERATIONS: usize = 4;
+/// Raft-engine moves a group's entries out of an old file only if they are fewer than this.
+const MOVABLE_ENTRIES: u64 = 32;
 
 /// Bytes of the log between any two places, roughly, since the replica started. What the
 /// log held before is found out later: it counts below zero.
@@ -126,6 +130,32 @@ impl Group {
     /// Keeps nothing more for these: they are given a snapshot.
     pub(crate) fn give_slowest_up(&mut self, least: u64) {
         self.given_up = self.needed_by_slowest(least).1;
+    }
+
+    /// Notes that the node's log is `generations` older, and gives up the replicas that need entries
+    /// from before the last [`KEPT_GENERATIONS`]. The log stays for a replica that is being given a
+    /// snapshot, and for one that lacks only a few entries of at most `movable_bytes`.
+    pub(crate) fn age_log(&mut self, generations: usize, movable_bytes: u64) {
+        let (last, mut old) = (self.last_index(), Index(0));
+        for _ in 0..generations.min(KEPT_GENERATIONS) {
+            old = mem::replace(&mut self.generation_ends[0], last);
+            self.generation_ends.rotate_left(1);
+        }
+        if self.node.store().has_snapshot() {
+            return;
+        }
+        let (start, applied) = (self.node.store().start().index, self.shared.applied());
+        let kept = self.all_have().max(start).min(applied);
+        let is_movable = applied.0 - kept.0 < MOVABLE_ENTRIES
+            && self.log_size.between(kept, applied) <= movable_bytes;
+        // A replica that was given up before has no use for the entries since.
+        let line = if kept < old && !is_movable { old } else { self.given_up };
+        if !self.is_leader() {
+            self.given_up = self.given_up.max(line.min(applied));
+        } else if line >= start && self.least_needed() < line {
+            let others = self.needs().filter(|needed| *needed >= line).min();
+            self.given_up = self.given_up.max(others.unwrap_or(line).min(applied));
+        }
     }
 
     /// The part of the log that only they need. A follower knows of nobody who lags.

@@ -96,12 +96,11 @@ impl Default for EngineOptions {
 pub use self::progress::LogProgress;
 
 impl EngineOptions {
-    /// Options for logs that take up at most so many bytes: so much may be there again of what
-    /// was truncated.
+    /// Options for a log whose old files are deleted once all take up `bytes`.
     pub fn for_logs_of(bytes: u64) -> Self {
         let usual = EngineOptions::default();
-        let purge_threshold_bytes = bytes.clamp(1 << 20, usual.purge_threshold_bytes);
-        let target_file_bytes = purge_threshold_bytes / 16;
+        let purge_threshold_bytes = bytes.max(1 << 20);
+        let target_file_bytes = usual.target_file_bytes.min(purge_threshold_bytes / 16);
         EngineOptions { purge_threshold_bytes, target_file_bytes, ..usual }
     }
 }

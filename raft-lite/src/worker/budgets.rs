@@ -5,10 +5,14 @@
 //! Nothing is added up over time: at each look the sums are made anew of what each group
 //! has, so that they can not drift.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, mem};
 
 use super::Worker;
-use crate::{config::Config, footprint::fair_share};
+use crate::{config::Config, footprint::fair_share, group::KEPT_GENERATIONS};
+
+/// Generations that fit into the bound of the node's logs. Half of them are kept for replicas that lag
+/// behind; the others leave time to flush, truncate and delete.
+const GENERATIONS: u64 = 2 * KEPT_GENERATIONS as u64;
 
 impl Worker {
     fn share_of(&self, of_node: impl Fn(&Config) -> u64) -> u64 {
@@ -51,6 +55,23 @@ impl Worker {
             }
         }
         cached
+    }
+
+    /// Frees the oldest part of the node's log. All groups append to the same files, and these are deleted
+    /// in order, so a few old entries keep every later file. Age is counted in generations: equal amounts
+    /// of bytes that the node has appended.
+    pub(super) fn age_logs(&mut self) {
+        let generation_bytes = (self.parts.config.node_log_bytes / GENERATIONS).max(1);
+        let generation = self.parts.upkeep.appended_bytes() / generation_bytes;
+        let passed = generation - mem::replace(&mut self.generation, generation);
+        if passed == 0 {
+            return;
+        }
+        let movable_bytes = self.share_of(|_| generation_bytes) / self.groups.len().max(1) as u64;
+        for slot in self.groups.values_mut() {
+            slot.group.age_log(passed as usize, movable_bytes);
+            slot.group.shared.ask_for_room();
+        }
     }
 
     /// Keeps the logs of all groups within the node's bound. The largest part that is kept

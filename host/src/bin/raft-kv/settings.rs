@@ -411,7 +411,7 @@ fn raft(file: &Raft) -> Result<raft_lite::Config, String> {
         lease_reads: file.lease_reads.map_or(default.lease_reads, |reads| reads == Switch::On),
         log_bytes_for_laggards: of_group(default.log_bytes_for_laggards),
         log_bytes_for_snapshots: of_group(default.log_bytes_for_snapshots),
-        flush_after_bytes: of_group(default.flush_after_bytes),
+        flush_after_bytes: default.flush_after_bytes.min(node_log_bytes as usize / 8),
         node_log_bytes,
         node_cache_bytes: file.node_cache_bytes.unwrap_or(default.node_cache_bytes),
         node_apply_backlog_bytes: file
