@@ -53,6 +53,7 @@
 //! anything of wasmtime's that no plugin can cause. The caller drops the batch and stops the replica.
 
 mod abi;
+mod accounting;
 mod artifact;
 mod call_graph;
 mod check;
@@ -76,6 +77,7 @@ mod storage;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use accounting::Accounting;
 pub use artifact::ArtifactError;
 pub use check::{MAX_MODULE_BYTES, ModuleInfo, check as check_module};
 pub use engine::PluginEngine;

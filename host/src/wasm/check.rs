@@ -7,6 +7,7 @@
 use wasmparser::{ExternalKind, FuncType, FunctionBody, Parser, TypeRef, Validator, WasmFeatures};
 
 use super::abi;
+use super::accounting::Accounting;
 use super::call_graph::StackPlan;
 use super::engine::FEATURES;
 use super::error::ModuleError;
@@ -76,6 +77,7 @@ pub(super) fn examine(bytes: &[u8]) -> Result<Examined<'_>, ModuleError> {
     check_counts(&outline)?;
     check_segments(&outline)?;
     check_functions(&outline)?;
+    let Accounting::V1 = manifest.accounting;
     let stack = StackPlan::of(bytes, &outline).map_err(invalid)?;
     check_stack(&stack)?;
     let info = ModuleInfo {

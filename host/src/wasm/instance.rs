@@ -3,6 +3,7 @@
 use wasmtime::{Global, Store, Trap, TypedFunc, Val};
 
 use super::abi;
+use super::accounting::Accounting;
 use super::error::{FailureKind, HostError, PluginFailure, Stop};
 use super::fuel;
 use super::limits::{Limits, MAX_RECURSION_BYTES};
@@ -44,6 +45,7 @@ pub(super) struct Instance {
 impl Instance {
     /// A fresh instance, with memory as the module describes it.
     pub(super) fn new(module: &PluginModule, limits: Limits) -> Result<Instance, Ended> {
+        let Accounting::V1 = module.info().manifest.accounting;
         let pre = module.pre();
         let state = GuestState::new(module.log().clone(), limits);
         let mut store = Store::new(pre.module().engine(), state);

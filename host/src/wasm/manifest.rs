@@ -1,6 +1,7 @@
 //! The custom section `raftkv`: what a plugin says about itself.
 
 use super::abi;
+use super::accounting::Accounting;
 use super::check::shown;
 use super::error::ModuleError;
 
@@ -16,6 +17,8 @@ pub struct Manifest {
     pub version: String,
     /// SHA-256 of the sources the module was built from, if it says so.
     pub source_hash: Option<[u8; 32]>,
+    /// The rules that count its stack and fuel.
+    pub accounting: Accounting,
 }
 
 impl Manifest {
@@ -33,7 +36,8 @@ impl Manifest {
         let version = fields.need("version")?;
         check_version(version)?;
         let source_hash = fields.get("source-hash").map(parse_hash).transpose()?;
-        Ok(Manifest { name: name.to_owned(), version: version.to_owned(), source_hash })
+        let accounting = Accounting::parse(fields.get("accounting"))?;
+        Ok(Manifest { name: name.to_owned(), version: version.to_owned(), source_hash, accounting })
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use sha2::{Digest, Sha256};
 use wasmtime::{InstancePre, Module};
 
+use super::accounting::Accounting;
 use super::check::{self, ModuleInfo};
 use super::engine::PluginEngine;
 use super::error::ModuleError;
@@ -57,6 +58,7 @@ impl PluginModule {
     /// [`ModuleError`] says what is the matter with the module and how to get rid of it.
     pub fn compile(engine: &PluginEngine, bytes: &[u8]) -> Result<PluginModule, ModuleError> {
         let check::Examined { info, outline, stack } = check::examine(bytes)?;
+        let Accounting::V1 = info.manifest.accounting;
         let limited = instrument(bytes, &outline, &stack)
             .map_err(|error| ModuleError::Invalid(error.message().to_owned()))?;
         let module =

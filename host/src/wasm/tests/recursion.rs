@@ -383,3 +383,19 @@ fn the_counters_name_is_the_hosts() {
     let error = check_module(&wat::parse_str(text).unwrap()).unwrap_err().to_string();
     assert!(error.contains("is the host's own"), "{error}");
 }
+
+/// Clusters may hold such a module: stricter rules need another version of the accounting.
+#[test]
+fn the_largest_frame_of_accounting_1_keeps_loading() {
+    // 128 bytes, 16 for the operand, 32 for each repetition and 8 for each local: 512 KiB with two.
+    let body = "(drop (v128.not (v128.const i64x2 1 2)))".repeat(16_379);
+    let check = |locals: &str| {
+        let text = format!(
+            r#"(module {MANIFEST} (memory (export "memory") 1) (func (export "query"))
+               (func (export "apply") (local {locals}) {body}))"#
+        );
+        check_module(&wat::parse_str(text).unwrap())
+    };
+    check("i64 i64").unwrap();
+    assert!(matches!(check("i64 i64 i64"), Err(ModuleError::Limit { found: 524_296, .. })));
+}

@@ -1,7 +1,7 @@
 //! Modules that must not get in, and what they are told.
 
 use super::support::*;
-use crate::wasm::{ModuleError, ModuleHash, PluginModule};
+use crate::wasm::{Accounting, ModuleError, ModuleHash, PluginModule};
 
 const EXPORTS: &str =
     r#"(memory (export "memory") 1) (func (export "apply")) (func (export "query"))"#;
@@ -235,4 +235,19 @@ fn oversized_parts_are_refused() {
     refused_with(&format!("{EXPORTS} (func {locals})"), "locals of function 2");
     let body = "(drop (i64.const 0x7fffffffffffffff))".repeat(100_000);
     refused_with(&format!("{EXPORTS} (func {body})"), "the size of function 2");
+}
+
+#[test]
+fn a_module_keeps_its_accounting_and_an_unknown_one_is_refused() {
+    let text = |line: &str| {
+        format!(r#"(module (@custom "raftkv" "name=a\nversion=1.0.0\nabi=1\n{line}") {EXPORTS})"#)
+    };
+    for line in ["", "accounting=1\\n"] {
+        let bytes = wat::parse_str(text(line)).unwrap();
+        let artifact = PluginModule::compile(engine(), &bytes).unwrap().artifact().unwrap();
+        let loaded = PluginModule::load(engine(), &bytes, &artifact).unwrap();
+        assert_eq!(loaded.info().manifest.accounting, Accounting::V1);
+    }
+    let message = refused(&text("accounting=2\\n"));
+    assert!(message.contains("requires accounting \"2\""), "{message}");
 }
