@@ -36,7 +36,7 @@
 //!    [`MAX_OUTPUT_BYTES`]. What is left of an entry is rejected, and that depends on the entry alone;
 //!    the entries behind it are given anew. The same holds for [`MAX_ENTRY_COST`], which counts only
 //!    what is equal on all instances: the fuel of failures, which by (2) ran alone, and values read by
-//!    key. Other fuel, and how far a scan reads ahead, may depend on an instance's buffers.
+//!    key (`read_cost`). Other fuel, and how far a scan reads ahead, may depend on an instance's buffers.
 //! 5. *Nothing else gets in.* No clock, no randomness, one code generator for all nodes, pinned fuel
 //!    costs, canonical NaNs; recorded texts are ours, not wasmtime's.
 //!
@@ -71,6 +71,7 @@ mod manifest;
 mod memory;
 mod module;
 mod outline;
+mod read_cost;
 mod seed;
 mod state;
 mod storage;

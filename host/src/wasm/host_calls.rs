@@ -4,7 +4,7 @@
 //! for the bytes that its arguments move, act. So a length that makes no sense is told as such, not
 //! as a want of fuel. What a read finds is charged once it was found, before the plugin goes on.
 //!
-//! Nothing here allocates on the way of a successful `get`, `put` or `delete`; a `respond` copies its
+//! Nothing here allocates on the way of a short `get`, a `put` or `delete`; a `respond` copies its
 //! bytes once, because they outlive the instance.
 
 use std::ops::{ControlFlow, Range};
@@ -199,7 +199,10 @@ fn get(mut guest: Guest<'_>, key: u32, key_len: u32, buf: u32, cap: u32) -> wasm
     };
     state.job.storage.get(&state.scratch, &mut read).map_err(Stop::storage)?;
     let value_len = usize::try_from(size).unwrap_or(0);
-    state.note_read(value_len, cap);
+    let counted = state.reads.found(&state.scratch, value_len);
+    if value_len <= cap as usize {
+        state.reads.delivered(counted);
+    }
     let left = fuel::pay(left, fuel::moved(key_len as usize + value_len), state)?;
     guest.set_fuel(left)?;
     Ok(size)
@@ -222,7 +225,8 @@ fn get_many(
     // Collected first: until the whole size is known, nothing may be written.
     let mut out = std::mem::take(&mut state.scratch);
     out.clear();
-    let mut size = 0;
+    let mut size: usize = 0;
+    let mut counted = 0;
     let mut rest = &keys[..];
     while !rest.is_empty() {
         let key = split_key(&mut rest)?;
@@ -239,11 +243,12 @@ fn get_many(
             }
         };
         state.job.storage.get(key, &mut read).map_err(Stop::storage)?;
+        counted += state.reads.found(key, (size - before).saturating_sub(4));
         charge(&mut guest, fuel::moved(size - before))?;
     }
     let (memory, state) = parts(&mut guest)?;
-    state.note_read(size, cap);
     if size <= cap as usize {
+        state.reads.delivered(counted);
         deliver(&mut memory[buffer], &out);
     }
     if out.capacity() <= MAX_KEPT_SCRATCH_BYTES {

@@ -12,7 +12,7 @@ pub const MAX_WRITTEN_BYTES: usize = 64 << 20;
 /// log entry that are left then are rejected, the same ones on every replica.
 pub const MAX_OUTPUT_BYTES: usize = 16 << 20;
 /// The cost after which the remaining commands of a log entry are rejected: the fuel of commands that
-/// trapped or ran out of it, and a unit for each byte read by key. Two endless commands reach it with
+/// trapped or ran out of it, and the bytes of long values read by key. Two endless commands reach it with
 /// the default limits. A job also ends between entries, or between queries, after this much fuel.
 pub const MAX_ENTRY_COST: u64 = 200_000_000;
 /// The longest failure message that is recorded; longer ones are cut at a character.

@@ -18,6 +18,7 @@ use super::limits::{
     Limits, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, MAX_TABLE_ELEMENTS, MAX_WRITTEN_BYTES,
 };
 use super::log::PluginLog;
+use super::read_cost::ReadCost;
 use super::seed::Seed;
 use super::storage::{Detached, PluginStorage, ScanId};
 
@@ -187,9 +188,7 @@ pub(super) struct GuestState {
     open_scans: u16,
     /// Bytes of keys and values that the running command has written.
     written_bytes: usize,
-    /// Bytes that its reads by key have delivered, and the largest read, delivered or not.
-    delivered_bytes: usize,
-    largest_read_bytes: usize,
+    pub(super) reads: ReadCost,
 }
 
 impl GuestState {
@@ -206,8 +205,7 @@ impl GuestState {
             failure: None,
             open_scans: 0,
             written_bytes: 0,
-            delivered_bytes: 0,
-            largest_read_bytes: 0,
+            reads: ReadCost::default(),
         }
     }
 
@@ -240,20 +238,8 @@ impl GuestState {
         let Some(slot) = self.call().map(|call| call.slot) else { return };
         self.job.storage.begin(slot);
         self.written_bytes = 0;
-        self.delivered_bytes = 0;
-        self.largest_read_bytes = 0;
+        self.reads.reset();
         self.phase = Phase::Running;
-    }
-
-    /// The running command has read `bytes` by key, for a buffer of `cap` bytes.
-    ///
-    /// A read that is repeated with a larger buffer must count once, because another replica's instance
-    /// may have had that buffer already.
-    pub(super) fn note_read(&mut self, bytes: usize, cap: u32) {
-        self.largest_read_bytes = self.largest_read_bytes.max(bytes);
-        if bytes <= cap as usize {
-            self.delivered_bytes += bytes;
-        }
     }
 
     /// The running command writes so much more: keys and values of all its writes are held in memory
@@ -287,7 +273,7 @@ impl GuestState {
         } else {
             self.job.storage.discard();
         }
-        self.job.charge_entry(self.delivered_bytes.max(self.largest_read_bytes) as u64);
+        self.job.charge_entry(self.reads.total());
         self.job.push(result, if is_kept { self.written_bytes } else { 0 });
         self.phase = Phase::Idle;
     }

@@ -276,3 +276,24 @@ fn large_reads_fill_their_entry_whatever_buffer_an_instance_has() {
         assert_eq!(commands_run(&module, reuse, &[100], storage), 25);
     }
 }
+
+#[test]
+fn reads_that_only_a_new_instance_repeats_do_not_change_the_cost_of_an_entry() {
+    let buffer = "(i32.const 8192) (i32.const 8000004)";
+    let get = format!("(drop (call $get (i32.const 4096) (i32.const 1) {buffer}))");
+    let fields = r#"(memory (export "memory") 129) (global $warm (mut i32) (i32.const 0))"#;
+    let warming = format!(
+        "(if (i32.eqz (global.get $warm))
+           (then (i32.store (i32.const 4092) (i32.const 1))
+                 (drop (call $get_many (i32.const 4092) (i32.const 5) {buffer}))
+                 {get} (global.set $warm (i32.const 1))))
+         {get}"
+    );
+    let value = vec![7_u8; 8_000_000];
+    let run = |body: &str, reuse: Reuse| {
+        let storage = TestStorage::with(&[(b"k".as_slice(), value.as_slice())]);
+        commands_run(&each_with(fields, body), reuse, &[100], storage)
+    };
+    assert_eq!([run(&warming, Reuse::Keep), run(&warming, Reuse::Never)], [25, 25]);
+    assert_eq!(run(&get.repeat(40), Reuse::Keep), 5, "many repetitions are not free");
+}
