@@ -145,6 +145,11 @@ impl Shard {
         self.plugin.as_ref().map(|plugin| plugin.tally.lock().clone()).unwrap_or_default()
     }
 
+    /// The fuel that one of its commands has recently used here. Replicas differ in this.
+    pub fn usual_fuel(&self) -> u64 {
+        self.plugin.as_ref().map_or(0, |plugin| plugin.tally.lock().usual_fuel())
+    }
+
     /// The same replica with another record.
     fn with_record(&self, record: ShardRecord) -> Shard {
         Shard {

@@ -12,6 +12,7 @@ mod cluster;
 mod control;
 mod error;
 mod follow;
+mod fuel_window;
 mod idle_time;
 mod join;
 mod kv;

@@ -267,7 +267,10 @@ impl Machine {
             .map_err(|error| fail(&error))?;
         let BatchOutcome { results, output_bytes, storage, fuel, memory_bytes } = outcome;
         meter.count_commands(&results, fuel, started.elapsed());
-        tally.lock().count(&results);
+        let mut tally = tally.lock();
+        tally.count(&results);
+        tally.note_fuel(fuel, results.len());
+        drop(tally);
         meter.note_memory(memory_bytes);
         let storage: Box<dyn Any> = storage;
         let mut overlay =

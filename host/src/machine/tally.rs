@@ -35,6 +35,7 @@ impl Counts {
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     faults: u64,
+    usual_fuel: u64,
     now: Counts,
     before: Counts,
 }
@@ -55,6 +56,17 @@ impl Tally {
                 *refused.entry(failure.code).or_default() += 1;
             }
         }
+    }
+
+    /// Notes the fuel of a batch. The estimate rises at once, and at most halves with each batch.
+    pub(super) fn note_fuel(&mut self, fuel: u64, commands: usize) {
+        if let Some(average) = fuel.checked_div(commands as u64) {
+            self.usual_fuel = average.max(self.usual_fuel / 2);
+        }
+    }
+
+    pub(super) fn usual_fuel(&self) -> u64 {
+        self.usual_fuel
     }
 
     /// Commands that ran.

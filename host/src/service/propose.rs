@@ -23,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     Answers, CallOptions, Service, ServiceError,
+    fuel_window::EXPENSIVE_FUEL,
     routing::ShardRoute,
     state_machine::{Item, Reply},
 };
@@ -30,7 +31,7 @@ use crate::{
     bounds::Bound,
     metrics::OperationKind,
     network::{Forward, Forwarded},
-    wasm::MAX_OUTPUT_BYTES,
+    wasm::{MAX_ENTRY_COST, MAX_OUTPUT_BYTES},
 };
 
 /// Bytes of commands that are proposed as one.
@@ -71,6 +72,25 @@ impl<'a> Asked<'a> {
         (Asked { commands, operations }, answered)
     }
 
+    /// The first commands that fit into the fuel window, at least one, and their expected fuel. Only
+    /// open-ended commands can cost much more than their size.
+    fn affordable(self, usual_fuel: u64) -> (Asked<'a>, u64) {
+        if usual_fuel < EXPENSIVE_FUEL {
+            return (self, 0);
+        }
+        let (mut count, mut fuel) = (0, 0);
+        for operation in self.operations {
+            if is_open_ended(*operation) {
+                if fuel > 0 && fuel + usual_fuel > MAX_ENTRY_COST {
+                    break;
+                }
+                fuel += usual_fuel;
+            }
+            count += 1;
+        }
+        (Asked { commands: &self.commands[..count], operations: &self.operations[..count] }, fuel)
+    }
+
     /// Those behind the first `count`.
     fn after(self, count: usize) -> Asked<'a> {
         Asked { commands: &self.commands[count..], operations: &self.operations[count..] }
@@ -103,6 +123,12 @@ fn command(item: Item) -> Command {
         command.fingerprint = FINGERPRINT | (xxh3_64(&command.payload) as u32 >> 8);
     }
     command
+}
+
+/// The expected answers and fuel of a proposal.
+struct Weight {
+    output_bytes: usize,
+    fuel: u64,
 }
 
 /// What became of some commands, and why none behind them may take effect, if so.
@@ -142,16 +168,20 @@ impl Service {
         let all = Asked { commands: &commands, operations: &operations };
         let mut replies: Vec<Reply> = Vec::with_capacity(commands.len());
         let mut pauses = Pauses::new();
+        let is_weighed = operations.iter().copied().any(is_open_ended);
         while replies.len() < commands.len() {
             let usual_bytes = route.answer_bytes.load(Ordering::Relaxed);
-            let (part, answer_bytes) =
-                all.after(replies.len()).next_part(usual_bytes, &self.answers);
+            let shard = if is_weighed { self.machine.shard(route.group) } else { None };
+            let usual_fuel = shard.map_or(0, |shard| shard.usual_fuel());
+            let (affordable, _) = all.after(replies.len()).affordable(usual_fuel);
+            let (part, output_bytes) = affordable.next_part(usual_bytes, &self.answers);
             if part.commands.is_empty() {
                 // The others need not wait until somebody takes the answers there are.
                 replies.push(Err(ServiceError::of_bound(Bound::AnswerBytes)));
                 continue;
             }
-            let asking = self.propose_part(route, part, answer_bytes, options);
+            let (_, fuel) = part.affordable(usual_fuel);
+            let asking = self.propose_part(route, part, Weight { output_bytes, fuel }, options);
             let Answered { replies: answered, end } = asking.await;
             let is_stuck = answered.is_empty();
             let end = end.or_else(|| first_passing(&answered));
@@ -178,12 +208,16 @@ impl Service {
         &self,
         route: &ShardRoute,
         Asked { commands, operations }: Asked<'_>,
-        output_bytes: usize,
+        Weight { output_bytes, fuel }: Weight,
         options: CallOptions,
     ) -> Answered {
         let _reserved = self.answers.reserve(output_bytes);
         let makes_room = operations.iter().all(removes);
         let (group, until) = (route.group, self.deadline(options));
+        let _room = match route.fuel_window.enter(fuel, until).await {
+            Ok(room) => room,
+            Err(error) => return Answered { replies: Vec::new(), end: Some(error) },
+        };
         let forward = Forward { group, commands, makes_room, output_bytes, until };
         match self.propose_one(route, forward, options).await {
             Ok(outcomes) => {

@@ -11,7 +11,7 @@ use std::sync::{
 
 use raft_lite::{GroupId, NodeId};
 
-use super::{Service, error::ServiceError};
+use super::{Service, error::ServiceError, fuel_window::FuelWindow};
 use crate::{
     meta::{META_GROUP, META_NAME},
     metrics::ShardMetrics,
@@ -52,6 +52,7 @@ pub struct ShardRoute {
     pub hint: Arc<AtomicU64>,
     /// Bytes that the last commands were answered with, on average, whose answers can have any length.
     pub answer_bytes: Arc<AtomicUsize>,
+    pub(super) fuel_window: Arc<FuelWindow>,
     /// When this node last moved the shard's replicated time on, by the cluster's clock,
     /// in milliseconds since 1970.
     pub moved_on_ms: Arc<AtomicU64>,
@@ -128,6 +129,7 @@ impl Service {
                 answer_bytes: known
                     .map(|route| Arc::clone(&route.answer_bytes))
                     .unwrap_or_default(),
+                fuel_window: known.map(|route| Arc::clone(&route.fuel_window)).unwrap_or_default(),
                 moved_on_ms: known.map(|route| Arc::clone(&route.moved_on_ms)).unwrap_or_default(),
                 name: name.into(),
                 plugin,

@@ -108,6 +108,17 @@ async fn a_command_may_use_nearly_all_of_its_fuel() {
     assert_eq!(count(&client, "burn").await, 1);
 }
 
+#[tokio::test]
+async fn commands_that_were_expensive_do_not_share_an_entry() {
+    let node = hostile_node(1);
+    let applied = || node.status()["shards"][0]["applied_index"].as_u64().unwrap();
+    node.client().await.apply("burn", "b").await.unwrap();
+    let before = applied();
+    let answers = pipeline(&node, &["b"; 3]).await;
+    assert!(answers.iter().all(|answer| matches!(answer, Answer::Apply(_))), "{answers:?}");
+    assert!(applied() >= before + 3);
+}
+
 /// Adds one to the counter of a key's slot.
 async fn count(client: &RaftKVClient, key: &str) -> u64 {
     let response = client.apply(key, "c").await.unwrap();

@@ -263,7 +263,7 @@ fn start_chunk(pipeline: &Pipeline, chunk: Vec<Parsed>, under_way: &mut UnderWay
             let replies = service.run_group(group, options).await;
             replies.into_iter().map(|(place, reply)| answer(&tags[place], reply)).collect()
         };
-        // The first poll proposes, of all that is in the group: so commands keep
+        // The first poll proposes, of all that is in the group: so cheap commands keep
         // their order. It must not be cut short to be fair to others.
         let mut running = tokio::task::unconstrained(running).boxed();
         match running.as_mut().now_or_never() {
