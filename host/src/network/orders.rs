@@ -6,7 +6,7 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 use futures::Stream;
 use raft_kv_proto::v1::{
     Hello, JoinRequest, JoinResponse, MetaCopy, Order, OrderRequest, OrderResponse, ScanShardPage,
-    ScanShardRequest, WatchMetaRequest, raft_client::RaftClient,
+    ScanShardRequest, WatchMetaRequest, order::Kind, raft_client::RaftClient,
 };
 use raft_lite::{NodeId, RequestError};
 use tokio::time::timeout;
@@ -16,6 +16,9 @@ use super::{Network, Peer, dial, wire};
 
 /// An order takes at most so long, unless it says otherwise.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// Fuel ends the trial of a migration, which can take minutes on a busy node. A trial that times out
+/// keeps running and is begun again. The connection's keep-alive detects a node that is gone.
+const TRIAL_WITHIN: Duration = Duration::from_secs(3600);
 /// Unread bytes of one call: about a page of a scan.
 const CALL_WINDOW_BYTES: u32 = 1 << 20;
 /// Enough for all calls at once, so that unread pages of a scan do not block the other calls.
@@ -51,9 +54,11 @@ impl Network {
     pub async fn order(&self, to: NodeId, order: Order) -> Result<OrderResponse, RequestError> {
         let (peer, hello) = self.reach(to)?;
         let node = peer.config.node_id.clone();
+        let is_trial = matches!(order.kind, Some(Kind::TrySwitch(_)));
+        let within = if is_trial { TRIAL_WITHIN } else { ANSWER_WITHIN };
         let request = OrderRequest { hello: Some(hello), order: Some(order) };
         let mut client = peer.client()?;
-        let answer = timeout(ANSWER_WITHIN, client.order(request)).await;
+        let answer = timeout(within, client.order(request)).await;
         let late = || RequestError::OutcomeUnknown(format!("no answer from node {node} in time"));
         let answer = answer.map_err(|_| late())?;
         let response = answer.map_err(|status| failed(&node, &status))?.into_inner();

@@ -18,6 +18,7 @@ use tokio::{task, time::timeout};
 
 use super::{Service, ServiceError};
 use crate::{
+    failpoint,
     machine::{CarriedOver, NotCarriedOver, PluginFileError, PluginMeter},
     meta::{Change, HavePlugin, MetaState, PluginDescription, PutPlugin, Task, TaskKind},
     metrics::PluginFigures,
@@ -229,6 +230,7 @@ impl Service {
         let allowance = Allowance { fuel, memory_bytes, ..Allowance::default() };
         let machine = Arc::clone(&self.machine);
         let work = move || {
+            failpoint::hit_here("trial");
             let tried = machine.try_switch(group, &plugin, allowance, order.force);
             tried.map_err(|error| error.to_string())
         };

@@ -111,7 +111,10 @@ impl Version {
         let body = match self.migrate {
             Migrate::Missing => return String::new(),
             Migrate::Well => String::new(),
-            Migrate::Forever => "(loop $ever (br $ever))".to_owned(),
+            // Unused constants take fuel and no time.
+            Migrate::Forever => {
+                format!("(loop $ever {} (br $ever))", "(drop (i32.const 0))".repeat(50))
+            }
             Migrate::TrapsAbove(count) => format!(
                 "(if (i64.gt_u (i64.load (i32.const 128)) (i64.const {count})) (then (unreachable)))"
             ),

@@ -125,3 +125,17 @@ async fn limits_within_which_no_instance_can_start_are_refused() {
     let client = cluster.client().await;
     assert_eq!(Answer::read(&client.apply("a", "i").await.unwrap()).count, 1);
 }
+
+#[tokio::test]
+async fn a_trial_on_another_node_may_take_longer_than_other_orders() {
+    let one = Version::new(1);
+    let node = raft_kv_tests::NodeOptions::new().shards(1).plugin_module(one.module());
+    let node = node.env("RAFTKV_FAILPOINTS", "trial=sleep(10500)");
+    let cluster = raft_kv_tests::ClusterOptions::new().node(node).start();
+    cluster.stop_balancer();
+    let two = Version::new(2);
+    let follower = (cluster.leader_of("shard_0").await + 1) % 3;
+    upload(&cluster, follower, &two);
+    let answer = activate(&cluster, follower, &two, &json!({"dry_run": true}));
+    assert_eq!(answer.status, 200, "{}", answer.text());
+}

@@ -22,7 +22,7 @@ use crate::{
     storage::{Allowance, PluginId, ShardRecord, overlap},
 };
 
-/// A trial may take so long: as long as what it tries.
+/// How long a leader is looked for that can begin a trial.
 const TRY_WITHIN: Duration = Duration::from_secs(30);
 
 impl Service {
