@@ -176,8 +176,10 @@ impl Service {
             copy.shard_named(name)?;
         }
         let force = activation.force;
+        let task = activation.task();
+        task.check_limits()?;
         let mut trials = Vec::new();
-        for shard in copy.shards_of(&activation.task()) {
+        for shard in copy.shards_of(&task) {
             let tried = self.try_switch(shard.group, &plugin, allowance, force).await?;
             let SwitchTrial { refusal, slots, rows, bytes, fuel, micros } = tried;
             let shard_id = shard.name.clone();

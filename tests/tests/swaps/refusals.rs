@@ -139,3 +139,13 @@ async fn a_trial_on_another_node_may_take_longer_than_other_orders() {
     let answer = activate(&cluster, follower, &two, &json!({"dry_run": true}));
     assert_eq!(answer.status, 200, "{}", answer.text());
 }
+
+#[test]
+fn a_dry_run_has_the_ceilings_of_an_activation() {
+    let one = Version::new(1);
+    let cluster = three_nodes(&one, 1);
+    let asked = json!({"dry_run": true, "memory_bytes": 4_u64 << 30});
+    let answer = activate(&cluster, 0, &one, &asked);
+    assert_eq!(answer.status, 400, "{}", answer.text());
+    assert!(answer.text().contains("can be at most 1073741824"), "{}", answer.text());
+}

@@ -80,6 +80,24 @@ fn id_of(bytes: &[u8]) -> Option<PluginId> {
     bytes.try_into().ok()
 }
 
+impl Task {
+    /// Checks the fuel and memory that an activation asks for.
+    ///
+    /// # Errors
+    /// If one of them is above its ceiling.
+    pub fn check_limits(&self) -> Result<(), MetaError> {
+        // Other shards wait while a command runs, and nothing but its fuel ends it.
+        let limits = [
+            ("fuel", self.fuel, MAX_FUEL_PER_COMMAND),
+            ("memory_bytes", self.memory_bytes, MAX_INSTANCE_BYTES),
+        ];
+        if let Some((field, asked, most)) = limits.into_iter().find(|(_, n, most)| n > most) {
+            return invalid(field, format!("{field} is {asked}, and can be at most {most}"));
+        }
+        Ok(())
+    }
+}
+
 impl MetaState {
     pub(super) fn put_plugin(&mut self, put: PutPlugin, now_ms: u64) -> Result<bool, MetaError> {
         let PutPlugin { description, node, folder } = put;
@@ -179,14 +197,7 @@ impl MetaState {
     }
 
     pub(super) fn begin_activate(&self, task: &Task) -> Result<OperationStep, MetaError> {
-        // Other shards wait while a command runs, and nothing but its fuel ends it.
-        let limits = [
-            ("fuel", task.fuel, MAX_FUEL_PER_COMMAND),
-            ("memory_bytes", task.memory_bytes, MAX_INSTANCE_BYTES),
-        ];
-        if let Some((field, asked, most)) = limits.into_iter().find(|(_, n, most)| n > most) {
-            return invalid(field, format!("{field} is {asked}, and can be at most {most}"));
-        }
+        task.check_limits()?;
         self.plugin_named(&task.plugin, &task.version)?;
         self.check_shards(task)?;
         if !task.canary.is_empty() && !self.shards_of(task).any(|s| s.name == task.canary) {
