@@ -18,6 +18,7 @@ use tokio::{task, time::timeout};
 
 use super::{Service, ServiceError};
 use crate::{
+    failpoint,
     machine::{CarriedOver, NotCarriedOver, PluginFileError, PluginMeter},
     meta::{Change, HavePlugin, MetaState, PluginDescription, PutPlugin, Task, TaskKind},
     metrics::PluginFigures,
@@ -175,8 +176,10 @@ impl Service {
             copy.shard_named(name)?;
         }
         let force = activation.force;
+        let task = activation.task();
+        task.check_limits()?;
         let mut trials = Vec::new();
-        for shard in copy.shards_of(&activation.task()) {
+        for shard in copy.shards_of(&task) {
             let tried = self.try_switch(shard.group, &plugin, allowance, force).await?;
             let SwitchTrial { refusal, slots, rows, bytes, fuel, micros } = tried;
             let shard_id = shard.name.clone();
@@ -229,6 +232,7 @@ impl Service {
         let allowance = Allowance { fuel, memory_bytes, ..Allowance::default() };
         let machine = Arc::clone(&self.machine);
         let work = move || {
+            failpoint::hit_here("trial");
             let tried = machine.try_switch(group, &plugin, allowance, order.force);
             tried.map_err(|error| error.to_string())
         };
