@@ -80,10 +80,18 @@ impl Budget {
     }
 }
 
+/// Whether a request with `left` of its timeout has time for a pause and another attempt. An attempt
+/// with hardly any time would time out, and hide why those before it failed.
+pub(crate) fn has_time_after(pause: Duration, left: Duration, request_timeout: Duration) -> bool {
+    let for_attempt = pause.max(request_timeout / 10).min(LONGEST_PAUSE);
+    pause + for_attempt < left
+}
+
 /// The attempts of one request.
 #[derive(Debug)]
 pub(crate) struct Attempts {
     pub deadline: Instant,
+    request_timeout: Duration,
     budget: Arc<Budget>,
     /// How long the first attempt may take.
     patience: Duration,
@@ -108,6 +116,7 @@ impl Attempts {
     ) -> Self {
         Self {
             deadline: now + request_timeout,
+            request_timeout,
             budget: budget.clone(),
             patience: patience.min(request_timeout / 2),
             late: 0,
@@ -167,18 +176,20 @@ impl Attempts {
     /// Whether a hint to a leader may be followed without a pause.
     pub fn may_hop(&mut self) -> bool {
         self.hops += 1;
-        self.hops <= HASTY_HOPS
+        self.hops <= HASTY_HOPS && has_time_after(Duration::ZERO, self.left(), self.request_timeout)
+    }
+
+    fn left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
     }
 
     /// Waits before the next attempt.
     ///
     /// # Errors
-    /// If the deadline comes first, or so soon after a long pause that the attempt would hardly end.
+    /// If the deadline comes first, or so soon after the pause that the attempt would hardly end.
     pub async fn pause(&mut self) -> Result<()> {
         let pause = self.longest_pause().mul_f64(rand::random_range(0.5..1.0));
-        // An attempt with hardly any time left would time out, and hide why those before it failed.
-        let for_attempt = pause.min(LONGEST_PAUSE);
-        if Instant::now() + pause + for_attempt >= self.deadline {
+        if !has_time_after(pause, self.left(), self.request_timeout) {
             return Err(self.verdict());
         }
         if !pause.is_zero() {
@@ -192,8 +203,7 @@ impl Attempts {
     fn longest_pause(&self) -> Duration {
         let kind = self.last.as_ref().map(|last| &last.kind);
         let costs_work = matches!(kind, Some(Kind::Unknown | Kind::Refused));
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        if costs_work { self.budget.pause(self.pause, left) } else { self.pause }
+        if costs_work { self.budget.pause(self.pause, self.left()) } else { self.pause }
     }
 
     /// What became of the request: the last failure, unless that claims that
@@ -290,5 +300,21 @@ mod tests {
         attempts.failed(answered(Code::Unavailable)).unwrap();
         (attempts.pause, attempts.deadline) = (LONGEST_PAUSE, Instant::now() + LONGEST_PAUSE);
         assert!(matches!(attempts.pause().await, Err(Error::Unavailable { .. })));
+    }
+
+    #[tokio::test]
+    async fn neither_a_first_retry_nor_a_hop_begins_just_before_the_deadline() {
+        let mut attempts = attempts(Duration::from_secs(60));
+        attempts.failed(answered(Code::Unavailable)).unwrap();
+        attempts.deadline = Instant::now() + LONGEST_PAUSE;
+        assert!(!attempts.may_hop());
+        assert!(matches!(attempts.pause().await, Err(Error::Unavailable { .. })));
+    }
+
+    #[test]
+    fn a_request_with_a_short_timeout_is_retried_too() {
+        let ms = Duration::from_millis;
+        assert!(has_time_after(ms(5), ms(40), ms(50)));
+        assert!(!has_time_after(ms(5), ms(40), ms(10_000)));
     }
 }

@@ -8,7 +8,7 @@ use raft_kv_proto::v1::{self, BatchRequest, OperationResult, operation, operatio
 use tokio::time::sleep;
 
 use crate::{
-    attempts::{LONGEST_PAUSE, SHORTEST_PAUSE},
+    attempts::{LONGEST_PAUSE, SHORTEST_PAUSE, has_time_after},
     call::Cluster,
     client::kv,
     error::{Error, Result},
@@ -42,13 +42,16 @@ pub(crate) async fn send(
             Kind::Expired(_) => !doubtful,
             _ => false,
         };
-        if !failures().any(is_mendable) || Instant::now() + pause >= deadline {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let wait = failures().any(is_mendable).then(|| cluster.budget.pause(pause, left));
+        let wait = wait.filter(|wait| has_time_after(*wait, left, cluster.request_timeout));
+        let Some(wait) = wait else {
             let error = |failure: Failure| {
                 let without_effect = failure.is_without_effect();
                 verdict(failure.error, doubtful, without_effect)
             };
             return Ok(results.into_iter().map(|result| result.map_err(error)).collect());
-        }
+        };
         // Later writes of the shard came after their time as well: the order stays.
         for (operation, result) in request.operations.iter_mut().zip(&results) {
             if let Err(Failure { kind: Kind::Expired(unix_ms), .. }) = result
@@ -60,8 +63,7 @@ pub(crate) async fn send(
                 tickets.push(ticket);
             }
         }
-        let left = deadline.saturating_duration_since(Instant::now());
-        sleep(cluster.budget.pause(pause, left)).await;
+        sleep(wait).await;
         pause = (pause * 2).min(LONGEST_PAUSE);
     }
 }
