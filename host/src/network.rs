@@ -158,6 +158,8 @@ struct Peer {
     dialer: OnceLock<AbortHandle>,
     /// For orders; connects when it is used.
     channel: OnceLock<Channel>,
+    /// For scans: unread ones can take all streams of a connection, or get it closed.
+    scan_channel: OnceLock<Channel>,
     /// Forwarded proposals that were not answered yet.
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Forwarded>>>,
 }
@@ -403,6 +405,7 @@ impl Peer {
             next_request: AtomicU64::new(0),
             dialer: OnceLock::new(),
             channel: OnceLock::new(),
+            scan_channel: OnceLock::new(),
             waiting: Mutex::default(),
         }
     }

@@ -1,7 +1,11 @@
 //! Small things that one node has another do: calls of their own, beside the one that
 //! carries Raft messages.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{
+    pin::Pin,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures::Stream;
 use raft_kv_proto::v1::{
@@ -28,7 +32,15 @@ pub type ScannedPages = Pin<Box<dyn Stream<Item = Result<ScanShardPage, Status>>
 
 impl Peer {
     fn client(&self) -> Result<RaftClient<Channel>, RequestError> {
-        let channel = match self.channel.get() {
+        self.client_on(&self.channel)
+    }
+
+    fn scan_client(&self) -> Result<RaftClient<Channel>, RequestError> {
+        self.client_on(&self.scan_channel)
+    }
+
+    fn client_on(&self, kept: &OnceLock<Channel>) -> Result<RaftClient<Channel>, RequestError> {
+        let channel = match kept.get() {
             Some(channel) => channel,
             None => {
                 let endpoint = dial::endpoint(&self.config.dial);
@@ -39,7 +51,7 @@ impl Peer {
                     .initial_stream_window_size(CALL_WINDOW_BYTES)
                     .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
                     .connect_lazy();
-                self.channel.get_or_init(|| channel)
+                kept.get_or_init(|| channel)
             }
         };
         Ok(dial::client(channel.clone()))
@@ -85,7 +97,7 @@ impl Network {
     ) -> Result<Streaming<ScanShardPage>, RequestError> {
         let (peer, hello) = self.reach(from)?;
         let request = ScanShardRequest { hello: Some(hello), ..request };
-        let answer = timeout(ANSWER_WITHIN, peer.client()?.scan_shard(request)).await;
+        let answer = timeout(ANSWER_WITHIN, peer.scan_client()?.scan_shard(request)).await;
         let late = |_| RequestError::Unavailable("no answer in time".to_owned());
         let pages = answer.map_err(late)?;
         pages.map(tonic::Response::into_inner).map_err(|s| failed(&peer.config.node_id, &s))
@@ -132,5 +144,25 @@ fn failed(node: &str, status: &Status) -> RequestError {
     match was_refused || text.contains("refused") || text.contains("tcp connect") {
         true => RequestError::Unavailable(reason),
         false => RequestError::OutcomeUnknown(reason),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::{super::PeerConfig, *};
+
+    #[tokio::test]
+    async fn scans_do_not_share_the_connection_of_orders() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let (node_id, dial) = ("node2".to_owned(), address.clone());
+        let peer = Peer::new(PeerConfig { node_id, number: NodeId(2), address, dial });
+        let (mut scans, mut orders) = (peer.scan_client().unwrap(), peer.client().unwrap());
+        tokio::spawn(async move { scans.scan_shard(ScanShardRequest::default()).await.is_ok() });
+        tokio::spawn(async move { orders.order(OrderRequest::default()).await.is_ok() });
+        let both = async { (listener.accept().await.unwrap(), listener.accept().await.unwrap()) };
+        assert!(timeout(Duration::from_secs(60), both).await.is_ok());
     }
 }
