@@ -20,6 +20,10 @@ use crate::bounds::Bound;
 
 /// Shorter answers are not counted: requests under way are bounded otherwise.
 const COUNTED_BYTES: usize = 4 << 10;
+/// A read is large once its answers come to this. Its short answers are counted too.
+pub(super) const LARGE_READ_BYTES: usize = 256 << 10;
+/// This far beyond the limit, smaller reads are still answered: twice the largest reservation.
+const SMALL_READS_BEYOND_BYTES: usize = 32 << 20;
 /// This far beyond the limit, commands are refused even if their answers are usually short.
 const CLOSED_BEYOND_BYTES: usize = 128 << 20;
 /// This far beyond the limit, long answers of applied commands are dropped. The distance between the
@@ -60,8 +64,14 @@ impl Answers {
     }
 
     /// Whether there is no room for an answer of so many bytes.
-    pub(super) fn lack_room(&self, bytes: usize) -> bool {
+    fn lack_room(&self, bytes: usize) -> bool {
         bytes >= COUNTED_BYTES && self.bytes() >= self.0.limit
+    }
+
+    /// Whether there is room for the answers of a read, of which this many bytes count.
+    pub(super) fn admit_read(&self, bytes: usize) -> bool {
+        !self.lack_room(bytes)
+            || (bytes < LARGE_READ_BYTES && self.excess_bytes() < SMALL_READS_BEYOND_BYTES)
     }
 
     /// Whether a command may be proposed whose answer can have any length and usually has this one.
@@ -195,5 +205,16 @@ mod tests {
         excess.set(CEILING_BEYOND_BYTES);
         assert_eq!(state(), (false, false, true));
         assert!(!answers.overflow(8));
+    }
+
+    #[test]
+    fn small_reads_go_on_while_reservations_take_up_the_room() {
+        let answers = Answers::new(1 << 20);
+        let admitted = || [8, 100_000, LARGE_READ_BYTES].map(|bytes| answers.admit_read(bytes));
+        assert_eq!(admitted(), [true, true, true]);
+        let _reserved = answers.reserve(16 << 20);
+        assert_eq!(admitted(), [true, true, false]);
+        let _unread = answers.share(SMALL_READS_BEYOND_BYTES);
+        assert_eq!(admitted(), [true, false, false]);
     }
 }

@@ -13,6 +13,7 @@ use tokio::{sync::oneshot, task, time::timeout_at};
 
 use super::{
     CallOptions, Consistency, Service, ServiceError,
+    answers::LARGE_READ_BYTES,
     propose::Pauses,
     routing::ShardRoute,
     state_machine::{Item, Reply},
@@ -28,8 +29,6 @@ use crate::{
 
 /// Queries that are answered on the thread that received them, if they are short.
 const INLINE_QUERIES: usize = 64;
-/// Short answers are counted too once those of one read come to this.
-const MANY_ANSWERS_BYTES: usize = 256 << 10;
 
 impl Service {
     /// Answers queries of one shard, from one of its states as long as the answers are not large.
@@ -56,11 +55,11 @@ impl Service {
             };
             let longest = part.iter().flatten().map(Bytes::len).max().unwrap_or(0);
             let bytes = held + part.iter().flatten().map(Bytes::len).sum::<usize>();
-            let are_many = bytes >= MANY_ANSWERS_BYTES;
+            let are_many = bytes >= LARGE_READ_BYTES;
             let counted = if are_many { bytes } else { longest };
             // Whoever has much already leaves the other half of the room to others.
             let is_greedy = held >= MAX_OUTPUT_BYTES && self.answers.are_many();
-            if !self.answers.lack_room(counted) && !is_greedy {
+            if self.answers.admit_read(counted) && !is_greedy {
                 held = bytes;
                 let hold = |response: Bytes| match are_many {
                     true => self.answers.hold_any(response),
