@@ -53,22 +53,10 @@ impl Service {
                 true => self.read_elsewhere(route, left, consistency, options).await?,
                 false => self.read_here(route, left, consistency, options).await?,
             };
-            let longest = part.iter().flatten().map(Bytes::len).max().unwrap_or(0);
-            let bytes = held + part.iter().flatten().map(Bytes::len).sum::<usize>();
-            let are_many = bytes >= LARGE_READ_BYTES;
-            let counted = if are_many { bytes } else { longest };
-            // Whoever has much already leaves the other half of the room to others.
-            let is_greedy = held >= MAX_OUTPUT_BYTES && self.answers.are_many();
-            if self.answers.admit_read(counted) && !is_greedy {
-                held = bytes;
-                let hold = |response: Bytes| match are_many {
-                    true => self.answers.hold_any(response),
-                    false => self.answers.hold(response),
-                };
-                replies.extend(part.into_iter().map(|reply| reply.map(hold)));
+            if let Some(part) = self.hold_part(part, &mut held) {
+                replies.extend(part);
                 continue;
             }
-            drop(part);
             match replies.is_empty() {
                 true => self.answers.room(deadline).await?,
                 false => {
@@ -78,6 +66,28 @@ impl Service {
             }
         }
         Ok(replies)
+    }
+
+    /// Counts more replies of a read that has `held` bytes already, or drops them if there is no room.
+    fn hold_part(&self, mut part: Vec<Reply>, held: &mut usize) -> Option<Vec<Reply>> {
+        let longest = part.iter().flatten().map(Bytes::len).max().unwrap_or(0);
+        let bytes = *held + part.iter().flatten().map(Bytes::len).sum::<usize>();
+        let are_many = bytes >= LARGE_READ_BYTES;
+        let counted = if are_many { bytes } else { longest };
+        // A read that has much already leaves the other half of the room to others.
+        let is_greedy = *held >= MAX_OUTPUT_BYTES && self.answers.are_many();
+        if is_greedy || !self.answers.admit_read(counted) {
+            return None;
+        }
+        *held = bytes;
+        for response in part.iter_mut().flatten() {
+            let made = std::mem::take(response);
+            *response = match are_many {
+                true => self.answers.hold_any(made),
+                false => self.answers.hold(made),
+            };
+        }
+        Some(part)
     }
 
     /// Answers queries of one shard from the state of this node's replica: all, or the first ones if
@@ -222,7 +232,13 @@ impl Service {
             };
             // Nothing of a read is left behind: it can be asked elsewhere.
             route.hint.store(0, Ordering::Relaxed);
-            if let RequestError::DiskFull { .. } | RequestError::Overloaded = error {
+            if let RequestError::Overloaded = error {
+                // The other node has counted the bound, and does not say which it was.
+                let bounds = "answer-bytes, long-reads or max-incoming-bytes";
+                let resource = format!("a replica of shard {} is busy ({bounds})", route.name);
+                return Err(ServiceError::ResourceExhausted { resource });
+            }
+            if let RequestError::DiskFull { .. } = error {
                 return Err(self.request_error(error, route));
             }
             if self.table().group(route.group).is_none_or(|now| now.epoch != route.epoch) {
@@ -269,6 +285,9 @@ impl Service {
         let deadline = Instant::now() + Duration::from_millis(order.timeout_ms.into());
         let options = CallOptions { direct: false, deadline: Some(deadline) };
         let replies = self.read_here(route, &items, consistency, options).await;
+        // It does not wait for room: that would keep a stream from the other node's orders.
+        let no_room = || ServiceError::of_bound(Bound::AnswerBytes);
+        let replies = replies.and_then(|part| self.hold_part(part, &mut 0).ok_or_else(no_room));
         let answer = |reply: Reply| -> Result<QueryAnswer, RequestError> {
             let outcome = match reply {
                 Ok(response) => CommandOutcome::Applied(response),
