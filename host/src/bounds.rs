@@ -13,7 +13,7 @@ pub const METRIC: &str = "raftkv_bound_reached_total";
 pub enum Bound {
     /// Answers that wait to be sent.
     AnswerBytes,
-    /// Answers to one batch.
+    /// One request, or the answers to it.
     RequestBytes,
     /// What the commands of one log entry answer and write.
     EntryOutput,
@@ -37,11 +37,25 @@ pub enum Bound {
     ProposalBytes,
     /// The time for one request.
     RequestTimeout,
+    /// The time in which a client sends or takes nothing.
+    Silence,
+    /// A key.
+    KeyBytes,
+    /// A value, or a command that carries one.
+    ValueBytes,
+    /// Operations of one batch.
+    BatchOperations,
+    /// Pairs of one page over HTTP.
+    ScanPairs,
+    /// An answer that is kept for a retry.
+    KeptAnswer,
+    /// A plugin's module.
+    ModuleBytes,
 }
 
 impl Bound {
     /// All of them.
-    pub const ALL: [Bound; 13] = [
+    pub const ALL: [Bound; 20] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
@@ -55,6 +69,13 @@ impl Bound {
         Bound::LongReads,
         Bound::ProposalBytes,
         Bound::RequestTimeout,
+        Bound::Silence,
+        Bound::KeyBytes,
+        Bound::ValueBytes,
+        Bound::BatchOperations,
+        Bound::ScanPairs,
+        Bound::KeptAnswer,
+        Bound::ModuleBytes,
     ];
 
     /// Its name.
@@ -73,12 +94,25 @@ impl Bound {
             Bound::LongReads => "long-reads",
             Bound::ProposalBytes => "proposal-bytes",
             Bound::RequestTimeout => "request-timeout-ms",
+            Bound::Silence => "silence-ms",
+            Bound::KeyBytes => "key-bytes",
+            Bound::ValueBytes => "value-bytes",
+            Bound::BatchOperations => "batch-operations",
+            Bound::ScanPairs => "scan-pairs",
+            Bound::KeptAnswer => "kept-answer",
+            Bound::ModuleBytes => "module-bytes",
         }
     }
 
     /// Counts that it was reached.
     pub fn reached(self) {
         COUNTS.with_label_values(&[self.name()]).inc();
+    }
+
+    /// Counts that it was reached, and adds its name to the message of an error.
+    pub fn refusal(self, message: &str) -> String {
+        self.reached();
+        format!("{message} ({})", self.name())
     }
 }
 

@@ -40,7 +40,8 @@ use raft_lite::{MultiRaft, NodeId};
 use tokio::sync::{Semaphore, watch};
 
 use crate::{
-    machine::Machine, meta::MetaState, metrics::Metrics, network::Network, storage::PluginId,
+    bounds::Bound, machine::Machine, meta::MetaState, metrics::Metrics, network::Network,
+    storage::PluginId,
 };
 
 pub use crate::{metrics::OperationKind, storage::SlotRange, wasm::MAX_MODULE_BYTES};
@@ -321,18 +322,23 @@ impl Service {
         if key.is_empty() {
             return Err(ServiceError::invalid("key", "at least 1 byte", "the key is empty"));
         }
-        check_length("key", key.len(), self.limits.key_bytes)
+        check_length("key", key.len(), self.limits.key_bytes, Bound::KeyBytes)
     }
 
     fn check_value(&self, value: &Bytes) -> Result<(), ServiceError> {
-        check_length("value", value.len(), self.limits.value_bytes)
+        check_length("value", value.len(), self.limits.value_bytes, Bound::ValueBytes)
     }
 }
 
-fn check_length(field: &'static str, length: usize, limit: usize) -> Result<(), ServiceError> {
+fn check_length(
+    field: &'static str,
+    length: usize,
+    limit: usize,
+    bound: Bound,
+) -> Result<(), ServiceError> {
     if length <= limit {
         return Ok(());
     }
     let message = format!("the {field} has {length} bytes, the limit is {limit} bytes");
-    Err(ServiceError::invalid(field, &format!("at most {limit} bytes"), &message))
+    Err(ServiceError::invalid(field, &format!("at most {limit} bytes"), &bound.refusal(&message)))
 }

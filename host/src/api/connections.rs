@@ -31,7 +31,7 @@ use super::{
     places::{Guest, Places},
     untaken::Untaken,
 };
-use crate::{network::Coalesced, service::Answers};
+use crate::{bounds::Bound, network::Coalesced, service::Answers};
 
 /// Bytes a client may send ahead on one HTTP/2 stream, and on one connection.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
@@ -131,6 +131,7 @@ impl Server {
                 tracing::debug!("a connection ended: {error}");
             },
             () = untaken.stalls(silence, room_is_short) => {
+                Bound::Silence.reached();
                 tracing::debug!("a client that takes no answers was cut off");
             }
         }

@@ -229,7 +229,7 @@ impl Arriving {
         let Ok(piece) = timeout(patience, body.next()).await else {
             self.refuse();
             let reason = "the request did not come in time: it stopped, or was too slow";
-            return Some(Err(Status::deadline_exceeded(reason).into()));
+            return Some(Err(Status::deadline_exceeded(Bound::Silence.refusal(reason)).into()));
         };
         if !rests {
             self.waited += asked.elapsed();
@@ -488,6 +488,7 @@ mod tests {
             let watched = arriving(&room, false, false).watch(body);
             let status = Status::from_error(watched.collect().await.unwrap_err().into_inner());
             assert_eq!(status.code(), tonic::Code::DeadlineExceeded);
+            assert!(status.message().contains("silence-ms"), "{status:?}");
         }
     }
 

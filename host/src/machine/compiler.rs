@@ -78,7 +78,8 @@ pub enum CompileError {
     /// It takes too much.
     #[error(
         "compiling it took more than {} s of processor time or {} MiB of memory, or crashed the \
-         compiler ({how}): split its largest functions, or build it with less inlining",
+         compiler ({how}): split its largest functions, or build it with less inlining \
+         (compile-cpu-seconds, compile-memory-bytes)",
         limits.cpu_seconds, limits.memory_bytes >> 20
     )]
     TooMuch {

@@ -13,7 +13,7 @@ use super::{
     check_length,
     kv::{Expected, PutTerms, check_ttl},
 };
-use crate::metrics::OperationKind;
+use crate::{bounds::Bound, metrics::OperationKind};
 
 /// Most bytes of a key that a message repeats.
 const SHOWN_BYTES: usize = 64;
@@ -158,6 +158,8 @@ impl Service {
                 request.operations.len(),
                 request.compares.len()
             );
+            let message =
+                if count > limit { Bound::BatchOperations.refusal(&message) } else { message };
             let limit = format!("1 to {limit}, with the conditions");
             return Err(ServiceError::invalid("operations", &limit, &message));
         }
@@ -171,7 +173,8 @@ impl Service {
         let compared = request.compares.iter().map(|compare| compare.key.len()).sum::<usize>();
         let bytes = request.operations.iter().map(Operation::bytes).sum::<usize>() + compared;
         // As one command it may be as large as the largest put.
-        check_length("operations", bytes, self.limits.key_bytes + self.limits.value_bytes)?;
+        let most_bytes = self.limits.key_bytes + self.limits.value_bytes;
+        check_length("operations", bytes, most_bytes, Bound::ValueBytes)?;
         let key = check_together(request)?;
         self.check_is_kv(&key)?;
         let payload = request.encode()?;

@@ -137,10 +137,11 @@ impl Service {
         if operations.len() > limit {
             let message =
                 format!("the batch has {} operations, the limit is {limit}", operations.len());
+            let message = Bound::BatchOperations.refusal(&message);
             return Err(ServiceError::invalid("operations", &format!("at most {limit}"), &message));
         }
         let bytes = operations.iter().map(Operation::bytes).sum();
-        super::check_length("operations", bytes, self.limits.request_bytes)?;
+        super::check_length("operations", bytes, self.limits.request_bytes, Bound::RequestBytes)?;
         let mut results = Vec::with_capacity(operations.len());
         let deadline = self.deadline(options);
         let options = CallOptions { deadline: Some(deadline), ..options };

@@ -120,7 +120,7 @@ pub enum ServiceError {
     /// The write took effect when it was sent first, and its answer is not there any more.
     #[error(
         "the write took effect when it was sent first; its answer was too long to be kept: read what \
-         it wrote"
+         it wrote (kept-answer)"
     )]
     AnswerNotKept,
     /// Whether the write took effect is not known.
@@ -195,7 +195,6 @@ impl ServiceError {
 
     /// A bound was reached, which this counts. Nothing happened.
     pub fn of_bound(bound: Bound) -> Self {
-        bound.reached();
         let what = match bound {
             Bound::AnswerBytes => "answers wait to be sent",
             Bound::RequestBytes => "the answers to one request are too long",
@@ -210,8 +209,15 @@ impl ServiceError {
             Bound::LongReads => "there are too many long reads at once",
             Bound::ProposalBytes => "too many commands wait to be applied",
             Bound::RequestTimeout => "the time for the request is over",
+            Bound::Silence => "the client is silent for too long",
+            Bound::KeyBytes => "a key is too long",
+            Bound::ValueBytes => "a value is too long",
+            Bound::BatchOperations => "a batch has too many operations",
+            Bound::ScanPairs => "a page has too many pairs",
+            Bound::KeptAnswer => "an answer is too long to be kept",
+            Bound::ModuleBytes => "a module is too long",
         };
-        ServiceError::ResourceExhausted { resource: format!("{what} ({})", bound.name()) }
+        ServiceError::ResourceExhausted { resource: bound.refusal(what) }
     }
 
     /// Whether nothing happened, and the same request will do better once the routing table
@@ -271,7 +277,10 @@ impl ServiceError {
                 message: "the session gave this number to another write before: nothing was done"
                     .to_owned(),
             },
-            Rejection::AnswerNotKept => ServiceError::AnswerNotKept,
+            Rejection::AnswerNotKept => {
+                Bound::KeptAnswer.reached();
+                ServiceError::AnswerNotKept
+            }
             Rejection::EntryFull => ServiceError::of_bound(Bound::EntryOutput),
             Rejection::SessionFull => ServiceError::of_bound(Bound::SessionResults),
             // Whoever knows the shard's time fills it in.

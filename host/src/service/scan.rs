@@ -185,8 +185,8 @@ impl Service {
     /// Opens a scan: takes a snapshot of each shard it runs over.
     pub async fn scan(&self, request: ScanRequest) -> Result<Scanner, ServiceError> {
         let limit = self.limits.key_bytes;
-        super::check_length("prefix", request.prefix.len(), limit)?;
-        super::check_length("cursor", request.after.len(), limit)?;
+        super::check_length("prefix", request.prefix.len(), limit, Bound::KeyBytes)?;
+        super::check_length("cursor", request.after.len(), limit, Bound::KeyBytes)?;
         let left = request.limit.unwrap_or(u64::MAX);
         let parts = self.open_parts(&request).await?;
         Ok(Scanner { request, parts, left })

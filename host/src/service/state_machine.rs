@@ -106,7 +106,7 @@ impl Service {
         };
         // A command carries at most a key and a value and what the plugin's format adds.
         let limit = self.limits.key_bytes + self.limits.value_bytes + 1024;
-        check_length(field, payload.len(), limit)
+        check_length(field, payload.len(), limit, Bound::ValueBytes)
     }
 
     /// One validated request on the shortest way.

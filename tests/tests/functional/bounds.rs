@@ -269,3 +269,24 @@ async fn reads_end_at_their_deadline_which_is_named_and_counted() {
     let metrics = node.http().get("/metrics").unwrap().text();
     assert!(metrics.contains(r#"{bound="request-timeout-ms"}"#), "{metrics}");
 }
+
+#[tokio::test]
+async fn bounds_on_the_size_of_a_request_are_named_and_counted() {
+    let settings = "[limits]\nkey-bytes = 8\nvalue-bytes = 8\nbatch-operations = 2\n";
+    let node = NodeOptions::new().config(settings).start();
+    let put = |target: &str, value: &str| {
+        node.http().request("PUT", target, value.as_bytes()).unwrap().text()
+    };
+    let mut kv = grpc::kv(node.channel().await);
+    let batch = kv.batch(BatchRequest { operations: vec![get("k"); 3] }).await.unwrap_err();
+    let refusals = [
+        ("key-bytes", put("/kv/123456789", "v")),
+        ("value-bytes", put("/kv/k", "123456789")),
+        ("batch-operations", batch.message().to_owned()),
+    ];
+    let metrics = node.http().get("/metrics").unwrap().text();
+    for (bound, message) in refusals {
+        assert!(message.contains(bound), "{message}");
+        assert!(metrics.contains(&format!("{{bound=\"{bound}\"}} 1")), "{bound}: {metrics}");
+    }
+}

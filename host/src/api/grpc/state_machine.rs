@@ -24,9 +24,12 @@ use super::{
     options,
     status::{operation_error, oversized_message, status_of},
 };
-use crate::service::{
-    self, AtomicReply, CallOptions, KvKind, LeaderRoute, Operation, OperationKind, OperationReply,
-    RequestKind, Service, ServiceError, SlotRange, WriteOptions,
+use crate::{
+    bounds::Bound,
+    service::{
+        self, AtomicReply, CallOptions, KvKind, LeaderRoute, Operation, OperationKind,
+        OperationReply, RequestKind, Service, ServiceError, SlotRange, WriteOptions,
+    },
 };
 
 /// Requests of a pipeline that are taken together, at most.
@@ -229,7 +232,8 @@ async fn send_all(
                 }
             };
             if timeout(silence, room).await.is_err() {
-                return Err(Status::deadline_exceeded("the client takes no answers (silence-ms)"));
+                let reason = Bound::Silence.refusal("the client takes no answers");
+                return Err(Status::deadline_exceeded(reason));
             }
         }
         if answers.send(Ok(answer)).await.is_err() {

@@ -6,7 +6,10 @@ use raft_kv_proto::{
 };
 use tonic::{Code, Status};
 
-use crate::service::{FailureKind, ServiceError};
+use crate::{
+    bounds::Bound,
+    service::{FailureKind, ServiceError},
+};
 
 /// A plugin's own code for a compare-and-put that found something else.
 const VERSION_MISMATCH: u32 = raft_kv_plugin_kv::protocol::failure::VERSION_MISMATCH;
@@ -33,7 +36,7 @@ pub(super) fn operation_error(error: ServiceError) -> OperationError {
 pub(super) fn oversized_message(limit: usize) -> Status {
     let (field, limit) = ("request", format!("at most {limit} bytes"));
     let message = format!("the message is too long: {limit} are allowed");
-    status_of(ServiceError::invalid(field, &limit, &message))
+    status_of(ServiceError::invalid(field, &limit, &Bound::RequestBytes.refusal(&message)))
 }
 
 fn code_and_detail(error: ServiceError) -> (Code, Option<Detail>) {

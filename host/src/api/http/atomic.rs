@@ -21,9 +21,12 @@ use super::{
     error::ApiError,
     kv::{WRITE, insert_bytes, ttl_ms},
 };
-use crate::service::{
-    AtomicReply, AtomicRequest, Compare, Condition, Consistency, Expected, Operation,
-    OperationReply, PutTerms, Service, Versioned,
+use crate::{
+    bounds::Bound,
+    service::{
+        AtomicReply, AtomicRequest, Compare, Condition, Consistency, Expected, Operation,
+        OperationReply, PutTerms, Service, Versioned,
+    },
 };
 
 /// An operation or a condition has fewer JSON values than this.
@@ -95,12 +98,13 @@ pub(super) async fn atomic(
     let limits = service.limits();
     // Base64 takes a third more, escapes within JSON up to six times as much.
     let limit = 6 * (limits.key_bytes + limits.value_bytes);
-    let body = body::read(body, "request", limit).await?;
+    let body = body::read(body, "request", limit, Some(Bound::ValueBytes)).await?;
     let most = limits.batch_operations;
     if count_values(&body) / VALUES_PER_OPERATION > most {
-        return Err(ApiError::bad_request(format!(
+        let message = format!(
             "the request has too many operations and conditions, the limit is {most} together"
-        )));
+        );
+        return Err(ApiError::bad_request(Bound::BatchOperations.refusal(&message)));
     }
     let asked: Asked = serde_json::from_slice(&body)
         .map_err(|error| ApiError::bad_request(format!("the request makes no sense: {error}")))?;

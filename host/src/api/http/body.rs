@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::error::ApiError;
+use crate::bounds::Bound;
 
 /// Bytes of a refused body that are read all the same, so that the connection
 /// stays usable.
@@ -18,8 +19,13 @@ const DISCARD_LIMIT: usize = 256 << 20;
 const DISCARDED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Reads a body of at most `limit` bytes, which is called `what`. A longer one is
-/// read to its end and dropped, within reason, before it is refused.
-pub(super) async fn read(mut body: Body, what: &str, limit: usize) -> Result<Bytes, ApiError> {
+/// read to its end and dropped, within reason, before it is refused in the name of `bound`.
+pub(super) async fn read(
+    mut body: Body,
+    what: &str,
+    limit: usize,
+    bound: Option<Bound>,
+) -> Result<Bytes, ApiError> {
     let mut kept = BytesMut::new();
     let mut length = 0;
     while let Some(frame) = body.frame().await {
@@ -45,6 +51,7 @@ pub(super) async fn read(mut body: Body, what: &str, limit: usize) -> Result<Byt
         return Ok(kept.freeze());
     }
     let message = format!("the {what} has {length} bytes or more, the limit is {limit} bytes");
+    let message = bound.map(|bound| bound.refusal(&message)).unwrap_or(message);
     Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "invalid_argument", message))
 }
 

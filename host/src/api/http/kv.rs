@@ -16,9 +16,12 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{body, error::ApiError};
-use crate::service::{
-    CallOptions, Consistency, Expected, MAX_PAGE_PAIRS, Pair, PutTerms, ScanRequest, Service,
-    WriteOptions,
+use crate::{
+    bounds::Bound,
+    service::{
+        CallOptions, Consistency, Expected, MAX_PAGE_PAIRS, Pair, PutTerms, ScanRequest, Service,
+        WriteOptions,
+    },
 };
 
 /// Requests over HTTP are forwarded to wherever they belong, and sent once.
@@ -131,7 +134,7 @@ pub(super) async fn put(
     body: Body,
 ) -> Result<Response, ApiError> {
     let limit = service.limits().value_bytes;
-    let value = body::read(body, "value", limit).await?;
+    let value = body::read(body, "value", limit, Some(Bound::ValueBytes)).await?;
     let key = key_of(&uri, &headers)?;
     let PutParameters { expected_version, ttl } = parameters(query)?;
     let ttl_ms = ttl.map(|ttl| ttl_ms(&ttl)).transpose()?;
@@ -211,6 +214,9 @@ pub(super) async fn scan(
 ) -> Result<Response, ApiError> {
     let ScanParameters { limit, stale } = parameters(query)?;
     let limit = limit.filter(|limit| *limit != 0).unwrap_or(DEFAULT_SCAN_LIMIT);
+    if limit > MAX_PAGE_PAIRS {
+        Bound::ScanPairs.reached();
+    }
     let limit = limit.min(MAX_PAGE_PAIRS);
     let request = ScanRequest {
         prefix: bytes_parameter(&uri, "prefix")?,

@@ -52,6 +52,7 @@ impl Service {
             let limit = format!("at most {MAX_MODULE_BYTES} bytes");
             let message =
                 format!("the module has {} bytes, the limit is {MAX_MODULE_BYTES}", module.len());
+            let message = Bound::ModuleBytes.refusal(&message);
             return Err(ServiceError::invalid("module", &limit, &message));
         }
         let Ok(_place) = self.uploads.places.try_acquire() else {

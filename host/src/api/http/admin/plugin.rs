@@ -22,6 +22,7 @@ use crate::{
         http::{body, error::ApiError},
         operation,
     },
+    bounds::Bound,
     service::{Activation, MAX_MODULE_BYTES, OperationRequest, Service, ServiceError},
 };
 
@@ -98,7 +99,7 @@ async fn plugin(State(service): At, InPath(name): InPath<String>) -> Answer {
 }
 
 async fn upload(State(service): At, Wait(within): Wait, module: Body) -> Answer {
-    let module = body::read(module, "module", MAX_MODULE_BYTES).await?;
+    let module = body::read(module, "module", MAX_MODULE_BYTES, Some(Bound::ModuleBytes)).await?;
     if module.is_empty() {
         return Err(ApiError::bad_request("the body is empty: send the module's bytes"));
     }

@@ -98,7 +98,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Sent<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
-        let bytes = body::read(request.into_body(), "body", MAX_BODY_BYTES).await?;
+        let bytes = body::read(request.into_body(), "body", MAX_BODY_BYTES, None).await?;
         parse(&bytes).map(Sent)
     }
 }
