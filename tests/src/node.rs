@@ -37,8 +37,8 @@ pub struct NodeOptions {
     data_dir: Option<PathBuf>,
     environment: Vec<(&'static str, String)>,
     settings: Option<String>,
-    /// How many files and connections the process may have.
-    open_files: Option<u32>,
+    /// Arguments of `ulimit`: how many files and connections the process may have.
+    open_files: Option<String>,
     program: Option<PathBuf>,
 }
 
@@ -113,7 +113,13 @@ impl NodeOptions {
 
     /// Lets the process have so many files and connections, and no more.
     pub fn open_files(mut self, limit: u32) -> Self {
-        self.open_files = Some(limit);
+        self.open_files = Some(format!("-n {limit}"));
+        self
+    }
+
+    /// Starts the process with a limit of open files that it may raise.
+    pub fn soft_open_files(mut self, limit: u32) -> Self {
+        self.open_files = Some(format!("-S -n {limit}"));
         self
     }
 
@@ -256,11 +262,11 @@ impl Node {
     fn spawn(&mut self, stderr: Stdio) {
         assert!(self.child.is_none(), "the node runs already");
         let program = self.options.program.clone().unwrap_or_else(|| binary("raft-kv"));
-        let mut command = match self.options.open_files {
+        let mut command = match &self.options.open_files {
             None => Command::new(program),
             Some(limit) => {
                 let mut shell = Command::new("sh");
-                let script = format!("ulimit -n {limit} && exec \"$0\" \"$@\"");
+                let script = format!("ulimit {limit} && exec \"$0\" \"$@\"");
                 shell.args(["-c", &script]).arg(program);
                 shell
             }

@@ -112,8 +112,7 @@ impl Reader {
 
     fn propose(&self, request: ForwardRequest) {
         let ForwardRequest { id, group, commands, makes_room, timeout_ms, output_bytes } = request;
-        let until = Instant::now() + Duration::from_millis(timeout_ms.into());
-        let reply = Box::new(Caller { id, outbox: Arc::clone(&self.outbox), until });
+        let reply = Box::new(Caller::new(id, Arc::clone(&self.outbox), timeout_ms));
         match wire::commands(commands) {
             Some(commands) => {
                 let output_bytes = usize::try_from(output_bytes).unwrap_or(usize::MAX);
@@ -135,6 +134,13 @@ struct Caller {
     until: Instant,
 }
 
+impl Caller {
+    fn new(id: u64, outbox: Arc<Outbox>, timeout_ms: u32) -> Self {
+        let until = Instant::now() + Duration::from_millis(timeout_ms.into());
+        Caller { id, outbox, until }
+    }
+}
+
 impl Proposer for Caller {
     fn answer(self: Box<Self>, outcomes: Forwarded) {
         self.outbox.push_response(wire::forward_response(self.id, outcomes));
@@ -142,5 +148,17 @@ impl Proposer for Caller {
 
     fn waits(&self) -> bool {
         Instant::now() < self.until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forwarded_proposal_is_awaited_only_until_its_deadline() {
+        let waits = |timeout_ms| Caller::new(1, Arc::new(Outbox::new()), timeout_ms).waits();
+        assert!(waits(3_600_000));
+        assert!(!waits(0));
     }
 }

@@ -9,7 +9,11 @@ use std::{
 use bytes::Bytes;
 use raft_kv_proto::v1::{Order, QueryAnswer, QueryOrder, SlotQuery, order::Kind};
 use raft_lite::{CommandFailure, CommandOutcome, GroupId, Rejection, RequestError};
-use tokio::{sync::oneshot, task, time::timeout_at};
+use tokio::{
+    sync::{Semaphore, oneshot},
+    task,
+    time::timeout_at,
+};
 
 use super::{
     CallOptions, Consistency, Service, ServiceError,
@@ -147,15 +151,7 @@ impl Service {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
-        let Ok(place) = Arc::clone(&self.long_reads).try_acquire_owned() else {
-            return Err(ServiceError::of_bound(Bound::LongReads));
-        };
-        let run = move || {
-            // It has its place until it is over, though nobody may wait for it any more.
-            let _place = place;
-            work()
-        };
-        task::spawn_blocking(run).await.map_err(|error| ServiceError::Internal(error.to_string()))
+        run_in_place(&self.long_reads, work).await
     }
 
     /// A state of the shard that holds everything acknowledged before now; any
@@ -369,6 +365,22 @@ impl Service {
     }
 }
 
+/// Runs `work` on a blocking thread, if one of the places for long reads is free.
+async fn run_in_place<T: Send + 'static>(
+    places: &Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ServiceError> {
+    let Ok(place) = Arc::clone(places).try_acquire_owned() else {
+        return Err(ServiceError::of_bound(Bound::LongReads));
+    };
+    let run = move || {
+        // It has its place until it is over, though nobody may wait for it any more.
+        let _place = place;
+        work()
+    };
+    task::spawn_blocking(run).await.map_err(|error| ServiceError::Internal(error.to_string()))
+}
+
 /// The replies of another node, one for each of the first queries.
 fn answers(
     answers: Vec<QueryAnswer>,
@@ -387,4 +399,23 @@ fn answers(
     };
     let replies: Option<Vec<Reply>> = answers.into_iter().map(reply).collect();
     replies.filter(|replies| (1..=count).contains(&replies.len())).ok_or_else(strange)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_abandoned_long_read_keeps_its_place_and_others_are_refused_by_name() {
+        let places = Arc::new(Semaphore::new(1));
+        let (end, ended) = std::sync::mpsc::channel::<()>();
+        assert!(run_in_place(&places, move || ended.recv()).now_or_never().is_none());
+        let refused = run_in_place(&places, || 1).await.unwrap_err();
+        assert!(refused.to_string().contains("(long-reads)"), "{refused}");
+        drop(end);
+        drop(places.acquire().await.unwrap());
+        assert_eq!(run_in_place(&places, || 1).await, Ok(1));
+    }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use raft_lite::GroupId;
-use tokio::sync::SemaphorePermit;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
     CallOptions, Consistency, Once, Service, ServiceError, WriteOptions, check_length,
@@ -222,7 +222,7 @@ impl Service {
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
         let options = CallOptions { deadline: Some(self.deadline(options)), ..options };
-        let _room = self.room_for(&items)?;
+        let _room = room_for(&items, &self.request_room)?;
         let asked: Vec<(Slot, OperationKind)> =
             items.iter().map(|item| (item.slot, item.operation)).collect();
         let kept = (!options.direct).then(|| items.clone());
@@ -254,13 +254,6 @@ impl Service {
             }
         }
         Ok(replies)
-    }
-
-    /// Room for requests, which may have to wait for a leader.
-    fn room_for(&self, items: &[Item]) -> Result<SemaphorePermit<'_>, ServiceError> {
-        let bytes: usize = items.iter().map(|item| item.payload.len() + ITEM_BYTES).sum();
-        let room = self.request_room.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
-        room.map_err(|_| ServiceError::of_bound(Bound::NodeRequestBytes))
     }
 
     /// Carries out the requests that met a shard which changed, until none does.
@@ -359,6 +352,30 @@ impl Service {
     }
 }
 
+/// Room for requests, which may have to wait for a leader.
+fn room_for<'a>(items: &[Item], room: &'a Semaphore) -> Result<SemaphorePermit<'a>, ServiceError> {
+    let bytes: usize = items.iter().map(|item| item.payload.len() + ITEM_BYTES).sum();
+    let room = room.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
+    room.map_err(|_| ServiceError::of_bound(Bound::NodeRequestBytes))
+}
+
 fn is_passing(reply: &Reply) -> bool {
     reply.as_ref().is_err_and(ServiceError::is_passing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_beyond_node_request_bytes_are_refused_until_others_end() {
+        let payload = Bytes::from(vec![0; 1000]);
+        let items = [Item { slot: Slot(0), payload, once: None, operation: OperationKind::Put }];
+        let room = Semaphore::new(2000);
+        let first = room_for(&items, &room).unwrap();
+        let refused = room_for(&items, &room).unwrap_err();
+        assert!(refused.to_string().contains("(node-request-bytes)"), "{refused}");
+        drop(first);
+        assert!(room_for(&items, &room).is_ok());
+    }
 }

@@ -60,3 +60,12 @@ async fn a_node_comes_back_though_clients_have_all_connections_to_the_others() {
         .await;
     }
 }
+
+#[test]
+fn a_soft_limit_of_open_files_is_raised_to_the_hard_one() {
+    let node = NodeOptions::new().soft_open_files(100).start();
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.process_id())).unwrap();
+    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap();
+    let columns: Vec<&str> = line.split_whitespace().collect();
+    assert_eq!(columns[0], columns[1]);
+}

@@ -213,7 +213,8 @@ fn a_limit_of_open_files_that_is_too_low_is_refused_with_the_number_needed() {
 
 /// Starts a node whose room for answers is taken up for as long as the stream is not read.
 async fn node_without_room() -> (Node, tonic::Streaming<v1::PipelineResponse>) {
-    let settings = "[server]\nsilence-ms = 300000\n[limits]\nanswer-bytes = 4194304\n";
+    let settings = "[server]\nsilence-ms = 300000\n\
+                    [limits]\nanswer-bytes = 4194304\nrequest-timeout-ms = 300000\n";
     let node = NodeOptions::new().config(settings).start();
     assert_eq!(put(&node).status, 200);
     let mut machine = grpc::state_machine(node.channel().await);
@@ -267,4 +268,15 @@ async fn a_scan_waits_for_room_no_longer_than_its_caller() {
     let headers = [("content-type", "application/grpc"), ("grpc-timeout", "100m")];
     let answer = node.http().request_with_headers("POST", "/raftkv.v1.Kv/Scan", &headers, &[0; 5]);
     assert_eq!(answer.unwrap().header("grpc-status"), Some("4"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_of_a_pipeline_waits_no_longer_than_its_timeout() {
+    let (node, _unread) = node_without_room().await;
+    let mut machine = grpc::state_machine(node.channel().await);
+    let request = PipelineRequest { timeout_ms: 100, ..get(7, "whole") };
+    let mut answers = machine.pipeline(tokio_stream::iter([request])).await.unwrap().into_inner();
+    // The node's own timeout is minutes away.
+    let answer = timeout(SOON, answers.message()).await.expect("an answer is due");
+    assert_eq!(answer.unwrap().unwrap().tag, 7);
 }

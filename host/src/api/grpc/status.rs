@@ -113,3 +113,21 @@ fn plugin_kind(kind: FailureKind) -> Kind {
         FailureKind::BadCall => Kind::BadCall,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_for_lack_of_room_is_retryable_and_names_its_bound() {
+        for (bound, name) in
+            [(Bound::ProposalBytes, "(proposal-bytes)"), (Bound::LongReads, "(long-reads)")]
+        {
+            let status = status_of(ServiceError::of_bound(bound));
+            assert_eq!(status.code(), Code::ResourceExhausted);
+            assert!(status.message().contains(name), "{status:?}");
+            let detail = raft_kv_proto::detail_of(&status);
+            assert!(matches!(detail, Some(Detail::ResourceExhausted(_))), "{detail:?}");
+        }
+    }
+}
