@@ -9,10 +9,15 @@ use std::{
 use bytes::Bytes;
 use raft_kv_proto::v1::{Order, QueryAnswer, QueryOrder, SlotQuery, order::Kind};
 use raft_lite::{CommandFailure, CommandOutcome, GroupId, Rejection, RequestError};
-use tokio::{sync::oneshot, task, time::timeout_at};
+use tokio::{
+    sync::{Semaphore, oneshot},
+    task,
+    time::timeout_at,
+};
 
 use super::{
     CallOptions, Consistency, Service, ServiceError,
+    answers::LARGE_READ_BYTES,
     propose::Pauses,
     routing::ShardRoute,
     state_machine::{Item, Reply},
@@ -28,8 +33,6 @@ use crate::{
 
 /// Queries that are answered on the thread that received them, if they are short.
 const INLINE_QUERIES: usize = 64;
-/// Short answers are counted too once those of one read come to this.
-const MANY_ANSWERS_BYTES: usize = 256 << 10;
 
 impl Service {
     /// Answers queries of one shard, from one of its states as long as the answers are not large.
@@ -54,22 +57,10 @@ impl Service {
                 true => self.read_elsewhere(route, left, consistency, options).await?,
                 false => self.read_here(route, left, consistency, options).await?,
             };
-            let longest = part.iter().flatten().map(Bytes::len).max().unwrap_or(0);
-            let bytes = held + part.iter().flatten().map(Bytes::len).sum::<usize>();
-            let are_many = bytes >= MANY_ANSWERS_BYTES;
-            let counted = if are_many { bytes } else { longest };
-            // Whoever has much already leaves the other half of the room to others.
-            let is_greedy = held >= MAX_OUTPUT_BYTES && self.answers.are_many();
-            if !self.answers.lack_room(counted) && !is_greedy {
-                held = bytes;
-                let hold = |response: Bytes| match are_many {
-                    true => self.answers.hold_any(response),
-                    false => self.answers.hold(response),
-                };
-                replies.extend(part.into_iter().map(|reply| reply.map(hold)));
+            if let Some(part) = self.hold_part(part, &mut held) {
+                replies.extend(part);
                 continue;
             }
-            drop(part);
             match replies.is_empty() {
                 true => self.answers.room(deadline).await?,
                 false => {
@@ -79,6 +70,28 @@ impl Service {
             }
         }
         Ok(replies)
+    }
+
+    /// Counts more replies of a read that has `held` bytes already, or drops them if there is no room.
+    fn hold_part(&self, mut part: Vec<Reply>, held: &mut usize) -> Option<Vec<Reply>> {
+        let longest = part.iter().flatten().map(Bytes::len).max().unwrap_or(0);
+        let bytes = *held + part.iter().flatten().map(Bytes::len).sum::<usize>();
+        let are_many = bytes >= LARGE_READ_BYTES;
+        let counted = if are_many { bytes } else { longest };
+        // A read that has much already leaves the other half of the room to others.
+        let is_greedy = *held >= MAX_OUTPUT_BYTES && self.answers.are_many();
+        if is_greedy || !self.answers.admit_read(counted) {
+            return None;
+        }
+        *held = bytes;
+        for response in part.iter_mut().flatten() {
+            let made = std::mem::take(response);
+            *response = match are_many {
+                true => self.answers.hold_any(made),
+                false => self.answers.hold(made),
+            };
+        }
+        Some(part)
     }
 
     /// Answers queries of one shard from the state of this node's replica: all, or the first ones if
@@ -138,15 +151,7 @@ impl Service {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
-        let Ok(place) = Arc::clone(&self.long_reads).try_acquire_owned() else {
-            return Err(ServiceError::of_bound(Bound::LongReads));
-        };
-        let run = move || {
-            // It has its place until it is over, though nobody may wait for it any more.
-            let _place = place;
-            work()
-        };
-        task::spawn_blocking(run).await.map_err(|error| ServiceError::Internal(error.to_string()))
+        run_in_place(&self.long_reads, work).await
     }
 
     /// A state of the shard that holds everything acknowledged before now; any
@@ -223,7 +228,13 @@ impl Service {
             };
             // Nothing of a read is left behind: it can be asked elsewhere.
             route.hint.store(0, Ordering::Relaxed);
-            if let RequestError::DiskFull { .. } | RequestError::Overloaded = error {
+            if let RequestError::Overloaded = error {
+                // The other node has counted the bound, and does not say which it was.
+                let bounds = "answer-bytes, long-reads or max-incoming-bytes";
+                let resource = format!("a replica of shard {} is busy ({bounds})", route.name);
+                return Err(ServiceError::ResourceExhausted { resource });
+            }
+            if let RequestError::DiskFull { .. } = error {
                 return Err(self.request_error(error, route));
             }
             if self.table().group(route.group).is_none_or(|now| now.epoch != route.epoch) {
@@ -270,6 +281,9 @@ impl Service {
         let deadline = Instant::now() + Duration::from_millis(order.timeout_ms.into());
         let options = CallOptions { direct: false, deadline: Some(deadline) };
         let replies = self.read_here(route, &items, consistency, options).await;
+        // It does not wait for room: that would keep a stream from the other node's orders.
+        let no_room = || ServiceError::of_bound(Bound::AnswerBytes);
+        let replies = replies.and_then(|part| self.hold_part(part, &mut 0).ok_or_else(no_room));
         let answer = |reply: Reply| -> Result<QueryAnswer, RequestError> {
             let outcome = match reply {
                 Ok(response) => CommandOutcome::Applied(response),
@@ -351,6 +365,22 @@ impl Service {
     }
 }
 
+/// Runs `work` on a blocking thread, if one of the places for long reads is free.
+async fn run_in_place<T: Send + 'static>(
+    places: &Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ServiceError> {
+    let Ok(place) = Arc::clone(places).try_acquire_owned() else {
+        return Err(ServiceError::of_bound(Bound::LongReads));
+    };
+    let run = move || {
+        // It has its place until it is over, though nobody may wait for it any more.
+        let _place = place;
+        work()
+    };
+    task::spawn_blocking(run).await.map_err(|error| ServiceError::Internal(error.to_string()))
+}
+
 /// The replies of another node, one for each of the first queries.
 fn answers(
     answers: Vec<QueryAnswer>,
@@ -369,4 +399,23 @@ fn answers(
     };
     let replies: Option<Vec<Reply>> = answers.into_iter().map(reply).collect();
     replies.filter(|replies| (1..=count).contains(&replies.len())).ok_or_else(strange)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_abandoned_long_read_keeps_its_place_and_others_are_refused_by_name() {
+        let places = Arc::new(Semaphore::new(1));
+        let (end, ended) = std::sync::mpsc::channel::<()>();
+        assert!(run_in_place(&places, move || ended.recv()).now_or_never().is_none());
+        let refused = run_in_place(&places, || 1).await.unwrap_err();
+        assert!(refused.to_string().contains("(long-reads)"), "{refused}");
+        drop(end);
+        drop(places.acquire().await.unwrap());
+        assert_eq!(run_in_place(&places, || 1).await, Ok(1));
+    }
 }
