@@ -240,7 +240,20 @@ impl Cluster {
     /// # Panics
     /// If the first node refuses.
     pub fn stop_balancer(&self) {
-        let answer = self.request(0, "PUT", "/admin/balancer", r#"{"enabled": false}"#);
+        self.set_balancer(false);
+    }
+
+    /// Turns the balancer on or off. The request is idempotent, and is repeated if a leader change
+    /// interrupts it.
+    ///
+    /// # Panics
+    /// If the first node refuses.
+    pub fn set_balancer(&self, enabled: bool) {
+        let body = format!(r#"{{"enabled": {enabled}}}"#);
+        let answer = wait_for("the balancer to be set", SETTLED_WITHIN, || {
+            let answer = self.request(0, "PUT", "/admin/balancer", &body);
+            (!matches!(answer.status, 503 | 504)).then_some(answer)
+        });
         assert_eq!(answer.status, 200, "{}", answer.text());
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, ReservedPort, Signal, eventually};
+use raft_kv_tests::{ClusterOptions, NodeOptions, ReservedPort, Signal, eventually};
 use serde_json::Value;
 
 use crate::support::{Data, begun, done, ended, id, three_nodes};
@@ -10,33 +10,30 @@ use crate::support::{Data, begun, done, ended, id, three_nodes};
 /// A node counts as down after some seconds of silence, and is replaced after some more.
 const MENDED_WITHIN: Duration = Duration::from_secs(90);
 
-/// The operations under way that bring a replica to a node.
-fn moves_to(cluster: &Cluster, node: &str) -> usize {
-    let view = cluster.view_at(0);
-    let descriptions = view.running().into_iter().map(|o| o["description"].as_str().unwrap());
-    descriptions.filter(|what| what.ends_with(&format!("to {node}"))).count()
-}
-
+/// The test begins the moves, because the balancer may choose others. Until they are rolled back, the
+/// balancer cannot replace a replica of their shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shards_are_whole_again_after_a_node_died_that_two_replicas_were_moving_to() {
     let node = NodeOptions::new().shards(8).config("[balancer]\nsettle-ms = 500\n");
     let node = node.arg("--replace-after").arg("2");
     let mut cluster = ClusterOptions::new().nodes(4).node(node).start();
+    cluster.stop_balancer();
     let data = Data::put(&cluster.client().await, "kept/", 200).await;
     let fifth = cluster.join(0);
     cluster.wait_until_ready();
-    // It stands still as soon as it is to have anything, and goes before it has.
-    eventually("a move to the new node", MENDED_WITHIN, async || {
-        (moves_to(&cluster, &id(fifth)) > 0).then_some(())
-    })
-    .await;
+    // The node is paused, so neither move can complete.
     cluster.node(fifth).signal(Signal::STOP);
-    eventually("two moves to it", MENDED_WITHIN, async || {
-        (moves_to(&cluster, &id(fifth)) == 2).then_some(())
-    })
-    .await;
+    let moves = ["shard_1", "shard_2"].map(|shard| {
+        let target = format!("/admin/shard/{shard}/migrate");
+        begun(&cluster, 0, "POST", &target, r#"{"from": "node4", "to": "node5"}"#)
+    });
     cluster.kill(fifth);
     cluster.kill(3);
+    for operation in moves {
+        let operation = ended(&cluster, operation).await;
+        assert_eq!(operation["state"], "rolled_back", "{operation}");
+    }
+    cluster.set_balancer(true);
     let left = [id(0), id(1), id(2)];
     eventually("three replicas of each shard", MENDED_WITHIN, async || {
         let view = cluster.view_at(0);
