@@ -57,7 +57,7 @@ impl ClusterOptions {
         self
     }
 
-    /// Starts the cluster and waits until all nodes are ready.
+    /// Starts the cluster and waits until all nodes are ready and connected.
     ///
     /// # Panics
     /// If they do not get ready.
@@ -65,6 +65,7 @@ impl ClusterOptions {
         let mut cluster = self.create();
         cluster.launch_all();
         cluster.wait_until_ready();
+        cluster.wait_for_connections();
         cluster
     }
 
@@ -191,6 +192,32 @@ impl Cluster {
                 node.is_ready().then_some(())
             });
         }
+    }
+
+    /// Waits until each running node is connected to the other running nodes, and has noticed that the
+    /// rest are down. Readiness implies neither.
+    ///
+    /// # Panics
+    /// If that takes too long.
+    pub fn wait_for_connections(&self) {
+        let running: BTreeSet<String> = self.running().map(id).collect();
+        for place in self.running() {
+            wait_for(format!("{} to be connected to {running:?}", id(place)), READY_WITHIN, || {
+                let status = self.try_get(place, "/status")?.json();
+                let nodes = status["nodes"].as_array()?.iter();
+                let connected: BTreeSet<String> = nodes
+                    .filter(|node| node["connected"] == true)
+                    .filter_map(|node| node["node_id"].as_str().map(str::to_owned))
+                    .collect();
+                (connected == running).then_some(())
+            });
+        }
+    }
+
+    /// A node's answer to a GET, if the node listens and answers with 200.
+    fn try_get(&self, place: usize, target: &str) -> Option<http::Response> {
+        let mut node = http::Connection::open(self.nodes[place].address()).ok()?;
+        node.get(target).ok().filter(|answer| answer.status == 200)
     }
 
     /// Kills a node as a crash would.

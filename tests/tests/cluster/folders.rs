@@ -270,7 +270,9 @@ async fn a_folder_that_went_back_in_time_is_noticed_by_the_others() {
     cluster.restart(1);
     cluster.wait_until_ready();
     assert!(has_set_aside(cluster.node(1)) && held_shards(&cluster, 1) == 0);
-    assert_eq!(cluster.view().node("node2").unwrap()["catching_up"], true);
+    wait_for("node2 to be shown as catching up", NOTICED_WITHIN, || {
+        (cluster.view().node("node2")?["catching_up"] == true).then_some(())
+    });
     assert!(state.is_symlink() && disk.join("CURRENT").exists());
     assert_all_found(&cluster);
 }

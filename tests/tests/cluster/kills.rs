@@ -75,6 +75,7 @@ async fn writes_resume_and_nothing_is_lost_when_nodes_are_killed_under_load() {
         load.wait_for_acknowledged(generator.random_range(1..1000)).await;
         cluster.restart(victim);
         cluster.wait_until_ready();
+        cluster.wait_for_connections();
         load.check(&client).await;
     }
     load.wait_for_acknowledged(100).await;

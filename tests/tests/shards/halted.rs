@@ -44,6 +44,7 @@ async fn a_node_that_lost_its_raft_logs_gets_all_replicas_back() {
     cluster.assert_replicas_identical().await;
     // Their votes count, those of the cluster's own group among them.
     cluster.kill(0);
+    cluster.wait_for_connections();
     done(&cluster, 2, "POST", "/admin/shard?timeout=30", r#"{"shard_id": "more"}"#);
     data.check(&cluster).await;
 }

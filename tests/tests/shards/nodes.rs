@@ -120,6 +120,7 @@ async fn a_node_that_lost_its_folder_joins_again_and_gets_its_replicas_back() {
     eventually("three replicas of meta", BALANCED_WITHIN, async || meta(&cluster).then_some(()))
         .await;
     cluster.kill(0);
+    cluster.wait_for_connections();
     done(&cluster, 1, "POST", "/admin/shard?timeout=20", r#"{"shard_id": "more"}"#);
     data.check(&cluster).await;
 }
@@ -215,6 +216,7 @@ async fn a_node_joins_by_way_of_any_node_and_serves_at_once() {
     client.put("by the way", "v").await.unwrap();
     assert_eq!(client.get("by the way").await.unwrap().as_deref(), Some(&b"v"[..]));
     // Its id is taken while it is up.
+    cluster.wait_for_connections();
     let mut other = NodeOptions::new().arg("--node-id").arg(id(fifth)).create();
     other.add_argument("--join");
     other.add_argument(cluster.node(0).address().to_string());

@@ -32,6 +32,7 @@ pub fn four_nodes(shards: u32) -> Cluster {
     let mut cluster = three_nodes(shards);
     cluster.join(0);
     cluster.wait_until_ready();
+    cluster.wait_for_connections();
     // Then it says so, which is a change of what the cluster knows.
     wait_for("the new node to have the plugin", OVER_WITHIN, || {
         let plugins = cluster.request(0, "GET", "/admin/plugin", "").json();

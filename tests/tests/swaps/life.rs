@@ -137,6 +137,7 @@ async fn a_node_that_was_away_or_joins_gets_what_it_missed_and_compiles_nothing_
     let (one, two) = (Version::new(1), Version::new(2));
     let mut cluster = three_nodes(&one, 2);
     cluster.kill(2);
+    cluster.wait_for_connections();
     let answer = cluster.request(0, "POST", "/admin/plugin?timeout=1", "");
     assert_eq!(answer.status, 400, "an empty module: {}", answer.text());
     let mut node = cluster.node(0).http();

@@ -37,6 +37,8 @@ async fn random_switches_under_load_with_crashes_lose_and_mix_nothing() {
         if dies {
             kills += 1;
             cluster.kill(victim);
+            // A request that is forwarded to the dead node has an unknown outcome.
+            cluster.wait_for_connections();
         }
         let rolls_back = random.random_bool(0.25) && swap > 0;
         let version = &versions[random.random_range(0..versions.len())];
