@@ -300,6 +300,30 @@ impl Cluster {
         self.view_at(self.running().next().expect("a node runs"))
     }
 
+    /// The cluster, once all running nodes have the same version of its state and that version has every
+    /// change that a replica has applied. An operation can be done before either holds.
+    ///
+    /// # Panics
+    /// If the nodes do not agree in time.
+    pub fn agreed_view(&self) -> ClusterView {
+        wait_for("the nodes to agree on the cluster's state", SETTLED_WITHIN, || {
+            let view = ClusterView::of(&self.try_get(self.running().next()?, "/admin/cluster")?);
+            for place in self.running() {
+                let status = self.try_get(place, "/status")?.json();
+                let shards = view.json()["shards"].as_array()?;
+                let is_ahead = status["shards"].as_array()?.iter().any(|replica| {
+                    let known = shards.iter().find(|shard| shard["group"] == replica["group"]);
+                    known.is_some_and(|shard| shard["epoch"].as_u64() < replica["epoch"].as_u64())
+                });
+                let own = ClusterView::of(&self.try_get(place, "/admin/cluster")?);
+                if is_ahead || own.version() != view.version() {
+                    return None;
+                }
+            }
+            Some(view)
+        })
+    }
+
     /// The endpoints of all nodes.
     pub fn endpoints(&self) -> Vec<String> {
         self.nodes.iter().map(Node::endpoint).collect()

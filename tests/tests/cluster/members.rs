@@ -74,7 +74,9 @@ async fn a_leader_that_is_removed_hands_over_and_its_data_goes() {
         shards.iter().all(|shard| shard.name != "shard_1").then_some(())
     })
     .await;
+    cluster.agreed_view();
     client.add_replica("shard_1", &node).await.unwrap();
+    cluster.agreed_view();
     cluster.assert_replicas_identical().await;
     client.transfer_leader("shard_1", &node).await.unwrap();
     assert_eq!(cluster.leader_of("shard_1").await, leader);

@@ -16,7 +16,7 @@ async fn check(cluster: &Cluster, data: &Data) {
 
 /// A node without the replica of a shard, and one with it.
 fn without_and_with(cluster: &Cluster, shard: &str) -> (String, String) {
-    let view = cluster.view();
+    let view = cluster.agreed_view();
     let replicas = view.replicas(shard).unwrap();
     let without = view.node_ids().into_iter().find(|node| !replicas.contains(node)).unwrap();
     (without, replicas[0].clone())
@@ -26,7 +26,7 @@ fn without_and_with(cluster: &Cluster, shard: &str) -> (String, String) {
 async fn a_shard_is_created_migrated_split_merged_and_handed_over_with_its_data() {
     let cluster = four_nodes(4);
     let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
-    assert_eq!(cluster.view().owned_once(), Ok(()));
+    assert_eq!(cluster.agreed_view().owned_once(), Ok(()));
 
     // All slots have owners: half of the largest shard's come from it.
     let created = done(
@@ -37,10 +37,10 @@ async fn a_shard_is_created_migrated_split_merged_and_handed_over_with_its_data(
         r#"{"shard_id": "shard_9", "nodes": ["node1","node2","node3"]}"#,
     );
     assert_eq!(created["kind"], "create");
+    assert_eq!(cluster.agreed_view().replicas("shard_9").unwrap(), ["node1", "node2", "node3"]);
     let shard = cluster.request(1, "GET", "/admin/shard/shard_9", "").json();
     assert_eq!(shard["shard_id"], "shard_9");
     assert_eq!(shard["state"], "serving");
-    assert_eq!(cluster.view().replicas("shard_9").unwrap(), ["node1", "node2", "node3"]);
     check(&cluster, &data).await;
 
     let migrated = done(
@@ -51,7 +51,7 @@ async fn a_shard_is_created_migrated_split_merged_and_handed_over_with_its_data(
         r#"{"from": "node1", "to": "node4"}"#,
     );
     assert_eq!(migrated["kind"], "migrate");
-    assert_eq!(cluster.view().replicas("shard_0").unwrap(), ["node2", "node3", "node4"]);
+    assert_eq!(cluster.agreed_view().replicas("shard_0").unwrap(), ["node2", "node3", "node4"]);
     check(&cluster, &data).await;
 
     let split = done(
@@ -62,7 +62,7 @@ async fn a_shard_is_created_migrated_split_merged_and_handed_over_with_its_data(
         r#"{"new_shards": ["shard_0","shard_10"]}"#,
     );
     assert_eq!(split["kind"], "split");
-    assert_eq!(cluster.view().replicas("shard_10").unwrap(), ["node2", "node3", "node4"]);
+    assert_eq!(cluster.agreed_view().replicas("shard_10").unwrap(), ["node2", "node3", "node4"]);
     check(&cluster, &data).await;
 
     let merged = done(
@@ -100,11 +100,11 @@ async fn shards_on_different_nodes_are_merged() {
     done(&cluster, 0, "POST", "/admin/shard/shard_1/migrate", r#"{"from":"node2","to":"node4"}"#);
     let all = r#"{"sources": ["shard_0","shard_1","shard_2"], "target": "shard_2"}"#;
     done(&cluster, 0, "POST", "/admin/shard/merge", all);
-    assert_eq!(cluster.view().shard_ids(), ["shard_2"]);
+    assert_eq!(cluster.agreed_view().shard_ids(), ["shard_2"]);
     check(&cluster, &data).await;
     // And in two again.
     done(&cluster, 0, "POST", "/admin/shard/shard_2/split", r#"{"new_shards":["a","shard_2"]}"#);
-    assert_eq!(cluster.view().shard_ids(), ["shard_2", "a"]);
+    assert_eq!(cluster.agreed_view().shard_ids(), ["shard_2", "a"]);
     check(&cluster, &data).await;
 }
 
@@ -119,12 +119,12 @@ async fn a_deleted_shard_needs_force_if_it_has_data_and_its_slots_are_unavailabl
     assert!(answer.error().1.contains("force"), "{}", answer.text());
     check(&cluster, &data).await;
 
-    let view = cluster.view();
+    let view = cluster.agreed_view();
     let gone = data.part(|slot| view.owner_of(slot).as_deref() == Some("shard_0"));
     let left = data.part(|slot| view.owner_of(slot).as_deref() == Some("shard_1"));
     assert!(!gone.pairs.is_empty() && !left.pairs.is_empty());
     done(&cluster, 0, "DELETE", "/admin/shard/shard_0?force=true", "");
-    assert_eq!(cluster.view().shard_ids(), ["shard_1"]);
+    assert_eq!(cluster.agreed_view().shard_ids(), ["shard_1"]);
     for place in 0..cluster.size() {
         let mut node = cluster.node(place).http();
         for key in gone.pairs.keys() {
@@ -176,7 +176,10 @@ async fn an_empty_shard_is_deleted_without_force() {
     }
     done(&cluster, 1, "DELETE", "/admin/shard/shard_1", "");
     done(&cluster, 2, "DELETE", "/admin/shard/shard_0", "");
-    assert_eq!(cluster.view().json()["unowned_slots"].to_string(), r#"[{"end":256,"start":0}]"#);
+    assert_eq!(
+        cluster.agreed_view().json()["unowned_slots"].to_string(),
+        r#"[{"end":256,"start":0}]"#
+    );
     // A cluster without shards gets new ones, on the nodes that it chooses.
     done(&cluster, 0, "POST", "/admin/shard", r#"{"shard_id": "only"}"#);
     let data = Data::put(&client, "kept/", KEYS).await;
@@ -187,7 +190,7 @@ async fn an_empty_shard_is_deleted_without_force() {
 async fn nodes_are_listed_added_and_removed() {
     let mut cluster = three_nodes(2);
     let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
-    let known = |cluster: &Cluster, node: &str| cluster.view().node(node).cloned();
+    let known = |cluster: &Cluster, node: &str| cluster.agreed_view().node(node).cloned();
     // A node can be announced before it is there.
     let address = cluster.node(0).address().to_string();
     let taken = format!(r#"{{"node_id": "node4", "address": "{address}"}}"#);
@@ -200,6 +203,7 @@ async fn nodes_are_listed_added_and_removed() {
 
     let fourth = cluster.join(1);
     cluster.wait_until_ready();
+    cluster.agreed_view();
     eventually("all nodes to be connected", OVER_WITHIN, async || {
         let nodes = cluster.request(2, "GET", "/admin/node", "").json();
         let nodes = nodes["nodes"].as_array().unwrap();
@@ -221,8 +225,8 @@ async fn nodes_are_listed_added_and_removed() {
     let said = cluster.node(0).stderr();
     assert!(said.contains("was removed from the cluster"), "{said}");
     check(&cluster, &data).await;
-    for shard in cluster.view().shard_ids() {
-        assert_eq!(cluster.view().replicas(&shard).unwrap(), ["node2", "node3", "node4"]);
+    for shard in cluster.agreed_view().shard_ids() {
+        assert_eq!(cluster.agreed_view().replicas(&shard).unwrap(), ["node2", "node3", "node4"]);
     }
 }
 
@@ -244,6 +248,7 @@ async fn an_operation_outlives_the_request_and_can_be_asked_for() {
         let ended = ended(&cluster, operation).await;
         assert_eq!(ended["state"], "done", "{ended}");
         assert!(ended["ended_unix_ms"].as_u64() >= ended["started_unix_ms"].as_u64(), "{ended}");
+        cluster.agreed_view();
         let listed = cluster.request(2, "GET", "/admin/operation", "").json();
         let listed = listed["operations"].as_array().unwrap();
         assert!(listed.iter().any(|known| known["id"] == operation), "{listed:?}");
@@ -257,16 +262,16 @@ async fn replicas_are_added_and_removed_one_by_one() {
     let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
     let nodes = |count: usize| (0..count).map(id).collect::<Vec<String>>();
     done(&cluster, 1, "POST", "/admin/shard/shard_0/replica", r#"{"node": "node4"}"#);
-    assert_eq!(cluster.view().replicas("shard_0").unwrap(), nodes(4));
+    assert_eq!(cluster.agreed_view().replicas("shard_0").unwrap(), nodes(4));
     check(&cluster, &data).await;
     for place in (1..4).rev() {
         done(&cluster, 1, "DELETE", &format!("/admin/shard/shard_0/replica/{}", id(place)), "");
-        assert_eq!(cluster.view().replicas("shard_0").unwrap(), nodes(place));
+        assert_eq!(cluster.agreed_view().replicas("shard_0").unwrap(), nodes(place));
         check(&cluster, &data).await;
     }
     // The only replica moves, too.
     done(&cluster, 2, "POST", "/admin/shard/shard_0/migrate", r#"{"from":"node1","to":"node3"}"#);
-    assert_eq!(cluster.view().replicas("shard_0").unwrap(), ["node3"]);
+    assert_eq!(cluster.agreed_view().replicas("shard_0").unwrap(), ["node3"]);
     check(&cluster, &data).await;
 }
 

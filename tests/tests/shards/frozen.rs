@@ -72,7 +72,7 @@ async fn a_frozen_shard_thaws_though_the_clusters_own_group_has_no_leader() {
     if !on.contains(&id(driver)) {
         let body = format!(r#"{{"from":"{}","to":"{}"}}"#, on[0], id(driver));
         done(&cluster, 0, "POST", "/admin/shard/shard_0/migrate", &body);
-        on = cluster.view().replicas("shard_0").unwrap();
+        on = cluster.agreed_view().replicas("shard_0").unwrap();
     }
     let split = r#"{"new_shards":["shard_0","shard_1"]}"#;
     done(&cluster, 0, "POST", "/admin/shard/shard_0/split", split);

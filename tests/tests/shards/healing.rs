@@ -59,7 +59,7 @@ async fn a_node_that_never_came_holds_up_neither_new_shards_nor_its_own_removal(
     done(&cluster, 0, "POST", "/admin/node", &body);
     // It has the fewest replicas of all.
     done(&cluster, 0, "POST", "/admin/shard", r#"{"shard_id": "new"}"#);
-    assert_eq!(cluster.view().replicas("new").unwrap(), [id(0), id(1), id(2)]);
+    assert_eq!(cluster.agreed_view().replicas("new").unwrap(), [id(0), id(1), id(2)]);
     let migrate = r#"{"from": "node1", "to": "node9"}"#;
     let migration = begun(&cluster, 0, "POST", "/admin/shard/shard_0/migrate", migrate);
     done(&cluster, 0, "DELETE", "/admin/node/node9", "");
@@ -69,7 +69,7 @@ async fn a_node_that_never_came_holds_up_neither_new_shards_nor_its_own_removal(
     // The removal may be over by then.
     let reasons = ["node9 is being removed", "node9 does not belong to the cluster any more"];
     assert!(reasons.iter().any(|reason| message.contains(reason)), "{message}");
-    assert!(cluster.view().learners("shard_0").unwrap().is_empty());
+    assert!(cluster.agreed_view().learners("shard_0").unwrap().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -161,7 +161,7 @@ async fn a_node_that_is_gone_is_replaced_and_holds_nothing_stale_when_it_returns
 
 /// What survives a crash of everything.
 fn lasting(cluster: &Cluster) -> Vec<(String, Vec<String>, Value)> {
-    let view = cluster.view();
+    let view = cluster.agreed_view();
     let shard = |shard: String| {
         let slots = view.shard(&shard).unwrap()["slots"].clone();
         let replicas = view.replicas(&shard).unwrap();

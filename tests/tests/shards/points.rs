@@ -351,7 +351,7 @@ async fn a_deletion_and_a_creation_from_nothing_survive_their_drivers() {
         let ended = scene.see_through(operation).await;
         assert_eq!(ended["state"], "done", "{ended}");
         scene.cluster.wait_until_ready();
-        assert_eq!(scene.cluster.view().shard_ids(), shards);
+        assert_eq!(scene.cluster.agreed_view().shard_ids(), shards);
         kept.check_present(&scene.cluster).await;
     }
     let owned = (0..SLOTS).all(|slot| scene.cluster.view().owner_of(slot).is_some());

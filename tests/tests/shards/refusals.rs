@@ -27,6 +27,7 @@ type Case<'a> = (&'a str, &'a str, &'a str, u16, &'a str);
 
 #[track_caller]
 fn assert_refused(cluster: &Cluster, cases: &[Case<'_>]) {
+    cluster.agreed_view();
     let before = state(cluster);
     for (place, (method, target, body, status, said)) in cases.iter().enumerate() {
         let answer = cluster.request(place % cluster.size(), method, target, body);
@@ -189,7 +190,7 @@ async fn one_operation_at_a_time_changes_a_shard() {
     assert_eq!(answer.status, 200, "{}", answer.text());
     let ended = ended(&cluster, operation).await;
     assert_eq!(ended["state"], "rolled_back", "{ended}");
-    let view = cluster.view();
+    let view = cluster.agreed_view();
     assert_eq!(view.replicas("shard_0").unwrap(), ["node1", "node2", "node3"]);
     assert!(view.learners("shard_0").unwrap().is_empty());
     let target = format!("/admin/operation/{operation}");

@@ -129,7 +129,7 @@ async fn change_everything(cluster: &Cluster, round: usize) {
     let both = format!(r#"{{"new_shards":["{shard}","{new}"]}}"#);
     post(&format!("/admin/shard/{shard}/split"), &both);
     for moved in [shard, &new] {
-        let view = cluster.view();
+        let view = cluster.agreed_view();
         let replicas = view.replicas(moved).unwrap();
         let to = view.node_ids().into_iter().find(|node| !replicas.contains(node)).unwrap();
         // The leader itself moves away.
@@ -138,7 +138,7 @@ async fn change_everything(cluster: &Cluster, round: usize) {
             &format!("/admin/shard/{moved}/migrate"),
             &format!(r#"{{"from":"{from}","to":"{to}"}}"#),
         );
-        let to = cluster.view().replicas(moved).unwrap().remove(round % 3);
+        let to = cluster.agreed_view().replicas(moved).unwrap().remove(round % 3);
         let target = format!("/admin/shard/{moved}/transfer-leader");
         let answer = cluster.request(place, "POST", &target, &format!(r#"{{"to":"{to}"}}"#));
         assert_eq!(answer.status, 200, "{}", answer.text());

@@ -74,6 +74,8 @@ pub fn split(cluster: &Cluster, shard: &str, child: &str) {
 
 /// Which version each shard runs, from which index on; by the shards' names.
 pub fn active(cluster: &Cluster, place: usize) -> BTreeMap<String, (u8, u64)> {
+    // The cluster may hear of a switch after its operation is done.
+    cluster.agreed_view();
     let answer = cluster.request(place, "GET", "/admin/plugin", "").json();
     let mut active = BTreeMap::new();
     for plugin in answer["plugins"].as_array().unwrap() {
