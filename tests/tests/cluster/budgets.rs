@@ -29,6 +29,8 @@ async fn what_is_kept_for_a_dead_node_is_bounded_over_all_shards() {
     let settings = format!("[raft]\nnode-log-bytes = {LOG_BYTES}\n");
     let node = NodeOptions::new().shards(8).config(&settings);
     let mut cluster = ClusterOptions::new().node(node).start();
+    // A leader transfer would change a term.
+    cluster.stop_balancer();
     cluster.kill(2);
     let client = cluster.client().await;
     // Every shard has a leader then.

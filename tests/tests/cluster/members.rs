@@ -26,6 +26,7 @@ async fn fill(client: &RaftKVClient) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_comes_back_on_a_wiped_folder_under_load() {
     let mut cluster = Cluster::start();
+    cluster.stop_balancer();
     let client = cluster.client().await;
     fill(&client).await;
     let mut load = Load::start_with(&cluster.endpoints(), light_load()).await;
@@ -64,6 +65,7 @@ async fn a_replica_comes_back_on_a_wiped_folder_under_load() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_removed_hands_over_and_its_data_goes() {
     let cluster = Cluster::start();
+    cluster.stop_balancer();
     let client = cluster.client().await;
     client.put("k", "v").await.unwrap();
     let leader = cluster.leader_of("shard_1").await;
