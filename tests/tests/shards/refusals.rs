@@ -167,7 +167,11 @@ async fn one_operation_at_a_time_changes_a_shard() {
     let busy = format!("operation {operation}");
     let busy = busy.as_str();
     raft_kv_tests::eventually("a learner", crate::support::OVER_WITHIN, async || {
-        (cluster.view().learners("shard_0")? == ["absent"]).then_some(())
+        let view = cluster.view();
+        // The message is recorded a second later, which changes the cluster's state.
+        let is_noted =
+            view.running().iter().any(|o| o["message"] == "the replica on absent is catching up");
+        (is_noted && view.learners("shard_0")? == ["absent"]).then_some(())
     })
     .await;
     let migrate = r#"{"from":"node2","to":"node4"}"#;

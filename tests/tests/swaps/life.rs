@@ -143,8 +143,12 @@ async fn a_node_that_was_away_or_joins_gets_what_it_missed_and_compiles_nothing_
     let mut node = cluster.node(0).http();
     let answer = node.request("POST", "/admin/plugin?timeout=3s", &two.module()).unwrap();
     assert_eq!(answer.status, 202, "one node is away: {}", answer.text());
-    assert!(answer.text().contains("not there yet: node3"), "{}", answer.text());
     let operation = answer.json()["operation"]["id"].as_u64().unwrap();
+    eventually("the upload to wait for node3 alone", WITHIN, async || {
+        let shown = cluster.request(0, "GET", &format!("/admin/operation/{operation}"), "");
+        shown.text().contains("not there yet: node3").then_some(())
+    })
+    .await;
     cluster.restart(2);
     let target = format!("/admin/operation/{operation}?timeout=30");
     assert_eq!(cluster.request(1, "GET", &target, "").json()["state"], "done");
