@@ -19,6 +19,8 @@ async fn forget(cluster: &mut Cluster, client: &RaftKVClient, key: &str) -> (usi
     for _ in 0..3 {
         client.apply(key, "s").await.unwrap();
     }
+    // A replica that applied these commands only after its restart would not differ.
+    cluster.assert_replicas_identical().await;
     let leader = cluster.leader_of("shard_0").await;
     let other = (leader + 1) % 3;
     cluster.node_mut(other).stop();

@@ -247,6 +247,7 @@ async fn the_limits_of_a_command_are_the_shards_own() {
     let answer = activate(&cluster, 0, &one, &json!({}));
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert_eq!(Answer::read(&client.apply("a", "i").await.unwrap()).count, 2);
+    cluster.assert_replicas_identical().await;
     let metrics = cluster.request(0, "GET", "/metrics", "").text();
     let failed =
         r#"raftkv_plugin_commands_total{plugin="vers",result="out_of_fuel",version="0.1.0"} 1"#;

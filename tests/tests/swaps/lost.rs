@@ -206,6 +206,8 @@ async fn replicas_that_differ_stay_out_of_service_until_the_shard_is_rebuilt() {
     let key = &keys(1)[0];
     client.apply(key, "i").await.unwrap();
     client.apply(key, "s").await.unwrap();
+    // A replica that applied these commands only after its restart would not differ.
+    cluster.assert_replicas_identical().await;
     // What this plugin remembers is lost with the process. Of two that differ none is a majority.
     cluster.node_mut(1).stop();
     cluster.restart(1);
