@@ -175,10 +175,14 @@ impl Scene {
 
     /// All is well, and was all along.
     async fn check(mut self, asked: Asked, ended: &Value) {
-        self.cluster.wait_until_ready();
+        // A removed node ends by itself, and may have done so already.
+        let is_first_removed = asked.kind == "remove_node";
+        for place in usize::from(is_first_removed)..self.cluster.size() {
+            self.cluster.node_mut(place).wait_until_ready();
+        }
         self.load.wait_for_acknowledged(50).await;
         self.load.stop().await;
-        if asked.kind == "remove_node" {
+        if is_first_removed && self.cluster.node(0).is_running() {
             self.cluster.kill(0);
         }
         let client = self.cluster.client().await;
