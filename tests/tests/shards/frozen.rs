@@ -58,6 +58,8 @@ async fn a_frozen_shard_thaws_though_the_clusters_own_group_has_no_leader() {
     // The driver gives up an election timeout after it has lost the others: it freezes before.
     let points = "merge-freeze=sleep(400);merge-frozen=sleep(1)";
     let node = NodeOptions::new().shards(1).env(POINTS, points);
+    // The default of 500 ms could leave it only 100 ms for that.
+    let node = node.config("[raft]\nelection-ticks = 40\n");
     let mut cluster = ClusterOptions::new().nodes(5).node(node).start();
     cluster.stop_balancer();
     // The node that drives the merge has to survive, with the one that leads the source.
