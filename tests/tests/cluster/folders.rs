@@ -54,7 +54,11 @@ fn assert_all_found(cluster: &Cluster) {
         let mut connection = cluster.node(place).http();
         for n in 0..KEYS {
             let path = http::path_of(format!("key {n}").as_bytes());
-            let answer = connection.get(&path).unwrap();
+            // An election may outlast the short request timeout. A missing key is 404, and fails.
+            let answer = wait_for(format!("an answer for key {n}"), NOTICED_WITHIN, || {
+                let answer = connection.get(&path).unwrap();
+                (!matches!(answer.status, 503 | 504)).then_some(answer)
+            });
             assert_eq!(answer.text(), n.to_string(), "key {n} at node{}", place + 1);
         }
     }
