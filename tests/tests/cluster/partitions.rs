@@ -61,17 +61,19 @@ async fn a_leader_cut_off_serves_no_stale_reads_and_no_writes() {
     let isolated = Instant::now();
     // As long as its lease holds nobody else can lead, and it may answer. After
     // that it must not, even though it may not know of another leader.
-    let last_answer = {
+    let last_served = {
         let mut last = isolated;
         loop {
+            // A read that began within the lease may be answered late.
+            let asked = Instant::now();
             match timeout(Duration::from_millis(300), old.get(get())).await {
-                Ok(Ok(_)) => last = Instant::now(),
+                Ok(Ok(_)) => last = asked,
                 _ => break last,
             }
             assert!(isolated.elapsed() < ELECTED_WITHIN, "the old leader goes on for ever");
         }
     };
-    let served = last_answer - isolated;
+    let served = last_served - isolated;
     assert!(served <= ELECTION_TIMEOUT, "reads for {served:?} after the cut");
 
     let others: Vec<String> =
