@@ -57,7 +57,7 @@ impl ClusterOptions {
         self
     }
 
-    /// Starts the cluster and waits until all nodes are ready.
+    /// Starts the cluster and waits until all nodes are ready and connected.
     ///
     /// # Panics
     /// If they do not get ready.
@@ -65,6 +65,7 @@ impl ClusterOptions {
         let mut cluster = self.create();
         cluster.launch_all();
         cluster.wait_until_ready();
+        cluster.wait_for_connections();
         cluster
     }
 
@@ -193,6 +194,32 @@ impl Cluster {
         }
     }
 
+    /// Waits until each running node is connected to the other running nodes, and has noticed that the
+    /// rest are down. Readiness implies neither.
+    ///
+    /// # Panics
+    /// If that takes too long.
+    pub fn wait_for_connections(&self) {
+        let running: BTreeSet<String> = self.running().map(id).collect();
+        for place in self.running() {
+            wait_for(format!("{} to be connected to {running:?}", id(place)), READY_WITHIN, || {
+                let status = self.try_get(place, "/status")?.json();
+                let nodes = status["nodes"].as_array()?.iter();
+                let connected: BTreeSet<String> = nodes
+                    .filter(|node| node["connected"] == true)
+                    .filter_map(|node| node["node_id"].as_str().map(str::to_owned))
+                    .collect();
+                (connected == running).then_some(())
+            });
+        }
+    }
+
+    /// A node's answer to a GET, if the node listens and answers with 200.
+    fn try_get(&self, place: usize, target: &str) -> Option<http::Response> {
+        let mut node = http::Connection::open(self.nodes[place].address()).ok()?;
+        node.get(target).ok().filter(|answer| answer.status == 200)
+    }
+
     /// Kills a node as a crash would.
     pub fn kill(&mut self, place: usize) {
         self.nodes[place].kill();
@@ -240,7 +267,20 @@ impl Cluster {
     /// # Panics
     /// If the first node refuses.
     pub fn stop_balancer(&self) {
-        let answer = self.request(0, "PUT", "/admin/balancer", r#"{"enabled": false}"#);
+        self.set_balancer(false);
+    }
+
+    /// Turns the balancer on or off. The request is idempotent, and is repeated if a leader change
+    /// interrupts it.
+    ///
+    /// # Panics
+    /// If the first node refuses.
+    pub fn set_balancer(&self, enabled: bool) {
+        let body = format!(r#"{{"enabled": {enabled}}}"#);
+        let answer = wait_for("the balancer to be set", SETTLED_WITHIN, || {
+            let answer = self.request(0, "PUT", "/admin/balancer", &body);
+            (!matches!(answer.status, 503 | 504)).then_some(answer)
+        });
         assert_eq!(answer.status, 200, "{}", answer.text());
     }
 
@@ -258,6 +298,30 @@ impl Cluster {
     /// If it does not answer.
     pub fn view(&self) -> ClusterView {
         self.view_at(self.running().next().expect("a node runs"))
+    }
+
+    /// The cluster, once all running nodes have the same version of its state and that version has every
+    /// change that a replica has applied. An operation can be done before either holds.
+    ///
+    /// # Panics
+    /// If the nodes do not agree in time.
+    pub fn agreed_view(&self) -> ClusterView {
+        wait_for("the nodes to agree on the cluster's state", SETTLED_WITHIN, || {
+            let view = ClusterView::of(&self.try_get(self.running().next()?, "/admin/cluster")?);
+            for place in self.running() {
+                let status = self.try_get(place, "/status")?.json();
+                let shards = view.json()["shards"].as_array()?;
+                let is_ahead = status["shards"].as_array()?.iter().any(|replica| {
+                    let known = shards.iter().find(|shard| shard["group"] == replica["group"]);
+                    known.is_some_and(|shard| shard["epoch"].as_u64() < replica["epoch"].as_u64())
+                });
+                let own = ClusterView::of(&self.try_get(place, "/admin/cluster")?);
+                if is_ahead || own.version() != view.version() {
+                    return None;
+                }
+            }
+            Some(view)
+        })
     }
 
     /// The endpoints of all nodes.

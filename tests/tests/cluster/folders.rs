@@ -54,7 +54,11 @@ fn assert_all_found(cluster: &Cluster) {
         let mut connection = cluster.node(place).http();
         for n in 0..KEYS {
             let path = http::path_of(format!("key {n}").as_bytes());
-            let answer = connection.get(&path).unwrap();
+            // An election may outlast the short request timeout. A missing key is 404, and fails.
+            let answer = wait_for(format!("an answer for key {n}"), NOTICED_WITHIN, || {
+                let answer = connection.get(&path).unwrap();
+                (!matches!(answer.status, 503 | 504)).then_some(answer)
+            });
             assert_eq!(answer.text(), n.to_string(), "key {n} at node{}", place + 1);
         }
     }
@@ -270,7 +274,9 @@ async fn a_folder_that_went_back_in_time_is_noticed_by_the_others() {
     cluster.restart(1);
     cluster.wait_until_ready();
     assert!(has_set_aside(cluster.node(1)) && held_shards(&cluster, 1) == 0);
-    assert_eq!(cluster.view().node("node2").unwrap()["catching_up"], true);
+    wait_for("node2 to be shown as catching up", NOTICED_WITHIN, || {
+        (cluster.view().node("node2")?["catching_up"] == true).then_some(())
+    });
     assert!(state.is_symlink() && disk.join("CURRENT").exists());
     assert_all_found(&cluster);
 }

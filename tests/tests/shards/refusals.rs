@@ -27,6 +27,7 @@ type Case<'a> = (&'a str, &'a str, &'a str, u16, &'a str);
 
 #[track_caller]
 fn assert_refused(cluster: &Cluster, cases: &[Case<'_>]) {
+    cluster.agreed_view();
     let before = state(cluster);
     for (place, (method, target, body, status, said)) in cases.iter().enumerate() {
         let answer = cluster.request(place % cluster.size(), method, target, body);
@@ -166,7 +167,11 @@ async fn one_operation_at_a_time_changes_a_shard() {
     let busy = format!("operation {operation}");
     let busy = busy.as_str();
     raft_kv_tests::eventually("a learner", crate::support::OVER_WITHIN, async || {
-        (cluster.view().learners("shard_0")? == ["absent"]).then_some(())
+        let view = cluster.view();
+        // The message is recorded a second later, which changes the cluster's state.
+        let is_noted =
+            view.running().iter().any(|o| o["message"] == "the replica on absent is catching up");
+        (is_noted && view.learners("shard_0")? == ["absent"]).then_some(())
     })
     .await;
     let migrate = r#"{"from":"node2","to":"node4"}"#;
@@ -189,7 +194,7 @@ async fn one_operation_at_a_time_changes_a_shard() {
     assert_eq!(answer.status, 200, "{}", answer.text());
     let ended = ended(&cluster, operation).await;
     assert_eq!(ended["state"], "rolled_back", "{ended}");
-    let view = cluster.view();
+    let view = cluster.agreed_view();
     assert_eq!(view.replicas("shard_0").unwrap(), ["node1", "node2", "node3"]);
     assert!(view.learners("shard_0").unwrap().is_empty());
     let target = format!("/admin/operation/{operation}");

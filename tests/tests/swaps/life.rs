@@ -137,13 +137,18 @@ async fn a_node_that_was_away_or_joins_gets_what_it_missed_and_compiles_nothing_
     let (one, two) = (Version::new(1), Version::new(2));
     let mut cluster = three_nodes(&one, 2);
     cluster.kill(2);
+    cluster.wait_for_connections();
     let answer = cluster.request(0, "POST", "/admin/plugin?timeout=1", "");
     assert_eq!(answer.status, 400, "an empty module: {}", answer.text());
     let mut node = cluster.node(0).http();
     let answer = node.request("POST", "/admin/plugin?timeout=3s", &two.module()).unwrap();
     assert_eq!(answer.status, 202, "one node is away: {}", answer.text());
-    assert!(answer.text().contains("not there yet: node3"), "{}", answer.text());
     let operation = answer.json()["operation"]["id"].as_u64().unwrap();
+    eventually("the upload to wait for node3 alone", WITHIN, async || {
+        let shown = cluster.request(0, "GET", &format!("/admin/operation/{operation}"), "");
+        shown.text().contains("not there yet: node3").then_some(())
+    })
+    .await;
     cluster.restart(2);
     let target = format!("/admin/operation/{operation}?timeout=30");
     assert_eq!(cluster.request(1, "GET", &target, "").json()["state"], "done");
@@ -242,6 +247,7 @@ async fn the_limits_of_a_command_are_the_shards_own() {
     let answer = activate(&cluster, 0, &one, &json!({}));
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert_eq!(Answer::read(&client.apply("a", "i").await.unwrap()).count, 2);
+    cluster.assert_replicas_identical().await;
     let metrics = cluster.request(0, "GET", "/metrics", "").text();
     let failed =
         r#"raftkv_plugin_commands_total{plugin="vers",result="out_of_fuel",version="0.1.0"} 1"#;
