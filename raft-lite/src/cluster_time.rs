@@ -242,7 +242,10 @@ impl ClusterTime {
                  ignored; set the clock (is a time service running?)"
             );
         } else {
-            tracing::info!("this node's wall clock agrees with the others' again: {ahead_ms} ms");
+            tracing::info!(
+                "this node's wall clock is no longer outvoted: it agrees with a majority, or no \
+                 majority agrees on the time; it is {ahead_ms} ms ahead of the median"
+            );
         }
     }
 
