@@ -284,13 +284,8 @@ impl Service {
         if record.rebuilt_from.is_some_and(|old| !self.raft.is_halted(old)) {
             return Err(refused("the replica it is to begin with is in service".to_owned()));
         }
-        // This node's own clock may be wrong: without a majority the time is that of the cluster's log.
-        let asked_ms = self.copy.borrow().operation_on(group).map(|operation| operation.started_ms);
-        let Some(time_ms) = self.agreed_unix_ms().or(asked_ms) else {
-            return Err(RequestError::Unavailable(
-                "the cluster's time is not known yet".to_owned(),
-            ));
-        };
+        // A rebuilt shard keeps the time of the replica that it begins with.
+        let time_ms = if record.rebuilt_from.is_some() { 0 } else { self.founding_ms(group)? };
         let (machine, raft) = (Arc::clone(&self.machine), Arc::clone(&self.raft));
         let record = ShardRecord { replica, ..record };
         // In one piece, since the caller may give up: a replica that is on record has to start.
@@ -303,6 +298,15 @@ impl Service {
             founded.map(|descriptor| raft.add_replica(descriptor))
         })
         .await
+    }
+
+    /// The time at which a new shard begins. This node's own clock may be wrong: without a majority
+    /// the time is that of the cluster's log.
+    fn founding_ms(&self, group: GroupId) -> Result<u64, RequestError> {
+        let asked_ms = self.copy.borrow().operation_on(group).map(|operation| operation.started_ms);
+        let unknown =
+            || RequestError::Unavailable("the cluster's time is not known yet".to_owned());
+        self.agreed_unix_ms().or(asked_ms).ok_or_else(unknown)
     }
 
     /// Takes a replica out of service, for good: first at once, then on record.
