@@ -30,5 +30,5 @@ pub use record::{
 pub use replicas::{Installed, Refounded, bars_founding, gets_back, install, refound};
 pub use shard_change::{Changed, Refusal, ShardChange, Surroundings};
 pub use slots::{
-    MAX_SLOTS, Slot, SlotRange, count, normalized, overlap, slot_of, split_at, without,
+    MAX_SLOTS, Slot, SlotRange, count, flattened, normalized, overlap, slot_of, split_at, without,
 };

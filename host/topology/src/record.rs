@@ -10,7 +10,7 @@ use raft_lite::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::slots::{MAX_SLOTS, Slot, SlotRange};
+use crate::slots::{MAX_SLOTS, Slot, SlotRange, flattened};
 
 /// A plugin module's name: the SHA-256 of its bytes.
 pub type PluginId = [u8; 32];
@@ -341,7 +341,7 @@ impl ShardRecord {
             replica: self.replica.0,
             name: self.name.clone(),
             epoch: self.epoch,
-            slots: self.slots.iter().flat_map(|range| [range.start.0, range.end.0]).collect(),
+            slots: flattened(&self.slots),
             voters: members(&self.membership.voters),
             outgoing: members(&self.membership.outgoing),
             learners: members(&self.membership.learners),

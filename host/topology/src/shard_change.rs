@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
     record::{Allowance, ApplyState, Frozen, MergeId, Phase, PluginId, ShardRecord, first_replica},
-    slots::{Slot, SlotRange, normalized, without},
+    slots::{Slot, SlotRange, flattened, normalized, without},
 };
 
 /// Of how many shards that it took in a shard keeps the numbers.
@@ -446,8 +446,7 @@ impl ShardChange {
         let kind = match self {
             ShardChange::Split { child, name, slots } => {
                 (stored.other, stored.name) = (child.0, name.clone());
-                stored.slots =
-                    slots.iter().flat_map(|range| [range.start.0, range.end.0]).collect();
+                stored.slots = flattened(slots);
                 Kind::Split
             }
             ShardChange::Prepare { merge, nodes } => {

@@ -41,6 +41,11 @@ pub fn slot_of(key: &[u8], slots: u32) -> Slot {
     Slot(raft_kv_formats::slot_of(key, slots))
 }
 
+/// The start and the end of each range in turn, as ranges are stored.
+pub fn flattened(ranges: &[SlotRange]) -> Vec<u32> {
+    ranges.iter().flat_map(|range| [range.start.0, range.end.0]).collect()
+}
+
 /// The ranges in order, joined where they touch.
 pub fn normalized(ranges: impl IntoIterator<Item = SlotRange>) -> Vec<SlotRange> {
     let mut ranges: Vec<SlotRange> =

@@ -19,7 +19,7 @@ use crate::{
         Service, ServiceError,
         orders::{ChangeOutcome, Look},
     },
-    storage::{Allowance, PluginId, ShardRecord, overlap},
+    storage::{Allowance, PluginId, ShardRecord, flattened, overlap},
 };
 
 /// A trial may take so long: as long as what it tries.
@@ -122,7 +122,7 @@ impl Service {
             previous_fuel: previous.fuel,
             previous_memory_bytes: previous.memory_bytes,
             previous_fresh_instances: previous.fresh_instances,
-            slots: look.record.slots.iter().flat_map(|run| [run.start.0, run.end.0]).collect(),
+            slots: flattened(&look.record.slots),
             saw_no_commands: false,
         };
         after.switched.insert(shard.group.0, switch);

@@ -10,7 +10,8 @@ use super::{
     state::MetaState,
 };
 use crate::{
-    Frozen, Phase, PluginId, ShardRecord, SlotRange, count, first_replica, node_number, split_at,
+    Frozen, Phase, PluginId, ShardRecord, SlotRange, count, first_replica, flattened, node_number,
+    split_at,
 };
 
 /// Names that mean something else where shards are named.
@@ -196,7 +197,7 @@ impl MetaState {
         };
         let free: Vec<SlotRange> = self.unowned().into_iter().filter(|r| !reserved(r)).collect();
         if !free.is_empty() {
-            operation.slots = pairs(&free);
+            operation.slots = flattened(&free);
             return Ok(OperationStep::Found);
         }
         let idle = self.user_shards().filter(|shard| self.operation_on(shard.group).is_none());
@@ -207,7 +208,7 @@ impl MetaState {
             return conflict("every slot is owned, and no shard can be split now".to_owned());
         };
         let (_, upper) = split_at(&parent.slots, count(&parent.slots).div_ceil(2));
-        operation.slots = pairs(&upper);
+        operation.slots = flattened(&upper);
         operation.group = parent.group.0;
         Ok(OperationStep::Split)
     }
@@ -224,7 +225,7 @@ impl MetaState {
             return conflict(format!("shard {} has one slot, which can not be split", parent.name));
         }
         let (_, upper) = split_at(&parent.slots, slots.div_ceil(2));
-        operation.slots = pairs(&upper);
+        operation.slots = flattened(&upper);
         operation.child = self.next_group;
         Ok(OperationStep::Split)
     }
@@ -349,8 +350,4 @@ pub fn why_no_merge(source: &ShardRecord, target: &ShardRecord) -> Option<String
              the plugin on both with the same limits first"
         )
     })
-}
-
-fn pairs(ranges: &[SlotRange]) -> Vec<u32> {
-    ranges.iter().flat_map(|range| [range.start.0, range.end.0]).collect()
 }
