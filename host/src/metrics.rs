@@ -410,6 +410,18 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_boot_clock_is_shown_until_it_keeps_up() {
+        let metrics = Metrics::new().unwrap();
+        for (is_slow, sample) in
+            [(true, "raftkv_boot_clock_slow 1"), (false, "raftkv_boot_clock_slow 0")]
+        {
+            metrics.set_clock(ClockStatus { is_slow, ..ClockStatus::default() });
+            let text = metrics.text();
+            assert!(text.lines().any(|line| line == sample), "{text}");
+        }
+    }
+
+    #[test]
     fn operations_are_counted_by_kind_shard_and_result() {
         let metrics = Metrics::new().unwrap();
         let shard = metrics.shard("shard_0", "kv");
