@@ -1,5 +1,6 @@
 //! The threads at work: one voter a group, in-memory logs.
 
+mod backlog;
 mod cluster;
 mod disk;
 mod order;
