@@ -19,6 +19,25 @@ fn lose_raft_logs(cluster: &mut Cluster, place: usize) {
     });
 }
 
+/// A leader that halts right after its group was opened announces nothing. Here the task that
+/// announces never runs, which leaves the controller in the same position.
+#[test]
+fn a_rebuilt_group_is_announced_although_its_leader_does_not_do_it() {
+    let points = "command=refuse(broken);task-shards=sleep(3600000)";
+    let node = NodeOptions::new().shards(1).env("RAFTKV_FAILPOINTS", points).start();
+    let put = |value: &[u8]| node.http().request("PUT", "/kv/k", value).unwrap().status;
+    assert_eq!(put(b"kept"), 200);
+    assert_ne!(put(b"broken"), 200);
+    wait_for("the replica to halt", REBUILT_WITHIN, || {
+        node.http().get("/readyz").unwrap().text().contains("quarantined").then_some(())
+    });
+    let target = "/admin/shard/shard_0/rebuild?timeout=25";
+    let rebuilt = node.http().request("POST", target, br#"{"from": "node1"}"#).unwrap();
+    assert_eq!(rebuilt.json()["state"], "done", "{}", rebuilt.text());
+    wait_for("the shard to serve", REBUILT_WITHIN, || node.is_ready().then_some(()));
+    assert_eq!(node.http().get("/kv/k").unwrap().body, b"kept");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_lost_its_raft_logs_gets_all_replicas_back() {
     let mut cluster = ClusterOptions::new().node(NodeOptions::new().shards(2)).start();
