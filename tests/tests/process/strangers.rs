@@ -26,6 +26,16 @@ fn begin_put(node: &Node, bytes: usize) -> http::Connection {
     connection
 }
 
+/// Begins a put, and waits until it has a place: only then does the node ask for its body.
+fn take_place(node: &Node) -> http::Connection {
+    let mut connection = node.http();
+    let head = "PUT /kv/begun HTTP/1.1\r\nhost: node\r\ncontent-length: 9\r\n\
+                expect: 100-continue\r\n\r\n";
+    connection.send(head.as_bytes()).unwrap();
+    assert_eq!(connection.receive().unwrap().status, 100);
+    connection
+}
+
 fn put(node: &Node) -> http::Response {
     node.http().request("PUT", "/kv/whole", &vec![1; 8 * MIB]).unwrap()
 }
@@ -124,9 +134,14 @@ fn a_request_that_is_taken_back_halfway_keeps_no_thread() {
 #[test]
 fn what_is_on_its_way_in_takes_only_so_much_room() {
     let node = NodeOptions::new().config("[server]\nmax-incoming-bytes = 134217728\n").start();
-    let begun: Vec<_> = (0..18).map(|_| begin_put(&node, 7 * MIB)).collect();
+    let mut begun: Vec<_> = (0..18).map(|_| begin_put(&node, 7 * MIB)).collect();
     let refused = wait_for("a put to be refused", SOON, || {
         let answer = put(&node);
+        if answer.status == 200 {
+            // It overtook one of the others, which may have been refused instead.
+            assert!(begun.len() < 24, "there is room for too much");
+            begun.push(begin_put(&node, 7 * MIB));
+        }
         (answer.status != 200).then_some(answer)
     });
     assert_eq!(refused.status, 429, "{}", refused.text());
@@ -140,11 +155,8 @@ fn what_is_on_its_way_in_takes_only_so_much_room() {
 fn there_are_only_so_many_requests_at_once_and_connections() {
     let settings = "[server]\nmax-requests = 8\nmax-connections = 40\n";
     let node = NodeOptions::new().config(settings).start();
-    let mut begun: Vec<_> = (0..8).map(|_| begin_put(&node, 1)).collect();
-    let refused = wait_for("a request to be refused", SOON, || {
-        let answer = node.http().get("/kv/k").unwrap();
-        (answer.status != 404).then_some(answer)
-    });
+    let mut begun: Vec<_> = (0..8).map(|_| take_place(&node)).collect();
+    let refused = node.http().get("/kv/k").unwrap();
     assert_eq!(refused.status, 429, "{}", refused.text());
     assert!(refused.text().contains("max-requests"), "{}", refused.text());
     begun.clear();
@@ -181,20 +193,23 @@ fn a_client_that_takes_no_answers_is_cut_off() {
     let mut greedy = TcpStream::connect(node.address()).unwrap();
     // More than the system's buffers take.
     greedy.write_all("GET /kv/whole HTTP/1.1\r\nhost: node\r\n\r\n".repeat(8).as_bytes()).unwrap();
-    await_open(2.0);
+    // The connection is counted once an answer begins. Peeking takes none of it.
+    greedy.set_read_timeout(Some(SOON)).unwrap();
+    assert_eq!(greedy.peek(&mut [0]).unwrap(), 1);
     await_open(1.0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_goes_on_talking_and_takes_no_answers_is_cut_off_when_there_is_no_room() {
     let settings = "[server]\nsilence-ms = 1000\n[limits]\nanswer-bytes = 8388608\n";
-    let node = NodeOptions::new().config(settings).start();
+    let log = "info,raft_engine=error,raft_kv::api::connections=debug";
+    let node = NodeOptions::new().arg("--log").arg(log).config(settings).start();
     assert_eq!(put(&node).status, 200);
     let mut machine = grpc::state_machine(node.channel().await);
     let requests: Vec<_> = (0..4).map(|tag| get(tag, "whole")).collect();
     let _answers = machine.pipeline(tokio_stream::iter(requests)).await.unwrap();
-    wait_for("the answers to wait", SOON, || {
-        (metric(&node, "raftkv_answer_bytes ") >= 8e6).then_some(())
+    wait_for("the client to be cut off", SOON, || {
+        node.stderr().contains("a client that takes no answers was cut off").then_some(())
     });
     wait_for("their room to be free again", SOON, || {
         (metric(&node, "raftkv_answer_bytes ") == 0.0).then_some(())
