@@ -136,9 +136,7 @@ impl Chaos {
         let by = ids.iter().find(|id| **id != leaver).unwrap();
         let comer = self.fleet.join(by);
         println!("{comer} joined, {leaver} leaves");
-        self.carry_out(Change::RemoveNode { node: leaver.clone() }).await;
-        let state = self.client.admin().cluster().await.unwrap();
-        if state.nodes.iter().all(|node| node.node_id != leaver) {
+        if self.carry_out(Change::RemoveNode { node: leaver.clone() }).await {
             self.fleet.nodes.remove(&leaver);
         }
     }
@@ -180,7 +178,8 @@ impl Chaos {
         })
     }
 
-    async fn carry_out(&mut self, change: Change) {
+    /// Returns whether the change was made.
+    async fn carry_out(&mut self, change: Change) -> bool {
         let kind = format!("{change:?}").split([' ', '{']).next().unwrap_or_default().to_owned();
         let began = Instant::now();
         let admin = self.client.admin();
@@ -190,7 +189,7 @@ impl Chaos {
             Err(error @ (Error::Conflict { .. } | Error::NotFound { .. })) => {
                 println!("{change:?}: {error}");
                 self.done.entry(kind).or_default().1 += 1;
-                return;
+                return false;
             }
             Err(error) => panic!("{change:?}: {error}"),
         };
@@ -198,7 +197,11 @@ impl Chaos {
             assert!(began.elapsed() < ENDS_WITHIN, "{operation:?}");
             tokio::time::sleep(Duration::from_millis(20)).await;
             self.bring_back();
-            operation = admin.operation(operation.id).await.unwrap();
+            match admin.operation(operation.id).await {
+                // A node that has just come back may not have heard of it yet.
+                Err(Error::NotFound { .. }) => {}
+                known => operation = known.unwrap(),
+            }
         }
         let (state, message) = (operation.state, operation.message);
         println!("{change:?}: {state:?} {message} after {:?}", began.elapsed());
@@ -207,6 +210,7 @@ impl Chaos {
             OperationState::Done => counts.0 += 1,
             _ => counts.1 += 1,
         }
+        state == OperationState::Done
     }
 
     /// Everything is mended, and comes to rest.
@@ -220,7 +224,8 @@ impl Chaos {
             let state = self.client.admin().cluster().await.ok()?;
             let runs = state.operations.iter().any(|o| o.state == OperationState::Running);
             let serves = state.shards.iter().all(|shard| shard.state == "serving");
-            (!runs && serves).then_some(state)
+            // A node that still shows the balancer as on lags behind.
+            (!state.balancer && !runs && serves).then_some(state)
         })
         .await
     }
