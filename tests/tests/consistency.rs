@@ -198,10 +198,12 @@ fn start_damaged(node: &mut Node) -> Outcome {
 
 /// Reads all keys; none may have a value that nobody wrote. Gives how many were
 /// found, how many were said not to exist, and how many were not answered for.
-async fn read_all(node: &Node) -> (usize, usize, usize) {
+/// Reads are given up soon only if some may be refused.
+async fn read_all(node: &Node, may_refuse: bool) -> (usize, usize, usize) {
+    let patience = if may_refuse { Duration::from_millis(500) } else { DECIDED_WITHIN };
     let client = RaftKVClient::builder()
         .endpoints(node.endpoint())
-        .request_timeout(Duration::from_millis(500))
+        .request_timeout(patience)
         .connect()
         .await
         .unwrap();
@@ -242,7 +244,7 @@ async fn damage_the_log(folder: &Path) {
         match start_damaged(&mut node) {
             Outcome::Refused(line) => println!("damage at {offset} of {used}, refused: {line}"),
             Outcome::Serves { quarantined } => {
-                let (found, absent, refused) = read_all(&node).await;
+                let (found, absent, refused) = read_all(&node, !quarantined.is_empty()).await;
                 println!("damage at {offset} of {used}, quarantined: {quarantined:?}");
                 assert_eq!(absent, 0, "acknowledged writes are said not to exist");
                 // Otherwise it was not needed any more.
@@ -277,7 +279,7 @@ async fn a_torn_tail_of_the_log_costs_at_most_the_tail() {
     match start_damaged(&mut node) {
         Outcome::Refused(line) => println!("{torn} bytes torn off, refused: {line}"),
         Outcome::Serves { quarantined } => {
-            let (found, absent, refused) = read_all(&node).await;
+            let (found, absent, refused) = read_all(&node, !quarantined.is_empty()).await;
             println!("{torn} bytes torn off: {found} found, {absent} absent, {refused} refused");
             // An entry here is longer than what was torn off.
             assert!(absent <= 2, "{absent} keys are gone for {torn} bytes");
@@ -295,7 +297,7 @@ async fn a_missing_log_is_noticed() {
     match start_damaged(&mut node) {
         Outcome::Refused(line) => println!("refused: {line}"),
         Outcome::Serves { quarantined } => {
-            let (_, absent, _) = read_all(&node).await;
+            let (_, absent, _) = read_all(&node, true).await;
             println!("quarantined: {quarantined:?}");
             assert_eq!(absent, 0, "acknowledged writes are said not to exist");
             assert!(!quarantined.is_empty(), "nobody noticed that {} is gone", log.display());
@@ -311,8 +313,8 @@ async fn a_copy_of_a_running_nodes_folder_is_a_crash_and_starts() {
     copy_folder(node.data_dir(), copy.path());
     node.signal(Signal::CONT);
     let copied = NodeOptions::new().data_dir(copy.path()).start();
-    assert_eq!(read_all(&copied).await, (KEYS, 0, 0));
-    assert_eq!(read_all(&node).await, (KEYS, 0, 0));
+    assert_eq!(read_all(&copied, false).await, (KEYS, 0, 0));
+    assert_eq!(read_all(&node, false).await, (KEYS, 0, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -328,7 +330,7 @@ async fn a_damaged_state_file_never_serves_wrong_data() {
     match start_damaged(&mut node) {
         Outcome::Refused(line) => println!("refused: {line}"),
         Outcome::Serves { quarantined } => {
-            let (found, absent, refused) = read_all(&node).await;
+            let (found, absent, refused) = read_all(&node, true).await;
             println!("quarantined: {quarantined:?}; {found} found, {refused} refused");
             assert_eq!(absent, 0, "acknowledged writes are said not to exist");
         }

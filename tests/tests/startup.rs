@@ -12,8 +12,8 @@ use tempfile::TempDir;
 
 /// Within this a node that cannot start says so.
 const REFUSED_WITHIN: Duration = Duration::from_secs(20);
-/// Within this a node that was asked to stops.
-const STOPPED_WITHIN: Duration = Duration::from_secs(5);
+/// Within this a node that was asked to stops. Its exit code shows whether it kept its own deadline.
+const STOPPED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Starts a node that cannot start. Gives its exit code and the line in which it
 /// says why.

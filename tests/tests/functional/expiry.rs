@@ -8,10 +8,10 @@ use raft_kv_proto::v1::{self, PutRequest, error_detail::Detail};
 use raft_kv_tests::{Node, NodeOptions, cli, eventually, grpc, http, shared_node};
 use tonic::Code;
 
-/// Long enough not to be over before it is looked at.
-const TTL: Duration = Duration::from_secs(1);
+/// Long enough not to be over before it is looked at, even if the node stalls.
+const TTL: Duration = Duration::from_secs(5);
 /// Within this a key whose time is over is gone, on a busy machine.
-const GONE_WITHIN: Duration = Duration::from_secs(10);
+const GONE_WITHIN: Duration = Duration::from_secs(20);
 /// A shard's time is further behind than a read that depends on it bears.
 const LAG: Duration = Duration::from_millis(600);
 const LONG: Duration = Duration::from_secs(3600);

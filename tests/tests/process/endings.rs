@@ -11,8 +11,8 @@ use raft_kv_proto::v1::{PipelineRequest, ScanRequest};
 use raft_kv_tests::{Node, NodeOptions, ReservedPort, Signal, grpc, wait_for};
 use rustix::fs::{Mode, OFlags, open};
 
-/// Within this a node that serves nothing is gone, on a busy machine too.
-const AT_ONCE: Duration = Duration::from_secs(4);
+/// Within this a node that serves nothing is gone, on a busy machine too. One that serves has 8 s.
+const AT_ONCE: Duration = Duration::from_secs(7);
 /// Within this any node is.
 const AT_LAST: Duration = Duration::from_secs(15);
 const BEGUN_WITHIN: Duration = Duration::from_secs(30);

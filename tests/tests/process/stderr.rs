@@ -6,8 +6,8 @@ use raft_kv_tests::{Cluster, NodeOptions, Signal, eventually, wait_for};
 
 /// Within this a node knows of a change, on a busy machine too.
 const SOON: Duration = Duration::from_secs(30);
-/// Within this a node that was asked to stops.
-const STOPPED_WITHIN: Duration = Duration::from_secs(5);
+/// Within this a node that was asked to stops. Its exit code shows whether it kept its own deadline.
+const STOPPED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Whether `node1` has a connection to `node2`.
 fn sees_node2(cluster: &Cluster) -> bool {
