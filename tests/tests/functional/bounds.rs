@@ -262,8 +262,10 @@ async fn reads_end_at_their_deadline_which_is_named_and_counted() {
     let request = PipelineRequest { tag: 0, request: Some(Request::Get(get)), timeout_ms: 1 };
     let mut machine = grpc::state_machine(node.channel().await);
     let answers = machine.pipeline(tokio_stream::iter(vec![request; 12])).await.unwrap();
-    let mut answers: Vec<_> = answers.into_inner().collect().await;
-    let last = answers.pop().unwrap().unwrap().result;
+    let answers: Vec<_> = answers.into_inner().collect().await;
+    // A refusal may overtake the answer to an earlier read.
+    let mut results = answers.into_iter().filter_map(|answer| answer.unwrap().result);
+    let last = results.rfind(|result| matches!(result, Answer::Error(_)));
     let Some(Answer::Error(error)) = last else { panic!("all were answered") };
     assert!(error.message.contains("request-timeout-ms"), "{}", error.message);
     let metrics = node.http().get("/metrics").unwrap().text();

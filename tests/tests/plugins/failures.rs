@@ -7,7 +7,7 @@ use raft_kv_client::{Error, PluginErrorKind as Kind, RaftKVClient};
 use raft_kv_proto::v1::{
     ApplyRequest, PipelineRequest, pipeline_request::Request, pipeline_response::Result as Answer,
 };
-use raft_kv_tests::{Node, grpc};
+use raft_kv_tests::{Node, grpc, wait_for};
 use tokio::time::timeout;
 
 use crate::module::{failure, hostile_node};
@@ -247,10 +247,12 @@ async fn commands_that_fail_cannot_flood_the_log() {
         assert_eq!(kind, Kind::OutOfFuel);
     }
     let seconds = started.elapsed().as_secs() as usize + 2;
-    let log = node.stderr();
+    let log = wait_for("the log to say that lines are dropped", Duration::from_secs(20), || {
+        let log = node.stderr();
+        log.contains("the plugin logs too much").then_some(log)
+    });
     let lines = log.lines().filter(|line| line.contains("no, said the stub")).count();
     assert!((1..=A_SECOND * seconds).contains(&lines), "{lines} lines in {seconds} s");
-    assert!(log.contains("the plugin logs too much"), "{log}");
 }
 
 #[tokio::test]

@@ -134,7 +134,9 @@ fn a_node_whose_plugin_is_gone_or_damaged_names_its_file() {
             answer.text().contains("quarantined").then(|| answer.text())
         });
         assert!(reason.contains(module.to_str().unwrap()), "{reason}");
-        assert!(node.stderr().contains(module.to_str().unwrap()), "{}", node.stderr());
+        wait_for("the log to name the file", Duration::from_secs(20), || {
+            node.stderr().contains(module.to_str().unwrap()).then_some(())
+        });
     }
     fs::write(module, bytes).unwrap();
     NodeOptions::new().default_plugin().data_dir(folder.path()).start();

@@ -30,8 +30,10 @@ fn a_node_whose_stderr_is_closed_finds_its_peers_again() {
     // With the third node gone, the two have to be enough.
     cluster.wait_until_ready();
     cluster.kill(2);
-    let answer = cluster.request(0, "PUT", "/kv/a", "v");
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    // A write that is still forwarded to the dead node has an unknown outcome.
+    wait_for("a write without node3", SOON, || {
+        (cluster.request(0, "PUT", "/kv/a", "v").status == 200).then_some(())
+    });
     cluster.node_mut(0).stop();
 }
 

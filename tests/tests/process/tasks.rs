@@ -1,6 +1,8 @@
 //! What a node does by itself goes on after a panic.
 
-use raft_kv_tests::{ClusterOptions, NodeOptions};
+use std::time::Duration;
+
+use raft_kv_tests::{ClusterOptions, NodeOptions, wait_for};
 
 /// Each node has these.
 const TASKS: [&str; 9] =
@@ -22,7 +24,9 @@ fn each_task_that_panics_begins_anew() {
         metrics.contains(&format!("raftkv_task_restarts_total{{task=\"{task}\"}} 1"))
     };
     for task in TASKS {
-        assert!((0..3).all(|place| restarts(place, task)), "{task}");
+        wait_for(format!("{task} to begin anew on all nodes"), Duration::from_secs(30), || {
+            (0..3).all(|place| restarts(place, task)).then_some(())
+        });
     }
     assert!((0..3).any(|place| restarts(place, OPERATION)), "the split was driven by a task");
 }
