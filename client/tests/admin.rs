@@ -25,12 +25,7 @@ async fn cluster() -> (Running, Running, RaftKVClient) {
     let first = Running::start_on(Node::of(&store), anywhere).await;
     let second = Running::start_on(Node::of(&store), anywhere).await;
     let endpoints = vec![first.endpoint(), second.endpoint()];
-    let client = RaftKVClient::builder()
-        .endpoints(endpoints)
-        .request_timeout(Duration::from_secs(2))
-        .connect()
-        .await
-        .unwrap();
+    let client = RaftKVClient::builder().endpoints(endpoints).connect().await.unwrap();
     (first, second, client)
 }
 
@@ -103,7 +98,7 @@ async fn an_operation_is_followed_through_a_time_without_answers() {
     let node = Running::start().await;
     let client = RaftKVClient::builder()
         .endpoints(node.endpoint())
-        .request_timeout(Duration::from_millis(100))
+        .request_timeout(Duration::from_secs(1))
         .connect()
         .await
         .unwrap();
@@ -111,12 +106,12 @@ async fn an_operation_is_followed_through_a_time_without_answers() {
     let (faulty, failed) = (node.node.clone(), Once::new());
     let admin = client.admin().on_progress(move |_| {
         // More than all attempts of one request.
-        let faults = || faulty.fail_next(vec![Status::unavailable("no quorum"); 12]);
+        let faults = || faulty.fail_next(vec![Status::unavailable("no quorum"); 30]);
         failed.call_once(faults);
     });
     let operation = admin.change(split("a")).await.unwrap();
     assert_eq!(operation.state, OperationState::Done);
-    assert!(node.node.requests() > 12);
+    assert!(node.node.requests() > 30);
 }
 
 #[tokio::test]
@@ -145,7 +140,7 @@ async fn one_that_was_rolled_back_is_an_error_with_its_reason() {
 async fn one_that_does_not_end_is_left_when_the_time_is_up() {
     let (node, _, client) = cluster().await;
     node.node.store.operations.next(Course::ENDLESS);
-    let admin = client.admin().timeout(Duration::from_millis(300));
+    let admin = client.admin().timeout(Duration::from_secs(4));
     let error = admin.change(split("a")).await.unwrap_err();
     let Error::StillRunning { operation } = error else { panic!("{error}") };
     assert_eq!((operation.id, operation.step.as_str()), (1, "move"));

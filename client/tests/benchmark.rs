@@ -14,7 +14,7 @@ use tonic::Status;
 /// However the cluster behaves, a run of the tests here is over by then.
 const LONGEST_RUN: Duration = Duration::from_secs(30);
 
-/// Runs the program for 300 ms a phase with these arguments, separated by blanks.
+/// Runs the program for 900 ms a phase with these arguments, separated by blanks.
 async fn run(endpoints: &str, arguments: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv-benchmark"));
     let ran = command
@@ -22,7 +22,7 @@ async fn run(endpoints: &str, arguments: &str) -> Output {
             "--endpoints",
             endpoints,
             "--duration",
-            "300ms",
+            "900ms",
             "--concurrency",
             "4",
             "--keys",
@@ -50,7 +50,7 @@ async fn each_phase_has_figures_of_its_own() {
     let ran = run(&node.endpoint(), "--ops put,get,mixed --connections 3 --output json").await;
     let report = report(&ran, 0);
     assert_eq!(report["connections"], 3);
-    assert_eq!(report["duration_seconds"], 0.3);
+    assert_eq!(report["duration_seconds"], 0.9);
     let phases = report["phases"].as_array().unwrap();
     let names: Vec<&Value> = phases.iter().map(|phase| &phase["phase"]).collect();
     assert_eq!(names, ["put", "get", "mixed"]);
@@ -60,7 +60,7 @@ async fn each_phase_has_figures_of_its_own() {
         assert_eq!(phase["calls"], operations);
         assert_eq!((&phase["failed"], &phase["missing"]), (&json!(0), &json!(0)), "{phase}");
         let rate = phase["operations_per_second"].as_f64().unwrap();
-        assert!((rate * 0.3 - operations as f64).abs() < 0.01, "{phase}");
+        assert!((rate * 0.9 - operations as f64).abs() < 0.01, "{phase}");
         let latency = |name: &str| phase["latency_ms"][name].as_f64().unwrap();
         assert!(latency("p50") <= latency("p99") && latency("p99") <= latency("max"), "{phase}");
     }
@@ -76,7 +76,7 @@ async fn the_table_has_a_row_for_each_phase() {
     let table = String::from_utf8(ran.stdout).unwrap();
     let starts: Vec<&str> =
         table.lines().filter_map(|line| line.split_whitespace().next()).collect();
-    assert_eq!(starts, ["raftkv", "concurrency", "300ms", "PHASE", "put", "get"], "{table}");
+    assert_eq!(starts, ["raftkv", "concurrency", "900ms", "PHASE", "put", "get"], "{table}");
     assert!(table.contains("values of 10 bytes"), "{table}");
 }
 
@@ -106,7 +106,7 @@ async fn errors_are_counted_by_kind() {
     let node = Running::start().await;
     // More than the warm-up takes, and fewer than the phase: after a failure a
     // caller pauses.
-    let faults = (0..10).flat_map(|_| [not_leader(""), Status::internal("the disk is gone")]);
+    let faults = (0..25).flat_map(|_| [not_leader(""), Status::internal("the disk is gone")]);
     node.node.fail_next(faults);
     let ran = run(&node.endpoint(), "--ops put --output json").await;
     let phase = &report(&ran, 0)["phases"][0];

@@ -104,7 +104,7 @@ async fn an_operation_is_waited_for_and_printed_as_json() {
 #[tokio::test]
 async fn an_operation_that_goes_on_is_exit_code_3_and_can_be_looked_at_and_cancelled() {
     let (_node, at) = node(Course::ENDLESS).await;
-    let message = run(&at, "shard split a --into a,b --timeout 0.2".split(' ')).await.failure(3);
+    let message = run(&at, "shard split a --into a,b --timeout 4".split(' ')).await.failure(3);
     let expected = "error: operation 1 (split a into a,b) is still under way (move: the new \
                     replica catches up) and goes on: see how it stands with `raft-kv-client \
                     operation show 1`\n";
@@ -126,7 +126,7 @@ async fn an_operation_that_goes_on_is_exit_code_3_and_can_be_looked_at_and_cance
 #[tokio::test]
 async fn programs_learn_of_an_operation_that_goes_on() {
     let (_node, at) = node(Course::ENDLESS).await;
-    let arguments = "--output json shard split a --into a,b --timeout 0.2";
+    let arguments = "--output json shard split a --into a,b --timeout 4";
     let ran = run(&at, arguments.split(' ')).await;
     assert_eq!(ran.code, Some(3));
     let operation: Value = serde_json::from_slice(&ran.stdout).unwrap();

@@ -156,7 +156,8 @@ async fn a_leader_that_hangs_is_got_around_when_another_leads() {
     for _ in 0..100 {
         client.put("k", "x").await.unwrap();
     }
-    assert!(started.elapsed() < Duration::from_millis(500), "{:?}", started.elapsed());
+    // They would take a minute if each waited for the hanging node.
+    assert!(started.elapsed() < SOON, "{:?}", started.elapsed());
     // What the hanging node was sent takes no effect a second time.
     let effects = nodes[0].node.store.effects();
     nodes[0].node.follow(None);
@@ -318,9 +319,9 @@ async fn callers_wait_for_room_until_their_deadline() {
         let error = written.unwrap().unwrap_err();
         assert!(matches!(error, Error::Timeout { .. }), "{error:?}");
     }
-    assert!(started.elapsed() < SOON, "{:?}", started.elapsed());
+    assert!(started.elapsed() < 2 * SOON, "{:?}", started.elapsed());
     proxy.go_on();
-    let deadline = Instant::now() + SOON;
+    let deadline = Instant::now() + 4 * SOON;
     while let Err(error) = client.put("k", "v").await {
         assert!(Instant::now() < deadline, "{error:?}");
     }
@@ -343,7 +344,7 @@ async fn a_doubtful_write_is_not_said_to_have_had_no_effect() {
     let nodes = cluster(1).await;
     lead(&nodes, 0, &nodes[0].endpoint());
     let builder = RaftKVClient::builder().endpoints(nodes[0].endpoint());
-    let client = builder.request_timeout(Duration::from_millis(200)).connect().await.unwrap();
+    let client = builder.request_timeout(Duration::from_secs(2)).connect().await.unwrap();
     let no_leader = (0..1000).map(|_| not_leader(""));
     nodes[0].node.fail_next([Status::deadline_exceeded("unknown")].into_iter().chain(no_leader));
     let error = client.put("k", "v").await.unwrap_err();

@@ -15,6 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::TryStreamExt;
 use raft_kv_proto::{
     status_with_detail,
     v1::{
@@ -271,7 +272,9 @@ impl Running {
             .add_service(kv)
             .add_service(machine)
             .add_service(AdminServer::from_arc(node.clone()));
-        let incoming = TcpListenerStream::new(listener);
+        // As on a real node: otherwise an answer may wait 40 ms for an acknowledgement.
+        let incoming =
+            TcpListenerStream::new(listener).inspect_ok(|stream| stream.set_nodelay(true).unwrap());
         let task = tokio::spawn(async move {
             let stopped = async { stopped.await.unwrap_or_default() };
             server.serve_with_incoming_shutdown(incoming, stopped).await.unwrap();
