@@ -315,7 +315,8 @@ async fn idle_and_half_spoken_connections_do_not_hold_up_a_stop() {
     half.send(b"PUT /kv/half HTTP/1.1\r\ncontent-length: 100\r\n\r\nabc").unwrap();
     let mut scanned = node.http();
     assert_eq!(scanned.get("/kv").unwrap().status, 200);
-    node.stop();
+    node.signal(Signal::TERM);
+    assert_eq!(node.wait_until_ended(STOPPED_WITHIN).code(), Some(0));
 }
 
 #[test]

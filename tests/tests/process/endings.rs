@@ -119,6 +119,7 @@ async fn open_streams_do_not_hold_up_a_stop() {
     let mut machine = grpc::state_machine(node.channel().await);
     let pipeline = machine.pipeline(queue).await.unwrap();
     let scan = grpc::kv(node.channel().await).scan(ScanRequest::default()).await.unwrap();
-    node.stop();
+    node.signal(Signal::TERM);
+    assert_eq!(node.wait_until_ended(AT_LAST).code(), Some(0));
     drop((requests, pipeline, scan));
 }
