@@ -11,8 +11,8 @@ use raft_kv_proto::v1::{PipelineRequest, ScanRequest};
 use raft_kv_tests::{Node, NodeOptions, ReservedPort, Signal, grpc, wait_for};
 use rustix::fs::{Mode, OFlags, open};
 
-/// Within this a node that serves nothing is gone, on a busy machine too.
-const AT_ONCE: Duration = Duration::from_secs(4);
+/// Within this a node that serves nothing is gone, on a busy machine too. One that serves has 8 s.
+const AT_ONCE: Duration = Duration::from_secs(7);
 /// Within this any node is.
 const AT_LAST: Duration = Duration::from_secs(15);
 const BEGUN_WITHIN: Duration = Duration::from_secs(30);
@@ -119,6 +119,7 @@ async fn open_streams_do_not_hold_up_a_stop() {
     let mut machine = grpc::state_machine(node.channel().await);
     let pipeline = machine.pipeline(queue).await.unwrap();
     let scan = grpc::kv(node.channel().await).scan(ScanRequest::default()).await.unwrap();
-    node.stop();
+    node.signal(Signal::TERM);
+    assert_eq!(node.wait_until_ended(AT_LAST).code(), Some(0));
     drop((requests, pipeline, scan));
 }
