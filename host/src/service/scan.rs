@@ -7,6 +7,8 @@
 //! Each shard is scanned in one snapshot. Where that is lost, because a replica went away
 //! or a node did, the scan goes on from the last key that was given: no key that is there
 //! throughout is left out or given twice.
+//!
+//! A long run of expired rows yields empty pages, each of which advances the cursor.
 
 mod local;
 
@@ -78,7 +80,7 @@ type Routed = (Arc<ShardRoute>, Vec<Slot>);
 
 /// A scan in progress.
 pub struct Scanner {
-    /// What is left to scan: `after` is the last key that was given.
+    /// What is left to scan: `after` is the last key that was given or skipped.
     request: ScanRequest,
     parts: Vec<Part>,
     left: u64,
@@ -93,6 +95,8 @@ struct Part {
     share: Share,
     /// There may be more to read.
     more: bool,
+    /// The source has no further pair up to this key; empty if none is known.
+    passed: Bytes,
 }
 
 enum Source {
@@ -113,18 +117,30 @@ impl Scanner {
         self.parts.iter().all(|part| part.pairs.is_empty() && !part.more)
     }
 
+    /// The key after which another scan continues this one; empty if nothing is left.
+    pub fn cursor(&self) -> Bytes {
+        if self.is_exhausted() { Bytes::new() } else { self.request.after.clone() }
+    }
+
+    /// The key up to which all parts without a waiting pair were read. Later pairs have to wait.
+    fn horizon(&self) -> Option<Bytes> {
+        let dry = self.parts.iter().filter(|part| part.pairs.is_empty() && part.more);
+        dry.map(|part| &part.passed).min().cloned()
+    }
+
     /// The next pairs of all parts in order, as far as it is known which they are.
-    fn take_page(&mut self) -> Vec<Pair> {
+    fn take_page(&mut self, cursor_bytes: usize) -> Vec<Pair> {
         let mut page = Vec::new();
         let mut bytes = 0;
         while page.len() < PAGE_PAIRS && self.left > 0 {
-            if self.parts.iter().any(|part| part.pairs.is_empty() && part.more) {
-                break;
-            }
+            let horizon = self.horizon();
             let heads = self.parts.iter_mut().filter(|part| !part.pairs.is_empty());
             let Some(next) = heads.min_by(|a, b| a.pairs[0].key.cmp(&b.pairs[0].key)) else {
                 break;
             };
+            if horizon.is_some_and(|horizon| next.pairs[0].key > horizon) {
+                break;
+            }
             bytes += next.pairs[0].key.len() + next.pairs[0].value.len();
             if bytes > PAGE_BYTES && !page.is_empty() {
                 break;
@@ -137,6 +153,12 @@ impl Scanner {
         }
         if let Some(last) = page.last() {
             self.request.after = last.key.clone();
+        } else if let Some(mut passed) = self.horizon().filter(|_| self.left > 0) {
+            // A key of the TTL index can be longer than a cursor may be.
+            passed.truncate(cursor_bytes);
+            if passed > self.request.after {
+                self.request.after = passed;
+            }
         }
         page
     }
@@ -144,7 +166,8 @@ impl Scanner {
 
 impl Part {
     fn new(source: Source, service: &Service) -> Self {
-        Part { source, pairs: VecDeque::new(), share: service.answers.share(0), more: true }
+        let share = service.answers.share(0);
+        Part { source, pairs: VecDeque::new(), share, more: true, passed: Bytes::new() }
     }
 
     /// Reads the next pairs, if none wait.
@@ -160,11 +183,15 @@ impl Part {
                 let read = move || local.next_page().map(|page| (local, page));
                 let (local, page) = service.run_long(read).await??;
                 self.more = !local.is_exhausted();
+                self.passed = local.passed();
                 *scan = Some(local);
                 self.pairs.extend(page);
             }
             Source::Elsewhere(pages) => match timeout(patience, pages.message()).await {
-                Ok(Ok(Some(page))) => self.pairs.extend(page.pairs.into_iter().map(pair)),
+                Ok(Ok(Some(page))) => {
+                    self.passed = page.cursor;
+                    self.pairs.extend(page.pairs.into_iter().map(pair));
+                }
                 Ok(Ok(None)) => self.more = false,
                 // Wherever it was, it is looked for again.
                 Ok(Err(_)) => return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, "")),
@@ -192,7 +219,8 @@ impl Service {
         Ok(Scanner { request, parts, left })
     }
 
-    /// Runs the next page of a scan where it does not hold others up.
+    /// Runs the next page of a scan where it does not hold others up. An empty page either ends the
+    /// scan or advances [`Scanner::cursor`].
     pub async fn scan_page(
         &self,
         mut scanner: Scanner,
@@ -210,8 +238,9 @@ impl Service {
                 scanner.parts = self.open_parts(&scanner.request).await?;
                 continue;
             }
-            let page = scanner.take_page();
-            if !page.is_empty() || scanner.is_done() {
+            let before = scanner.request.after.clone();
+            let page = scanner.take_page(self.limits.key_bytes);
+            if !page.is_empty() || scanner.is_done() || scanner.request.after != before {
                 return Ok((scanner, page));
             }
             if Instant::now() >= deadline {
@@ -354,7 +383,7 @@ impl Service {
         for part in &mut scanner.parts {
             part.fill(self).await?;
         }
-        let page = scanner.take_page();
+        let page = scanner.take_page(self.limits.key_bytes);
         Ok((scanner, page))
     }
 }

@@ -1,17 +1,21 @@
 //! Scans while the shards under them change: keys that are there throughout are neither
 //! skipped nor repeated, and all come in order.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
 };
 
-use raft_kv_client::RaftKVClient;
-use raft_kv_tests::{Cluster, eventually, http};
+use raft_kv_client::{Operation, PutOptions, RaftKVClient};
+use raft_kv_proto::v1::ScanRequest;
+use raft_kv_tests::{Cluster, eventually, grpc, http};
 use serde_json::Value;
 use tokio::task::{JoinSet, spawn_blocking};
 
-use crate::support::{Data, OVER_WITHIN, done, four_nodes, id};
+use crate::support::{Data, OVER_WITHIN, client_of, done, four_nodes, id};
 
 const PREFIX: &str = "scan/";
 const STABLE: &str = "scan/stable/";
@@ -186,4 +190,42 @@ async fn scans_skip_and_repeat_nothing_while_shards_change_under_them() {
     data.check(&cluster).await;
     cluster.assert_every_slot_is_owned_once().await;
     cluster.assert_replicas_identical().await;
+}
+
+/// Rows of the TTL index are skipped like expired ones. Their keys begin with eight bytes 0xFF.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scan_that_is_resumed_after_each_page_advances_through_skipped_rows() {
+    let cluster = four_nodes(2);
+    let client = client_of(&cluster, 0).await;
+    let put = |n: usize| {
+        let options = PutOptions::new().ttl(Duration::from_secs(3600));
+        Operation::put_with(format!("{{s}}{n}"), "v", options)
+    };
+    assert!(client.batch((0..5000).map(put)).await.unwrap().iter().all(Result::is_ok));
+    let before = (0..8_u8).map(|n| vec![0xff, n]);
+    let keys: Vec<Vec<u8>> = before.chain((9..17).map(|length| vec![0xff; length])).collect();
+    for key in &keys {
+        client.put(key.clone(), "v").await.unwrap();
+    }
+    // The first node has replicas of both shards, the fourth has none.
+    for place in [0, 3] {
+        let mut kv = grpc::kv(cluster.node(place).channel().await);
+        let mut request = ScanRequest { prefix: vec![0xff_u8].into(), ..ScanRequest::default() };
+        let (mut found, mut empty_pages) = (Vec::<Vec<u8>>::new(), 0);
+        loop {
+            let mut pages = kv.scan(request.clone()).await.unwrap().into_inner();
+            let page = pages.message().await.unwrap().unwrap();
+            found.extend(page.pairs.iter().map(|pair| pair.key.to_vec()));
+            if page.cursor.is_empty() {
+                break;
+            }
+            assert!(page.cursor > request.cursor, "{page:?}");
+            empty_pages += usize::from(page.pairs.is_empty());
+            request.cursor = page.cursor;
+        }
+        assert_eq!(found, keys, "at {}", id(place));
+        assert!(empty_pages > 0, "at {}", id(place));
+        let scan = client_of(&cluster, place).await.scan(vec![0xff_u8]);
+        assert_eq!(scan.collect().await.unwrap().len(), keys.len());
+    }
 }

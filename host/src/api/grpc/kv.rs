@@ -151,7 +151,7 @@ async fn run_scan(
             Ok((rest, page)) => {
                 scanner = rest;
                 let share = service.answers().share(page.iter().map(Pair::held_bytes).sum());
-                (scan_response(page, scanner.is_exhausted()), share)
+                (scan_response(page, &scanner), share)
             }
             Err(error) => {
                 // The client may be gone.
@@ -165,9 +165,8 @@ async fn run_scan(
     }
 }
 
-fn scan_response(page: Vec<Pair>, exhausted: bool) -> v1::ScanResponse {
-    let last = page.last().filter(|_| !exhausted);
-    let cursor = last.map(|pair| pair.key.clone()).unwrap_or_default();
+fn scan_response(page: Vec<Pair>, scanner: &Scanner) -> v1::ScanResponse {
+    let cursor = scanner.cursor();
     let pair = |Pair { key, value, version }| v1::KeyValue { key, value, version };
     v1::ScanResponse { pairs: page.into_iter().map(pair).collect(), cursor }
 }

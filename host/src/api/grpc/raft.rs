@@ -137,7 +137,7 @@ impl Raft for RaftApi {
                 return None;
             }
             match service.page_here(scanner).await {
-                Ok((scanner, page)) => Some((Ok(page_of(page)), next(service, scanner))),
+                Ok((scanner, page)) => Some((Ok(page_of(page, &scanner)), next(service, scanner))),
                 Err(error) => Some((Err(status_of(error)), None)),
             }
         });
@@ -171,7 +171,7 @@ fn next(service: Arc<Service>, scanner: Scanner) -> Option<(Arc<Service>, Scanne
     Some((service, scanner))
 }
 
-fn page_of(pairs: Vec<Pair>) -> v1::ScanShardPage {
+fn page_of(pairs: Vec<Pair>, scanner: &Scanner) -> v1::ScanShardPage {
     let pair = |Pair { key, value, version }| v1::ScannedPair { key, value, version };
-    v1::ScanShardPage { pairs: pairs.into_iter().map(pair).collect() }
+    v1::ScanShardPage { pairs: pairs.into_iter().map(pair).collect(), cursor: scanner.cursor() }
 }

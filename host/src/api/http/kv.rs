@@ -1,6 +1,6 @@
 //! `/kv`: raw bytes in and out, keys percent-encoded in the path.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use axum::{
     Json,
@@ -218,23 +218,25 @@ pub(super) async fn scan(
         limit: Some(limit),
         consistency: consistency(stale),
     };
+    let deadline = Instant::now() + service.limits().timeout;
     let mut scanner = service.scan(request).await?;
     let mut pairs = Vec::new();
-    let mut last_key = Bytes::new();
     let mut bytes = 0;
     let mut share = service.answers().share(0);
     while !scanner.is_done() && bytes < SCAN_ANSWER_BYTES {
         let (rest, page) = service.scan_page(scanner).await?;
         scanner = rest;
-        let Some(last) = page.last() else { break };
-        last_key = last.key.clone();
         bytes += page.iter().map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();
         pairs.extend(page.iter().map(pair_json));
         share.set(bytes);
+        if Instant::now() >= deadline {
+            break;
+        }
     }
     let mut body = json!({"pairs": pairs});
-    if !last_key.is_empty() && !scanner.is_exhausted() {
-        body["cursor"] = percent_encode(&last_key, NON_ALPHANUMERIC).to_string().into();
+    let cursor = scanner.cursor();
+    if !cursor.is_empty() {
+        body["cursor"] = percent_encode(&cursor, NON_ALPHANUMERIC).to_string().into();
     }
     let text = Bytes::from(body.to_string());
     let content_type = [(header::CONTENT_TYPE, "application/json")];

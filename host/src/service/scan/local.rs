@@ -25,8 +25,8 @@ use crate::{
 const CHUNK_PAIRS: (usize, usize) = (8, 512);
 /// Bytes that the chunks of all slots may have together, roughly.
 const CHUNKS_BYTES: usize = 16 << 20;
-/// Times that slots are read on which gave no pairs, before whoever waits is heard of.
-const FRUITLESS_ROUNDS: usize = 64;
+/// Chunks after which a page begins no further round over the slots that have given no pair.
+const FRUITLESS_CHUNKS: usize = 64;
 /// Slots whose chunks are read together.
 const SLOTS_AT_ONCE: usize = 8;
 /// Longest value that waits in a chunk; longer ones are read when it is their
@@ -119,27 +119,40 @@ impl LocalScan {
         self.slots.iter().all(|slot| slot.chunk.is_empty() && !slot.more)
     }
 
+    /// The key up to which all slots without a waiting pair were read. Later pairs have to wait.
+    fn horizon(&self) -> Option<Bytes> {
+        self.slots.iter().filter(|slot| slot.is_dry()).map(|slot| &slot.after).min().cloned()
+    }
+
+    /// A key up to which no further pair comes; empty if none is known.
+    pub(super) fn passed(&self) -> Bytes {
+        let next = self.heads.peek().map(|Reverse((key, _))| key);
+        self.horizon().filter(|horizon| next.is_none_or(|key| key > horizon)).unwrap_or_default()
+    }
+
     /// The next pairs, in key order. Empty when there are none left, or when none came up for long:
     /// keys without values can be many.
     pub(super) fn next_page(&mut self) -> Result<Vec<Pair>, ServiceError> {
         let mut page = Vec::new();
         let mut bytes = 0;
-        for round in 0.. {
+        let mut chunks = 0;
+        while chunks < FRUITLESS_CHUNKS {
             let slots = 0..self.slots.len();
             let dry: Vec<usize> = slots.filter(|place| self.slots[*place].is_dry()).collect();
             if dry.is_empty() {
                 break;
             }
-            if round == FRUITLESS_ROUNDS {
-                self.share.set(self.waiting_bytes);
-                return Ok(page);
-            }
+            chunks += dry.len();
             for places in dry.chunks(SLOTS_AT_ONCE) {
                 self.refill(places)?;
             }
         }
+        let horizon = self.horizon();
         while page.len() < PAGE_PAIRS && self.left > 0 {
-            let Some(Reverse((_, place))) = self.heads.peek() else { break };
+            let Some(Reverse((key, place))) = self.heads.peek() else { break };
+            if horizon.as_ref().is_some_and(|horizon| key > horizon) {
+                break;
+            }
             let place = *place;
             let Some(row) = self.slots[place].chunk.front() else {
                 return Err(ServiceError::Internal("a scan lost its place".to_owned()));
