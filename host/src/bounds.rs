@@ -31,6 +31,8 @@ pub enum Bound {
     NodeRequestBytes,
     /// Modules that wait to be compiled.
     Uploads,
+    /// The time that one query spends in scans.
+    ScanTime,
     /// Reads on threads of their own.
     LongReads,
     /// Commands that are not answered yet.
@@ -41,7 +43,7 @@ pub enum Bound {
 
 impl Bound {
     /// All of them.
-    pub const ALL: [Bound; 13] = [
+    pub const ALL: [Bound; 14] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
@@ -52,6 +54,7 @@ impl Bound {
         Bound::MaxIncomingBytes,
         Bound::NodeRequestBytes,
         Bound::Uploads,
+        Bound::ScanTime,
         Bound::LongReads,
         Bound::ProposalBytes,
         Bound::RequestTimeout,
@@ -70,6 +73,7 @@ impl Bound {
             Bound::MaxIncomingBytes => "max-incoming-bytes",
             Bound::NodeRequestBytes => "node-request-bytes",
             Bound::Uploads => "uploads",
+            Bound::ScanTime => "scan-time-ms",
             Bound::LongReads => "long-reads",
             Bound::ProposalBytes => "proposal-bytes",
             Bound::RequestTimeout => "request-timeout-ms",

@@ -1,12 +1,19 @@
 //! Answering reads from one state of a shard.
 
-use std::{ops::ControlFlow, sync::Arc, time::Instant};
+use std::{
+    ops::ControlFlow,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use raft_lite::{GroupId, Index};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Machine, Shard, ShardPlugin};
+use super::{
+    MAX_SCAN_TIME, Machine, Shard, ShardPlugin,
+    query_storage::{QueryStorage, ScanTimeOver},
+};
 use crate::{
     storage::{ApplyState, Overlay, OwnedSnapshot, ReadView, ScanBounds, Slot, StorageError},
     wasm::{Call, HostError, PluginResult, QueryResult, Seed},
@@ -15,6 +22,8 @@ use crate::{
 /// Fuel that a query may use on the thread that received it: about a
 /// millisecond. Longer ones move to a thread where nobody waits behind them.
 const INLINE_FUEL: u64 = 1_000_000;
+/// Time in scans after which a query opens no further one on that thread.
+const INLINE_SCAN_TIME: Duration = Duration::from_millis(1);
 
 /// A read request for the plugin.
 #[derive(Clone, Debug)]
@@ -57,6 +66,9 @@ pub enum QueryError {
     /// The shard's plugin is being changed: it takes a moment.
     #[error("the shard's plugin is being changed")]
     Switching,
+    /// A query has spent more than [`MAX_SCAN_TIME`] in scans.
+    #[error("the scans of a query take too long")]
+    ScanTime,
     /// The node failed.
     #[error(transparent)]
     Host(#[from] HostError),
@@ -168,13 +180,17 @@ impl ShardReader {
             }
             view => (&self.machine.long_readers, None, view.clone()),
         };
-        let overlay = Box::new(Overlay::new(view));
+        let scan_time = if inline { INLINE_SCAN_TIME } else { MAX_SCAN_TIME };
+        let storage = Box::new(QueryStorage::new(Overlay::new(view), scan_time));
         let no_plugin = QueryError::NoShard(self.shard.record.group);
         let ShardPlugin { module, limits, meter, .. } =
             self.shard.plugin.as_ref().ok_or(no_plugin)?;
         let started = Instant::now();
-        let outcome = readers.run(|executor| executor.query(module, limits, fuel, calls, overlay));
-        if inline && outcome.as_ref().is_err_and(is_incomplete) {
+        let outcome = readers.run(|executor| executor.query(module, limits, fuel, calls, storage));
+        if outcome.as_ref().is_err_and(is_incomplete) {
+            if !inline {
+                return Err(QueryError::ScanTime);
+            }
             let replies = vec![QueryReply::TooLong; queries.len()];
             return Ok(QueryReplies { replies, depends_on_time: false });
         }
@@ -196,8 +212,8 @@ impl ShardReader {
     }
 }
 
-/// Whether a scan was given up because it had to pass too many removed rows.
+/// Whether a scan was given up because it had to pass too many removed rows, or had no time left.
 fn is_incomplete(error: &HostError) -> bool {
     let HostError::Storage(error) = error else { return false };
-    error.own().is_some_and(StorageError::is_incomplete)
+    error.own().is_some_and(StorageError::is_incomplete) || error.own::<ScanTimeOver>().is_some()
 }

@@ -4,6 +4,7 @@ mod bounds;
 mod conformance;
 mod refound;
 mod structural;
+mod tombstones;
 
 use std::{path::Path, sync::Arc};
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 use super::ServerLimits;
 use crate::{
     bounds::{self, Bound},
-    machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES},
+    machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES, MAX_SCAN_TIME},
     metrics::Metrics,
     service::{MAX_LONG_READS, MAX_PAGE_PAIRS, RequestLimits},
     wasm::{
@@ -45,6 +45,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("answer-bytes", bytes(limits.answer_bytes as u64)),
         ("node-request-bytes", bytes(limits.node_request_bytes as u64)),
         ("scan-pairs", count(MAX_PAGE_PAIRS)),
+        ("scan-time-ms", count(MAX_SCAN_TIME.as_millis() as u64)),
         ("long-reads", count(MAX_LONG_READS as u64)),
         ("proposal-bytes", bytes(raft.proposal_budget_bytes as u64)),
         ("entry-output", bytes(MAX_OUTPUT_BYTES as u64)),

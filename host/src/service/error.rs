@@ -207,6 +207,7 @@ impl ServiceError {
             Bound::MaxIncomingBytes => "too much is on its way in",
             Bound::NodeRequestBytes => "the requests under way are too long",
             Bound::Uploads => "too many modules wait to be compiled",
+            Bound::ScanTime => "the scans of a query take too long",
             Bound::LongReads => "there are too many long reads at once",
             Bound::ProposalBytes => "too many commands wait to be applied",
             Bound::RequestTimeout => "the time for the request is over",
@@ -286,6 +287,7 @@ impl ServiceError {
             QueryError::Frozen | QueryError::Switching => {
                 ServiceError::of_rejection(Rejection::Frozen, shard)
             }
+            QueryError::ScanTime => ServiceError::of_bound(Bound::ScanTime),
             QueryError::Host(error) => ServiceError::Internal(error.to_string()),
             QueryError::Storage(error) => ServiceError::Internal(error.to_string()),
         }

@@ -1,0 +1,58 @@
+//! Queries that scan over deleted rows.
+
+use std::{ops::ControlFlow, thread, time::Duration};
+
+use super::*;
+use crate::{
+    machine::query_storage::{QueryStorage, ScanTimeOver},
+    storage::{Overlay, ReadView},
+    wasm::{PluginStorage, ScanId, ScanRange},
+};
+
+#[test]
+fn a_query_over_many_tombstones_is_given_up_inline_and_answered_as_a_long_read() {
+    let fixture = fixture();
+    let keys: Vec<String> = (0..12_000).map(|n| format!("k{n:05}")).collect();
+    fixture.apply(vec![entry(6, 1, keys.iter().map(|key| put(1, key, "v")).collect())]);
+    // This snapshot keeps compaction from dropping the tombstones.
+    let _before = fixture.machine.reader(GROUP, Freshness::Latest).unwrap();
+    let deletes = keys.iter().map(|key| {
+        let delete = KvCommand::Delete { key: key.as_bytes(), expected: None };
+        Command { slot: 1, payload: delete.encode().into(), ..Command::default() }
+    });
+    fixture.apply(vec![entry(7, 1, deletes.collect()), entry(8, 1, vec![put(1, "kz", "v")])]);
+
+    let scan = protocol::Scan { prefix: b"k", after: None, max_rows: 10, max_bytes: 1 << 10 };
+    let queries = [Query { slot: Slot(1), request: KvQuery::Scan(scan).encode().into() }];
+    let reader = fixture.machine.reader(GROUP, Freshness::Latest).unwrap();
+    assert_eq!(reader.query(&queries, true).unwrap().replies, [QueryReply::TooLong]);
+    let reply = reader.query(&queries, false).unwrap().replies.remove(0);
+    let QueryReply::Done(Ok(response)) = reply else { panic!("{reply:?}") };
+    let page = protocol::ScanPage::decode(&response).unwrap();
+    assert_eq!((page.rows().count(), page.last_key()), (1, b"kz".as_slice()));
+    assert_eq!(fixture.get(1, "kz").unwrap(), "v", "the inline executor still works");
+}
+
+#[test]
+fn a_query_that_has_spent_its_scan_time_opens_no_further_scan() {
+    const ALLOWED: Duration = Duration::from_millis(1);
+    let fixture = fixture();
+    fixture.apply(vec![entry(6, 1, vec![put(1, "a", "v")])]);
+    let view = ReadView::Latest(Arc::clone(fixture.machine.storage()));
+    let mut storage = QueryStorage::new(Overlay::new(view), ALLOWED);
+    let all = ScanRange { start: b"", end: None, reverse: false };
+    let mut slow = |_: &[u8], _: &[u8]| -> ControlFlow<()> {
+        thread::sleep(ALLOWED * 20);
+        ControlFlow::Continue(())
+    };
+    // Each query has its own time.
+    for _ in 0..2 {
+        storage.begin(1);
+        storage.scan_open(ScanId(0), all).unwrap();
+        storage.scan_next(ScanId(0), &mut slow).unwrap();
+        storage.scan_close(ScanId(0));
+        let refused = storage.scan_open(ScanId(0), all).unwrap_err();
+        assert!(refused.own::<ScanTimeOver>().is_some(), "{refused}");
+        storage.discard();
+    }
+}
