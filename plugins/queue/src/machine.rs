@@ -103,9 +103,11 @@ fn extend(
 }
 
 fn status(context: &QueryContext<'_>) -> Result<Status, Failure> {
-    let next = BY_TIME.first(context)?;
+    let messages = COUNT.get(context)?;
+    // The agenda of a drained queue holds only tombstones, and a scan would skip them all.
+    let next = if messages == 0 { None } else { BY_TIME.first(context)? };
     Ok(Status {
-        messages: COUNT.get(context)?,
+        messages,
         next_ms: next.map(|(visible_ms, _)| visible_ms),
         now_ms: context.time_ms(),
     })

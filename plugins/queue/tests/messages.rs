@@ -93,6 +93,20 @@ fn an_acknowledged_message_never_comes_again_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn the_status_of_a_drained_queue_does_not_scan() {
+    let mut host = Host::new();
+    send(&mut host, "a");
+    receive(&mut host, 100, 1);
+    let before = host.stored().clone();
+    ack(&mut host, 1, 1).expect("it was received");
+    // The deleted rows stand in for their tombstones: a scan would find them.
+    for (key, value) in before {
+        host.stored().entry(key).or_insert(value);
+    }
+    assert_eq!(status(&mut host), Status { messages: 0, next_ms: None, now_ms: 0 });
+}
+
+#[test]
 fn only_the_latest_delivery_counts() {
     let mut host = Host::new();
     send(&mut host, "a");
