@@ -26,6 +26,7 @@
 mod activation;
 mod admission;
 mod apply;
+mod applying;
 mod checkpoints;
 mod cluster;
 mod compiler;
@@ -47,6 +48,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
         mpsc::Sender,
     },
+    time::Duration,
 };
 
 use parking_lot::{Mutex, RwLock};
@@ -64,6 +66,7 @@ use crate::{
 };
 
 pub use activation::{CarriedOver, NotCarriedOver};
+use applying::Applying;
 use checkpoints::Checkpoints;
 pub use compiler::{COMPILE, CompileError, CompileLimits, Compiler, compile_in_this_process};
 use executors::ExecutorPool;
@@ -200,6 +203,7 @@ pub struct Machine {
     fresh_from: GroupId,
     /// For the threads that apply entries.
     appliers: ExecutorPool,
+    applying: Applying,
     /// For queries on the threads that receive them.
     inline_readers: ExecutorPool,
     /// For queries that take long, on threads of their own.
@@ -244,6 +248,7 @@ impl Machine {
             changes: watch::Sender::default(),
             fresh_from,
             appliers: pool(threads.appliers + 1),
+            applying: Applying::default(),
             inline_readers: pool(threads.servers),
             long_readers: pool(threads.servers),
             plugins,
@@ -433,6 +438,11 @@ impl Machine {
     /// A group's shard.
     pub fn shard(&self, group: GroupId) -> Option<Arc<Shard>> {
         self.shards.read().get(&group).cloned()
+    }
+
+    /// For how long the oldest unfinished batch has been applied; zero if there is none.
+    pub fn applying_for(&self) -> Duration {
+        self.applying.longest()
     }
 
     /// The database below.

@@ -187,6 +187,13 @@ impl Service {
         if self.stands_still() {
             return Err("its Raft threads stand still: its disk may not answer".to_owned());
         }
+        let applying = self.machine.applying_for();
+        if applying > self.limits.timeout {
+            return Err(format!(
+                "an applier is stuck: one batch of log entries has taken {applying:.1?}, longer \
+                 than request-timeout-ms; check the disk and the plugins' fuel"
+            ));
+        }
         if self.table().group(META_GROUP).is_none() {
             return Err("the cluster's shards are not known here yet".to_owned());
         }

@@ -98,6 +98,19 @@ fn a_node_with_a_stuck_thread_ends_in_time_and_says_so() {
 }
 
 #[test]
+fn a_node_whose_applier_is_stuck_is_not_ready_and_says_why() {
+    let options = NodeOptions::new().config("[limits]\nrequest-timeout-ms = 1000\n");
+    let mut node = options.env("RAFTKV_FAILPOINTS", "apply=sleep(3600000)").create();
+    node.launch();
+    wait_for_words(&node, "serves gRPC and HTTP");
+    let status = wait_for("the reason", BEGUN_WITHIN, || {
+        let answer = node.http().get("/readyz").ok()?;
+        answer.text().contains("an applier is stuck").then_some(answer.status)
+    });
+    assert_eq!(status, 503);
+}
+
+#[test]
 fn a_second_ctrl_c_ends_a_node_at_once() {
     use std::os::unix::process::ExitStatusExt;
 

@@ -1,6 +1,6 @@
 //! Queries that scan over deleted rows.
 
-use std::{ops::ControlFlow, thread, time::Duration};
+use std::{ops::ControlFlow, thread};
 
 use super::*;
 use crate::{
