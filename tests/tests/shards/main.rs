@@ -11,4 +11,5 @@ mod nodes;
 mod points;
 mod refusals;
 mod scan;
+mod stuck;
 mod support;
