@@ -6,6 +6,7 @@
 mod callers;
 mod elsewhere;
 mod endings;
+mod full_disk;
 mod handles;
 mod program;
 mod stderr;
