@@ -26,6 +26,7 @@
 mod activation;
 mod admission;
 mod apply;
+mod applying;
 mod checkpoints;
 mod cluster;
 mod compiler;
@@ -34,6 +35,7 @@ mod meter;
 mod plugin_storage;
 mod plugins;
 mod query;
+mod query_storage;
 mod sessions;
 mod snapshots;
 mod tally;
@@ -46,6 +48,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
         mpsc::Sender,
     },
+    time::Duration,
 };
 
 use parking_lot::{Mutex, RwLock};
@@ -63,12 +66,14 @@ use crate::{
 };
 
 pub use activation::{CarriedOver, NotCarriedOver};
+use applying::Applying;
 use checkpoints::Checkpoints;
 pub use compiler::{COMPILE, CompileError, CompileLimits, Compiler, compile_in_this_process};
 use executors::ExecutorPool;
 pub use meter::{PluginCounts, PluginMeter};
 pub use plugins::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id};
 pub use query::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader};
+pub use query_storage::MAX_SCAN_TIME;
 pub use raft_kv_topology::{Refusal, ShardChange};
 use sessions::Sessions;
 pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES};
@@ -203,6 +208,7 @@ pub struct Machine {
     fresh_from: GroupId,
     /// For the threads that apply entries.
     appliers: ExecutorPool,
+    applying: Applying,
     /// For queries on the threads that receive them.
     inline_readers: ExecutorPool,
     /// For queries that take long, on threads of their own.
@@ -247,6 +253,7 @@ impl Machine {
             changes: watch::Sender::default(),
             fresh_from,
             appliers: pool(threads.appliers + 1),
+            applying: Applying::default(),
             inline_readers: pool(threads.servers),
             long_readers: pool(threads.servers),
             plugins,
@@ -436,6 +443,11 @@ impl Machine {
     /// A group's shard.
     pub fn shard(&self, group: GroupId) -> Option<Arc<Shard>> {
         self.shards.read().get(&group).cloned()
+    }
+
+    /// For how long the oldest unfinished batch has been applied; zero if there is none.
+    pub fn applying_for(&self) -> Duration {
+        self.applying.longest()
     }
 
     /// The database below.

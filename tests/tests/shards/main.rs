@@ -12,4 +12,5 @@ mod nodes;
 mod points;
 mod refusals;
 mod scan;
+mod stuck;
 mod support;
