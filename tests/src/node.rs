@@ -23,8 +23,8 @@ use crate::{binaries::binary, grpc, http, port::ReservedPort, wait::wait_for};
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Within this a process is gone after a signal that it cannot ignore.
 const GONE_WITHIN: Duration = Duration::from_secs(20);
-/// Within this a node that was asked to stops.
-const STOPPED_WITHIN: Duration = Duration::from_secs(5);
+/// Within this a node that was asked to stops. It gives itself 8 s.
+const STOPPED_WITHIN: Duration = Duration::from_secs(15);
 /// Lines of a node's stderr that a failing test shows.
 const SHOWN_LINES: usize = 60;
 
