@@ -16,6 +16,7 @@ mod fuel_window;
 mod idle_time;
 mod join;
 mod kv;
+mod large_reads;
 mod moves;
 mod older_plugin;
 mod orders;
@@ -58,6 +59,7 @@ use control::Observed;
 pub use error::{FailureKind, ServiceError};
 pub use follow::COPY_FILE;
 pub use kv::{Expected, Number, PutTerms, Versioned};
+use large_reads::LargeReads;
 use plugins::Uploads;
 pub use plugins::{Activation, ActiveShard, PluginView, ShardTrial, describe_plugin};
 pub use routing::{LeaderRoute, RoutingTable};
@@ -199,6 +201,7 @@ pub struct Service {
     request_room: Semaphore,
     /// Bounds the reads that have threads of their own.
     long_reads: Arc<Semaphore>,
+    large_reads: LargeReads,
     stopping: watch::Sender<bool>,
     /// Whether the node was removed from the cluster.
     removed: watch::Sender<bool>,
@@ -255,6 +258,7 @@ impl Service {
             data_folder: parts.data_folder,
             started: Instant::now(),
             long_reads: Arc::new(Semaphore::new(MAX_LONG_READS)),
+            large_reads: LargeReads::new(),
             stopping: watch::Sender::new(false),
             removed: watch::Sender::new(false),
         };

@@ -18,6 +18,7 @@ use tokio::{
 use super::{
     CallOptions, Consistency, Service, ServiceError,
     answers::LARGE_READ_BYTES,
+    large_reads::is_large,
     propose::Pauses,
     routing::ShardRoute,
     state_machine::{Item, Reply},
@@ -135,14 +136,21 @@ impl Service {
         queries: &[Query],
     ) -> Result<QueryReplies, ServiceError> {
         let of_query = |error| ServiceError::of_query(error, &route.name);
-        if queries.len() <= INLINE_QUERIES {
+        let was_large = |query| self.large_reads.contains(query);
+        if queries.len() <= INLINE_QUERIES && !queries.iter().any(was_large) {
             let answers = reader.query(queries, true).map_err(of_query)?;
             if !answers.replies.contains(&QueryReply::TooLong) {
+                if answers.replies.iter().any(is_large) {
+                    self.large_reads.note(queries, &answers.replies);
+                }
                 return Ok(answers);
             }
         }
-        let queries = queries.to_vec();
-        self.run_long(move || reader.query(&queries, false)).await?.map_err(of_query)
+        let owned = queries.to_vec();
+        let answers =
+            self.run_long(move || reader.query(&owned, false)).await?.map_err(of_query)?;
+        self.large_reads.note(queries, &answers.replies);
+        Ok(answers)
     }
 
     /// Runs a read that may take long where nobody waits behind it, if not too

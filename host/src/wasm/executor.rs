@@ -107,7 +107,8 @@ impl Executor {
         })
     }
 
-    /// Answers queries. With `inline_fuel`, one that needs more fuel than that is given up.
+    /// Answers queries. With `inline_fuel`, the first that needs more fuel than that is given up,
+    /// and those after it get no result.
     ///
     /// # Errors
     /// If this node failed.
@@ -123,7 +124,7 @@ impl Executor {
         let mut budget = Budget::inline(limits, inline_fuel);
         self.run(module, &mut budget, &mut job)?;
         let mut results: Vec<_> = job.results.into_iter().map(QueryResult::Done).collect();
-        for position in budget.exceeded {
+        if let Some(position) = budget.exceeded {
             results[position] = QueryResult::OverBudget;
         }
         Ok(QueryOutcome { results, asked_context: job.asked_context, storage: job.storage })
@@ -280,7 +281,7 @@ fn run_alone(module: &PluginModule, budget: &mut Budget, job: &mut Job) -> Resul
 struct Budget {
     limits: Limits,
     inline_fuel: Option<u64>,
-    exceeded: Vec<usize>,
+    exceeded: Option<usize>,
 }
 
 impl Budget {
@@ -291,7 +292,7 @@ impl Budget {
     /// A budget that is no smaller than the limit is none.
     fn inline(limits: &Limits, fuel: Option<u64>) -> Budget {
         let inline_fuel = fuel.filter(|fuel| *fuel < limits.fuel_per_command);
-        Budget { limits: *limits, inline_fuel, exceeded: Vec::new() }
+        Budget { limits: *limits, inline_fuel, exceeded: None }
     }
 
     /// What a command gets on a kept instance.
@@ -309,14 +310,15 @@ impl Budget {
         Limits { fuel_per_command: limits.fuel_per_command.min(inline), ..limits }
     }
 
-    /// Whether the next call failed for want of more than the inline budget; it is then done with,
-    /// its place in the results taken by its failure.
+    /// Whether the next call failed for want of more than the inline budget; its failure then
+    /// ends the job.
     fn give_up(&mut self, limits: Limits, failure: &PluginFailure, job: &mut Job) -> bool {
         let over = failure.kind == FailureKind::OutOfFuel
             && self.inline_fuel == Some(limits.fuel_per_command);
         if over {
-            self.exceeded.push(job.results.len());
+            self.exceeded = Some(job.results.len());
             job.push(Err(failure.clone()), 0);
+            job.end_here();
         }
         over
     }

@@ -124,6 +124,12 @@ impl Job {
         self.until = self.results.len() + 1;
     }
 
+    /// Leaves out the calls that have no result yet.
+    pub(super) fn end_here(&mut self) {
+        self.end = self.results.len();
+        self.until = self.until.min(self.end);
+    }
+
     /// Offers all calls that are left.
     pub(super) fn offer_all(&mut self) {
         self.until = self.end;
@@ -151,8 +157,7 @@ impl Job {
         let rejects = is_same_entry && self.entry != Entry::Query;
         let cost = if rejects { self.entry_cost } else { self.fuel };
         if bytes >= MAX_OUTPUT_BYTES || cost >= MAX_ENTRY_COST {
-            self.end = done;
-            self.until = self.until.min(done);
+            self.end_here();
         }
         if !is_same_entry {
             self.entry_bytes = 0;

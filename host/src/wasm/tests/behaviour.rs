@@ -315,7 +315,7 @@ fn query_over_the_inline_budget_is_told_apart() {
     let done = |byte| QueryResult::Done(ok(&[byte]));
     for inline in [20_000, 600_000] {
         let results = query(&module, Some(inline), &payloads, TestStorage::default());
-        assert_eq!(results, [done(1), QueryResult::OverBudget, done(2)], "budget {inline}");
+        assert_eq!(results, [done(1), QueryResult::OverBudget], "budget {inline}");
     }
     // Without a budget, or with one beyond the limit, it runs to its end.
     for inline in [None, Some(u64::MAX)] {
