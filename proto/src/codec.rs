@@ -1,21 +1,25 @@
-//! Prost's codec, with a bound on the lists of a request.
+//! Prost's codec, with a bound on the lists of a request, and large messages encoded aside.
 //!
 //! An empty item of a list takes two bytes in a message and more than a hundred in memory. So the items
 //! of a long request are counted before it is decoded. A request that gets a repeated field needs an
 //! entry in `lists_of`.
 
-use std::any::TypeId;
+use std::{any::TypeId, marker::PhantomData};
 
 use bytes::Buf;
 use prost::{
     Message,
     encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field},
 };
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    task::block_in_place,
+};
 use tonic::{
     Code, Status,
-    codec::{Codec, DecodeBuf, Decoder},
+    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
 };
-use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
+use tonic_prost::{ProstCodec, ProstDecoder};
 
 use crate::{
     status_with_detail,
@@ -25,6 +29,8 @@ use Field::{List, Nested, Packed};
 
 /// Most items that the lists of one request may have together.
 pub const MAX_MESSAGE_ITEMS: usize = 500_000;
+/// A message of this length takes milliseconds to encode.
+const LARGE_MESSAGE_BYTES: usize = 4 << 20;
 
 /// A field that is counted, by its number.
 #[derive(Clone, Copy)]
@@ -129,15 +135,38 @@ where
 {
     type Encode = T;
     type Decode = U;
-    type Encoder = ProstEncoder<T>;
+    type Encoder = FairEncoder<T>;
     type Decoder = BoundedDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        self.0.encoder()
+        FairEncoder(PhantomData)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
         BoundedDecoder(self.0.decoder())
+    }
+}
+
+/// Encodes messages. The thread's other tasks move to another thread during a large one.
+pub struct FairEncoder<T>(PhantomData<T>);
+
+impl<T: Message> Encoder for FairEncoder<T> {
+    type Item = T;
+    type Error = Status;
+
+    fn encode(&mut self, message: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        let length = message.encoded_len();
+        let mut encode = || {
+            buffer.reserve(length);
+            message.encode_raw(buffer);
+        };
+        let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
+        if length >= LARGE_MESSAGE_BYTES && Handle::try_current().is_ok_and(has_threads) {
+            block_in_place(encode);
+        } else {
+            encode();
+        }
+        Ok(())
     }
 }
 

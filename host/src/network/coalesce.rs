@@ -3,6 +3,8 @@
 //! HTTP/2 flushes after each answer, and a system call for each costs more than
 //! most answers do. Here a flush lets all other tasks that are ready run first, and
 //! then sends what they wrote, too. Nothing waits when there is nothing else to do.
+//!
+//! A connection that moves many bytes lets other tasks run in between, too.
 
 use std::{
     io,
@@ -11,10 +13,25 @@ use std::{
 };
 
 use bytes::{Buf, BytesMut};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    task::coop,
+};
 
 /// Bytes that are gathered at the most.
 const GATHERED_BYTES: usize = 64 << 10;
+/// Bytes that a connection moves before its task yields.
+const TURN_BYTES: usize = 256 << 10;
+/// Operations that tokio allows a task in one turn, whatever their size.
+const TURN_OPERATIONS: usize = 128;
+
+/// Counts bytes that were moved against the task's turn.
+fn charge(cx: &mut Context<'_>, bytes: usize) {
+    for _ in 0..bytes / (TURN_BYTES / TURN_OPERATIONS) {
+        let Poll::Ready(operation) = coop::poll_proceed(cx) else { return };
+        operation.made_progress();
+    }
+}
 
 /// See the module.
 #[derive(Debug)]
@@ -41,6 +58,7 @@ impl<T: AsyncWrite + Unpin> Coalesced<T> {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.gathered.advance(sent);
+            charge(cx, sent);
         }
         Poll::Ready(Ok(()))
     }
@@ -52,7 +70,10 @@ impl<T: AsyncRead + Unpin> AsyncRead for Coalesced<T> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_read(cx, buffer)
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.inner).poll_read(cx, buffer))?;
+        charge(cx, buffer.filled().len() - before);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -65,7 +86,10 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Coalesced<T> {
         if self.gathered.len() + bytes.len() > GATHERED_BYTES {
             ready!(self.poll_send(cx))?;
             if bytes.len() > GATHERED_BYTES {
-                return Pin::new(&mut self.inner).poll_write(cx, bytes);
+                let bytes = &bytes[..bytes.len().min(TURN_BYTES)];
+                let sent = ready!(Pin::new(&mut self.inner).poll_write(cx, bytes))?;
+                charge(cx, sent);
+                return Poll::Ready(Ok(sent));
             }
         }
         self.gathered.extend_from_slice(bytes);
@@ -163,6 +187,20 @@ mod tests {
         near.write_all(b"x").await.unwrap();
         assert!(!other.is_finished());
         near.flush().await.unwrap();
+        assert!(other.is_finished());
+    }
+
+    #[tokio::test]
+    async fn a_long_transfer_lets_others_run_in_between() {
+        let (near, far) = duplex(8 * TURN_BYTES);
+        let (mut near, mut far) = (Coalesced::new(near), Coalesced::new(far));
+        let other = tokio::spawn(async {});
+        near.write_all(&vec![1; 4 * TURN_BYTES]).await.unwrap();
+        assert!(other.is_finished());
+        let other = tokio::spawn(async {});
+        for _ in 0..4 {
+            far.read_exact(&mut vec![0; TURN_BYTES]).await.unwrap();
+        }
         assert!(other.is_finished());
     }
 }
