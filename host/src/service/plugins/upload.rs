@@ -28,12 +28,18 @@ pub(in crate::service) struct Uploads {
     places: Semaphore,
     /// Held by the one that is dealt with, until the cluster knows of it.
     turn: Mutex<()>,
+    /// Held by the thread that checks a module, which can outlast the upload that it works for.
+    checker: Arc<Mutex<()>>,
 }
 
 impl Uploads {
     /// So many may be here at once.
     pub(in crate::service) fn new(most: usize) -> Self {
-        Uploads { places: Semaphore::new(most.min(Semaphore::MAX_PERMITS)), turn: Mutex::default() }
+        Uploads {
+            places: Semaphore::new(most.min(Semaphore::MAX_PERMITS)),
+            turn: Mutex::default(),
+            checker: Arc::default(),
+        }
     }
 }
 
@@ -84,10 +90,12 @@ impl Service {
     /// Checks, stores and compiles a module, as long as somebody waits for that.
     pub(super) async fn add_module(&self, module: Bytes) -> Result<PluginModule, Refused> {
         let plugins = Arc::clone(self.machine.plugins());
+        let checker = Arc::clone(&self.uploads.checker).lock_owned().await;
         // It goes with this future, whether that ends or is dropped.
         let caller = Arc::new(());
         let waits = Arc::downgrade(&caller);
         let add = move || -> Result<PluginModule, PluginFileError> {
+            let _checker = checker;
             let is_wanted = || waits.strong_count() > 0;
             let id = plugins.add_wanted(&module, Path::new("the module"), &is_wanted)?;
             plugins.module(&id)
