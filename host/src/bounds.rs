@@ -53,11 +53,13 @@ pub enum Bound {
     KeptAnswer,
     /// A plugin's module.
     ModuleBytes,
+    /// Answers of one log entry after which a request gives way to other writes.
+    PacedAnswerBytes,
 }
 
 impl Bound {
     /// All of them.
-    pub const ALL: [Bound; 21] = [
+    pub const ALL: [Bound; 22] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
@@ -79,6 +81,7 @@ impl Bound {
         Bound::ScanPairs,
         Bound::KeptAnswer,
         Bound::ModuleBytes,
+        Bound::PacedAnswerBytes,
     ];
 
     /// Its name.
@@ -105,6 +108,7 @@ impl Bound {
             Bound::ScanPairs => "scan-pairs",
             Bound::KeptAnswer => "kept-answer",
             Bound::ModuleBytes => "module-bytes",
+            Bound::PacedAnswerBytes => "paced-answer-bytes",
         }
     }
 

@@ -450,6 +450,11 @@ impl Machine {
         self.applying.longest()
     }
 
+    /// The number of batches that the appliers have begun since the node started.
+    pub fn batches_begun(&self) -> u64 {
+        self.applying.begun()
+    }
+
     /// The database below.
     pub fn storage(&self) -> &Arc<Storage> {
         &self.storage

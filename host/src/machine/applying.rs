@@ -1,12 +1,18 @@
 //! The batches that are being applied, so that a stuck applier is noticed.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::{Duration, Instant},
+};
 
 use parking_lot::Mutex;
 
-/// The start times of the batches, at most one for each applier.
 #[derive(Default)]
-pub(super) struct Applying(Mutex<Vec<Instant>>);
+pub(super) struct Applying {
+    /// The start times of the batches, at most one for each applier.
+    starts: Mutex<Vec<Instant>>,
+    begun: AtomicU64,
+}
 
 /// A batch counts as being applied until this is dropped.
 pub(super) struct Running<'a> {
@@ -17,18 +23,23 @@ pub(super) struct Running<'a> {
 impl Applying {
     pub(super) fn begin(&self) -> Running<'_> {
         let started = Instant::now();
-        self.0.lock().push(started);
+        self.starts.lock().push(started);
+        self.begun.fetch_add(1, Relaxed);
         Running { applying: self, started }
     }
 
+    pub(super) fn begun(&self) -> u64 {
+        self.begun.load(Relaxed)
+    }
+
     pub(super) fn longest(&self) -> Duration {
-        self.0.lock().iter().map(Instant::elapsed).max().unwrap_or_default()
+        self.starts.lock().iter().map(Instant::elapsed).max().unwrap_or_default()
     }
 }
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        let mut batches = self.applying.0.lock();
+        let mut batches = self.applying.starts.lock();
         if let Some(place) = batches.iter().position(|started| *started == self.started) {
             batches.swap_remove(place);
         }

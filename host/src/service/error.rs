@@ -217,6 +217,7 @@ impl ServiceError {
             Bound::ScanPairs => "a page has too many pairs",
             Bound::KeptAnswer => "an answer is too long to be kept",
             Bound::ModuleBytes => "a module is too long",
+            Bound::PacedAnswerBytes => "commands with very long answers give way to other writes",
         };
         ServiceError::ResourceExhausted { resource: bound.refusal(what) }
     }

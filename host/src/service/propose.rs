@@ -24,6 +24,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     Answers, CallOptions, Service, ServiceError,
     fuel_window::EXPENSIVE_FUEL,
+    pacing::{PACED_ANSWER_BYTES, give_way},
     routing::ShardRoute,
     state_machine::{Item, Reply},
 };
@@ -181,10 +182,19 @@ impl Service {
                 continue;
             }
             let (_, fuel) = part.affordable(usual_fuel);
+            let began = is_weighed.then(Instant::now);
             let asking = self.propose_part(route, part, Weight { output_bytes, fuel }, options);
             let Answered { replies: answered, end } = asking.await;
             let is_stuck = answered.is_empty();
-            let end = end.or_else(|| first_passing(&answered));
+            let mut end = end.or_else(|| first_passing(&answered));
+            let goes_on = end.is_none() && replies.len() + answered.len() < commands.len();
+            if let Some(began) = began
+                && goes_on
+                && answered.iter().flatten().map(Bytes::len).sum::<usize>() >= PACED_ANSWER_BYTES
+            {
+                let batches = || self.machine.batches_begun();
+                end = give_way(began.elapsed(), deadline, batches).await.err();
+            }
             replies.extend(answered);
             if let Some(error) = end {
                 replies.resize(commands.len(), Err(error));
