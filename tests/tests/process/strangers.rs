@@ -286,6 +286,22 @@ async fn a_scan_waits_for_room_no_longer_than_its_caller() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_that_wait_hold_up_no_later_ones_of_their_pipeline() {
+    let (node, _unread) = node_without_room().await;
+    let mut machine = grpc::state_machine(node.channel().await);
+    let (requests, sent) = tokio::sync::mpsc::channel(2);
+    let sent = tokio_stream::wrappers::ReceiverStream::new(sent);
+    let mut answers = machine.pipeline(sent).await.unwrap().into_inner();
+    // Each round leaves a group under way. A request without a kind is answered when it is read.
+    for tag in 1..=80 {
+        requests.send(get(0, "whole")).await.unwrap();
+        requests.send(PipelineRequest { tag, ..PipelineRequest::default() }).await.unwrap();
+        let answer = timeout(SOON, answers.message()).await.expect("the pipeline is read");
+        assert_eq!(answer.unwrap().unwrap().tag, tag);
+    }
+}
+
+#[tokio::test]
 async fn a_request_of_a_pipeline_waits_no_longer_than_its_timeout() {
     let (node, _unread) = node_without_room().await;
     let mut machine = grpc::state_machine(node.channel().await);

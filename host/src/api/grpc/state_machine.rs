@@ -14,7 +14,10 @@ use raft_kv_proto::v1::{
     self, pipeline_request::Request as ProtoRequest, pipeline_response::Result as ProtoResult,
     state_machine_server::StateMachine,
 };
-use tokio::{sync::mpsc, time::timeout};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -36,6 +39,10 @@ use crate::{
 const CHUNK_REQUESTS: usize = 512;
 /// Groups of requests of one shard that may be under way at once in one pipeline.
 const GROUPS_UNDER_WAY: usize = 64;
+/// If none of them ends for this long their shard may be stuck, and twice as many are allowed,
+const STUCK_AFTER: Duration = Duration::from_millis(50);
+/// up to this many.
+const MOST_GROUPS_UNDER_WAY: usize = 2048;
 /// Answers that wait for the client to read them.
 const ANSWERS_WAITING: usize = 1024;
 
@@ -176,17 +183,27 @@ async fn answer_requests(
     let mut failure = None;
     let stopped = pipeline.service.stopped();
     tokio::pin!(stopped);
+    let mut allowed = GROUPS_UNDER_WAY;
     loop {
+        if under_way.len() < GROUPS_UNDER_WAY / 2 {
+            allowed = GROUPS_UNDER_WAY;
+        }
+        let is_full = under_way.len() >= allowed;
+        let stuck = async { sleep(STUCK_AFTER).await };
         let done = tokio::select! {
             // What is under way is answered still.
             () = &mut stopped => break,
-            chunk = chunks.next(), if under_way.len() < GROUPS_UNDER_WAY => {
+            chunk = chunks.next(), if !is_full => {
                 let Some(chunk) = chunk else { break };
                 let (chunk, error) = until_error(chunk);
                 failure = error;
                 start_chunk(pipeline, chunk, &mut under_way)
             }
             Some(done) = under_way.next() => done,
+            () = stuck, if is_full && allowed < MOST_GROUPS_UNDER_WAY => {
+                allowed *= 2;
+                continue;
+            }
         };
         send_all(answers, done, &mut under_way, pipeline.silence).await?;
         if failure.is_some() {
