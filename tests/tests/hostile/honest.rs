@@ -3,12 +3,14 @@
 use std::{
     fmt,
     sync::{Arc, Mutex},
+    thread,
     time::{Duration, Instant},
 };
 
+use futures::future::join_all;
 use raft_kv_client::RaftKVClient;
 use raft_kv_tests::Cluster;
-use tokio::{sync::watch, task::JoinSet, time::sleep};
+use tokio::{runtime, sync::watch, time::sleep};
 
 use crate::attacks::keys_of_the_store;
 
@@ -30,20 +32,26 @@ pub struct Latencies {
 pub struct Honest {
     took: Arc<Mutex<Vec<Duration>>>,
     stop: watch::Sender<bool>,
-    callers: JoinSet<()>,
+    callers: thread::JoinHandle<()>,
 }
 
 impl Honest {
-    /// Begins to ask a cluster.
-    pub async fn start(cluster: &Cluster) -> Self {
+    /// Begins to ask a cluster, on a thread of its own: the attacker's tasks must not be measured.
+    pub fn start(cluster: &Cluster) -> Self {
         let took = Arc::new(Mutex::new(Vec::new()));
         let stop = watch::Sender::new(false);
-        let mut callers = JoinSet::new();
-        let client = cluster.client().await;
-        for caller in 0..CALLERS {
-            let keys = keys_of_the_store(&format!("honest{caller}-"), 64);
-            callers.spawn(call(client.clone(), keys, Arc::clone(&took), stop.subscribe()));
-        }
+        let builder = RaftKVClient::builder().endpoints(cluster.endpoints());
+        let (noted, stopped) = (Arc::clone(&took), stop.subscribe());
+        let calling = async move {
+            let client = builder.connect().await.unwrap();
+            let caller = |number| {
+                let keys = keys_of_the_store(&format!("honest{number}-"), 64);
+                call(client.clone(), keys, Arc::clone(&noted), stopped.clone())
+            };
+            join_all((0..CALLERS).map(caller)).await;
+        };
+        let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let callers = thread::spawn(move || runtime.block_on(calling));
         Honest { took, stop, callers }
     }
 
@@ -59,9 +67,9 @@ impl Honest {
     ///
     /// # Panics
     /// If one failed.
-    pub async fn stop(mut self) {
+    pub fn stop(self) {
         self.stop.send_replace(true);
-        while self.callers.join_next().await.transpose().unwrap().is_some() {}
+        self.callers.join().unwrap();
     }
 }
 

@@ -28,10 +28,10 @@ use tokio::{task::JoinSet, time::sleep};
 
 /// No node has more memory than this.
 const MEMORY: u64 = 1536 << 20;
-/// So much longer than before honest clients may wait, at the 99th percentile,
+/// Honest clients may wait this many times as long as before, at the 99th percentile.
 const TIMES_AS_LONG: u32 = 5;
-/// though less than this is nothing to complain of on a machine that has to attack as well.
-const SHORT: Duration = Duration::from_millis(50);
+/// The time before the attack is a quarter of the attack's, and at most this.
+const LONGEST_CALM: Duration = Duration::from_secs(60);
 /// Between two looks at the nodes.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -78,13 +78,13 @@ async fn watch(cluster: &mut Cluster, time: Duration) -> u64 {
     most
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_hostile_client_ends_no_node_and_starves_nobody() {
     let time = Duration::from_secs(seconds().unwrap_or(20));
     let mut cluster = cluster();
     let target = Arc::new(Target::prepare(&cluster).await);
-    let honest = Honest::start(&cluster).await;
-    watch(&mut cluster, time / 4).await;
+    let honest = Honest::start(&cluster);
+    watch(&mut cluster, LONGEST_CALM.min(time / 4)).await;
     let before = honest.latencies();
     println!("before: {before}");
 
@@ -109,10 +109,10 @@ async fn a_hostile_client_ends_no_node_and_starves_nobody() {
     stop.store(true, Relaxed);
     while attackers.join_next().await.transpose().unwrap().is_some() {}
 
-    honest.stop().await;
+    honest.stop();
     cluster.wait_until_ready();
     cluster.assert_replicas_identical().await;
     let Latencies { p99, .. } = during;
-    let is_bearable = p99 <= SHORT.max(before.p99 * TIMES_AS_LONG);
+    let is_bearable = p99 < before.p99 * TIMES_AS_LONG;
     assert!(is_bearable || seconds().is_none(), "{during} instead of {before}");
 }
