@@ -95,6 +95,10 @@ pub(crate) struct Attempts {
     last: Option<Failure>,
     /// The failure of an attempt that may have been carried out.
     doubt: Option<Error>,
+    /// The request changes nothing, so an attempt that times out leaves no doubt.
+    pub is_read: bool,
+    /// The cluster's latest reason for not serving the request, if it may replace a timeout.
+    cause: Option<Error>,
 }
 
 impl Attempts {
@@ -115,6 +119,8 @@ impl Attempts {
             hops: 0,
             last: None,
             doubt: None,
+            is_read: false,
+            cause: None,
         }
     }
 
@@ -140,6 +146,8 @@ impl Attempts {
         }
         if matches!(failure.error, Error::Timeout { .. }) {
             self.late += 1;
+        } else if self.explains_timeout(&failure.kind) {
+            self.cause = Some(failure.error.clone());
         }
         let is_final = match failure.kind {
             Kind::Final => true,
@@ -152,6 +160,17 @@ impl Attempts {
             return Err(self.verdict());
         }
         Ok(&self.last.as_ref().expect("it was just set").kind)
+    }
+
+    /// Whether a failure may be reported in place of a later timeout. A write that timed out may
+    /// have been applied, so its error must leave that open. A redirection explains nothing.
+    fn explains_timeout(&self, kind: &Kind) -> bool {
+        match kind {
+            Kind::Unknown => true,
+            Kind::Refused | Kind::Stale(None) => self.is_read,
+            Kind::NotLeader(hint) => self.is_read && hint.address.is_empty(),
+            _ => false,
+        }
     }
 
     /// Ends the request after a failed attempt: no other one would go better.
@@ -197,12 +216,16 @@ impl Attempts {
     }
 
     /// What became of the request: the last failure, unless that claims that
-    /// nothing happened and an earlier one leaves that open.
+    /// nothing happened and an earlier one leaves that open. A timeout gives way to its cause.
     fn verdict(&mut self) -> Error {
         let last = self.last.take().expect("a verdict follows a failed attempt");
-        match self.doubt.take() {
+        let error = match self.doubt.take() {
             Some(doubt) if last.is_without_effect() => doubt,
             _ => last.error,
+        };
+        match self.cause.take() {
+            Some(cause) if matches!(error, Error::Timeout { .. }) => cause,
+            _ => error,
         }
     }
 }
@@ -231,6 +254,21 @@ mod tests {
         let mut attempts = self::attempts(Duration::from_secs(60));
         attempts.failed(answered(Code::ResourceExhausted)).unwrap();
         assert!(matches!(attempts.verdict(), Error::ResourceExhausted { .. }));
+    }
+
+    #[test]
+    fn a_timeout_hides_an_earlier_error_only_if_that_would_deny_a_write() {
+        let verdict = |is_read: bool, code: Code| {
+            let mut attempts = attempts(Duration::from_secs(60));
+            attempts.is_read = is_read;
+            attempts.failed(answered(code)).unwrap();
+            let endpoint = "127.0.0.1:5001".parse().unwrap();
+            attempts.failed(Failure::late(&endpoint, Duration::ZERO)).unwrap();
+            attempts.verdict()
+        };
+        assert!(matches!(verdict(false, Code::Unavailable), Error::Unavailable { .. }));
+        assert!(matches!(verdict(false, Code::ResourceExhausted), Error::Timeout { .. }));
+        assert!(matches!(verdict(true, Code::ResourceExhausted), Error::ResourceExhausted { .. }));
     }
 
     #[test]

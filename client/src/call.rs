@@ -155,6 +155,7 @@ impl Cluster {
         mut failure: Failure,
         mut attempts: Attempts,
     ) -> Result<Reply> {
+        attempts.is_read = matches!(request, Request::Get(_) | Request::Query(_));
         // Outstanding until the request is over.
         let mut ticket = None;
         loop {

@@ -183,7 +183,7 @@ async fn a_cluster_that_cannot_serve_is_exit_code_3() {
     let message = run(&at, ["--timeout", "0.2", "get", HANGING_KEY]).await.failure(3);
     assert!(message.contains("within 200ms"), "{message}");
     node.node.fail_next(vec![Status::unavailable("no quorum"); 1000]);
-    let message = run(&at, ["--timeout", "0.2", "put", "k", "v"]).await.failure(3);
+    let message = run(&at, ["--timeout", "2", "put", "k", "v"]).await.failure(3);
     assert!(message.contains("no quorum"), "{message}");
 }
 

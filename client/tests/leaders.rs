@@ -343,7 +343,7 @@ async fn a_doubtful_write_is_not_said_to_have_had_no_effect() {
     let nodes = cluster(1).await;
     lead(&nodes, 0, &nodes[0].endpoint());
     let builder = RaftKVClient::builder().endpoints(nodes[0].endpoint());
-    let client = builder.request_timeout(Duration::from_millis(200)).connect().await.unwrap();
+    let client = builder.request_timeout(Duration::from_secs(2)).connect().await.unwrap();
     let no_leader = (0..1000).map(|_| not_leader(""));
     nodes[0].node.fail_next([Status::deadline_exceeded("unknown")].into_iter().chain(no_leader));
     let error = client.put("k", "v").await.unwrap_err();

@@ -284,9 +284,12 @@ async fn a_request_without_answer_times_out() {
 #[tokio::test]
 async fn attempts_end_with_the_deadline_and_the_last_error() {
     let node = Running::start().await;
-    let client = impatient(node.endpoint(), Duration::from_millis(700)).await;
+    let client = impatient(node.endpoint(), Duration::from_secs(2)).await;
     node.node.fail_next((0..1000).map(|_| not_leader("")));
     let error = client.put("k", "v").await.unwrap_err();
+    // The deadline may cut off the last attempt, which leaves a write in doubt.
+    assert!(matches!(error, Error::NotLeader { .. } | Error::Timeout { .. }), "{error:?}");
+    let error = client.get("k").await.unwrap_err();
     assert!(matches!(error, Error::NotLeader { .. }), "{error:?}");
 }
 
@@ -302,7 +305,7 @@ async fn a_connection_that_breaks_under_a_write_is_an_unavailable_cluster() {
             connection.read_exact(&mut request).await.unwrap();
         }
     });
-    let client = impatient(endpoint, Duration::from_millis(500)).await;
+    let client = impatient(endpoint, Duration::from_secs(2)).await;
     let error = client.put("k", vec![0; 1000]).await.unwrap_err();
     assert!(
         matches!(&error, Error::Unavailable { message } if message.contains("broke")),
