@@ -239,6 +239,7 @@ impl Service {
         if !news.iter().any(|record| self.raft.leads_settled(record.group)) {
             return;
         }
+        crate::failpoint::hit("announce").await;
         let records = news.iter().map(|record| record.encode().into()).collect();
         if let Err(error) = self.tell_meta(Change::Observe(Observe { records })).await {
             tracing::debug!("cannot tell the cluster's own group of a change: {error}");

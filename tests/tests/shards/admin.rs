@@ -336,3 +336,14 @@ async fn a_node_shows_no_figures_of_replicas_that_left_it() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn meta_knows_of_a_move_when_it_is_done_although_no_leader_announces_it() {
+    let node = NodeOptions::new().shards(1).env("RAFTKV_FAILPOINTS", "announce=sleep(3600000)");
+    let cluster = ClusterOptions::new().node(node).start();
+    cluster.stop_balancer();
+    done(&cluster, 0, "DELETE", "/admin/shard/shard_0/replica/node3", "");
+    // Meta checks a request against its own record of the shard.
+    let again = cluster.request(0, "DELETE", "/admin/shard/shard_0/replica/node3", "");
+    assert!(matches!(again.status, 400 | 404 | 409), "{}", again.text());
+}

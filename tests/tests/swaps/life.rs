@@ -311,3 +311,17 @@ async fn a_rollback_restores_the_limits_of_the_previous_version_in_a_child_too()
     let client = cluster.client().await;
     assert_eq!(Answer::read(&client.apply("a", "i").await.unwrap()).version, 1);
 }
+
+#[tokio::test]
+async fn meta_knows_of_a_switch_when_it_is_done_although_no_leader_announces_it() {
+    let (one, two) = (Version::new(1), Version::new(2));
+    let node = NodeOptions::new().shards(1).plugin_module(one.module());
+    let node = node.env("RAFTKV_FAILPOINTS", "announce=sleep(3600000)");
+    let cluster = ClusterOptions::new().node(node).start();
+    cluster.stop_balancer();
+    upload(&cluster, 0, &two);
+    for (version, number) in [(&two, 2), (&one, 1)] {
+        activated(&cluster, 0, version);
+        assert_eq!(active(&cluster, 0)["shard_0"].0, number);
+    }
+}

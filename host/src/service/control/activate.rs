@@ -152,6 +152,7 @@ impl Service {
         };
         let allowance = allowance_after(operation, switch);
         if runs(&record, &to, &allowance) {
+            self.publish_record(&record).await?;
             return Ok(self.note_switched(operation, &record));
         }
         let missing: Vec<&str> = record
@@ -175,6 +176,7 @@ impl Service {
         match self.change_shard(group, record.epoch, &change, FIND_WITHIN).await.map_err(failed)? {
             ChangeOutcome::Applied(record) => {
                 failpoint::hit("activated").await;
+                self.publish_record(&record).await?;
                 Ok(self.note_switched(operation, &record))
             }
             ChangeOutcome::StaleEpoch => Attempt::wait("the shard changed meanwhile"),
@@ -286,6 +288,7 @@ impl Service {
         }
         add_heirs(&mut after, &newest, group, switch);
         if !runs(&record, &to, &allowed) {
+            self.publish_record(&record).await?;
             // The switch must not come once the plugin is forgotten.
             return match self.stop_changes(&record).await? {
                 true => Ok(Attempt::Changed(after.into())),
@@ -295,7 +298,10 @@ impl Service {
         self.flush_nodes(&record).await;
         let change = ShardChange::Activate { plugin: from, allowance: before, force: true };
         match self.change_shard(group, record.epoch, &change, FIND_WITHIN).await.map_err(failed)? {
-            ChangeOutcome::Applied(_) => Ok(Attempt::Changed(after.into())),
+            ChangeOutcome::Applied(record) => {
+                self.publish_record(&record).await?;
+                Ok(Attempt::Changed(after.into()))
+            }
             ChangeOutcome::Refused(Refusal::Migration, reason) => {
                 let still = format!("; shard {} stays with it: {reason}", record.name);
                 after.fault.push_str(&still);

@@ -258,7 +258,7 @@ impl Service {
     }
 
     /// One step of a move at the shard's leader; what it waits for, or nothing if it is
-    /// done.
+    /// done and meta has the shard's new record.
     pub(super) async fn move_once(
         &self,
         group: GroupId,
@@ -271,7 +271,23 @@ impl Service {
         };
         let response = self.order_leader(group, Kind::Move(order), FIND_WITHIN).await;
         let answer = response.map_err(failed)?.r#move.unwrap_or_default();
-        Ok((!answer.done).then_some(answer.message))
+        if !answer.done {
+            return Ok(Some(answer.message));
+        }
+        let look = self.look(group, FIND_WITHIN).await.map_err(failed)?;
+        self.publish_record(&look.record).await?;
+        Ok(None)
+    }
+
+    /// Gives meta a shard's record unless it has it. The shard's leader does so too, but possibly
+    /// after the operation has ended, and the next request would then go by the old record.
+    pub(super) async fn publish_record(&self, record: &ShardRecord) -> Result<(), ServiceError> {
+        let known = self.copy.borrow().shards.get(&record.group).map(|known| known.epoch);
+        if known.is_some_and(|epoch| epoch < record.epoch) {
+            let records = vec![record.encode().into()];
+            self.tell_meta(Change::Observe(Observe { records })).await?;
+        }
+        Ok(())
     }
 
     async fn retire(
