@@ -7,6 +7,7 @@
 mod answers;
 mod atomic;
 mod batch;
+mod begin;
 mod checksum;
 mod cluster;
 mod control;

@@ -265,7 +265,7 @@ impl Service {
             self.try_rebuild(&task.shard, &task.from, task.force).await?;
         }
         let begin = Begin { task, request_id, reason: "user".to_owned() };
-        Ok(self.tell_meta(Change::Begin(begin)).await?.operation)
+        self.begin_in_meta(begin).await
     }
 
     /// The nodes that a new shard should be on, of those that answer now.

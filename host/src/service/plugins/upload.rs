@@ -16,7 +16,7 @@ use super::{Refused, Service};
 use crate::{
     bounds::Bound,
     machine::PluginFileError,
-    meta::{Begin, Change, Task, TaskKind},
+    meta::{Begin, Task, TaskKind},
     service::{ServiceError, status::Plugin},
     storage::PluginId,
     wasm::{MAX_MODULE_BYTES, PluginModule},
@@ -76,7 +76,7 @@ impl Service {
         let mut task = Task { plugin: name, version, ..Task::default() };
         task.set_kind(TaskKind::AddPlugin);
         let begin = Begin { task, request_id, reason: "user".to_owned() };
-        let operation = self.tell_meta(Change::Begin(begin)).await?.operation;
+        let operation = self.begin_in_meta(begin).await?;
         Ok((operation, plugin))
     }
 
