@@ -335,9 +335,11 @@ impl Service {
     async fn end_merge(&self, copy: &MetaState, record: &ShardRecord) {
         let group = record.group;
         let (merge, target) = match record.phase {
-            // It is prepared still, so that it has taken in nobody by this merge.
+            // At this epoch it has absorbed nothing by this merge. At a later one it may have.
             Phase::Prepared { merge } => {
-                self.change_now(group, &ShardChange::Cancel { merge, source: group }).await;
+                let cancel = ShardChange::Cancel { merge, source: group };
+                // The next round tries again.
+                let _ = self.change_shard(group, record.epoch, &cancel, PATIENCE).await;
                 return;
             }
             Phase::Frozen(Frozen { merge, .. }) if record.is_closed() => {

@@ -77,7 +77,7 @@ impl Sim {
                 Phase::Serving | Phase::Retired => continue,
                 _ if !self.nodes[&id].leads_settled(group) => continue,
                 Phase::Prepared { merge } if copy.is_over(merge) => {
-                    self.change_now(id, group, &ShardChange::Cancel { merge, source: group });
+                    self.order(None, id, &record, &ShardChange::Cancel { merge, source: group });
                 }
                 Phase::Prepared { .. } => {}
                 Phase::Frozen(frozen) => self.end_frozen(id, group, frozen),

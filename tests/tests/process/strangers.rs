@@ -289,8 +289,8 @@ async fn a_scan_waits_for_room_no_longer_than_its_caller() {
 async fn requests_that_wait_hold_up_no_later_ones_of_their_pipeline() {
     let (node, _unread) = node_without_room().await;
     let mut machine = grpc::state_machine(node.channel().await);
-    let (requests, sent) = tokio::sync::mpsc::channel(2);
-    let sent = tokio_stream::wrappers::ReceiverStream::new(sent);
+    let (requests, sent) = mpsc::channel(2);
+    let sent = ReceiverStream::new(sent);
     let mut answers = machine.pipeline(sent).await.unwrap().into_inner();
     // Each round leaves a group under way. A request without a kind is answered when it is read.
     for tag in 1..=80 {

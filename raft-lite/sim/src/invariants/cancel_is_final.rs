@@ -35,7 +35,7 @@ impl CancelIsFinal {
             _ => return,
         };
         let is_both = self.is_cancelled(*merge) && self.is_absorbed(*merge);
-        assert!(!is_both, "{merge:?} was cancelled and carried out, the later at {at}");
+        assert!(!is_both, "{merge:?} was cancelled and carried out, the later at {at}: {change:?}");
     }
 
     /// Whether the merge has ended without effect. A target that was deleted cancels nothing: its

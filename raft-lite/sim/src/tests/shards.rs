@@ -42,6 +42,12 @@ pub(super) fn shuffle_shards(seed: u64) -> Summary {
     sim.summary()
 }
 
+/// A deposed leader of a target that was still prepared had the finished merge cancelled.
+#[test]
+fn a_target_is_released_only_at_the_epoch_at_which_it_was_seen_prepared() {
+    shuffle_shards(243);
+}
+
 #[test]
 fn groups_that_are_split_and_merged_break_nothing() {
     let mut sum = Summary::default();
