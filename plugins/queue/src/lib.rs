@@ -4,6 +4,7 @@
 //! [`protocol`] has the commands and queries, which are JSON; [`Messages`] is what they mean. See
 //! `README.md` for what is promised.
 
+mod heap;
 mod machine;
 pub mod protocol;
 

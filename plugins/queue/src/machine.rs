@@ -1,13 +1,14 @@
 //! What the commands and queries of [`protocol`](crate::protocol) mean.
 //!
-//! Every message is in the agenda by the time it becomes visible at, a new one by the time it was sent.
-//! So one scan finds those that are visible, the oldest first, whether they are new or come again.
+//! Every message is in the heap by the time it becomes visible at, a new one by the time it was sent.
+//! So the first entry is the next message to deliver, whether it is new or comes again.
 //! Nothing has to happen at the deadline itself.
 
-use raft_kv_sdk::storage::{Agenda, Counter, Map};
+use raft_kv_sdk::storage::{Counter, Map};
 use raft_kv_sdk::{Context, Failure, Json, QueryContext, TypedMachine};
 use serde::{Deserialize, Serialize};
 
+use crate::heap;
 use crate::protocol::{
     Command, MAX_BODY_LEN, MAX_RECEIVED, MAX_VISIBILITY_MS, Message, Query, Reply, Status, failure,
 };
@@ -15,7 +16,6 @@ use crate::protocol::{
 /// A message as it is stored.
 #[derive(Deserialize, Serialize)]
 struct Stored {
-    visible_ms: u64,
     /// How often it was delivered.
     deliveries: u32,
     body: String,
@@ -23,12 +23,8 @@ struct Stored {
 
 /// The messages by their ids.
 const MESSAGES: Map<u64, Json<Stored>> = Map::new("messages");
-/// Their ids by when they become visible.
-const BY_TIME: Agenda<u64> = Agenda::new("by-time");
 /// The id of the message sent last.
 const LAST_ID: Counter = Counter::new("last-id");
-/// How many messages there are.
-const COUNT: Counter = Counter::new("count");
 
 /// The state machine.
 pub struct Messages;
@@ -62,8 +58,8 @@ fn send(context: &Context<'_>, body: String, delay_ms: u64) -> Result<Reply, Fai
     check("the length of a body", body.len() as u64, MAX_BODY_LEN as u64)?;
     let visible_ms = deadline(context, delay_ms)?;
     let id = LAST_ID.add(context, 1)?;
-    COUNT.add(context, 1)?;
-    store(context, id, Stored { visible_ms, deliveries: 0, body })?;
+    MESSAGES.put(context, &id, &Json(Stored { deliveries: 0, body }))?;
+    heap::set(context, (visible_ms, id))?;
     Ok(Reply::Done { id })
 }
 
@@ -75,18 +71,22 @@ fn receive(context: &Context<'_>, visibility_ms: u64, max: usize) -> Result<Repl
     }
     let deadline_ms = deadline(context, visibility_ms)?;
     let mut messages = Vec::new();
-    for (_, id) in BY_TIME.due(context, max)? {
-        let Stored { deliveries, body, .. } = take(context, id)?;
+    while messages.len() < max {
+        let due = heap::first(context)?.filter(|(visible_ms, _)| *visible_ms <= context.time_ms());
+        let Some((_, id)) = due else { break };
+        let Stored { deliveries, body } = load(context, id)?;
         let delivery = deliveries.saturating_add(1);
         messages.push(Message { id, delivery, deadline_ms, body: body.clone() });
-        store(context, id, Stored { visible_ms: deadline_ms, deliveries: delivery, body })?;
+        MESSAGES.put(context, &id, &Json(Stored { deliveries: delivery, body }))?;
+        heap::set(context, (deadline_ms, id))?;
     }
     Ok(Reply::Received { messages })
 }
 
 fn ack(context: &Context<'_>, id: u64, delivery: u32) -> Result<Reply, Failure> {
-    take_delivery(context, id, delivery)?;
-    COUNT.subtract(context, 1)?;
+    check_delivery(context, id, delivery)?;
+    MESSAGES.remove(context, &id)?;
+    heap::remove(context, id)?;
     Ok(Reply::Done { id })
 }
 
@@ -97,44 +97,32 @@ fn extend(
     visibility_ms: u64,
 ) -> Result<Reply, Failure> {
     let deadline_ms = deadline(context, visibility_ms)?;
-    let message = take_delivery(context, id, delivery)?;
-    store(context, id, Stored { visible_ms: deadline_ms, ..message })?;
+    check_delivery(context, id, delivery)?;
+    heap::set(context, (deadline_ms, id))?;
     Ok(Reply::Extended { deadline_ms })
 }
 
 fn status(context: &QueryContext<'_>) -> Result<Status, Failure> {
-    let messages = COUNT.get(context)?;
-    // The agenda of a drained queue holds only tombstones, and a scan would skip them all.
-    let next = if messages == 0 { None } else { BY_TIME.first(context)? };
     Ok(Status {
-        messages,
-        next_ms: next.map(|(visible_ms, _)| visible_ms),
+        messages: heap::len(context)?,
+        next_ms: heap::first(context)?.map(|(visible_ms, _)| visible_ms),
         now_ms: context.time_ms(),
     })
 }
 
-/// Puts a message, which is not there, into the map and the agenda.
-fn store(context: &Context<'_>, id: u64, message: Stored) -> Result<(), Failure> {
-    BY_TIME.insert(context, message.visible_ms, &id)?;
-    MESSAGES.put(context, &id, &Json(message))
-}
-
-/// Takes a message out of the map and the agenda.
-fn take(context: &Context<'_>, id: u64) -> Result<Stored, Failure> {
+fn load(context: &Context<'_>, id: u64) -> Result<Stored, Failure> {
     let Some(Json(message)) = MESSAGES.get(context, &id)? else {
         return Err(Failure::new(failure::NO_MESSAGE, format!("there is no message {id}")));
     };
-    MESSAGES.remove(context, &id)?;
-    BY_TIME.remove(context, message.visible_ms, &id)?;
     Ok(message)
 }
 
-/// Takes a message out of which `delivery` is the latest one. Past its deadline that may well be so:
+/// Checks that `delivery` is the latest one of a message. Past its deadline that may well be so:
 /// as long as nobody else received it, the work that was done on it counts.
-fn take_delivery(context: &Context<'_>, id: u64, delivery: u32) -> Result<Stored, Failure> {
-    let message = take(context, id)?;
+fn check_delivery(context: &Context<'_>, id: u64, delivery: u32) -> Result<(), Failure> {
+    let message = load(context, id)?;
     if message.deliveries == delivery && delivery > 0 {
-        return Ok(message);
+        return Ok(());
     }
     let text = format!("message {id} was delivered {} times, not {delivery}", message.deliveries);
     Err(Failure::new(failure::OTHER_DELIVERY, text))

@@ -88,14 +88,15 @@ fn an_acknowledged_message_never_comes_again_and_leaves_nothing_behind() {
     host.advance_ms(1_000);
     assert_eq!(receive(&mut host, 100, 1), []);
     assert_eq!(code(ack(&mut host, 1, 1)), failure::NO_MESSAGE);
-    assert_eq!(host.stored().len(), 3, "the two counters, and where the agenda begins");
+    assert_eq!(host.stored().len(), 2, "the two counters");
     assert_eq!(status(&mut host), Status { messages: 0, next_ms: None, now_ms: 1_000 });
 }
 
 #[test]
-fn the_status_of_a_drained_queue_does_not_scan() {
+fn the_status_of_hidden_messages_walks_no_tombstones() {
     let mut host = Host::new();
     send(&mut host, "a");
+    send_later(&mut host, "b", 500);
     receive(&mut host, 100, 1);
     let before = host.stored().clone();
     ack(&mut host, 1, 1).expect("it was received");
@@ -103,7 +104,24 @@ fn the_status_of_a_drained_queue_does_not_scan() {
     for (key, value) in before {
         host.stored().entry(key).or_insert(value);
     }
-    assert_eq!(status(&mut host), Status { messages: 0, next_ms: None, now_ms: 0 });
+    assert_eq!(status(&mut host), Status { messages: 1, next_ms: Some(500), now_ms: 0 });
+}
+
+#[test]
+fn the_next_deadline_is_known_after_acks_in_any_order() {
+    let mut random = Random::from_seed([1; 32]);
+    let mut host = Host::new();
+    let mut hidden = Vec::new();
+    for _ in 0..200 {
+        send(&mut host, "a");
+        hidden.extend(receive(&mut host, random.below(1_000) + 1, 1));
+    }
+    random.shuffle(&mut hidden);
+    while let Some(message) = hidden.pop() {
+        ack(&mut host, message.id, 1).expect("it was received");
+        assert_eq!(status(&mut host).next_ms, hidden.iter().map(|other| other.deadline_ms).min());
+    }
+    assert_eq!(host.stored().len(), 2, "the two counters");
 }
 
 #[test]
