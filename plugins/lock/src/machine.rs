@@ -3,6 +3,9 @@
 //! A lease that has ended is as good as none. It stays stored until its lock is taken again, or until
 //! another command of the slot clears it away: every acquisition clears a few, found by the time they
 //! ended at, so that locks taken once do not stay for good.
+//!
+//! The leases form an array without gaps, so `held` reads them by position. A scan by name would have
+//! to skip the tombstone of every released lock.
 
 use raft_kv_sdk::storage::{Agenda, Counter, Map};
 use raft_kv_sdk::{Context, Failure, Json, QueryContext, TypedMachine, debug};
@@ -13,10 +16,13 @@ use crate::protocol::{Answer, Command, Held, Lease, MAX_NAME_LEN, MAX_TTL_MS, Qu
 const CLEARED_AT_ONCE: usize = 8;
 
 /// How many leases one query looks at.
-const MAX_LOOKED_AT: usize = 10_000;
+const MAX_LOOKED_AT: usize = 1_000;
 
-/// The lease of each lock. Some of them may have ended.
-const LEASES: Map<String, Json<Lease>> = Map::new("leases");
+/// The leases, at positions below `COUNT`. Some of them may have ended.
+const LEASES: Map<u64, Json<Held>> = Map::new("leases");
+const COUNT: Counter = Counter::new("count");
+/// The position of each lock in `LEASES`.
+const POSITIONS: Map<String, u64> = Map::new("positions");
 /// The locks in `LEASES`, by when their leases end.
 const BY_END: Agenda<String> = Agenda::new("by-end");
 /// The token of the latest lease of the slot.
@@ -50,7 +56,7 @@ impl TypedMachine for Locks {
                 check_name(&lock)?;
                 Ok(Answer::Holder { holder: current(context, &lock)? })
             }
-            Query::Held { after, limit } => held(context, &after, limit),
+            Query::Held { after, limit } => held(context, after, limit),
         }
     }
 }
@@ -86,18 +92,19 @@ fn release(context: &Context<'_>, lock: &str, token: u64) -> Result<(), Failure>
     remove(context, lock)
 }
 
-fn held(context: &QueryContext<'_>, after: &str, limit: usize) -> Result<Answer, Failure> {
-    check_len(after)?;
+/// Lists from the last position down. A lease only ever moves down, so it cannot escape the cursor.
+fn held(context: &QueryContext<'_>, after: Option<u64>, limit: usize) -> Result<Answer, Failure> {
+    let end = COUNT.get(context)?.min(after.unwrap_or(u64::MAX));
     let (mut held, mut last) = (Vec::new(), None);
-    for (looked_at, entry) in LEASES.scan(context).after(after).into_iter().enumerate() {
+    for (looked_at, position) in (0..end).rev().enumerate() {
         // Leases that have ended may be many.
         if held.len() == limit || looked_at == MAX_LOOKED_AT {
             return Ok(Answer::Held { held, after: last });
         }
-        let (lock, Json(lease)) = entry?;
-        last = Some(lock.clone());
-        if is_held(context, &lease) {
-            held.push(Held { lock, lease });
+        let entry = get(context, position)?;
+        last = Some(position);
+        if is_held(context, &entry.lease) {
+            held.push(entry);
         }
     }
     Ok(Answer::Held { held, after: None })
@@ -105,8 +112,9 @@ fn held(context: &QueryContext<'_>, after: &str, limit: usize) -> Result<Answer,
 
 /// The lease of `lock`, unless it has ended.
 fn current(context: &QueryContext<'_>, lock: &str) -> Result<Option<Lease>, Failure> {
-    let stored = LEASES.get(context, lock)?.map(|Json(lease)| lease);
-    Ok(stored.filter(|lease| is_held(context, lease)))
+    let Some(position) = POSITIONS.get(context, lock)? else { return Ok(None) };
+    let lease = get(context, position)?.lease;
+    Ok(is_held(context, &lease).then_some(lease))
 }
 
 fn is_held(context: &QueryContext<'_>, lease: &Lease) -> bool {
@@ -125,17 +133,37 @@ fn held_by(context: &QueryContext<'_>, lock: &str, token: u64) -> Result<Lease, 
 
 /// Sets the lease of `lock`, whatever it was before.
 fn store(context: &Context<'_>, lock: &str, lease: &Lease) -> Result<(), Failure> {
-    remove(context, lock)?;
-    LEASES.put(context, lock, &Json(lease.clone()))?;
+    let position = match POSITIONS.get(context, lock)? {
+        Some(position) => {
+            BY_END.remove(context, get(context, position)?.lease.expires_ms, lock)?;
+            position
+        }
+        None => COUNT.add(context, 1)? - 1,
+    };
+    put(context, position, Held { lock: lock.to_owned(), lease: lease.clone() })?;
     BY_END.insert(context, lease.expires_ms, lock)
 }
 
+/// Removes the lease of `lock`. The last lease fills the gap.
 fn remove(context: &Context<'_>, lock: &str) -> Result<(), Failure> {
-    if let Some(Json(lease)) = LEASES.get(context, lock)? {
-        LEASES.remove(context, lock)?;
-        BY_END.remove(context, lease.expires_ms, lock)?;
+    let Some(position) = POSITIONS.get(context, lock)? else { return Ok(()) };
+    BY_END.remove(context, get(context, position)?.lease.expires_ms, lock)?;
+    let last = COUNT.subtract(context, 1)?;
+    if position != last {
+        put(context, position, get(context, last)?)?;
     }
-    Ok(())
+    LEASES.remove(context, &last)?;
+    POSITIONS.remove(context, lock)
+}
+
+fn get(context: &QueryContext<'_>, position: u64) -> Result<Held, Failure> {
+    let Json(entry) = LEASES.get(context, &position)?.expect("the array has no gaps");
+    Ok(entry)
+}
+
+fn put(context: &Context<'_>, position: u64, entry: Held) -> Result<(), Failure> {
+    POSITIONS.put(context, entry.lock.as_str(), &position)?;
+    LEASES.put(context, &position, &Json(entry))
 }
 
 fn clear_ended(context: &Context<'_>) -> Result<(), Failure> {
@@ -158,10 +186,6 @@ fn check_name(name: &str) -> Result<(), Failure> {
     if name.is_empty() {
         return Err(Failure::new(failure::OUT_OF_RANGE, "a name is empty"));
     }
-    check_len(name)
-}
-
-fn check_len(name: &str) -> Result<(), Failure> {
     if name.len() <= MAX_NAME_LEN {
         return Ok(());
     }

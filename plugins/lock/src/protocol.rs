@@ -43,11 +43,11 @@ pub enum Query {
         /// The lock's name.
         lock: String,
     },
-    /// The locks of this slot that are held, in the order of their names.
+    /// The locks of this slot that are held, in no particular order.
     Held {
-        /// Only those behind this name.
+        /// The cursor from the previous page; none for the first page.
         #[serde(default)]
-        after: String,
+        after: Option<u64>,
         /// At most so many; 100 unless given.
         #[serde(default = "default_limit")]
         limit: usize,
@@ -87,7 +87,7 @@ pub enum Answer {
         /// The locks.
         held: Vec<Held>,
         /// Ask again with this `after`: there may be more. None at the end.
-        after: Option<String>,
+        after: Option<u64>,
     },
     /// To `holder`: the lease, if there is one.
     Holder {

@@ -35,9 +35,14 @@ fn holder(host: &mut Host, lock: &str) -> Option<Lease> {
     }
 }
 
-fn held(host: &mut Host, after: &str, limit: usize) -> Vec<String> {
-    match host.ask(&Query::Held { after: after.to_owned(), limit }).expect("one can ask") {
-        Answer::Held { held, .. } => held.into_iter().map(|held| held.lock).collect(),
+/// The names on one page, sorted, and the cursor.
+fn held(host: &mut Host, after: Option<u64>, limit: usize) -> (Vec<String>, Option<u64>) {
+    match host.ask(&Query::Held { after, limit }).expect("one can ask") {
+        Answer::Held { held, after } => {
+            let mut names: Vec<String> = held.into_iter().map(|held| held.lock).collect();
+            names.sort();
+            (names, after)
+        }
         Answer::Holder { .. } => panic!("the answer to another question"),
     }
 }
@@ -100,15 +105,46 @@ fn a_renewed_lease_keeps_its_token() {
 }
 
 #[test]
-fn held_locks_come_in_pages_and_in_order() {
+fn held_walks_no_tombstones() {
+    let mut host = Host::new();
+    for lock in ["a", "b", "c"] {
+        acquire(&mut host, lock, "ann", 10).expect("it is free");
+    }
+    let before = host.stored().clone();
+    release(&mut host, "a", 1).expect("it is held");
+    // The deleted rows stand in for their tombstones: a scan would find them.
+    for (key, value) in before {
+        host.stored().entry(key).or_insert(value);
+    }
+    assert_eq!(held(&mut host, None, 9).0, ["b", "c"]);
+}
+
+#[test]
+fn changes_between_pages_hide_no_held_lock() {
+    let mut host = Host::new();
+    for lock in ["a", "b", "c", "d"] {
+        acquire(&mut host, lock, "ann", 10).expect("it is free");
+    }
+    let (mut names, after) = held(&mut host, None, 2);
+    renew(&mut host, "b", 2, 20).expect("it is held");
+    release(&mut host, "a", 1).expect("it is held");
+    names.extend(held(&mut host, after, 9).0);
+    names.sort();
+    names.dedup();
+    assert_eq!(names, ["b", "c", "d"]);
+}
+
+#[test]
+fn held_locks_come_in_pages() {
     let mut host = Host::new();
     for lock in ["c", "a", "b", "ended"] {
         acquire(&mut host, lock, "ann", if lock == "ended" { 1 } else { 10 }).expect("it is free");
     }
     host.advance_ms(1);
-    assert_eq!(held(&mut host, "", 100), ["a", "b", "c"]);
-    assert_eq!(held(&mut host, "", 2), ["a", "b"]);
-    assert_eq!(held(&mut host, "b", 2), ["c"]);
+    assert_eq!(held(&mut host, None, 100).0, ["a", "b", "c"]);
+    let (names, after) = held(&mut host, None, 2);
+    assert_eq!(names, ["a", "b"]);
+    assert_eq!(held(&mut host, after, 2), (vec!["c".to_owned()], None));
     assert_eq!(
         host.query(br#"{"op":"held","limit":0}"#),
         Ok(br#"{"held":[],"after":null}"#.to_vec())
@@ -158,8 +194,8 @@ fn ended_leases_do_not_stay() {
         acquire(&mut host, &format!("lock-{number}"), "ann", 1).expect("it is free");
         host.advance_ms(1);
     }
-    // The last lease, its place in the agenda, where that begins, the token; nothing else has ended unnoticed.
-    assert_eq!(host.stored().len(), 4);
+    // The last lease, its position, its row in the agenda, where that begins, and the two counters.
+    assert_eq!(host.stored().len(), 6);
 }
 
 /// Any commands at all, against a model: who holds a lock is whom the model says, and tokens go up.
@@ -198,7 +234,7 @@ fn a_lock_never_has_two_holders_and_tokens_go_up() {
                     model.retain(|name, _| !(holds && *name == lock));
                 }
             }
-            assert_eq!(held(&mut host, "", 9), model.keys().cloned().collect::<Vec<_>>());
+            assert_eq!(held(&mut host, None, 9).0, model.keys().cloned().collect::<Vec<_>>());
             for (lock, lease) in &model {
                 assert_eq!(holder(&mut host, lock).as_ref(), Some(lease));
             }
