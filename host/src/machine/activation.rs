@@ -81,6 +81,17 @@ pub enum NotCarriedOver {
         /// How.
         failure: PluginFailure,
     },
+    /// One slot used most of the fuel, and did not finish.
+    #[error(
+        "`migrate` of {by} ran out of fuel in slot {slot}, which used most of the shard's \
+         allowance: check it for an endless loop, or carry values over as they are used"
+    )]
+    Endless {
+        /// Name and version of the plugin that carries over.
+        by: String,
+        /// The slot.
+        slot: u32,
+    },
     /// It does too much for one entry.
     #[error(
         "`migrate` of {by} {does} in this shard, allowed are {limit}: split the shard first, or \
@@ -257,6 +268,10 @@ impl Switch<'_> {
             let by = module.to_string();
             if let Some(Err(failure)) = results.pop() {
                 if failure.kind == FailureKind::OutOfFuel {
+                    // A split would gain this slot only the fuel that the earlier ones used.
+                    if done.fuel < MAX_FUEL / 10 {
+                        return Ok(Err(NotCarriedOver::Endless { by, slot: slot.0 }));
+                    }
                     let (does, limit) = ("uses more fuel", MAX_FUEL);
                     return Ok(Err(NotCarriedOver::TooMuch { by, does, limit }));
                 }

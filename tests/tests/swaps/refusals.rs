@@ -82,8 +82,8 @@ async fn a_migration_that_never_ends_is_refused_and_the_shard_goes_on() {
     upload(&cluster, 0, &endless);
     let answer = activate(&cluster, 0, &endless, &json!({}));
     assert_eq!(answer.status, 409, "{}", answer.text());
-    assert!(answer.text().contains("uses more fuel in this shard"), "{}", answer.text());
-    assert!(answer.text().contains("split the shard first"), "{}", answer.text());
+    assert!(answer.text().contains("check it for an endless loop"), "{}", answer.text());
+    assert!(!answer.text().contains("split the shard first"), "{}", answer.text());
     assert_eq!(Answer::read(&client.apply("a", "i").await.unwrap()).count, 2);
     assert_eq!(active(&cluster, 0)["shard_0"].0, 1);
 }
