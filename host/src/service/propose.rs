@@ -187,9 +187,10 @@ impl Service {
             let Answered { replies: answered, end } = asking.await;
             let is_stuck = answered.is_empty();
             let mut end = end.or_else(|| first_passing(&answered));
-            let goes_on = end.is_none() && replies.len() + answered.len() < commands.len();
+            let rest = operations.iter().skip(replies.len() + answered.len());
             if let Some(began) = began
-                && goes_on
+                && end.is_none()
+                && rest.copied().any(is_open_ended)
                 && answered.iter().flatten().map(Bytes::len).sum::<usize>() >= PACED_ANSWER_BYTES
             {
                 let batches = || self.machine.batches_begun();
