@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     bounds::Bound,
-    machine::{Freshness, Query, QueryReplies, QueryReply, ShardReader},
+    machine::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader},
     metrics::OperationKind,
     network::{outcome_from_wire, outcome_to_wire},
     storage::Slot,
@@ -33,7 +33,9 @@ use crate::{
 };
 
 /// Queries that are answered on the thread that received them, if they are short.
-const INLINE_QUERIES: usize = 64;
+const INLINE_QUERIES: usize = 512;
+/// Other tasks run after this many of them.
+const QUERIES_A_TURN: usize = 64;
 
 impl Service {
     /// Answers queries of one shard, from one of its states as long as the answers are not large.
@@ -137,14 +139,14 @@ impl Service {
     ) -> Result<QueryReplies, ServiceError> {
         let of_query = |error| ServiceError::of_query(error, &route.name);
         let was_large = |query| self.large_reads.contains(query);
-        if queries.len() <= INLINE_QUERIES && !queries.iter().any(was_large) {
-            let answers = reader.query(queries, true).map_err(of_query)?;
-            if !answers.replies.contains(&QueryReply::TooLong) {
-                if answers.replies.iter().any(is_large) {
-                    self.large_reads.note(queries, &answers.replies);
-                }
-                return Ok(answers);
+        if queries.len() <= INLINE_QUERIES
+            && !queries.iter().any(was_large)
+            && let Some(answers) = run_inline(&reader, queries).await.map_err(of_query)?
+        {
+            if answers.replies.iter().any(is_large) {
+                self.large_reads.note(queries, &answers.replies);
             }
+            return Ok(answers);
         }
         let owned = queries.to_vec();
         let answers =
@@ -371,6 +373,33 @@ impl Service {
     pub(super) fn is_halted(&self, route: &ShardRoute) -> bool {
         self.raft.is_halted(route.group)
     }
+}
+
+/// Answers queries on this thread, where long reads of others do not delay them. None if they are long
+/// themselves.
+async fn run_inline(
+    reader: &ShardReader,
+    queries: &[Query],
+) -> Result<Option<QueryReplies>, QueryError> {
+    let bytes_of = |reply: &QueryReply| match reply {
+        QueryReply::Done(Ok(answer)) => answer.len(),
+        _ => 0,
+    };
+    let mut turns = queries.chunks(QUERIES_A_TURN);
+    let mut all = reader.query(turns.next().unwrap_or_default(), true)?;
+    for (done, turn) in (1..).zip(turns) {
+        if all.replies.len() < done * QUERIES_A_TURN
+            || all.replies.contains(&QueryReply::TooLong)
+            || all.replies.iter().map(bytes_of).sum::<usize>() >= LARGE_READ_BYTES
+        {
+            return Ok(None);
+        }
+        task::yield_now().await;
+        let more = reader.query(turn, true)?;
+        all.replies.extend(more.replies);
+        all.depends_on_time |= more.depends_on_time;
+    }
+    Ok(Some(all).filter(|all| !all.replies.contains(&QueryReply::TooLong)))
 }
 
 /// Runs `work` on a blocking thread, if one of the places for long reads is free.
