@@ -14,9 +14,7 @@ use tokio::{runtime, sync::watch, time::sleep};
 
 use crate::attacks::keys_of_the_store;
 
-/// Tasks that put and get.
-const CALLERS: usize = 4;
-/// Between two requests of one.
+/// A caller pauses for this long after each put and get.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// How long requests took.
@@ -37,7 +35,7 @@ pub struct Honest {
 
 impl Honest {
     /// Begins to ask a cluster, on a thread of its own: the attacker's tasks must not be measured.
-    pub fn start(cluster: &Cluster) -> Self {
+    pub fn start(cluster: &Cluster, callers: usize) -> Self {
         let took = Arc::new(Mutex::new(Vec::new()));
         let stop = watch::Sender::new(false);
         let builder = RaftKVClient::builder().endpoints(cluster.endpoints());
@@ -48,7 +46,7 @@ impl Honest {
                 let keys = keys_of_the_store(&format!("honest{number}-"), 64);
                 call(client.clone(), keys, Arc::clone(&noted), stopped.clone())
             };
-            join_all((0..CALLERS).map(caller)).await;
+            join_all((0..callers).map(caller)).await;
         };
         let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let callers = thread::spawn(move || runtime.block_on(calling));
@@ -61,6 +59,11 @@ impl Honest {
         took.sort_unstable();
         let at = |part: f64| took[((took.len() - 1) as f64 * part) as usize];
         Latencies { count: took.len(), p50: at(0.5), p99: at(0.99), most: at(1.0) }
+    }
+
+    /// Leaves the requests so far out of the latencies.
+    pub fn forget(&self) {
+        self.took.lock().unwrap().clear();
     }
 
     /// Ends them.

@@ -3,7 +3,8 @@
 //! checked only if it is said how long to run, since in a short run beside other tests chance decides it.
 //!
 //! `make hostile MINUTES=30` runs it for long. `RAFTKV_TEST_HOSTILE_SECONDS` is for how long (20 unless
-//! set), `RAFTKV_TEST_ATTACKS` which attacks there are (`silent,uploads`; all unless set).
+//! set), `RAFTKV_TEST_ATTACKS` which attacks there are (`silent,uploads`; all unless set),
+//! `RAFTKV_TEST_CALLERS` the number of honest callers (4 unless set).
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -32,6 +33,8 @@ const MEMORY: u64 = 1536 << 20;
 const TIMES_AS_LONG: u32 = 5;
 /// The time before the attack is a quarter of the attack's, and at most this.
 const LONGEST_CALM: Duration = Duration::from_secs(60);
+/// Requests of this first time are not measured.
+const WARM_UP: Duration = Duration::from_secs(5);
 /// Between two looks at the nodes.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -83,7 +86,11 @@ async fn a_hostile_client_ends_no_node_and_starves_nobody() {
     let time = Duration::from_secs(seconds().unwrap_or(20));
     let mut cluster = cluster();
     let target = Arc::new(Target::prepare(&cluster).await);
-    let honest = Honest::start(&cluster);
+    let callers = env::var("RAFTKV_TEST_CALLERS").map_or(4, |text| text.parse().unwrap());
+    let honest = Honest::start(&cluster, callers);
+    // The first writes remove expired keys, which would flatter the comparison.
+    watch(&mut cluster, WARM_UP).await;
+    honest.forget();
     watch(&mut cluster, LONGEST_CALM.min(time / 4)).await;
     let before = honest.latencies();
     println!("before: {before}");
