@@ -227,7 +227,7 @@ pub struct Threads {
 impl Threads {
     /// Plugin executors that so many threads need.
     pub fn executors(&self) -> usize {
-        self.appliers + 1 + 2 * self.servers
+        2 * self.appliers + 1 + 2 * self.servers
     }
 }
 
@@ -252,7 +252,7 @@ impl Machine {
             meta: watch::Sender::default(),
             changes: watch::Sender::default(),
             fresh_from,
-            appliers: pool(threads.appliers + 1),
+            appliers: pool(2 * threads.appliers + 1),
             applying: Applying::default(),
             inline_readers: pool(threads.servers),
             long_readers: pool(threads.servers),

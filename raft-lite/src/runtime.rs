@@ -1,5 +1,6 @@
 //! The threads of a node's groups, and the door to them.
 
+mod slow_lane;
 mod threads;
 
 use std::{
@@ -16,7 +17,8 @@ use bytes::Bytes;
 use crossbeam_channel::{Sender, TrySendError, bounded, unbounded};
 use parking_lot::Mutex;
 
-use threads::{run_applier, run_aside, run_reclaimer, run_worker, spawn};
+use slow_lane::SlowLane;
+use threads::{run_applier, run_aside, run_reclaimer, run_slow_applier, run_worker, spawn};
 
 use crate::{
     applier::{Applier, ApplyTask, Birth, Notice},
@@ -190,8 +192,13 @@ impl MultiRaft {
             // by the budget that reads are let in by: no worker ever waits here.
             let (queue, tasks) = unbounded();
             queues.push(queue);
+            let (slow_queue, slow_tasks) = unbounded();
+            let slow_lane = SlowLane::new(Arc::clone(state_machine), slow_queue);
+            let ((slow, stopping), from_slow) = (applier(), aside.clone());
+            let run = move || run_slow_applier(slow, slow_tasks, from_slow, &stopping);
+            threads.push(spawn(format!("apply-slow-{i}"), Some(APPLIER_STACK_BYTES), run)?);
             let ((applier, stopping), aside) = (applier(), aside.clone());
-            let run = move || run_applier(applier, tasks, aside, &stopping);
+            let run = move || run_applier(applier, tasks, slow_lane, aside, &stopping);
             threads.push(spawn(format!("apply-{i}"), Some(APPLIER_STACK_BYTES), run)?);
         }
         let (applier, stopping) = applier();

@@ -197,6 +197,12 @@ pub trait StateMachine: Send + Sync {
     /// epoch must not move it on again.
     fn time_ms(&self, group: GroupId) -> u64;
 
+    /// The groups whose recent commands took long. They are applied on a second thread of their applier.
+    /// Replicas need not agree on this. Called before each batch, so it must be quick.
+    fn expensive_groups(&self) -> Vec<GroupId> {
+        Vec::new()
+    }
+
     /// Makes a snapshot of a group's state as it is now or a little later. Does not
     /// block.
     fn make_snapshot(&self, group: GroupId, reply: SnapshotReply);

@@ -107,6 +107,10 @@ impl StateMachine for Machine {
         self.shard(group).map_or(0, |shard| shard.applied().time_ms)
     }
 
+    fn expensive_groups(&self) -> Vec<GroupId> {
+        self.applying.expensive_groups()
+    }
+
     fn change_lacks(&self, group: GroupId, change: &Payload) -> Option<String> {
         self.lacks_for_change(group, change)
     }
@@ -272,6 +276,7 @@ impl Machine {
         tally.count(&results);
         tally.note_fuel(fuel, results.len());
         drop(tally);
+        self.applying.note_fuel(shard.record.group, fuel, results.len());
         meter.note_memory(memory_bytes);
         let storage: Box<dyn Any> = storage;
         let mut overlay =

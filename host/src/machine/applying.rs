@@ -1,17 +1,28 @@
-//! The batches that are being applied, so that a stuck applier is noticed.
+//! The batches that are being applied, so that a stuck applier and an expensive shard are noticed.
 
 use std::{
+    collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
+use raft_lite::GroupId;
+
+/// A shard is expensive once a batch uses this much fuel, some milliseconds' worth,
+const EXCESS_FUEL: u64 = 4_000_000;
+/// beyond this much for each command,
+const ORDINARY_FUEL: u64 = 10_000;
+/// and it stays so for this long.
+const EXPENSIVE_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Applying {
     /// The start times of the batches, at most one for each applier.
     starts: Mutex<Vec<Instant>>,
     begun: AtomicU64,
+    /// When each expensive shard last had an expensive batch.
+    expensive: Mutex<BTreeMap<GroupId, Instant>>,
 }
 
 /// A batch counts as being applied until this is dropped.
@@ -32,6 +43,18 @@ impl Applying {
         self.begun.load(Relaxed)
     }
 
+    pub(super) fn note_fuel(&self, group: GroupId, fuel: u64, commands: usize) {
+        if fuel >= EXCESS_FUEL + ORDINARY_FUEL * commands as u64 {
+            self.expensive.lock().insert(group, Instant::now());
+        }
+    }
+
+    pub(super) fn expensive_groups(&self) -> Vec<GroupId> {
+        let mut expensive = self.expensive.lock();
+        expensive.retain(|_, noted| noted.elapsed() < EXPENSIVE_FOR);
+        expensive.keys().copied().collect()
+    }
+
     pub(super) fn longest(&self) -> Duration {
         self.starts.lock().iter().map(Instant::elapsed).max().unwrap_or_default()
     }
@@ -43,5 +66,19 @@ impl Drop for Running<'_> {
         if let Some(place) = batches.iter().position(|started| *started == self.started) {
             batches.swap_remove(place);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shard_is_expensive_for_long_commands_and_not_for_many() {
+        let applying = Applying::default();
+        applying.note_fuel(GroupId(1), 50_000_000, 10_000);
+        applying.note_fuel(GroupId(2), 50_000_000, 1);
+        applying.note_fuel(GroupId(2), 1_000, 1);
+        assert_eq!(applying.expensive_groups(), [GroupId(2)]);
     }
 }

@@ -4,6 +4,7 @@ mod backlog;
 mod cluster;
 mod disk;
 mod order;
+mod slow;
 
 use std::{sync::mpsc, thread, time::Duration};
 
@@ -26,6 +27,9 @@ const POISON: &[u8] = b"poison";
 /// A command after whose entry the state machine stops, to be given the rest anew.
 const HEAVY: &[u8] = b"heavy";
 
+/// A command that waits at a gate of its own.
+const SLOW: &[u8] = b"slow";
+
 /// A group whose record is brought to the disk when something is applied to it.
 const NEWCOMER: GroupId = GroupId(77);
 
@@ -41,6 +45,9 @@ struct Echo {
     /// Groups whose changes lack something.
     lacking: Mutex<BTreeSet<GroupId>>,
     disk: Arc<Disk>,
+    expensive: Mutex<Vec<GroupId>>,
+    /// Holds up commands that are `SLOW`.
+    slow_gate: parking_lot::RwLock<()>,
 }
 
 impl Echo {
@@ -73,6 +80,9 @@ impl StateMachine for Echo {
         for (place, group) in batch.iter().enumerate() {
             for (applied, entry) in (1..).zip(&group.entries) {
                 for command in entry.payload.iter().flat_map(|payload| &payload.commands) {
+                    if command.payload == SLOW {
+                        drop(self.slow_gate.read());
+                    }
                     if command.payload == POISON {
                         let message = "poisoned".to_owned();
                         return Err(ApplyError { group: group.group, message });
@@ -96,6 +106,10 @@ impl StateMachine for Echo {
 
     fn change_lacks(&self, group: GroupId, _change: &Payload) -> Option<String> {
         self.lacking.lock().contains(&group).then(|| "a test holds it back".to_owned())
+    }
+
+    fn expensive_groups(&self) -> Vec<GroupId> {
+        self.expensive.lock().clone()
     }
 
     fn request_flush(&self) {

@@ -9,7 +9,10 @@ use std::{
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
-use super::index_of;
+use super::{
+    index_of,
+    slow_lane::{SlowLane, Ticket},
+};
 use crate::{
     applier::{Applier, ApplyTask},
     aside::Aside,
@@ -109,28 +112,54 @@ pub(super) fn run_reclaimer(
     }
 }
 
+/// Waits for the next batch of tasks. None once no more can come.
+fn next_batch<T>(
+    tasks: &Receiver<T>,
+    bytes_of: impl Fn(&T) -> usize,
+    stopping: &AtomicBool,
+) -> Option<Vec<T>> {
+    // Dropping a task answers it, and the log has its entries.
+    let first = tasks.iter().find(|_| !stopping.load(Ordering::Relaxed))?;
+    let mut bytes = bytes_of(&first);
+    let mut batch = vec![first];
+    while batch.len() < TASKS_PER_BATCH
+        && bytes < BYTES_PER_BATCH
+        && let Ok(next) = tasks.try_recv()
+    {
+        bytes += bytes_of(&next);
+        batch.push(next);
+    }
+    Some(batch)
+}
+
 pub(super) fn run_applier(
     applier: Applier,
     tasks: Receiver<ApplyTask>,
+    mut slow_lane: SlowLane,
     aside: Sender<ApplyTask>,
     stopping: &AtomicBool,
 ) {
-    while let Ok(first) = tasks.recv() {
+    while let Some(mut batch) = next_batch(&tasks, ApplyTask::bytes, stopping) {
+        slow_lane.divert(&mut batch);
+        // A node that stops drops tasks in the slow lane: later ones of their group must not run here.
         if stopping.load(Ordering::Relaxed) {
-            // Dropping a task answers it, and the log has its entries.
             continue;
-        }
-        let mut bytes = first.bytes();
-        let mut batch = vec![first];
-        while batch.len() < TASKS_PER_BATCH
-            && bytes < BYTES_PER_BATCH
-            && let Ok(next) = tasks.try_recv()
-        {
-            bytes += next.bytes();
-            batch.push(next);
         }
         // Fails only if nobody is there any more; dropping answers.
         applier.run(batch, |task| drop(aside.send(task)));
+    }
+}
+
+pub(super) fn run_slow_applier(
+    applier: Applier,
+    tasks: Receiver<(ApplyTask, Ticket)>,
+    aside: Sender<ApplyTask>,
+    stopping: &AtomicBool,
+) {
+    while let Some(batch) = next_batch(&tasks, |(task, _)| task.bytes(), stopping) {
+        let (batch, tickets): (_, Vec<Ticket>) = batch.into_iter().unzip();
+        applier.run(batch, |task| drop(aside.send(task)));
+        drop(tickets);
     }
 }
 
