@@ -95,7 +95,7 @@ fn release(context: &Context<'_>, lock: &str, token: u64) -> Result<(), Failure>
 /// Lists from the last position down. A lease only ever moves down, so it cannot escape the cursor.
 fn held(context: &QueryContext<'_>, after: Option<u64>, limit: usize) -> Result<Answer, Failure> {
     let end = COUNT.get(context)?.min(after.unwrap_or(u64::MAX));
-    let (mut held, mut last) = (Vec::new(), None);
+    let (mut held, mut last) = (Vec::new(), Some(end));
     for (looked_at, position) in (0..end).rev().enumerate() {
         // Leases that have ended may be many.
         if held.len() == limit || looked_at == MAX_LOOKED_AT {
