@@ -9,7 +9,7 @@ use std::mem;
 
 use raft::{ProgressState, SnapshotStatus, StateRole};
 
-use super::{Group, GroupError, KEPT_GENERATIONS};
+use super::{Group, GroupError};
 use crate::{
     clock::BootTime,
     entry::{EntryKind, Payload},
@@ -266,8 +266,8 @@ impl Group {
         let raft = &self.node.raft;
         // Who has not caught up after a snapshot still needs the log that is kept for it.
         let kept = self.log_size.beginning_of(self.log_bytes_for_laggards);
-        let young = self.generation_ends[KEPT_GENERATIONS - 1];
-        let start = self.node.store().start().index.max(kept).max(young);
+        let aging = self.generation_ends[1];
+        let start = self.node.store().start().index.max(kept).max(aging);
         let is_wanted = raft.prs().iter().any(|(id, progress)| {
             *id != raft.id
                 && self.is_heard(ReplicaId(*id), now)
