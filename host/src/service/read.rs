@@ -36,6 +36,8 @@ use crate::{
 const INLINE_QUERIES: usize = 512;
 /// Other tasks run after this many of them.
 const QUERIES_A_TURN: usize = 64;
+/// After a turn that took longer, the queries count as a long read.
+const LONGEST_TURN: Duration = Duration::from_millis(5);
 
 impl Service {
     /// Answers queries of one shard, from one of its states as long as the answers are not large.
@@ -386,15 +388,18 @@ async fn run_inline(
         _ => 0,
     };
     let mut turns = queries.chunks(QUERIES_A_TURN);
+    let mut began = Instant::now();
     let mut all = reader.query(turns.next().unwrap_or_default(), true)?;
     for (done, turn) in (1..).zip(turns) {
         if all.replies.len() < done * QUERIES_A_TURN
+            || began.elapsed() > LONGEST_TURN
             || all.replies.contains(&QueryReply::TooLong)
             || all.replies.iter().map(bytes_of).sum::<usize>() >= LARGE_READ_BYTES
         {
             return Ok(None);
         }
         task::yield_now().await;
+        began = Instant::now();
         let more = reader.query(turn, true)?;
         all.replies.extend(more.replies);
         all.depends_on_time |= more.depends_on_time;

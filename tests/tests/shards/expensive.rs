@@ -1,0 +1,39 @@
+//! Shards that move to the second apply thread.
+
+use raft_kv_proto::v1::{AtomicRequest, GetRequest, Operation, operation};
+use raft_kv_tests::grpc;
+
+use crate::support::{Data, done, three_nodes};
+
+/// How often the node's second apply thread has waited for work.
+fn turns_of_slow_applier(pid: u32) -> u64 {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let mut states =
+        threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("status")));
+    let state = states.find(|state| state.contains("apply-slow-0")).unwrap();
+    let turns = state.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+    turns.unwrap().trim().parse().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_expensive_shard_changes_its_apply_thread_and_is_merged_and_split_like_others() {
+    let cluster = three_nodes(2);
+    let client = cluster.client().await;
+    client.put("large", vec![7; 4 << 20]).await.unwrap();
+    let before = turns_of_slow_applier(cluster.node(0).process_id());
+    let get = operation::Operation::Get(GetRequest { key: "large".into(), consistency: 0 });
+    let operations = vec![Operation { operation: Some(get) }; 20];
+    let atomic = AtomicRequest { operations, ..AtomicRequest::default() };
+    // Its answer is too long, which it finds out only after much work.
+    grpc::kv(cluster.node(0).channel().await).atomic(atomic).await.unwrap_err();
+    cluster.assert_replicas_identical().await;
+    let data = Data::put(&client, "kept/", 200).await;
+    cluster.assert_replicas_identical().await;
+    assert!(turns_of_slow_applier(cluster.node(0).process_id()) > before);
+
+    let merge = r#"{"sources":["shard_0","shard_1"],"target":"shard_0"}"#;
+    done(&cluster, 0, "POST", "/admin/shard/merge", merge);
+    done(&cluster, 0, "POST", "/admin/shard/shard_0/split", r#"{"new_shards":["shard_0","a"]}"#);
+    data.check(&cluster).await;
+    cluster.assert_replicas_identical().await;
+}
