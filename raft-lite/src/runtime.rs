@@ -1,5 +1,6 @@
 //! The threads of a node's groups, and the door to them.
 
+mod deferred;
 mod slow_lane;
 mod threads;
 

@@ -2,6 +2,7 @@
 
 mod backlog;
 mod cluster;
+mod deferring;
 mod disk;
 mod order;
 mod slow;

@@ -4,12 +4,13 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::atomic::{AtomicBool, Ordering},
     thread::{self, JoinHandle},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
 use super::{
+    deferred::Deferred,
     index_of,
     slow_lane::{SlowLane, Ticket},
 };
@@ -58,9 +59,10 @@ pub(super) fn run_worker(
     inbox: Receiver<Input>,
     queues: Vec<Sender<ApplyTask>>,
 ) {
+    let mut deferred = Deferred::new(Instant::now());
     loop {
         let mut stopping = false;
-        match inbox.recv_timeout(worker.until_tick()) {
+        match inbox.recv_timeout(worker.until_tick().min(deferred.until_due())) {
             Ok(first) => {
                 let mut bytes = 0;
                 for input in std::iter::once(first).chain(inbox.try_iter()).take(INPUTS_PER_ROUND) {
@@ -76,13 +78,11 @@ pub(super) fn run_worker(
             Err(RecvTimeoutError::Disconnected) => stopping = true,
         }
         match worker.round() {
-            Ok(tasks) => {
-                for task in tasks {
-                    let queue = &queues[index_of(task.group(), queues.len())];
-                    // Fails only if the applier is gone; dropping answers.
-                    let _ = queue.send(task);
-                }
-            }
+            Ok(tasks) => deferred.pass(tasks, Instant::now(), |task| {
+                let queue = &queues[index_of(task.group(), queues.len())];
+                // Fails only if the applier is gone; dropping answers.
+                let _ = queue.send(task);
+            }),
             Err(error) => give_up(&error),
         }
         if stopping {
