@@ -12,12 +12,14 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     thread::JoinHandle,
+    time::Instant,
 };
 
 use bytes::Bytes;
 use crossbeam_channel::{Sender, TrySendError, bounded, unbounded};
 use parking_lot::Mutex;
 
+use deferred::Deferred;
 use slow_lane::SlowLane;
 use threads::{run_applier, run_aside, run_reclaimer, run_slow_applier, run_worker, spawn};
 
@@ -154,7 +156,8 @@ impl MultiRaft {
         }
         for (i, (worker, inbox)) in workers.into_iter().zip(receivers).enumerate() {
             let queues = queues.clone();
-            let run = move || run_worker(worker, inbox, queues);
+            let deferred = Deferred::new(Arc::clone(&parts.state_machine), Instant::now());
+            let run = move || run_worker(worker, inbox, deferred, queues);
             runtime.threads.get_mut().push(spawn(format!("raft-{i}"), None, run)?);
         }
         runtime.threads.get_mut().extend(appliers);

@@ -197,6 +197,12 @@ pub trait StateMachine: Send + Sync {
     /// epoch must not move it on again.
     fn time_ms(&self, group: GroupId) -> u64;
 
+    /// Whether the node acts on a group's state without a read. Its followers then apply each entry at
+    /// once, and not in batches of some milliseconds.
+    fn is_watched(&self, _group: GroupId) -> bool {
+        false
+    }
+
     /// The groups whose recent commands took long. They are applied on a second thread of their applier.
     /// Replicas need not agree on this. Called before each batch, so it must be quick.
     fn expensive_groups(&self) -> Vec<GroupId> {

@@ -107,6 +107,10 @@ impl StateMachine for Machine {
         self.shard(group).map_or(0, |shard| shard.applied().time_ms)
     }
 
+    fn is_watched(&self, group: GroupId) -> bool {
+        group == META_GROUP
+    }
+
     fn expensive_groups(&self) -> Vec<GroupId> {
         self.applying.expensive_groups()
     }

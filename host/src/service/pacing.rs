@@ -16,6 +16,8 @@ pub const PACED_ANSWER_BYTES: usize = 8 << 20;
 const PAUSE_FACTOR: u32 = 20;
 /// A longer time counts as this: it was spent waiting, not applying.
 const LONGEST_ENTRY: Duration = Duration::from_millis(100);
+/// Other writes show within this time, also on a follower that applies them in batches.
+const STEP: Duration = Duration::from_millis(60);
 
 /// Pauses after an entry that `took` this long, for as long as `batches` counts other writes.
 ///
@@ -26,15 +28,15 @@ pub(super) async fn give_way(
     deadline: Instant,
     batches: impl Fn() -> u64,
 ) -> Result<(), ServiceError> {
-    let step = took.min(LONGEST_ENTRY);
-    for _ in 0..PAUSE_FACTOR {
+    let longest = took.min(LONGEST_ENTRY) * PAUSE_FACTOR;
+    for _ in 0..longest.as_millis() / STEP.as_millis() {
         let before = batches();
-        sleep(step).await;
+        sleep(STEP).await;
         // One batch may be the entry itself: a follower applies it later than the leader.
         if batches() <= before + 1 {
             break;
         }
-        if Instant::now() + step + took >= deadline {
+        if Instant::now() + STEP + took >= deadline {
             return Err(ServiceError::of_bound(Bound::PacedAnswerBytes));
         }
     }
@@ -52,12 +54,12 @@ mod tests {
         let steps = async |others: u64, left: Duration| {
             let looks = Cell::new(0);
             let batches = || others * looks.replace(looks.get() + 1);
-            let paused = give_way(Duration::from_millis(1), Instant::now() + left, batches).await;
+            let paused = give_way(Duration::from_millis(9), Instant::now() + left, batches).await;
             paused.map(|()| looks.get() / 2)
         };
         let long = Duration::from_secs(600);
         assert_eq!(steps(0, long).await, Ok(1));
-        assert_eq!(steps(5, long).await, Ok(PAUSE_FACTOR.into()));
+        assert_eq!(steps(5, long).await, Ok(3));
         let refused = steps(5, Duration::ZERO).await.unwrap_err();
         assert!(refused.to_string().contains("(paced-answer-bytes)"), "{refused}");
     }

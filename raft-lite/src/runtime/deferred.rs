@@ -6,10 +6,11 @@
 use std::{
     collections::BTreeMap,
     mem,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
-use crate::{applier::ApplyTask, shared::Role, types::GroupId};
+use crate::{applier::ApplyTask, shared::Role, state_machine::StateMachine, types::GroupId};
 
 /// Deferred entries are passed on at most this often. The first after a pause go at once.
 const INTERVAL: Duration = Duration::from_millis(25);
@@ -18,14 +19,15 @@ const MOST_BYTES: usize = 64 << 10;
 
 /// The tasks that one worker holds back, in each group's order.
 pub(super) struct Deferred {
+    state_machine: Arc<dyn StateMachine>,
     tasks: BTreeMap<GroupId, Vec<ApplyTask>>,
     bytes: usize,
     due: Instant,
 }
 
 impl Deferred {
-    pub(super) fn new(now: Instant) -> Self {
-        Deferred { tasks: BTreeMap::new(), bytes: 0, due: now }
+    pub(super) fn new(state_machine: Arc<dyn StateMachine>, now: Instant) -> Self {
+        Deferred { state_machine, tasks: BTreeMap::new(), bytes: 0, due: now }
     }
 
     /// The time until [`Deferred::pass`] has to be called again.
@@ -44,7 +46,7 @@ impl Deferred {
         mut send: impl FnMut(ApplyTask),
     ) {
         for task in tasks {
-            if can_wait(&task) {
+            if can_wait(&task) && !self.state_machine.is_watched(task.group()) {
                 self.bytes += task.bytes();
                 self.tasks.entry(task.group()).or_default().push(task);
                 continue;
@@ -63,6 +65,7 @@ impl Deferred {
 }
 
 fn can_wait(task: &ApplyTask) -> bool {
-    matches!(task, ApplyTask::Entries { group, replies, structural: false, .. }
-        if replies.is_empty() && group.role() == Role::Follower)
+    let ApplyTask::Entries { group, replies, structural: false, .. } = task else { return false };
+    // A group that wants to be woken has more to hand over, and waits for room.
+    replies.is_empty() && group.role() == Role::Follower && !group.wants_wake.load(Ordering::SeqCst)
 }

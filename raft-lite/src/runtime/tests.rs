@@ -245,7 +245,7 @@ impl Fixture {
 
     /// Waits until a group leads here, or until it has no replica here.
     fn await_led(&self, group: u64, is_led: bool) {
-        let began = std::time::Instant::now();
+        let began = Instant::now();
         let is_so = || match self.raft.status(GroupId(group)) {
             Some(_) => is_led && self.raft.could_read(GroupId(group)),
             None => !is_led,
@@ -367,7 +367,7 @@ fn entries_before_the_one_that_can_not_be_applied_are_applied() {
     let propose = |payload: &'static [u8]| {
         let before = commit();
         let answer = fixture.propose(1, &[payload]);
-        let began = std::time::Instant::now();
+        let began = Instant::now();
         while commit() == before {
             assert!(began.elapsed() < PATIENCE, "the entry is not committed");
             thread::yield_now();

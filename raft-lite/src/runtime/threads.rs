@@ -57,9 +57,9 @@ pub(super) fn spawn(
 pub(super) fn run_worker(
     mut worker: Worker,
     inbox: Receiver<Input>,
+    mut deferred: Deferred,
     queues: Vec<Sender<ApplyTask>>,
 ) {
-    let mut deferred = Deferred::new(Instant::now());
     loop {
         let mut stopping = false;
         match inbox.recv_timeout(worker.until_tick().min(deferred.until_due())) {

@@ -6,7 +6,7 @@ use super::*;
 const PAYLOAD: &[u8] = &[7; 4096];
 
 fn wait_until(what: &str, holds: impl Fn() -> bool) {
-    let began = std::time::Instant::now();
+    let began = Instant::now();
     while !holds() {
         assert!(began.elapsed() < PATIENCE, "still not so: {what}");
         thread::sleep(Duration::from_millis(1));

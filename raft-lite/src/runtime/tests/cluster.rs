@@ -58,7 +58,7 @@ impl Cluster {
 
     /// Waits for a leader, other than one that is not wanted.
     fn await_leader(&self, unwanted: Option<NodeId>) -> NodeId {
-        let began = std::time::Instant::now();
+        let began = Instant::now();
         let leads = |(node, fixture): (&NodeId, &Fixture)| {
             let status = fixture.raft.status(GROUP).unwrap();
             (Some(*node) != unwanted && status.role == Role::Leader).then_some(*node)

@@ -1,9 +1,6 @@
 //! Entries of followers, which are applied in larger batches.
 
-use std::time::Instant;
-
 use super::*;
-use crate::runtime::deferred::Deferred;
 
 #[test]
 fn a_followers_entries_wait_until_they_are_due_or_many_or_a_read_follows() {
@@ -14,7 +11,7 @@ fn a_followers_entries_wait_until_they_are_due_or_many_or_a_read_follows() {
         ApplyTask::Entries { group: shared(group), entries, replies, bytes, structural: false }
     };
     let began = Instant::now();
-    let mut deferred = Deferred::new(began);
+    let mut deferred = Deferred::new(Arc::new(Echo::default()), began);
     let mut sent_at = |ms, tasks| {
         let mut sent = Vec::new();
         deferred.pass(tasks, began + Duration::from_millis(ms), |task| sent.push(task.bytes()));
