@@ -343,7 +343,8 @@ impl Sim {
         // One that does not look must do no harm.
         let looks = !self.chance(self.climate.control_blind);
         let is_prepared = into.phase == (Phase::Prepared { merge });
-        if (!is_prepared && looks) || operation.cancelled || wavers {
+        let differ = why_no_merge(from, into).is_some();
+        if (!is_prepared && looks) || operation.cancelled || wavers || differ {
             return Attempt::Next(OperationStep::RollBack);
         }
         let (at, record, change) = match from.phase {

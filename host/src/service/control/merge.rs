@@ -209,6 +209,11 @@ impl Service {
         failpoint::hit("merge-freeze").await;
         let deadline = Instant::now() + MERGE_WITHIN;
         let from = self.look(source, FIND_WITHIN).await.map_err(failed)?;
+        // Neither record can change before the absorb. It must not be proposed only to be refused: a replica
+        // that applies it late would find the source unfrozen, and halt.
+        if why_no_merge(&from.record, &into.record).is_some() {
+            return Ok(Attempt::Next(OperationStep::RollBack));
+        }
         let frozen = match from.record.phase {
             Phase::Frozen(frozen) if frozen.merge == merge => frozen,
             Phase::Serving => {

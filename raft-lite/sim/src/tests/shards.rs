@@ -42,6 +42,13 @@ pub(super) fn shuffle_shards(seed: u64) -> Summary {
     sim.summary()
 }
 
+/// The source's plugin changed between prepare and freeze. The absorb was refused and the merge undone; a replica
+/// that applied the absorb after that halted.
+#[test]
+fn no_absorb_is_proposed_for_a_source_whose_plugin_changed_meanwhile() {
+    run(5723, Options::default());
+}
+
 /// A deposed leader of a target that was still prepared had the finished merge cancelled.
 #[test]
 fn a_target_is_released_only_at_the_epoch_at_which_it_was_seen_prepared() {
