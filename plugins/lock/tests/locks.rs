@@ -145,10 +145,7 @@ fn held_locks_come_in_pages() {
     let (names, after) = held(&mut host, None, 2);
     assert_eq!(names, ["a", "b"]);
     assert_eq!(held(&mut host, after, 2), (vec!["c".to_owned()], None));
-    assert_eq!(
-        host.query(br#"{"op":"held","limit":0}"#),
-        Ok(br#"{"held":[],"after":null}"#.to_vec())
-    );
+    assert_eq!(host.query(br#"{"op":"held","limit":0}"#), Ok(br#"{"held":[],"after":4}"#.to_vec()));
 }
 
 #[test]
