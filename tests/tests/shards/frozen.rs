@@ -29,7 +29,9 @@ async fn wait_for_point(cluster: &Cluster, point: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_keeps_its_order_though_the_shard_thaws_in_the_middle_of_it() {
     const PUTS: usize = 24;
-    let node = NodeOptions::new().shards(2).env(POINTS, "merge-frozen=sleep(2500)");
+    // The second attempt is undone too: an absorb would leave the outcome of a put under way unknown.
+    let points = "merge-frozen=sleep(2500);merge-absorb=sleep(60000)";
+    let node = NodeOptions::new().shards(2).env(POINTS, points);
     let cluster = ClusterOptions::new().node(node).start();
     cluster.stop_balancer();
     begun(&cluster, 0, "POST", "/admin/shard/merge", MERGE);
