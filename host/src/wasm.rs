@@ -77,10 +77,11 @@ mod state;
 mod storage;
 #[cfg(test)]
 pub(crate) mod tests;
+mod validate;
 
 pub use accounting::Accounting;
 pub use artifact::ArtifactError;
-pub use check::{MAX_MODULE_BYTES, ModuleInfo, check as check_module};
+pub use check::{MAX_MODULE_BYTES, ModuleInfo, check as check_module, check_wanted};
 pub use engine::PluginEngine;
 pub use error::{FailureKind, HostError, ModuleError, PluginFailure, PluginResult, StorageError};
 pub use executor::{BatchOutcome, Executor, QueryOutcome, QueryResult, Reuse};

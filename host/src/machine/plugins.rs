@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     storage::{PluginId, draft_of, write_durably},
-    wasm::{HostError, ModuleError, ModuleHash, PluginEngine, PluginModule, check_module},
+    wasm::{HostError, ModuleError, ModuleHash, PluginEngine, PluginModule, check_wanted},
 };
 
 /// A module that could not be loaded is tried again after so long, or after so many times as
@@ -140,7 +140,7 @@ impl PluginStore {
         origin: &Path,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<PluginId, PluginFileError> {
-        check_module(bytes)
+        check_wanted(bytes, is_wanted)
             .map_err(|source| PluginFileError::Module { path: origin.to_owned(), source })?;
         let ModuleHash(id) = ModuleHash::of(bytes);
         if self.loaded(&id).is_some() && self.bytes(&id).is_ok() {

@@ -14,6 +14,7 @@ use super::abi;
 use super::frame::Code;
 use super::fuel;
 use super::outline::Outline;
+use super::validate::Halt;
 
 /// What a module's functions ask of the stack.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,8 +36,12 @@ pub(super) struct StackPlan {
 
 impl StackPlan {
     /// Reads a valid module.
-    pub(super) fn of(bytes: &[u8], outline: &Outline<'_>) -> wasmparser::Result<StackPlan> {
-        let code = Code::read(bytes, outline)?;
+    pub(super) fn of(
+        bytes: &[u8],
+        outline: &Outline<'_>,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<StackPlan, Halt> {
+        let code = Code::read(bytes, outline, is_wanted)?;
         let imported = outline.functions.len() - code.functions.len();
         let successors = edges(&code, outline, imported);
         let frame_of = |node: u32| {

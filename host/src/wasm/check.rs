@@ -4,7 +4,7 @@
 //! sandbox. The compiler's work is bounded too, by the module's size and by the size, locals and
 //! blocks of one function; and so is the native stack, together with the limit on recursion.
 
-use wasmparser::{ExternalKind, FuncType, FunctionBody, Parser, TypeRef, Validator, WasmFeatures};
+use wasmparser::{ExternalKind, FuncType, FunctionBody, Parser, TypeRef, WasmFeatures};
 
 use super::abi;
 use super::accounting::Accounting;
@@ -16,6 +16,7 @@ use super::limits::{
 };
 use super::manifest::Manifest;
 use super::outline::Outline;
+use super::validate::{Halt, validate};
 
 /// The largest module that can be uploaded.
 pub const MAX_MODULE_BYTES: usize = 16 << 20;
@@ -56,6 +57,14 @@ pub fn check(bytes: &[u8]) -> Result<ModuleInfo, ModuleError> {
     examine(bytes).map(|examined| examined.info)
 }
 
+/// Checks a module for as long as the result is wanted.
+///
+/// # Errors
+/// The module's first fault, or [`ModuleError::Abandoned`].
+pub fn check_wanted(bytes: &[u8], is_wanted: &dyn Fn() -> bool) -> Result<ModuleInfo, ModuleError> {
+    examine_wanted(bytes, is_wanted).map(|examined| examined.info)
+}
+
 /// A module that passed all checks, and what the next step needs of it.
 pub(super) struct Examined<'a> {
     pub(super) info: ModuleInfo,
@@ -65,9 +74,16 @@ pub(super) struct Examined<'a> {
 
 /// [`check`], keeping what it read.
 pub(super) fn examine(bytes: &[u8]) -> Result<Examined<'_>, ModuleError> {
+    examine_wanted(bytes, &|| true)
+}
+
+fn examine_wanted<'a>(
+    bytes: &'a [u8],
+    is_wanted: &dyn Fn() -> bool,
+) -> Result<Examined<'a>, ModuleError> {
     check_size(bytes)?;
     check_is_core_module(bytes)?;
-    check_features(bytes)?;
+    check_features(bytes, is_wanted)?;
     let outline = Outline::read(bytes).map_err(invalid)?;
     let manifest = check_manifest(&outline)?;
     check_imports(&outline)?;
@@ -78,7 +94,10 @@ pub(super) fn examine(bytes: &[u8]) -> Result<Examined<'_>, ModuleError> {
     check_segments(&outline)?;
     check_functions(&outline)?;
     let Accounting::V1 = manifest.accounting;
-    let stack = StackPlan::of(bytes, &outline).map_err(invalid)?;
+    let stack = StackPlan::of(bytes, &outline, is_wanted).map_err(|halt| match halt {
+        Halt::Invalid(error) => invalid(error),
+        Halt::Refused(error) => error,
+    })?;
     check_stack(&stack)?;
     let info = ModuleInfo {
         manifest,
@@ -135,17 +154,18 @@ fn what_it_is(bytes: &[u8]) -> String {
 }
 
 /// Valid with the allowed features; if not, the message depends on whether any features would do.
-fn check_features(bytes: &[u8]) -> Result<(), ModuleError> {
-    let Err(error) = Validator::new_with_features(FEATURES).validate_all(bytes) else {
-        return Ok(());
+fn check_features(bytes: &[u8], is_wanted: &dyn Fn() -> bool) -> Result<(), ModuleError> {
+    let error = match validate(bytes, FEATURES, is_wanted) {
+        Ok(()) => return Ok(()),
+        Err(Halt::Invalid(error)) => error,
+        Err(Halt::Refused(error)) => return Err(error),
     };
     let message = format!("{} (at offset {:#x})", error.message(), error.offset());
-    let mut anything = Validator::new_with_features(WasmFeatures::all());
-    if anything.validate_all(bytes).is_ok() {
-        Err(ModuleError::Feature(message))
-    } else {
-        Err(ModuleError::Invalid(message))
-    }
+    Err(match validate(bytes, WasmFeatures::all(), is_wanted) {
+        Ok(()) => ModuleError::Feature(message),
+        Err(Halt::Invalid(_)) => ModuleError::Invalid(message),
+        Err(Halt::Refused(error)) => error,
+    })
 }
 
 fn check_manifest(outline: &Outline<'_>) -> Result<Manifest, ModuleError> {

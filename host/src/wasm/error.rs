@@ -238,6 +238,9 @@ pub enum ModuleError {
     /// Passed all checks, but the compiler refused it.
     #[error("the module passed all checks but could not be compiled: {0}")]
     Compile(#[source] wasmtime::Error),
+    /// The checks were stopped. This says nothing about the module.
+    #[error("the upload was abandoned before the module was checked")]
+    Abandoned,
 }
 
 /// Why a command's run ended early, carried through wasmtime from a host call to the executor.

@@ -19,6 +19,7 @@ use wasmparser::{
 use super::engine::FEATURES;
 use super::limits::MAX_MERGES;
 use super::outline::Outline;
+use super::validate::Halt;
 
 /// Return address, saved registers, and what the compiler needs for itself.
 const BARE_FRAME_BYTES: u64 = 128;
@@ -52,7 +53,11 @@ pub(super) struct Code {
 
 impl Code {
     /// Reads all functions of a valid module.
-    pub(super) fn read(bytes: &[u8], outline: &Outline<'_>) -> wasmparser::Result<Code> {
+    pub(super) fn read(
+        bytes: &[u8],
+        outline: &Outline<'_>,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<Code, Halt> {
         let mut code = Code::default();
         let mut validator = Validator::new_with_features(FEATURES);
         let mut buffers = Default::default();
@@ -62,7 +67,7 @@ impl Code {
                 let mut reader = body.get_binary_reader();
                 types.read_locals(&mut reader)?;
                 let operators = OperatorsReader::new(reader);
-                let function = code.function(&mut types, operators, outline)?;
+                let function = code.function(&mut types, operators, outline, is_wanted)?;
                 code.functions.push(function);
                 buffers = types.into_allocations();
             }
@@ -75,13 +80,15 @@ impl Code {
         types: &mut FuncValidator<R>,
         mut operators: OperatorsReader<'_>,
         outline: &Outline<'_>,
-    ) -> wasmparser::Result<Function> {
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<Function, Halt> {
         let mut function = Function::default();
         let (mut highest, mut widest_call, mut computed) = (0, 0, 0);
         let mut merges = Merges::default();
         // Told apart by their types.
         let mut constants = HashSet::new();
         while !operators.eof() {
+            Halt::unless(is_wanted)?;
             let offset = operators.original_position();
             let operator = operators.read()?;
             let before = top(types);

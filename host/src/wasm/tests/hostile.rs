@@ -1,5 +1,6 @@
 //! Modules made to do harm, one a name: each is refused when it is uploaded, with its reason and soon.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use super::support::*;
@@ -7,7 +8,7 @@ use crate::wasm::check::examine;
 use crate::wasm::limits::{
     MAX_FRAME_BYTES, MAX_MERGES, MAX_MERGING_WORK, MAX_STRAIGHT_STACK_BYTES,
 };
-use crate::wasm::{MAX_MODULE_BYTES, ModuleError, PluginModule, check_module};
+use crate::wasm::{MAX_MODULE_BYTES, ModuleError, PluginModule, check_module, check_wanted};
 
 /// Time within which each of them has to be done with. Generous: what it is to tell apart from is
 /// minutes.
@@ -423,4 +424,16 @@ fn module_of_exactly_the_limit_is_looked_at() {
     check_module(&bytes).unwrap();
     bytes.push(0);
     assert!(matches!(check_module(&bytes), Err(ModuleError::TooLarge { .. })));
+}
+
+#[test]
+fn an_abandoned_check_stops_within_a_function() {
+    let bytes = with_memory(&format!("(func {})", "nop ".repeat(1_000)));
+    // The code is read twice: to validate it, and to measure its frames.
+    for patience in [500_u32, 1_500] {
+        let asked = Cell::new(0_u32);
+        let checked = check_wanted(&bytes, &|| asked.replace(asked.get() + 1) < patience);
+        assert!(matches!(checked, Err(ModuleError::Abandoned)), "{checked:?}");
+        assert_eq!(asked.get(), patience + 1);
+    }
 }
