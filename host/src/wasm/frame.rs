@@ -17,7 +17,7 @@ use wasmparser::{
 };
 
 use super::engine::FEATURES;
-use super::limits::MAX_MERGES;
+use super::limits::{MAX_FRAME_BYTES, MAX_MERGES};
 use super::outline::Outline;
 use super::validate::Halt;
 
@@ -27,6 +27,8 @@ const BARE_FRAME_BYTES: u64 = 128;
 const INTEGER_BYTES: u64 = 8;
 /// A register of floats or vectors.
 const VECTOR_BYTES: u64 = 16;
+/// More operands than this fit into no frame.
+pub(super) const MAX_OPERANDS: u64 = MAX_FRAME_BYTES / VECTOR_BYTES;
 
 /// One function of the module's own.
 #[derive(Default)]

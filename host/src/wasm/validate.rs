@@ -8,6 +8,7 @@ use wasmparser::{
 };
 
 use super::error::ModuleError;
+use super::frame::MAX_OPERANDS;
 
 /// Why a pass over a module's code ended early.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +59,15 @@ fn validate_function(
         Halt::unless(is_wanted)?;
         let offset = reader.original_position();
         reader.visit_operator(&mut types.visitor(offset))??;
+        let operands = u64::from(types.operand_stack_height());
+        if operands > MAX_OPERANDS {
+            return Err(Halt::Refused(ModuleError::Limit {
+                what: format!("the number of operands of function {}", types.index()),
+                found: operands,
+                limit: MAX_OPERANDS,
+                help: "split the function",
+            }));
+        }
     }
     reader.finish_expression(&types.visitor(reader.original_position()))?;
     Ok(())

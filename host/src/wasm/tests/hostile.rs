@@ -437,3 +437,15 @@ fn an_abandoned_check_stops_within_a_function() {
         assert_eq!(asked.get(), patience + 1);
     }
 }
+
+#[test]
+fn operands_are_refused_before_they_fill_the_memory_of_the_validator() {
+    let (results, calls) = ("i32 ".repeat(1_000), "call $many ".repeat(10_000));
+    let functions =
+        format!("(func $many (result {results}) unreachable) (func {calls} unreachable)");
+    // A module with a forbidden feature is validated a second time.
+    for feature in ["", "(memory 1)"] {
+        let error = check_module(&with_memory(&format!("{feature} {functions}"))).unwrap_err();
+        assert!(matches!(error, ModuleError::Limit { found: 33_000, .. }), "{error}");
+    }
+}
