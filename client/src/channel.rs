@@ -68,9 +68,15 @@ pub(crate) struct Heading {
     until: Option<Instant>,
 }
 
+/// Marks a request whose stream of answers may outlast the request timeout. It carries no deadline.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OpenEnded;
+
 impl Interceptor for Heading {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(until) = self.until {
+        if let Some(until) = self.until
+            && request.extensions().get::<OpenEnded>().is_none()
+        {
             request.set_timeout(until.saturating_duration_since(Instant::now()) + LEEWAY);
         }
         self.cluster.call(request)
@@ -384,6 +390,15 @@ fn transport(endpoint: &Endpoint, connect_timeout: Duration) -> Result<Transport
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_open_ended_request_carries_no_deadline() {
+        let mut heading = Heading { cluster: ClusterId::default(), until: Some(Instant::now()) };
+        assert!(heading.call(Request::new(())).unwrap().metadata().contains_key("grpc-timeout"));
+        let mut request = Request::new(());
+        request.extensions_mut().insert(OpenEnded);
+        assert!(!heading.call(request).unwrap().metadata().contains_key("grpc-timeout"));
+    }
 
     #[test]
     fn a_silent_node_rests_and_then_one_request_tries_it() {

@@ -11,10 +11,11 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use raft_kv_proto::v1::{self, ScanRequest, ScanResponse};
 use tokio::time::timeout;
-use tonic::Streaming;
+use tonic::{Request, Streaming};
 
 use crate::{
     call::Cluster,
+    channel::OpenEnded,
     client::kv,
     endpoint::Endpoint,
     error::{Error, Result},
@@ -151,7 +152,11 @@ impl Pages {
     /// Makes a call for what is still to come.
     async fn open(&mut self) -> Result<Call> {
         self.request.limit = self.remaining.unwrap_or(0);
-        let scan = |channel, request| async move { kv(channel).scan(request).await };
+        let scan = |channel, request: ScanRequest| async move {
+            let mut request = Request::new(request);
+            request.extensions_mut().insert(OpenEnded);
+            kv(channel).scan(request).await
+        };
         let request = self.request.clone();
         let called = self.cluster.call(request, scan).await?;
         let (node, pages) = (called.node, called.answer);

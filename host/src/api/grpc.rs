@@ -23,7 +23,8 @@ use raft_kv_proto::{
         state_machine_server::StateMachineServer,
     },
 };
-use tonic::{Code, metadata::MetadataMap, service::Routes};
+use tokio::time::timeout_at;
+use tonic::{Code, Status, metadata::MetadataMap, service::Routes};
 use tonic_health::{
     ServingStatus,
     pb::health_server::{Health, HealthServer},
@@ -32,6 +33,7 @@ use tonic_health::{
 
 use super::Doors;
 use crate::{
+    bounds::Bound,
     network::{Introduction, MAX_FRAME_BYTES},
     service::{Answers, CallOptions, MAX_MODULE_BYTES},
 };
@@ -102,6 +104,18 @@ fn options(metadata: &MetadataMap) -> CallOptions {
         metadata.get("grpc-timeout").and_then(|timeout| timeout_of(timeout.to_str().ok()?));
     let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     CallOptions { direct: metadata.contains_key(DIRECT_METADATA), deadline }
+}
+
+/// Runs `work` until the caller's deadline, and drops it then.
+async fn until<T>(deadline: Option<Instant>, work: impl Future<Output = T>) -> Result<T, Status> {
+    let late = || {
+        Status::deadline_exceeded(Bound::RequestTimeout.refusal("the caller's deadline has passed"))
+    };
+    match deadline {
+        None => Ok(work.await),
+        Some(deadline) if Instant::now() >= deadline => Err(late()),
+        Some(deadline) => timeout_at(deadline.into(), work).await.map_err(|_| late()),
+    }
 }
 
 /// How long a caller waits, as gRPC writes it: at most eight digits and a unit.

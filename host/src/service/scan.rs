@@ -15,7 +15,7 @@ mod local;
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -25,7 +25,7 @@ use raft_kv_proto::{
     v1::{ScanShardPage, ScanShardRequest, ScannedPair},
 };
 use raft_lite::{GroupId, Rejection};
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use tonic::Streaming;
 
 use super::{
@@ -55,6 +55,21 @@ pub struct ScanRequest {
     pub limit: Option<u64>,
     /// How fresh the answer must be.
     pub consistency: Consistency,
+    /// When the caller drops the scan. Other nodes that work for it are told.
+    pub deadline: Option<Instant>,
+}
+
+impl ScanRequest {
+    fn options(&self) -> CallOptions {
+        CallOptions { direct: false, deadline: self.deadline }
+    }
+
+    /// The time left, rounded up; 0 if there is no deadline, or if it is too far off to be sent.
+    fn timeout_ms(&self) -> u32 {
+        let Some(deadline) = self.deadline else { return 0 };
+        let left = deadline.saturating_duration_since(Instant::now());
+        u32::try_from(left.as_millis() + 1).unwrap_or(0)
+    }
 }
 
 /// A key, its value and the value's version.
@@ -310,7 +325,7 @@ impl Service {
         slots: &[Slot],
         request: &ScanRequest,
     ) -> Result<(crate::machine::ShardReader, Vec<Slot>), ServiceError> {
-        let options = CallOptions::default();
+        let options = request.options();
         let mut reader = self.reader(route, request.consistency, options).await?;
         if request.consistency == Consistency::Linearizable && self.lags(route, reader.time_ms()) {
             // Before the first pair is given: a scan keeps its snapshot.
@@ -343,6 +358,7 @@ impl Service {
             after: request.after.clone(),
             limit: request.limit.unwrap_or(0),
             stale: request.consistency == Consistency::Stale,
+            timeout_ms: request.timeout_ms(),
         };
         let pages = self.network.scan_shard(node, request).await.map_err(|_| {
             route.hint.store(0, std::sync::atomic::Ordering::Relaxed);
@@ -366,6 +382,8 @@ impl Service {
             after: asked.after,
             limit: Some(asked.limit).filter(|limit| *limit != 0),
             consistency: stale,
+            deadline: (asked.timeout_ms != 0)
+                .then(|| Instant::now() + Duration::from_millis(asked.timeout_ms.into())),
         };
         let slots: Vec<Slot> = asked.slots.into_iter().map(Slot).collect();
         let local = self.local_part(route, &slots, &request).await?;
@@ -380,8 +398,13 @@ impl Service {
         &self,
         mut scanner: Scanner,
     ) -> Result<(Scanner, Vec<Pair>), ServiceError> {
+        let deadline = self.deadline(scanner.request.options());
+        let late = || ServiceError::of_bound(Bound::RequestTimeout);
+        if Instant::now() >= deadline {
+            return Err(late());
+        }
         for part in &mut scanner.parts {
-            part.fill(self).await?;
+            timeout_at(deadline.into(), part.fill(self)).await.map_err(|_| late())??;
         }
         let page = scanner.take_page(self.limits.key_bytes);
         Ok((scanner, page))

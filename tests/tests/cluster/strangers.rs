@@ -1,8 +1,10 @@
 //! Peers that do not belong, and those that talk nonsense.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use raft_kv_proto::v1::{Hello, PeerFrame, raft_client::RaftClient};
-use raft_kv_tests::{Cluster, http};
+use raft_kv_proto::v1::{Hello, PeerFrame, ScanShardRequest, raft_client::RaftClient};
+use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually, http};
 use rand::{Rng, RngCore};
 use tonic::{Code, Status, Streaming};
 
@@ -84,4 +86,37 @@ async fn nonsense_from_a_peer_is_dropped_and_the_node_goes_on() {
     let ready = http::Connection::open(cluster.node(0).address()).unwrap().get("/readyz").unwrap();
     assert_eq!(ready.status, 200, "{}", ready.text());
     cluster.assert_replicas_identical().await;
+}
+
+/// Starts a cluster of one shard with these values, and returns a request that scans all of them.
+async fn to_scan(values: usize, value_bytes: usize) -> (Cluster, ScanShardRequest) {
+    let cluster = ClusterOptions::new().node(NodeOptions::new().shards(1)).start();
+    let client = cluster.client().await;
+    for n in 0..values {
+        client.put(format!("k{n}"), vec![1; value_bytes]).await.unwrap();
+    }
+    let (hello, slots) = (Some(hello(&cluster).await), (0..256).collect());
+    (cluster, ScanShardRequest { hello, group: 1, slots, ..ScanShardRequest::default() })
+}
+
+/// The number of pairs that node1 sends for a forwarded scan.
+async fn scanned(cluster: &Cluster, request: ScanShardRequest) -> Result<usize, Status> {
+    let mut raft = RaftClient::new(cluster.node(0).channel().await);
+    let mut pages = raft.scan_shard(request).await?.into_inner();
+    let mut pairs = 0;
+    while let Some(page) = pages.message().await? {
+        pairs += page.pairs.len();
+    }
+    Ok(pairs)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forwarded_scan_ends_at_its_deadline() {
+    let (cluster, request) = to_scan(8, 1 << 20).await;
+    let request = ScanShardRequest { stale: true, timeout_ms: 1, ..request };
+    eventually("the deadline to end a scan", Duration::from_secs(60), async || {
+        let status = scanned(&cluster, request.clone()).await.err()?;
+        status.message().contains("request-timeout-ms").then_some(())
+    })
+    .await;
 }

@@ -311,3 +311,33 @@ async fn a_request_of_a_pipeline_waits_no_longer_than_its_timeout() {
     let answer = timeout(SOON, answers.message()).await.expect("an answer is due");
     assert_eq!(answer.unwrap().unwrap().tag, 7);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_scan_ends_at_the_deadline_of_its_caller() {
+    let node = Node::start();
+    let client = node.client().await;
+    // More pages than the buffers on the way to the client hold.
+    for n in 0..8 {
+        client.put(format!("k{n}"), vec![1; 4 * MIB]).await.unwrap();
+    }
+    let mut request = tonic::Request::new(v1::ScanRequest::default());
+    request.set_timeout(Duration::from_secs(2));
+    let mut kv = grpc::kv(node.channel().await);
+    let mut pages = match kv.scan(request).await {
+        Ok(pages) => pages.into_inner(),
+        Err(status) => {
+            // On a busy machine the deadline can pass before the scan is open.
+            assert_ne!(status.code(), tonic::Code::Internal, "{status:?}");
+            return;
+        }
+    };
+    let counter = r#"raftkv_bound_reached_total{bound="request-timeout-ms"}"#;
+    wait_for("the deadline", SOON, || (metric(&node, counter) > 0.0).then_some(()));
+    let status = loop {
+        match pages.message().await {
+            Ok(page) => assert!(page.is_some(), "the scan ended without an error"),
+            Err(status) => break status,
+        }
+    };
+    assert_eq!(status.code(), tonic::Code::DeadlineExceeded, "{status:?}");
+}

@@ -6,20 +6,18 @@ use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use raft_kv_proto::v1::{
     self, kv_server::Kv, operation::Operation as ProtoOperation, operation_result::Result as Proto,
 };
-use tokio::{sync::mpsc, time::timeout_at};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::{
     atomic, options,
     status::{operation_error, status_of},
+    until,
 };
-use crate::{
-    bounds::Bound,
-    service::{
-        Consistency, Expected, Number, Once, Operation, OperationReply, Pair, PutTerms,
-        ScanRequest, Scanner, Service, ServiceError, Share, Versioned, WriteOptions,
-    },
+use crate::service::{
+    Consistency, Expected, Number, Once, Operation, OperationReply, Pair, PutTerms, ScanRequest,
+    Scanner, Service, ServiceError, Share, Versioned, WriteOptions,
 };
 
 /// How long a scan waits for its client to take a page.
@@ -95,26 +93,21 @@ impl Kv for KvApi {
         &self,
         request: Request<v1::ScanRequest>,
     ) -> Result<Response<Self::ScanStream>, Status> {
-        let call = options(request.metadata());
+        let deadline = options(request.metadata()).deadline;
         let request = request.into_inner();
         let consistency = consistency(request.consistency).map_err(status_of)?;
         let limit = (request.limit != 0).then_some(request.limit);
         let (prefix, after) = (request.prefix, request.cursor);
-        let request = ScanRequest { prefix, after, limit, consistency };
+        let request = ScanRequest { prefix, after, limit, consistency, deadline };
         let service = Arc::clone(&self.service);
-        // Once it is open the caller ends it: the client library gives each page the time anew.
-        let opening = self.service.scan(request);
-        let opened = match call.deadline {
-            Some(deadline) => timeout_at(deadline.into(), opening).await,
-            None => Ok(opening.await),
-        };
-        let late = |_| {
-            Bound::RequestTimeout.reached();
-            Status::deadline_exceeded("the scan could not be opened in time (request-timeout-ms)")
-        };
-        let scanner = opened.map_err(late)?.map_err(status_of)?;
+        let scanner = until(deadline, self.service.scan(request)).await?.map_err(status_of)?;
         let (pages, receiver) = mpsc::channel(1);
-        tokio::spawn(run_scan(service, scanner, pages));
+        tokio::spawn(async move {
+            if let Err(late) = until(deadline, run_scan(service, scanner, pages.clone())).await {
+                // The client may be gone.
+                let _ = pages.send(Err(late)).await;
+            }
+        });
         let responses = ReceiverStream::new(receiver).map_ok(|(response, _share)| response);
         Ok(Response::new(responses.boxed()))
     }

@@ -223,6 +223,7 @@ pub(super) async fn scan(
         after: bytes_parameter(&uri, "cursor")?,
         limit: Some(limit),
         consistency: consistency(stale),
+        deadline: None,
     };
     let deadline = Instant::now() + service.limits().timeout;
     let mut scanner = service.scan(request).await?;
