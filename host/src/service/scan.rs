@@ -24,7 +24,7 @@ use raft_kv_proto::{
     routing_key,
     v1::{ScanShardPage, ScanShardRequest, ScannedPair},
 };
-use raft_lite::{GroupId, Rejection};
+use raft_lite::{GroupId, Rejection, RequestError};
 use tokio::time::{timeout, timeout_at};
 use tonic::Streaming;
 
@@ -360,9 +360,15 @@ impl Service {
             stale: request.consistency == Consistency::Stale,
             timeout_ms: request.timeout_ms(),
         };
-        let pages = self.network.scan_shard(node, request).await.map_err(|_| {
+        let pages = self.network.scan_shard(node, request).await.map_err(|error| {
             route.hint.store(0, std::sync::atomic::Ordering::Relaxed);
-            passing()
+            if !matches!(error, RequestError::Overloaded) {
+                return passing();
+            }
+            // The other node has counted the bound, and does not say which it was.
+            let bounds = "answer-bytes, long-reads or max-incoming-bytes";
+            let resource = format!("a replica of shard {} is busy ({bounds})", route.name);
+            ServiceError::ResourceExhausted { resource }
         })?;
         Ok(Part::new(Source::Elsewhere(Box::new(pages)), self))
     }
@@ -375,6 +381,10 @@ impl Service {
         let route = table.group(group).ok_or_else(passing)?;
         if !self.has_replica(group) {
             return Err(passing());
+        }
+        // It does not wait for room, which other parts of the same scan may hold.
+        if !self.answers.admit_read(PAGE_BYTES) {
+            return Err(ServiceError::of_bound(Bound::AnswerBytes));
         }
         let stale = if asked.stale { Consistency::Stale } else { Consistency::Linearizable };
         let request = ScanRequest {
@@ -402,6 +412,10 @@ impl Service {
         let late = || ServiceError::of_bound(Bound::RequestTimeout);
         if Instant::now() >= deadline {
             return Err(late());
+        }
+        // Many scans can be opened before any of them holds a page.
+        if self.answers.overflow(PAGE_BYTES) {
+            return Err(ServiceError::of_bound(Bound::AnswerBytes));
         }
         for part in &mut scanner.parts {
             timeout_at(deadline.into(), part.fill(self)).await.map_err(|_| late())??;

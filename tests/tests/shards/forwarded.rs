@@ -31,6 +31,15 @@ async fn forwarded_reads_that_exceed_one_answer_between_nodes_are_all_answered()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forwarded_read_is_refused_while_the_replicas_have_no_room_for_its_answer() {
+    is_refused_without_room("/kv/large", LARGE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forwarded_scan_is_refused_while_the_replicas_have_no_room_for_its_pages() {
+    is_refused_without_room("/kv?prefix=none", r#"{"pairs":[]}"#.len()).await;
+}
+
+async fn is_refused_without_room(target: &str, answer_bytes: usize) {
     let settings = "[server]\nsilence-ms = 300000\n[limits]\nanswer-bytes = 4194304\n";
     let node = NodeOptions::new().shards(1).config(settings);
     let mut cluster = ClusterOptions::new().node(node).start();
@@ -44,12 +53,12 @@ async fn a_forwarded_read_is_refused_while_the_replicas_have_no_room_for_its_ans
         let request = PipelineRequest { tag: 0, request: Some(Request::Get(get())), timeout_ms: 0 };
         unread.push(machine.pipeline(tokio_stream::iter([request])).await.unwrap());
     }
-    let read = || cluster.request(outsider, "GET", "/kv/large", "");
+    let read = || cluster.request(outsider, "GET", target, "");
     let refused = wait_for("a refusal", OVER_WITHIN, || {
         let answer = read();
         (answer.status == 429).then_some(answer)
     });
     assert!(refused.text().contains("answer-bytes"), "{}", refused.text());
     drop(unread);
-    wait_for("an answer", OVER_WITHIN, || (read().body.len() == LARGE).then_some(()));
+    wait_for("an answer", OVER_WITHIN, || (read().body.len() == answer_bytes).then_some(()));
 }
