@@ -13,7 +13,7 @@
 mod local;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -395,7 +395,9 @@ impl Service {
             deadline: (asked.timeout_ms != 0)
                 .then(|| Instant::now() + Duration::from_millis(asked.timeout_ms.into())),
         };
-        let slots: Vec<Slot> = asked.slots.into_iter().map(Slot).collect();
+        // Each slot holds a chunk, so repeated ones would multiply the scan's memory.
+        let distinct: BTreeSet<u32> = asked.slots.into_iter().collect();
+        let slots: Vec<Slot> = distinct.into_iter().map(Slot).collect();
         let local = self.local_part(route, &slots, &request).await?;
         let left = request.limit.unwrap_or(u64::MAX);
         let scan = LocalScan::new(request.clone(), vec![local], &self.answers);

@@ -120,3 +120,14 @@ async fn a_forwarded_scan_ends_at_its_deadline() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forwarded_scan_reads_a_repeated_slot_once() {
+    let (cluster, mut request) = to_scan(1, 1).await;
+    request.slots = request.slots.repeat(3);
+    let pairs = eventually("a whole scan", Duration::from_secs(60), async || {
+        scanned(&cluster, request.clone()).await.ok()
+    })
+    .await;
+    assert_eq!(pairs, 1);
+}
