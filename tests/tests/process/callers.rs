@@ -58,3 +58,14 @@ fn a_call_is_worked_on_no_longer_than_its_caller_waits() {
     let took = call("300m").min(call("1S"));
     assert!(took < REQUEST_TIMEOUT / 2, "{took:?}");
 }
+
+#[test]
+fn an_upload_and_a_checksum_are_not_begun_after_their_deadline() {
+    let node = Node::start();
+    let headers = [("content-type", "application/grpc"), ("grpc-timeout", "0n")];
+    for method in ["UploadPlugin", "Checksum"] {
+        let target = format!("/raftkv.v1.Admin/{method}");
+        let answer = node.http().request_with_headers("POST", &target, &headers, &[0; 5]).unwrap();
+        assert_eq!(answer.header("grpc-status"), Some("4"), "{answer:?}");
+    }
+}

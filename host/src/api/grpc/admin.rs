@@ -9,7 +9,9 @@ use tonic::{Request, Response, Status};
 
 use super::{
     super::operation::{self, Asked, DEFAULT_WAIT, LONGEST_WAIT},
+    options,
     status::status_of,
+    until,
 };
 use crate::service::{OperationRequest, Service, TimeChange};
 
@@ -67,7 +69,9 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ChecksumRequest>,
     ) -> Answer<v1::ChecksumResponse> {
-        let taken = self.service.checksum(&request.get_ref().shard).await.map_err(status_of)?;
+        let deadline = options(request.metadata()).deadline;
+        let taking = self.service.checksum(&request.get_ref().shard);
+        let taken = until(deadline, taking).await?.map_err(status_of)?;
         Ok(Response::new(v1::ChecksumResponse {
             applied_index: taken.applied_index,
             checksum: format!("{:016x}", taken.checksum),
@@ -183,9 +187,10 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::UploadPluginRequest>,
     ) -> Answer<v1::PluginResponse> {
+        let deadline = options(request.metadata()).deadline;
         let v1::UploadPluginRequest { module, timeout_ms, request_id } = request.into_inner();
-        let uploaded = operation::upload(&self.service, module, request_id, wait(timeout_ms)).await;
-        let (operation, plugin) = uploaded.map_err(status_of)?;
+        let upload = operation::upload(&self.service, module, request_id, wait(timeout_ms));
+        let (operation, plugin) = until(deadline, upload).await?.map_err(status_of)?;
         let (operation, plugin) = (Some(wire::operation(operation)), Some(wire::plugin(plugin)));
         Ok(Response::new(v1::PluginResponse { operation, plugin, trials: Vec::new() }))
     }
@@ -202,12 +207,14 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ActivatePluginRequest>,
     ) -> Answer<v1::PluginResponse> {
+        let deadline = options(request.metadata()).deadline;
         let mut request = request.into_inner();
         let (timeout_ms, request_id) = (request.timeout_ms, request.request_id);
         let dry_run = std::mem::take(&mut request.dry_run);
         let activation = wire::activation(request);
         if dry_run {
-            let trials = self.service.try_activation(activation).await.map_err(status_of)?;
+            let trying = self.service.try_activation(activation);
+            let trials = until(deadline, trying).await?.map_err(status_of)?;
             let trials = trials.into_iter().map(wire::trial).collect();
             return Ok(Response::new(v1::PluginResponse { trials, ..Default::default() }));
         }
