@@ -55,11 +55,15 @@ pub enum Bound {
     ModuleBytes,
     /// Answers of one log entry after which a request gives way to other writes.
     PacedAnswerBytes,
+    /// Memory of the process that compiles a module.
+    CompileMemoryBytes,
+    /// Its processor time.
+    CompileCpuSeconds,
 }
 
 impl Bound {
     /// All of them.
-    pub const ALL: [Bound; 22] = [
+    pub const ALL: [Bound; 24] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
@@ -82,6 +86,8 @@ impl Bound {
         Bound::KeptAnswer,
         Bound::ModuleBytes,
         Bound::PacedAnswerBytes,
+        Bound::CompileMemoryBytes,
+        Bound::CompileCpuSeconds,
     ];
 
     /// Its name.
@@ -109,6 +115,8 @@ impl Bound {
             Bound::KeptAnswer => "kept-answer",
             Bound::ModuleBytes => "module-bytes",
             Bound::PacedAnswerBytes => "paced-answer-bytes",
+            Bound::CompileMemoryBytes => "compile-memory-bytes",
+            Bound::CompileCpuSeconds => "compile-cpu-seconds",
         }
     }
 

@@ -39,7 +39,7 @@ const ROOMS: [(&str, &[&str]); 13] = [
         "service",
         &["bounds", "machine", "storage", "wasm", "metrics", "network", "failpoint", "supervisor"],
     ),
-    ("machine", &["storage", "wasm", "failpoint"]),
+    ("machine", &["bounds", "storage", "wasm", "failpoint"]),
     ("failpoint", &["logging"]),
     ("supervisor", &["failpoint"]),
     ("logging", &[]),

@@ -15,6 +15,7 @@ use std::{
 use rustix::process::{Resource, Rlimit, Signal, setrlimit};
 
 use crate::{
+    bounds::Bound,
     storage::write_durably,
     wasm::{ModuleError, PluginEngine, PluginModule},
 };
@@ -191,7 +192,13 @@ fn wait(
         _ if status.signal().is_some_and(is_from_outside) => {
             Err(CompileError::Process(format!("it was killed: {status}")))
         }
-        _ => Err(CompileError::TooMuch { how: status.to_string(), limits }),
+        _ => {
+            match status.signal() == Some(Signal::XCPU.as_raw()) {
+                true => Bound::CompileCpuSeconds.reached(),
+                false => Bound::CompileMemoryBytes.reached(),
+            }
+            Err(CompileError::TooMuch { how: status.to_string(), limits })
+        }
     }
 }
 

@@ -218,6 +218,8 @@ impl ServiceError {
             Bound::KeptAnswer => "an answer is too long to be kept",
             Bound::ModuleBytes => "a module is too long",
             Bound::PacedAnswerBytes => "commands with very long answers give way to other writes",
+            Bound::CompileMemoryBytes => "compiling a module takes too much memory",
+            Bound::CompileCpuSeconds => "compiling a module takes too long",
         };
         ServiceError::ResourceExhausted { resource: bound.refusal(what) }
     }

@@ -60,6 +60,8 @@ async fn a_module_that_takes_too_long_to_compile_is_refused() {
     let answer = node.http().request("POST", "/admin/plugin", &module).unwrap();
     assert_eq!(answer.status, 400, "{}", answer.text());
     assert!(answer.text().contains("more than 1 s of processor time"), "{}", answer.text());
+    let metrics = node.http().get("/metrics").unwrap().text();
+    assert!(metrics.contains(r#"{bound="compile-cpu-seconds"} 1"#), "{metrics}");
     assert!(
         !node
             .data_dir()
