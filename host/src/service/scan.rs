@@ -116,7 +116,7 @@ struct Part {
 
 enum Source {
     /// Of shards that have a replica here; none while it is being read.
-    Here(Option<LocalScan>),
+    Here(Option<Box<LocalScan>>),
     /// Of a shard that has one elsewhere.
     Elsewhere(Box<Streaming<ScanShardPage>>),
 }
@@ -294,7 +294,7 @@ impl Service {
             route.metrics.observe(OperationKind::Scan, 1, started.elapsed(), true);
         }
         if !local.is_empty() {
-            let scan = LocalScan::new(request.clone(), local, &self.answers);
+            let scan = Box::new(LocalScan::new(request.clone(), local, &self.answers));
             parts.push(Part::new(Source::Here(Some(scan)), self));
         }
         Ok(parts)
@@ -400,7 +400,7 @@ impl Service {
         let slots: Vec<Slot> = distinct.into_iter().map(Slot).collect();
         let local = self.local_part(route, &slots, &request).await?;
         let left = request.limit.unwrap_or(u64::MAX);
-        let scan = LocalScan::new(request.clone(), vec![local], &self.answers);
+        let scan = Box::new(LocalScan::new(request.clone(), vec![local], &self.answers));
         Ok(Scanner { request, parts: vec![Part::new(Source::Here(Some(scan)), self)], left })
     }
 
