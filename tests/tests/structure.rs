@@ -47,7 +47,7 @@ const ROOMS: [(&str, &[&str]); 13] = [
     ("wasm", &["bounds"]),
     ("author", &["storage", "wasm"]),
     ("metrics", &[]),
-    ("network", &["storage", "supervisor"]),
+    ("network", &["storage", "failpoint", "supervisor"]),
 ];
 
 fn manifest(folder: &str) -> Table {

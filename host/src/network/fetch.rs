@@ -15,13 +15,16 @@ use raft_lite::{GroupId, NodeId};
 use tokio::{
     fs::File,
     io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt},
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, error::Elapsed, sleep, sleep_until, timeout},
 };
 use tonic::{Status, Streaming, transport::Channel};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Network, PeerConfig, dial};
-use crate::storage::{SnapshotData, SnapshotFile, SnapshotFolders, fetched};
+use crate::{
+    failpoint,
+    storage::{SnapshotData, SnapshotFile, SnapshotFolders, fetched},
+};
 
 /// Bytes in a chunk.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -70,6 +73,7 @@ impl Network {
         let hello = request.hello.unwrap_or_default();
         let refused = |error: super::hello::Refused| Status::failed_precondition(error.to_string());
         self.check_hello(&hello).map_err(refused)?;
+        failpoint::hit("snapshot-send").await;
         let path = self.snapshots.file(request.snapshot, &request.file);
         let gone = || Status::not_found("the snapshot is gone");
         let mut file = File::open(path.ok_or_else(gone)?).await.map_err(|_| gone())?;
@@ -125,7 +129,9 @@ impl Network {
 }
 
 async fn receive_module(peer: &PeerConfig, request: FetchPluginRequest) -> Result<Vec<u8>, Status> {
-    let mut chunks = connect(peer).await?.fetch_plugin(request).await?.into_inner();
+    let mut client = connect(peer).await?;
+    let answer = timeout(CHUNK_WITHIN, client.fetch_plugin(request)).await.map_err(late)??;
+    let mut chunks = answer.into_inner();
     let mut module = Vec::new();
     while let Some(data) = next_chunk(&mut chunks, MAX_MODULE_BYTES - module.len()).await? {
         module.extend_from_slice(&data);
@@ -141,6 +147,7 @@ pub(super) async fn fetch(
     group: GroupId,
     description: Bytes,
 ) -> Result<Bytes, String> {
+    failpoint::hit("snapshot-fetch").await;
     let data = SnapshotData::decode(description).map_err(|error| error.to_string())?;
     let announced = data.files.iter().fold(0, |sum: u64, file| sum.saturating_add(file.bytes));
     let (id, _) = folders.create_for_fetched(announced).map_err(|error| error.to_string())?;
@@ -222,7 +229,9 @@ async fn receive(
     request: FetchSnapshotRequest,
     file: &mut Incoming<'_>,
 ) -> Result<(), Status> {
-    let mut chunks = connect(peer).await?.fetch_snapshot(request).await?.into_inner();
+    let mut client = connect(peer).await?;
+    let answer = timeout(CHUNK_WITHIN, client.fetch_snapshot(request)).await.map_err(late)??;
+    let mut chunks = answer.into_inner();
     while file.offset < file.bytes {
         let room = usize::try_from(file.bytes - file.offset).unwrap_or(usize::MAX);
         let data = next_chunk(&mut chunks, room).await?;
@@ -246,11 +255,15 @@ async fn next_chunk(
     chunks: &mut Streaming<SnapshotChunk>,
     room: usize,
 ) -> Result<Option<Bytes>, Status> {
-    let late = |_| Status::deadline_exceeded("no data came for a while");
     let chunk = timeout(CHUNK_WITHIN, chunks.message()).await.map_err(late)??;
     let Some(SnapshotChunk { data, checksum }) = chunk else { return Ok(None) };
     match xxh3_64(&data) == checksum && data.len() <= room {
         true => Ok(Some(data)),
         false => Err(Status::data_loss("a chunk was damaged on its way")),
     }
+}
+
+/// The error for a silent sender. Keep-alives do not detect it: a node whose disk hangs still answers them.
+fn late(_: Elapsed) -> Status {
+    Status::deadline_exceeded("no data came for a while")
 }

@@ -93,3 +93,22 @@ async fn a_replica_that_is_to_come_to_a_full_disk_ends_no_writes() {
     assert!(message.contains("disk of node node4 is nearly full"), "{message}");
     full.kill();
 }
+
+/// A replica fetches one snapshot at a time, so a fetch that never ends would block all later ones.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_arrives_after_a_fetch_that_panics_and_one_that_is_never_answered() {
+    let points = "snapshot-fetch=panic;snapshot-send=sleep(600000)";
+    let node = NodeOptions::new().shards(1).env("RAFTKV_FAILPOINTS", points);
+    let mut cluster = ClusterOptions::new().nodes(1).node(node.env("RUST_BACKTRACE", "0")).start();
+    cluster.stop_balancer();
+    Data::put(&cluster.client().await, "kept/", 20).await;
+    let second = cluster.join(0);
+    cluster.wait_until_ready();
+    cluster.wait_for_connections();
+    let adding = begun(&cluster, 0, "POST", "/admin/shard/shard_0/replica", r#"{"node": "node2"}"#);
+    let added = ended(&cluster, adding).await;
+    assert_eq!(added["state"], "done", "{added}");
+    assert!(cluster.node(second).stderr().contains("fetching it panicked"));
+    assert!(cluster.node(0).stderr().contains("waiting at the point snapshot-send"));
+    cluster.assert_replicas_identical().await;
+}
