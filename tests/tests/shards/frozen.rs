@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use raft_kv_proto::v1::{self, BatchRequest, operation, operation_result};
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually, grpc};
 
-use crate::support::{OVER_WITHIN, SLOTS, begun, client_of, done, id, slot_of};
+use crate::support::{OVER_WITHIN, SLOTS, begun, client_of, done, ended, id, slot_of};
 
 const POINTS: &str = "RAFTKV_FAILPOINTS";
 const MERGE: &str = r#"{"sources":["shard_0"],"target":"shard_1"}"#;
@@ -94,4 +94,30 @@ async fn a_frozen_shard_thaws_though_the_clusters_own_group_has_no_leader() {
     // An answer of the cluster's own group is waited for longer than that.
     let took = frozen.elapsed();
     assert!(took < Duration::from_secs(9), "the shard was frozen for {took:?}");
+}
+
+/// The absorb would be refused, and a replica that applied it after the source had thawed would halt.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_whose_limits_change_after_the_prepare_is_neither_frozen_nor_absorbed() {
+    // The merge waits there until the node is restarted.
+    let node = NodeOptions::new().shards(2).env(POINTS, "merge-freeze=sleep(600000)");
+    let mut cluster = ClusterOptions::new().nodes(1).node(node).start();
+    cluster.stop_balancer();
+    let merge = begun(&cluster, 0, "POST", "/admin/shard/merge", MERGE);
+    wait_for_point(&cluster, "merge-freeze").await;
+    let plugins = cluster.request(0, "GET", "/admin/plugin", "").json();
+    let version = &plugins["plugins"][0]["version"];
+    let body = format!(r#"{{"version":{version},"shards":["shard_0"],"fuel":5000000}}"#);
+    done(&cluster, 0, "POST", "/admin/plugin/kv/activate", &body);
+    let node = cluster.node_mut(0);
+    node.kill();
+    node.remove_env(POINTS);
+    node.add_env(POINTS, "merge-frozen=sleep(1);merge-absorb=sleep(1)");
+    node.restart();
+    let merge = ended(&cluster, merge).await;
+    assert_eq!(merge["state"], "rolled_back", "{merge}");
+    assert!(merge.to_string().contains("different limits"), "{merge}");
+    let log = cluster.node(0).stderr();
+    assert!(!log.contains("waiting at the point"), "{log}");
+    client_of(&cluster, 0).await.put(key_of_source(), "served").await.unwrap();
 }
