@@ -351,7 +351,9 @@ impl Service {
             Phase::Frozen(Frozen { merge, target, .. }) => (merge, target),
             Phase::Serving | Phase::Retired => return,
         };
-        // A target that is gone, while this shard is not, has not taken it in.
+        // Meta ends an absorbed source no later than a target that is retired or rebuilt. A target is merged away
+        // only after all its replicas have applied the absorb, which removes the source's. An absorb that is lost
+        // by force with a leaderless target does not count: the slots are still this shard's in meta.
         let is_target_gone = copy.has_ended(target) && !copy.has_ended(group);
         if !is_target_gone {
             if self.table().group(target).is_none() {
