@@ -142,6 +142,22 @@ async fn two_lost_folders_of_three_are_reported_and_nothing_is_served() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_survivor_of_two_nodes_gives_its_pairs_to_a_stale_scan() {
+    let mut cluster = ClusterOptions::new().nodes(2).start();
+    cluster.stop_balancer();
+    put_all(&cluster.client().await).await;
+    cluster.assert_replicas_identical().await;
+    cluster.kill(1);
+    lose_folder(&cluster, 1);
+    cluster.launch(1);
+    wait_for_reason(cluster.node(1), &["data folder of node node2 is new", "A lost majority"]);
+    wait_for_reason(cluster.node(0), &["no leader"]);
+    let client = cluster.node(0).client().await;
+    let pairs = client.scan("").stale().collect().await.unwrap();
+    assert_eq!(pairs.len(), KEYS);
+}
+
 /// Copies a node's data folder as it is at one moment.
 fn copy_of(node: &Node) -> PathBuf {
     let copy = node.folder().join("copy");
