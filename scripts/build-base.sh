@@ -4,7 +4,7 @@
 # Usage: scripts/build-base.sh COMMIT TARGET_DIR
 #
 # The commit is checked out to TARGET_DIR/base/source, its programs go to TARGET_DIR/base/bin. It is built in a
-# copy of the target folder: RocksDB and the other dependencies are not compiled again, and cargo can not take
+# copy of the target folder: dependencies with unchanged versions and features are reused, and cargo can not take
 # one commit's crates for the other's, as it would in the same folder.
 set -eu
 
@@ -13,15 +13,17 @@ if [ $# -ne 2 ] || ! commit=$(git rev-parse --verify --quiet "$1^{commit}"); the
     echo "usage: scripts/build-base.sh COMMIT TARGET_DIR; '${1:-}' has to be a commit" >&2
     exit 2
 fi
-source=$2/base/source
-programs=$2/base/bin
+# Cargo runs in another folder, so the path has to be absolute.
+folder=$(realpath -m -- "$2")
+source=$folder/base/source
+programs=$folder/base/bin
 if [ "$(cat "$programs/COMMIT" 2>/dev/null)" = "$commit" ]; then exit 0; fi
 
-target=$2/base/target
-rm -rf -- "$2/base"
+target=$folder/base/target
+rm -rf -- "$folder/base"
 mkdir -p "$source" "$programs" "$target/release"
 for part in .fingerprint build deps; do
-    [ ! -d "$2/release/$part" ] || cp -a --reflink=auto -- "$2/release/$part" "$target/release/"
+    [ ! -d "$folder/release/$part" ] || cp -a --reflink=auto -- "$folder/release/$part" "$target/release/"
 done
 # Cargo goes by the files' times: they have to be newer than what was built.
 git archive "$commit" | tar -x -m -C "$source"
