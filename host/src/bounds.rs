@@ -53,8 +53,8 @@ pub enum Bound {
     KeptAnswer,
     /// A plugin's module.
     ModuleBytes,
-    /// Answers of one log entry after which a request gives way to other writes.
-    PacedAnswerBytes,
+    /// Processor time for heavy requests while light ones are served.
+    HeavyCpu,
     /// Memory of the process that compiles a module.
     CompileMemoryBytes,
     /// Its processor time.
@@ -85,7 +85,7 @@ impl Bound {
         Bound::ScanPairs,
         Bound::KeptAnswer,
         Bound::ModuleBytes,
-        Bound::PacedAnswerBytes,
+        Bound::HeavyCpu,
         Bound::CompileMemoryBytes,
         Bound::CompileCpuSeconds,
     ];
@@ -114,7 +114,7 @@ impl Bound {
             Bound::ScanPairs => "scan-pairs",
             Bound::KeptAnswer => "kept-answer",
             Bound::ModuleBytes => "module-bytes",
-            Bound::PacedAnswerBytes => "paced-answer-bytes",
+            Bound::HeavyCpu => "heavy-cpu-percent",
             Bound::CompileMemoryBytes => "compile-memory-bytes",
             Bound::CompileCpuSeconds => "compile-cpu-seconds",
         }

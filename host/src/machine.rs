@@ -67,6 +67,7 @@ use crate::{
 
 pub use activation::{CarriedOver, NotCarriedOver};
 use applying::Applying;
+pub use applying::HEAVY_BYTES;
 use checkpoints::Checkpoints;
 pub use compiler::{COMPILE, CompileError, CompileLimits, Compiler, compile_in_this_process};
 use executors::ExecutorPool;
@@ -450,9 +451,9 @@ impl Machine {
         self.applying.longest()
     }
 
-    /// The number of batches that the appliers have begun since the node started.
-    pub fn batches_begun(&self) -> u64 {
-        self.applying.begun()
+    /// The number of batches of commands and queries since the node started that were cheap.
+    pub fn light_batches(&self) -> u64 {
+        self.applying.light()
     }
 
     /// The database below.

@@ -62,7 +62,7 @@ pub use error::{FailureKind, ServiceError};
 pub use follow::COPY_FILE;
 pub use kv::{Expected, Number, PutTerms, Versioned};
 use large_reads::LargeReads;
-pub use pacing::PACED_ANSWER_BYTES;
+pub use pacing::{Pacer, heavy_cpu_percent};
 use plugins::Uploads;
 pub use plugins::{Activation, ActiveShard, PluginView, ShardTrial, describe_plugin};
 pub use routing::{LeaderRoute, RoutingTable};
@@ -95,6 +95,8 @@ pub struct RequestLimits {
     pub node_request_bytes: usize,
     /// Modules of plugins that may be uploaded at once.
     pub uploads: usize,
+    /// Processor time for heavy requests while light ones are served, in percent of one core.
+    pub heavy_cpu_percent: u32,
     /// Longest time to work on one request.
     pub timeout: Duration,
 }
@@ -109,6 +111,7 @@ impl Default for RequestLimits {
             answer_bytes: 256 << 20,
             node_request_bytes: 256 << 20,
             uploads: 16,
+            heavy_cpu_percent: pacing::default_percent(),
             timeout: Duration::from_secs(10),
         }
     }
@@ -205,6 +208,7 @@ pub struct Service {
     /// Bounds the reads that have threads of their own.
     long_reads: Arc<Semaphore>,
     large_reads: LargeReads,
+    pacer: Arc<Pacer>,
     stopping: watch::Sender<bool>,
     /// Whether the node was removed from the cluster.
     removed: watch::Sender<bool>,
@@ -239,6 +243,8 @@ pub struct ServiceParts {
 impl Service {
     /// The service of a node.
     pub fn new(parts: ServiceParts) -> Self {
+        let machine = Arc::clone(&parts.machine);
+        let pacer = Pacer::new(parts.limits.heavy_cpu_percent, move || machine.light_batches());
         let service = Service {
             raft: parts.raft,
             network: parts.network,
@@ -262,6 +268,7 @@ impl Service {
             started: Instant::now(),
             long_reads: Arc::new(Semaphore::new(MAX_LONG_READS)),
             large_reads: LargeReads::new(),
+            pacer: Arc::new(pacer),
             stopping: watch::Sender::new(false),
             removed: watch::Sender::new(false),
         };
@@ -301,6 +308,11 @@ impl Service {
     /// What is held of answers that are not sent yet.
     pub fn answers(&self) -> &Answers {
         &self.answers
+    }
+
+    /// The allowance for heavy requests.
+    pub fn pacer(&self) -> Arc<Pacer> {
+        Arc::clone(&self.pacer)
     }
 
     /// The cluster's time, in milliseconds since 1970. A node's own wall clock may be

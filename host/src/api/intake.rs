@@ -33,7 +33,10 @@ use super::{
     limits::{ServerLimits, refuse},
     places::{is_of_node, is_of_operator},
 };
-use crate::{bounds::Bound, service::ServiceError};
+use crate::{
+    bounds::Bound,
+    service::{Pacer, ServiceError},
+};
 
 /// More of a body that is one message is read only to be dropped.
 const LARGEST_BODY: usize = 48 << 20;
@@ -65,10 +68,12 @@ struct Room {
     /// Held by the stream that goes on without room.
     turn: Arc<Semaphore>,
     silence: Duration,
+    /// None until the node serves.
+    pacer: Option<Arc<Pacer>>,
 }
 
 impl<S> Intake<S> {
-    pub(super) fn new(inner: S, limits: ServerLimits) -> Self {
+    pub(super) fn new(inner: S, limits: ServerLimits, pacer: Option<Arc<Pacer>>) -> Self {
         let semaphore = |most: usize| Semaphore::new(most.min(Semaphore::MAX_PERMITS));
         let room = Room {
             requests: Arc::new(semaphore(limits.requests)),
@@ -76,6 +81,7 @@ impl<S> Intake<S> {
             bytes: semaphore(limits.incoming_bytes),
             turn: Arc::new(semaphore(1)),
             silence: limits.silence,
+            pacer,
         };
         Intake { inner, room: Arc::new(room) }
     }
@@ -121,7 +127,7 @@ where
             _ => Sequel::Watched,
         };
         let arriving = Arriving {
-            _place: place.clone(),
+            place: place.clone(),
             room: Arc::clone(&self.room),
             messages: (is_own_service || path.starts_with("/grpc.")).then(Messages::default),
             sequel,
@@ -155,7 +161,8 @@ enum Sequel {
 
 /// A request whose body is on its way.
 struct Arriving {
-    _place: Option<Arc<OwnedSemaphorePermit>>,
+    /// None for the request of a node.
+    place: Option<Arc<OwnedSemaphorePermit>>,
     room: Arc<Room>,
     /// None if the body is one message.
     messages: Option<Messages>,
@@ -224,16 +231,18 @@ impl Arriving {
 
     /// The next piece, if it comes in time and finds room.
     async fn receive(&mut self, body: &mut BodyDataStream) -> Option<Result<Bytes, BoxError>> {
-        let (asked, rests) = (Instant::now(), self.rests());
-        let patience = if rests { Duration::MAX } else { self.patience() };
-        let Ok(piece) = timeout(patience, body.next()).await else {
-            self.refuse();
-            let reason = "the request did not come in time: it stopped, or was too slow";
-            return Some(Err(Status::deadline_exceeded(Bound::Silence.refusal(reason)).into()));
-        };
-        if !rests {
+        let piece = if self.rests() {
+            body.next().await
+        } else {
+            let asked = Instant::now();
+            let Ok(piece) = timeout(self.patience(), body.next()).await else {
+                self.refuse();
+                let reason = "the request did not come in time: it stopped, or was too slow";
+                return Some(Err(Status::deadline_exceeded(Bound::Silence.refusal(reason)).into()));
+            };
             self.waited += asked.elapsed();
-        }
+            piece
+        };
         let data = match piece? {
             Ok(data) => data,
             Err(error) => return Some(Err(error.into_inner())),
@@ -244,6 +253,11 @@ impl Arriving {
         if let Err(status) = self.take(&data).await {
             self.refuse();
             return Some(Err(status.into()));
+        }
+        // Light requests may follow on a pipeline, and nodes must not wait for clients.
+        let is_paced = !self.is_stream && self.place.is_some();
+        if is_paced && let Some(pacer) = &self.room.pacer {
+            pacer.receive(data.len(), self.come).await;
         }
         Some(Ok(data))
     }
@@ -284,7 +298,7 @@ impl Arriving {
             self.held = held;
         } else if self.turn.is_none() {
             let more = u32::try_from(held - self.held).unwrap_or(u32::MAX);
-            self.turn = self.find_room(more).await?;
+            self.turn = Box::pin(self.find_room(more)).await?;
             if self.turn.is_none() {
                 self.held = held;
             }
@@ -372,151 +386,4 @@ impl Messages {
 }
 
 #[cfg(test)]
-mod tests {
-    use http_body_util::BodyExt;
-
-    use super::*;
-
-    fn room(bytes: usize) -> Arc<Room> {
-        let places = || Arc::new(Semaphore::new(9));
-        let bytes = Semaphore::new(bytes);
-        let silence = Duration::from_millis(100);
-        let turn = Arc::new(Semaphore::new(1));
-        Arc::new(Room { requests: places(), pipelines: places(), bytes, turn, silence })
-    }
-
-    fn arriving(room: &Arc<Room>, is_grpc: bool, is_stream: bool) -> Arriving {
-        let place = Arc::clone(&room.requests).try_acquire_owned().unwrap();
-        Arriving {
-            _place: Some(Arc::new(place)),
-            room: Arc::clone(room),
-            messages: is_grpc.then(Messages::default),
-            sequel: Sequel::Watched,
-            has_message: false,
-            free_bytes: 0,
-            is_stream,
-            held: 0,
-            turn: None,
-            come: 0,
-            waited: Duration::ZERO,
-            is_refused: false,
-        }
-    }
-
-    /// These pieces, each after a pause, and then nothing more.
-    fn slowly(pieces: Vec<&'static [u8]>, pause: Duration) -> Body {
-        let pieces = stream::iter(pieces).then(move |piece| async move {
-            sleep(pause).await;
-            Ok::<_, Infallible>(piece)
-        });
-        Body::from_stream(pieces.chain(stream::pending()))
-    }
-
-    #[test]
-    fn of_grpc_only_what_is_not_whole_is_held_however_it_is_cut() {
-        let one = [0_u8, 0, 0, 0, 3, 7, 7, 7];
-        let two = [0, 0, 0, 1, 0];
-        let sent = [&one[..], &[0; 5], &one, &two, &[7; 255]].concat();
-        for size in 1..sent.len() {
-            let mut messages = Messages::default();
-            let ended = sent.chunks(size).filter(|piece| messages.pass(piece)).count();
-            assert!((1..=3).contains(&ended), "{size}: {ended}");
-            assert!(messages.held == 255 && !messages.is_between(), "{size}");
-            assert!(messages.pass(&[7]));
-            assert!(messages.held == 0 && messages.is_between(), "{size}");
-        }
-    }
-
-    #[tokio::test]
-    async fn what_is_on_its_way_has_only_so_much_room_and_gives_it_back() {
-        let room = room(10);
-        let mut first = arriving(&room, false, false);
-        first.take(&[0; 4]).await.unwrap();
-        first.take(&[0; 4]).await.unwrap();
-        let mut second = arriving(&room, true, false);
-        second.take(&[0, 0, 0, 0, 9]).await.unwrap();
-        let refused = second.take(&[0; 8]).await.unwrap_err();
-        assert!(refused.message().contains("max-incoming-bytes"), "{refused:?}");
-        // A stream goes on.
-        let mut third = arriving(&room, true, true);
-        third.take(&[0, 0, 0, 0, 9]).await.unwrap();
-        let (taken, ()) = tokio::join!(third.take(&[0; 8]), async { drop(first) });
-        taken.unwrap();
-        third.take(&[0]).await.unwrap();
-        assert_eq!(room.bytes.available_permits(), 10);
-    }
-
-    #[tokio::test]
-    async fn streams_that_have_all_the_room_do_not_wait_for_each_other() {
-        async fn finish(stream: &mut Arriving) -> Result<(), Status> {
-            for _ in 0..4 {
-                stream.take(&[7]).await?;
-                tokio::task::yield_now().await;
-            }
-            Ok(())
-        }
-        let room = room(10);
-        let mut streams = [arriving(&room, true, true), arriving(&room, true, true)];
-        for stream in &mut streams {
-            stream.take(&[0, 0, 0, 0, 9, 7, 7, 7, 7, 7]).await.unwrap();
-        }
-        assert_eq!(room.bytes.available_permits(), 0);
-        let [first, second] = &mut streams;
-        let (first, second) = tokio::join!(finish(first), finish(second));
-        first.and(second).unwrap();
-        assert_eq!((room.bytes.available_permits(), room.turn.available_permits()), (10, 1));
-    }
-
-    #[tokio::test]
-    async fn the_rest_of_a_body_that_was_refused_is_dropped() {
-        let room = room(4);
-        let sent = ["more", "than", "fits"].map(Ok::<_, Infallible>);
-        let body = Body::from_stream(stream::iter(sent));
-        let mut pieces = arriving(&room, false, false).watch(body).into_data_stream();
-        assert_eq!(pieces.next().await.unwrap().unwrap(), "more");
-        pieces.next().await.unwrap().unwrap_err();
-        assert_eq!(room.bytes.available_permits(), 4);
-        assert_eq!(pieces.next().await.unwrap().unwrap(), "");
-        assert!(pieces.next().await.is_none() && pieces.next().await.is_none());
-    }
-
-    #[tokio::test]
-    async fn a_body_that_stalls_or_trickles_is_given_up() {
-        let room = room(1000);
-        for (pieces, pause) in [(1, 0), (1000, 30)] {
-            let body = slowly(vec![&b"x"[..]; pieces], Duration::from_millis(pause));
-            let watched = arriving(&room, false, false).watch(body);
-            let status = Status::from_error(watched.collect().await.unwrap_err().into_inner());
-            assert_eq!(status.code(), tonic::Code::DeadlineExceeded);
-            assert!(status.message().contains("silence-ms"), "{status:?}");
-        }
-    }
-
-    #[tokio::test]
-    async fn a_stream_may_rest_between_two_messages_and_not_within_one() {
-        let (whole, begun): (&[u8], &[u8]) = (&[0, 0, 0, 0, 1, 7], &[0, 0]);
-        let body = slowly(vec![whole, whole, begun], Duration::from_millis(300));
-        let mut pieces = arriving(&room(9), true, true).watch(body).into_data_stream();
-        for expected in [whole, whole, begun] {
-            assert_eq!(pieces.next().await.unwrap().unwrap(), expected);
-        }
-        pieces.next().await.unwrap().unwrap_err();
-    }
-
-    #[tokio::test]
-    async fn the_only_message_of_a_call_is_not_decoded_before_its_body_ends() {
-        let whole: &[u8] = &[0, 0, 0, 0, 1, 7];
-        let mut call = arriving(&room(9), true, false);
-        call.sequel = Sequel::End;
-        let mut pieces = call.watch(slowly(vec![whole], Duration::ZERO)).into_data_stream();
-        pieces.next().await.unwrap().unwrap_err();
-    }
-
-    #[tokio::test]
-    async fn only_a_short_message_of_a_node_needs_no_room() {
-        let mut call = arriving(&room(0), true, false);
-        call.free_bytes = 2;
-        call.take(&[0, 0, 0, 0, 9, 7, 7]).await.unwrap();
-        call.take(&[7]).await.unwrap_err();
-    }
-}
+mod tests;

@@ -43,9 +43,10 @@ pub async fn serve(
     let own =
         Own { cluster_id: service.cluster().0.to_owned(), node_id: service.node_id().to_owned() };
     let server = Server::new(limits, Some(service.answers().clone()));
+    let pacer = service.pacer();
     let router = grpc::router(doors, health_service)?.merge(http::router(service));
     let router = router.fallback(http::not_found);
-    let entrance = SameCluster::new(Intake::new(router, limits), Some(own));
+    let entrance = SameCluster::new(Intake::new(router, limits, Some(pacer)), Some(own));
     let connections = accept(server, entrance, &listener, stop).await;
     drop(listener);
     health_task.abort();
@@ -69,7 +70,7 @@ pub async fn serve_birth<T>(
     let router = router.fallback(move |request| http::not_born(asked, request));
     let (found, finding) = oneshot::channel();
     let limits = ServerLimits::default();
-    let entrance = SameCluster::new(Intake::new(router, limits), None);
+    let entrance = SameCluster::new(Intake::new(router, limits, None), None);
     let serving = accept(Server::new(limits, None), entrance, listener, async {
         // Either way there is nothing more to wait for.
         let _ = finding.await;

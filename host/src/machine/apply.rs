@@ -281,6 +281,9 @@ impl Machine {
         tally.note_fuel(fuel, results.len());
         drop(tally);
         self.applying.note_fuel(shard.record.group, fuel, results.len());
+        if asked > 0 {
+            self.applying.note_output(output_bytes);
+        }
         meter.note_memory(memory_bytes);
         let storage: Box<dyn Any> = storage;
         let mut overlay =

@@ -9,6 +9,8 @@ use std::{
 use parking_lot::Mutex;
 use raft_lite::GroupId;
 
+/// Answers or writes of this length are heavy work: copying them takes milliseconds.
+pub const HEAVY_BYTES: usize = 1 << 20;
 /// A shard is expensive once a batch uses this much fuel, some milliseconds' worth,
 const EXCESS_FUEL: u64 = 4_000_000;
 /// beyond this much for each command,
@@ -20,7 +22,8 @@ const EXPENSIVE_FOR: Duration = Duration::from_secs(60);
 pub(super) struct Applying {
     /// The start times of the batches, at most one for each applier.
     starts: Mutex<Vec<Instant>>,
-    begun: AtomicU64,
+    /// Batches of commands or queries that were cheap.
+    light: AtomicU64,
     /// When each expensive shard last had an expensive batch.
     expensive: Mutex<BTreeMap<GroupId, Instant>>,
 }
@@ -35,12 +38,18 @@ impl Applying {
     pub(super) fn begin(&self) -> Running<'_> {
         let started = Instant::now();
         self.starts.lock().push(started);
-        self.begun.fetch_add(1, Relaxed);
         Running { applying: self, started }
     }
 
-    pub(super) fn begun(&self) -> u64 {
-        self.begun.load(Relaxed)
+    /// Counts a batch as light if its answers and writes are short.
+    pub(super) fn note_output(&self, bytes: usize) {
+        if bytes < HEAVY_BYTES {
+            self.light.fetch_add(1, Relaxed);
+        }
+    }
+
+    pub(super) fn light(&self) -> u64 {
+        self.light.load(Relaxed)
     }
 
     pub(super) fn note_fuel(&self, group: GroupId, fuel: u64, commands: usize) {

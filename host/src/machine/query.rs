@@ -196,6 +196,9 @@ impl ShardReader {
         }
         let outcome = outcome?;
         meter.count_queries(outcome.results.len(), started.elapsed());
+        if inline {
+            self.machine.applying.note_output(outcome.output_bytes);
+        }
         self.check_present()?;
         let mut results = outcome.results.into_iter();
         let reply = |query: &Query| {

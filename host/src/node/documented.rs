@@ -7,7 +7,7 @@ use crate::{
     bounds::{self, Bound},
     machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES, MAX_SCAN_TIME},
     metrics::Metrics,
-    service::{MAX_LONG_READS, MAX_PAGE_PAIRS, PACED_ANSWER_BYTES, RequestLimits},
+    service::{MAX_LONG_READS, MAX_PAGE_PAIRS, RequestLimits, heavy_cpu_percent},
     wasm::{
         Limits, MAX_ENTRY_COST, MAX_LOG_LINES_PER_SECOND, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES,
         MAX_RESPONSE_BYTES, MAX_WRITTEN_BYTES,
@@ -50,7 +50,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("proposal-bytes", bytes(raft.proposal_budget_bytes as u64)),
         ("entry-output", bytes(MAX_OUTPUT_BYTES as u64)),
         ("entry-cost", count(MAX_ENTRY_COST)),
-        ("paced-answer-bytes", bytes(PACED_ANSWER_BYTES as u64)),
+        ("heavy-cpu-percent", count(heavy_cpu_percent(2).into())),
         ("response-bytes", bytes(MAX_RESPONSE_BYTES as u64)),
         ("written-bytes", bytes(MAX_WRITTEN_BYTES as u64)),
         ("fuel", count(plugin.fuel_per_command)),

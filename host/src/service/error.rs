@@ -217,7 +217,7 @@ impl ServiceError {
             Bound::ScanPairs => "a page has too many pairs",
             Bound::KeptAnswer => "an answer is too long to be kept",
             Bound::ModuleBytes => "a module is too long",
-            Bound::PacedAnswerBytes => "commands with very long answers give way to other writes",
+            Bound::HeavyCpu => "requests with very long answers give way to light ones",
             Bound::CompileMemoryBytes => "compiling a module takes too much memory",
             Bound::CompileCpuSeconds => "compiling a module takes too long",
         };

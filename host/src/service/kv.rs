@@ -116,7 +116,10 @@ impl Service {
 
     /// Another plugin would make something of the store's commands, but not this.
     pub(super) fn check_is_kv(&self, key: &[u8]) -> Result<(), ServiceError> {
-        let table = self.table();
+        let table = self.table.read();
+        if table.is_all_kv {
+            return Ok(());
+        }
         let (_, route) = table.route(key)?;
         route.check_is_kv()
     }

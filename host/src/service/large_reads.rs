@@ -7,10 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::machine::{Query, QueryReply};
+use crate::machine::{HEAVY_BYTES, Query, QueryReply};
 
-/// An answer of this length or more is large.
-const LARGE_BYTES: usize = 1 << 20;
 const PLACES: usize = 256;
 
 /// Hashes of recent queries with large answers. A newer one replaces an older one in its place.
@@ -21,20 +19,20 @@ impl LargeReads {
         LargeReads([const { AtomicU64::new(0) }; PLACES])
     }
 
-    fn place_of(&self, query: &Query) -> (&AtomicU64, u64) {
-        let hash = xxh3_64(&query.request);
+    fn place_of(&self, request: &[u8]) -> (&AtomicU64, u64) {
+        let hash = xxh3_64(request);
         (&self.0[hash as usize % PLACES], hash)
     }
 
-    pub(super) fn contains(&self, query: &Query) -> bool {
-        let (place, hash) = self.place_of(query);
+    pub(super) fn contains(&self, request: &[u8]) -> bool {
+        let (place, hash) = self.place_of(request);
         place.load(Relaxed) == hash
     }
 
     /// Remembers the queries with large replies, and forgets the others.
     pub(super) fn note(&self, queries: &[Query], replies: &[QueryReply]) {
         for (query, reply) in queries.iter().zip(replies) {
-            let (place, hash) = self.place_of(query);
+            let (place, hash) = self.place_of(&query.request);
             if is_large(reply) {
                 place.store(hash, Relaxed);
             } else if place.load(Relaxed) == hash {
@@ -45,7 +43,7 @@ impl LargeReads {
 }
 
 pub(super) fn is_large(reply: &QueryReply) -> bool {
-    matches!(reply, QueryReply::Done(Ok(answer)) if answer.len() >= LARGE_BYTES)
+    matches!(reply, QueryReply::Done(Ok(answer)) if answer.len() >= HEAVY_BYTES)
 }
 
 #[cfg(test)]
@@ -59,9 +57,9 @@ mod tests {
         let queries = ["a", "b"].map(|key| Query { slot: Slot(0), request: key.into() });
         let known_after = |lengths: [usize; 2]| {
             reads.note(&queries, &lengths.map(|bytes| QueryReply::Done(Ok(vec![0; bytes].into()))));
-            queries.each_ref().map(|query| reads.contains(query))
+            queries.each_ref().map(|query| reads.contains(&query.request))
         };
-        assert_eq!(known_after([LARGE_BYTES, 8]), [true, false]);
-        assert_eq!(known_after([8, LARGE_BYTES]), [false, true]);
+        assert_eq!(known_after([HEAVY_BYTES, 8]), [true, false]);
+        assert_eq!(known_after([8, HEAVY_BYTES]), [false, true]);
     }
 }

@@ -24,7 +24,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     Answers, CallOptions, Service, ServiceError,
     fuel_window::EXPENSIVE_FUEL,
-    pacing::{PACED_ANSWER_BYTES, give_way},
     routing::ShardRoute,
     state_machine::{Item, Reply},
 };
@@ -182,19 +181,16 @@ impl Service {
                 continue;
             }
             let (_, fuel) = part.affordable(usual_fuel);
-            let began = is_weighed.then(Instant::now);
             let asking = self.propose_part(route, part, Weight { output_bytes, fuel }, options);
             let Answered { replies: answered, end } = asking.await;
             let is_stuck = answered.is_empty();
             let mut end = end.or_else(|| first_passing(&answered));
             let rest = operations.iter().skip(replies.len() + answered.len());
-            if let Some(began) = began
-                && end.is_none()
-                && rest.copied().any(is_open_ended)
-                && answered.iter().flatten().map(Bytes::len).sum::<usize>() >= PACED_ANSWER_BYTES
-            {
-                let batches = || self.machine.batches_begun();
-                end = give_way(began.elapsed(), deadline, batches).await.err();
+            let bytes = || answered.iter().flatten().map(Bytes::len).sum();
+            // Every replica computes the answers.
+            let was_heavy = is_weighed && self.pacer.charge_bytes(bytes(), route.nodes.len());
+            if was_heavy && end.is_none() && rest.copied().any(is_open_ended) {
+                end = Box::pin(self.pacer.resume(deadline)).await.err();
             }
             replies.extend(answered);
             if let Some(error) = end {

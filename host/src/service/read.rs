@@ -1,4 +1,6 @@
 //! Queries: which state they may be answered from, and where they run.
+//!
+//! The futures of rare paths are boxed: inline, they would be copied with every read.
 
 use std::{
     collections::BTreeSet,
@@ -52,22 +54,32 @@ impl Service {
         let deadline = self.deadline(options);
         let mut replies: Vec<Reply> = Vec::new();
         let mut held: usize = 0;
+        let was_large = self.was_large(items);
+        if was_large {
+            Box::pin(self.pacer.begin(deadline)).await;
+        }
         while replies.len() < items.len() {
-            if !replies.is_empty() && Instant::now() >= deadline {
-                replies.resize(items.len(), Err(ServiceError::of_bound(Bound::RequestTimeout)));
+            if !replies.is_empty()
+                && let Err(error) = Box::pin(self.go_on(deadline)).await
+            {
+                replies.resize(items.len(), Err(error));
                 break;
             }
             let left = &items[replies.len()..];
+            let is_long = was_large || !replies.is_empty();
             let part = match self.is_elsewhere(route) {
-                true => self.read_elsewhere(route, left, consistency, options).await?,
-                false => self.read_here(route, left, consistency, options).await?,
+                true => Box::pin(self.read_elsewhere(route, left, consistency, options)).await?,
+                false => self.read_here(route, left, is_long, consistency, options).await?,
             };
             if let Some(part) = self.hold_part(part, &mut held) {
+                if part.len() == items.len() {
+                    return Ok(part);
+                }
                 replies.extend(part);
                 continue;
             }
             match replies.is_empty() {
-                true => self.answers.room(deadline).await?,
+                true => Box::pin(self.answers.room(deadline)).await?,
                 false => {
                     let error = ServiceError::of_bound(Bound::AnswerBytes);
                     replies.resize(items.len(), Err(error));
@@ -77,10 +89,24 @@ impl Service {
         Ok(replies)
     }
 
+    /// Whether one of these queries had a large answer when it was last asked.
+    fn was_large(&self, items: &[Item]) -> bool {
+        items.iter().any(|item| self.large_reads.contains(&item.payload))
+    }
+
+    /// Waits for the turn of a read that was too much for one job.
+    async fn go_on(&self, deadline: Instant) -> Result<(), ServiceError> {
+        if Instant::now() >= deadline {
+            return Err(ServiceError::of_bound(Bound::RequestTimeout));
+        }
+        self.pacer.resume(deadline).await
+    }
+
     /// Counts more replies of a read that has `held` bytes already, or drops them if there is no room.
     fn hold_part(&self, mut part: Vec<Reply>, held: &mut usize) -> Option<Vec<Reply>> {
         let longest = part.iter().flatten().map(Bytes::len).max().unwrap_or(0);
         let bytes = *held + part.iter().flatten().map(Bytes::len).sum::<usize>();
+        self.pacer.charge_bytes(bytes - *held, 1);
         let are_many = bytes >= LARGE_READ_BYTES;
         let counted = if are_many { bytes } else { longest };
         // A read that has much already leaves the other half of the room to others.
@@ -100,11 +126,12 @@ impl Service {
     }
 
     /// Answers queries of one shard from the state of this node's replica: all, or the first ones if
-    /// their answers are large.
+    /// their answers are large. `is_long`: they are not worth trying on this thread.
     async fn read_here(
         &self,
         route: &ShardRoute,
         items: &[Item],
+        is_long: bool,
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
@@ -113,12 +140,12 @@ impl Service {
         let queries: Vec<Query> = items.iter().map(query).collect();
         let time_ms = reader.time_ms();
         let QueryReplies { mut replies, depends_on_time } =
-            self.run_queries(route, reader, &queries).await?;
+            self.run_queries(route, reader, &queries, is_long).await?;
         let is_fresh = consistency == Consistency::Linearizable;
         if depends_on_time && is_fresh && self.lags(route, time_ms) {
-            self.move_time_on(route, options).await?;
+            Box::pin(self.move_time_on(route, options)).await?;
             let reader = self.reader(route, consistency, options).await?;
-            replies = self.run_queries(route, reader, &queries).await?.replies;
+            replies = self.run_queries(route, reader, &queries, is_long).await?.replies;
         }
         let reply = |reply| match reply {
             QueryReply::Done(result) => Ok(result?),
@@ -138,11 +165,11 @@ impl Service {
         route: &ShardRoute,
         reader: ShardReader,
         queries: &[Query],
+        is_long: bool,
     ) -> Result<QueryReplies, ServiceError> {
         let of_query = |error| ServiceError::of_query(error, &route.name);
-        let was_large = |query| self.large_reads.contains(query);
         if queries.len() <= INLINE_QUERIES
-            && !queries.iter().any(was_large)
+            && !is_long
             && let Some(answers) = run_inline(&reader, queries).await.map_err(of_query)?
         {
             if answers.replies.iter().any(is_large) {
@@ -151,8 +178,9 @@ impl Service {
             return Ok(answers);
         }
         let owned = queries.to_vec();
-        let answers =
-            self.run_long(move || reader.query(&owned, false)).await?.map_err(of_query)?;
+        let answers = Box::pin(self.run_long(move || reader.query(&owned, false)))
+            .await?
+            .map_err(of_query)?;
         self.large_reads.note(queries, &answers.replies);
         Ok(answers)
     }
@@ -193,7 +221,7 @@ impl Service {
                 return Ok(reader);
             }
         }
-        self.read_barrier(route, options).await?;
+        Box::pin(self.read_barrier(route, options)).await?;
         open()
     }
 
@@ -292,7 +320,8 @@ impl Service {
         let consistency = if order.stale { Consistency::Stale } else { Consistency::Linearizable };
         let deadline = Instant::now() + Duration::from_millis(order.timeout_ms.into());
         let options = CallOptions { direct: false, deadline: Some(deadline) };
-        let replies = self.read_here(route, &items, consistency, options).await;
+        let replies =
+            self.read_here(route, &items, self.was_large(&items), consistency, options).await;
         // It does not wait for room: that would keep a stream from the other node's orders.
         let no_room = || ServiceError::of_bound(Bound::AnswerBytes);
         let replies = replies.and_then(|part| self.hold_part(part, &mut 0).ok_or_else(no_room));

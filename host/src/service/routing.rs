@@ -26,6 +26,8 @@ pub struct RoutingTable {
     /// In the order of their groups.
     shards: Vec<Arc<ShardRoute>>,
     meta: Option<Arc<ShardRoute>>,
+    /// Whether every shard runs the key-value store.
+    pub(super) is_all_kv: bool,
 }
 
 /// A shard, as requests find it.
@@ -177,7 +179,8 @@ impl RoutingTable {
                 }
             }
         }
-        RoutingTable { version, by_slot, shards, meta }
+        let is_all_kv = shards.iter().all(|route| route.check_is_kv().is_ok());
+        RoutingTable { is_all_kv, version, by_slot, shards, meta }
     }
 
     /// Grows with each change that the whole cluster knows of.

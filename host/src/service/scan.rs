@@ -29,7 +29,8 @@ use tokio::time::{timeout, timeout_at};
 use tonic::Streaming;
 
 use super::{
-    CallOptions, Consistency, Service, ServiceError, Share, propose::Pauses, routing::ShardRoute,
+    CallOptions, Consistency, Service, ServiceError, Share, pacing::timed, propose::Pauses,
+    routing::ShardRoute,
 };
 use crate::{
     bounds::Bound,
@@ -186,17 +187,20 @@ impl Part {
     }
 
     /// Reads the next pairs, if none wait.
-    async fn fill(&mut self, service: &Service) -> Result<(), ServiceError> {
+    async fn fill(&mut self, service: &Service, deadline: Instant) -> Result<(), ServiceError> {
         if !self.pairs.is_empty() || !self.more {
             return Ok(());
         }
         let patience = service.limits.timeout;
+        let mut cpu_time = Duration::ZERO;
         match &mut self.source {
             Source::Here(scan) => {
                 let lost = || ServiceError::Internal("a scan lost its place".to_owned());
                 let mut local = scan.take().ok_or_else(lost)?;
                 let read = move || local.next_page().map(|page| (local, page));
-                let (local, page) = service.run_long(read).await??;
+                let (read, took) = service.run_long(|| timed(read)).await?;
+                let (local, page) = read?;
+                cpu_time = took;
                 self.more = !local.is_exhausted();
                 self.passed = local.passed();
                 *scan = Some(local);
@@ -214,6 +218,7 @@ impl Part {
             },
         }
         self.share.set(self.pairs.iter().map(Pair::held_bytes).sum());
+        service.pacer.pay_for(cpu_time, deadline).await;
         Ok(())
     }
 }
@@ -242,7 +247,8 @@ impl Service {
     ) -> Result<(Scanner, Vec<Pair>), ServiceError> {
         let deadline = Instant::now() + self.limits.timeout;
         loop {
-            let fills = scanner.parts.iter_mut().map(|part| part.fill(self));
+            let awaited_until = self.deadline(scanner.request.options());
+            let fills = scanner.parts.iter_mut().map(|part| part.fill(self, awaited_until));
             let failure = join_all(fills).await.into_iter().find_map(Result::err);
             if let Some(error) = failure {
                 if !error.is_passing() || Instant::now() >= deadline {
@@ -420,7 +426,7 @@ impl Service {
             return Err(ServiceError::of_bound(Bound::AnswerBytes));
         }
         for part in &mut scanner.parts {
-            timeout_at(deadline.into(), part.fill(self)).await.map_err(|_| late())??;
+            timeout_at(deadline.into(), part.fill(self, deadline)).await.map_err(|_| late())??;
         }
         let page = scanner.take_page(self.limits.key_bytes);
         Ok((scanner, page))

@@ -238,7 +238,7 @@ impl Service {
         };
         if is_passing {
             match kept {
-                Some(items) => self.run_again(kind, items, &mut replies, options).await,
+                Some(items) => Box::pin(self.run_again(kind, items, &mut replies, options)).await,
                 None => self.name_owners(&asked, &mut replies),
             }
         }
@@ -346,7 +346,8 @@ impl Service {
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
         match kind {
-            RequestKind::Apply => self.propose(route, items, options).await,
+            // Boxed, or every read would copy its large future.
+            RequestKind::Apply => Box::pin(self.propose(route, items, options)).await,
             RequestKind::Query(consistency) => self.read(route, &items, consistency, options).await,
         }
     }

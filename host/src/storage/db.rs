@@ -7,6 +7,7 @@ use raft_lite::{GroupId, ReplicaId};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, ErrorKind, FlushOptions, Options, ReadOptions,
     ReadTier, WriteBatch, WriteOptions,
+    perf::{PerfStatsLevel, set_perf_stats},
 };
 use rustix::process::{Resource, getrlimit};
 
@@ -79,6 +80,7 @@ type EachRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError> + 'a;
 pub struct Storage {
     pub(super) db: DB,
     pub(super) options: Options,
+    read_options: ReadOptions,
     write_options: WriteOptions,
 }
 
@@ -90,7 +92,7 @@ impl Storage {
             .map_err(|source| StorageError::Open { path: path.display().to_string(), source })?;
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
-        Ok(Storage { db, options, write_options })
+        Ok(Storage { db, options, read_options: ReadOptions::default(), write_options })
     }
 
     /// Calls `read` with the value stored under a key, or with none.
@@ -99,12 +101,13 @@ impl Storage {
         key: &[u8],
         read: impl FnOnce(Option<&[u8]>) -> R,
     ) -> Result<R, StorageError> {
-        let value = self.db.get_pinned(key)?;
+        let value = self.db.get_pinned_opt(key, &self.read_options)?;
         Ok(read(value.as_deref()))
     }
 
     /// Writes everything in `writes`, or nothing.
     pub fn write(&self, writes: WriteSet) -> Result<(), StorageError> {
+        stop_counting();
         Ok(self.db.write_opt(writes.batch, &self.write_options)?)
     }
 
@@ -208,22 +211,22 @@ impl Storage {
 
     /// How far a group's replica got.
     pub fn apply_state(&self, group: GroupId) -> Result<ApplyState, StorageError> {
-        self.read_apply_state(group, ReadOptions::default())
+        self.read_apply_state(group, &self.read_options)
     }
 
     /// How far a group's replica got, of what would survive a crash now.
     pub fn persisted_apply_state(&self, group: GroupId) -> Result<ApplyState, StorageError> {
         let mut options = ReadOptions::default();
         options.set_read_tier(ReadTier::Persisted);
-        self.read_apply_state(group, options)
+        self.read_apply_state(group, &options)
     }
 
     pub(super) fn read_apply_state(
         &self,
         group: GroupId,
-        options: ReadOptions,
+        options: &ReadOptions,
     ) -> Result<ApplyState, StorageError> {
-        match self.db.get_pinned_opt(keys::applied_key(group), &options)? {
+        match self.db.get_pinned_opt(keys::applied_key(group), options)? {
             None => Ok(ApplyState::INITIAL),
             Some(bytes) => ApplyState::decode(&bytes).ok_or_else(|| StorageError::Damaged {
                 group,
@@ -368,6 +371,11 @@ impl WriteSet {
     pub fn put_record(&mut self, record: &ShardRecord) {
         self.put(&keys::record_key(record.group), &record.encode());
     }
+}
+
+/// Turns off this thread's statistics: RocksDB would count every comparison of keys.
+pub(super) fn stop_counting() {
+    set_perf_stats(PerfStatsLevel::Disable);
 }
 
 fn database_options(settings: StorageOptions) -> Options {

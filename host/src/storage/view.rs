@@ -11,7 +11,7 @@ use raft_lite::GroupId;
 use rocksdb::{DBRawIterator, ReadOptions, Snapshot};
 
 use super::{
-    db::{Storage, StorageError},
+    db::{Storage, StorageError, stop_counting},
     keys,
     overlay::{RowSink, ScanBounds},
 };
@@ -21,6 +21,8 @@ const MOST_SKIPPED: u64 = 10_000;
 
 /// The state of the database at one moment.
 pub struct OwnedSnapshot {
+    /// Reads from the snapshot.
+    options: ReadOptions,
     // Declared before `storage`, so dropped before it.
     snapshot: Snapshot<'static>,
     storage: Arc<Storage>,
@@ -29,36 +31,33 @@ pub struct OwnedSnapshot {
 impl OwnedSnapshot {
     /// The state now.
     pub fn new(storage: Arc<Storage>) -> Self {
+        stop_counting();
         let snapshot = storage.db.snapshot();
         // SAFETY: the snapshot borrows the database within `storage`, which lives
         // behind an `Arc` that this value holds for as long as the snapshot, and
         // so neither moves nor is dropped before it.
         let snapshot = unsafe { mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
-        OwnedSnapshot { snapshot, storage }
+        let mut options = ReadOptions::default();
+        options.set_snapshot(&snapshot);
+        OwnedSnapshot { options, snapshot, storage }
     }
 }
 
 impl OwnedSnapshot {
     /// How far a group's replica had got.
     pub fn apply_state(&self, group: GroupId) -> Result<ApplyState, StorageError> {
-        let mut options = ReadOptions::default();
-        options.set_snapshot(&self.snapshot);
-        self.storage.read_apply_state(group, options)
+        self.storage.read_apply_state(group, &self.options)
     }
 
     /// The state of the cluster's own group, if this node had a replica of it.
     pub fn meta(&self) -> Result<Option<Vec<u8>>, StorageError> {
-        let mut options = ReadOptions::default();
-        options.set_snapshot(&self.snapshot);
-        let found = self.storage.db.get_pinned_opt(keys::meta_key(), &options)?;
+        let found = self.storage.db.get_pinned_opt(keys::meta_key(), &self.options)?;
         Ok(found.map(|bytes| bytes.to_vec()))
     }
 
     /// A group's replica as it was on record.
     pub fn record(&self, group: GroupId) -> Result<Option<ShardRecord>, StorageError> {
-        let mut options = ReadOptions::default();
-        options.set_snapshot(&self.snapshot);
-        let found = self.storage.db.get_pinned_opt(keys::record_key(group), &options)?;
+        let found = self.storage.db.get_pinned_opt(keys::record_key(group), &self.options)?;
         let decode = |bytes: rocksdb::DBPinnableSlice<'_>| ShardRecord::decode(&bytes);
         found.map(decode).transpose().map_err(|reason| StorageError::Damaged { group, reason })
     }
@@ -92,9 +91,7 @@ impl ReadView {
         match self {
             ReadView::Latest(storage) => storage.get(key, read),
             ReadView::Snapshot(snapshot) | ReadView::Hasty(snapshot) => {
-                let mut options = ReadOptions::default();
-                options.set_snapshot(&snapshot.snapshot);
-                let value = snapshot.storage.db.get_pinned_opt(key, &options)?;
+                let value = snapshot.storage.db.get_pinned_opt(key, &snapshot.options)?;
                 Ok(read(value.as_deref()))
             }
         }

@@ -47,6 +47,8 @@ pub struct QueryOutcome {
     /// One result a call, in order; fewer if those came to [`MAX_OUTPUT_BYTES`](super::MAX_OUTPUT_BYTES)
     /// or [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST).
     pub results: Vec<QueryResult>,
+    /// Bytes of the results.
+    pub output_bytes: usize,
     /// Whether a query asked for its context, which tells it the time.
     pub asked_context: bool,
     /// The storage as it was given.
@@ -127,7 +129,8 @@ impl Executor {
         if let Some(position) = budget.exceeded {
             results[position] = QueryResult::OverBudget;
         }
-        Ok(QueryOutcome { results, asked_context: job.asked_context, storage: job.storage })
+        let Job { output_bytes, asked_context, storage, .. } = job;
+        Ok(QueryOutcome { results, output_bytes, asked_context, storage })
     }
 
     /// Carries one slot's state over from another version: all of it or, on failure, nothing. It

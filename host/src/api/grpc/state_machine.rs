@@ -7,8 +7,9 @@ use std::{
 };
 
 use futures::{
-    FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream::BoxStream,
-    stream::FuturesUnordered,
+    FutureExt, StreamExt, TryStreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream, FuturesUnordered},
 };
 use raft_kv_proto::v1::{
     self, pipeline_request::Request as ProtoRequest, pipeline_response::Result as ProtoResult,
@@ -43,8 +44,10 @@ const GROUPS_UNDER_WAY: usize = 64;
 const STUCK_AFTER: Duration = Duration::from_millis(50);
 /// up to this many.
 const MOST_GROUPS_UNDER_WAY: usize = 2048;
-/// Answers that wait for the client to read them.
-const ANSWERS_WAITING: usize = 1024;
+/// Batches of answers that wait for the client to read them,
+const BATCHES_WAITING: usize = 64;
+/// each of at most this many.
+const BATCH_ANSWERS: usize = 16;
 
 pub(super) struct StateMachineApi {
     pub(super) service: Arc<Service>,
@@ -53,7 +56,7 @@ pub(super) struct StateMachineApi {
 }
 
 type Answers = Vec<v1::PipelineResponse>;
-type AnswerSender = mpsc::Sender<Result<v1::PipelineResponse, Status>>;
+type AnswerSender = mpsc::Sender<Result<Answers, Status>>;
 type UnderWay = FuturesUnordered<BoxFuture<'static, Answers>>;
 
 #[tonic::async_trait]
@@ -86,14 +89,15 @@ impl StateMachine for StateMachineApi {
         &self,
         request: Request<Streaming<v1::PipelineRequest>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
-        let (answers, receiver) = mpsc::channel(ANSWERS_WAITING);
+        let (answers, receiver) = mpsc::channel(BATCHES_WAITING);
         let pipeline = Pipeline {
             service: Arc::clone(&self.service),
             options: options(request.metadata()),
             silence: self.silence,
         };
         tokio::spawn(run_pipeline(pipeline, request.into_inner(), answers));
-        Ok(Response::new(ReceiverStream::new(receiver).boxed()))
+        let each = |batch: Answers| stream::iter(batch).map(Ok);
+        Ok(Response::new(ReceiverStream::new(receiver).map_ok(each).try_flatten().boxed()))
     }
 
     async fn routing(
@@ -237,7 +241,7 @@ async fn send_all(
     silence: Duration,
 ) -> Result<(), Status> {
     let mut waiting = VecDeque::from(done);
-    while let Some(answer) = waiting.pop_front() {
+    while !waiting.is_empty() {
         if answers.capacity() == 0 {
             let room = async {
                 loop {
@@ -253,7 +257,8 @@ async fn send_all(
                 return Err(Status::deadline_exceeded(reason));
             }
         }
-        if answers.send(Ok(answer)).await.is_err() {
+        let batch = waiting.drain(..waiting.len().min(BATCH_ANSWERS)).collect();
+        if answers.send(Ok(batch)).await.is_err() {
             return Err(Status::cancelled("the client has left"));
         }
     }
@@ -278,6 +283,7 @@ fn start_chunk(pipeline: &Pipeline, chunk: Vec<Parsed>, under_way: &mut UnderWay
     let (refused, groups) = service.group_by_shard(requests);
     let mut answers: Answers =
         refused.into_iter().map(|(place, error)| answer(&tags[place], Err(error))).collect();
+    answers.reserve(tags.len());
     for group in groups {
         let (service, tags) = (Arc::clone(service), Arc::clone(&tags));
         let running = async move {
@@ -392,7 +398,7 @@ mod tests {
     #[tokio::test]
     async fn requests_end_while_their_client_does_not_read_and_then_the_stream_does() {
         let (answers, _unread) = mpsc::channel(1);
-        let done = vec![v1::PipelineResponse::default(); 2];
+        let done = vec![v1::PipelineResponse::default(); BATCH_ANSWERS + 1];
         let mut under_way = UnderWay::new();
         under_way.push(std::future::ready(done.clone()).boxed());
         let sent = send_all(&answers, done, &mut under_way, Duration::from_millis(50)).await;

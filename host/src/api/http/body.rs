@@ -12,6 +12,8 @@ use tonic::{Code, Status};
 use super::error::ApiError;
 use crate::bounds::Bound;
 
+/// The factor by which the buffer of a body grows. Pages that are not written take no memory.
+const GROWTH: usize = 8;
 /// Bytes of a refused body that are read all the same, so that the connection
 /// stays usable.
 const DISCARD_LIMIT: usize = 256 << 20;
@@ -42,6 +44,10 @@ pub(super) async fn read(
         let Ok(data) = frame.into_data() else { continue };
         length += data.len();
         if length <= limit {
+            if length > kept.capacity() && !kept.is_empty() {
+                // Doubling would copy a long body once more, on the serving thread.
+                kept.reserve(limit.min(GROWTH * length) - kept.len());
+            }
             kept.extend_from_slice(&data);
         } else if length > limit + DISCARD_LIMIT {
             break;

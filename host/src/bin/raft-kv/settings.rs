@@ -129,6 +129,7 @@ struct Limits {
     answer_bytes: Option<usize>,
     node_request_bytes: Option<usize>,
     uploads: Option<usize>,
+    heavy_cpu_percent: Option<std::num::NonZeroU32>,
     request_timeout_ms: Option<u64>,
 }
 
@@ -341,6 +342,7 @@ fn limits(file: &Limits) -> Result<RequestLimits, String> {
         answer_bytes: file.answer_bytes.unwrap_or(default.answer_bytes),
         node_request_bytes: file.node_request_bytes.unwrap_or(default.node_request_bytes),
         uploads: file.uploads.unwrap_or(default.uploads),
+        heavy_cpu_percent: file.heavy_cpu_percent.map_or(default.heavy_cpu_percent, u32::from),
         timeout: file.request_timeout_ms.map_or(default.timeout, Duration::from_millis),
         ..default
     };
