@@ -36,6 +36,8 @@ use crate::{bounds::Bound, network::Coalesced, service::Answers};
 /// Bytes a client may send ahead on one HTTP/2 stream, and on one connection.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// Bytes that the kernel takes beyond those it can send. It would copy megabytes in one call otherwise.
+const UNSENT_BYTES: u32 = 128 << 10;
 /// Bytes of a request's headers: room for the longest key, percent-encoded.
 const MAX_HEADER_BYTES: u32 = 256 << 10;
 /// One connection can have one in so many of the places for requests,
@@ -167,7 +169,8 @@ fn prepare(stream: &TcpStream, silence: Duration) {
     // ones wait for ever for a client that takes nothing.
     let prepared = stream
         .set_nodelay(true)
-        .and_then(|()| SockRef::from(stream).set_tcp_user_timeout(Some(silence)));
+        .and_then(|()| SockRef::from(stream).set_tcp_user_timeout(Some(silence)))
+        .and_then(|()| SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES));
     if let Err(error) = prepared {
         tracing::debug!("cannot set a connection up: {error}");
     }

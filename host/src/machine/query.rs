@@ -172,7 +172,8 @@ impl ShardReader {
             seed: Seed::Given([0; 32]),
             payload: query.request.clone(),
         };
-        let calls: Vec<Call> = queries.iter().filter(|query| owned(query)).map(call).collect();
+        let mut calls = Vec::with_capacity(queries.len());
+        calls.extend(queries.iter().filter(|query| owned(query)).map(call));
         let (readers, fuel, view) = match &self.view {
             ReadView::Snapshot(snapshot) if inline => {
                 let view = ReadView::Hasty(Arc::clone(snapshot));
@@ -210,7 +211,8 @@ impl ShardReader {
                 QueryResult::OverBudget => QueryReply::TooLong,
             })
         };
-        let replies = queries.iter().map_while(reply).collect();
+        let mut replies = Vec::with_capacity(queries.len());
+        replies.extend(queries.iter().map_while(reply));
         Ok(QueryReplies { replies, depends_on_time: outcome.asked_context })
     }
 }

@@ -19,7 +19,7 @@ use super::ServiceError;
 use crate::bounds::Bound;
 
 /// Shorter answers are not counted: requests under way are bounded otherwise.
-const COUNTED_BYTES: usize = 4 << 10;
+pub(super) const COUNTED_BYTES: usize = 4 << 10;
 /// A read is large once its answers come to this. Its short answers are counted too.
 pub(super) const LARGE_READ_BYTES: usize = 256 << 10;
 /// This far beyond the limit, smaller reads are still answered: twice the largest reservation.

@@ -31,6 +31,8 @@ const LEAST_BODY_RATE: f64 = (4 << 20) as f64;
 const WINDOW: Duration = Duration::from_millis(250);
 /// Fewer batches of light requests a second are not worth pacing for.
 const LEAST_LIGHT_RATE: f64 = 20.0;
+/// Pacing outlasts them by this time: they may only have stopped because heavy work holds them up.
+const LINGER: Duration = Duration::from_secs(3);
 
 /// The default of `heavy-cpu-percent` on a machine with this many cores.
 pub fn heavy_cpu_percent(cores: usize) -> u32 {
@@ -62,13 +64,13 @@ struct Bucket {
     filled: Instant,
     /// When light requests were last counted, and their count then.
     window: (Instant, u64),
-    is_contended: bool,
+    paced_until: Instant,
 }
 
 impl Bucket {
     fn new(percent: u32, now: Instant) -> Self {
         let cores = f64::from(percent) / 100.0;
-        Bucket { cores, balance: 0.0, filled: now, window: (now, 0), is_contended: false }
+        Bucket { cores, balance: 0.0, filled: now, window: (now, 0), paced_until: now }
     }
 
     /// Takes `cost` out, and returns the time until the debt is paid.
@@ -76,13 +78,17 @@ impl Bucket {
         let (since, before) = self.window;
         if now - since >= WINDOW {
             let rate = (light - before) as f64 / (now - since).as_secs_f64();
-            (self.window, self.is_contended) = ((now, light), rate >= LEAST_LIGHT_RATE);
+            self.window = (now, light);
+            if rate >= LEAST_LIGHT_RATE {
+                self.paced_until = now + LINGER;
+            }
         }
+        let is_contended = now < self.paced_until;
         let full = self.cores * DEPTH.as_secs_f64();
         let refilled = full.min(self.balance + self.cores * (now - self.filled).as_secs_f64());
-        let charged = if self.is_contended { cost.as_secs_f64() } else { 0.0 };
+        let charged = if is_contended { cost.as_secs_f64() } else { 0.0 };
         (self.balance, self.filled) = ((refilled - charged).max(-full), now);
-        match self.is_contended && self.balance < 0.0 {
+        match is_contended && self.balance < 0.0 {
             true => Duration::from_secs_f64(-self.balance / self.cores),
             false => Duration::ZERO,
         }
@@ -115,6 +121,11 @@ impl Pacer {
             self.take(cost_of(piece));
             self.wait(Duration::from_secs_f64(piece as f64 / LEAST_BODY_RATE)).await;
         }
+    }
+
+    /// Charges work that is done.
+    pub(super) fn charge(&self, cpu_time: Duration) {
+        self.take(cpu_time);
     }
 
     /// Charges work that is done, and delays its result in proportion.
@@ -191,7 +202,8 @@ mod tests {
         assert_eq!(wait(11, 2, 100), 3);
         assert_eq!(wait(13, 0, 300), 1);
         assert_eq!(wait(13, 100, 300), DEPTH.as_secs());
-        assert_eq!(wait(14, 0, 301), 0, "the light requests have ended");
+        assert_eq!(wait(14, 0, 300), 4, "the light requests may be held up");
+        assert_eq!(wait(16, 0, 301), 0, "the light requests have ended");
     }
 
     #[tokio::test]

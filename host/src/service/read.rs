@@ -19,7 +19,7 @@ use tokio::{
 
 use super::{
     CallOptions, Consistency, Service, ServiceError,
-    answers::LARGE_READ_BYTES,
+    answers::{COUNTED_BYTES, LARGE_READ_BYTES},
     large_reads::is_large,
     propose::Pauses,
     routing::ShardRoute,
@@ -51,7 +51,7 @@ impl Service {
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
-        let deadline = self.deadline(options);
+        let deadline = options.deadline.unwrap_or_else(|| self.deadline(options));
         let mut replies: Vec<Reply> = Vec::new();
         let mut held: usize = 0;
         let was_large = self.was_large(items);
@@ -115,6 +115,9 @@ impl Service {
             return None;
         }
         *held = bytes;
+        if counted < COUNTED_BYTES {
+            return Some(part);
+        }
         for response in part.iter_mut().flatten() {
             let made = std::mem::take(response);
             *response = match are_many {

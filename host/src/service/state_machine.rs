@@ -58,8 +58,13 @@ pub struct ShardRequests {
     route: Arc<ShardRoute>,
     places: Vec<usize>,
     items: Vec<Item>,
-    /// How many there are of each kind of operation.
-    counts: BTreeMap<OperationKind, u64>,
+}
+
+impl ShardRequests {
+    /// The number of queries among them.
+    pub fn queries(&self) -> usize {
+        if self.kind == RequestKind::Apply { 0 } else { self.items.len() }
+    }
 }
 
 pub(super) type Reply = Result<Bytes, ServiceError>;
@@ -165,6 +170,8 @@ impl Service {
         let mut refused = Vec::new();
         let mut groups: BTreeMap<(u8, GroupId), ShardRequests> = BTreeMap::new();
         let table = self.table();
+        // A node leads about a third of the shards.
+        let usual = requests.len().min(1 + 4 * requests.len() / table.shards().len().max(1));
         for (place, request) in requests.into_iter().enumerate() {
             let routed = request.and_then(|request| {
                 let (slot, route) = table.route(&request.key)?;
@@ -176,10 +183,9 @@ impl Service {
                 };
                 let group = groups.entry((order, route.group)).or_insert_with(|| {
                     let (kind, route) = (request.kind, Arc::clone(route));
-                    let counts = BTreeMap::new();
-                    ShardRequests { kind, route, places: vec![], items: vec![], counts }
+                    let (places, items) = (Vec::with_capacity(usual), Vec::with_capacity(usual));
+                    ShardRequests { kind, route, places, items }
                 });
-                *group.counts.entry(request.operation).or_default() += 1;
                 group.places.push(place);
                 let Request { payload, once, operation, .. } = request;
                 group.items.push(Item { slot, payload, once, operation });
@@ -197,18 +203,18 @@ impl Service {
         &self,
         group: ShardRequests,
         options: CallOptions,
-    ) -> Vec<(usize, Result<Bytes, ServiceError>)> {
+    ) -> impl Iterator<Item = (usize, Result<Bytes, ServiceError>)> + use<> {
         let started = Instant::now();
-        let ShardRequests { kind, route, places, items, counts } = group;
+        let ShardRequests { kind, route, places, items } = group;
+        let runs = items.chunk_by(|one, next| one.operation == next.operation);
+        let counts: Vec<_> = runs.map(|run| (run[0].operation, run.len() as u64)).collect();
         let replies = self.run_on_shard(kind, &route, items, options).await;
         let (took, succeeded) = (started.elapsed(), replies.is_ok());
         for (operation, count) in counts {
             route.metrics.observe(operation, count, took, succeeded);
         }
-        match replies {
-            Ok(replies) => places.into_iter().zip(replies).collect(),
-            Err(error) => places.into_iter().map(|place| (place, Err(error.clone()))).collect(),
-        }
+        let replies = replies.unwrap_or_else(|error| vec![Err(error); places.len()]);
+        places.into_iter().zip(replies)
     }
 
     /// Requests of one kind for one shard. Those that meet a shard which has changed

@@ -20,6 +20,7 @@ use tonic::transport::{Channel, Endpoint};
 const SLOTS: u32 = 256;
 const FOREIGN: u32 = 192;
 const MIB: usize = 1 << 20;
+const MODULE_HEADER_BYTES: usize = 8;
 
 /// One way to be hostile.
 pub struct Attack {
@@ -60,6 +61,10 @@ pub struct Target {
     large: String,
     /// What many keys begin with that are gone.
     deep: String,
+    /// Bytes to send. These and the module are made once: the attacker shares the cores with the nodes.
+    filler: Vec<u8>,
+    /// A module that takes long to compile, without a manifest.
+    slow_module: Vec<u8>,
 }
 
 /// Keys of shards that run the key-value store.
@@ -85,7 +90,14 @@ impl Target {
             channels.push(cluster.node(place).channel().await);
         }
         let tag = |name: &str| format!("{{{}}}", keys_of_the_store(name, 1)[0]);
-        let target = Target { addresses, channels, large: tag("large"), deep: tag("deep") };
+        let target = Target {
+            addresses,
+            channels,
+            large: tag("large"),
+            deep: tag("deep"),
+            filler: vec![1; 17 * MIB],
+            slow_module: slow_module(),
+        };
         let mut kv = grpc::kv(target.channel());
         kv.put(put(&target.large, vec![7; 8 * MIB])).await.unwrap();
         for part in 0..10 {
@@ -137,7 +149,7 @@ async fn begin(target: &Target) -> Option<TcpStream> {
     let length = 8 * MIB;
     let head = format!("PUT /kv/begun HTTP/1.1\r\nhost: x\r\ncontent-length: {length}\r\n\r\n");
     connection.write_all(head.as_bytes()).await.ok()?;
-    let _ = timeout(Duration::from_secs(1), connection.write_all(&vec![1; 7 * MIB])).await;
+    let _ = timeout(Duration::from_secs(1), connection.write_all(&target.filler[..7 * MIB])).await;
     Some(connection)
 }
 
@@ -224,14 +236,19 @@ async fn endless(target: &Target) {
 async fn uploads(target: &Target) {
     let long = Duration::from_secs(10);
     upload(target, b"\x7fELF", long).await;
-    upload(target, &vec![0; 17 * MIB], long).await;
-    let function = format!("(func (param f64) {})", "local.get 0 f64.sqrt drop ".repeat(5_000));
+    upload(target, &target.filler, long).await;
     let version = rand::random::<u32>();
-    let manifest = format!(r#"(@custom "raftkv" "name=slow\nversion={version}.0.0\nabi=1\n")"#);
-    let rest = r#"(memory (export "memory") 1) (func (export "apply")) (func (export "query"))"#;
-    let text = format!("(module {manifest} {rest} {})", function.repeat(20));
-    let module = wat::parse_str(text).unwrap_or_default();
+    let manifest =
+        format!(r#"(module (@custom "raftkv" "name=slow\nversion={version}.0.0\nabi=1\n"))"#);
+    let sections = &target.slow_module[MODULE_HEADER_BYTES..];
+    let module = [&wat::parse_str(manifest).unwrap(), sections].concat();
     join_all((0..4).map(|_| upload(target, &module, Duration::from_millis(300)))).await;
+}
+
+fn slow_module() -> Vec<u8> {
+    let function = format!("(func (param f64) {})", "local.get 0 f64.sqrt drop ".repeat(5_000));
+    let rest = r#"(memory (export "memory") 1) (func (export "apply")) (func (export "query"))"#;
+    wat::parse_str(format!("(module {rest} {})", function.repeat(20))).unwrap()
 }
 
 async fn upload(target: &Target, module: &[u8], time: Duration) -> Option<u8> {

@@ -2,7 +2,10 @@
 
 use std::{
     collections::VecDeque,
+    future::poll_fn,
+    mem,
     sync::Arc,
+    task::{Context, Poll},
     time::{Duration, Instant},
 };
 
@@ -32,12 +35,14 @@ use crate::{
     bounds::Bound,
     service::{
         self, AtomicReply, CallOptions, KvKind, LeaderRoute, Operation, OperationKind,
-        OperationReply, RequestKind, Service, ServiceError, SlotRange, WriteOptions,
+        OperationReply, RequestKind, Service, ServiceError, ShardRequests, SlotRange, WriteOptions,
     },
 };
 
 /// Requests of a pipeline that are taken together, at most.
 const CHUNK_REQUESTS: usize = 512;
+/// Room is made for this many at first.
+const USUAL_REQUESTS: usize = 32;
 /// Groups of requests of one shard that may be under way at once in one pipeline.
 const GROUPS_UNDER_WAY: usize = 64;
 /// If none of them ends for this long their shard may be stuck, and twice as many are allowed,
@@ -45,9 +50,9 @@ const STUCK_AFTER: Duration = Duration::from_millis(50);
 /// up to this many.
 const MOST_GROUPS_UNDER_WAY: usize = 2048;
 /// Batches of answers that wait for the client to read them,
-const BATCHES_WAITING: usize = 64;
+const BATCHES_WAITING: usize = 32;
 /// each of at most this many.
-const BATCH_ANSWERS: usize = 16;
+const BATCH_ANSWERS: usize = 64;
 
 pub(super) struct StateMachineApi {
     pub(super) service: Arc<Service>,
@@ -136,18 +141,48 @@ struct Pipeline {
     silence: Duration,
 }
 
-/// A request of a pipeline, as the service takes it.
-struct Parsed {
-    tag: u64,
-    timeout_ms: u32,
-    kind: Kind,
-    request: Result<service::Request, ServiceError>,
+/// Requests of a pipeline that arrived together, as the service takes them.
+struct Chunk {
+    tags: Vec<(u64, Kind)>,
+    requests: Vec<Result<service::Request, ServiceError>>,
+    /// The longest time that one of them is waited for; none if that is unlimited.
+    timeout_ms: Option<u32>,
+    /// How the stream ended behind them, if it did.
+    end: Option<Result<(), Status>>,
 }
 
-impl Parsed {
-    fn new(service: &Service, message: v1::PipelineRequest) -> Self {
-        let (kind, request) = parse(service, message.request);
-        Parsed { tag: message.tag, timeout_ms: message.timeout_ms, kind, request }
+impl Chunk {
+    /// Takes the requests that have arrived. Pending if there are none, so nothing is lost by giving up.
+    fn poll_from(
+        stream: &mut Streaming<v1::PipelineRequest>,
+        service: &Service,
+        context: &mut Context<'_>,
+    ) -> Poll<Chunk> {
+        let mut chunk = Chunk { tags: vec![], requests: vec![], timeout_ms: Some(0), end: None };
+        while chunk.tags.len() < CHUNK_REQUESTS && chunk.end.is_none() {
+            match stream.poll_next_unpin(context) {
+                Poll::Ready(Some(Ok(message))) => chunk.push(service, message),
+                Poll::Ready(Some(Err(status))) => chunk.end = Some(Err(status)),
+                Poll::Ready(None) => chunk.end = Some(Ok(())),
+                Poll::Pending if chunk.tags.is_empty() => return Poll::Pending,
+                Poll::Pending => break,
+            }
+        }
+        Poll::Ready(chunk)
+    }
+
+    /// Parses a message at once: decoded, it can take far more memory than its command.
+    fn push(&mut self, service: &Service, message: v1::PipelineRequest) {
+        if self.tags.is_empty() {
+            self.tags.reserve(USUAL_REQUESTS);
+            self.requests.reserve(USUAL_REQUESTS);
+        }
+        let v1::PipelineRequest { tag, timeout_ms, request } = message;
+        let limited = self.timeout_ms.filter(|_| timeout_ms != 0);
+        self.timeout_ms = limited.map(|longest| longest.max(timeout_ms));
+        let (kind, request) = parse(service, request);
+        self.tags.push((tag, kind));
+        self.requests.push(request);
     }
 }
 
@@ -176,31 +211,27 @@ async fn run_pipeline(
 /// ends. A client that does not read its answers is not read from either.
 async fn answer_requests(
     pipeline: &Pipeline,
-    requests: Streaming<v1::PipelineRequest>,
+    mut requests: Streaming<v1::PipelineRequest>,
     answers: &AnswerSender,
 ) -> Result<(), Status> {
-    // One by one: a decoded message can take far more memory than its command.
-    let service = Arc::clone(&pipeline.service);
-    let requests = requests.map_ok(move |message| Parsed::new(&service, message));
-    let mut chunks = requests.ready_chunks(CHUNK_REQUESTS).fuse();
     let mut under_way = UnderWay::new();
-    let mut failure = None;
+    let mut end = None;
     let stopped = pipeline.service.stopped();
     tokio::pin!(stopped);
     let mut allowed = GROUPS_UNDER_WAY;
-    loop {
+    while end.is_none() {
         if under_way.len() < GROUPS_UNDER_WAY / 2 {
             allowed = GROUPS_UNDER_WAY;
         }
         let is_full = under_way.len() >= allowed;
         let stuck = async { sleep(STUCK_AFTER).await };
+        let arrived =
+            poll_fn(|context| Chunk::poll_from(&mut requests, &pipeline.service, context));
         let done = tokio::select! {
             // What is under way is answered still.
             () = &mut stopped => break,
-            chunk = chunks.next(), if !is_full => {
-                let Some(chunk) = chunk else { break };
-                let (chunk, error) = until_error(chunk);
-                failure = error;
+            mut chunk = arrived, if !is_full => {
+                end = chunk.end.take();
                 start_chunk(pipeline, chunk, &mut under_way)
             }
             Some(done) = under_way.next() => done,
@@ -210,26 +241,11 @@ async fn answer_requests(
             }
         };
         send_all(answers, done, &mut under_way, pipeline.silence).await?;
-        if failure.is_some() {
-            break;
-        }
     }
     while let Some(done) = under_way.next().await {
         send_all(answers, done, &mut under_way, pipeline.silence).await?;
     }
-    failure.map_or(Ok(()), Err)
-}
-
-/// The requests before the first failure of the stream, and that failure.
-fn until_error(chunk: Vec<Result<Parsed, Status>>) -> (Vec<Parsed>, Option<Status>) {
-    let mut requests = Vec::with_capacity(chunk.len());
-    for request in chunk {
-        match request {
-            Ok(request) => requests.push(request),
-            Err(status) => return (requests, Some(status)),
-        }
-    }
-    (requests, None)
+    end.unwrap_or(Ok(()))
 }
 
 /// Sends answers. Requests under way go on while the client does not read, since they hold room that
@@ -257,7 +273,10 @@ async fn send_all(
                 return Err(Status::deadline_exceeded(reason));
             }
         }
-        let batch = waiting.drain(..waiting.len().min(BATCH_ANSWERS)).collect();
+        let batch = match waiting.capacity() <= BATCH_ANSWERS {
+            true => mem::take(&mut waiting).into(),
+            false => waiting.drain(..waiting.len().min(BATCH_ANSWERS)).collect(),
+        };
         if answers.send(Ok(batch)).await.is_err() {
             return Err(Status::cancelled("the client has left"));
         }
@@ -267,28 +286,21 @@ async fn send_all(
 
 /// Starts the requests of a chunk, those of each shard together. Returns the
 /// answers that are there at once; the rest is under way.
-fn start_chunk(pipeline: &Pipeline, chunk: Vec<Parsed>, under_way: &mut UnderWay) -> Answers {
+fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> Answers {
     let service = &pipeline.service;
-    let longest = chunk.iter().map(|request| request.timeout_ms).max().unwrap_or_default();
-    let is_limited = chunk.iter().all(|request| request.timeout_ms != 0);
-    let deadline = is_limited.then(|| Instant::now() + Duration::from_millis(longest.into()));
+    let Chunk { tags, requests, timeout_ms, .. } = chunk;
+    let deadline = timeout_ms.map(|longest| Instant::now() + Duration::from_millis(longest.into()));
     let options = CallOptions { deadline, ..pipeline.options };
-    let mut tags = Vec::with_capacity(chunk.len());
-    let mut requests = Vec::with_capacity(chunk.len());
-    for Parsed { tag, kind, request, .. } in chunk {
-        tags.push((tag, kind));
-        requests.push(request);
-    }
-    let tags: Arc<[(u64, Kind)]> = tags.into();
+    let tags = Arc::new(tags);
     let (refused, groups) = service.group_by_shard(requests);
     let mut answers: Answers =
         refused.into_iter().map(|(place, error)| answer(&tags[place], Err(error))).collect();
-    answers.reserve(tags.len());
+    answers.reserve(groups.iter().map(ShardRequests::queries).sum());
     for group in groups {
         let (service, tags) = (Arc::clone(service), Arc::clone(&tags));
         let running = async move {
             let replies = service.run_group(group, options).await;
-            replies.into_iter().map(|(place, reply)| answer(&tags[place], reply)).collect()
+            replies.map(|(place, reply)| answer(&tags[place], reply)).collect()
         };
         // The first poll proposes, of all that is in the group: so cheap commands keep
         // their order. It must not be cut short to be fair to others.

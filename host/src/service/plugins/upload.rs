@@ -17,7 +17,7 @@ use crate::{
     bounds::Bound,
     machine::PluginFileError,
     meta::{Begin, Task, TaskKind},
-    service::{ServiceError, status::Plugin},
+    service::{CallOptions, ServiceError, pacing::timed, status::Plugin},
     storage::PluginId,
     wasm::{MAX_MODULE_BYTES, PluginModule},
 };
@@ -64,6 +64,7 @@ impl Service {
         let Ok(_place) = self.uploads.places.try_acquire() else {
             return Err(ServiceError::of_bound(Bound::Uploads));
         };
+        self.pacer.begin(self.deadline(CallOptions::default())).await;
         let turn = self.uploads.turn.lock().await;
         let compiled = self.add_module(module.clone()).await.map_err(|error| match error {
             Refused::Module(reason) => {
@@ -99,6 +100,12 @@ impl Service {
             let is_wanted = || waits.strong_count() > 0;
             let id = plugins.add_wanted(&module, Path::new("the module"), &is_wanted)?;
             plugins.module(&id)
+        };
+        let pacer = self.pacer();
+        let add = move || {
+            let (added, cpu_time) = timed(add);
+            pacer.charge(cpu_time);
+            added
         };
         let added = task::spawn_blocking(add).await.map_err(|e| Refused::Node(e.to_string()));
         drop(caller);
