@@ -36,7 +36,7 @@ use crate::{bounds::Bound, network::Coalesced, service::Answers};
 /// Bytes a client may send ahead on one HTTP/2 stream, and on one connection.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// Bytes that the kernel takes beyond those it can send. It would copy megabytes in one call otherwise.
+/// Bytes that the kernel takes beyond those it can send. A client that reads nothing would cost megabytes otherwise.
 const UNSENT_BYTES: u32 = 128 << 10;
 /// Bytes of a request's headers: room for the longest key, percent-encoded.
 const MAX_HEADER_BYTES: u32 = 256 << 10;

@@ -257,7 +257,8 @@ impl Arriving {
         // Light requests may follow on a pipeline, and nodes must not wait for clients.
         let is_paced = !self.is_stream && self.place.is_some();
         if is_paced && let Some(pacer) = &self.room.pacer {
-            pacer.receive(data.len(), self.come).await;
+            let to_come = usize::try_from(HttpBody::size_hint(body).lower()).unwrap_or(usize::MAX);
+            pacer.receive(data.len(), self.come.saturating_add(to_come)).await;
         }
         Some(Ok(data))
     }

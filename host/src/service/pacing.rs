@@ -24,9 +24,9 @@ const NANOS_PER_BYTE: u64 = 2;
 /// The bucket holds the allowance of this time, and owes no more than that.
 const DEPTH: Duration = Duration::from_secs(5);
 /// One step of a request waits no longer, so that heavy requests can not starve each other.
-const LONGEST_WAIT: Duration = Duration::from_secs(2);
+const LONGEST_WAIT: Duration = Duration::from_secs(3);
 /// Bytes of a heavy body that are taken in a second, at least.
-const LEAST_BODY_RATE: f64 = (4 << 20) as f64;
+const LEAST_BODY_RATE: f64 = (3 << 20) as f64;
 /// Light requests are counted over at least this time.
 const WINDOW: Duration = Duration::from_millis(250);
 /// Fewer batches of light requests a second are not worth pacing for.
@@ -115,7 +115,7 @@ impl Pacer {
         is_heavy
     }
 
-    /// Charges a piece of a request's body, of which `total` bytes have come, and delays the next one.
+    /// Charges a piece of a request's body, which has `total` bytes or more, and delays the next one.
     pub async fn receive(&self, piece: usize, total: usize) {
         if total > HEAVY_BYTES {
             self.take(cost_of(piece));
@@ -155,7 +155,9 @@ impl Pacer {
 
     /// Waits while the bucket is in debt. Tells whether the debt is paid.
     async fn wait(&self, longest: Duration) -> bool {
-        let until = Instant::now() + longest.min(LONGEST_WAIT);
+        // Requests that came together must not go on together.
+        let jitter = rand::random_range(0.5..1.0);
+        let until = Instant::now() + longest.min(LONGEST_WAIT).mul_f64(jitter);
         let mut debt = self.take(Duration::ZERO);
         if !debt.is_zero() {
             Bound::HeavyCpu.reached();

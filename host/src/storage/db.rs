@@ -5,14 +5,17 @@ use std::{collections::BTreeMap, ops::ControlFlow, path::Path};
 use raft_kv_topology::{ApplyState, ShardRecord, SlotRange};
 use raft_lite::{GroupId, ReplicaId};
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, ErrorKind, FlushOptions, Options, ReadOptions,
-    ReadTier, WriteBatch, WriteOptions,
+    BlockBasedOptions, Cache, DB, DBCompressionType, ErrorKind, FlushOptions, LruCacheOptions,
+    Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
     perf::{PerfStatsLevel, set_perf_stats},
 };
 use rustix::process::{Resource, getrlimit};
 
 use super::keys::{self, DATA_PREFIX_LEN, SessionKey};
 
+/// The least size of a shard of the block cache. A block that exceeds its shard is never cached, and the
+/// small rows in the block of a large value would pay for decompressing it at every read.
+const CACHE_SHARD_BYTES: usize = 16 << 20;
 /// Files that RocksDB keeps open at most.
 const MOST_OPEN_FILES: u64 = 1024;
 
@@ -380,7 +383,12 @@ pub(super) fn stop_counting() {
 
 fn database_options(settings: StorageOptions) -> Options {
     let mut table = BlockBasedOptions::default();
-    table.set_block_cache(&Cache::new_lru_cache(settings.block_cache_bytes));
+    let mut cache = LruCacheOptions::default();
+    cache.set_capacity(settings.block_cache_bytes);
+    cache.set_num_shard_bits(
+        (settings.block_cache_bytes / CACHE_SHARD_BYTES).clamp(1, 64).ilog2() as i32
+    );
+    table.set_block_cache(&Cache::new_lru_cache_opts(&cache));
     table.set_block_size(16 << 10);
     table.set_bloom_filter(10.0, false);
     table.set_cache_index_and_filter_blocks(true);
@@ -440,5 +448,17 @@ mod tests {
         write(11);
         assert_eq!(storage.apply_state(group).unwrap(), state(11));
         assert_eq!(storage.persisted_apply_state(group).unwrap(), state(10));
+    }
+
+    #[test]
+    fn the_block_of_the_largest_value_is_cached() {
+        let folder = tempfile::tempdir().unwrap();
+        let storage = Storage::open(folder.path(), StorageOptions::default()).unwrap();
+        let mut writes = WriteSet::new();
+        writes.put(b"large", &vec![7; 8 << 20]);
+        storage.write(writes).unwrap();
+        storage.flush().unwrap();
+        assert!(storage.get(b"large", |value| value.is_some()).unwrap());
+        assert!(storage.property("rocksdb.block-cache-usage") >= 8 << 20);
     }
 }

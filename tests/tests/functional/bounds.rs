@@ -292,3 +292,22 @@ async fn bounds_on_the_size_of_a_request_are_named_and_counted() {
         assert!(metrics.contains(&format!("{{bound=\"{bound}\"}} 1")), "{bound}: {metrics}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_reads_are_paced_only_beside_small_ones_and_still_answered() {
+    let node = NodeOptions::new().config("[limits]\nheavy-cpu-percent = 1\n").start();
+    let (heavy, light) = (node.client().await, node.client().await);
+    heavy.put("large", vec![1; LARGE]).await.unwrap();
+    let was_paced_after_read = async || {
+        assert_eq!(heavy.get("large").await.unwrap().unwrap().len(), LARGE);
+        node.http().get("/metrics").unwrap().text().contains(r#"bound="heavy-cpu-percent""#)
+    };
+    for _ in 0..10 {
+        assert!(!was_paced_after_read().await);
+    }
+    let reading = tokio::spawn(async move { while light.get("small").await.is_ok() {} });
+    let paced = async { while !was_paced_after_read().await {} };
+    timeout(ANSWERED_WITHIN, paced).await.unwrap();
+    assert!(!reading.is_finished());
+    reading.abort();
+}

@@ -7,6 +7,7 @@
 use std::{
     cmp::Reverse,
     collections::{BinaryHeap, VecDeque},
+    thread,
 };
 
 use bytes::Bytes;
@@ -141,6 +142,10 @@ impl LocalScan {
             let dry: Vec<usize> = slots.filter(|place| self.slots[*place].is_dry()).collect();
             if dry.is_empty() {
                 break;
+            }
+            if chunks > 0 {
+                // A round without a pair: the threads that serve others need the core more.
+                thread::yield_now();
             }
             chunks += dry.len();
             for places in dry.chunks(SLOTS_AT_ONCE) {
