@@ -19,7 +19,7 @@ use axum::{
 };
 use bytes::Bytes;
 use futures::{StreamExt, future::BoxFuture, stream};
-use http::Request;
+use http::{Request, Version};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{sleep, timeout},
@@ -127,7 +127,8 @@ where
             _ => Sequel::Watched,
         };
         let arriving = Arriving {
-            place: place.clone(),
+            paced_since: (request.version() < Version::HTTP_2).then(Instant::now),
+            _place: place.clone(),
             room: Arc::clone(&self.room),
             messages: (is_own_service || path.starts_with("/grpc.")).then(Messages::default),
             sequel,
@@ -161,8 +162,9 @@ enum Sequel {
 
 /// A request whose body is on its way.
 struct Arriving {
-    /// None for the request of a node.
-    place: Option<Arc<OwnedSemaphorePermit>>,
+    /// None over HTTP/2, where a body that is not read uses up the window of other requests.
+    paced_since: Option<Instant>,
+    _place: Option<Arc<OwnedSemaphorePermit>>,
     room: Arc<Room>,
     /// None if the body is one message.
     messages: Option<Messages>,
@@ -254,11 +256,9 @@ impl Arriving {
             self.refuse();
             return Some(Err(status.into()));
         }
-        // Light requests may follow on a pipeline, and nodes must not wait for clients.
-        let is_paced = !self.is_stream && self.place.is_some();
-        if is_paced && let Some(pacer) = &self.room.pacer {
+        if let (Some(began), Some(pacer)) = (self.paced_since, &self.room.pacer) {
             let to_come = usize::try_from(HttpBody::size_hint(body).lower()).unwrap_or(usize::MAX);
-            pacer.receive(data.len(), self.come.saturating_add(to_come)).await;
+            pacer.receive(data.len(), self.come, self.come.saturating_add(to_come), began).await;
         }
         Some(Ok(data))
     }

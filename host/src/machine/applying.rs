@@ -11,6 +11,8 @@ use raft_lite::GroupId;
 
 /// Answers or writes of this length are heavy work: copying them takes milliseconds.
 pub const HEAVY_BYTES: usize = 1 << 20;
+/// A batch is light below this. The parts of a bulk load are neither.
+const LIGHT_BYTES: usize = 64 << 10;
 /// A shard is expensive once a batch uses this much fuel, some milliseconds' worth,
 const EXCESS_FUEL: u64 = 4_000_000;
 /// beyond this much for each command,
@@ -43,7 +45,7 @@ impl Applying {
 
     /// Counts a batch as light if its answers and writes are short.
     pub(super) fn note_output(&self, bytes: usize) {
-        if bytes < HEAVY_BYTES {
+        if bytes < LIGHT_BYTES {
             self.light.fetch_add(1, Relaxed);
         }
     }

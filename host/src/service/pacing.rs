@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use super::ServiceError;
 use crate::{bounds::Bound, machine::HEAVY_BYTES};
 
-/// A page of a scan is heavy by the processor time that it takes beyond this.
+/// An empty page of a scan is heavy by the processor time that it takes beyond this.
 const LIGHT_TIME: Duration = Duration::from_millis(10);
 /// The estimated cost of reading, copying and sending a byte.
 const NANOS_PER_BYTE: u64 = 2;
@@ -25,6 +25,8 @@ const NANOS_PER_BYTE: u64 = 2;
 const DEPTH: Duration = Duration::from_secs(5);
 /// One step of a request waits no longer, so that heavy requests can not starve each other.
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
+/// With less time left a request goes on only if the debt is paid: its waits would shrink to nothing.
+const LAST_CHANCE: Duration = Duration::from_secs(2);
 /// Bytes of a heavy body that are taken in a second, at least.
 const LEAST_BODY_RATE: f64 = (3 << 20) as f64;
 /// Light requests are counted over at least this time.
@@ -79,7 +81,8 @@ impl Bucket {
         if now - since >= WINDOW {
             let rate = (light - before) as f64 / (now - since).as_secs_f64();
             self.window = (now, light);
-            if rate >= LEAST_LIGHT_RATE {
+            // An old count says nothing of now.
+            if rate >= LEAST_LIGHT_RATE && now - since <= 2 * DEPTH {
                 self.paced_until = now + LINGER;
             }
         }
@@ -115,11 +118,15 @@ impl Pacer {
         is_heavy
     }
 
-    /// Charges a piece of a request's body, which has `total` bytes or more, and delays the next one.
-    pub async fn receive(&self, piece: usize, total: usize) {
+    /// Charges a piece of a body, and delays the next one. `come` bytes have arrived since the request
+    /// `began`, of `total` or more.
+    pub async fn receive(&self, piece: usize, come: usize, total: usize, began: Instant) {
         if total > HEAVY_BYTES {
             self.take(cost_of(piece));
-            self.wait(Duration::from_secs_f64(piece as f64 / LEAST_BODY_RATE)).await;
+            let due = Duration::from_secs_f64(come as f64 / LEAST_BODY_RATE).min(LONGEST_WAIT);
+            if let Some(ahead) = due.checked_sub(began.elapsed()) {
+                self.wait(ahead).await;
+            }
         }
     }
 
@@ -146,8 +153,8 @@ impl Pacer {
     /// # Errors
     /// If the request has too little time left to wait.
     pub(super) async fn resume(&self, deadline: Instant) -> Result<(), ServiceError> {
-        let longest = half_way_to(deadline);
-        match self.wait(longest).await || longest >= LONGEST_WAIT {
+        let left = deadline.saturating_duration_since(Instant::now());
+        match self.wait(left * 3 / 4).await || left >= LAST_CHANCE {
             true => Ok(()),
             false => Err(ServiceError::of_bound(Bound::HeavyCpu)),
         }

@@ -192,7 +192,7 @@ impl Part {
             return Ok(());
         }
         let patience = service.limits.timeout;
-        let mut cpu_time = Duration::ZERO;
+        let mut fruitless = Duration::ZERO;
         match &mut self.source {
             Source::Here(scan) => {
                 let lost = || ServiceError::Internal("a scan lost its place".to_owned());
@@ -200,7 +200,9 @@ impl Part {
                 let read = move || local.next_page().map(|page| (local, page));
                 let (read, took) = service.run_long(|| timed(read)).await?;
                 let (local, page) = read?;
-                cpu_time = took;
+                if page.is_empty() {
+                    fruitless = took;
+                }
                 self.more = !local.is_exhausted();
                 self.passed = local.passed();
                 *scan = Some(local);
@@ -218,7 +220,7 @@ impl Part {
             },
         }
         self.share.set(self.pairs.iter().map(Pair::held_bytes).sum());
-        service.pacer.pay_for(cpu_time, deadline).await;
+        service.pacer.pay_for(fruitless, deadline).await;
         Ok(())
     }
 }

@@ -168,7 +168,7 @@ impl Service {
         requests: Vec<Result<Request, ServiceError>>,
     ) -> (Vec<(usize, ServiceError)>, Vec<ShardRequests>) {
         let mut refused = Vec::new();
-        let mut groups: BTreeMap<(u8, GroupId), ShardRequests> = BTreeMap::new();
+        let mut groups: BTreeMap<(u8, bool, GroupId), ShardRequests> = BTreeMap::new();
         let table = self.table();
         // A node leads about a third of the shards.
         let usual = requests.len().min(1 + 4 * requests.len() / table.shards().len().max(1));
@@ -181,7 +181,10 @@ impl Service {
                     RequestKind::Query(Consistency::Linearizable) => 1,
                     RequestKind::Query(Consistency::Stale) => 2,
                 };
-                let group = groups.entry((order, route.group)).or_insert_with(|| {
+                // Large reads are paced, and small ones must not wait with them.
+                let is_large = request.kind != RequestKind::Apply
+                    && self.large_reads.contains(&request.payload);
+                let group = groups.entry((order, is_large, route.group)).or_insert_with(|| {
                     let (kind, route) = (request.kind, Arc::clone(route));
                     let (places, items) = (Vec::with_capacity(usual), Vec::with_capacity(usual));
                     ShardRequests { kind, route, places, items }

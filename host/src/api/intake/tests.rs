@@ -15,7 +15,8 @@ fn room(bytes: usize) -> Arc<Room> {
 fn arriving(room: &Arc<Room>, is_grpc: bool, is_stream: bool) -> Arriving {
     let place = Arc::clone(&room.requests).try_acquire_owned().unwrap();
     Arriving {
-        place: Some(Arc::new(place)),
+        paced_since: None,
+        _place: Some(Arc::new(place)),
         room: Arc::clone(room),
         messages: is_grpc.then(Messages::default),
         sequel: Sequel::Watched,
