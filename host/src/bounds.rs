@@ -17,6 +17,10 @@ pub enum Bound {
     RequestBytes,
     /// What the commands of one log entry answer and write.
     EntryOutput,
+    /// The cost of the commands of one log entry.
+    EntryCost,
+    /// Items in the lists of one gRPC message.
+    MessageItems,
     /// Results that a session has not acknowledged, in one slot.
     SessionResults,
     /// A plugin's lines in the node's log.
@@ -63,10 +67,12 @@ pub enum Bound {
 
 impl Bound {
     /// All of them.
-    pub const ALL: [Bound; 24] = [
+    pub const ALL: [Bound; 26] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
+        Bound::EntryCost,
+        Bound::MessageItems,
         Bound::SessionResults,
         Bound::PluginLog,
         Bound::MaxConnections,
@@ -96,6 +102,8 @@ impl Bound {
             Bound::AnswerBytes => "answer-bytes",
             Bound::RequestBytes => "request-bytes",
             Bound::EntryOutput => "entry-output",
+            Bound::EntryCost => "entry-cost",
+            Bound::MessageItems => "message-items",
             Bound::SessionResults => "session-results",
             Bound::PluginLog => "plugin-log",
             Bound::MaxConnections => "max-connections",

@@ -70,11 +70,21 @@ pub(super) fn router(doors: Doors, health: HealthServer<impl Health>) -> io::Res
         )
         .add_service(admin.max_decoding_message_size(MAX_MODULE_BYTES + (1 << 20)))
         .add_service(raft);
-    let finish = move |response| {
+    let finish = move |response: Response| {
+        if let Some(status) = Status::from_header_map(response.headers()) {
+            count_message_items(&status);
+        }
         let answers = answers.clone();
         async move { counted(name_oversized_message(response, limit), answers) }
     };
     Ok(routes.into_axum_router().layer(middleware::map_response(finish)))
+}
+
+/// Counts the codec's refusal of long lists. Only its text tells it from that of `batch-operations`.
+fn count_message_items(status: &Status) {
+    if status.code() == Code::InvalidArgument && status.message().ends_with("(message-items)") {
+        Bound::MessageItems.reached();
+    }
 }
 
 /// Counts what of a response is on its way to the client: messages are copied to be sent.

@@ -199,6 +199,8 @@ impl ServiceError {
             Bound::AnswerBytes => "answers wait to be sent",
             Bound::RequestBytes => "the answers to one request are too long",
             Bound::EntryOutput => "the commands of one log entry answer, write or cost too much",
+            Bound::EntryCost => "the commands of one log entry cost too much",
+            Bound::MessageItems => "the lists of a message have too many items",
             Bound::SessionResults => "the session has too many results that were not acknowledged",
             Bound::PluginLog => "a plugin logs too much",
             Bound::MaxConnections => "there are too many connections",

@@ -21,6 +21,7 @@ use super::log::PluginLog;
 use super::read_cost::ReadCost;
 use super::seed::Seed;
 use super::storage::{Detached, PluginStorage, ScanId};
+use crate::bounds::Bound;
 
 /// One command or query, as the plugin gets it.
 #[derive(Clone, Debug)]
@@ -156,6 +157,9 @@ impl Job {
         // Fuel differs between replicas: it may end a job only where that rejects no command.
         let rejects = is_same_entry && self.entry != Entry::Query;
         let cost = if rejects { self.entry_cost } else { self.fuel };
+        if rejects && cost >= MAX_ENTRY_COST {
+            Bound::EntryCost.reached();
+        }
         if bytes >= MAX_OUTPUT_BYTES || cost >= MAX_ENTRY_COST {
             self.end_here();
         }

@@ -235,6 +235,8 @@ fn long_lists_are_refused_before_they_are_decoded() {
         let answer = node.http().request_with_headers("POST", &target, &headers, &message).unwrap();
         assert!(answer.header("grpc-message").unwrap().contains("message-items"), "{answer:?}");
     }
+    let metrics = node.http().get("/metrics").unwrap().text();
+    assert!(metrics.contains(r#"{bound="message-items"}"#), "{metrics}");
     let post = |body: String| node.http().request("POST", "/kv-atomic", body.as_bytes()).unwrap();
     let items = "{},".repeat(1 << 20);
     let answer = post(format!(r#"{{"operations": [], "compares": [{items}{{}}]}}"#));

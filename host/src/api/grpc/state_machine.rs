@@ -200,6 +200,7 @@ async fn run_pipeline(
         () = answers.closed() => return,
     };
     if let Err(mut status) = ended {
+        super::count_message_items(&status);
         if status.code() == Code::OutOfRange {
             status = oversized_message(pipeline.service.limits().message_bytes());
         }
