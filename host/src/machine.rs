@@ -214,6 +214,8 @@ pub struct Machine {
     inline_readers: ExecutorPool,
     /// For queries that take long, on threads of their own.
     long_readers: ExecutorPool,
+    /// Time in scans after which such a query may open no further one.
+    scan_time: Duration,
 }
 
 /// How many threads of each kind use the machine at once.
@@ -257,6 +259,7 @@ impl Machine {
             applying: Applying::default(),
             inline_readers: pool(threads.servers),
             long_readers: pool(threads.servers),
+            scan_time: MAX_SCAN_TIME,
             plugins,
         };
         for record in machine.storage.records()? {
@@ -272,6 +275,13 @@ impl Machine {
             machine.storage.wipe(&machine.unowned())?;
         }
         Ok(machine)
+    }
+
+    /// Sets the time that a query may spend in scans.
+    #[must_use]
+    pub fn with_scan_time(mut self, scan_time: Duration) -> Self {
+        self.scan_time = scan_time;
+        self
     }
 
     /// Whether the cluster's first shards were put on record here, those that are

@@ -357,12 +357,12 @@ fn open_machine(
     let threads = Threads { appliers: config.raft.appliers, servers };
     let folder = config.data_dir.join("plugins");
     let plugins = PluginStore::open(folder, threads.executors(), config.compiler.clone())?;
-    let plugins = Arc::new(plugins);
+    let plugins = Arc::new(plugins.with_log_lines(config.limits.plugin_log_lines));
     let (store, folders) = (Arc::clone(&plugins), Arc::clone(folders));
     // Nothing starts before the cluster has taken note of the folder.
     let fresh_from = GroupId(identity.noted.map_or(u64::MAX, |noted| noted.fresh_from));
     let machine = Machine::open(Arc::clone(storage), store, folders, threads, fresh_from)?;
-    let machine = Arc::new(machine);
+    let machine = Arc::new(machine.with_scan_time(config.limits.scan_time));
     let is_founded = machine.is_founded()?;
     if !is_founded {
         founding::store_plugin(&plugins, plugin)?;

@@ -44,8 +44,13 @@ use raft_lite::{MultiRaft, NodeId};
 use tokio::sync::{Semaphore, watch};
 
 use crate::{
-    bounds::Bound, machine::Machine, meta::MetaState, metrics::Metrics, network::Network,
+    bounds::Bound,
+    machine::{MAX_SCAN_TIME, Machine},
+    meta::MetaState,
+    metrics::Metrics,
+    network::Network,
     storage::PluginId,
+    wasm::MAX_LOG_LINES_PER_SECOND,
 };
 
 pub use crate::{metrics::OperationKind, storage::SlotRange, wasm::MAX_MODULE_BYTES};
@@ -72,12 +77,6 @@ pub use state_machine::{Request, RequestKind, ShardRequests};
 pub use status::{MemberStatus, NodeStatus, Plugin, ShardStatus, Slots};
 pub use survey::{RebuildPreview, ReplicaView};
 
-/// Reads that may run or wait on threads of their own.
-pub const MAX_LONG_READS: usize = 256;
-
-/// Pairs of a scan in an answer that is given as a whole.
-pub const MAX_PAGE_PAIRS: u64 = 10_000;
-
 /// What clients may ask for at most.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestLimits {
@@ -95,6 +94,14 @@ pub struct RequestLimits {
     pub node_request_bytes: usize,
     /// Modules of plugins that may be uploaded at once.
     pub uploads: usize,
+    /// Pairs of a scan in an answer that is given as a whole.
+    pub scan_pairs: u64,
+    /// Time in scans after which a query may open no further one.
+    pub scan_time: Duration,
+    /// Reads that may run or wait on threads of their own.
+    pub long_reads: usize,
+    /// Lines of one module that reach the node's log each second.
+    pub plugin_log_lines: u32,
     /// Processor time for heavy requests while light ones are served, in percent of one core.
     pub heavy_cpu_percent: u32,
     /// Longest time to work on one request.
@@ -111,6 +118,10 @@ impl Default for RequestLimits {
             answer_bytes: 256 << 20,
             node_request_bytes: 256 << 20,
             uploads: 16,
+            scan_pairs: 10_000,
+            scan_time: MAX_SCAN_TIME,
+            long_reads: 256,
+            plugin_log_lines: MAX_LOG_LINES_PER_SECOND,
             heavy_cpu_percent: pacing::default_percent(),
             timeout: Duration::from_secs(10),
         }
@@ -266,7 +277,7 @@ impl Service {
             info: parts.info,
             data_folder: parts.data_folder,
             started: Instant::now(),
-            long_reads: Arc::new(Semaphore::new(MAX_LONG_READS)),
+            long_reads: Arc::new(Semaphore::new(parts.limits.long_reads)),
             large_reads: LargeReads::new(),
             pacer: Arc::new(pacer),
             stopping: watch::Sender::new(false),

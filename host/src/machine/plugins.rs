@@ -124,6 +124,13 @@ impl PluginStore {
         })
     }
 
+    /// Sets the lines that a module may log each second, for modules that are loaded afterwards.
+    #[must_use]
+    pub fn with_log_lines(mut self, per_second: u32) -> Self {
+        self.engine.log_lines_per_second = per_second;
+        self
+    }
+
     pub(super) fn engine(&self) -> &PluginEngine {
         &self.engine
     }

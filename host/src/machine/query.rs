@@ -11,7 +11,7 @@ use raft_lite::{GroupId, Index};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    MAX_SCAN_TIME, Machine, Shard, ShardPlugin,
+    Machine, Shard, ShardPlugin,
     query_storage::{QueryStorage, ScanTimeOver},
 };
 use crate::{
@@ -66,7 +66,7 @@ pub enum QueryError {
     /// The shard's plugin is being changed: it takes a moment.
     #[error("the shard's plugin is being changed")]
     Switching,
-    /// A query has spent more than [`MAX_SCAN_TIME`] in scans.
+    /// A query has spent more than `scan-time-ms` in scans.
     #[error("the scans of a query take too long")]
     ScanTime,
     /// The node failed.
@@ -181,7 +181,7 @@ impl ShardReader {
             }
             view => (&self.machine.long_readers, None, view.clone()),
         };
-        let scan_time = if inline { INLINE_SCAN_TIME } else { MAX_SCAN_TIME };
+        let scan_time = if inline { INLINE_SCAN_TIME } else { self.machine.scan_time };
         let storage = Box::new(QueryStorage::new(Overlay::new(view), scan_time));
         let no_plugin = QueryError::NoShard(self.shard.record.group);
         let ShardPlugin { module, limits, meter, .. } =

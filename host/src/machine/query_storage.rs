@@ -10,7 +10,7 @@ use crate::{
     wasm::{PluginStorage, RowFn, ScanId, ScanRange, StorageError},
 };
 
-/// Time in scans after which a query may open no further one.
+/// Default time in scans after which a query may open no further one.
 pub const MAX_SCAN_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]

@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, fs, path::Path};
 use super::ServerLimits;
 use crate::{
     bounds::{self, Bound},
-    machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES, MAX_SCAN_TIME},
+    machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES},
     metrics::Metrics,
-    service::{MAX_LONG_READS, MAX_PAGE_PAIRS, RequestLimits, heavy_cpu_percent},
+    service::{RequestLimits, heavy_cpu_percent},
     wasm::{
-        Limits, MAX_ENTRY_COST, MAX_LOG_LINES_PER_SECOND, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES,
-        MAX_RESPONSE_BYTES, MAX_WRITTEN_BYTES,
+        Limits, MAX_ENTRY_COST, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES, MAX_RESPONSE_BYTES,
+        MAX_WRITTEN_BYTES,
     },
 };
 
@@ -44,9 +44,9 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("request-timeout-ms", count(limits.timeout.as_millis() as u64)),
         ("answer-bytes", bytes(limits.answer_bytes as u64)),
         ("node-request-bytes", bytes(limits.node_request_bytes as u64)),
-        ("scan-pairs", count(MAX_PAGE_PAIRS)),
-        ("scan-time-ms", count(MAX_SCAN_TIME.as_millis() as u64)),
-        ("long-reads", count(MAX_LONG_READS as u64)),
+        ("scan-pairs", count(limits.scan_pairs)),
+        ("scan-time-ms", count(limits.scan_time.as_millis() as u64)),
+        ("long-reads", count(limits.long_reads as u64)),
         ("proposal-bytes", bytes(raft.proposal_budget_bytes as u64)),
         ("entry-output", bytes(MAX_OUTPUT_BYTES as u64)),
         ("entry-cost", count(MAX_ENTRY_COST)),
@@ -61,7 +61,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("compile-memory-bytes", bytes(compiler.memory_bytes)),
         ("compile-cpu-seconds", count(compiler.cpu_seconds)),
         ("uploads", count(limits.uploads as u64)),
-        ("plugin-log", count(u64::from(MAX_LOG_LINES_PER_SECOND))),
+        ("plugin-log", count(u64::from(limits.plugin_log_lines))),
         ("node-log-bytes", bytes(raft.node_log_bytes)),
         ("node-cache-bytes", bytes(raft.node_cache_bytes)),
         ("node-apply-backlog-bytes", bytes(raft.node_apply_backlog_bytes)),
@@ -84,6 +84,8 @@ fn the_table_of_bounds_is_that_of_the_code() {
             panic!("a row without all columns: {row:?}")
         };
         let name = name.trim_end_matches('`');
+        assert!(!setting.is_empty(), "{name} has no setting and is not fixed");
+        assert!(!metric.is_empty(), "{name} has no metric");
         documented.insert(name, default.to_owned());
         if ["`server`", "`limits`", "`plugins`", "`raft`"]
             .iter()

@@ -16,7 +16,8 @@ use super::check::MAX_TABLES;
 use super::error::HostError;
 use super::executor::MAX_INSTANCES_PER_EXECUTOR;
 use super::limits::{
-    MAX_FRAME_BYTES, MAX_RECURSION_BYTES, MAX_STRAIGHT_STACK_BYTES, MAX_TABLE_ELEMENTS,
+    MAX_FRAME_BYTES, MAX_LOG_LINES_PER_SECOND, MAX_RECURSION_BYTES, MAX_STRAIGHT_STACK_BYTES,
+    MAX_TABLE_ELEMENTS,
 };
 use super::state::GuestState;
 use super::{fuel, host_calls};
@@ -59,6 +60,7 @@ pub struct PluginEngine {
     engine: Engine,
     linker: Linker<GuestState>,
     seats: Arc<Seats>,
+    pub(crate) log_lines_per_second: u32,
 }
 
 impl PluginEngine {
@@ -88,7 +90,7 @@ impl PluginEngine {
         let mut linker = Linker::new(&engine);
         host_calls::link(&mut linker).map_err(HostError::Engine)?;
         let seats = Arc::new(Seats { taken: AtomicUsize::new(0), max: max_executors });
-        Ok(PluginEngine { engine, linker, seats })
+        Ok(PluginEngine { engine, linker, seats, log_lines_per_second: MAX_LOG_LINES_PER_SECOND })
     }
 
     pub(super) fn engine(&self) -> &Engine {

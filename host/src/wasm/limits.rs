@@ -19,7 +19,7 @@ pub const MAX_ENTRY_COST: u64 = 200_000_000;
 pub const MAX_MESSAGE_BYTES: usize = 4 << 10;
 /// The longest log line; longer ones are cut at a character.
 pub(super) const MAX_LOG_LINE_BYTES: usize = 1 << 10;
-/// Log lines of all instances of a module that reach the node's log within one second.
+/// Log lines of all instances of a module that reach the node's log within one second, by default.
 pub const MAX_LOG_LINES_PER_SECOND: u32 = 100;
 /// Elements that one table may have.
 pub(super) const MAX_TABLE_ELEMENTS: usize = 100_000;

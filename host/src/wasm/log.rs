@@ -3,13 +3,13 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::limits::MAX_LOG_LINES_PER_SECOND;
 use crate::bounds::Bound;
 
 /// The log of all instances of one module.
 pub(super) struct PluginLog {
     /// The plugin's name and version.
     plugin: Arc<str>,
+    lines_per_second: u32,
     /// Real time, because no result depends on it.
     lines: Mutex<Lines>,
 }
@@ -22,14 +22,14 @@ struct Lines {
 }
 
 impl PluginLog {
-    pub(super) fn new(plugin: Arc<str>) -> Self {
-        PluginLog { plugin, lines: Mutex::default() }
+    pub(super) fn new(plugin: Arc<str>, lines_per_second: u32) -> Self {
+        PluginLog { plugin, lines_per_second, lines: Mutex::default() }
     }
 
     /// Writes a line, unless there were too many.
     pub(super) fn write(&self, level: u32, slot: Option<u32>, line: &str) {
         let place = self.count();
-        if place > MAX_LOG_LINES_PER_SECOND {
+        if place > self.lines_per_second {
             return;
         }
         let plugin = &*self.plugin;
@@ -39,7 +39,7 @@ impl PluginLog {
             2 => tracing::info!(target: "plugin", plugin, slot, "{line}"),
             _ => tracing::debug!(target: "plugin", plugin, slot, "{line}"),
         }
-        if place == MAX_LOG_LINES_PER_SECOND {
+        if place == self.lines_per_second {
             Bound::PluginLog.reached();
             tracing::warn!(
                 target: "plugin",
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn lines_of_all_instances_are_counted_together() {
-        let log = Arc::new(PluginLog::new("test 0.1.0".into()));
+        let log = Arc::new(PluginLog::new("test 0.1.0".into(), 100));
         let other = Arc::clone(&log);
         assert_eq!([log.count(), other.count(), log.count()], [1, 2, 3]);
         log.lines.lock().unwrap().since = Instant::now().checked_sub(Duration::from_secs(1));

@@ -75,7 +75,7 @@ impl PluginModule {
     ) -> Result<PluginModule, ModuleError> {
         let pre = engine.linker().instantiate_pre(module).map_err(ModuleError::Compile)?;
         let label: Arc<str> = format!("{} {}", info.manifest.name, info.manifest.version).into();
-        let log = Arc::new(PluginLog::new(Arc::clone(&label)));
+        let log = Arc::new(PluginLog::new(Arc::clone(&label), engine.log_lines_per_second));
         let inner = Inner { hash, info, label, log, pre };
         Ok(PluginModule { inner: Arc::new(inner) })
     }

@@ -313,3 +313,20 @@ async fn large_reads_are_paced_only_beside_small_ones_and_still_answered() {
     assert!(!reading.is_finished());
     reading.abort();
 }
+
+#[tokio::test]
+async fn request_bytes_and_scan_pairs_follow_their_settings() {
+    let settings = "[limits]\nvalue-bytes = 1000\nrequest-bytes = 100000\nscan-pairs = 2\n\
+                    scan-time-ms = 9000\nlong-reads = 32\nplugin-log = 5\n";
+    let node = NodeOptions::new().config(settings).start();
+    let client = node.client().await;
+    for key in ["a", "b", "c"] {
+        client.put(key, "v").await.unwrap();
+    }
+    let page = node.http().get("/kv?limit=3").unwrap().json();
+    assert_eq!(page["pairs"].as_array().unwrap().len(), 2, "{page}");
+    let operations = vec![get(&"k".repeat(1000)); 120];
+    let answer = grpc::kv(node.channel().await).batch(BatchRequest { operations }).await;
+    let refused = answer.unwrap_err();
+    assert!(refused.message().contains("request-bytes"), "{refused}");
+}

@@ -19,8 +19,7 @@ use super::{body, error::ApiError};
 use crate::{
     bounds::Bound,
     service::{
-        CallOptions, Consistency, Expected, MAX_PAGE_PAIRS, Pair, PutTerms, ScanRequest, Service,
-        WriteOptions,
+        CallOptions, Consistency, Expected, Pair, PutTerms, ScanRequest, Service, WriteOptions,
     },
 };
 
@@ -214,10 +213,11 @@ pub(super) async fn scan(
 ) -> Result<Response, ApiError> {
     let ScanParameters { limit, stale } = parameters(query)?;
     let limit = limit.filter(|limit| *limit != 0).unwrap_or(DEFAULT_SCAN_LIMIT);
-    if limit > MAX_PAGE_PAIRS {
+    let most = service.limits().scan_pairs;
+    if limit > most {
         Bound::ScanPairs.reached();
     }
-    let limit = limit.min(MAX_PAGE_PAIRS);
+    let limit = limit.min(most);
     let request = ScanRequest {
         prefix: bytes_parameter(&uri, "prefix")?,
         after: bytes_parameter(&uri, "cursor")?,

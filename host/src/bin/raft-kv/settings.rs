@@ -26,6 +26,12 @@ const DEFAULT_LOG: &str = "info,raft_engine=error";
 /// The logs have to hold a few of the largest requests.
 const LEAST_LOG_BYTES: u64 = 16 << 20;
 
+/// The largest command has to be accepted.
+const LEAST_PROPOSAL_BYTES: usize = 16 << 20;
+
+/// Long reads must leave some of Tokio's 512 blocking threads to other work.
+const MOST_LONG_READS: usize = 384;
+
 /// A distributed key-value store whose state machine is a WebAssembly plugin.
 #[derive(Debug, Parser)]
 #[command(name = "raft-kv", version)]
@@ -129,6 +135,11 @@ struct Limits {
     answer_bytes: Option<usize>,
     node_request_bytes: Option<usize>,
     uploads: Option<usize>,
+    request_bytes: Option<usize>,
+    scan_pairs: Option<u64>,
+    scan_time_ms: Option<u64>,
+    long_reads: Option<usize>,
+    plugin_log: Option<u32>,
     heavy_cpu_percent: Option<std::num::NonZeroU32>,
     request_timeout_ms: Option<u64>,
 }
@@ -150,6 +161,7 @@ struct Raft {
     election_ticks: Option<usize>,
     quiesce_after_ticks: Option<usize>,
     snapshot_bytes_per_second: Option<u64>,
+    proposal_bytes: Option<usize>,
     node_log_bytes: Option<u64>,
     node_cache_bytes: Option<u64>,
     node_apply_backlog_bytes: Option<u64>,
@@ -344,8 +356,24 @@ fn limits(file: &Limits) -> Result<RequestLimits, String> {
         uploads: file.uploads.unwrap_or(default.uploads),
         heavy_cpu_percent: file.heavy_cpu_percent.map_or(default.heavy_cpu_percent, u32::from),
         timeout: file.request_timeout_ms.map_or(default.timeout, Duration::from_millis),
-        ..default
+        request_bytes: file.request_bytes.unwrap_or(default.request_bytes),
+        scan_pairs: file.scan_pairs.unwrap_or(default.scan_pairs),
+        scan_time: file.scan_time_ms.map_or(default.scan_time, Duration::from_millis),
+        long_reads: file.long_reads.unwrap_or(default.long_reads),
+        plugin_log_lines: file.plugin_log.unwrap_or(default.plugin_log_lines),
     };
+    if limits.scan_pairs == 0 || limits.scan_time.is_zero() || limits.plugin_log_lines == 0 {
+        return Err("limits: scan-pairs, scan-time-ms and plugin-log must be above 0".to_owned());
+    }
+    if !(1..=MOST_LONG_READS).contains(&limits.long_reads) {
+        return Err(format!("limits: long-reads must be between 1 and {MOST_LONG_READS}"));
+    }
+    // The largest pair has to fit; clients and other nodes size their messages by the default.
+    let least = limits.value_bytes.min(default.value_bytes) + default.key_bytes;
+    let most = default.request_bytes;
+    if !(least..=most).contains(&limits.request_bytes) {
+        return Err(format!("limits: request-bytes must be between {least} and {most}"));
+    }
     if limits.node_request_bytes < 2 * limits.request_bytes || limits.uploads == 0 {
         let least = 2 * limits.request_bytes;
         return Err(format!(
@@ -401,6 +429,10 @@ fn raft(file: &Raft) -> Result<raft_lite::Config, String> {
         let least = LEAST_LOG_BYTES;
         return Err(format!("raft: node-log-bytes must be at least {least}"));
     }
+    let proposal_budget_bytes = file.proposal_bytes.unwrap_or(default.proposal_budget_bytes);
+    if proposal_budget_bytes < LEAST_PROPOSAL_BYTES {
+        return Err(format!("raft: proposal-bytes must be at least {LEAST_PROPOSAL_BYTES}"));
+    }
     // One group may keep no more than all together.
     let of_group = |usual: usize| usual.min(node_log_bytes as usize);
     let config = raft_lite::Config {
@@ -414,6 +446,7 @@ fn raft(file: &Raft) -> Result<raft_lite::Config, String> {
         log_bytes_for_laggards: of_group(default.log_bytes_for_laggards),
         log_bytes_for_snapshots: of_group(default.log_bytes_for_snapshots),
         flush_after_bytes: default.flush_after_bytes.min(node_log_bytes as usize / 8),
+        proposal_budget_bytes,
         node_log_bytes,
         node_cache_bytes: file.node_cache_bytes.unwrap_or(default.node_cache_bytes),
         node_apply_backlog_bytes: file
