@@ -2,15 +2,41 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::{sleep, timeout_at};
+use tokio::time::{sleep, timeout, timeout_at};
 
-use super::{CallOptions, Service, ServiceError};
-use crate::meta::{Begin, Change};
+use super::{CallOptions, Service, ServiceError, orders};
+use crate::{
+    meta::{Begin, Change, Task},
+    storage::node_number,
+};
 
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Time for the target of a move to report on its disk.
+const REPORT_WITHIN: Duration = Duration::from_millis(500);
 
 impl Service {
+    /// Refuses a new replica on a node that reports a nearly full disk. A silent node passes: the
+    /// operation is rolled back if it turns out to be full.
+    pub(super) async fn check_target_disk(&self, task: &Task) -> Result<(), ServiceError> {
+        let node = &task.to;
+        let copy = self.copy.borrow().clone();
+        let is_new = copy
+            .user_shards()
+            .any(|shard| shard.name == task.shard && !shard.nodes.values().any(|on| on == node));
+        // Meta refuses wrong names, and a second replica on one node.
+        if !is_new || !copy.nodes.contains_key(node) || !self.is_reachable(node) {
+            return Ok(());
+        }
+        let order = self.order(node_number(node), orders::report());
+        let Ok(Ok(answer)) = timeout(REPORT_WITHIN, order).await else { return Ok(()) };
+        if answer.report.is_some_and(|report| report.disk_full) {
+            let message = format!("the disk of node {node} is nearly full: make room first");
+            return Err(ServiceError::Conflict { message });
+        }
+        Ok(())
+    }
+
     /// Gives the operation's id. Meta recognises a repeated request by its id, unless that is 0.
     pub(super) async fn begin_in_meta(&self, begin: Begin) -> Result<u64, ServiceError> {
         let deadline = match begin.request_id {

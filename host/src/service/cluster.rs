@@ -259,9 +259,11 @@ impl Service {
             return Err(ServiceError::invalid("shard_id", "a shard", &message));
         }
         let is_known = |operation: &Operation| operation.request_id == request_id;
-        if task.kind() == TaskKind::RebuildShard
-            && !(request_id != 0 && self.copy.borrow().operations.values().any(is_known))
-        {
+        let is_repeated = request_id != 0 && self.copy.borrow().operations.values().any(is_known);
+        if !is_repeated {
+            self.check_target_disk(&task).await?;
+        }
+        if task.kind() == TaskKind::RebuildShard && !is_repeated {
             self.try_rebuild(&task.shard, &task.from, task.force).await?;
         }
         let begin = Begin { task, request_id, reason: "user".to_owned() };

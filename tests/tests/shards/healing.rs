@@ -80,7 +80,10 @@ async fn a_replica_that_is_to_come_to_a_full_disk_ends_no_writes() {
     let full = full.arg(cluster.node(0).address().to_string());
     let mut full = full.config("[storage]\ndisk-reserve-bytes = 1000000000000000000\n").start();
     let add = r#"{"node": "node4"}"#;
+    // A node that does not answer is not known to be full.
+    full.signal(Signal::STOP);
     let id = begun(&cluster, 0, "POST", "/admin/shard/shard_0/replica", add);
+    full.signal(Signal::CONT);
     let operation: Value = eventually("it to be given up", MENDED_WITHIN, async || {
         let answer = cluster.request(0, "PUT", "/kv/k", "v");
         assert_eq!(answer.status, 200, "{}", answer.text());
@@ -91,6 +94,11 @@ async fn a_replica_that_is_to_come_to_a_full_disk_ends_no_writes() {
     assert_eq!(operation["state"], "rolled_back", "{operation}");
     let message = operation["message"].as_str().unwrap();
     assert!(message.contains("disk of node node4 is nearly full"), "{message}");
+    eventually("it to be refused at once", MENDED_WITHIN, async || {
+        let answer = cluster.request(0, "POST", "/admin/shard/shard_0/replica", add);
+        (answer.status == 409 && answer.text().contains("make room first")).then_some(())
+    })
+    .await;
     full.kill();
 }
 
