@@ -226,23 +226,24 @@ fn a_limit_of_open_files_that_is_too_low_is_refused_with_the_number_needed() {
     assert!(said.contains("the limit of open files is 100, and a node needs 256"), "{said}");
 }
 
-/// Starts a node whose room for answers is taken up for as long as the stream is not read.
-async fn node_without_room() -> (Node, tonic::Streaming<v1::PipelineResponse>) {
+/// Starts a node whose room for answers is taken up for as long as the connection is not read.
+/// It is HTTP: a gRPC answer is uncounted for a moment after it was encoded, which lets a waiter in.
+fn node_without_room() -> (Node, http::Connection) {
     let settings = "[server]\nsilence-ms = 300000\n\
                     [limits]\nanswer-bytes = 4194304\nrequest-timeout-ms = 300000\n";
     let node = NodeOptions::new().config(settings).start();
     assert_eq!(put(&node).status, 200);
-    let mut machine = grpc::state_machine(node.channel().await);
-    let unread = machine.pipeline(tokio_stream::iter([get(0, "whole")])).await.unwrap();
+    let mut unread = node.http();
+    unread.send(b"GET /kv/whole HTTP/1.1\r\nhost: node\r\n\r\n").unwrap();
     wait_for("the answer to wait", SOON, || {
         (metric(&node, "raftkv_answer_bytes ") >= 8e6).then_some(())
     });
-    (node, unread.into_inner())
+    (node, unread)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_applied_command_is_answered_while_others_take_up_the_room_for_answers() {
-    let (node, _unread) = node_without_room().await;
+    let (node, _unread) = node_without_room();
     node.client().await.put("k", vec![7; 100_000]).await.unwrap();
     let read = Operation::Get(GetRequest { key: "k".into(), consistency: 0 });
     let delete = Operation::Delete(v1::DeleteRequest { key: "k".into(), ..Default::default() });
@@ -279,7 +280,7 @@ async fn unread_pages_of_a_scan_and_unread_json_are_counted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scan_waits_for_room_no_longer_than_its_caller() {
-    let (node, _unread) = node_without_room().await;
+    let (node, _unread) = node_without_room();
     let headers = [("content-type", "application/grpc"), ("grpc-timeout", "100m")];
     let answer = node.http().request_with_headers("POST", "/raftkv.v1.Kv/Scan", &headers, &[0; 5]);
     assert_eq!(answer.unwrap().header("grpc-status"), Some("4"));
@@ -287,7 +288,7 @@ async fn a_scan_waits_for_room_no_longer_than_its_caller() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_that_wait_hold_up_no_later_ones_of_their_pipeline() {
-    let (node, _unread) = node_without_room().await;
+    let (node, _unread) = node_without_room();
     let mut machine = grpc::state_machine(node.channel().await);
     let (requests, sent) = mpsc::channel(2);
     let sent = ReceiverStream::new(sent);
@@ -303,7 +304,7 @@ async fn requests_that_wait_hold_up_no_later_ones_of_their_pipeline() {
 
 #[tokio::test]
 async fn a_request_of_a_pipeline_waits_no_longer_than_its_timeout() {
-    let (node, _unread) = node_without_room().await;
+    let (node, _unread) = node_without_room();
     let mut machine = grpc::state_machine(node.channel().await);
     let request = PipelineRequest { timeout_ms: 100, ..get(7, "whole") };
     let mut answers = machine.pipeline(tokio_stream::iter([request])).await.unwrap().into_inner();
