@@ -47,6 +47,9 @@ const LEAST_STREAMS: usize = 128;
 /// Requests on one connection that were given up before the node has looked at them. While it stands
 /// still, callers whose time is over make room for others time and again.
 const MAX_GIVEN_UP_STREAMS: usize = 16 << 10;
+/// Resets by the node over the life of a connection. One is due when the body of a request arrives after its
+/// refusal, so honest callers cause them too; without a limit they would pile up for a client that reads nothing.
+const MAX_LOCAL_RESETS: usize = 16 << 10;
 /// How an HTTP/2 connection begins.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Within this a client has said so much, or something else.
@@ -187,6 +190,7 @@ fn connection_builder(limits: &ServerLimits) -> auto::Builder<TokioExecutor> {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(u32::try_from(streams).unwrap_or(u32::MAX))
         .max_pending_accept_reset_streams(MAX_GIVEN_UP_STREAMS)
+        .max_local_error_reset_streams(MAX_LOCAL_RESETS)
         .max_header_list_size(MAX_HEADER_BYTES)
         .keep_alive_interval(Duration::from_secs(20))
         .keep_alive_timeout(Duration::from_secs(10));
