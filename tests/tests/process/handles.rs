@@ -1,6 +1,10 @@
 //! File handles: connections must not take those that the node's own files need.
 
-use std::{net::TcpStream, time::Duration};
+use std::{
+    io::{ErrorKind, Read, Write},
+    net::TcpStream,
+    time::Duration,
+};
 
 use raft_kv_proto::v1::StatusRequest;
 use raft_kv_tests::{ClusterOptions, Node, NodeOptions, eventually, grpc, wait_for};
@@ -24,6 +28,21 @@ fn silent_connections_do_not_end_a_node_and_are_closed() {
         assert_eq!(answer.status, 200, "{}", answer.text());
     }
     wait_for("a place for another connection", CLOSED_WITHIN, || node.is_ready().then_some(()));
+}
+
+#[test]
+fn a_connection_is_closed_that_says_nothing_or_only_half_of_a_preface() {
+    let node = Node::start();
+    let connect = |said: &[u8]| {
+        let mut connection = TcpStream::connect(node.address()).unwrap();
+        connection.set_read_timeout(Some(CLOSED_WITHIN)).unwrap();
+        connection.write_all(said).unwrap();
+        connection
+    };
+    for mut connection in [connect(b""), connect(b"PRI * HT")] {
+        let end = connection.read(&mut [0]).map_err(|error| error.kind());
+        assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
+    }
 }
 
 /// Opens connections to a node, and asks for something on each, until it refuses one. Clients answer
