@@ -9,6 +9,7 @@ mod http;
 mod intake;
 mod limits;
 mod operation;
+mod paused;
 mod places;
 mod same_cluster;
 mod server;

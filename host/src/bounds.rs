@@ -31,6 +31,8 @@ pub enum Bound {
     MaxRequests,
     /// Requests that have not come whole.
     MaxIncomingBytes,
+    /// Pipelines that are not read for now.
+    MaxPausedPipelines,
     /// Requests that are worked on.
     NodeRequestBytes,
     /// Modules that wait to be compiled.
@@ -67,7 +69,7 @@ pub enum Bound {
 
 impl Bound {
     /// All of them.
-    pub const ALL: [Bound; 26] = [
+    pub const ALL: [Bound; 27] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
@@ -78,6 +80,7 @@ impl Bound {
         Bound::MaxConnections,
         Bound::MaxRequests,
         Bound::MaxIncomingBytes,
+        Bound::MaxPausedPipelines,
         Bound::NodeRequestBytes,
         Bound::Uploads,
         Bound::ScanTime,
@@ -109,6 +112,7 @@ impl Bound {
             Bound::MaxConnections => "max-connections",
             Bound::MaxRequests => "max-requests",
             Bound::MaxIncomingBytes => "max-incoming-bytes",
+            Bound::MaxPausedPipelines => "max-paused-pipelines",
             Bound::NodeRequestBytes => "node-request-bytes",
             Bound::Uploads => "uploads",
             Bound::ScanTime => "scan-time-ms",

@@ -6,7 +6,7 @@
 
 use std::{any::TypeId, marker::PhantomData};
 
-use bytes::Buf;
+use bytes::{Buf, BufMut, Bytes};
 use prost::{
     Message,
     encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field},
@@ -19,7 +19,6 @@ use tonic::{
     Code, Status,
     codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
 };
-use tonic_prost::{ProstCodec, ProstDecoder};
 
 use crate::{
     status_with_detail,
@@ -31,6 +30,8 @@ use Field::{List, Nested, Packed};
 pub const MAX_MESSAGE_ITEMS: usize = 500_000;
 /// A message of this length takes milliseconds to encode.
 const LARGE_MESSAGE_BYTES: usize = 4 << 20;
+/// A shorter message is not checked for padding.
+const LEAST_PADDED_BYTES: usize = 16 << 10;
 
 /// A field that is counted, by its number.
 #[derive(Clone, Copy)]
@@ -119,12 +120,42 @@ fn refusal<U: 'static>(message: &[u8]) -> Option<Status> {
     })
 }
 
+/// Decodes a message. Its `bytes` fields share the memory of `encoded`, unless most of that is padding.
+///
+/// # Errors
+/// `InvalidArgument` if its lists have more than [`MAX_MESSAGE_ITEMS`], `Internal` if it is malformed.
+pub fn decode_message<U: Message + Default + 'static>(encoded: Bytes) -> Result<U, Status> {
+    if let Some(status) = refusal::<U>(&encoded) {
+        return Err(status);
+    }
+    let decode =
+        |bytes: Bytes| U::decode(bytes).map_err(|error| Status::internal(error.to_string()));
+    let length = encoded.len();
+    let message = decode(encoded)?;
+    // Unknown and overwritten fields would stay in memory, uncounted, as long as a short key does.
+    match length >= LEAST_PADDED_BYTES && message.encoded_len() < length / 2 {
+        true => decode(message.encode_to_vec().into()),
+        false => Ok(message),
+    }
+}
+
+/// Appends a message whose `encoded_len` is `length`. The thread's other tasks move to another thread
+/// during a large one.
+pub fn encode_message(message: &impl Message, length: usize, buffer: &mut impl BufMut) {
+    let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
+    if length >= LARGE_MESSAGE_BYTES && Handle::try_current().is_ok_and(has_threads) {
+        block_in_place(|| message.encode_raw(buffer));
+    } else {
+        message.encode_raw(buffer);
+    }
+}
+
 /// The codec of all services: it encodes `T` and decodes `U`.
-pub struct BoundedCodec<T, U>(ProstCodec<T, U>);
+pub struct BoundedCodec<T, U>(PhantomData<(T, U)>);
 
 impl<T, U> Default for BoundedCodec<T, U> {
     fn default() -> Self {
-        BoundedCodec(ProstCodec::new())
+        BoundedCodec(PhantomData)
     }
 }
 
@@ -135,63 +166,41 @@ where
 {
     type Encode = T;
     type Decode = U;
-    type Encoder = FairEncoder<T>;
-    type Decoder = BoundedDecoder<U>;
+    type Encoder = Self;
+    type Decoder = Self;
 
-    fn encoder(&mut self) -> Self::Encoder {
-        FairEncoder(PhantomData)
+    fn encoder(&mut self) -> Self {
+        Self::default()
     }
 
-    fn decoder(&mut self) -> Self::Decoder {
-        BoundedDecoder(self.0.decoder())
+    fn decoder(&mut self) -> Self {
+        Self::default()
     }
 }
 
-/// Encodes messages. The thread's other tasks move to another thread during a large one.
-pub struct FairEncoder<T>(PhantomData<T>);
-
-impl<T: Message> Encoder for FairEncoder<T> {
+impl<T: Message, U> Encoder for BoundedCodec<T, U> {
     type Item = T;
     type Error = Status;
 
     fn encode(&mut self, message: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
         let length = message.encoded_len();
-        let mut encode = || {
-            buffer.reserve(length);
-            message.encode_raw(buffer);
-        };
-        let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
-        if length >= LARGE_MESSAGE_BYTES && Handle::try_current().is_ok_and(has_threads) {
-            block_in_place(encode);
-        } else {
-            encode();
-        }
+        buffer.reserve(length);
+        encode_message(&message, length, buffer);
         Ok(())
     }
 }
 
-/// Decodes messages whose lists are not too long.
-pub struct BoundedDecoder<U>(ProstDecoder<U>);
-
-impl<U: Message + Default + 'static> Decoder for BoundedDecoder<U> {
+impl<T, U: Message + Default + 'static> Decoder for BoundedCodec<T, U> {
     type Item = U;
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        // Tonic keeps a message in one piece.
-        if let Some(status) = refusal::<U>(buffer.chunk()) {
-            let length = buffer.remaining();
-            buffer.advance(length);
-            return Err(status);
-        }
-        self.0.decode(buffer)
+        decode_message(buffer.copy_to_bytes(buffer.remaining())).map(Some)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     fn items<U: Message + 'static>(message: U) -> usize {
@@ -209,5 +218,18 @@ mod tests {
         let forward = v1::ForwardRequest { commands: vec![Bytes::new(); 3], ..Default::default() };
         assert_eq!(items(v1::PeerFrame { requests: vec![forward; 2], ..Default::default() }), 8);
         assert_eq!(items(v1::ScanShardRequest { slots: vec![1; 9], ..Default::default() }), 9);
+    }
+
+    #[test]
+    fn a_short_field_does_not_keep_the_padding_of_its_message() {
+        let get = |key: Vec<u8>| v1::GetRequest { key: key.into(), consistency: 0 }.encode_to_vec();
+        let is_shared = |encoded: Vec<u8>| {
+            let encoded = Bytes::from(encoded);
+            let _request: v1::GetRequest = decode_message(encoded.clone()).unwrap();
+            !encoded.is_unique()
+        };
+        assert!(is_shared(get(vec![7; 1 << 20])));
+        // The last value of a field counts.
+        assert!(!is_shared([get(vec![7; 1 << 20]), get(vec![7])].concat()));
     }
 }

@@ -19,7 +19,7 @@ pub mod v1 {
 }
 
 pub use cluster::{CLUSTER_METADATA, ClusterId};
-pub use codec::MAX_MESSAGE_ITEMS;
+pub use codec::{MAX_MESSAGE_ITEMS, decode_message, encode_message};
 pub use detail::{detail_of, status_with_detail};
 pub use raft_kv_formats::{routing_key, slot_of};
 

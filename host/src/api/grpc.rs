@@ -2,20 +2,31 @@
 
 mod admin;
 mod atomic;
+mod framing;
 mod kv;
+mod pipeline;
 mod raft;
 mod state_machine;
 mod status;
 
 use std::{
     io,
+    pin::Pin,
     sync::Arc,
+    task::{Context, Poll},
     time::{Duration, Instant},
 };
 
-use axum::{Router, body::Body, middleware, response::Response};
+use axum::{
+    Router,
+    body::{Body, HttpBody},
+    middleware,
+    response::Response,
+    routing::post,
+};
+use bytes::Bytes;
 use http::HeaderValue;
-use http_body_util::BodyExt;
+use http_body::Frame;
 use raft_kv_proto::{
     DIRECT_METADATA,
     v1::{
@@ -31,7 +42,7 @@ use tonic_health::{
     server::HealthReporter,
 };
 
-use super::Doors;
+use super::{Doors, paused::Paused};
 use crate::{
     bounds::Bound,
     network::{Introduction, MAX_FRAME_BYTES},
@@ -41,9 +52,17 @@ pub(super) use status::status_of;
 
 /// The names that health is reported for; the empty one is the whole node.
 const HEALTH_NAMES: [&str; 3] = ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine"];
+/// The stream that clients keep open for requests to come.
+pub(super) const PIPELINE: &str = "/raftkv.v1.StateMachine/Pipeline";
+/// Bytes of a request for health or reflection, which holds only a name.
+const NAME_BYTES: usize = 16 << 10;
 
 /// All services, with reflection and health.
-pub(super) fn router(doors: Doors, health: HealthServer<impl Health>) -> io::Result<Router> {
+pub(super) fn router(
+    doors: Doors,
+    health: HealthServer<impl Health>,
+    paused: Arc<Paused>,
+) -> io::Result<Router> {
     let Doors { service, network, introduction, limits } = doors;
     // What exceeds the service's own limits is refused by it, with a detail; the
     // decoder's limit only bounds memory and must lie above.
@@ -55,15 +74,15 @@ pub(super) fn router(doors: Doors, health: HealthServer<impl Health>) -> io::Res
         .build_v1()
         .map_err(io::Error::other)?;
     let kv = KvServer::new(kv::KvApi { service: Arc::clone(&service) });
-    let state_machine = StateMachineServer::new(state_machine::StateMachineApi {
-        service: Arc::clone(&service),
-        silence: limits.silence,
-    });
+    let state_machine =
+        StateMachineServer::new(state_machine::StateMachineApi { service: Arc::clone(&service) });
+    let pipelines =
+        pipeline::Pipelines { service: Arc::clone(&service), paused, silence: limits.silence };
     let admin = AdminServer::new(admin::AdminApi { service: Arc::clone(&service) });
     let raft = raft::RaftApi { network: Some(network), service: Some(service), introduction };
     let raft = raft_server(raft);
-    let routes = Routes::new(health)
-        .add_service(reflection)
+    let routes = Routes::new(health.max_decoding_message_size(NAME_BYTES))
+        .add_service(reflection.max_decoding_message_size(NAME_BYTES))
         .add_service(kv.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX))
         .add_service(
             state_machine.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX),
@@ -75,9 +94,12 @@ pub(super) fn router(doors: Doors, health: HealthServer<impl Health>) -> io::Res
             count_message_items(&status);
         }
         let answers = answers.clone();
-        async move { counted(name_oversized_message(response, limit), answers) }
+        let counted = |body| Body::new(Counted { body, answers });
+        let response = name_oversized_message(response, limit).map(counted);
+        async move { response }
     };
-    Ok(routes.into_axum_router().layer(middleware::map_response(finish)))
+    let router = routes.into_axum_router().layer(middleware::map_response(finish));
+    Ok(router.route(PIPELINE, post(pipeline::serve).with_state(pipelines)))
 }
 
 /// Counts the codec's refusal of long lists. Only its text tells it from that of `batch-operations`.
@@ -87,11 +109,29 @@ fn count_message_items(status: &Status) {
     }
 }
 
-/// Counts what of a response is on its way to the client: messages are copied to be sent.
-fn counted(response: Response, answers: Answers) -> Response {
-    response.map(|body| {
-        Body::new(body.map_frame(move |frame| frame.map_data(|data| answers.hold(data))))
-    })
+/// A response whose frames are counted on their way to the client: messages are copied to be sent.
+struct Counted {
+    body: Body,
+    answers: Answers,
+}
+
+impl HttpBody for Counted {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Counted { body, answers } = self.get_mut();
+        let count = |frame: Frame<Bytes>| frame.map_data(|data| answers.hold(data));
+        // Tonic drops a message once it is encoded, before the frame can be counted.
+        Answers::keep_room_during(|| Pin::new(body).poll_frame(context).map_ok(count))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
 }
 
 /// What is served before the cluster is born.

@@ -20,6 +20,7 @@ use axum::{
 use bytes::Bytes;
 use futures::{StreamExt, future::BoxFuture, stream};
 use http::{Request, Version};
+use http_body_util::BodyExt;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{sleep, timeout},
@@ -28,9 +29,10 @@ use tonic::Status;
 use tower::Service;
 
 use super::{
-    grpc::status_of,
+    grpc::{PIPELINE, status_of},
     http::is_grpc,
     limits::{ServerLimits, refuse},
+    paused::Paused,
     places::{is_of_node, is_of_operator},
 };
 use crate::{
@@ -44,9 +46,9 @@ const LARGEST_BODY: usize = 48 << 20;
 const LEAST_PACE: usize = 256 << 10;
 /// Between two looks at whether there is room again.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// The stream that clients keep open for requests to come. It takes up no request's place.
-const PIPELINE: &str = "/raftkv.v1.StateMachine/Pipeline";
-/// So many for each connection that there may be: the client library opens no more.
+/// A watch of the node's health stays open, so it takes a pipeline's place and no request's.
+const WATCH: &str = "/grpc.health.v1.Health/Watch";
+/// Pipelines for each connection that there may be: the client library opens no more.
 const PIPELINES: usize = 2;
 /// The stream that another node keeps open.
 const EXCHANGE: &str = "/raftkv.v1.Raft/Exchange";
@@ -67,19 +69,26 @@ struct Room {
     bytes: Semaphore,
     /// Held by the stream that goes on without room.
     turn: Arc<Semaphore>,
+    paused: Arc<Paused>,
     silence: Duration,
     /// None until the node serves.
     pacer: Option<Arc<Pacer>>,
 }
 
 impl<S> Intake<S> {
-    pub(super) fn new(inner: S, limits: ServerLimits, pacer: Option<Arc<Pacer>>) -> Self {
+    pub(super) fn new(
+        inner: S,
+        limits: ServerLimits,
+        paused: Arc<Paused>,
+        pacer: Option<Arc<Pacer>>,
+    ) -> Self {
         let semaphore = |most: usize| Semaphore::new(most.min(Semaphore::MAX_PERMITS));
         let room = Room {
             requests: Arc::new(semaphore(limits.requests)),
             pipelines: Arc::new(semaphore(limits.connections.saturating_mul(PIPELINES))),
             bytes: semaphore(limits.incoming_bytes),
             turn: Arc::new(semaphore(1)),
+            paused,
             silence: limits.silence,
             pacer,
         };
@@ -108,7 +117,8 @@ where
             return Box::pin(self.inner.call(request.map(Body::new)));
         }
         let (is_grpc, is_stream) = (is_grpc(request.headers()), path == PIPELINE);
-        let (places, bound) = match is_stream {
+        let is_watch = path == WATCH;
+        let (places, bound) = match is_stream || is_watch {
             true => (&self.room.pipelines, Bound::MaxConnections),
             false => (&self.room.requests, Bound::MaxRequests),
         };
@@ -143,10 +153,18 @@ where
         };
         let answer = self.inner.call(request.map(|body| arriving.watch(Body::new(body))));
         Box::pin(async move {
-            let _place = place;
-            answer.await
+            let answer = answer.await?;
+            Ok(if is_watch { answer.map(|body| keeping(body, place)) } else { answer })
         })
     }
+}
+
+/// A body that keeps a place until it is dropped.
+fn keeping(body: Body, place: Option<Arc<OwnedSemaphorePermit>>) -> Body {
+    Body::new(body.map_frame(move |frame| {
+        let _place = &place;
+        frame
+    }))
 }
 
 /// The part of a body behind its first message.
@@ -310,7 +328,7 @@ impl Arriving {
     /// Takes room for so many bytes more. A stream waits for it: its end would leave many callers in doubt.
     /// So that streams do not wait for each other, one of them has its turn instead.
     async fn find_room(&self, more: u32) -> Result<Option<OwnedSemaphorePermit>, Status> {
-        let Room { bytes, turn, silence, .. } = &*self.room;
+        let Room { bytes, turn, paused, silence, .. } = &*self.room;
         let looking = async {
             loop {
                 if let Ok(room) = bytes.try_acquire_many(more) {
@@ -326,7 +344,11 @@ impl Arriving {
                 sleep(LOOK_EVERY).await;
             }
         };
-        let found = timeout(*silence, looking).await.ok().flatten();
+        let found = tokio::select! {
+            biased;
+            found = timeout(*silence, looking) => found.ok().flatten(),
+            evicted = paused.eviction() => return Err(evicted),
+        };
         found.ok_or_else(|| status_of(ServiceError::of_bound(Bound::MaxIncomingBytes)))
     }
 

@@ -17,6 +17,8 @@ pub struct ServerLimits {
     pub requests: usize,
     /// Bytes of requests that have not come whole.
     pub incoming_bytes: usize,
+    /// Pipelines that are not read for now. Each can hold the bytes of an HTTP/2 stream's window.
+    pub paused_pipelines: usize,
     /// A request of which nothing comes for so long is given up, and so is a connection whose client
     /// takes nothing of what it asked for.
     pub silence: Duration,
@@ -28,6 +30,7 @@ impl Default for ServerLimits {
             connections: 16_384,
             requests: 16_384,
             incoming_bytes: 256 << 20,
+            paused_pipelines: 256,
             silence: Duration::from_secs(30),
         }
     }

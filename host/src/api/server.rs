@@ -15,6 +15,7 @@ use super::{
     grpc, http,
     intake::Intake,
     limits::ServerLimits,
+    paused::Paused,
     same_cluster::{Own, SameCluster},
 };
 use crate::{network::Introduction, service::Service, supervisor::supervise};
@@ -44,9 +45,10 @@ pub async fn serve(
         Own { cluster_id: service.cluster().0.to_owned(), node_id: service.node_id().to_owned() };
     let server = Server::new(limits, Some(service.answers().clone()));
     let pacer = service.pacer();
-    let router = grpc::router(doors, health_service)?.merge(http::router(service));
-    let router = router.fallback(http::not_found);
-    let entrance = SameCluster::new(Intake::new(router, limits, Some(pacer)), Some(own));
+    let paused = Arc::new(Paused::new(limits.paused_pipelines));
+    let router = grpc::router(doors, health_service, Arc::clone(&paused))?;
+    let router = router.merge(http::router(service)).fallback(http::not_found);
+    let entrance = SameCluster::new(Intake::new(router, limits, paused, Some(pacer)), Some(own));
     let connections = accept(server, entrance, &listener, stop).await;
     drop(listener);
     health_task.abort();
@@ -70,7 +72,8 @@ pub async fn serve_birth<T>(
     let router = router.fallback(move |request| http::not_born(asked, request));
     let (found, finding) = oneshot::channel();
     let limits = ServerLimits::default();
-    let entrance = SameCluster::new(Intake::new(router, limits, None), None);
+    let paused = Arc::new(Paused::new(limits.paused_pipelines));
+    let entrance = SameCluster::new(Intake::new(router, limits, paused, None), None);
     let serving = accept(Server::new(limits, None), entrance, listener, async {
         // Either way there is nothing more to wait for.
         let _ = finding.await;

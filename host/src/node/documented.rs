@@ -35,6 +35,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("max-connections", count(server.connections as u64)),
         ("max-requests", count(server.requests as u64)),
         ("max-incoming-bytes", bytes(server.incoming_bytes as u64)),
+        ("max-paused-pipelines", count(server.paused_pipelines as u64)),
         ("silence-ms", count(server.silence.as_millis() as u64)),
         ("key-bytes", bytes(limits.key_bytes as u64)),
         ("value-bytes", bytes(limits.value_bytes as u64)),

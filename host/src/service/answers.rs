@@ -5,6 +5,8 @@
 //! part of an answer gives its room back.
 
 use std::{
+    cell::RefCell,
+    mem,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -30,6 +32,11 @@ const CLOSED_BEYOND_BYTES: usize = 128 << 20;
 /// two is for commands that are in a log already.
 const CEILING_BEYOND_BYTES: usize = 384 << 20;
 
+thread_local! {
+    /// The shares that were dropped within [`Answers::keep_room_during`]; none outside it.
+    static KEPT: RefCell<Option<Vec<Share>>> = const { RefCell::new(None) };
+}
+
 /// The answers that a node holds.
 #[derive(Clone)]
 pub struct Answers(Arc<Inner>);
@@ -54,7 +61,7 @@ struct Held {
 
 impl Answers {
     /// No answers yet, and room for so many bytes.
-    pub(super) fn new(limit: usize) -> Self {
+    pub fn new(limit: usize) -> Self {
         Answers(Arc::new(Inner { held: AtomicUsize::new(0), limit, freed: Notify::new() }))
     }
 
@@ -118,6 +125,19 @@ impl Answers {
         Share { bytes, answers: self.clone() }
     }
 
+    /// Runs `copy`, which drops answers before it can count their copies. Their room is given back only at
+    /// its end, so that no waiting read takes it in between.
+    pub fn keep_room_during<T>(copy: impl FnOnce() -> T) -> T {
+        struct Restore(Option<Vec<Share>>);
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                drop(KEPT.replace(self.0.take()));
+            }
+        }
+        let _restore = Restore(KEPT.replace(Some(Vec::new())));
+        copy()
+    }
+
     /// Waits until there is room. Only for those who hold no answers: others may wait for theirs.
     pub(super) async fn room(&self, deadline: Instant) -> Result<(), ServiceError> {
         let room = async {
@@ -150,6 +170,15 @@ impl AsRef<[u8]> for Held {
 
 impl Drop for Share {
     fn drop(&mut self) {
+        // The thread's own values are gone only when it ends, outside any copy.
+        let _ = KEPT.try_with(|kept| {
+            if let Some(kept) = &mut *kept.borrow_mut() {
+                kept.push(Share {
+                    bytes: mem::take(&mut self.bytes),
+                    answers: self.answers.clone(),
+                });
+            }
+        });
         let Answers(inner) = &self.answers;
         let before = inner.held.fetch_sub(self.bytes, Relaxed);
         if before >= inner.limit && before - self.bytes < inner.limit {
@@ -181,6 +210,21 @@ mod tests {
         assert!(room.as_mut().now_or_never().is_none());
         drop(part);
         assert!(room.now_or_never().is_some());
+        assert_eq!(answers.bytes(), 0);
+    }
+
+    #[test]
+    fn no_room_opens_between_an_answer_and_its_copy() {
+        let answers = Answers::new(10_000);
+        let answer = answers.hold(vec![1; 10_000].into());
+        let copy = Answers::keep_room_during(|| {
+            let copy = Bytes::copy_from_slice(&answer);
+            drop(answer);
+            assert_eq!(answers.bytes(), 10_000);
+            answers.hold(copy)
+        });
+        assert_eq!(answers.bytes(), 10_000);
+        drop(copy);
         assert_eq!(answers.bytes(), 0);
     }
 

@@ -206,6 +206,7 @@ impl ServiceError {
             Bound::MaxConnections => "there are too many connections",
             Bound::MaxRequests => "there are too many requests at once",
             Bound::MaxIncomingBytes => "too much is on its way in",
+            Bound::MaxPausedPipelines => "too many pipelines are paused",
             Bound::NodeRequestBytes => "the requests under way are too long",
             Bound::Uploads => "too many modules wait to be compiled",
             Bound::ScanTime => "the scans of a query take too long",

@@ -11,5 +11,6 @@ mod handles;
 mod program;
 mod stderr;
 mod strangers;
+mod streams;
 mod tasks;
 mod unborn;

@@ -13,8 +13,8 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 
 /// Within this a node has noticed, on a busy machine too.
-const SOON: Duration = Duration::from_secs(20);
-const MIB: usize = 1 << 20;
+pub(crate) const SOON: Duration = Duration::from_secs(20);
+pub(crate) const MIB: usize = 1 << 20;
 
 /// Begins to put a value of 8 MiB, and stops after so many bytes of it.
 fn begin_put(node: &Node, bytes: usize) -> http::Connection {
@@ -40,7 +40,7 @@ fn put(node: &Node) -> http::Response {
     node.http().request("PUT", "/kv/whole", &vec![1; 8 * MIB]).unwrap()
 }
 
-fn metric(node: &Node, name: &str) -> f64 {
+pub(crate) fn metric(node: &Node, name: &str) -> f64 {
     let metrics = node.http().get("/metrics").unwrap().text();
     let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
     value.unwrap_or(0.0)
@@ -81,7 +81,7 @@ fn a_request_that_trickles_is_given_up() {
     });
 }
 
-fn get(tag: u64, key: &str) -> PipelineRequest {
+pub(crate) fn get(tag: u64, key: &str) -> PipelineRequest {
     let get = GetRequest { key: key.to_owned().into(), ..GetRequest::default() };
     PipelineRequest { tag, request: Some(Request::Get(get)), timeout_ms: 0 }
 }
@@ -108,10 +108,10 @@ async fn streams_of_requests_may_rest_and_take_up_no_places() {
     assert_eq!(node.http().get("/kv/k").unwrap().status, 404);
 }
 
-/// A frame of HTTP/2 that belongs to the first stream, or to none.
-fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
+/// A short frame of HTTP/2.
+pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u8::try_from(payload.len()).unwrap();
-    [&[0, 0, length, kind, flags, 0, 0, 0, stream][..], payload].concat()
+    [&[0, 0, length, kind, flags][..], &stream.to_be_bytes(), payload].concat()
 }
 
 #[test]
@@ -226,24 +226,23 @@ fn a_limit_of_open_files_that_is_too_low_is_refused_with_the_number_needed() {
     assert!(said.contains("the limit of open files is 100, and a node needs 256"), "{said}");
 }
 
-/// Starts a node whose room for answers is taken up for as long as the connection is not read.
-/// It is HTTP: a gRPC answer is uncounted for a moment after it was encoded, which lets a waiter in.
-fn node_without_room() -> (Node, http::Connection) {
+/// Starts a node whose room for answers is taken up for as long as the stream is not read.
+async fn node_without_room() -> (Node, tonic::Streaming<v1::PipelineResponse>) {
     let settings = "[server]\nsilence-ms = 300000\n\
                     [limits]\nanswer-bytes = 4194304\nrequest-timeout-ms = 300000\n";
     let node = NodeOptions::new().config(settings).start();
     assert_eq!(put(&node).status, 200);
-    let mut unread = node.http();
-    unread.send(b"GET /kv/whole HTTP/1.1\r\nhost: node\r\n\r\n").unwrap();
+    let mut machine = grpc::state_machine(node.channel().await);
+    let unread = machine.pipeline(tokio_stream::iter([get(0, "whole")])).await.unwrap();
     wait_for("the answer to wait", SOON, || {
         (metric(&node, "raftkv_answer_bytes ") >= 8e6).then_some(())
     });
-    (node, unread)
+    (node, unread.into_inner())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_applied_command_is_answered_while_others_take_up_the_room_for_answers() {
-    let (node, _unread) = node_without_room();
+    let (node, _unread) = node_without_room().await;
     node.client().await.put("k", vec![7; 100_000]).await.unwrap();
     let read = Operation::Get(GetRequest { key: "k".into(), consistency: 0 });
     let delete = Operation::Delete(v1::DeleteRequest { key: "k".into(), ..Default::default() });
@@ -280,7 +279,7 @@ async fn unread_pages_of_a_scan_and_unread_json_are_counted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scan_waits_for_room_no_longer_than_its_caller() {
-    let (node, _unread) = node_without_room();
+    let (node, _unread) = node_without_room().await;
     let headers = [("content-type", "application/grpc"), ("grpc-timeout", "100m")];
     let answer = node.http().request_with_headers("POST", "/raftkv.v1.Kv/Scan", &headers, &[0; 5]);
     assert_eq!(answer.unwrap().header("grpc-status"), Some("4"));
@@ -288,7 +287,7 @@ async fn a_scan_waits_for_room_no_longer_than_its_caller() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_that_wait_hold_up_no_later_ones_of_their_pipeline() {
-    let (node, _unread) = node_without_room();
+    let (node, _unread) = node_without_room().await;
     let mut machine = grpc::state_machine(node.channel().await);
     let (requests, sent) = mpsc::channel(2);
     let sent = ReceiverStream::new(sent);
@@ -304,7 +303,7 @@ async fn requests_that_wait_hold_up_no_later_ones_of_their_pipeline() {
 
 #[tokio::test]
 async fn a_request_of_a_pipeline_waits_no_longer_than_its_timeout() {
-    let (node, _unread) = node_without_room();
+    let (node, _unread) = node_without_room().await;
     let mut machine = grpc::state_machine(node.channel().await);
     let request = PipelineRequest { timeout_ms: 100, ..get(7, "whole") };
     let mut answers = machine.pipeline(tokio_stream::iter([request])).await.unwrap().into_inner();

@@ -1,7 +1,5 @@
 //! Bodies that stall, trickle or find no room.
 
-use http_body_util::BodyExt;
-
 use super::*;
 
 fn room(bytes: usize) -> Arc<Room> {
@@ -9,7 +7,8 @@ fn room(bytes: usize) -> Arc<Room> {
     let bytes = Semaphore::new(bytes);
     let silence = Duration::from_millis(100);
     let turn = Arc::new(Semaphore::new(1));
-    Arc::new(Room { requests: places(), pipelines: places(), bytes, turn, silence, pacer: None })
+    let (requests, pipelines, paused) = (places(), places(), Arc::new(Paused::new(9)));
+    Arc::new(Room { requests, pipelines, bytes, turn, paused, silence, pacer: None })
 }
 
 fn arriving(room: &Arc<Room>, is_grpc: bool, is_stream: bool) -> Arriving {

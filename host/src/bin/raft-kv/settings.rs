@@ -123,6 +123,7 @@ struct Server {
     max_connections: Option<usize>,
     max_requests: Option<usize>,
     max_incoming_bytes: Option<usize>,
+    max_paused_pipelines: Option<std::num::NonZeroUsize>,
     silence_ms: Option<u64>,
 }
 
@@ -332,6 +333,7 @@ fn server(file: &Server) -> Result<ServerLimits, String> {
         connections: file.max_connections.unwrap_or(default.connections),
         requests: file.max_requests.unwrap_or(default.requests),
         incoming_bytes: file.max_incoming_bytes.unwrap_or(default.incoming_bytes),
+        paused_pipelines: file.max_paused_pipelines.map_or(default.paused_pipelines, usize::from),
         silence: file.silence_ms.map_or(default.silence, Duration::from_millis),
     };
     if limits.connections == 0 || limits.requests == 0 || limits.silence.is_zero() {

@@ -1,0 +1,199 @@
+//! gRPC's length-prefixed messages, for streams that clients keep open.
+//!
+//! Tonic has one buffer for each direction of a stream, and neither ever shrinks: an idle pipeline would keep
+//! the memory of its largest request and of its largest answer. Here each message and each frame owns its
+//! memory, and an idle stream has none. The format is in gRPC's `PROTOCOL-HTTP2.md`; compression is not offered.
+
+use std::{
+    convert::Infallible,
+    marker::PhantomData,
+    mem,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use axum::{
+    body::{Body, BodyDataStream},
+    response::Response,
+};
+use bytes::{Buf, BufMut, Bytes};
+use futures::{Stream, StreamExt, future, stream};
+use http::{HeaderMap, HeaderValue, header};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use prost::Message;
+use raft_kv_proto::{decode_message, encode_message};
+use tonic::Status;
+
+use super::status::oversized_message;
+
+/// A compression flag and a length, big endian, precede each message.
+const PREFIX_BYTES: usize = 5;
+/// The factor by which the buffer of a message grows. A length that is only announced takes no memory.
+const GROWTH: usize = 8;
+/// A frame takes no further message once it has this length.
+const FRAME_BYTES: usize = 16 << 10;
+/// The capacity that a frame begins with.
+const USUAL_FRAME_BYTES: usize = 1 << 10;
+
+/// The decoded messages of a request's body. It must not be polled after an error.
+pub(super) struct Messages<U> {
+    body: BodyDataStream,
+    /// The unread rest of the newest piece of the body.
+    piece: Bytes,
+    /// The beginning of a message that spans pieces, with its prefix.
+    partial: Vec<u8>,
+    limit: usize,
+    decoded: PhantomData<fn() -> U>,
+}
+
+impl<U> Messages<U> {
+    /// Reads messages of at most `limit` bytes.
+    pub(super) fn new(body: Body, limit: usize) -> Self {
+        let body = body.into_data_stream();
+        Messages { body, piece: Bytes::new(), partial: Vec::new(), limit, decoded: PhantomData }
+    }
+
+    /// The length of the message that `bytes` begin with, prefix included. None until the prefix is whole.
+    fn length_of(&self, bytes: &[u8]) -> Result<Option<usize>, Status> {
+        let Some(&[is_compressed, length @ ..]) = bytes.first_chunk::<PREFIX_BYTES>() else {
+            return Ok(None);
+        };
+        match u32::from_be_bytes(length) as usize {
+            _ if is_compressed != 0 => Err(Status::unimplemented("send messages uncompressed")),
+            length if length > self.limit => Err(oversized_message(self.limit)),
+            length => Ok(Some(PREFIX_BYTES + length)),
+        }
+    }
+
+    /// Takes the next message out of what has arrived, if it is whole.
+    fn split(&mut self) -> Result<Option<Bytes>, Status> {
+        if self.partial.is_empty()
+            && let Some(length) = self.length_of(&self.piece)?
+            && length <= self.piece.len()
+        {
+            self.piece.advance(PREFIX_BYTES);
+            return Ok(Some(self.piece.split_to(length - PREFIX_BYTES)));
+        }
+        while !self.piece.is_empty() {
+            let wanted = self.length_of(&self.partial)?.unwrap_or(PREFIX_BYTES);
+            let had = self.partial.len();
+            let more = self.piece.split_to(self.piece.len().min(wanted - had));
+            if self.partial.capacity() < had + more.len() {
+                self.partial.reserve_exact(wanted.min(GROWTH * (had + more.len())) - had);
+            }
+            self.partial.extend_from_slice(&more);
+            if self.length_of(&self.partial)? == Some(self.partial.len()) {
+                return Ok(Some(Bytes::from(mem::take(&mut self.partial)).split_off(PREFIX_BYTES)));
+            }
+        }
+        // Even an empty piece keeps the connection's buffer.
+        self.piece = Bytes::new();
+        Ok(None)
+    }
+}
+
+impl<U: Message + Default + 'static> Stream for Messages<U> {
+    type Item = Result<U, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        loop {
+            if let Some(message) = self.split()? {
+                return Poll::Ready(Some(decode_message(message)));
+            }
+            self.piece = match ready!(self.body.poll_next_unpin(context)) {
+                Some(piece) => piece.map_err(|error| Status::from_error(error.into_inner()))?,
+                None if self.partial.is_empty() => return Poll::Ready(None),
+                None => Err(Status::internal("the stream ends within a message"))?,
+            };
+        }
+    }
+}
+
+/// Encodes the first messages, at least one, and tells how many.
+pub(super) fn frame<'a, T: Message + 'a>(
+    messages: impl IntoIterator<Item = &'a T>,
+) -> (Bytes, usize) {
+    let (mut frame, mut count) = (Vec::with_capacity(USUAL_FRAME_BYTES), 0);
+    for message in messages {
+        let length = message.encoded_len();
+        frame.reserve(PREFIX_BYTES + length);
+        frame.put_u8(0);
+        frame.put_u32(u32::try_from(length).expect("an answer is far below 4 GiB"));
+        encode_message(message, length, &mut frame);
+        count += 1;
+        if frame.len() >= FRAME_BYTES {
+            break;
+        }
+    }
+    (frame.into(), count)
+}
+
+/// The response of a stream. It ends with the first error among the frames, else with OK.
+pub(super) fn response(
+    frames: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
+) -> Response {
+    let frames = frames.chain(stream::iter([Err(Status::ok(""))]));
+    let frames = frames.scan(false, |has_ended, frame| {
+        let had_ended = mem::replace(has_ended, frame.is_err());
+        let frame = frame.map_or_else(|status| Frame::trailers(trailers(&status)), Frame::data);
+        future::ready((!had_ended).then_some(Ok::<_, Infallible>(frame)))
+    });
+    let mut response = Response::new(Body::new(StreamBody::new(frames)));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    response
+}
+
+fn trailers(status: &Status) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    // The code is added first, and cannot fail.
+    if let Err(error) = status.add_header(&mut trailers) {
+        tracing::debug!("cannot describe the end of a stream: {error}");
+    }
+    trailers
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::TryStreamExt;
+    use raft_kv_proto::v1::GetRequest;
+    use tonic::Code;
+
+    use super::*;
+
+    async fn read(bytes: &[u8], piece_bytes: usize) -> Result<Vec<GetRequest>, Code> {
+        let piece = |piece| Ok::<_, Infallible>(Bytes::copy_from_slice(piece));
+        let pieces: Vec<_> = bytes.chunks(piece_bytes).map(piece).collect();
+        let messages = Messages::new(Body::from_stream(stream::iter(pieces)), 400);
+        messages.try_collect().await.map_err(|status| status.code())
+    }
+
+    #[tokio::test]
+    async fn messages_are_read_however_their_body_is_cut() {
+        let get = |bytes| GetRequest { key: vec![7; bytes].into(), consistency: 0 };
+        let sent = [3, 0, 300, 0, 0, 1].map(get);
+        let (bytes, count) = frame(&sent);
+        assert_eq!(count, sent.len());
+        for piece_bytes in 1..=bytes.len() {
+            assert_eq!(read(&bytes, piece_bytes).await.unwrap(), sent, "{piece_bytes}");
+        }
+    }
+
+    #[tokio::test]
+    async fn messages_that_are_cut_off_compressed_malformed_or_too_long_are_refused() {
+        let cases: [(&[u8], Code); 5] = [
+            (&[0, 0, 0], Code::Internal),
+            (&[0, 0, 0, 0, 2, 10], Code::Internal),
+            (&[1, 0, 0, 0, 0], Code::Unimplemented),
+            (&[0, 0, 0, 0, 1, 255], Code::Internal),
+            (&[0, 0, 0, 2, 0], Code::InvalidArgument),
+        ];
+        for (bytes, code) in cases {
+            for piece_bytes in [1, bytes.len()] {
+                assert_eq!(read(bytes, piece_bytes).await, Err(code), "{bytes:?}");
+            }
+        }
+    }
+}

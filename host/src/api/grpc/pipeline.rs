@@ -1,0 +1,381 @@
+//! `raftkv.v1.StateMachine/Pipeline`: many tagged requests on one stream.
+
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    sync::Arc,
+    task::{Context, Poll},
+    time::{Duration, Instant},
+};
+
+use axum::{
+    extract::{Request, State},
+    response::Response,
+};
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use raft_kv_proto::v1::{
+    self, pipeline_request::Request as ProtoRequest, pipeline_response::Result as ProtoResult,
+};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, metadata::MetadataMap};
+
+use super::{
+    super::paused::Paused,
+    atomic,
+    framing::{self, Messages},
+    kv::{consistency, delete, get, get_response, increment, increment_response, once, put},
+    options,
+    status::operation_error,
+};
+use crate::{
+    bounds::Bound,
+    service::{
+        self, AtomicReply, CallOptions, KvKind, Operation, OperationKind, OperationReply,
+        RequestKind, Service, ServiceError, ShardRequests,
+    },
+};
+
+/// Requests of a pipeline that are taken together, at most.
+const CHUNK_REQUESTS: usize = 512;
+/// Room is made for this many at first.
+const USUAL_REQUESTS: usize = 32;
+/// Groups of requests of one shard that may be under way at once in one pipeline.
+const GROUPS_UNDER_WAY: usize = 64;
+/// If none of them ends for this long their shard may be stuck, and twice as many are allowed,
+const STUCK_AFTER: Duration = Duration::from_millis(50);
+/// up to this many.
+const MOST_GROUPS_UNDER_WAY: usize = 2048;
+/// Frames of answers that wait for the client to read them.
+const FRAMES_WAITING: usize = 32;
+
+type Requests = Messages<v1::PipelineRequest>;
+type Answers = Vec<v1::PipelineResponse>;
+type FrameSender = mpsc::Sender<Result<Bytes, Status>>;
+type UnderWay = FuturesUnordered<BoxFuture<'static, Answers>>;
+
+/// What all pipelines have in common.
+#[derive(Clone)]
+pub(super) struct Pipelines {
+    pub(super) service: Arc<Service>,
+    pub(super) paused: Arc<Paused>,
+    /// A pipeline is ended when its client takes no answer for this long.
+    pub(super) silence: Duration,
+}
+
+/// Opens a pipeline.
+pub(super) async fn serve(State(pipelines): State<Pipelines>, request: Request) -> Response {
+    let Pipelines { service, paused, silence } = pipelines;
+    let (head, body) = request.into_parts();
+    let requests = Requests::new(body, service.limits().message_bytes());
+    let (frames, receiver) = mpsc::channel(FRAMES_WAITING);
+    let outlet = Outlet { frames, held: service.answers().clone(), paused, silence };
+    let options = options(&MetadataMap::from_headers(head.headers));
+    tokio::spawn(run_pipeline(Pipeline { service, options, outlet }, requests));
+    framing::response(ReceiverStream::new(receiver))
+}
+
+/// What all requests of a pipeline have in common.
+struct Pipeline {
+    service: Arc<Service>,
+    options: CallOptions,
+    outlet: Outlet,
+}
+
+/// The way of a pipeline's answers to its client.
+struct Outlet {
+    frames: FrameSender,
+    held: service::Answers,
+    paused: Arc<Paused>,
+    silence: Duration,
+}
+
+/// Requests of a pipeline that arrived together, as the service takes them.
+struct Chunk {
+    tags: Vec<(u64, Kind)>,
+    requests: Vec<Result<service::Request, ServiceError>>,
+    /// The longest time that one of them is waited for; none if that is unlimited.
+    timeout_ms: Option<u32>,
+    /// How the stream ended behind them, if it did.
+    end: Option<Result<(), Status>>,
+}
+
+impl Chunk {
+    /// Takes the requests that have arrived. Pending if there are none, so nothing is lost by giving up.
+    fn poll_from(
+        stream: &mut Requests,
+        service: &Service,
+        context: &mut Context<'_>,
+    ) -> Poll<Chunk> {
+        let mut chunk = Chunk { tags: vec![], requests: vec![], timeout_ms: Some(0), end: None };
+        while chunk.tags.len() < CHUNK_REQUESTS && chunk.end.is_none() {
+            match stream.poll_next_unpin(context) {
+                Poll::Ready(Some(Ok(message))) => chunk.push(service, message),
+                Poll::Ready(Some(Err(status))) => chunk.end = Some(Err(status)),
+                Poll::Ready(None) => chunk.end = Some(Ok(())),
+                Poll::Pending if chunk.tags.is_empty() => return Poll::Pending,
+                Poll::Pending => break,
+            }
+        }
+        Poll::Ready(chunk)
+    }
+
+    /// Parses a message at once: decoded, it can take far more memory than its command.
+    fn push(&mut self, service: &Service, message: v1::PipelineRequest) {
+        if self.tags.is_empty() {
+            self.tags.reserve(USUAL_REQUESTS);
+            self.requests.reserve(USUAL_REQUESTS);
+        }
+        let v1::PipelineRequest { tag, timeout_ms, request } = message;
+        let limited = self.timeout_ms.filter(|_| timeout_ms != 0);
+        self.timeout_ms = limited.map(|longest| longest.max(timeout_ms));
+        let (kind, request) = parse(service, request);
+        self.tags.push((tag, kind));
+        self.requests.push(request);
+    }
+}
+
+/// Serves a pipeline until it ends or its client leaves.
+async fn run_pipeline(pipeline: Pipeline, requests: Requests) {
+    let frames = &pipeline.outlet.frames;
+    // A failure needs a place in the queue even if the client does not read.
+    let Ok(last) = frames.reserve().await else { return };
+    let ended = tokio::select! {
+        biased;
+        ended = answer_requests(&pipeline, requests) => ended,
+        () = frames.closed() => return,
+    };
+    if let Err(status) = ended {
+        super::count_message_items(&status);
+        last.send(Err(status));
+    }
+}
+
+/// Takes what has arrived, starts it in the order it came, and answers as it
+/// ends. A client that does not read its answers is not read from either.
+async fn answer_requests(pipeline: &Pipeline, mut requests: Requests) -> Result<(), Status> {
+    let Pipeline { service, outlet, .. } = pipeline;
+    let mut under_way = UnderWay::new();
+    let mut end = None;
+    let stopped = service.stopped();
+    tokio::pin!(stopped);
+    let mut allowed = GROUPS_UNDER_WAY;
+    while end.is_none() {
+        if under_way.len() < GROUPS_UNDER_WAY / 2 {
+            allowed = GROUPS_UNDER_WAY;
+        }
+        let is_full = under_way.len() >= allowed;
+        let stuck = async { sleep(STUCK_AFTER).await };
+        let arrived = poll_fn(|context| Chunk::poll_from(&mut requests, service, context));
+        let done = tokio::select! {
+            // What is under way is answered still.
+            () = &mut stopped => break,
+            mut chunk = arrived, if !is_full => {
+                end = chunk.end.take();
+                start_chunk(pipeline, chunk, &mut under_way)
+            }
+            Some(done) = under_way.next() => done,
+            () = stuck, if is_full && allowed < MOST_GROUPS_UNDER_WAY => {
+                allowed *= 2;
+                continue;
+            }
+            evicted = outlet.paused.eviction(), if is_full => {
+                end = Some(Err(evicted));
+                break;
+            }
+        };
+        outlet.send_all(done, &mut under_way).await?;
+    }
+    // Frees the unread requests.
+    drop(requests);
+    while let Some(done) = under_way.next().await {
+        outlet.send_all(done, &mut under_way).await?;
+    }
+    end.unwrap_or(Ok(()))
+}
+
+impl Outlet {
+    /// Sends answers, and those of the requests that have ended meanwhile.
+    async fn send_all(&self, done: Answers, under_way: &mut UnderWay) -> Result<(), Status> {
+        let mut waiting = VecDeque::from(done);
+        while let Some(Some(done)) = under_way.next().now_or_never() {
+            waiting.extend(done);
+        }
+        while !waiting.is_empty() {
+            if self.frames.capacity() == 0 {
+                Box::pin(self.room(&mut waiting, under_way)).await?;
+            }
+            let (frame, count) = framing::frame(&waiting);
+            // The copy is counted before the answers give their room back.
+            let frame = self.held.hold(frame);
+            waiting.drain(..count);
+            if self.frames.send(Ok(frame)).await.is_err() {
+                return Err(Status::cancelled("the client has left"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the client has taken a frame. Requests under way go on meanwhile, since they hold room
+    /// that other clients need; their answers are added to `waiting`.
+    async fn room(
+        &self,
+        waiting: &mut VecDeque<v1::PipelineResponse>,
+        under_way: &mut UnderWay,
+    ) -> Result<(), Status> {
+        let room = async {
+            loop {
+                tokio::select! {
+                    // The place stays free: there is no other sender.
+                    _ = self.frames.reserve() => break,
+                    Some(done) = under_way.next() => waiting.extend(done),
+                }
+            }
+        };
+        let silent =
+            |_| Status::deadline_exceeded(Bound::Silence.refusal("the client takes no answers"));
+        tokio::select! {
+            room = timeout(self.silence, room) => room.map_err(silent),
+            evicted = self.paused.eviction() => Err(evicted),
+        }
+    }
+}
+
+/// Starts the requests of a chunk, those of each shard together. Returns the
+/// answers that are there at once; the rest is under way.
+fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> Answers {
+    let service = &pipeline.service;
+    let Chunk { tags, requests, timeout_ms, .. } = chunk;
+    let deadline = timeout_ms.map(|longest| Instant::now() + Duration::from_millis(longest.into()));
+    let options = CallOptions { deadline, ..pipeline.options };
+    let tags = Arc::new(tags);
+    let (refused, groups) = service.group_by_shard(requests);
+    let mut answers: Answers =
+        refused.into_iter().map(|(place, error)| answer(&tags[place], Err(error))).collect();
+    answers.reserve(groups.iter().map(ShardRequests::queries).sum());
+    for group in groups {
+        let (service, tags) = (Arc::clone(service), Arc::clone(&tags));
+        let running = async move {
+            let replies = service.run_group(group, options).await;
+            replies.map(|(place, reply)| answer(&tags[place], reply)).collect()
+        };
+        // The first poll proposes, of all that is in the group: so cheap commands keep
+        // their order. It must not be cut short to be fair to others.
+        let mut running = tokio::task::unconstrained(running).boxed();
+        match running.as_mut().now_or_never() {
+            Some(done) => answers.extend::<Answers>(done),
+            None => under_way.push(running),
+        }
+    }
+    answers
+}
+
+/// What a request of a pipeline asks for, and so how its answer looks.
+enum Kind {
+    Apply,
+    Query,
+    Kv(KvKind),
+    /// With the kinds of its operations.
+    Atomic(Vec<KvKind>),
+}
+
+fn parse(
+    service: &Service,
+    request: Option<ProtoRequest>,
+) -> (Kind, Result<service::Request, ServiceError>) {
+    let kv = |operation: Operation| (Kind::Kv(operation.kind()), service.request_of(&operation));
+    match request {
+        Some(ProtoRequest::Put(request)) => kv(put(request)),
+        Some(ProtoRequest::Delete(request)) => kv(delete(request)),
+        Some(ProtoRequest::Increment(request)) => kv(increment(request)),
+        Some(ProtoRequest::Get(request)) => match get(request) {
+            Ok(operation) => kv(operation),
+            Err(error) => (Kind::Kv(KvKind::Get), Err(error)),
+        },
+        Some(ProtoRequest::Atomic(request)) => match atomic::request(request) {
+            Ok((request, once)) => {
+                let (kinds, request) = (request.kinds(), service.atomic_request(&request));
+                (Kind::Atomic(kinds), request.map(|request| service::Request { once, ..request }))
+            }
+            Err(error) => (Kind::Atomic(Vec::new()), Err(error)),
+        },
+        Some(ProtoRequest::Apply(v1::ApplyRequest { key, command, once: sent })) => {
+            let once = once(sent);
+            let (kind, operation) = (RequestKind::Apply, OperationKind::Apply);
+            let request = service::Request { key, payload: command, kind, once, operation };
+            (Kind::Apply, checked(service, request))
+        }
+        Some(ProtoRequest::Query(v1::QueryRequest { key, request, consistency: number })) => {
+            let request = consistency(number).map(|consistency| service::Request {
+                key,
+                payload: request,
+                kind: RequestKind::Query(consistency),
+                once: None,
+                operation: OperationKind::Query,
+            });
+            (Kind::Query, request.and_then(|request| checked(service, request)))
+        }
+        None => {
+            let error = ServiceError::invalid("request", "one of the kinds", "it is empty");
+            (Kind::Query, Err(error))
+        }
+    }
+}
+
+fn checked(service: &Service, request: service::Request) -> Result<service::Request, ServiceError> {
+    service.check_request(&request)?;
+    Ok(request)
+}
+
+fn answer((tag, kind): &(u64, Kind), reply: Result<Bytes, ServiceError>) -> v1::PipelineResponse {
+    let result = reply.and_then(|response| {
+        Ok(match kind {
+            Kind::Apply => ProtoResult::Apply(v1::ApplyResponse { response }),
+            Kind::Query => ProtoResult::Query(v1::QueryResponse { response }),
+            Kind::Kv(kind) => match kind.reply(response)? {
+                OperationReply::Put(version) => ProtoResult::Put(v1::PutResponse { version }),
+                OperationReply::Get(found) => ProtoResult::Get(get_response(found)),
+                OperationReply::Delete(existed) => {
+                    ProtoResult::Delete(v1::DeleteResponse { existed })
+                }
+                OperationReply::Increment(number) => {
+                    ProtoResult::Increment(increment_response(number))
+                }
+            },
+            Kind::Atomic(kinds) => {
+                ProtoResult::Atomic(atomic::response(AtomicReply::read(&response, kinds)?))
+            }
+        })
+    });
+    match result {
+        Ok(result) => v1::PipelineResponse { tag: *tag, result: Some(result) },
+        Err(error) => failed(*tag, error),
+    }
+}
+
+fn failed(tag: u64, error: ServiceError) -> v1::PipelineResponse {
+    v1::PipelineResponse { tag, result: Some(ProtoResult::Error(operation_error(error))) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn requests_end_while_their_client_does_not_read_and_then_the_stream_does() {
+        let (frames, _unread) = mpsc::channel(1);
+        let (held, paused) = (service::Answers::new(1 << 20), Arc::new(Paused::new(1)));
+        let outlet = Outlet { frames, held, paused, silence: Duration::from_millis(50) };
+        let mut under_way = UnderWay::new();
+        let done = vec![v1::PipelineResponse::default()];
+        outlet.send_all(done.clone(), &mut under_way).await.unwrap();
+        under_way.push(sleep(Duration::from_millis(1)).map(|()| Vec::new()).boxed());
+        let sent = outlet.send_all(done, &mut under_way).await;
+        assert_eq!(sent.unwrap_err().code(), tonic::Code::DeadlineExceeded);
+        assert!(under_way.is_empty());
+    }
+}

@@ -1,0 +1,115 @@
+//! Streams that stay open: their number and their memory are bounded.
+
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+};
+
+use raft_kv_proto::v1::{
+    PipelineRequest, PutRequest, pipeline_request::Request, pipeline_response::Result as Answer,
+};
+use raft_kv_tests::{Node, NodeOptions, grpc, wait_for};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Code;
+use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
+
+use crate::strangers::{MIB, SOON, frame, get, metric};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_pipelines_keep_no_memory_of_their_largest_messages() {
+    let node = Node::start();
+    node.client().await.put("large", vec![7; 8 * MIB]).await.unwrap();
+    // It is refused, so nothing stores it.
+    let put = PutRequest { value: vec![7; 8 * MIB].into(), ..PutRequest::default() };
+    let put = PipelineRequest { request: Some(Request::Put(put)), ..PipelineRequest::default() };
+    let mut idle = Vec::new();
+    let before = node.resident_bytes();
+    for _ in 0..64 {
+        let mut machine = grpc::state_machine(node.channel().await);
+        let (requests, queue) = mpsc::channel(1);
+        let mut answers = machine.pipeline(ReceiverStream::new(queue)).await.unwrap().into_inner();
+        requests.send(put.clone()).await.unwrap();
+        answers.message().await.unwrap().unwrap();
+        requests.send(get(1, "large")).await.unwrap();
+        let answer = answers.message().await.unwrap().unwrap();
+        assert!(matches!(answer.result, Some(Answer::Get(got)) if got.value.len() == 8 * MIB));
+        idle.push((requests, answers));
+    }
+    // Each direction would keep 512 MiB.
+    let grown = node.resident_bytes().saturating_sub(before) >> 20;
+    assert!(grown < 300, "{grown} MiB");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_longest_paused_pipeline_is_ended_when_too_many_are_paused() {
+    let settings = "[server]\nmax-paused-pipelines = 1\nsilence-ms = 300000\n";
+    let node = NodeOptions::new().config(settings).start();
+    let client = node.client().await;
+    client.put("k", vec![7; 64 << 10]).await.unwrap();
+    let mut unread = Vec::new();
+    for _ in 0..2 {
+        let mut machine = grpc::state_machine(node.channel().await);
+        let requests = tokio_stream::iter((0..200).map(|tag| get(tag, "k")));
+        unread.push(machine.pipeline(requests).await.unwrap().into_inner());
+    }
+    let counter = r#"raftkv_bound_reached_total{bound="max-paused-pipelines"}"#;
+    wait_for("a pipeline to be ended", SOON, || (metric(&node, counter) > 0.0).then_some(()));
+    assert!(client.get("k").await.unwrap().is_some());
+    let mut ends = Vec::new();
+    for mut answers in unread {
+        ends.push(loop {
+            match answers.message().await {
+                Ok(Some(_)) => {}
+                Ok(None) => break Code::Ok,
+                Err(status) => break status.code(),
+            }
+        });
+    }
+    ends.sort_by_key(|code| *code as i32);
+    assert_eq!(ends, [Code::Ok, Code::Unavailable]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watches_of_health_take_the_places_of_pipelines() {
+    let node = NodeOptions::new().config("[server]\nmax-connections = 8\n").start();
+    let mut health = HealthClient::new(node.channel().await);
+    let mut watches = Vec::new();
+    for _ in 0..16 {
+        watches.push(health.watch(HealthCheckRequest::default()).await.unwrap());
+    }
+    let refused = health.watch(HealthCheckRequest::default()).await.unwrap_err();
+    assert!(refused.message().contains("(max-connections)"), "{refused:?}");
+    health.check(HealthCheckRequest::default()).await.unwrap();
+}
+
+#[test]
+fn bodies_that_arrive_after_their_answers_do_not_end_a_connection() {
+    const DATA: u8 = 0;
+    const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
+    let node = Node::start();
+    let mut connection = TcpStream::connect(node.address()).unwrap();
+    connection.set_nodelay(true).unwrap();
+    connection.set_read_timeout(Some(SOON)).unwrap();
+    connection.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+    connection.write_all(&frame(4, 0, 0, &[])).unwrap();
+    // The answers are not acknowledged one by one.
+    connection.write_all(&frame(8, 0, 0, &(1_u32 << 30).to_be_bytes())).unwrap();
+    for stream in (1..3_000).step_by(2) {
+        let headers = frame(HEADERS, 4, stream, b"\x02\x03PUT\x86\x04\x05/none\x01\x04node");
+        connection.write_all(&headers).unwrap();
+        // The node answers without the body, and then resets the stream.
+        loop {
+            let mut head = [0; 9];
+            connection.read_exact(&mut head).expect("the connection stays open");
+            connection
+                .read_exact(&mut vec![0; usize::from(head[1]) << 8 | usize::from(head[2])])
+                .unwrap();
+            if head[3] == RESET && head[5..] == stream.to_be_bytes() {
+                break;
+            }
+        }
+        connection.write_all(&frame(DATA, 1, stream, b"late")).unwrap();
+    }
+}
