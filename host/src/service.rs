@@ -8,6 +8,7 @@ mod answers;
 mod atomic;
 mod batch;
 mod begin;
+mod caller;
 mod checksum;
 mod cluster;
 mod control;
@@ -57,6 +58,7 @@ pub use crate::{metrics::OperationKind, storage::SlotRange, wasm::MAX_MODULE_BYT
 pub use answers::{Answers, Share};
 pub use atomic::{AtomicReply, AtomicRequest, Compare, Condition};
 pub use batch::{KvKind, Operation, OperationReply};
+pub use caller::with_deadline;
 pub use checksum::Checksum;
 pub use cluster::{
     ClusterView, FailedReplica, NodeView, OperationRequest, OperationView, ShardView,

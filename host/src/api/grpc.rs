@@ -30,7 +30,7 @@ use http_body::Frame;
 use raft_kv_proto::{
     DIRECT_METADATA,
     v1::{
-        self, admin_server::AdminServer, kv_server::KvServer, raft_server::RaftServer,
+        self, kv_server::KvServer, raft_server::RaftServer,
         state_machine_server::StateMachineServer,
     },
 };
@@ -46,7 +46,7 @@ use super::{Doors, paused::Paused};
 use crate::{
     bounds::Bound,
     network::{Introduction, MAX_FRAME_BYTES},
-    service::{Answers, CallOptions, MAX_MODULE_BYTES},
+    service::{Answers, CallOptions},
 };
 pub(super) use status::status_of;
 
@@ -78,16 +78,16 @@ pub(super) fn router(
         StateMachineServer::new(state_machine::StateMachineApi { service: Arc::clone(&service) });
     let pipelines =
         pipeline::Pipelines { service: Arc::clone(&service), paused, silence: limits.silence };
-    let admin = AdminServer::new(admin::AdminApi { service: Arc::clone(&service) });
+    let admin = admin::routes(Arc::clone(&service));
     let raft = raft::RaftApi { network: Some(network), service: Some(service), introduction };
     let raft = raft_server(raft);
-    let routes = Routes::new(health.max_decoding_message_size(NAME_BYTES))
+    let routes = admin
+        .add_service(health.max_decoding_message_size(NAME_BYTES))
         .add_service(reflection.max_decoding_message_size(NAME_BYTES))
         .add_service(kv.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX))
         .add_service(
             state_machine.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX),
         )
-        .add_service(admin.max_decoding_message_size(MAX_MODULE_BYTES + (1 << 20)))
         .add_service(raft);
     let finish = move |response: Response| {
         if let Some(status) = Status::from_header_map(response.headers()) {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout, timeout_at};
 
-use super::{CallOptions, Service, ServiceError, orders};
+use super::{Service, ServiceError, caller, orders};
 use crate::{
     meta::{Begin, Change, Task},
     storage::node_number,
@@ -41,7 +41,7 @@ impl Service {
     pub(super) async fn begin_in_meta(&self, begin: Begin) -> Result<u64, ServiceError> {
         let deadline = match begin.request_id {
             0 => Instant::now(),
-            _ => self.deadline(CallOptions::default()),
+            _ => self.deadline(caller::options()),
         };
         let mut result = self.tell_meta(Change::Begin(begin.clone())).await;
         while is_worth_repeating(result.as_ref().err(), deadline) {

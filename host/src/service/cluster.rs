@@ -11,7 +11,7 @@ use raft_kv_proto::v1::{ReplicaReport, TransferOrder, order::Kind};
 use raft_lite::{GroupId, NodeId};
 
 use super::{
-    Observed, Service, ServiceError,
+    Observed, Service, ServiceError, caller,
     control::Rebuilds,
     plugins::Activation,
     status::{Plugin, Slots},
@@ -306,8 +306,8 @@ impl Service {
         Ok(0)
     }
 
-    /// The operation once it is finished, or as it is when the time is up. Number 0 stands
-    /// for what was done at once.
+    /// The operation once it is finished, or as it is when the time is up or the caller's deadline
+    /// is near. Number 0 stands for what was done at once.
     pub async fn await_operation(
         &self,
         id: u64,
@@ -322,7 +322,7 @@ impl Service {
             copy.operations.get(&id).is_some_and(|operation| !operation.is_running())
         };
         // When the time is up it is shown as it is.
-        let _ = tokio::time::timeout(within, copy.wait_for(is_over)).await;
+        let _ = tokio::time::timeout(caller::in_time(within), copy.wait_for(is_over)).await;
         let copy = copy.borrow().clone();
         let not_found =
             || ServiceError::NotFound { what: "operation".to_owned(), name: id.to_string() };

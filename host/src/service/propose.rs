@@ -22,7 +22,7 @@ use tokio::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Answers, CallOptions, Service, ServiceError,
+    Answers, CallOptions, Service, ServiceError, caller,
     fuel_window::EXPENSIVE_FUEL,
     routing::ShardRoute,
     state_machine::{Item, Reply},
@@ -320,13 +320,13 @@ impl Service {
         }
     }
 
-    /// Gives one command to a group as it is.
+    /// Gives one command to a group as it is, within the deadline of the admin call, if there is one.
     pub(super) async fn propose_raw(
         &self,
         route: &ShardRoute,
         payload: Bytes,
     ) -> Result<Bytes, ServiceError> {
-        let options = CallOptions::default();
+        let options = caller::options();
         let commands = [Command { payload, ..Command::default() }];
         let forward = Forward {
             group: route.group,

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use raft_kv_proto::v1::{GetRequest, PutRequest};
-use raft_kv_tests::{Cluster, Node, Signal, grpc};
+use raft_kv_proto::v1::{ClusterRequest, GetRequest, PutRequest, SplitShardRequest};
+use raft_kv_tests::{Cluster, Node, NodeOptions, Signal, grpc};
 use tokio::{task::JoinSet, time::timeout};
 
 /// As long as a node works on a request unless it is told otherwise.
@@ -59,13 +59,43 @@ fn a_call_is_worked_on_no_longer_than_its_caller_waits() {
     assert!(took < REQUEST_TIMEOUT / 2, "{took:?}");
 }
 
-#[test]
-fn an_upload_and_a_checksum_are_not_begun_after_their_deadline() {
-    let node = Node::start();
-    let headers = [("content-type", "application/grpc"), ("grpc-timeout", "0n")];
-    for method in ["UploadPlugin", "Checksum"] {
-        let target = format!("/raftkv.v1.Admin/{method}");
-        let answer = node.http().request_with_headers("POST", &target, &headers, &[0; 5]).unwrap();
-        assert_eq!(answer.header("grpc-status"), Some("4"), "{answer:?}");
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_admin_call_is_begun_after_its_deadline() {
+    let node = NodeOptions::new().shards(1).start();
+    let methods = "Status Checksum Cluster CreateShard DeleteShard MigrateShard SplitShard \
+        RebuildShard MergeShards AddReplica RemoveReplica AddNode RemoveNode UploadPlugin \
+        ListPlugins ActivatePlugin RollBackPlugin DeletePlugin Operation CancelOperation \
+        TransferLeader SetShardTime SetBalancer";
+    // The first field is "late": a valid request to create a shard.
+    let message = "\0\0\0\0\x06\x0a\x04late";
+    for method in methods.split_whitespace() {
+        // In one piece, because the node does not wait for the body.
+        let request = format!(
+            "POST /raftkv.v1.Admin/{method} HTTP/1.1\r\nhost: node\r\ngrpc-timeout: 0n\r\n\
+             content-type: application/grpc\r\ncontent-length: {}\r\n\r\n{message}",
+            message.len()
+        );
+        let mut connection = node.http();
+        connection.send(request.as_bytes()).unwrap();
+        let answer = connection.receive().unwrap();
+        assert_eq!(answer.header("grpc-status"), Some("4"), "{method}: {answer:?}");
     }
+    let mut admin = grpc::admin(node.channel().await);
+    let operations = admin.cluster(ClusterRequest {}).await.unwrap().into_inner().operations;
+    assert!(operations.iter().all(|operation| operation.reason != "user"), "{operations:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_ends_with_the_running_operation_before_the_deadline() {
+    let node = NodeOptions::new().shards(1).env("RAFTKV_FAILPOINTS", "split=sleep(600000)").start();
+    let mut admin = grpc::admin(node.channel().await);
+    let mut request = tonic::Request::new(SplitShardRequest {
+        shard: "shard_0".into(),
+        new_shards: vec!["shard_0".into(), "new".into()],
+        timeout_ms: 600_000,
+        request_id: 0,
+    });
+    request.set_timeout(Duration::from_secs(4));
+    let operation = admin.split_shard(request).await.unwrap().into_inner().operation.unwrap();
+    assert_eq!(operation.state, "running", "{operation:?}");
 }

@@ -4,8 +4,12 @@ mod wire;
 
 use std::{sync::Arc, time::Duration};
 
-use raft_kv_proto::v1::{self, admin_server::Admin};
-use tonic::{Request, Response, Status};
+use axum::middleware::{self, Next};
+use raft_kv_proto::v1::{
+    self,
+    admin_server::{Admin, AdminServer},
+};
+use tonic::{Request, Response, Status, metadata::MetadataMap, service::Routes};
 
 use super::{
     super::operation::{self, Asked, DEFAULT_WAIT, LONGEST_WAIT},
@@ -13,10 +17,25 @@ use super::{
     status::status_of,
     until,
 };
-use crate::service::{OperationRequest, Service, TimeChange};
+use crate::service::{MAX_MODULE_BYTES, OperationRequest, Service, TimeChange, with_deadline};
 
-pub(super) struct AdminApi {
-    pub(super) service: Arc<Service>,
+/// The routes of the service. Routes that are added later do not pass its middleware.
+pub(super) fn routes(service: Arc<Service>) -> Routes {
+    let admin = AdminServer::new(AdminApi { service });
+    let admin = admin.max_decoding_message_size(MAX_MODULE_BYTES + (1 << 20));
+    let router = Routes::new(admin).into_axum_router();
+    Routes::from(router.route_layer(middleware::from_fn(keep_deadline)))
+}
+
+/// Ends a call at its caller's deadline.
+async fn keep_deadline(request: axum::extract::Request, next: Next) -> axum::response::Response {
+    let deadline = options(&MetadataMap::from_headers(request.headers().clone())).deadline;
+    let call = with_deadline(deadline, next.run(request));
+    until(deadline, call).await.unwrap_or_else(Status::into_http)
+}
+
+struct AdminApi {
+    service: Arc<Service>,
 }
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -69,9 +88,7 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ChecksumRequest>,
     ) -> Answer<v1::ChecksumResponse> {
-        let deadline = options(request.metadata()).deadline;
-        let taking = self.service.checksum(&request.get_ref().shard);
-        let taken = until(deadline, taking).await?.map_err(status_of)?;
+        let taken = self.service.checksum(&request.get_ref().shard).await.map_err(status_of)?;
         Ok(Response::new(v1::ChecksumResponse {
             applied_index: taken.applied_index,
             checksum: format!("{:016x}", taken.checksum),
@@ -187,10 +204,9 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::UploadPluginRequest>,
     ) -> Answer<v1::PluginResponse> {
-        let deadline = options(request.metadata()).deadline;
         let v1::UploadPluginRequest { module, timeout_ms, request_id } = request.into_inner();
         let upload = operation::upload(&self.service, module, request_id, wait(timeout_ms));
-        let (operation, plugin) = until(deadline, upload).await?.map_err(status_of)?;
+        let (operation, plugin) = upload.await.map_err(status_of)?;
         let (operation, plugin) = (Some(wire::operation(operation)), Some(wire::plugin(plugin)));
         Ok(Response::new(v1::PluginResponse { operation, plugin, trials: Vec::new() }))
     }
@@ -207,14 +223,12 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ActivatePluginRequest>,
     ) -> Answer<v1::PluginResponse> {
-        let deadline = options(request.metadata()).deadline;
         let mut request = request.into_inner();
         let (timeout_ms, request_id) = (request.timeout_ms, request.request_id);
         let dry_run = std::mem::take(&mut request.dry_run);
         let activation = wire::activation(request);
         if dry_run {
-            let trying = self.service.try_activation(activation);
-            let trials = until(deadline, trying).await?.map_err(status_of)?;
+            let trials = self.service.try_activation(activation).await.map_err(status_of)?;
             let trials = trials.into_iter().map(wire::trial).collect();
             return Ok(Response::new(v1::PluginResponse { trials, ..Default::default() }));
         }

@@ -1,0 +1,52 @@
+//! The deadline of an admin call.
+//!
+//! Admin calls share their code with the node's own tasks, which have no caller. So the deadline belongs
+//! to the task that serves the call, and is not passed along. Tasks that it spawns do not inherit it.
+
+use std::time::{Duration, Instant};
+
+use super::CallOptions;
+
+/// A wait leaves a quarter of the caller's time for the answer to arrive, and at most this.
+const LONGEST_MARGIN: Duration = Duration::from_secs(1);
+
+tokio::task_local! {
+    static DEADLINE: Option<Instant>;
+}
+
+/// Runs an admin call. Its commands for meta carry `deadline`, and its waits for operations end before it.
+pub async fn with_deadline<T>(deadline: Option<Instant>, call: impl Future<Output = T>) -> T {
+    DEADLINE.scope(deadline, call).await
+}
+
+/// The options of the admin call that this task serves; the defaults if it serves none.
+pub(super) fn options() -> CallOptions {
+    let deadline = DEADLINE.try_with(|deadline| *deadline).ok().flatten();
+    CallOptions { deadline, ..CallOptions::default() }
+}
+
+/// Shortens a wait so that the caller gets its answer before the deadline.
+pub(super) fn in_time(wait: Duration) -> Duration {
+    let Some(deadline) = options().deadline else { return wait };
+    let left = deadline.saturating_duration_since(Instant::now());
+    wait.min(left - LONGEST_MARGIN.min(left / 4))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_deadline_holds_only_within_its_call() {
+        let hour = Duration::from_secs(3600);
+        let deadline = Some(Instant::now() + hour);
+        let call = async {
+            assert_eq!(options().deadline, deadline);
+            assert!(in_time(2 * hour) <= hour - LONGEST_MARGIN);
+            assert_eq!(in_time(hour / 2), hour / 2);
+        };
+        with_deadline(deadline, call).await;
+        assert_eq!(options().deadline, None);
+        assert_eq!(in_time(2 * hour), 2 * hour);
+    }
+}
