@@ -295,7 +295,7 @@ impl Network {
         let id = peer.next_request.fetch_add(1, Ordering::Relaxed);
         let request = wire::forward_request(id, forward);
         peer.waiting.lock().insert(id, sender);
-        if let Err(error) = peer.outbox.push_request(request) {
+        if let Err(error) = peer.outbox.push_request(request, forward.until) {
             peer.answer(id, Err(error.of_request(&peer.config.node_id)));
         }
         Forwarding { receiver, place: Some((peer, id)) }

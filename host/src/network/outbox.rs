@@ -3,11 +3,13 @@
 //! Invariants:
 //! - appends of a group keep their order; everything else may overtake them, and
 //!   leaves first;
+//! - a request leaves with the time that its caller has left, or not at all;
 //! - nothing is kept while there is no connection.
 
 use std::{
     collections::VecDeque,
     sync::atomic::{AtomicU64, Ordering},
+    time::Instant,
 };
 
 use bytes::Bytes;
@@ -39,7 +41,8 @@ struct State {
     /// All messages but appends.
     messages: Queue<RaftMessage>,
     appends: Queue<RaftMessage>,
-    requests: Queue<ForwardRequest>,
+    /// Each with its caller's deadline.
+    requests: Queue<(ForwardRequest, Instant)>,
     responses: Queue<ForwardResponse>,
 }
 
@@ -68,13 +71,20 @@ impl<T> Queue<T> {
 
     /// Takes items until `taken` reaches the size of a frame.
     fn take(&mut self, taken: &mut usize) -> Vec<T> {
+        self.take_if(taken, Some)
+    }
+
+    /// The same, but drops the items for which `keep` returns `None`. They take no room in the frame.
+    fn take_if<U>(&mut self, taken: &mut usize, mut keep: impl FnMut(T) -> Option<U>) -> Vec<U> {
         let mut items = Vec::new();
         while *taken < FRAME_BYTES
             && let Some((bytes, item)) = self.waiting.pop_front()
         {
             self.bytes -= bytes;
-            *taken += bytes;
-            items.push(item);
+            if let Some(item) = keep(item) {
+                *taken += bytes;
+                items.push(item);
+            }
         }
         items
     }
@@ -124,7 +134,7 @@ impl Outbox {
         let left = std::mem::replace(&mut *state, State { connection, ..State::default() });
         drop(state);
         self.filled.notify_one();
-        left.requests.waiting.into_iter().map(|(_, request)| request).collect()
+        left.requests.waiting.into_iter().map(|(_, (request, _))| request).collect()
     }
 
     /// Raft messages dropped so far.
@@ -151,9 +161,13 @@ impl Outbox {
         self.filled.notify_one();
     }
 
-    pub(super) fn push_request(&self, request: ForwardRequest) -> Result<(), NotTaken> {
+    pub(super) fn push_request(
+        &self,
+        request: ForwardRequest,
+        until: Instant,
+    ) -> Result<(), NotTaken> {
         let bytes = request.encoded_len();
-        self.push(|state| state.requests.push(bytes, request))
+        self.push(|state| state.requests.push(bytes, (request, until)))
     }
 
     /// Answers a request. Whoever asked is told at least that there was an answer, and no room for it.
@@ -205,7 +219,13 @@ impl Outbox {
         let mut taken = 0;
         let mut messages = state.messages.take(&mut taken);
         let responses = state.responses.take(&mut taken);
-        let requests = state.requests.take(&mut taken);
+        let mut now = None;
+        // The caller of an expired request needs no answer: it has timed out.
+        let requests = state.requests.take_if(&mut taken, |(request, until)| {
+            let left = until.checked_duration_since(*now.get_or_insert_with(Instant::now))?;
+            let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
+            Some(ForwardRequest { timeout_ms, ..request })
+        });
         messages.extend(state.appends.take(&mut taken));
         drop(state);
         if messages.is_empty() && responses.is_empty() && requests.is_empty() {
@@ -219,7 +239,13 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+
+    fn in_an_hour() -> Instant {
+        Instant::now() + Duration::from_secs(3600)
+    }
 
     fn request(id: u64, bytes: usize) -> ForwardRequest {
         let commands = vec![vec![0; bytes].into()];
@@ -240,14 +266,14 @@ mod tests {
     fn nothing_is_kept_without_a_connection() {
         let outbox = Outbox::new();
         outbox.push_messages(vec![message(HEARTBEAT, 0)]);
-        assert_eq!(outbox.push_request(request(1, 10)), Err(NotTaken::Disconnected));
+        assert_eq!(outbox.push_request(request(1, 10), in_an_hour()), Err(NotTaken::Disconnected));
         assert_eq!(outbox.dropped(), 1);
         assert!(outbox.take_frame().is_none());
         outbox.open();
-        assert_eq!(outbox.push_request(request(2, 10)), Ok(()));
+        assert_eq!(outbox.push_request(request(2, 10), in_an_hour()), Ok(()));
         let left: Vec<u64> = outbox.close().into_iter().map(|request| request.id).collect();
         assert_eq!(left, [2]);
-        assert_eq!(outbox.push_request(request(3, 10)), Err(NotTaken::Disconnected));
+        assert_eq!(outbox.push_request(request(3, 10), in_an_hour()), Err(NotTaken::Disconnected));
     }
 
     #[test]
@@ -269,16 +295,34 @@ mod tests {
         let outbox = Outbox::new();
         outbox.open();
         let mut taken = 0;
-        while outbox.push_request(request(taken, 1 << 20)).is_ok() {
+        while outbox.push_request(request(taken, 1 << 20), in_an_hour()).is_ok() {
             taken += 1;
             assert!(taken < 1000, "there is no bound");
         }
-        assert_eq!(outbox.push_request(request(taken, 1 << 20)), Err(NotTaken::Full));
+        assert_eq!(outbox.push_request(request(taken, 1 << 20), in_an_hour()), Err(NotTaken::Full));
         // Kinds do not take each other's room.
         outbox.push_messages(vec![message(HEARTBEAT, 3)]);
         assert_eq!(outbox.dropped(), 0);
         let frame = outbox.take_frame().unwrap();
         assert_eq!((frame.messages.len(), frame.requests.len()), (1, 1));
-        assert_eq!(outbox.push_request(request(taken, 1 << 20)), Ok(()));
+        assert_eq!(outbox.push_request(request(taken, 1 << 20), in_an_hour()), Ok(()));
+    }
+
+    #[test]
+    fn time_in_the_queue_counts_against_the_deadline_of_a_request() {
+        let outbox = Outbox::new();
+        outbox.open();
+        let (soon, later) = (Instant::now() + Duration::from_millis(5), in_an_hour());
+        outbox.push_request(request(1, FRAME_BYTES), soon).unwrap();
+        outbox.push_request(request(2, 10), later).unwrap();
+        while Instant::now() <= soon {
+            std::thread::yield_now();
+        }
+        let most_ms = (later - Instant::now()).as_millis();
+        let requests = outbox.take_frame().unwrap().requests;
+        assert_eq!(requests.iter().map(|request| request.id).collect::<Vec<_>>(), [2]);
+        let timeout_ms = u128::from(requests[0].timeout_ms);
+        assert!((3_000_000..=most_ms).contains(&timeout_ms), "{timeout_ms}");
+        assert!(outbox.take_frame().is_none());
     }
 }

@@ -1,7 +1,5 @@
 //! Forwarded commands and their outcomes, to and from the wire.
 
-use std::time::Instant;
-
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_proto::v1::{
@@ -11,14 +9,12 @@ use raft_lite::{Command, CommandFailure, CommandOutcome, NodeId, Rejection, Requ
 
 use super::{Forward, Forwarded};
 
-/// `id` is the sender's, for the response.
+/// `id` is the sender's, for the response. The outbox sets `timeout_ms` when the request leaves.
 pub(super) fn forward_request(id: u64, forward: &Forward<'_>) -> ForwardRequest {
-    let Forward { group, commands, makes_room, output_bytes, until } = *forward;
+    let Forward { group, commands, makes_room, output_bytes, .. } = *forward;
     let commands = commands.iter().map(|command| Bytes::from(command.encode_to_vec())).collect();
-    let left = until.saturating_duration_since(Instant::now());
-    let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
     let (group, output_bytes) = (group.0, output_bytes as u64);
-    ForwardRequest { id, group, commands, makes_room, timeout_ms, output_bytes }
+    ForwardRequest { id, group, commands, makes_room, timeout_ms: 0, output_bytes }
 }
 
 /// The commands of a request; `None` if one can not be read.
@@ -104,7 +100,7 @@ pub fn error_from_wire(error: v1::ForwardError) -> RequestError {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::time::Instant;
 
     use raft_lite::GroupId;
 
@@ -141,10 +137,9 @@ mod tests {
             commands: std::slice::from_ref(&command),
             makes_room: false,
             output_bytes: 7,
-            until: Instant::now() + Duration::from_secs(5),
+            until: Instant::now(),
         };
         let request = forward_request(1, &forward);
-        assert!((4_000..=5_000).contains(&request.timeout_ms), "{}", request.timeout_ms);
         assert_eq!(request.output_bytes, 7);
         assert_eq!(commands(request.commands), Some(vec![command]));
         assert_eq!(commands(vec![]), Some(vec![]));
