@@ -2,39 +2,38 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout_at};
 
-use super::{Service, ServiceError, caller, orders};
-use crate::{
-    meta::{Begin, Change, Task},
-    storage::node_number,
-};
+use super::{Observed, Service, ServiceError, caller};
+use crate::meta::{Begin, Change, Task};
 
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Time for the target of a move to report on its disk.
+/// Time for the nodes to report on their disks and shards.
 const REPORT_WITHIN: Duration = Duration::from_millis(500);
 
 impl Service {
-    /// Refuses a new replica on a node that reports a nearly full disk. A silent node passes: the
+    /// Refuses a new replica on a node that reports too little room for it. A silent node passes: the
     /// operation is rolled back if it turns out to be full.
     pub(super) async fn check_target_disk(&self, task: &Task) -> Result<(), ServiceError> {
-        let node = &task.to;
         let copy = self.copy.borrow().clone();
-        let is_new = copy
-            .user_shards()
-            .any(|shard| shard.name == task.shard && !shard.nodes.values().any(|on| on == node));
+        let shard = copy.user_shards().find(|shard| shard.name == task.shard);
         // Meta refuses wrong names, and a second replica on one node.
-        if !is_new || !copy.nodes.contains_key(node) || !self.is_reachable(node) {
+        let is_new = shard.is_some_and(|shard| !shard.nodes.values().any(|on| *on == task.to));
+        let mut targets: Vec<&String> =
+            task.nodes.iter().chain(is_new.then_some(&task.to)).collect();
+        targets.retain(|node| copy.nodes.contains_key(*node) && self.is_reachable(node));
+        if targets.is_empty() {
             return Ok(());
         }
-        let order = self.order(node_number(node), orders::report());
-        let Ok(Ok(answer)) = timeout(REPORT_WITHIN, order).await else { return Ok(()) };
-        if answer.report.is_some_and(|report| report.disk_full) {
-            let message = format!("the disk of node {node} is nearly full: make room first");
-            return Err(ServiceError::Conflict { message });
+        let now = Instant::now();
+        let reports = self.reports_within(REPORT_WITHIN).await;
+        let mut observed = Observed::new(now);
+        observed.note_reports(&reports, now);
+        match targets.into_iter().find_map(|node| observed.why_no_room(&copy, node, shard, now)) {
+            Some(why) => Err(ServiceError::Conflict { message: format!("{why}: make room first") }),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Gives the operation's id. Meta recognises a repeated request by its id, unless that is 0.

@@ -250,9 +250,6 @@ impl Service {
             }
             request => task_of(request)?,
         };
-        if task.kind() == TaskKind::Create && task.nodes.is_empty() {
-            task.nodes = self.nodes_of_new().await?;
-        }
         if task.shard == META_NAME {
             let message =
                 format!("{META_NAME} keeps the cluster itself, and is looked after by it");
@@ -262,6 +259,9 @@ impl Service {
         let is_repeated = request_id != 0 && self.copy.borrow().operations.values().any(is_known);
         if !is_repeated {
             self.check_target_disk(&task).await?;
+        }
+        if task.kind() == TaskKind::Create && task.nodes.is_empty() {
+            task.nodes = self.nodes_of_new().await?;
         }
         if task.kind() == TaskKind::RebuildShard && !is_repeated {
             self.try_rebuild(&task.shard, &task.from, task.force).await?;

@@ -99,6 +99,15 @@ async fn a_replica_that_is_to_come_to_a_full_disk_ends_no_writes() {
         (answer.status == 409 && answer.text().contains("make room first")).then_some(())
     })
     .await;
+    // A node that reports too late passes, so each attempt needs another name.
+    let mut attempt = 0;
+    eventually("a new shard there to be refused", MENDED_WITHIN, async || {
+        attempt += 1;
+        let create = format!(r#"{{"shard_id": "new{attempt}", "nodes": ["node4"]}}"#);
+        let answer = cluster.request(0, "POST", "/admin/shard?timeout=0", &create);
+        (answer.status == 409 && answer.text().contains("make room first")).then_some(())
+    })
+    .await;
     full.kill();
 }
 

@@ -64,6 +64,11 @@ pub(super) struct ReplicaSeen {
 }
 
 impl Report {
+    /// Whether the node would still take writes with this many bytes more.
+    fn fits(&self, bytes: u64) -> bool {
+        !self.disk_full && bytes <= self.room_bytes
+    }
+
     fn of(report: &NodeReport, at: Instant, before: Option<&Report>) -> Self {
         let replica = |report: &ReplicaReport| {
             let record = ShardRecord::decode(&report.record).ok()?;
@@ -237,13 +242,37 @@ impl Observed {
 
     /// What is on its way to a node already needs room as well.
     fn has_room(&self, copy: &MetaState, node: &str, bytes: u64, now: Instant) -> bool {
-        let Some(report) = self.report(node, now).filter(|_| self.is_connected(node)) else {
-            return false;
-        };
+        let report = self.report(node, now).filter(|_| self.is_connected(node));
+        report.is_some_and(|report| {
+            report.fits(self.coming_to(copy, node, now).saturating_add(bytes))
+        })
+    }
+
+    /// Bytes of the replicas that are on their way to a node.
+    fn coming_to(&self, copy: &MetaState, node: &str, now: Instant) -> u64 {
         let running = copy.operations.values().filter(|o| o.is_running() && o.task.to == node);
-        let coming =
-            running.filter_map(|o| self.bytes_of(copy.shards.get(&GroupId(o.group))?, now));
-        !report.disk_full && coming.sum::<u64>().saturating_add(bytes) <= report.room_bytes
+        running.filter_map(|o| self.bytes_of(copy.shards.get(&GroupId(o.group))?, now)).sum()
+    }
+
+    /// Why a node has no room for a replica of a shard, or of a new one. `None` if it has, or is silent.
+    pub(in crate::service) fn why_no_room(
+        &self,
+        copy: &MetaState,
+        node: &str,
+        shard: Option<&ShardRecord>,
+        now: Instant,
+    ) -> Option<String> {
+        let bytes = shard.and_then(|shard| self.bytes_of(shard, now)).unwrap_or(0);
+        let needed = self.coming_to(copy, node, now).saturating_add(bytes);
+        let report = self.report(node, now).filter(|report| !report.fits(needed))?;
+        Some(match report.disk_full {
+            true => format!("the disk of node {node} is nearly full"),
+            false => format!(
+                "the disk of node {node} has room for {} MiB, and its new replicas need {} MiB",
+                report.room_bytes >> 20,
+                needed.div_ceil(1 << 20)
+            ),
+        })
     }
 
     /// The node that should get a replica of a shard: one that could take it, with the fewest.

@@ -58,10 +58,18 @@ impl Reports {
 impl Service {
     /// What all nodes that can be reached have.
     pub(in crate::service) async fn reports(&self) -> BTreeMap<String, NodeReport> {
+        self.reports_within(ANSWER_WITHIN).await
+    }
+
+    /// The reports of the nodes that answer within this time.
+    pub(in crate::service) async fn reports_within(
+        &self,
+        within: Duration,
+    ) -> BTreeMap<String, NodeReport> {
         let nodes: Vec<String> = self.copy.borrow().nodes.keys().cloned().collect();
         let asked = nodes.into_iter().filter(|node| self.is_reachable(node)).map(|node| async {
             let order = self.order(node_number(&node), orders::report());
-            let answer = tokio::time::timeout(ANSWER_WITHIN, order).await.ok()?.ok()?;
+            let answer = tokio::time::timeout(within, order).await.ok()?.ok()?;
             Some((node, answer.report?))
         });
         futures::future::join_all(asked).await.into_iter().flatten().collect()

@@ -304,6 +304,21 @@ fn leaders_go_to_nodes_that_live_and_stay() {
 }
 
 #[test]
+fn a_node_that_a_user_names_needs_room_for_the_shard_and_for_those_on_their_way() {
+    let mut scene = Scene::new(4, &[&[1, 2, 3], &[1, 2, 3], &[1, 2, 3]]);
+    scene.sizes.extend([(1, 60 * MIB), (2, 60 * MIB), (3, 101 * MIB)]);
+    scene.round();
+    let why = |scene: &Scene, group: u64| {
+        let shard = scene.copy.shards.get(&GroupId(group));
+        scene.observed.why_no_room(&scene.copy, "node4", shard, scene.now)
+    };
+    assert_eq!(why(&scene, 2), None);
+    assert!(why(&scene, 3).unwrap().contains("need 101 MiB"));
+    scene.begin(task(TaskKind::Migrate, "shard_0", "node3", "node4"), "user");
+    assert!(why(&scene, 2).unwrap().contains("need 120 MiB"));
+}
+
+#[test]
 fn replicas_go_only_where_there_is_room() {
     let shards: &[&[u64]] = &[&[1, 2, 3], &[1, 2, 3]];
     let mut scene = Scene::new(4, shards);
