@@ -57,7 +57,7 @@ impl Machine {
             let before = present().ok_or("this node has no replica of it")?;
             // It is a copy, which must not fill the disk that the shard itself is on.
             let bytes = storage.approximate_bytes(&before.record.slots);
-            let (id, folder) = folders.create_for_own(bytes)?;
+            let (id, folder) = folders.create_for_own(group, bytes)?;
             let snapshot = Arc::new(OwnedSnapshot::new(storage));
             let made = make(snapshot, group, id, &folders, &|record| {
                 if record.group == META_GROUP {
@@ -255,7 +255,7 @@ fn make(
         _ => None,
     };
     let folder = folders.folder(id);
-    let exported = snapshot.export(&record.slots, &folder, &|| folders.check_own())?;
+    let exported = snapshot.export(&record.slots, &folder, &|| folders.check_own(id))?;
     let file = |ExportedFile { name, bytes }| SnapshotFile { name, bytes };
     let mut files: Vec<SnapshotFile> = exported.into_iter().map(file).collect();
     if let Some(bytes) = add_plugin(&record)? {

@@ -13,6 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use raft_lite::GroupId;
 
 /// A snapshot that is made for another node leaves so much of the disk free, or half of what is to stay free
 /// otherwise: a node that is nearly full can be relieved in no other way. It is what the database's memtables
@@ -28,8 +29,20 @@ pub struct SnapshotFolders {
     reserve_bytes: u64,
     /// Bytes that are still to come, by the folders they go to.
     arriving: Mutex<BTreeMap<u64, u64>>,
+    /// The snapshots that were made here, by their folders.
+    own: Mutex<BTreeMap<u64, Staged>>,
     /// Bytes that were fetched since the node started.
     received: AtomicU64,
+}
+
+/// A snapshot that was made here, or is being made.
+#[derive(Debug)]
+struct Staged {
+    group: GroupId,
+    /// As estimated before it was made.
+    bytes: u64,
+    /// Bytes of the disk that it has to leave free.
+    floor_bytes: u64,
 }
 
 impl SnapshotFolders {
@@ -43,7 +56,14 @@ impl SnapshotFolders {
         // Others may still ask for those that were made before the node started.
         let next = Mutex::new(rand::random_range(1..u64::MAX / 2));
         let (arriving, received) = (Mutex::default(), AtomicU64::new(0));
-        Ok(SnapshotFolders { path, next, reserve_bytes: 0, arriving, received })
+        Ok(SnapshotFolders {
+            path,
+            next,
+            reserve_bytes: 0,
+            arriving,
+            own: Mutex::default(),
+            received,
+        })
     }
 
     /// Leaves so many bytes of the disk free when snapshots are fetched.
@@ -63,8 +83,11 @@ impl SnapshotFolders {
     ///
     /// # Errors
     /// If the disk has no room for them, beside what else is on its way.
-    pub fn create_for_own(&self, bytes: u64) -> io::Result<(u64, PathBuf)> {
-        self.create_for(bytes, self.left_by_own())
+    pub fn create_for_own(&self, group: GroupId, bytes: u64) -> io::Result<(u64, PathBuf)> {
+        let floor_bytes = self.floor_of_own(group)?;
+        let (id, folder) = self.create_for(bytes, floor_bytes)?;
+        self.own.lock().insert(id, Staged { group, bytes, floor_bytes });
+        Ok((id, folder))
     }
 
     /// Checks that a snapshot which is being written here, for others, may go on: it may have become larger
@@ -72,20 +95,31 @@ impl SnapshotFolders {
     ///
     /// # Errors
     /// If it may not.
-    pub fn check_own(&self) -> io::Result<()> {
+    pub fn check_own(&self, id: u64) -> io::Result<()> {
+        let left = self.own.lock().get(&id).map_or(self.reserve_bytes, |own| own.floor_bytes);
         match self.free()? {
-            free if free < self.left_by_own() => Err(io::Error::other(format!(
+            free if free < left => Err(io::Error::other(format!(
                 "the disk has {} MiB free by now, of which {} MiB have to stay free: make room on \
                  this node's disk",
                 free >> 20,
-                self.left_by_own() >> 20
+                left >> 20
             ))),
             _ => Ok(()),
         }
     }
 
-    fn left_by_own(&self) -> u64 {
-        (self.reserve_bytes / 2).min(LEFT_BY_OWN_BYTES)
+    /// Bytes that a new snapshot of a group has to leave free. Only one group at a time may use the reserve,
+    /// unless the node would be nearly full without its snapshots too. A group's older snapshot does not
+    /// count, because it is released only when the new one is made.
+    fn floor_of_own(&self, group: GroupId) -> io::Result<u64> {
+        let free = self.free()?;
+        let own = self.own.lock();
+        let is_alone = own.values().all(|other| other.group == group || other.bytes == 0);
+        let without = own.values().fold(free, |sum, staged| sum.saturating_add(staged.bytes));
+        Ok(match is_alone || without < self.reserve_bytes {
+            true => (self.reserve_bytes / 2).min(LEFT_BY_OWN_BYTES),
+            false => self.reserve_bytes,
+        })
     }
 
     /// Bytes of the disk that are free.
@@ -154,6 +188,7 @@ impl SnapshotFolders {
     /// Removes a snapshot.
     pub fn remove(&self, id: u64) {
         self.arriving.lock().remove(&id);
+        self.own.lock().remove(&id);
         if let Err(error) = fs::remove_dir_all(self.folder(id)) {
             tracing::warn!("cannot remove a snapshot: {error}");
         }
@@ -201,8 +236,29 @@ mod tests {
         let folders = SnapshotFolders::open(parent.path().join("snapshots")).unwrap();
         let folders = folders.leaving_free(u64::MAX);
         folders.create_for_fetched(1).unwrap_err();
-        folders.create_for_own(1).unwrap();
-        folders.check_own().unwrap();
-        folders.create_for_own(u64::MAX).unwrap_err();
+        folders.create_for_own(GroupId(1), u64::MAX).unwrap_err();
+        for group in [GroupId(1), GroupId(2)] {
+            let (id, _) = folders.create_for_own(group, 1).unwrap();
+            folders.check_own(id).unwrap();
+        }
+    }
+
+    #[test]
+    fn only_one_shard_at_a_time_may_use_the_reserve_of_a_healthy_node() {
+        let parent = tempfile::tempdir().unwrap();
+        let folders = SnapshotFolders::open(parent.path().join("snapshots")).unwrap();
+        let eighth = folders.free().unwrap() / 8;
+        let folders = folders.leaving_free(4 * eighth);
+        let stage = |group: u64| -> io::Result<u64> {
+            let (id, _) = folders.create_for_own(GroupId(group), 5 * eighth)?;
+            folders.note_arrived(id, 5 * eighth);
+            Ok(id)
+        };
+        let (first, successor) = (stage(1).unwrap(), stage(1).unwrap());
+        stage(2).unwrap_err();
+        folders.remove(first);
+        folders.remove(successor);
+        stage(2).unwrap();
+        folders.create_for_own(GroupId(3), eighth).unwrap();
     }
 }
