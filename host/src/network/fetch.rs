@@ -267,3 +267,29 @@ async fn next_chunk(
 fn late(_: Elapsed) -> Status {
     Status::deadline_exceeded("no data came for a while")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_snapshot_that_does_not_fit_on_the_disk_is_not_fetched() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("snapshots");
+        let folders = SnapshotFolders::open(path.clone()).unwrap();
+        let peer = PeerConfig {
+            node_id: "node2".to_owned(),
+            number: NodeId(2),
+            address: "127.0.0.1:1".to_owned(),
+            dial: "127.0.0.1:1".to_owned(),
+        };
+        // A sum that wraps around would be 0.
+        let file = |name: &str| SnapshotFile { name: name.to_owned(), bytes: 1 << 63 };
+        let data = SnapshotData { files: vec![file("0.sst"), file("1.sst")], ..Default::default() };
+        let description = Bytes::from(data.encode_to_vec());
+        let fetching = fetch(&peer, Hello::default(), &folders, GroupId(1), description);
+        let refused = fetching.await.unwrap_err();
+        assert!(refused.contains("make room"), "{refused}");
+        assert_eq!(std::fs::read_dir(path).unwrap().count(), 0);
+    }
+}

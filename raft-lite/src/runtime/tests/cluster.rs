@@ -1,4 +1,4 @@
-//! Three nodes in one process, with one group on all of them.
+//! A few nodes in one process, with one group on all of them.
 
 use std::sync::Weak;
 
@@ -38,7 +38,10 @@ struct Cluster(BTreeMap<NodeId, Fixture>);
 impl Cluster {
     fn start(config: &Config) -> Cluster {
         let members = (1..=3).map(|node| (ReplicaId(node), NodeId(node))).collect();
-        let membership = Membership::of_voters(members);
+        Cluster::start_of(config, &Membership::of_voters(members))
+    }
+
+    fn start_of(config: &Config, membership: &Membership) -> Cluster {
         let nodes = Nodes::default();
         let start = |node: u64| {
             let link = Link { from: NodeId(node), nodes: Arc::clone(&nodes) };
@@ -53,7 +56,7 @@ impl Cluster {
             nodes.lock().insert(NodeId(node), Arc::downgrade(&fixture.raft));
             (NodeId(node), fixture)
         };
-        Cluster((1..=3).map(start).collect())
+        Cluster(membership.members().into_values().map(|node| node.0).map(start).collect())
     }
 
     /// Waits for a leader, other than one that is not wanted.
@@ -94,4 +97,24 @@ fn a_leader_that_can_not_apply_hands_its_leadership_over() {
     assert_eq!(answer, echo(&[b"x"]));
     assert_eq!(cluster.0[&next].raft.status(GROUP).unwrap().epoch, 2);
     machine.lacking.lock().clear();
+}
+
+#[test]
+fn the_full_disk_of_a_learner_ends_no_writes() {
+    let (voter, learner) = (NodeId(1), NodeId(2));
+    let membership = Membership {
+        learners: BTreeMap::from([(ReplicaId(2), learner)]),
+        next_replica: ReplicaId(3),
+        ..Membership::of_voters(BTreeMap::from([(ReplicaId(1), voter)]))
+    };
+    let cluster = Cluster::start_of(&Config::default(), &membership);
+    assert_eq!(cluster.await_leader(None), voter);
+    cluster.0[&learner].raft.set_disk_full(true);
+    let (leader, began) = (&cluster.0[&voter], Instant::now());
+    while leader.raft.liveness.full_disk(voter, || vec![learner]).is_none() {
+        assert!(began.elapsed() < PATIENCE, "the leader does not hear of the full disk");
+        thread::yield_now();
+    }
+    let answer = leader.propose(GROUP.0, &[b"x"]).recv_timeout(PATIENCE).unwrap();
+    assert_eq!(answer, echo(&[b"x"]));
 }
