@@ -84,6 +84,8 @@ struct Loaded {
     meters: BTreeMap<PluginId, Arc<PluginMeter>>,
     /// Modules that are not loaded, and whose files were found to be whole.
     whole: BTreeSet<PluginId>,
+    /// Modules that are loaded, and whose files were last found damaged or unreadable.
+    damaged: BTreeSet<PluginId>,
     /// Modules that something waits for.
     awaited: BTreeMap<PluginId, Attempt>,
 }
@@ -159,7 +161,7 @@ impl PluginStore {
         let error = |source| PluginFileError::Io { path: path.clone(), source };
         let was_here = fs::read(&path).is_ok_and(|stored| stored == bytes);
         if !was_here {
-            write_durably(&path, bytes).map_err(error)?;
+            self.write(&id, bytes).map_err(error)?;
         }
         match self.get_in_turn(&turn, &id, is_wanted) {
             Ok(_) => Ok(id),
@@ -183,6 +185,22 @@ impl PluginStore {
             Some(module) => Ok(module),
             None => self.get_in_turn(&self.compiling.lock(), id, &|| true),
         }
+    }
+
+    /// [`PluginStore::module`], but a loaded module's file has to be whole too.
+    pub fn module_with_file(&self, id: &PluginId) -> Result<PluginModule, PluginFileError> {
+        let module = self.module(id)?;
+        if let Err(error) = self.bytes(id) {
+            let _turn = self.compiling.lock();
+            self.put_back(id).ok_or(error)?;
+        }
+        Ok(module)
+    }
+
+    fn write(&self, id: &PluginId, bytes: &[u8]) -> io::Result<()> {
+        write_durably(&self.path(id), bytes)?;
+        self.loaded.lock().damaged.remove(id);
+        Ok(())
     }
 
     fn get_in_turn(
@@ -210,7 +228,7 @@ impl PluginStore {
             return None;
         }
         tracing::warn!("the plugin file {} was gone or damaged, and is put back", path.display());
-        write_durably(&path, DEFAULT_PLUGIN).ok()?;
+        self.write(id, DEFAULT_PLUGIN).ok()?;
         Some(DEFAULT_PLUGIN.to_vec())
     }
 
@@ -312,7 +330,7 @@ impl PluginStore {
         {
             let loaded = self.loaded.lock();
             if loaded.modules.contains_key(id) || loaded.whole.contains(id) {
-                return true;
+                return !loaded.damaged.contains(id);
             }
         }
         let is_whole = self.artifact_path(id).exists() && self.bytes(id).is_ok();
@@ -322,8 +340,23 @@ impl PluginStore {
         is_whole
     }
 
-    /// A stored module as it was added.
+    /// A stored module as it was added. After a failure [`PluginStore::has`] is false, so that the
+    /// module is fetched again.
     pub fn bytes(&self, id: &PluginId) -> Result<Vec<u8>, PluginFileError> {
+        let bytes = self.read(id);
+        let mut loaded = self.loaded.lock();
+        if bytes.is_ok() {
+            loaded.damaged.remove(id);
+        } else {
+            loaded.whole.remove(id);
+            if loaded.modules.contains_key(id) {
+                loaded.damaged.insert(*id);
+            }
+        }
+        bytes
+    }
+
+    fn read(&self, id: &PluginId) -> Result<Vec<u8>, PluginFileError> {
         let path = self.path(id);
         let bytes =
             fs::read(&path).map_err(|source| PluginFileError::Io { path: path.clone(), source })?;
@@ -340,6 +373,7 @@ impl PluginStore {
         loaded.modules.remove(id);
         loaded.meters.remove(id);
         loaded.whole.remove(id);
+        loaded.damaged.remove(id);
         loaded.awaited.remove(id);
         drop(loaded);
         self.remove_files(id);

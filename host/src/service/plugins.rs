@@ -325,7 +325,7 @@ impl Service {
     /// A plugin, compiled, from its file or from another node.
     async fn get_plugin(&self, copy: &MetaState, id: &PluginId) -> Result<PluginModule, Refused> {
         let (plugins, wanted) = (Arc::clone(self.machine.plugins()), *id);
-        let own = task::spawn_blocking(move || plugins.module(&wanted)).await;
+        let own = task::spawn_blocking(move || plugins.module_with_file(&wanted)).await;
         let own = own.map_err(|error| Refused::Node(error.to_string()))?;
         match own.map_err(Refused::from) {
             // It is not there, or damaged.

@@ -1,4 +1,4 @@
-//! A node that lacks the plugin that a shard is switched to.
+//! A node that lacks the module of a plugin that a shard runs or is switched to.
 
 use std::{fs, time::Duration};
 
@@ -29,6 +29,23 @@ async fn a_damaged_module_is_fetched_again_and_holds_up_no_other_shard() {
     let answer = cluster.request(0, "POST", "/admin/shard/shard_1/split", &body);
     assert_eq!(answer.json()["state"], "done", "{}", answer.text());
     assert_eq!(active(&cluster, 0)["shard_0"].0, 2);
+    cluster.assert_replicas_identical().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_module_file_that_is_damaged_while_it_runs_is_fetched_again_for_a_snapshot() {
+    let one = Version::new(1);
+    let cluster = three_nodes(&one, 1);
+    let answer = cluster.request(0, "DELETE", "/admin/shard/shard_0/replica/node3?timeout=60", "");
+    assert_eq!(answer.json()["state"], "done", "{}", answer.text());
+    // Either of the two may lead.
+    let file = |place| cluster.node(place).data_dir().join(file_of(&one));
+    fs::write(file(0), b"\0asm").unwrap();
+    fs::remove_file(file(1)).unwrap();
+    let body = json!({"node": "node3"}).to_string();
+    let answer = cluster.request(0, "POST", "/admin/shard/shard_0/replica?timeout=60", &body);
+    assert_eq!(answer.json()["state"], "done", "{}", answer.text());
+    assert!((0..2).any(|place| fs::read(file(place)).is_ok_and(|bytes| bytes == one.module())));
     cluster.assert_replicas_identical().await;
 }
 
