@@ -254,6 +254,7 @@ impl Service {
             if copy.version > 0 && copy.nodes.contains_key(&self.info.node_id) {
                 self.make_known(&copy).await;
                 self.get_missing(&copy, &mut refused).await;
+                self.remove_unconfirmed().await;
                 let is_time = self.started.elapsed() >= LEFT_BEHIND_AFTER;
                 if left_behind.is_none() && is_time && self.has_heard_of_changes() {
                     // What the cluster forgot while this node was down, and uploads that a crash cut short.

@@ -2,9 +2,9 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use raft_kv_tests::{Node, NodeOptions, files, wait_for};
+use raft_kv_tests::{ClusterOptions, Node, NodeOptions, files, wait_for};
 
-use crate::module::Version;
+use crate::{module::Version, support::send};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -93,4 +93,24 @@ fn modules_that_nobody_needs_go_after_a_start() {
     node.restart();
     wait_for("it to go", SOON, || (!left_behind.exists()).then_some(()));
     assert_eq!(stored(&node), before);
+}
+
+#[test]
+fn uploads_that_never_reach_meta_do_not_accumulate_and_are_removed() {
+    let node = NodeOptions::new().shards(1).plugin_module(Version::new(1).module());
+    let node = node.config("[limits]\nrequest-timeout-ms = 1000\n");
+    let mut cluster = ClusterOptions::new().nodes(2).node(node).start();
+    let before = stored(cluster.node(0));
+    // After its restart the first node does not lead meta, so no entry can commit later.
+    cluster.kill(1);
+    cluster.kill(0);
+    cluster.restart(0);
+    wait_for("the node to listen", SOON, || cluster.node(0).is_listening().then_some(()));
+    for number in [2, 3] {
+        let answer = send(&cluster, 0, &Version::new(number).module());
+        assert_ne!(answer.status, 200, "{}", answer.text());
+        assert_eq!(stored(cluster.node(0)).len(), before.len() + 2, "{}", answer.text());
+    }
+    cluster.restart(1);
+    wait_for("the module to go", SOON, || (stored(cluster.node(0)) == before).then_some(()));
 }

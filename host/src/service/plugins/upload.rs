@@ -3,12 +3,15 @@
 //! To check and to compile one may take a minute of processor time. So one is dealt with after the other,
 //! and whoever waits for his turn holds up no thread. An upload that its caller gives up is dropped,
 //! wherever it is; and of one that is refused nothing stays.
+//!
+//! A compiled module whose upload failed may still become known: its entry can be in meta's log. So it
+//! stays until meta has answered whether it knows the module, and no other upload is compiled meanwhile.
 
-use std::{path::Path, sync::Arc};
+use std::{collections::BTreeSet, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use tokio::{
-    sync::{Mutex, Semaphore},
+    sync::{Mutex, MutexGuard, Semaphore},
     task,
 };
 
@@ -30,6 +33,8 @@ pub(in crate::service) struct Uploads {
     turn: Mutex<()>,
     /// Held by the thread that checks a module, which can outlast the upload that it works for.
     checker: Arc<Mutex<()>>,
+    /// Modules that were compiled here, and that the cluster may not know.
+    unconfirmed: Arc<parking_lot::Mutex<BTreeSet<PluginId>>>,
 }
 
 impl Uploads {
@@ -39,6 +44,7 @@ impl Uploads {
             places: Semaphore::new(most.min(Semaphore::MAX_PERMITS)),
             turn: Mutex::default(),
             checker: Arc::default(),
+            unconfirmed: Arc::default(),
         }
     }
 }
@@ -66,18 +72,23 @@ impl Service {
         };
         self.pacer.begin(self.deadline(CallOptions::default())).await;
         let turn = self.uploads.turn.lock().await;
+        self.settle_unconfirmed(&turn).await?;
         let compiled = self.add_module(module.clone()).await.map_err(|error| match error {
             Refused::Module(reason) => {
                 ServiceError::invalid("module", "a module that a node can run", &reason)
             }
             Refused::Node(reason) => ServiceError::Internal(reason),
         })?;
-        if let Err(error) = self.make_plugin_known(&compiled, module.len()).await {
-            if matches!(error, ServiceError::Conflict { .. }) {
-                self.remove_unknown([compiled.hash().0].into()).await;
-            }
-            return Err(error);
+        let made_known = self.make_plugin_known(&compiled, module.len()).await;
+        let id = compiled.hash().0;
+        let is_refused = matches!(made_known, Err(ServiceError::Conflict { .. }));
+        if is_refused {
+            self.remove_unknown(vec![id]).await;
         }
+        if is_refused || made_known.is_ok() {
+            self.uploads.unconfirmed.lock().remove(&id);
+        }
+        made_known?;
         drop(turn);
         let plugin = Plugin::of(&compiled);
         let (name, version) = (plugin.name.clone(), plugin.version.clone());
@@ -92,6 +103,7 @@ impl Service {
     pub(super) async fn add_module(&self, module: Bytes) -> Result<PluginModule, Refused> {
         let plugins = Arc::clone(self.machine.plugins());
         let checker = Arc::clone(&self.uploads.checker).lock_owned().await;
+        let unconfirmed = Arc::clone(&self.uploads.unconfirmed);
         // It goes with this future, whether that ends or is dropped.
         let caller = Arc::new(());
         let waits = Arc::downgrade(&caller);
@@ -99,6 +111,8 @@ impl Service {
             let _checker = checker;
             let is_wanted = || waits.strong_count() > 0;
             let id = plugins.add_wanted(&module, Path::new("the module"), &is_wanted)?;
+            // On this thread, since the caller may have left.
+            unconfirmed.lock().insert(id);
             plugins.module(&id)
         };
         let pacer = self.pacer();
@@ -110,6 +124,32 @@ impl Service {
         let added = task::spawn_blocking(add).await.map_err(|e| Refused::Node(e.to_string()));
         drop(caller);
         Ok(added??)
+    }
+
+    /// Removes the modules of failed uploads, unless an upload is under way.
+    pub(super) async fn remove_unconfirmed(&self) {
+        let Ok(turn) = self.uploads.turn.try_lock() else { return };
+        if let Err(error) = self.settle_unconfirmed(&turn).await {
+            tracing::debug!("cannot tell whether the cluster knows an uploaded module: {error}");
+        }
+    }
+
+    /// Removes the unconfirmed modules that the cluster does not know. Fails if meta does not answer.
+    async fn settle_unconfirmed(&self, _turn: &MutexGuard<'_, ()>) -> Result<(), ServiceError> {
+        let unconfirmed = self.uploads.unconfirmed.lock().clone();
+        for id in unconfirmed {
+            let is_known = self.copy.borrow().plugins.contains_key(&id);
+            if !is_known {
+                // The copy may lag. This goes through meta's log, behind the upload's own entry.
+                match self.tell_have(&id, String::new()).await {
+                    Ok(()) => {}
+                    Err(ServiceError::NotFound { .. }) => self.remove_unknown(vec![id]).await,
+                    Err(error) => return Err(error),
+                }
+            }
+            self.uploads.unconfirmed.lock().remove(&id);
+        }
+        Ok(())
     }
 
     /// Removes modules that the cluster has forgotten, unless one is just being uploaded. Tells whether it did.
