@@ -325,7 +325,7 @@ impl PluginStore {
         loaded.whole.remove(id);
     }
 
-    /// Whether a module is stored here, whole, and compiled, or was.
+    /// Whether a module is stored here, whole, and compiled by this engine.
     pub fn has(&self, id: &PluginId) -> bool {
         {
             let loaded = self.loaded.lock();
@@ -333,7 +333,10 @@ impl PluginStore {
                 return !loaded.damaged.contains(id);
             }
         }
-        let is_whole = self.artifact_path(id).exists() && self.bytes(id).is_ok();
+        let fits =
+            |file: fs::File| PluginModule::artifact_fits(&self.engine, ModuleHash(*id), file);
+        let is_whole =
+            fs::File::open(self.artifact_path(id)).is_ok_and(fits) && self.bytes(id).is_ok();
         if is_whole {
             self.loaded.lock().whole.insert(*id);
         }

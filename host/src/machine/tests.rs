@@ -256,6 +256,28 @@ fn a_replica_whose_plugin_is_damaged_is_out_of_service_alone() {
     assert!(!plugins.has(&plugin));
 }
 
+#[test]
+fn a_module_that_another_engine_compiled_counts_as_missing() {
+    let Fixture { machine, folder } = fixture();
+    let module = wat::parse_str(
+        r#"(module (@custom "raftkv" "name=other\nversion=1.0.0\nabi=1\n")
+        (memory (export "memory") 1) (func (export "apply")) (func (export "query")))"#,
+    );
+    let plugin = machine.plugins().add(&module.unwrap(), Path::new("a test")).unwrap();
+    let file = format!("plugins/{}.compiled", machine.plugin(&plugin).unwrap().hash());
+    let file = folder.path().join(file);
+    drop(machine);
+    let (_machine, plugins) = open(folder.path());
+    let artifact = std::fs::read(&file).unwrap();
+    let mut other = artifact.clone();
+    // The engine is named after 16 bytes of magic.
+    other[16] ^= 1;
+    std::fs::write(&file, other).unwrap();
+    assert!(!plugins.has(&plugin));
+    std::fs::write(&file, artifact).unwrap();
+    assert!(plugins.has(&plugin));
+}
+
 fn change(index: u64, epoch: u64, change: MembershipChange) -> CommittedEntry {
     let payload = Payload {
         kind: EntryKind::Membership as i32,

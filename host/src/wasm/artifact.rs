@@ -4,7 +4,7 @@
 //! module it was compiled from, by which engine with which settings, and carries a checksum of itself.
 //! One that does not fit, or is damaged, is refused, and the module is compiled anew.
 
-use std::hash::Hash;
+use std::{hash::Hash, io::Read};
 
 use wasmtime::{Engine, Module};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
@@ -66,7 +66,7 @@ impl PluginModule {
     ) -> Result<PluginModule, ArtifactError> {
         let (header, code) = artifact.split_at_checked(HEADER_BYTES).ok_or(ArtifactError::Other)?;
         let hash = ModuleHash::of(bytes);
-        let expected = [&MAGIC[..], &settings(engine.engine()), &hash.0].concat();
+        let expected = origin_of(engine, hash);
         let (origin, checksum) = header.split_at(expected.len());
         if origin != expected {
             return Err(ArtifactError::Other);
@@ -77,6 +77,17 @@ impl PluginModule {
         let module = deserialize(engine.engine(), code)?;
         Ok(PluginModule::of(engine, hash, check(bytes)?, &module)?)
     }
+
+    /// Whether an artifact's header names this module and this engine. The code is not read.
+    pub fn artifact_fits(engine: &PluginEngine, hash: ModuleHash, mut artifact: impl Read) -> bool {
+        let mut header = [0; HEADER_BYTES];
+        artifact.read_exact(&mut header).is_ok() && header.starts_with(&origin_of(engine, hash))
+    }
+}
+
+/// The header of a module's artifact, up to the checksum.
+fn origin_of(engine: &PluginEngine, hash: ModuleHash) -> Vec<u8> {
+    [&MAGIC[..], &settings(engine.engine()), &hash.0].concat()
 }
 
 #[allow(unsafe_code)]
