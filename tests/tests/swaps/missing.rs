@@ -2,11 +2,11 @@
 
 use std::{fs, time::Duration};
 
-use raft_kv_tests::{eventually, files};
+use raft_kv_tests::{NodeOptions, eventually, files};
 use serde_json::json;
 
 use crate::{
-    module::Version,
+    module::{Answer, Version},
     support::{activate, active, three_nodes, upload},
 };
 
@@ -47,6 +47,32 @@ async fn a_module_file_that_is_damaged_while_it_runs_is_fetched_again_for_a_snap
     assert_eq!(answer.json()["state"], "done", "{}", answer.text());
     assert!((0..2).any(|place| fs::read(file(place)).is_ok_and(|bytes| bytes == one.module())));
     cluster.assert_replicas_identical().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_only_replica_that_lacked_its_module_works_after_an_upload_and_a_restart() {
+    let one = Version::new(1);
+    let mut node = NodeOptions::new().shards(1).plugin_module(one.module()).start();
+    node.client().await.apply("a", "i").await.unwrap();
+    node.stop();
+    let file = node.data_dir().join(file_of(&one));
+    fs::remove_file(&file).unwrap();
+    node.launch();
+    eventually("the node to listen", WITHIN, async || node.is_listening().then_some(())).await;
+    eventually("the advice to restart", WITHIN, async || {
+        let status = node.http().get("/status").ok()?;
+        status.text().contains("restart this node").then_some(())
+    })
+    .await;
+    eventually("the upload to be taken", WITHIN, async || {
+        let answer = node.http().request("POST", "/admin/plugin", &one.module()).ok()?;
+        (answer.status == 200).then_some(())
+    })
+    .await;
+    node.stop();
+    node.restart();
+    let answer = node.client().await.apply("a", "i").await.unwrap();
+    assert_eq!(Answer::read(&answer).count, 2);
 }
 
 fn file_of(version: &Version) -> String {
