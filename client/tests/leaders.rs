@@ -11,14 +11,14 @@ use std::{
 };
 
 use common::{
-    BATCH_KEY, Node, Proxy, ROUTING_KEY, Running, SLOTS, Store, UPLOAD_KEY, dead_endpoint,
-    eventually, not_leader,
+    ACTIVATION_KEY, BATCH_KEY, Node, Proxy, ROUTING_KEY, Running, SLOTS, Store, UPLOAD_KEY,
+    dead_endpoint, eventually, not_leader,
 };
 use futures::{
     FutureExt, TryFutureExt,
     future::{join_all, try_join_all},
 };
-use raft_kv_client::{Error, Operation, RaftKVClient, Version};
+use raft_kv_client::{Activation, Error, Operation, RaftKVClient, Version};
 use raft_kv_proto::v1::{ShardRoute, SlotRange};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -364,4 +364,19 @@ async fn an_upload_is_begun_once_and_answered_though_the_probe_is_not() {
     assert!(running.node.requests() <= 1);
     running.node.release(UPLOAD_KEY);
     upload.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_is_begun_once_and_answered_though_the_probe_is_not() {
+    let running = Running::start().await;
+    let client = RaftKVClient::new(running.endpoint()).await.unwrap();
+    running.node.hold(ACTIVATION_KEY);
+    running.node.hold(ROUTING_KEY);
+    let admin = client.admin();
+    let mut trial = Box::pin(admin.try_activation(Activation::new("counter", "0.2.0")));
+    // Twice as long as it takes to give up a call that is cheap to make again.
+    assert!(timeout(Duration::from_secs(3), &mut trial).await.is_err());
+    assert!(running.node.requests() <= 1);
+    running.node.release(ACTIVATION_KEY);
+    trial.await.unwrap();
 }

@@ -323,7 +323,9 @@ impl Admin for Node {
     ) -> Answer<v1::PluginResponse> {
         let v1::ActivatePluginRequest { name, version, request_id, .. } = request.into_inner();
         let description = format!("activate {name} {version}");
-        self.operate("plugins", description, request_id).map(plugin)
+        let answer = self.operate("plugins", description, request_id).map(plugin);
+        self.until_released(&super::ACTIVATION_KEY.into()).await;
+        answer
     }
 
     async fn roll_back_plugin(

@@ -53,6 +53,8 @@ pub const BATCH_KEY: &str = "batch";
 
 /// While this key is held, uploads are carried out and not answered.
 pub const UPLOAD_KEY: &str = "upload";
+/// Holds the answers to activations and their dry runs.
+pub const ACTIVATION_KEY: &str = "activation";
 
 /// Slots of the keys.
 pub const SLOTS: u32 = 256;

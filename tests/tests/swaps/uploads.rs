@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use raft_kv_tests::{ClusterOptions, Node, NodeOptions, files, wait_for};
+use raft_kv_tests::{ClusterOptions, Node, NodeOptions, files, http::Connection, wait_for};
 
 use crate::{module::Version, support::send};
 
@@ -113,4 +113,42 @@ fn uploads_that_never_reach_meta_do_not_accumulate_and_are_removed() {
     }
     cluster.restart(1);
     wait_for("the module to go", SOON, || (stored(cluster.node(0)) == before).then_some(()));
+}
+
+/// Begins an upload that takes long, and lasts as long as the connection.
+fn begin_slow_upload(node: &Node) -> Connection {
+    let before = stored(node).len();
+    let mut connection = node.http();
+    connection.send(&post(&slow(0, 40))).unwrap();
+    wait_for("it to be stored", SOON, || (stored(node).len() > before).then_some(()));
+    connection
+}
+
+#[test]
+fn an_upload_is_refused_while_all_places_are_taken() {
+    let node = NodeOptions::new().shards(1).plugin_module(Version::new(1).module());
+    let node = node.config("[limits]\nuploads = 1\n").start();
+    let upload = || node.http().request("POST", "/admin/plugin", &Version::new(2).module());
+    let first = begin_slow_upload(&node);
+    let answer = upload().unwrap();
+    assert_eq!(answer.status, 429, "{}", answer.text());
+    assert!(answer.text().contains("too many modules wait"), "{}", answer.text());
+    drop(first);
+    wait_for("the place to be free", SOON, || (upload().unwrap().status == 200).then_some(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_one_thread_serves_reads_during_a_compilation() {
+    let node = NodeOptions::new().shards(1).plugin_module(Version::new(1).module());
+    let node = node.config("[server]\nthreads = 1\n").start();
+    let client = node.client().await;
+    let before = stored(&node).len();
+    let _compiled = begin_slow_upload(&node);
+    // A second upload waits for its turn.
+    let mut waiting = node.http();
+    waiting.send(&post(&Version::new(2).module())).unwrap();
+    for _ in 0..20 {
+        client.query("a", "?").await.unwrap();
+    }
+    assert_eq!(stored(&node).len(), before + 1, "the compilation is over: {:?}", stored(&node));
 }
