@@ -67,12 +67,15 @@ async fn a_plugin_whose_replicas_differ_again_remembers_nothing_any_more() {
     forget(&mut cluster, &client, key).await;
     eventually("the replicas to differ twice", 2 * WITHIN, async || {
         client.apply(key, "s").await.unwrap();
-        logs(&cluster).contains("vers 0.1.0 is not deterministic").then_some(())
+        let shown = cluster.request(0, "GET", "/admin/plugin", "").json();
+        let is_fresh = shown["plugins"][0]["active"][0]["fresh_instances"] == true;
+        (is_fresh && logs(&cluster).contains("vers 0.1.0 is not deterministic")).then_some(())
     })
     .await;
     // The replica is made anew once more, and no other after that.
     for _ in 0..100 {
-        client.apply(key, "s").await.unwrap();
+        let seen = client.apply(key, "s").await.unwrap();
+        assert_eq!(seen[..], 1_u64.to_le_bytes(), "an instance ran more than one command");
     }
     cluster.assert_replicas_identical().await;
 }

@@ -2,8 +2,8 @@
 //! not carried over is found at once.
 //!
 //! `i` counts, and answers which version did it, at which index, and the count; so does every query,
-//! without counting. `t` traps. `s` writes down how many such commands this instance has seen, which is
-//! what a plugin must not do: replicas differ then.
+//! without counting. `t` traps. `s` stores and answers how many such commands this instance has seen, which
+//! is what a plugin must not do: replicas differ then.
 
 /// How a version misbehaves when state is carried over to it or from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,7 +83,8 @@ impl Version {
     (func $remember
         (global.set $seen (i64.add (global.get $seen) (i64.const 1)))
         (i64.store (i32.const 128) (global.get $seen))
-        (call $put (i32.const 32) (i32.const 1) (i32.const 128) (i32.const 8)))
+        (call $put (i32.const 32) (i32.const 1) (i32.const 128) (i32.const 8))
+        (call $respond (i32.const 128) (i32.const 8)))
     (func $pull (result i32)
         (i32.wrap_i64 (call $next (i32.const 1024) (i32.const 4096))))
     (func (export "apply") (local $first i32)

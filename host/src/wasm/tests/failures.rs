@@ -334,6 +334,22 @@ fn statics_that_remember_do_not_survive_without_reuse() {
 }
 
 #[test]
+fn statics_do_not_survive_once_the_limits_ask_for_fresh_instances() {
+    let module = each(
+        r#"(i32.store (i32.const 0) (i32.add (i32.const 1) (i32.load (i32.const 0))))
+           (call $respond (i32.const 0) (i32.const 1))"#,
+    );
+    let mut executor = Executor::new(engine(), Reuse::Keep).unwrap();
+    let mut run = |fresh_instances: bool| {
+        let limits = Limits { fresh_instances, ..Limits::default() };
+        let storage = Box::new(TestStorage::default());
+        executor.apply(&module, &limits, vec![call(""), call("")], storage).unwrap().results
+    };
+    assert_eq!(run(false), [ok(&[1]), ok(&[2])]);
+    assert_eq!(run(true), [ok(&[1]), ok(&[1])]);
+}
+
+#[test]
 fn nan_bits_are_the_same_everywhere() {
     // 0/0 with a sign, and an arithmetic NaN with a payload, both through f64.add.
     let module = each(
