@@ -226,10 +226,8 @@ async fn replicas_that_differ_stay_out_of_service_until_the_shard_is_rebuilt() {
         })
         .await;
         assert_eq!(first["role"], "quarantined", "{first}");
-        assert!(
-            first["reason"].as_str().unwrap().contains("none is that of a majority"),
-            "{first}"
-        );
+        let reason = first["reason"].as_str().unwrap();
+        assert!(reason.contains("none is that of a majority: vers 0.1.0 may not be"), "{first}");
     }
     let body = r#"{"from": "node1"}"#;
     let rebuilt = eventually("the cluster to take operations", WITHIN, async || {

@@ -68,19 +68,20 @@ impl Service {
 
     async fn act_on(&self, copy: &MetaState, shard: &ShardRecord, divergence: Divergence) {
         let Divergence { index, differ, is_minority } = divergence;
-        let name = &shard.name;
+        let (name, plugin) = (&shard.name, plugin_of(copy, shard));
         if is_minority
             && !shard.allowance.fresh_instances
             && Service::differed_lately(copy, name, self.unix_ms())
         {
-            self.stop_reusing(shard).await;
+            self.stop_reusing(shard, &plugin).await;
         }
         for (node, replica) in differ {
             let reason = match is_minority {
                 true => format!("{DIFFERS} {index} is not that of the other replicas"),
                 false => format!(
                     "the replicas' states at index {index} differ, and none is that of a majority: \
-                     find out which is right, and rebuild the shard from it"
+                     {plugin} may not be deterministic. Find out which replica is right, and rebuild \
+                     the shard from it"
                 ),
             };
             tracing::error!("guard: shard {name} on node {node} is taken out of service: {reason}");
@@ -104,9 +105,7 @@ impl Service {
 impl Service {
     /// Has each command of a shard run on an instance of its own, from one index on: what its plugin
     /// remembers from one command to the next can then make no difference.
-    async fn stop_reusing(&self, shard: &ShardRecord) {
-        let plugin = self.machine.plugin(&shard.plugin);
-        let plugin = plugin.map_or_else(|| "its plugin".to_owned(), |plugin| plugin.to_string());
+    async fn stop_reusing(&self, shard: &ShardRecord, plugin: &str) {
         let name = &shard.name;
         tracing::error!(
             "guard: replicas of shard {name} differed twice within an hour: {plugin} is not \
@@ -124,6 +123,14 @@ impl Service {
             Ok(_) => tracing::warn!("guard: shard {name} is busy; its plugin goes on as it is"),
             Err(error) => tracing::warn!("guard: shard {name} does not answer: {error}"),
         }
+    }
+}
+
+/// Name and version of a shard's plugin, which this node may not have loaded.
+fn plugin_of(copy: &MetaState, shard: &ShardRecord) -> String {
+    match copy.plugins.get(&shard.plugin) {
+        Some(entry) => format!("{} {}", entry.description.name, entry.description.version),
+        None => "its plugin".to_owned(),
     }
 }
 
