@@ -149,6 +149,13 @@ fn what_a_node_would_refuse_is_refused_with_the_reason() {
     let (code, said, _) = run(folder.path(), &["check", "kv.wasm"]);
     assert_eq!(code, 0);
     assert!(said.contains("kv.wasm: a node would take it"), "{said}");
+    assert!(!said.contains("--memory-bytes"), "{said}");
+    let large = r#"(module (@custom "raftkv" "name=x\nversion=0.1.0\nabi=1\n")
+        (memory (export "memory") 1025) (func (export "apply")) (func (export "query")))"#;
+    file("large.wasm", &wat::parse_str(large).unwrap());
+    let (code, said, _) = run(folder.path(), &["check", "large.wasm"]);
+    assert_eq!(code, 0);
+    assert!(said.contains("--memory-bytes 67174400"), "{said}");
     for (name, code, reason) in [
         ("cut.wasm", 1, "was the upload cut short?"),
         ("wasi.wasm", 1, "wasi_snapshot_preview1.fd_write"),

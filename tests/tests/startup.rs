@@ -224,6 +224,7 @@ fn a_plugin_that_cannot_be_run_is_refused_with_the_reason() {
         (module(&[manifest, r#"(memory (export "memory") 1)"#]), "apply"),
         (module(&[manifest, body, "(func $s) (start $s)"]), "start function"),
         (module(&[manifest, body, "(memory 1)"]), "feature"),
+        (module(&[manifest, body.replace(") 1)", ") 1025)").as_str()]), "--memory-bytes 67174400"),
     ];
     for (bytes, word) in cases {
         fs::write(&file, bytes).unwrap();

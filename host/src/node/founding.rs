@@ -21,7 +21,7 @@ use crate::{
     network::{Born, Founding, Introduction, Member, find_cluster},
     service::describe_plugin,
     storage::{PluginId, ShardRecord, Slot, SlotRange, first_replica, node_number},
-    wasm::{ModuleHash, check_module},
+    wasm::{Limits, ModuleHash, check_module},
 };
 
 /// Makes sure that the folder belongs to the cluster this node is started for: a
@@ -50,6 +50,9 @@ pub(super) async fn settle(
     }
     if let Some(at) = &config.join {
         return joining::join(config, at, folder, listener).await;
+    }
+    if let Some(plugin) = plugin {
+        plugin.check_memory()?;
     }
     let slots = config.slots.unwrap_or(DEFAULT_SLOTS);
     let plugin = plugin.map_or_else(|| ModuleHash::of(DEFAULT_PLUGIN), PluginFile::hash);
@@ -203,6 +206,7 @@ fn refuse_change(config: &NodeConfig, identity: &Identity) -> Result<(), NodeErr
 pub(super) struct PluginFile<'a> {
     path: &'a Path,
     bytes: Vec<u8>,
+    initial_memory_bytes: u64,
 }
 
 impl<'a> PluginFile<'a> {
@@ -210,8 +214,22 @@ impl<'a> PluginFile<'a> {
         let bytes = std::fs::read(path)
             .map_err(|error| NodeError::Config(format!("--plugin {}: {error}", path.display())))?;
         let refused = |source| PluginFileError::Module { path: path.to_owned(), source };
-        check_module(&bytes).map_err(refused)?;
-        Ok(PluginFile { path, bytes })
+        let initial_memory_bytes = check_module(&bytes).map_err(refused)?.initial_memory_bytes;
+        Ok(PluginFile { path, bytes, initial_memory_bytes })
+    }
+
+    /// The first shards have the default limits: with more memory every command would fail.
+    fn check_memory(&self) -> Result<(), NodeError> {
+        let (needed, limit) = (self.initial_memory_bytes, Limits::default().memory_bytes as u64);
+        if needed <= limit {
+            return Ok(());
+        }
+        Err(NodeError::Config(format!(
+            "--plugin {}: the module starts with {needed} bytes of memory, and a new cluster allows \
+             {limit}; leave the option out, then upload the module and activate it with \
+             --memory-bytes {needed} or more",
+            self.path.display()
+        )))
     }
 
     fn hash(&self) -> ModuleHash {

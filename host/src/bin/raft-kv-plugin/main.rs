@@ -23,7 +23,7 @@ use raft_kv::{
         project::{self, ProjectError},
         toolchain::{self, BuildError},
     },
-    wasm::{ModuleError, ModuleHash, PluginEngine, PluginModule},
+    wasm::{Limits, ModuleError, ModuleHash, PluginEngine, PluginModule},
 };
 
 #[global_allocator]
@@ -206,14 +206,20 @@ fn check(path: &Path) -> Result<(), Failure> {
     let (info, manifest) = (module.info(), &module.info().manifest);
     let hash = |hash: [u8; 32]| ModuleHash(hash).to_string();
     let sources = manifest.source_hash.map_or_else(|| "not told".to_owned(), hash);
+    let needed = info.initial_memory_bytes;
+    let advice = match needed > Limits::default().memory_bytes as u64 {
+        true => {
+            format!(", above the default limit: activate it with --memory-bytes {needed} or more")
+        }
+        false => String::new(),
+    };
     say(&format!(
         "{}: a node would take it\nplugin       {} {}\nABI          1\nsize         {} bytes\nmemory       \
-         {} bytes at the start\nmigrate      {}\nsource hash  {sources}\nmodule hash  {}",
+         {needed} bytes at the start{advice}\nmigrate      {}\nsource hash  {sources}\nmodule hash  {}",
         path.display(),
         manifest.name,
         manifest.version,
         bytes.len(),
-        info.initial_memory_bytes,
         if info.has_migrate { "yes" } else { "no" },
         module.hash(),
     ))
