@@ -6,6 +6,7 @@ mod canary;
 mod crashes;
 mod guard;
 mod life;
+mod log;
 mod lost;
 mod missing;
 mod module;
