@@ -219,6 +219,8 @@ fn import_help(module: &str) -> &'static str {
     } else if module.starts_with("__wbindgen") || module == "wbg" {
         "it is made by wasm-bindgen for browsers: find the dependency that pulls it in with `cargo \
          tree -i wasm-bindgen` and switch off its `js` feature"
+    } else if module == "gojs" {
+        "it is Go's runtime for browsers: build with TinyGo and `-target=wasm-unknown`"
     } else if module == "env" {
         "it is an undefined symbol: link its definition in (AssemblyScript: `--use abort=`), or \
          declare it in the module `raftkv_v1`"

@@ -119,6 +119,7 @@ fn imports_are_those_of_the_abi_with_its_types() {
     );
     refused_with(&format!(r#"(import "env" "abort" (func)) {EXPORTS}"#), "undefined symbol");
     refused_with(&format!(r#"(import "wbg" "now" (func)) {EXPORTS}"#), "wasm-bindgen");
+    refused_with(&format!(r#"(import "gojs" "runtime.ticks" (func)) {EXPORTS}"#), "wasm-unknown");
     refused_with(
         &format!(r#"(import "raftkv_v1" "clock" (func)) {EXPORTS}"#),
         "ABI 1 does not have it",
