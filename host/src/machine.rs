@@ -316,16 +316,13 @@ impl Machine {
     }
 
     /// Adds a replica that was on record. One whose plugin can not be loaded keeps no other from
-    /// starting: it is out of service until it is rebuilt, which requires a leader among the other
-    /// replicas, or until the node starts with the file back.
+    /// starting: it is out of service until it is rebuilt, or the node starts with the file back.
     fn add_found(&self, record: ShardRecord) -> Result<(), StorageError> {
         let state = self.storage.apply_state(record.group)?;
         let shard = self.shard_of(record.clone(), state).unwrap_or_else(|error| {
             tracing::error!("shard {} does not start: {error}", record.name);
-            let reason = format!(
-                "its plugin can not be loaded: {error}; if the shard has no leader, restart this \
-                 node once the module is fetched or uploaded again"
-            );
+            let advice = "if the shard has no leader, restart this node once the file is back";
+            let reason = format!("its plugin can not be loaded: {error}; {advice}");
             Shard { lacks_plugin: Some(reason), ..Shard::new(record, None, state) }
         });
         self.replace(shard);
