@@ -324,7 +324,7 @@ impl Admin for Node {
         let v1::ActivatePluginRequest { name, version, request_id, .. } = request.into_inner();
         let description = format!("activate {name} {version}");
         let answer = self.operate("plugins", description, request_id).map(plugin);
-        self.until_released(&super::ACTIVATION_KEY.into()).await;
+        self.until_released(&ACTIVATION_KEY.into()).await;
         answer
     }
 

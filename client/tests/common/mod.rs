@@ -53,7 +53,8 @@ pub const BATCH_KEY: &str = "batch";
 
 /// While this key is held, uploads are carried out and not answered.
 pub const UPLOAD_KEY: &str = "upload";
-/// Holds the answers to activations and their dry runs.
+
+/// While this key is held, activations are carried out and not answered.
 pub const ACTIVATION_KEY: &str = "activation";
 
 /// Slots of the keys.
