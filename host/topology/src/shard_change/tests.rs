@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::{count, install, unowned};
+use crate::{Slot, count, install, unowned};
 
 const PARENT: GroupId = GroupId(1);
 const CHILD: GroupId = GroupId(2);

@@ -1,0 +1,104 @@
+//! A change of a shard as it stands in the log.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use prost::Message;
+use raft_kv_formats::stored::{self, shard_change::Kind};
+use raft_lite::{GroupId, Index};
+
+use super::ShardChange;
+use crate::{
+    record::{Allowance, MergeId},
+    slots::{Slot, SlotRange, flattened, normalized},
+};
+
+impl ShardChange {
+    /// The change as it stands in the log.
+    pub fn encode(&self) -> Bytes {
+        let mut stored = stored::ShardChange::default();
+        let nodes_of = |nodes: &BTreeSet<String>| nodes.iter().cloned().collect();
+        let kind = match self {
+            ShardChange::Split { child, name, slots } => {
+                (stored.other, stored.name) = (child.0, name.clone());
+                stored.slots = flattened(slots);
+                Kind::Split
+            }
+            ShardChange::Prepare { merge, nodes } => {
+                (stored.merge, stored.nodes) = (merge.0, nodes_of(nodes));
+                Kind::Prepare
+            }
+            ShardChange::Freeze { merge, target, nodes } => {
+                (stored.merge, stored.other) = (merge.0, target.0);
+                stored.nodes = nodes_of(nodes);
+                Kind::Freeze
+            }
+            ShardChange::Absorb { merge, source, frozen_at } => {
+                (stored.merge, stored.other, stored.index) = (merge.0, source.0, frozen_at.0);
+                Kind::Absorb
+            }
+            ShardChange::Cancel { merge, source } => {
+                (stored.merge, stored.other) = (merge.0, source.0);
+                Kind::Cancel
+            }
+            ShardChange::Unfreeze { merge } => {
+                stored.merge = merge.0;
+                Kind::Unfreeze
+            }
+            ShardChange::Retire { deletion, force } => {
+                (stored.merge, stored.force) = (deletion.0, *force);
+                Kind::Retire
+            }
+            ShardChange::Activate { plugin, allowance, force } => {
+                (stored.plugin, stored.force) = (plugin.to_vec(), *force);
+                (stored.fuel, stored.memory_bytes) = (allowance.fuel, allowance.memory_bytes);
+                stored.fresh_instances = allowance.fresh_instances;
+                Kind::Activate
+            }
+            ShardChange::SetTime { time_ms } => {
+                stored.time_ms = *time_ms;
+                Kind::SetTime
+            }
+        };
+        stored.set_kind(kind);
+        stored.encode_to_vec().into()
+    }
+
+    /// Reads [`ShardChange::encode`].
+    ///
+    /// # Errors
+    /// If the bytes are none, or were written by a newer version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let stored = stored::ShardChange::decode(bytes).map_err(|error| error.to_string())?;
+        let (merge, other) = (MergeId(stored.merge), GroupId(stored.other));
+        let kind = stored.kind();
+        let nodes = stored.nodes.into_iter().collect();
+        Ok(match kind {
+            Kind::Unknown => return Err("it is a change that this version does not know".into()),
+            Kind::Split => {
+                let (pairs, _) = stored.slots.as_chunks::<2>();
+                let range = |[a, b]: &[u32; 2]| SlotRange { start: Slot(*a), end: Slot(*b) };
+                let slots = normalized(pairs.iter().map(range));
+                ShardChange::Split { child: other, name: stored.name, slots }
+            }
+            Kind::Prepare => ShardChange::Prepare { merge, nodes },
+            Kind::Freeze => ShardChange::Freeze { merge, target: other, nodes },
+            Kind::Absorb => {
+                ShardChange::Absorb { merge, source: other, frozen_at: Index(stored.index) }
+            }
+            Kind::Cancel => ShardChange::Cancel { merge, source: other },
+            Kind::Unfreeze => ShardChange::Unfreeze { merge },
+            Kind::Retire => ShardChange::Retire { deletion: merge, force: stored.force },
+            Kind::Activate => ShardChange::Activate {
+                plugin: stored.plugin.try_into().map_err(|_| "a plugin's hash has 32 bytes")?,
+                allowance: Allowance {
+                    fuel: stored.fuel,
+                    memory_bytes: stored.memory_bytes,
+                    fresh_instances: stored.fresh_instances,
+                },
+                force: stored.force,
+            },
+            Kind::SetTime => ShardChange::SetTime { time_ms: stored.time_ms },
+        })
+    }
+}
