@@ -22,7 +22,7 @@ use crate::{
     machine::{CarriedOver, NotCarriedOver, PluginFileError, PluginMeter},
     meta::{Change, HavePlugin, MetaState, PluginDescription, PutPlugin, Task, TaskKind},
     metrics::PluginFigures,
-    storage::{Allowance, PluginId, ShardRecord, node_number},
+    storage::{Allowance, PluginId, ShardRecord, node_number, overlap},
     wasm::{ModuleHash, PluginModule},
 };
 
@@ -346,20 +346,28 @@ impl Service {
 
 /// Why a plugin must not go, given what the nodes' replicas say of their shards, and what the cluster
 /// knows of them: that is of no node. A replica that has not come to the plugin which its shard runs by
-/// now finds others on its way there, in its log.
+/// now finds others on its way there, in its log, or in that of a child that it has yet to split off.
 fn why_needed(plugin: &PluginId, replicas: &[(&str, ShardRecord)]) -> Option<String> {
     let mut newest: BTreeMap<GroupId, u64> = BTreeMap::new();
     for (_, record) in replicas {
         let at = newest.entry(record.group).or_default();
         *at = record.activated_at.max(*at);
     }
+    let has_child_ahead = |parent: &ShardRecord| {
+        replicas.iter().any(|(_, child)| {
+            child.group > parent.group
+                && child.epoch > parent.epoch
+                && child.activated_at > parent.activated_at
+                && overlap(&child.slots, &parent.slots)
+        })
+    };
     replicas.iter().find_map(|(node, record)| {
         let name = &record.name;
         if node.is_empty() {
             None
         } else if record.plugin == *plugin {
             Some(format!("the replica of shard {name} on node {node} runs it"))
-        } else if record.activated_at < newest[&record.group] {
+        } else if record.activated_at < newest[&record.group] || has_child_ahead(record) {
             Some(format!(
                 "the replica of shard {name} on node {node} lags, and may need it to catch up: try \
                  again when it has"
@@ -439,5 +447,22 @@ mod tests {
         // The cluster knows of a change that neither node has come to.
         replicas.push(("", record(1, 5, 40)));
         assert!(why_needed(&[3; 32], &replicas).is_some());
+    }
+
+    #[test]
+    fn a_module_stays_while_a_replica_has_yet_to_split_off_a_shard_that_was_switched() {
+        use crate::storage::{Slot, SlotRange};
+        let record = |group, epoch, (start, end), activated_at| ShardRecord {
+            group: GroupId(group),
+            epoch,
+            slots: vec![SlotRange { start: Slot(start), end: Slot(end) }],
+            activated_at,
+            ..ShardRecord::default()
+        };
+        let is_needed_beside = |parent: ShardRecord| {
+            why_needed(&[9; 32], &[("node1", parent), ("", record(2, 4, (4, 8), 30))]).is_some()
+        };
+        assert!(is_needed_beside(record(1, 1, (0, 8), 0)));
+        assert!(!is_needed_beside(record(1, 2, (0, 4), 0)));
     }
 }

@@ -28,7 +28,7 @@ pub use record::{
     node_number,
 };
 pub use replicas::{Installed, Refounded, bars_founding, gets_back, install, refound};
-pub use shard_change::{Changed, Refusal, ShardChange, Surroundings};
+pub use shard_change::{Changed, Previous, Refusal, ShardChange, Surroundings};
 pub use slots::{
     MAX_SLOTS, Slot, SlotRange, count, flattened, normalized, overlap, slot_of, split_at, without,
 };

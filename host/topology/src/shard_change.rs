@@ -94,12 +94,24 @@ pub enum ShardChange {
         allowance: Allowance,
         /// Even if it makes nothing of the data that is there.
         force: bool,
+        /// Set if this undoes an activation: the target of a rollback before that one. Otherwise the
+        /// plugin that goes becomes the target.
+        restores: Option<Previous>,
     },
     /// The shard's time goes on from another one, earlier or later.
     SetTime {
         /// Milliseconds since 1970.
         time_ms: u64,
     },
+}
+
+/// The target of a shard's rollback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Previous {
+    /// The plugin that it ran before, if any.
+    pub plugin: Option<PluginId>,
+    /// The limits that this plugin had.
+    pub allowance: Allowance,
 }
 
 /// Why a change has no effect; the same on all replicas.
@@ -293,19 +305,14 @@ impl ShardChange {
                 }
                 after.phase = Phase::Retired;
             }
-            ShardChange::Activate { plugin, allowance, .. } => {
-                if !record.may_change() {
-                    return Ok(Err(Refusal::Busy));
+            ShardChange::Activate { plugin, allowance, restores, .. } => {
+                if let Err(refusal) = after.activate(*plugin, *allowance, state.applied.index) {
+                    return Ok(Err(refusal));
                 }
-                if (record.plugin, record.allowance) == (*plugin, *allowance) {
-                    return Ok(Err(Refusal::Active));
+                if let Some(previous) = restores {
+                    after.previous = previous.plugin;
+                    after.previous_allowance = previous.allowance;
                 }
-                if record.plugin != *plugin {
-                    after.previous = Some(record.plugin);
-                    after.previous_allowance = record.allowance;
-                    after.activated_at = record.shown_index(state.applied.index);
-                }
-                (after.plugin, after.allowance) = (*plugin, *allowance);
             }
             ShardChange::SetTime { time_ms } => {
                 if !record.may_change() {
@@ -324,6 +331,30 @@ impl ShardChange {
 }
 
 impl ShardRecord {
+    /// The shard runs a plugin within an allowance after the entry at `index`.
+    fn activate(
+        &mut self,
+        plugin: PluginId,
+        allowance: Allowance,
+        index: Index,
+    ) -> Result<(), Refusal> {
+        if !self.may_change() {
+            return Err(Refusal::Busy);
+        }
+        if self.plugin != plugin {
+            (self.previous, self.previous_allowance) = (Some(self.plugin), self.allowance);
+            // It rises in an undo too: it shows which replicas may still find a module in their logs.
+            self.activated_at = self.shown_index(index);
+            (self.plugin, self.allowance) = (plugin, allowance);
+            return Ok(());
+        }
+        if self.allowance == allowance {
+            return Err(Refusal::Active);
+        }
+        self.allowance = allowance;
+        Ok(())
+    }
+
     /// A merge comes to its end here: the shard goes on.
     fn end(&mut self, merge: MergeId) {
         self.phase = Phase::Serving;

@@ -97,7 +97,12 @@ impl Sim {
         if self.chance(climate.activate) {
             let plugin = [self.rng.random_range(0..2); 32];
             let allowance = Allowance::default();
-            self.change_one(&ShardChange::Activate { plugin, allowance, force: false });
+            self.change_one(&ShardChange::Activate {
+                plugin,
+                allowance,
+                force: false,
+                restores: None,
+            });
         }
         if self.chance(climate.set_time) {
             let now_ms = FIRST_UNIX_MILLIS + self.now.as_millis() as u64;

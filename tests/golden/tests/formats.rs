@@ -15,7 +15,8 @@ use raft_kv_formats::{
 };
 use raft_kv_golden::{Samples, check_sent, check_stored};
 use raft_kv_topology::{
-    Allowance, ApplyState, Frozen, MergeId, Phase, ShardChange, ShardRecord, Slot, SlotRange,
+    Allowance, ApplyState, Frozen, MergeId, Phase, Previous, ShardChange, ShardRecord, Slot,
+    SlotRange,
     meta::{
         Begin, Change, EndShard, HavePlugin, MetaState, NodeEntry, Observe, Operation,
         PluginDescription, PluginEntry, PutNode, PutPlugin, Step, Switch, Task,
@@ -74,10 +75,11 @@ fn record() -> ShardRecord {
     }
 }
 
-fn changes() -> [(&'static str, ShardChange); 9] {
+fn changes() -> [(&'static str, ShardChange); 11] {
     let (merge, source, frozen_at) = (MergeId(7), GroupId(2), Index(300));
     let nodes = || ["node1", "node2"].map(str::to_owned).into();
     let (name, plugin, allowance) = ("b".to_owned(), [9; 32], allowance());
+    let activate = |restores| ShardChange::Activate { plugin, allowance, force: true, restores };
     [
         ("change: split", ShardChange::Split { child: source, name, slots: slots(5, 10) }),
         ("change: prepare", ShardChange::Prepare { merge, nodes: nodes() }),
@@ -86,7 +88,9 @@ fn changes() -> [(&'static str, ShardChange); 9] {
         ("change: cancel", ShardChange::Cancel { merge, source }),
         ("change: unfreeze", ShardChange::Unfreeze { merge }),
         ("change: retire", ShardChange::Retire { deletion: merge, force: true }),
-        ("change: activate", ShardChange::Activate { plugin, allowance, force: true }),
+        ("change: activate", activate(None)),
+        ("change: undo", activate(Some(Previous { plugin: Some([8; 32]), allowance }))),
+        ("change: undo the first", activate(Some(Previous { plugin: None, allowance }))),
         ("change: set time", ShardChange::SetTime { time_ms: 16 }),
     ]
 }
@@ -123,6 +127,7 @@ fn operation() -> Operation {
         previous_fresh_instances: true,
         slots: vec![8, 9],
         saw_no_commands: true,
+        previous: vec![10].into(),
     };
     Operation {
         id: 1,

@@ -1,11 +1,15 @@
 //! What a canary is judged by, and what is undone with it.
 
-use raft_kv_tests::Cluster;
+use std::time::Duration;
+
+use raft_kv_tests::{Cluster, wait_for};
 use serde_json::json;
 
 use crate::{
-    module::Version,
-    support::{activate, active_as, keys, shard_of, split, three_nodes, upload},
+    module::{Migrate, Version},
+    support::{
+        activate, activated, active_as, keys, shard_of, split, three_nodes, upload, watched,
+    },
 };
 
 /// A cluster whose canary, `shard_0`, was split while it is watched, and the path of the activation.
@@ -13,15 +17,9 @@ fn split_canary() -> (Cluster, String) {
     let two = Version::new(2);
     let cluster = three_nodes(&Version::new(1), 1);
     upload(&cluster, 0, &two);
-    let body = json!({
-        "version": two.text(), "shards": ["shard_0"], "canary": "shard_0", "canary_seconds": 600,
-    });
-    let begun =
-        cluster.request(0, "POST", "/admin/plugin/vers/activate?timeout=0", &body.to_string());
-    assert_eq!(begun.status, 202, "{}", begun.text());
-    active_as(&cluster, 0, 2);
+    let operation = watched(&cluster, &two);
     split(&cluster, "shard_0", "shard_7");
-    (cluster, format!("/admin/operation/{}?timeout=60", begun.json()["id"]))
+    (cluster, operation)
 }
 
 #[tokio::test]
@@ -61,4 +59,39 @@ async fn an_idle_canary_passes_with_a_warning_whatever_fails_on_other_shards() {
     trapping.abort();
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert!(answer.text().contains("shard shard_1, saw no commands"), "{}", answer.text());
+}
+
+#[tokio::test]
+async fn a_rollback_after_an_undo_returns_to_the_version_before_and_not_to_the_rejected_one() {
+    let (two, three) = (Version::new(2), Version::new(3));
+    let cluster = three_nodes(&Version::new(1), 2);
+    upload(&cluster, 0, &two);
+    upload(&cluster, 0, &three);
+    activated(&cluster, 0, &two);
+    let operation = watched(&cluster, &three);
+    let ended = cluster.request(0, "DELETE", &operation, "");
+    assert!(ended.text().contains("it was cancelled"), "{}", ended.text());
+    wait_for("the rejected version to be deleted", Duration::from_secs(20), || {
+        let answer = cluster.request(0, "DELETE", "/admin/plugin/vers/0.3.0", "");
+        (answer.status < 300).then_some(())
+    });
+    let answer = cluster.request(0, "POST", "/admin/plugin/vers/rollback", "{}");
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    assert_eq!(active_as(&cluster, 0, 1).len(), 2);
+}
+
+#[tokio::test]
+async fn a_shard_that_can_not_be_switched_back_is_named_and_keeps_the_new_version() {
+    let picky = Version { migrate: Migrate::TrapsAbove(1), ..Version::new(2) };
+    let cluster = three_nodes(&Version::new(1), 1);
+    let client = cluster.client().await;
+    upload(&cluster, 0, &picky);
+    let operation = watched(&cluster, &picky);
+    for _ in 0..2 {
+        client.apply("a", "i").await.unwrap();
+    }
+    let ended = cluster.request(0, "DELETE", &operation, "");
+    let expected = "it was cancelled; shard shard_0 stays with it: `migrate` of vers 0.2.0 failed";
+    assert!(ended.text().contains(expected), "{}", ended.text());
+    active_as(&cluster, 0, 2);
 }

@@ -63,6 +63,26 @@ pub fn activated(cluster: &Cluster, place: usize, version: &Version) -> Value {
     answer.json()
 }
 
+/// Begins an activation, and waits until its canary, `shard_0`, is switched. Gives the operation's path.
+pub fn watched_for(cluster: &Cluster, version: &Version, shards: &[&str], seconds: u64) -> String {
+    let body = json!({
+        "version": version.text(), "shards": shards, "canary": "shard_0", "canary_seconds": seconds,
+    });
+    let begun =
+        cluster.request(0, "POST", "/admin/plugin/vers/activate?timeout=0", &body.to_string());
+    assert_eq!(begun.status, 202, "{}", begun.text());
+    wait_for("the canary to be switched", Duration::from_secs(20), || {
+        let (runs, _) = active(cluster, 0).remove("shard_0")?;
+        (runs == version.number).then_some(())
+    });
+    format!("/admin/operation/{}?timeout=60", begun.json()["id"])
+}
+
+/// The same for `shard_0` alone, which is watched for longer than a test takes.
+pub fn watched(cluster: &Cluster, version: &Version) -> String {
+    watched_for(cluster, version, &["shard_0"], 600)
+}
+
 /// Splits `child` off a shard.
 #[track_caller]
 pub fn split(cluster: &Cluster, shard: &str, child: &str) {

@@ -126,6 +126,7 @@ impl Service {
             previous_fresh_instances: previous.fresh_instances,
             slots: flattened(&look.record.slots),
             saw_no_commands: false,
+            previous: look.record.previous.as_ref().map(bytes_of).unwrap_or_default(),
         };
         after.switched.insert(shard.group.0, switch);
         after.message = format!("shard {} is next", shard.name);
@@ -174,7 +175,7 @@ impl Service {
         }
         self.flush_nodes(&record).await;
         failpoint::hit("activate").await;
-        let change = ShardChange::Activate { plugin: to, allowance, force };
+        let change = ShardChange::Activate { plugin: to, allowance, force, restores: None };
         match self.change_shard(group, record.epoch, &change, FIND_WITHIN).await.map_err(failed)? {
             ChangeOutcome::Applied(record) => {
                 failpoint::hit("activated").await;
@@ -250,7 +251,9 @@ impl Service {
             };
         }
         self.flush_nodes(&record).await;
-        let change = ShardChange::Activate { plugin: from, allowance: before, force: true };
+        let restores = Some(switch.previous_before());
+        let change =
+            ShardChange::Activate { plugin: from, allowance: before, force: true, restores };
         match self.change_shard(group, record.epoch, &change, FIND_WITHIN).await.map_err(failed)? {
             ChangeOutcome::Applied(record) => {
                 self.publish_record(&record).await?;
@@ -366,11 +369,7 @@ fn allowance_of(operation: &Operation) -> Allowance {
 /// What each command of a shard may use once it is switched.
 fn allowance_after(operation: &Operation, switch: &Switch) -> Allowance {
     match operation.task.kind() {
-        TaskKind::RollBackPlugin => Allowance {
-            fuel: switch.previous_fuel,
-            memory_bytes: switch.previous_memory_bytes,
-            fresh_instances: switch.previous_fresh_instances,
-        },
+        TaskKind::RollBackPlugin => switch.previous_before().allowance,
         _ => allowance_of(operation),
     }
 }

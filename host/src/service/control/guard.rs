@@ -115,7 +115,12 @@ impl Service {
         let changed = async {
             let now = self.look(shard.group, CHANGED_WITHIN).await?.record;
             let allowance = Allowance { fresh_instances: true, ..now.allowance };
-            let change = ShardChange::Activate { plugin: now.plugin, allowance, force: true };
+            let change = ShardChange::Activate {
+                plugin: now.plugin,
+                allowance,
+                force: true,
+                restores: None,
+            };
             self.change_shard(shard.group, now.epoch, &change, CHANGED_WITHIN).await
         };
         match changed.await {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use raft_lite::GroupId;
 
-use crate::{Allowance, MergeId, PluginId, ShardChange, Slot, SlotRange};
+use crate::{Allowance, MergeId, PluginId, Previous, ShardChange, Slot, SlotRange};
 
 /// What is to be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -310,6 +310,9 @@ pub struct Switch {
     /// The shard was the canary, and ran no command while it was watched.
     #[prost(bool, tag = "11")]
     pub saw_no_commands: bool,
+    /// SHA-256 of the target of a rollback before the switch; empty if there was none.
+    #[prost(bytes = "bytes", tag = "12")]
+    pub previous: Bytes,
 }
 
 impl Switch {
@@ -317,6 +320,16 @@ impl Switch {
     pub fn slot_ranges(&self) -> Vec<SlotRange> {
         let range = |[start, end]: &[u32; 2]| SlotRange { start: Slot(*start), end: Slot(*end) };
         self.slots.as_chunks::<2>().0.iter().map(range).collect()
+    }
+
+    /// The target of a rollback before the switch.
+    pub fn previous_before(&self) -> Previous {
+        let allowance = Allowance {
+            fuel: self.previous_fuel,
+            memory_bytes: self.previous_memory_bytes,
+            fresh_instances: self.previous_fresh_instances,
+        };
+        Previous { plugin: self.previous[..].try_into().ok(), allowance }
     }
 
     /// What each command could use before.
@@ -379,10 +392,13 @@ impl Operation {
         pairs.iter().map(|[a, b]| SlotRange { start: Slot(*a), end: Slot(*b) }).collect()
     }
 
-    /// Whether it switches shards from or to a plugin.
+    /// Whether it switches shards from or to a plugin, or its undo would restore that as the target of
+    /// a rollback.
     pub fn switches(&self, plugin: &PluginId) -> bool {
         let is_it = |id: &Bytes| id[..] == plugin[..];
-        self.switched.values().any(|switch| is_it(&switch.from) || is_it(&switch.to))
+        self.switched
+            .values()
+            .any(|switch| is_it(&switch.from) || is_it(&switch.to) || is_it(&switch.previous))
     }
 
     /// The merge under way: each source has a number of its own, and so has each attempt, higher

@@ -567,3 +567,29 @@ fn a_replica_that_moves_counts_once_and_at_its_new_node() {
     observe(&mut state, &[moving]);
     assert_eq!(loads(&state), [1, 2, 1]);
 }
+
+/// Makes a plugin known, and begins to switch a shard to it.
+fn begin_activation(state: &mut MetaState, shard: &str) -> u64 {
+    let (plugin, version) = ("p".to_owned(), "1.0.0".to_owned());
+    let description = PluginDescription {
+        plugin: vec![7; 32].into(),
+        name: plugin.clone(),
+        version: version.clone(),
+        ..PluginDescription::default()
+    };
+    let put = PutPlugin { description, node: "node1".into(), folder: 1 };
+    tell(state, Change::PutPlugin(put)).unwrap();
+    let mut task = Task { plugin, version, sources: vec![shard.into()], ..Task::default() };
+    task.set_kind(TaskKind::ActivatePlugin);
+    begin(state, task).unwrap()
+}
+
+#[test]
+fn a_plugin_that_an_undo_would_restore_as_the_target_of_a_rollback_is_not_dropped() {
+    let mut state = state();
+    let id = begin_activation(&mut state, "shard_0");
+    let switch = Switch { previous: vec![8; 32].into(), ..Switch::default() };
+    state.operations.get_mut(&id).unwrap().switched.insert(1, switch);
+    let dropped = tell(&mut state, Change::DropPlugin(vec![8; 32].into()));
+    assert!(matches!(dropped, Err(MetaError::Conflict(_))), "{dropped:?}");
+}

@@ -7,7 +7,7 @@ use prost::Message;
 use raft_kv_formats::stored::{self, shard_change::Kind};
 use raft_lite::{GroupId, Index};
 
-use super::ShardChange;
+use super::{Previous, ShardChange};
 use crate::{
     record::{Allowance, MergeId},
     slots::{Slot, SlotRange, flattened, normalized},
@@ -49,10 +49,11 @@ impl ShardChange {
                 (stored.merge, stored.force) = (deletion.0, *force);
                 Kind::Retire
             }
-            ShardChange::Activate { plugin, allowance, force } => {
+            ShardChange::Activate { plugin, allowance, force, restores } => {
                 (stored.plugin, stored.force) = (plugin.to_vec(), *force);
                 (stored.fuel, stored.memory_bytes) = (allowance.fuel, allowance.memory_bytes);
                 stored.fresh_instances = allowance.fresh_instances;
+                stored.restores = restores.map(encode_previous);
                 Kind::Activate
             }
             ShardChange::SetTime { time_ms } => {
@@ -97,8 +98,21 @@ impl ShardChange {
                     fresh_instances: stored.fresh_instances,
                 },
                 force: stored.force,
+                restores: stored.restores.map(decode_previous),
             },
             Kind::SetTime => ShardChange::SetTime { time_ms: stored.time_ms },
         })
     }
+}
+
+fn encode_previous(Previous { plugin, allowance }: Previous) -> stored::Previous {
+    let Allowance { fuel, memory_bytes, fresh_instances } = allowance;
+    let plugin = plugin.map(Vec::from).unwrap_or_default();
+    stored::Previous { plugin, fuel, memory_bytes, fresh_instances }
+}
+
+fn decode_previous(previous: stored::Previous) -> Previous {
+    let stored::Previous { plugin, fuel, memory_bytes, fresh_instances } = previous;
+    let allowance = Allowance { fuel, memory_bytes, fresh_instances };
+    Previous { plugin: plugin.try_into().ok(), allowance }
 }

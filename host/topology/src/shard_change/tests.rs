@@ -143,3 +143,22 @@ fn a_snapshot_waits_for_the_owner_of_its_slots_and_takes_what_it_absorbed_with_i
     assert_eq!(installed.buried, [(CHILD, first_replica(CHILD))]);
     assert_eq!((installed.record.replica, count(&installed.before)), (ReplicaId(4), 10));
 }
+
+fn activate(plugin: u8, allowance: Allowance, restores: Option<Previous>) -> ShardChange {
+    ShardChange::Activate { plugin: [plugin; 32], allowance, force: false, restores }
+}
+
+#[test]
+fn an_undo_restores_the_target_of_a_rollback_and_counts_as_a_switch() {
+    let mut node = Node::new();
+    let fuel = |fuel| Allowance { fuel, ..Allowance::default() };
+    for plugin in 1..=3 {
+        node.apply(PARENT, &activate(plugin, fuel(u64::from(plugin)), None)).unwrap();
+    }
+    let rejected_at = node.replicas[&PARENT].0.activated_at;
+    let previous = Previous { plugin: Some([1; 32]), allowance: fuel(1) };
+    node.apply(PARENT, &activate(2, fuel(2), Some(previous))).unwrap();
+    let record = &node.replicas[&PARENT].0;
+    assert_eq!((record.previous, record.previous_allowance), (Some([1; 32]), fuel(1)));
+    assert!(record.activated_at > rejected_at);
+}
