@@ -39,7 +39,7 @@ pub struct Activation {
     /// The shard that runs it first, and alone for a while: commands that fail there by the
     /// plugin's fault undo it.
     pub canary: Option<String>,
-    /// For how long.
+    /// For how long; 10 seconds if zero.
     pub canary_time: std::time::Duration,
     /// Fuel for each command; the default if 0.
     pub fuel: u64,

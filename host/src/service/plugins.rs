@@ -37,6 +37,9 @@ const LEFT_BEHIND_AFTER: Duration = Duration::from_secs(10);
 /// A module that this node can not run is tried again after so long, or when it is uploaded again.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(600);
 
+/// How long a canary is watched unless the request says otherwise.
+const DEFAULT_CANARY_MS: u64 = 10_000;
+
 /// What an activation is asked for.
 #[derive(Clone, Debug, Default)]
 pub struct Activation {
@@ -48,7 +51,7 @@ pub struct Activation {
     pub shards: Vec<String>,
     /// The shard that is to run it first, and alone for a while.
     pub canary: String,
-    /// For how long, in milliseconds.
+    /// For how long, in milliseconds; 0 for the default.
     pub canary_ms: u64,
     /// Fuel for each command; 0 for the default.
     pub fuel: u64,
@@ -62,6 +65,9 @@ impl Activation {
     pub(super) fn task(self) -> Task {
         let Activation { name, version, shards, canary, canary_ms, .. } = self;
         let mut task = Task { plugin: name, version, canary, canary_ms, ..Task::default() };
+        if !task.canary.is_empty() && canary_ms == 0 {
+            task.canary_ms = DEFAULT_CANARY_MS;
+        }
         task.sources = shards;
         (task.fuel, task.memory_bytes, task.force) = (self.fuel, self.memory_bytes, self.force);
         task.set_kind(TaskKind::ActivatePlugin);

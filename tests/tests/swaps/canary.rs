@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use raft_kv_tests::{Cluster, wait_for};
-use serde_json::json;
+use raft_kv_tests::{Cluster, http::Response, wait_for};
+use serde_json::{Value, json};
 
 use crate::{
-    module::{Migrate, Version},
+    module::{Answer, Migrate, Version},
     support::{
-        activate, activated, active_as, keys, shard_of, split, three_nodes, upload, watched,
+        activate, activated, active, active_as, keys, shard_of, split, three_nodes, upload, watched,
     },
 };
 
@@ -94,4 +94,58 @@ async fn a_shard_that_can_not_be_switched_back_is_named_and_keeps_the_new_versio
     let expected = "it was cancelled; shard shard_0 stays with it: `migrate` of vers 0.2.0 failed";
     assert!(ended.text().contains(expected), "{}", ended.text());
     active_as(&cluster, 0, 2);
+}
+
+/// Activates version 2, whose commands fail with `code`, after `good` commands of version 1.
+async fn upgrade_that_fails(code: u32, good: usize, canary: &Value) -> (Cluster, Response) {
+    let broken = Version { fails: Some(code), ..Version::new(2) };
+    let cluster = three_nodes(&Version::new(1), 1);
+    let client = cluster.client().await;
+    for _ in 0..good {
+        client.apply("a", "i").await.unwrap();
+    }
+    upload(&cluster, 0, &broken);
+    let calling = tokio::spawn(async move {
+        let keys = keys(25);
+        loop {
+            // Queries are not counted.
+            if client.query("a", "").await.is_ok_and(|answer| Answer::read(&answer).version == 2) {
+                futures::future::join_all(keys.iter().map(|key| client.apply(key, "i"))).await;
+            }
+        }
+    });
+    let answer = activate(&cluster, 0, &broken, canary);
+    calling.abort();
+    (cluster, answer)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_that_can_not_read_the_data_is_undone_by_a_canary_without_a_time() {
+    let canary = json!({"canary": "shard_0"});
+    let (cluster, answer) = upgrade_that_fails(raft_kv_sdk::codes::UNREADABLE, 1, &canary).await;
+    assert_eq!(answer.status, 409, "{}", answer.text());
+    assert!(answer.text().contains("by the plugin's fault on the canary"), "{}", answer.text());
+    active_as(&cluster, 0, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_whose_commands_fail_with_a_new_code_is_undone() {
+    let canary = json!({"canary": "shard_0", "canary_seconds": 4});
+    let (cluster, answer) = upgrade_that_fails(7, 25, &canary).await;
+    assert_eq!(answer.status, 409, "{}", answer.text());
+    assert!(answer.text().contains("(0 % before) failed with code 7"), "{}", answer.text());
+    active_as(&cluster, 0, 1);
+}
+
+#[tokio::test]
+async fn a_canary_that_runs_the_version_already_is_refused() {
+    let two = Version::new(2);
+    let cluster = three_nodes(&Version::new(1), 2);
+    upload(&cluster, 0, &two);
+    let answer = activate(&cluster, 0, &two, &json!({"shards": ["shard_0"]}));
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    let answer = activate(&cluster, 0, &two, &json!({"canary": "shard_0"}));
+    assert_eq!(answer.status, 409, "{}", answer.text());
+    assert!(answer.text().contains("runs this version already"), "{}", answer.text());
+    assert_eq!(active(&cluster, 0)["shard_1"].0, 1);
 }

@@ -28,6 +28,8 @@ pub struct Version {
     pub migrate: Migrate,
     /// Whether counting traps.
     pub traps: bool,
+    /// The code that counting fails with, if it does.
+    pub fails: Option<u32>,
     /// Makes another module of the same version.
     pub salt: u32,
 }
@@ -35,7 +37,7 @@ pub struct Version {
 impl Version {
     pub fn new(number: u8) -> Self {
         assert!(number < 10);
-        Version { number, name: "vers", migrate: Migrate::Well, traps: false, salt: 0 }
+        Version { number, name: "vers", migrate: Migrate::Well, traps: false, fails: None, salt: 0 }
     }
 
     /// What it calls its version.
@@ -48,6 +50,9 @@ impl Version {
         let Version { number, name, traps, salt, .. } = self;
         let digit = b'0' + number;
         let trap = if *traps { "(unreachable)" } else { "" };
+        let fail = self.fails.map_or_else(String::new, |code| {
+            format!("(call $fail (i32.const {code}) (i32.const 0) (i32.const 2)) (return)")
+        });
         let migrate = self.migrate();
         let text = format!(
             r#"(module
@@ -58,6 +63,7 @@ impl Version {
     (import "raftkv_v1" "delete" (func $delete (param i32 i32)))
     (import "raftkv_v1" "context" (func $context (param i32 i32) (result i64)))
     (import "raftkv_v1" "respond" (func $respond (param i32 i32)))
+    (import "raftkv_v1" "fail" (func $fail (param i32 i32 i32)))
     (memory (export "memory") 2)
     (data (i32.const 0) "k{number}")
     (data (i32.const 16) "k_")
@@ -76,6 +82,7 @@ impl Version {
         (call $respond (i32.const 200) (i32.const 17)))
     (func $count
         {trap}
+        {fail}
         (call $load)
         (i64.store (i32.const 128) (i64.add (i64.load (i32.const 128)) (i64.const 1)))
         (call $put (i32.const 0) (i32.const 2) (i32.const 128) (i32.const 8))

@@ -98,6 +98,14 @@ impl Service {
             let label = format!("{} {}", operation.task.plugin, operation.task.version);
             return Ok(Attempt::Over(crate::meta::Outcome::Done, summary(copy, operation, &label)));
         };
+        let wanted = &operation.task.canary;
+        if !wanted.is_empty() && canary.is_none() && operation.switched.is_empty() {
+            let reason = format!(
+                "the canary, shard {wanted}, runs this version already or is gone: name a shard that \
+                 is still to be switched, or no canary"
+            );
+            return Ok(give_up(operation, reason));
+        }
         let look = match self.look_or_why(copy, shard.group).await? {
             Ok(look) => look,
             Err(reason) => return Ok(give_up(operation, reason)),
@@ -113,22 +121,7 @@ impl Service {
             _ => named,
         };
         let mut after = operation.clone();
-        let (before, previous) = (look.record.allowance, look.record.previous_allowance);
-        let switch = Switch {
-            from: bytes_of(&look.record.plugin),
-            to: bytes_of(&to),
-            index: 0,
-            fuel_before: before.fuel,
-            memory_bytes_before: before.memory_bytes,
-            fresh_instances_before: before.fresh_instances,
-            previous_fuel: previous.fuel,
-            previous_memory_bytes: previous.memory_bytes,
-            previous_fresh_instances: previous.fresh_instances,
-            slots: flattened(&look.record.slots),
-            saw_no_commands: false,
-            previous: look.record.previous.as_ref().map(bytes_of).unwrap_or_default(),
-        };
-        after.switched.insert(shard.group.0, switch);
+        after.switched.insert(shard.group.0, switch_of(&look.record, &to));
         after.message = format!("shard {} is next", shard.name);
         Ok(Attempt::Changed(Box::new(after)))
     }
@@ -203,7 +196,7 @@ impl Service {
         let task = &operation.task;
         if record.name == task.canary && task.canary_ms > 0 {
             after.set_step(OperationStep::Watch);
-            after.watched_until_ms = self.unix_ms() + task.canary_ms;
+            after.watched_until_ms = self.unix_ms().saturating_add(task.canary_ms);
         }
         Attempt::Changed(Box::new(after))
     }
@@ -297,6 +290,25 @@ impl Service {
                 None => Err(failed(error)),
             },
         }
+    }
+}
+
+/// The switch of a shard to a plugin, with all that its undo needs.
+fn switch_of(record: &ShardRecord, to: &PluginId) -> Switch {
+    let (before, previous) = (record.allowance, record.previous_allowance);
+    Switch {
+        from: bytes_of(&record.plugin),
+        to: bytes_of(to),
+        index: 0,
+        fuel_before: before.fuel,
+        memory_bytes_before: before.memory_bytes,
+        fresh_instances_before: before.fresh_instances,
+        previous_fuel: previous.fuel,
+        previous_memory_bytes: previous.memory_bytes,
+        previous_fresh_instances: previous.fresh_instances,
+        slots: flattened(&record.slots),
+        saw_no_commands: false,
+        previous: record.previous.as_ref().map(bytes_of).unwrap_or_default(),
     }
 }
 
