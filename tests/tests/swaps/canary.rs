@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use crate::{
     module::{Answer, Migrate, Version},
     support::{
-        activate, activated, active, active_as, keys, shard_of, split, three_nodes, upload, watched,
+        activate, activated, active, active_as, keys, shard_of, split, three_nodes, upload,
+        watched, watched_for,
     },
 };
 
@@ -148,4 +149,16 @@ async fn a_canary_that_runs_the_version_already_is_refused() {
     assert_eq!(answer.status, 409, "{}", answer.text());
     assert!(answer.text().contains("runs this version already"), "{}", answer.text());
     assert_eq!(active(&cluster, 0)["shard_1"].0, 1);
+}
+
+#[tokio::test]
+async fn a_shard_split_off_a_named_one_before_its_turn_is_switched_too() {
+    let two = Version::new(2);
+    let cluster = three_nodes(&Version::new(1), 2);
+    upload(&cluster, 0, &two);
+    let operation = watched_for(&cluster, &two, &["shard_0", "shard_1"], 4);
+    split(&cluster, "shard_1", "shard_7");
+    let ended = cluster.request(0, "GET", &operation, "");
+    assert_eq!(ended.json()["state"], "done", "{}", ended.text());
+    assert_eq!(active_as(&cluster, 0, 2).len(), 3);
 }

@@ -92,7 +92,7 @@ impl Service {
                     _ => !runs(shard, &named, &allowance_of(operation)),
                 }
         };
-        let left: Vec<&ShardRecord> = copy.shards_of(&operation.task).filter(is_left).collect();
+        let left: Vec<&ShardRecord> = copy.shards_to_switch(operation).filter(is_left).collect();
         let canary = left.iter().find(|shard| shard.name == operation.task.canary);
         let Some(shard) = canary.or(left.first()) else {
             let label = format!("{} {}", operation.task.plugin, operation.task.version);
@@ -146,6 +146,11 @@ impl Service {
             Ok(look) => look.record,
             Err(reason) => return Ok(give_up(operation, reason)),
         };
+        // A child that was split off before the switch needs a turn of its own.
+        let newest = self.copy.borrow().clone();
+        if has_unknown_child(&newest, &record) {
+            return Attempt::wait(format!("shard {} is being split", record.name));
+        }
         let allowance = allowance_after(operation, switch);
         if runs(&record, &to, &allowance) {
             self.publish_record(&record).await?;

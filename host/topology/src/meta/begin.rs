@@ -93,6 +93,9 @@ impl MetaState {
         }
         operation.set_step(step);
         operation.task = task;
+        if operation.changes_plugins() {
+            operation.slots = self.slots_named(&operation.task);
+        }
         if operation.task.kind() == TaskKind::RollBackPlugin {
             operation.task.version = self.version_run(&operation.task)?;
         }

@@ -232,7 +232,8 @@ pub struct Operation {
     /// The groups that are still to be merged, the next one first.
     #[prost(uint64, repeated, tag = "6")]
     pub sources: Vec<u64>,
-    /// The slots of the shard that comes to be: starts and ends, in turn.
+    /// The slots of the shard that comes to be, or of those named to change their plugin: starts and
+    /// ends, in turn.
     #[prost(uint32, repeated, tag = "7")]
     pub slots: Vec<u32>,
     /// What is to be done next.
@@ -386,7 +387,7 @@ impl Operation {
         )
     }
 
-    /// The slots of the shard that comes to be.
+    /// The ranges of [`Operation::slots`].
     pub fn slot_ranges(&self) -> Vec<SlotRange> {
         let (pairs, _) = self.slots.as_chunks::<2>();
         pairs.iter().map(|[a, b]| SlotRange { start: Slot(*a), end: Slot(*b) }).collect()

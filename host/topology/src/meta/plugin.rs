@@ -8,10 +8,10 @@ use prost::Message;
 use super::{
     begin::{conflict, invalid},
     command::{HavePlugin, MetaError, PutPlugin},
-    operation::{OperationStep, Task, TaskKind},
+    operation::{Operation, OperationStep, Task, TaskKind},
     state::MetaState,
 };
-use crate::{PluginId, ShardRecord};
+use crate::{PluginId, ShardRecord, flattened, normalized, without};
 
 /// The most fuel that shards can give each command: forty times the default, a few seconds.
 const MAX_FUEL_PER_COMMAND: u64 = 4_000_000_000;
@@ -194,6 +194,25 @@ impl MetaState {
         let is_meant =
             |shard: &&ShardRecord| task.sources.is_empty() || task.sources.contains(&shard.name);
         self.user_shards().filter(is_meant)
+    }
+
+    /// The shards that an operation on plugins is about by now: those that it names, and those split
+    /// off them since it began.
+    pub fn shards_to_switch<'a>(
+        &'a self,
+        operation: &'a Operation,
+    ) -> impl Iterator<Item = &'a ShardRecord> {
+        let (names, slots) = (&operation.task.sources, operation.slot_ranges());
+        self.user_shards().filter(move |shard| {
+            let is_part = !shard.slots.is_empty() && without(&shard.slots, &slots).is_empty();
+            names.is_empty() || names.contains(&shard.name) || is_part
+        })
+    }
+
+    /// The slots of the shards that a task names: starts and ends, in turn.
+    pub(super) fn slots_named(&self, task: &Task) -> Vec<u32> {
+        let named = self.user_shards().filter(|shard| task.sources.contains(&shard.name));
+        flattened(&normalized(named.flat_map(|shard| shard.slots.iter().copied())))
     }
 
     pub(super) fn begin_activate(&self, task: &Task) -> Result<OperationStep, MetaError> {

@@ -593,3 +593,13 @@ fn a_plugin_that_an_undo_would_restore_as_the_target_of_a_rollback_is_not_droppe
     let dropped = tell(&mut state, Change::DropPlugin(vec![8; 32].into()));
     assert!(matches!(dropped, Err(MetaError::Conflict(_))), "{dropped:?}");
 }
+
+#[test]
+fn an_activation_is_about_the_shards_split_off_those_it_names() {
+    let mut state = state();
+    let id = begin_activation(&mut state, "shard_0");
+    begin(&mut state, split("shard_0", "shard_2")).unwrap();
+    observe(&mut state, &[record(1, 2, &[(0, 4)]), record(3, 2, &[(4, 8)])]);
+    let meant = state.shards_to_switch(&state.operations[&id]);
+    assert_eq!(meant.map(|shard| shard.group.0).collect::<Vec<_>>(), [1, 3]);
+}
