@@ -88,6 +88,17 @@ impl Tally {
             })
         })
     }
+
+    /// Describes the failures, if there are some and too few commands ran to tell a regression.
+    pub fn warning(&self) -> Option<String> {
+        let (failed, commands) = (self.now.refused.values().sum::<u64>(), self.now.commands);
+        (failed > 0 && commands.min(self.before.commands) < MIN_COMMANDS).then(|| {
+            format!(
+                "{failed} of {commands} commands failed, nothing to compare with (that needs \
+                 {MIN_COMMANDS} commands before the switch and after it)"
+            )
+        })
+    }
 }
 
 #[cfg(test)]
@@ -113,10 +124,11 @@ mod tests {
         let mut old = Tally::default();
         old.count(&refusals(1, 30));
         assert_eq!(old.regression(), None, "there is nothing to compare with");
+        assert!(old.warning().unwrap().starts_with("30 of 30 commands failed"));
         let mut new = old.successor();
         new.count(&refusals(1, 30));
         new.count(&refusals(2, 10));
-        assert_eq!(new.regression(), None);
+        assert_eq!((new.regression(), new.warning()), (None, None));
         new.count(&refusals(2, 80));
         assert_eq!(
             new.regression().unwrap(),

@@ -39,6 +39,8 @@ pub(super) struct Look {
     pub(super) plugin_commands: u64,
     /// Describes a failure code that is much more frequent than before; empty if none is.
     pub(super) plugin_regression: String,
+    /// Describes failures that too few commands ran to judge; empty if there are none.
+    pub(super) plugin_warning: String,
     /// Its time after the last entry applied, milliseconds since 1970.
     pub(super) time_ms: u64,
 }
@@ -177,16 +179,15 @@ impl Service {
         let record = ShardRecord::decode(&report.record).map_err(|_| strange())?;
         let all_caught_up = report.members.iter().all(|member| member.is_caught_up);
         let last_index = record.shown_index(Index(report.applied_index));
-        let ReplicaReport { plugin_faults, plugin_commands, plugin_regression, time_ms, .. } =
-            report;
         Ok(Look {
             record,
             last_index,
             all_caught_up,
-            plugin_faults,
-            plugin_commands,
-            plugin_regression,
-            time_ms,
+            plugin_faults: report.plugin_faults,
+            plugin_commands: report.plugin_commands,
+            plugin_regression: report.plugin_regression,
+            plugin_warning: report.plugin_warning,
+            time_ms: report.time_ms,
         })
     }
 
@@ -381,6 +382,7 @@ impl Service {
             plugin_faults: tally.faults(),
             plugin_commands: tally.commands(),
             plugin_regression: tally.regression().unwrap_or_default(),
+            plugin_warning: tally.warning().unwrap_or_default(),
             commit_index: 0,
             last_index: 0,
             time_ms: shard.applied().time_ms,

@@ -126,7 +126,7 @@ fn operation() -> Operation {
         previous_memory_bytes: 7,
         previous_fresh_instances: true,
         slots: vec![8, 9],
-        saw_no_commands: true,
+        warning: "a".into(),
         previous: vec![10].into(),
     };
     Operation {
@@ -221,6 +221,7 @@ fn order_response() -> peer::OrderResponse {
         plugin_faults: 6,
         plugin_commands: 10,
         plugin_regression: "b".into(),
+        plugin_warning: "c".into(),
         commit_index: 7,
         last_index: 8,
         disputed: true,

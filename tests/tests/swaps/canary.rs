@@ -162,3 +162,12 @@ async fn a_shard_split_off_a_named_one_before_its_turn_is_switched_too() {
     assert_eq!(ended.json()["state"], "done", "{}", ended.text());
     assert_eq!(active_as(&cluster, 0, 2).len(), 3);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failures_that_can_not_be_compared_with_earlier_commands_pass_with_a_warning() {
+    let canary = json!({"canary": "shard_0", "canary_seconds": 3});
+    let (_cluster, answer) = upgrade_that_fails(7, 1, &canary).await;
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    let expected = "commands failed, nothing to compare with";
+    assert!(answer.text().contains(expected), "{}", answer.text());
+}

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::{
     module::Version,
-    support::{keys, three_nodes},
+    support::{active_as, keys, three_nodes, upload, watched},
 };
 
 const WITHIN: Duration = Duration::from_secs(60);
@@ -78,4 +78,17 @@ async fn a_plugin_whose_replicas_differ_again_remembers_nothing_any_more() {
         assert_eq!(seen[..], 1_u64.to_le_bytes(), "an instance ran more than one command");
     }
     cluster.assert_replicas_identical().await;
+}
+
+#[tokio::test]
+async fn a_canary_whose_replicas_differ_is_undone() {
+    let two = Version::new(2);
+    let mut cluster = three_nodes(&Version::new(1), 1);
+    let client = cluster.client().await;
+    upload(&cluster, 0, &two);
+    let operation = watched(&cluster, &two);
+    let (leader, _) = forget(&mut cluster, &client, &keys(1)[0]).await;
+    let ended = cluster.request(leader, "GET", &operation, "");
+    assert!(ended.text().contains("states differed on the canary"), "{}", ended.text());
+    active_as(&cluster, leader, 1);
 }

@@ -312,7 +312,7 @@ fn switch_of(record: &ShardRecord, to: &PluginId) -> Switch {
         previous_memory_bytes: previous.memory_bytes,
         previous_fresh_instances: previous.fresh_instances,
         slots: flattened(&record.slots),
-        saw_no_commands: false,
+        warning: String::new(),
         previous: record.previous.as_ref().map(bytes_of).unwrap_or_default(),
     }
 }
@@ -362,10 +362,9 @@ fn summary(copy: &MetaState, operation: &Operation, label: &str) -> String {
     let shards: Vec<String> = switched
         .filter_map(|(group, switch)| Some(format!("{} from index {}", name(group)?, switch.index)))
         .collect();
-    let warning = match operation.switched.values().any(|switch| switch.saw_no_commands) {
-        true => format!("; warning: the canary, shard {}, saw no commands", operation.task.canary),
-        false => String::new(),
-    };
+    let warned = operation.switched.values().find(|switch| !switch.warning.is_empty());
+    let warning =
+        warned.map_or_else(String::new, |switch| format!("; warning: {}", switch.warning));
     match (shards.as_slice(), operation.task.kind()) {
         ([], _) => format!("the shards ran {label} already"),
         (shards, TaskKind::RollBackPlugin) => format!("rolled back: {}", shards.join(", ")),

@@ -12,7 +12,7 @@ use std::{
 };
 
 use raft_kv_proto::v1::{FenceOrder, Order, order::Kind};
-use raft_lite::{GroupId, ReplicaId};
+use raft_lite::{GroupId, Index, ReplicaId};
 
 use super::{repair::Rebuilds, reports::Seen};
 use crate::{
@@ -137,6 +137,12 @@ fn plugin_of(copy: &MetaState, shard: &ShardRecord) -> String {
         Some(entry) => format!("{} {}", entry.description.name, entry.description.version),
         None => "its plugin".to_owned(),
     }
+}
+
+/// The index in the reason that a differing replica was fenced or rebuilt for.
+pub(super) fn differs_at(reason: &str) -> Option<Index> {
+    let (_, rest) = reason.split_once(DIFFERS)?;
+    rest.split_whitespace().next()?.parse().ok().map(Index)
 }
 
 /// Whether replicas differ at some index, of `voters` that a majority is counted from.

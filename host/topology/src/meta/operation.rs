@@ -308,9 +308,9 @@ pub struct Switch {
     /// The shard's slots before the switch: starts and ends, in turn.
     #[prost(uint32, repeated, tag = "10")]
     pub slots: Vec<u32>,
-    /// The shard was the canary, and ran no command while it was watched.
-    #[prost(bool, tag = "11")]
-    pub saw_no_commands: bool,
+    /// The shard was the canary, and passed without proving much: why. Empty otherwise.
+    #[prost(string, tag = "11")]
+    pub warning: String,
     /// SHA-256 of the target of a rollback before the switch; empty if there was none.
     #[prost(bytes = "bytes", tag = "12")]
     pub previous: Bytes,

@@ -1,18 +1,23 @@
 //! The canary: the shard that runs a plugin first, and what it is judged by.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Instant};
 
 use raft_lite::GroupId;
 
 use super::{give_up, heirs};
 use crate::{
     meta::{MetaState, Operation, OperationStep, Switch},
-    service::{Service, ServiceError, control::Attempt},
+    service::{
+        Service, ServiceError,
+        control::{Attempt, guard::differs_at},
+    },
+    storage::ShardRecord,
 };
 
 impl Service {
-    /// Watches the canary and the shards split off it. A fault of the plugin undoes the activation at
-    /// once; failure codes are compared at the end, so that a burst does not decide.
+    /// Watches the canary and the shards split off it. A fault of the plugin or a replica that differs
+    /// undoes the activation at once; failure codes are compared at the end, so that a burst does
+    /// not decide.
     pub(in crate::service::control) async fn watch_canary(
         &self,
         copy: &MetaState,
@@ -34,28 +39,59 @@ impl Service {
         let mut watched = BTreeSet::from([shard.group]);
         watched.extend(heirs(copy, GroupId(*first), switch));
         let is_over = self.unix_ms() >= operation.watched_until_ms;
-        let mut commands = 0;
+        let (mut commands, mut warnings) = (0, Vec::new());
         for group in watched {
             let look = match self.look_or_why(copy, group).await? {
                 Ok(look) => look,
                 Err(reason) => return Ok(give_up(operation, reason)),
             };
             commands += look.plugin_commands;
+            let place = format!("on the canary, shard {}", look.record.name);
+            if self.has_differed(copy, operation, &look.record, switch.index) {
+                return Ok(give_up(operation, format!("the replicas' states differed {place}")));
+            }
+            if !look.plugin_warning.is_empty() {
+                warnings.push(format!("{place}, {}", look.plugin_warning));
+            }
             let finding = match look.plugin_faults {
                 0 if is_over && !look.plugin_regression.is_empty() => look.plugin_regression,
                 0 => continue,
                 faults => format!("{faults} commands failed by the plugin's fault"),
             };
-            let reason = format!("{finding} on the canary, shard {}", look.record.name);
-            return Ok(give_up(operation, reason));
+            return Ok(give_up(operation, format!("{finding} {place}")));
         }
         if !is_over {
             return Attempt::wait(format!("the canary, shard {name}, is watched"));
         }
+        let warning = match commands {
+            0 => format!("the canary, shard {name}, saw no commands"),
+            _ => warnings.join("; "),
+        };
         let mut after = operation.clone();
-        after.switched.insert(*first, Switch { saw_no_commands: commands == 0, ..switch.clone() });
+        after.switched.insert(*first, Switch { warning, ..switch.clone() });
         after.set_step(OperationStep::Activate);
         after.message.clear();
         Ok(Attempt::Changed(Box::new(after)))
+    }
+
+    /// Whether the guard has fenced a replica of a shard for its state at or after `since`, an index as
+    /// plugins see it. Such a replica is still halted, or its rebuild is on record.
+    fn has_differed(
+        &self,
+        copy: &MetaState,
+        operation: &Operation,
+        shard: &ShardRecord,
+        since: u64,
+    ) -> bool {
+        let is_since =
+            |reason: &str| differs_at(reason).is_some_and(|at| shard.shown_index(at) >= since);
+        let (observed, now) = (self.observed.read(), Instant::now());
+        let is_halted = shard.nodes.values().any(|node| {
+            observed.replica(node, shard.group, now).is_some_and(|seen| is_since(&seen.halted))
+        });
+        is_halted
+            || copy.operations.values().any(|other| {
+                other.id > operation.id && other.group == shard.group.0 && is_since(&other.reason)
+            })
     }
 }
