@@ -21,6 +21,7 @@ use super::{
     admission::membership_change,
     apply::{Progress, change_members, host_failure, in_service, is_membership},
     checkpoints::Checkpoints,
+    limits_of,
 };
 use crate::{
     storage::{ApplyState, ReadView, ShardRecord, WriteSet},
@@ -208,6 +209,9 @@ impl Machine {
             if moves_slots { shard.with_slots(record) } else { shard.with_record(record) };
         if plugin.is_some() {
             after.plugin = plugin;
+        } else if let Some(kept) = &mut after.plugin {
+            // A merge may bring fresh instances along.
+            kept.limits = limits_of(after.record.allowance);
         }
         let is_here = |shards: &std::collections::BTreeMap<GroupId, Arc<Shard>>| {
             shards.get(&group).is_some_and(|now| now.record.replica == after.record.replica)

@@ -348,6 +348,9 @@ impl ShardRecord {
             (self.plugin, self.allowance) = (plugin, allowance);
             return Ok(());
         }
+        // Other limits do not make a plugin deterministic.
+        let fresh_instances = allowance.fresh_instances || self.allowance.fresh_instances;
+        let allowance = Allowance { fresh_instances, ..allowance };
         if self.allowance == allowance {
             return Err(Refusal::Active);
         }
@@ -457,6 +460,7 @@ fn take_in(
         target.epoch = target.epoch.max(frozen.epoch + 1);
     }
     target.last_group = target.last_group.max(source.last_group).max(source.group);
+    target.allowance.fresh_instances |= source.allowance.fresh_instances;
     target.absorbed.push(source.group);
     let surplus = target.absorbed.len().saturating_sub(ABSORBED_KEPT);
     target.absorbed.drain(..surplus);

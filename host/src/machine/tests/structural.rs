@@ -317,3 +317,30 @@ fn a_reader_notices_that_the_shard_lost_its_slots_though_it_has_them_again() {
     assert_eq!(fixture.record(GROUP).slots, slots(0, 10));
     assert!(matches!(reader.checksum(), Err(QueryError::NoShard(GROUP))));
 }
+
+#[test]
+fn fresh_instances_outlast_a_change_of_limits_and_a_merge() {
+    let fixture = fixture();
+    let limit = |group, fuel, fresh_instances| {
+        let plugin = fixture.record(group).plugin;
+        let allowance = Allowance { fuel, memory_bytes: 0, fresh_instances };
+        let change = ShardChange::Activate { plugin, allowance, force: false, restores: None };
+        fixture.changed(group, &change);
+    };
+    let is_fresh = |group| {
+        let shard = fixture.machine.shard(group).unwrap();
+        let limits = shard.plugin.as_ref().unwrap().limits;
+        (shard.record.allowance.fresh_instances, limits.fresh_instances)
+    };
+    fixture.split();
+    limit(CHILD, 0, true);
+    for group in [GROUP, CHILD] {
+        limit(group, 5_000_000, false);
+    }
+    assert_eq!([GROUP, CHILD].map(is_fresh), [(false, false), (true, true)]);
+    fixture.changed(GROUP, &ShardChange::Prepare { merge: MERGE, nodes: node1() });
+    fixture.changed(CHILD, &ShardChange::Freeze { merge: MERGE, target: GROUP, nodes: node1() });
+    let frozen_at = fixture.machine.shard(CHILD).unwrap().applied().applied.index;
+    fixture.changed(GROUP, &ShardChange::Absorb { merge: MERGE, source: CHILD, frozen_at });
+    assert_eq!(is_fresh(GROUP), (true, true));
+}
