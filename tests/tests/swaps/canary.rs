@@ -59,6 +59,7 @@ async fn an_idle_canary_passes_with_a_warning_whatever_fails_on_other_shards() {
     let answer = activate(&cluster, 0, &one, &canary);
     trapping.abort();
     assert_eq!(answer.status, 200, "{}", answer.text());
+    assert!(answer.text().contains("shard_0 (limits changed)"), "{}", answer.text());
     assert!(answer.text().contains("shard shard_1, saw no commands"), "{}", answer.text());
 }
 

@@ -195,9 +195,8 @@ impl Service {
         let mut after = operation.clone();
         if let Some(switch) = after.switched.get_mut(&record.group.0) {
             switch.index = record.activated_at.max(1);
+            after.message = format!("switched: {}", describe(&record.name, switch));
         }
-        after.message =
-            format!("shard {} runs it from index {} on", record.name, record.activated_at);
         let task = &operation.task;
         if record.name == task.canary && task.canary_ms > 0 {
             after.set_step(OperationStep::Watch);
@@ -355,13 +354,20 @@ fn give_up(operation: &Operation, reason: String) -> Attempt {
     Attempt::Changed(Box::new(after))
 }
 
+/// A switch that has taken effect. One of limits alone has the index of the plugin's activation.
+fn describe(shard: &str, switch: &Switch) -> String {
+    match switch.from == switch.to {
+        true => format!("{shard} (limits changed)"),
+        false => format!("{shard} from index {}", switch.index),
+    }
+}
+
 /// From which index on each shard runs it.
 fn summary(copy: &MetaState, operation: &Operation, label: &str) -> String {
     let name = |group: &u64| copy.shards.get(&GroupId(*group)).map(|shard| shard.name.as_str());
     let switched = operation.switched.iter();
-    let shards: Vec<String> = switched
-        .filter_map(|(group, switch)| Some(format!("{} from index {}", name(group)?, switch.index)))
-        .collect();
+    let shards: Vec<String> =
+        switched.filter_map(|(group, switch)| Some(describe(name(group)?, switch))).collect();
     let warned = operation.switched.values().find(|switch| !switch.warning.is_empty());
     let warning =
         warned.map_or_else(String::new, |switch| format!("; warning: {}", switch.warning));
