@@ -194,7 +194,10 @@ impl MetaState {
         }
         operation.child = self.next_group;
         let reserved = |range: &SlotRange| {
-            let mut running = self.operations.values().filter(|other| other.is_running());
+            let mut running = self
+                .operations
+                .values()
+                .filter(|other| other.is_running() && !other.changes_plugins());
             running
                 .any(|o| o.slot_ranges().iter().any(|r| r.start < range.end && range.start < r.end))
         };

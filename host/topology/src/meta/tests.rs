@@ -603,3 +603,15 @@ fn an_activation_is_about_the_shards_split_off_those_it_names() {
     let meant = state.shards_to_switch(&state.operations[&id]);
     assert_eq!(meant.map(|shard| shard.group.0).collect::<Vec<_>>(), [1, 3]);
 }
+
+#[test]
+fn an_activation_reserves_no_slots_of_a_shard_that_was_deleted() {
+    let mut state = state();
+    begin_activation(&mut state, "shard_1");
+    tell(&mut state, end(2)).unwrap();
+    let nodes = vec!["node1".to_owned()];
+    let mut create = Task { new_shard: "new".into(), nodes, ..Task::default() };
+    create.set_kind(TaskKind::Create);
+    let id = begin(&mut state, create).unwrap();
+    assert_eq!(state.operations[&id].slot_ranges(), [range(8, 16)]);
+}
