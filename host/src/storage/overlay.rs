@@ -5,6 +5,9 @@
 //! layer first, then the batch layer, then the database. When it is sealed its
 //! layer is merged into the batch layer; when it is discarded it leaves no trace.
 
+mod gaps;
+mod sealed;
+
 use std::{
     collections::BTreeMap,
     iter::Peekable,
@@ -17,10 +20,11 @@ use std::{
 use raft_kv_topology::{Slot, SlotRange};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use self::sealed::{Sealed, SealedScan};
 use super::{
     db::{StorageError, WriteSet},
     keys::{self, DATA_PREFIX_LEN},
-    view::{OwnedIterator, ReadView},
+    view::ReadView,
 };
 
 /// Takes the next row, or breaks to leave it. Keys are stored keys in
@@ -63,12 +67,40 @@ impl ScanBounds {
         let [start, end] = keys::slot_bounds(slot);
         ScanBounds { start: start.to_vec(), end: end.to_vec(), reverse: false }
     }
+
+    fn is_empty(&self) -> bool {
+        self.start >= self.end
+    }
+
+    /// Whether the scan comes to `key` before `other`.
+    fn precedes(&self, key: &[u8], other: &[u8]) -> bool {
+        if self.reverse { key > other } else { key < other }
+    }
+
+    /// Leaves out the keys that the scan comes to before `key`.
+    fn move_to(&mut self, key: &[u8]) {
+        self.set_front(key, self.reverse);
+    }
+
+    /// Leaves out `key` as well.
+    fn move_past(&mut self, key: &[u8]) {
+        self.set_front(key, !self.reverse);
+    }
+
+    /// Sets the bound at which the scan begins to `key`, or to the least key above it.
+    fn set_front(&mut self, key: &[u8], is_above: bool) {
+        let front = if self.reverse { &mut self.end } else { &mut self.start };
+        front.clear();
+        front.extend_from_slice(key);
+        if is_above {
+            front.push(0);
+        }
+    }
 }
 
 /// Layers of writes over a view of the database.
 pub struct Overlay {
-    view: ReadView,
-    batch: Layer,
+    sealed: Sealed,
     command: Layer,
     slot: Slot,
     /// The stored key last looked up, kept for its allocation.
@@ -78,22 +110,18 @@ pub struct Overlay {
     write_hashes: Vec<u64>,
 }
 
-/// A scan in progress: the stored rows, the batch layer's, which do not change
-/// while a command runs, and the command layer's as they were at its opening.
+/// A scan in progress: the sealed rows, which do not change while a command runs,
+/// and the command layer's as they were at its opening.
 struct OverlayScan {
-    bounds: ScanBounds,
-    stored: OwnedIterator,
+    sealed: SealedScan,
     command: Peekable<vec::IntoIter<(Shared, Write)>>,
-    /// The stored key taken last; empty before the first.
-    last: Vec<u8>,
 }
 
 impl Overlay {
     /// No writes over `view`.
     pub fn new(view: ReadView) -> Self {
         Overlay {
-            view,
-            batch: Layer::new(),
+            sealed: Sealed::new(view),
             command: Layer::new(),
             slot: Slot(0),
             key: Vec::new(),
@@ -109,12 +137,13 @@ impl Overlay {
         self.slot = slot;
     }
 
-    /// The running command's writes count.
+    /// The running command's writes count. Its scans end.
     pub fn seal(&mut self) {
         self.write_hashes.push(hash_layer(&self.command));
+        self.scans.clear();
         // Not `append`: that walks the whole batch layer for each command.
         while let Some((key, write)) = self.command.pop_first() {
-            self.batch.insert(key, write);
+            self.sealed.insert(key, write);
         }
     }
 
@@ -136,14 +165,14 @@ impl Overlay {
     ) -> Result<R, StorageError> {
         self.locate(key);
         let key = self.key.as_slice();
-        for layer in [&self.command, &self.batch] {
+        for layer in [&self.command, self.sealed.batch()] {
             if !layer.is_empty()
                 && let Some(write) = layer.get(key)
             {
                 return Ok(read(write.as_deref()));
             }
         }
-        self.view.get(key, read)
+        self.sealed.view.get(key, read)
     }
 
     /// Sets a key of the running command's slot.
@@ -178,13 +207,8 @@ impl Overlay {
             command.reverse();
         }
         let copied = command.len();
-        let scan = OverlayScan {
-            stored: self.view.iterate(&bounds),
-            command: command.into_iter().peekable(),
-            last: Vec::new(),
-            bounds,
-        };
-        self.scans.insert(id, scan);
+        let command = command.into_iter().peekable();
+        self.scans.insert(id, OverlayScan { sealed: SealedScan::new(bounds), command });
         copied
     }
 
@@ -192,7 +216,7 @@ impl Overlay {
     /// broke comes first the next time. A scan that is not open has no rows.
     pub fn scan_next(&mut self, id: u8, row: &mut RowSink<'_>) -> Result<(), StorageError> {
         match self.scans.get_mut(&id) {
-            Some(scan) => scan.next(&self.batch, row),
+            Some(scan) => scan.next(&mut self.sealed, row),
             None => Ok(()),
         }
     }
@@ -205,7 +229,7 @@ impl Overlay {
     /// How many rows of a slot the sealed commands have written, and their bytes.
     pub fn written(&self, slot: Slot) -> (u64, u64) {
         let [start, end] = keys::slot_bounds(slot);
-        let rows = layer_range(&self.batch, &start, &end);
+        let rows = layer_range(self.sealed.batch(), &start, &end);
         rows.fold((0, 0), |(rows, bytes), (key, write)| {
             let value = write.as_ref().map_or(0, |value| value.len());
             (rows + 1, bytes + (key.len() + value) as u64)
@@ -214,7 +238,7 @@ impl Overlay {
 
     /// Adds the sealed commands' writes to `writes`.
     pub fn drain_into(&mut self, writes: &mut WriteSet) {
-        for (key, write) in mem::take(&mut self.batch) {
+        for (key, write) in self.sealed.take_batch() {
             match write {
                 Some(value) => writes.put(&key, &value),
                 None => writes.delete(&key),
@@ -224,55 +248,30 @@ impl Overlay {
 }
 
 impl OverlayScan {
-    /// Merges the three sources; of rows with the same key the topmost layer's
-    /// counts.
-    fn next(&mut self, batch: &Layer, row: &mut RowSink<'_>) -> Result<(), StorageError> {
+    /// Merges the two sources; of rows with the same key the command layer's counts.
+    fn next(&mut self, sealed: &mut Sealed, row: &mut RowSink<'_>) -> Result<(), StorageError> {
         loop {
-            let mut last = mem::take(&mut self.last);
-            let in_batch = self.batch_row(batch, &last);
-            let stored = self.stored.row()?.map(|(key, value)| (key, Some(value)));
-            let command = self.command.peek().map(|(key, write)| (&**key, write.as_deref()));
-            let mut first: Option<(&[u8], Option<&[u8]>)> = None;
-            for candidate in [command, in_batch, stored].into_iter().flatten() {
-                let is_first = first.is_none_or(|(key, _)| {
-                    let order = candidate.0.cmp(key);
-                    if self.bounds.reverse { order.is_gt() } else { order.is_lt() }
-                });
-                if is_first {
-                    first = Some(candidate);
-                }
-            }
+            self.sealed.settle(sealed)?;
+            let below = self.sealed.row()?;
+            let own = self.command.peek().map(|(key, write)| (&**key, write.as_deref()));
+            let own = own.filter(|(key, _)| {
+                below.is_none_or(|(other, _)| !self.sealed.ahead.precedes(other, key))
+            });
+            let first = own.or(below.map(|(key, value)| (key, Some(value))));
             let Some((key, value)) = first else { return Ok(()) };
             if let Some(value) = value
                 && row(&key[DATA_PREFIX_LEN..], value).is_break()
             {
-                self.last = last;
                 return Ok(());
             }
-            last.clear();
-            last.extend_from_slice(key);
-            if stored.is_some_and(|(key, _)| key == last) {
-                self.stored.advance();
+            let is_own = own.is_some();
+            if !is_own || below.is_some_and(|(other, _)| other == key) {
+                self.sealed.advance();
             }
-            self.command.next_if(|(key, _)| **key == *last);
-            self.last = last;
+            if is_own {
+                self.command.next();
+            }
         }
-    }
-
-    /// The batch layer's next row after `last`.
-    fn batch_row<'a>(&self, batch: &'a Layer, last: &[u8]) -> Option<(&'a [u8], Option<&'a [u8]>)> {
-        let ScanBounds { start, end, reverse } = &self.bounds;
-        if batch.is_empty() || start >= end {
-            return None;
-        }
-        let (low, high) = match (last.is_empty(), *reverse) {
-            (true, _) => (Bound::Included(&**start), Bound::Excluded(&**end)),
-            (false, false) => (Bound::Excluded(last), Bound::Excluded(&**end)),
-            (false, true) => (Bound::Included(&**start), Bound::Excluded(last)),
-        };
-        let mut range = batch.range::<[u8], _>((low, high));
-        let found = if *reverse { range.next_back() } else { range.next() };
-        found.map(|(key, write)| (&**key, write.as_deref()))
     }
 }
 
@@ -281,7 +280,7 @@ fn layer_range<'a>(
     layer: &'a Layer,
     start: &[u8],
     end: &[u8],
-) -> impl Iterator<Item = (&'a Shared, &'a Write)> + use<'a> {
+) -> impl DoubleEndedIterator<Item = (&'a Shared, &'a Write)> + use<'a> {
     let bounds = (Bound::Included(start), Bound::Excluded(end));
     (start < end).then(|| layer.range::<[u8], _>(bounds)).into_iter().flatten()
 }

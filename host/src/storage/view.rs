@@ -99,11 +99,16 @@ impl ReadView {
 
     /// An iterator over the stored keys within `bounds`.
     pub(super) fn iterate(&self, bounds: &ScanBounds) -> OwnedIterator {
+        self.iterate_skipping(bounds, matches!(self, ReadView::Hasty(_)).then_some(MOST_SKIPPED))
+    }
+
+    /// The same. It gives up at a step that has to pass more than `most` removed rows.
+    pub(super) fn iterate_skipping(&self, bounds: &ScanBounds, most: Option<u64>) -> OwnedIterator {
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(bounds.start.as_slice());
         options.set_iterate_upper_bound(bounds.end.as_slice());
-        if let ReadView::Hasty(_) = self {
-            options.set_max_skippable_internal_keys(MOST_SKIPPED);
+        if let Some(most) = most {
+            options.set_max_skippable_internal_keys(most);
         }
         let (storage, snapshot) = match self {
             ReadView::Latest(storage) => (storage, None),
@@ -171,6 +176,16 @@ impl OwnedIterator {
                 Ok(None)
             }
         }
+    }
+
+    /// The key of that row; none also after an error.
+    pub(super) fn key(&self) -> Option<&[u8]> {
+        self.iterator.key()
+    }
+
+    /// Whether the last step had to pass too many removed rows.
+    pub(super) fn has_given_up(&self) -> bool {
+        !self.iterator.valid() && self.row().is_err_and(|error| error.is_incomplete())
     }
 
     pub(super) fn advance(&mut self) {

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
 use super::*;
 use crate::storage::{OwnedSnapshot, Storage, StorageOptions};
@@ -44,6 +45,29 @@ impl Fixture {
             .unwrap();
         self.overlay.scan_close(0);
         rows
+    }
+
+    /// Takes up to `most` further rows of an open scan.
+    fn take(&mut self, id: u8, most: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let mut rows = Vec::new();
+        let mut take = |key: &[u8], value: &[u8]| {
+            if rows.len() == most {
+                return ControlFlow::Break(());
+            }
+            rows.push((key.to_vec(), value.to_vec()));
+            ControlFlow::Continue(())
+        };
+        self.overlay.scan_next(id, &mut take).unwrap();
+        rows
+    }
+
+    /// Seals a command that puts or deletes these keys of slot 1.
+    fn seal_all(&mut self, keys: impl IntoIterator<Item = u16>, value: Option<&[u8]>) {
+        self.overlay.begin(Slot(1));
+        for key in keys {
+            self.overlay.write(&key.to_be_bytes(), value.map(Shared::from));
+        }
+        self.overlay.seal();
     }
 }
 
@@ -213,5 +237,110 @@ fn many_scans_of_a_commands_large_writes_hold_them_once() {
         };
         fixture.overlay.scan_next(id, &mut take).unwrap();
         assert_eq!(seen, [(b"large".to_vec(), 1 << 20)]);
+    }
+}
+
+#[test]
+fn a_scan_that_has_ended_does_not_repeat_the_rows_of_earlier_commands() {
+    let mut fixture = fixture();
+    fixture.seal_all([1, 2], Some(b"v".as_slice()));
+    for reverse in [false, true] {
+        fixture.overlay.begin(Slot(1));
+        fixture.overlay.scan_open(0, b"", None, reverse);
+        assert_eq!(fixture.take(0, 10).len(), 2);
+        assert_eq!(fixture.take(0, 10), vec![]);
+    }
+}
+
+/// One of some thousand keys, half of which are the least key above another.
+fn nth_key(n: u16) -> Vec<u8> {
+    let mut key = (n / 2).to_be_bytes().to_vec();
+    key.resize(2 + usize::from(n % 2), 0);
+    key
+}
+
+/// Puts a few keys, or deletes a run that is often long enough to be remembered.
+fn write_at_random(overlay: &mut Overlay, model: &mut Model, rng: &mut SmallRng) {
+    let first = rng.random_range(0..2_000_u16);
+    if rng.random_bool(0.3) {
+        for key in (first..first + rng.random_range(1..500_u16)).map(nth_key) {
+            overlay.delete(&key);
+            model.remove(&key);
+        }
+    } else {
+        for key in (first..first + rng.random_range(1..4_u16)).map(nth_key) {
+            let value = vec![rng.random::<u8>()];
+            overlay.put(&key, &value);
+            model.insert(key, value);
+        }
+    }
+}
+
+#[test]
+fn scans_over_long_runs_of_tombstones_read_like_a_map() {
+    for seed in 0..8 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut fixture = fixture();
+        let mut committed = Model::new();
+        for _ in 0..300 {
+            let mut running = committed.clone();
+            fixture.overlay.begin(Slot(3));
+            // The rows that each open scan has yet to give. Scans and writes take turns.
+            let mut expected = Vec::new();
+            for id in 0..4 {
+                let start = nth_key(rng.random_range(0..1_500));
+                let end = nth_key(rng.random_range(500..2_500));
+                let end = rng.random_bool(0.7).then_some(end.as_slice());
+                let reverse = rng.random_bool(0.5);
+                fixture.overlay.scan_open(id, &start, end, reverse);
+                expected.push(model_scan(&running, &start, end, reverse).into_iter());
+                if rng.random_bool(0.5) {
+                    write_at_random(&mut fixture.overlay, &mut running, &mut rng);
+                }
+                for (id, rows) in (0..).zip(&mut expected) {
+                    let most = rng.random_range(0..12_usize);
+                    let rows: Vec<_> = rows.take(most).collect();
+                    assert_eq!(fixture.take(id, most), rows, "seed {seed}");
+                }
+            }
+            if rng.random_bool(0.7) {
+                fixture.overlay.seal();
+                committed = running;
+            } else {
+                fixture.overlay.discard();
+            }
+            if rng.random_bool(0.04) {
+                fixture.write();
+            }
+        }
+    }
+}
+
+#[test]
+fn a_batch_walks_a_run_of_tombstones_once_however_many_scans_cross_it() {
+    const RUN: u16 = 20_000;
+    for (are_stored, reverse) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut fixture = fixture();
+        fixture.seal_all(0..=RUN + 1, Some(b"v".as_slice()));
+        fixture.write();
+        fixture.seal_all(1..=RUN, None);
+        if are_stored {
+            fixture.write();
+        }
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let mut counters = PerfContext::default();
+        counters.reset();
+        for round in 0..20_u16 {
+            // A failed command, and then a put into the run.
+            fixture.overlay.begin(Slot(1));
+            assert_eq!(fixture.scan(b"", None, reverse).len(), 2 + usize::from(round));
+            fixture.overlay.discard();
+            fixture.seal_all([(round + 1) * 900], Some(b"v".as_slice()));
+        }
+        let steps = counters.metric(PerfMetric::NextOnMemtableCount)
+            + counters.metric(PerfMetric::PrevOnMemtableCount);
+        // A stored tombstone lies over the row that it deletes.
+        let walk = u64::from(RUN) * if are_stored { 2 } else { 1 };
+        assert!((walk / 2..2 * walk).contains(&steps), "{steps} steps, {walk} for one walk");
     }
 }
