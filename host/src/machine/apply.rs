@@ -19,6 +19,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     Machine, Shard, ShardPlugin,
     admission::Batch,
+    applying::scheduling_fuel,
     checkpoints::Checkpoints,
     sessions::{Admission, BatchRows, answer_again},
 };
@@ -276,6 +277,10 @@ impl Machine {
             .map_err(|error| fail(&error))?;
         let BatchOutcome { results, output_bytes, storage, fuel, memory_bytes } = outcome;
         meter.count_commands(&results, fuel, started.elapsed());
+        let storage: Box<dyn Any> = storage;
+        let mut overlay =
+            storage.downcast::<Overlay>().expect("the executor gives back what it was given");
+        let fuel = scheduling_fuel(fuel, overlay.busy_scan_time());
         let mut tally = tally.lock();
         tally.count(&results);
         tally.note_fuel(fuel, results.len());
@@ -285,9 +290,6 @@ impl Machine {
             self.applying.note_output(output_bytes);
         }
         meter.note_memory(memory_bytes);
-        let storage: Box<dyn Any> = storage;
-        let mut overlay =
-            storage.downcast::<Overlay>().expect("the executor gives back what it was given");
         let mut written = overlay.take_write_hashes().into_iter();
         let mut ran: Vec<CommandOutcome> = results.into_iter().map(outcome_of).collect();
         if ran.len() < asked {

@@ -20,6 +20,12 @@ const ORDINARY_FUEL: u64 = 10_000;
 /// and it stays so for this long.
 const EXPENSIVE_FOR: Duration = Duration::from_secs(60);
 
+/// The fuel by which a batch is scheduled. Tombstones cost no fuel, so the time of its scans counts
+/// instead where that is more, at a unit a nanosecond. It differs between replicas and decides no result.
+pub(super) fn scheduling_fuel(fuel: u64, scan_time: Duration) -> u64 {
+    fuel.max(scan_time.as_nanos() as u64)
+}
+
 #[derive(Default)]
 pub(super) struct Applying {
     /// The start times of the batches, at most one for each applier.

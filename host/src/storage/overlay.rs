@@ -5,6 +5,7 @@
 //! layer first, then the batch layer, then the database. When it is sealed its
 //! layer is merged into the batch layer; when it is discarded it leaves no trace.
 
+mod clock;
 mod gaps;
 mod sealed;
 
@@ -14,13 +15,17 @@ use std::{
     mem,
     ops::{Bound, ControlFlow},
     sync::Arc,
+    time::Duration,
     vec,
 };
 
 use raft_kv_topology::{Slot, SlotRange};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::sealed::{Sealed, SealedScan};
+use self::{
+    clock::ScanClock,
+    sealed::{Sealed, SealedScan},
+};
 use super::{
     db::{StorageError, WriteSet},
     keys::{self, DATA_PREFIX_LEN},
@@ -106,6 +111,7 @@ pub struct Overlay {
     /// The stored key last looked up, kept for its allocation.
     key: Vec<u8>,
     scans: BTreeMap<u8, OverlayScan>,
+    clock: ScanClock,
     /// Hash of each sealed command's writes, in the order sealed.
     write_hashes: Vec<u64>,
 }
@@ -126,6 +132,7 @@ impl Overlay {
             slot: Slot(0),
             key: Vec::new(),
             scans: BTreeMap::new(),
+            clock: ScanClock::default(),
             write_hashes: Vec::new(),
         }
     }
@@ -200,6 +207,7 @@ impl Overlay {
     /// Opens a scan of the running command's slot. It does not see later writes.
     /// Returns how many rows of the command's own writes were copied for that.
     pub fn scan_open(&mut self, id: u8, start: &[u8], end: Option<&[u8]>, reverse: bool) -> usize {
+        let started = self.clock.start();
         let bounds = ScanBounds::new(self.slot, start, end, reverse);
         let rows = layer_range(&self.command, &bounds.start, &bounds.end);
         let mut command: Vec<_> = rows.map(|(k, w)| (k.clone(), w.clone())).collect();
@@ -209,16 +217,29 @@ impl Overlay {
         let copied = command.len();
         let command = command.into_iter().peekable();
         self.scans.insert(id, OverlayScan { sealed: SealedScan::new(bounds), command });
+        self.clock.stop(started);
         copied
     }
 
     /// Offers rows of a scan in order until `row` breaks; the row at which it
     /// broke comes first the next time. A scan that is not open has no rows.
     pub fn scan_next(&mut self, id: u8, row: &mut RowSink<'_>) -> Result<(), StorageError> {
-        match self.scans.get_mut(&id) {
-            Some(scan) => scan.next(&mut self.sealed, row),
-            None => Ok(()),
-        }
+        let Some(scan) = self.scans.get_mut(&id) else { return Ok(()) };
+        let started = self.clock.start();
+        let result = scan.next(&mut self.sealed, row);
+        self.clock.stop(started);
+        result
+    }
+
+    /// The time that all scans have taken so far.
+    pub fn scan_time(&self) -> Duration {
+        self.clock.elapsed()
+    }
+
+    /// The same, limited to the processor time since the first scan, so that waiting for a core
+    /// counts little. The calling thread must be the one that scanned.
+    pub fn busy_scan_time(&self) -> Duration {
+        self.clock.busy()
     }
 
     /// Closes a scan.

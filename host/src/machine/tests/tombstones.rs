@@ -1,4 +1,4 @@
-//! Queries that scan over deleted rows.
+//! Commands and queries that scan over deleted rows.
 
 use std::{ops::ControlFlow, thread};
 
@@ -55,4 +55,31 @@ fn a_query_that_has_spent_its_scan_time_opens_no_further_scan() {
         assert!(refused.own::<ScanTimeOver>().is_some(), "{refused}");
         storage.discard();
     }
+}
+
+#[test]
+fn a_shard_whose_commands_walk_many_tombstones_is_expensive() {
+    let fixture = fixture();
+    let storage = fixture.machine.storage();
+    // This snapshot keeps compaction from dropping the tombstones.
+    let _before = fixture.machine.reader(GROUP, Freshness::Latest).unwrap();
+    let mut overlay = Overlay::new(ReadView::Latest(Arc::clone(storage)));
+    overlay.begin(Slot(1));
+    for ends_ms in 0..400_000_u64 {
+        // An entry of the default plugin's index of TTLs.
+        overlay.delete(&[[0xff; 8], ends_ms.to_be_bytes(), [b'k'; 8]].concat());
+    }
+    overlay.seal();
+    let mut writes = WriteSet::new();
+    overlay.drain_into(&mut writes);
+    storage.write(writes).unwrap();
+
+    fixture.apply(vec![entry(6, 500_000, vec![put(1, "plain", "v")])]);
+    assert!(fixture.machine.expensive_groups().is_empty());
+    let expiring = Put { key: b"k", value: b"v", expected: None, ttl_ms: Some(1_000) };
+    let payload = KvCommand::Put(expiring).encode().into();
+    let command = Command { slot: 1, payload, ..Command::default() };
+    fixture.apply(vec![entry(7, 500_000, vec![command])]);
+    assert_eq!(fixture.machine.expensive_groups(), [GROUP]);
+    assert!(fixture.machine.shard(GROUP).unwrap().usual_fuel() > 1_000_000);
 }
