@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     Machine, Shard, ShardPlugin,
-    query_storage::{QueryStorage, ScanTimeOver},
+    query_storage::{QueryStorage, ScanTimeOver, ScanTimes},
 };
 use crate::{
     storage::{ApplyState, Overlay, OwnedSnapshot, ReadView, ScanBounds, Slot, StorageError},
@@ -22,8 +22,11 @@ use crate::{
 /// Fuel that a query may use on the thread that received it: about a
 /// millisecond. Longer ones move to a thread where nobody waits behind them.
 const INLINE_FUEL: u64 = 1_000_000;
-/// Time in scans after which a query opens no further one on that thread.
-const INLINE_SCAN_TIME: Duration = Duration::from_millis(1);
+/// The time in scans on that thread.
+const INLINE_SCAN_TIMES: ScanTimes =
+    ScanTimes { query: Duration::from_millis(1), job: Duration::from_millis(5) };
+/// Time in scans after which a long read gives up its executor, and has its deadline checked.
+const JOB_SCAN_TIME: Duration = Duration::from_millis(50);
 
 /// A read request for the plugin.
 #[derive(Clone, Debug)]
@@ -159,9 +162,9 @@ impl ShardReader {
     }
 
     /// Answers queries, in order, until the answers come to
-    /// [`MAX_OUTPUT_BYTES`](crate::wasm::MAX_OUTPUT_BYTES) or their fuel to
-    /// [`MAX_ENTRY_COST`](crate::wasm::MAX_ENTRY_COST). `inline`: those that take long are given up
-    /// as [`QueryReply::TooLong`].
+    /// [`MAX_OUTPUT_BYTES`](crate::wasm::MAX_OUTPUT_BYTES), their fuel to
+    /// [`MAX_ENTRY_COST`](crate::wasm::MAX_ENTRY_COST), or their scans have taken long. `inline`: those
+    /// that take long are given up as [`QueryReply::TooLong`].
     pub fn query(&self, queries: &[Query], inline: bool) -> Result<QueryReplies, QueryError> {
         let owned = |query: &Query| self.shard.record.owns(query.slot);
         let call = |query: &Query| Call {
@@ -181,8 +184,12 @@ impl ShardReader {
             }
             view => (&self.machine.long_readers, None, view.clone()),
         };
-        let scan_time = if inline { INLINE_SCAN_TIME } else { self.machine.scan_time };
-        let storage = Box::new(QueryStorage::new(Overlay::new(view), scan_time));
+        let scan_time = self.machine.scan_time;
+        let scan_times = match inline {
+            true => INLINE_SCAN_TIMES,
+            false => ScanTimes { query: scan_time, job: scan_time.min(JOB_SCAN_TIME) },
+        };
+        let storage = Box::new(QueryStorage::new(Overlay::new(view), scan_times));
         let no_plugin = QueryError::NoShard(self.shard.record.group);
         let ShardPlugin { module, limits, meter, .. } =
             self.shard.plugin.as_ref().ok_or(no_plugin)?;

@@ -3,7 +3,7 @@
 //! Tombstones differ between replicas, so they cannot cost fuel. A query's result is not replicated,
 //! so its time can be bounded instead. A scan that is open is never cut: the first one always advances.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::{
     storage::Overlay,
@@ -17,29 +17,31 @@ pub const MAX_SCAN_TIME: Duration = Duration::from_secs(5);
 #[error("the query has used up its time for scans")]
 pub(super) struct ScanTimeOver;
 
+/// Limits on the time in scans.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ScanTimes {
+    /// A query opens no further scan after this much.
+    pub(super) query: Duration,
+    /// A job begins no further query after this much.
+    pub(super) job: Duration,
+}
+
 pub(super) struct QueryStorage {
     overlay: Overlay,
-    allowed: Duration,
-    /// By the running query.
-    spent: Duration,
+    allowed: ScanTimes,
+    /// By the queries before the running one.
+    spent_before: Duration,
 }
 
 impl QueryStorage {
-    pub(super) fn new(overlay: Overlay, allowed: Duration) -> Self {
-        QueryStorage { overlay, allowed, spent: Duration::ZERO }
-    }
-
-    fn charged<T>(&mut self, work: impl FnOnce(&mut Overlay) -> T) -> T {
-        let started = Instant::now();
-        let result = work(&mut self.overlay);
-        self.spent += started.elapsed();
-        result
+    pub(super) fn new(overlay: Overlay, allowed: ScanTimes) -> Self {
+        QueryStorage { overlay, allowed, spent_before: Duration::ZERO }
     }
 }
 
 impl PluginStorage for QueryStorage {
     fn begin(&mut self, slot: u32) {
-        self.spent = Duration::ZERO;
+        self.spent_before = self.overlay.scan_time();
         PluginStorage::begin(&mut self.overlay, slot);
     }
 
@@ -64,17 +66,21 @@ impl PluginStorage for QueryStorage {
     }
 
     fn scan_open(&mut self, scan: ScanId, range: ScanRange<'_>) -> Result<usize, StorageError> {
-        if self.spent > self.allowed {
+        if self.overlay.scan_time() - self.spent_before > self.allowed.query {
             return Err(StorageError::new(ScanTimeOver));
         }
-        self.charged(|overlay| PluginStorage::scan_open(overlay, scan, range))
+        PluginStorage::scan_open(&mut self.overlay, scan, range)
     }
 
     fn scan_next(&mut self, scan: ScanId, row: &mut RowFn<'_>) -> Result<(), StorageError> {
-        self.charged(|overlay| PluginStorage::scan_next(overlay, scan, row))
+        PluginStorage::scan_next(&mut self.overlay, scan, row)
     }
 
     fn scan_close(&mut self, scan: ScanId) {
         PluginStorage::scan_close(&mut self.overlay, scan);
+    }
+
+    fn is_out_of_time(&self) -> bool {
+        self.overlay.scan_time() > self.allowed.job
     }
 }

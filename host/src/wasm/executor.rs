@@ -45,7 +45,7 @@ pub enum QueryResult {
 /// What a batch of queries came to.
 pub struct QueryOutcome {
     /// One result a call, in order; fewer if those came to [`MAX_OUTPUT_BYTES`](super::MAX_OUTPUT_BYTES)
-    /// or [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST).
+    /// or [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST), or the storage ran out of time.
     pub results: Vec<QueryResult>,
     /// Bytes of the results.
     pub output_bytes: usize,

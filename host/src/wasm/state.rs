@@ -163,6 +163,9 @@ impl Job {
         if bytes >= MAX_OUTPUT_BYTES || cost >= MAX_ENTRY_COST {
             self.end_here();
         }
+        if self.entry == Entry::Query && self.storage.is_out_of_time() {
+            self.end_here();
+        }
         if !is_same_entry {
             self.entry_bytes = 0;
             self.entry_cost = 0;

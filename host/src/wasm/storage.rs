@@ -90,6 +90,11 @@ pub trait PluginStorage: Any + Send {
 
     /// Closes the scan; its id can be used again.
     fn scan_close(&mut self, scan: ScanId);
+
+    /// Whether the remaining queries of the batch are left for another one. Commands ignore it.
+    fn is_out_of_time(&self) -> bool {
+        false
+    }
 }
 
 /// Stands in between batches, when an instance has no storage.

@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use raft_kv_client::{Error, PluginErrorKind as Kind, RaftKVClient};
 use raft_kv_proto::v1::{
-    ApplyRequest, PipelineRequest, pipeline_request::Request, pipeline_response::Result as Answer,
+    ApplyRequest, PipelineRequest, QueryRequest, pipeline_request::Request,
+    pipeline_response::Result as Answer,
 };
 use raft_kv_tests::{Node, grpc, wait_for};
 use tokio::time::timeout;
 
-use crate::module::{failure, hostile_node};
+use crate::module::{failure, hostile_node, options};
 
 /// Commands that fail, how, and words that the message names the cause with.
 const FAILING: [(&str, Kind, &str); 21] = [
@@ -277,5 +278,18 @@ async fn a_command_that_is_empty_or_too_large_for_the_guest_fails_alone() {
     // The guest takes the size for granted and never offers a larger buffer.
     let large = client.apply("sizes", vec![b'e'; 100_000]).await;
     assert!(matches!(large, Ok(_) | Err(Error::Plugin { .. })), "{large:?}");
+    assert_well(&client).await;
+}
+
+#[tokio::test]
+async fn a_query_that_scans_for_longer_than_scan_time_ms_is_refused_by_that_name() {
+    let node = options().shards(1).config("[limits]\nscan-time-ms = 1\n").start();
+    let client = node.client().await;
+    assert_well(&client).await;
+    // The query opens some 50,000 scans before its fuel ends.
+    let query = QueryRequest { key: "one".into(), request: "s".into(), ..QueryRequest::default() };
+    let refused = grpc::state_machine(node.channel().await).query(query).await.unwrap_err();
+    assert_eq!(refused.code(), tonic::Code::ResourceExhausted, "{refused}");
+    assert!(refused.message().contains("scan-time-ms"), "{refused}");
     assert_well(&client).await;
 }

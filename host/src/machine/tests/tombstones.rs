@@ -4,7 +4,7 @@ use std::{ops::ControlFlow, thread};
 
 use super::*;
 use crate::{
-    machine::query_storage::{QueryStorage, ScanTimeOver},
+    machine::query_storage::{QueryStorage, ScanTimeOver, ScanTimes},
     storage::{Overlay, ReadView},
     wasm::{PluginStorage, ScanId, ScanRange},
 };
@@ -39,7 +39,8 @@ fn a_query_that_has_spent_its_scan_time_opens_no_further_scan() {
     let fixture = fixture();
     fixture.apply(vec![entry(6, 1, vec![put(1, "a", "v")])]);
     let view = ReadView::Latest(Arc::clone(fixture.machine.storage()));
-    let mut storage = QueryStorage::new(Overlay::new(view), ALLOWED);
+    let allowed = ScanTimes { query: ALLOWED, job: Duration::MAX };
+    let mut storage = QueryStorage::new(Overlay::new(view), allowed);
     let all = ScanRange { start: b"", end: None, reverse: false };
     let mut slow = |_: &[u8], _: &[u8]| -> ControlFlow<()> {
         thread::sleep(ALLOWED * 20);
@@ -82,4 +83,20 @@ fn a_shard_whose_commands_walk_many_tombstones_is_expensive() {
     fixture.apply(vec![entry(7, 500_000, vec![command])]);
     assert_eq!(fixture.machine.expensive_groups(), [GROUP]);
     assert!(fixture.machine.shard(GROUP).unwrap().usual_fuel() > 1_000_000);
+}
+
+#[test]
+fn a_batch_of_queries_ends_between_two_once_its_scans_have_taken_long() {
+    let mut fixture = fixture();
+    // Every scan takes longer.
+    Arc::get_mut(&mut fixture.machine).unwrap().scan_time = Duration::ZERO;
+    fixture.apply(vec![entry(6, 1, vec![put(1, "k", "v")])]);
+    let query = |query: KvQuery<'_>| Query { slot: Slot(1), request: query.encode().into() };
+    let get = query(KvQuery::Get { key: b"k" });
+    let scan = protocol::Scan { prefix: b"k", after: None, max_rows: 10, max_bytes: 1 << 10 };
+    let queries = [get.clone(), get.clone(), query(KvQuery::Scan(scan)), get];
+    let reader = fixture.machine.reader(GROUP, Freshness::Latest).unwrap();
+    let replies = reader.query(&queries, false).unwrap().replies;
+    assert_eq!(replies.len(), 3);
+    assert!(replies.iter().all(|reply| matches!(reply, QueryReply::Done(Ok(_)))), "{replies:?}");
 }
