@@ -1,6 +1,7 @@
 //! The limit on recursion: it is counted in the code, the same everywhere, and the native stack never
 //! ends before it.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 
 use super::support::*;
@@ -296,6 +297,67 @@ fn native_stack_never_ends_before_the_limit_does() {
         let came = nest(&module, 1, Reuse::Never);
         assert_eq!(kind(&came), Some(FailureKind::CallDepth), "{name}: {came:?}");
     }
+}
+
+/// A function that folds values into one, `step` by step, and stores it after the recursive call. A
+/// compiler computes the whole chain at that store, so all its inputs live across the call.
+fn delayed_chain(ty: &str, step: &str) -> String {
+    format!(
+        "(func $start (param i32) (result i32)
+           (local $a {ty}) (local $b {ty}) (local $x {ty}) (local $y {ty}) (local $sum {ty})
+           (local.set $a ({ty}.load (i32.const 0))) (local.set $b ({ty}.load (i32.const 16)))
+           {MERGED_LOCALS} (local.get $a) {} (local.set $sum)
+           {CALL} drop ({ty}.store (i32.const 0) (local.get $sum)) (i32.const 0))",
+        step.repeat(600)
+    )
+}
+
+/// Gives `$x` and `$y` values that no instruction computes.
+const MERGED_LOCALS: &str = "
+  (if (local.get 0)
+    (then (local.set $x (local.get $a)) (local.set $y (local.get $b)))
+    (else (local.set $x (local.get $b)) (local.set $y (local.get $a))))";
+
+/// Chains whose inputs arise where control flow merges, in every way there is.
+fn merged_inputs() -> Vec<(&'static str, String)> {
+    let merged = |ty: &str| {
+        format!("(if (result {ty}) (local.get 0) (then (local.get $a)) (else (local.get $b)))")
+    };
+    let vectors = |inputs: &str| delayed_chain("v128", &format!("{inputs} v128.bitselect "));
+    let (ab, ba) = ("(local.get $a) (local.get $b)", "(local.get $b) (local.get $a)");
+    let xy = "(local.get $x) (local.get $y)";
+    let (two, pair) = (merged("v128").repeat(2), "v128 v128");
+    let never_again = "(br_if 0 (i32.eqz (local.get 0)))";
+    let condition = "(if (result i32) (local.get 0) (then (local.get 0)) (else (i32.const 0)))";
+    let several = format!("(if (result {pair}) (local.get 0) (then {ab}) (else {ba}))");
+    let jumps = format!("(block (result {pair}) (br_if 0 {ab} (local.get 0)) drop drop {ba})");
+    let swap = format!("(local.set $x) (local.set $y) {xy}");
+    let parameters = format!("{ab} (loop (param {pair}) (result {pair}) {swap} {never_again})");
+    let untouched = format!("(loop (if (local.get 0) (then nop)) {never_again}) {xy}");
+    let partial = format!("{two} v128.xor ").repeat(2);
+    vec![
+        ("results of blocks", vectors(&two)),
+        ("select", delayed_chain("i64", &format!("{} {condition} select ", merged("i64")))),
+        ("several results", vectors(&several)),
+        ("operands of jumps", vectors(&jumps)),
+        ("parameters of loops", vectors(&parameters)),
+        ("merged locals", vectors(&format!("{MERGED_LOCALS} {xy}"))),
+        ("locals that a loop does not set", vectors(&untouched)),
+        ("partial results beside their inputs", vectors(&partial)),
+    ]
+}
+
+#[test]
+fn values_that_merge_do_not_overflow_the_native_stack() {
+    let overflows = |(_, functions): &(&str, String)| {
+        let module = recursive(functions);
+        // The end of the native stack is an error of the node, on which `nest` panics.
+        let came = catch_unwind(AssertUnwindSafe(|| nest(&module, 1, Reuse::Never)));
+        !came.is_ok_and(|came| kind(&came) == Some(FailureKind::CallDepth))
+    };
+    let failed: Vec<_> =
+        merged_inputs().into_iter().filter(overflows).map(|(name, _)| name).collect();
+    assert!(failed.is_empty(), "{failed:?}");
 }
 
 /// Making a frame takes time for each of its pages: that is fuel, or a loop of such calls would take
