@@ -1,18 +1,30 @@
 //! What each function of a module asks of the native stack and of the compiler, and whom it calls.
 //!
 //! A frame is reckoned from the WebAssembly code alone, so that it comes out the same on every
-//! architecture and with every compiler, and higher than any compiler makes it. A compiler keeps on
-//! the stack what lives across a call and found no register: locals, operands, arguments, results,
-//! and what it computed once to use it twice, or moved out of a loop. The first four are counted
-//! where most of them are alive at once. For the last, each instruction that computes anything is
-//! counted as if its result stayed for good, and each integer constant once, however often it is used:
-//! between two calls that take the same one, it may stay as well. Measured against compiled frames that is three to ten
-//! times too much for what compilers emit, and at least a third too much for code made to break it.
+//! architecture and with every compiler.
+//!
+//! The number of values that the code holds at once does not bound a frame. Cranelift delays a pure
+//! instruction until its result is needed, keeps a result to use it twice, and moves it out of loops;
+//! its register allocator shares stack slots only where a short search finds one. But a value has at
+//! most one slot. So every value that the code can read is counted once, as if it stayed for good.
+//! Code reads only operands, and an operand is one of these:
+//!
+//! - the result of an instruction or a call;
+//! - an integer constant, of which equal ones are one value;
+//! - a result of a block or a parameter of a loop, which is a new value where paths merge;
+//! - the value of a local. It may be new after any merge, even if no path sets the local, so its
+//!   first read after each merge counts. A later read, or one after a write, repeats a counted value.
+//!
+//! Room for the locals, the highest operand stack and the widest call is added to that.
+//!
+//! Two assumptions about the compiler remain: a local that passes merges without being read keeps one
+//! slot, and the temporaries and padding of an instruction fit into what is counted for values that stay
+//! in registers. `tests/recursion.rs` has the worst shapes known.
 
 use std::collections::{BTreeSet, HashSet};
 
 use wasmparser::{
-    FuncValidator, Operator, OperatorsReader, Parser, ValType, ValidPayload, Validator,
+    BlockType, FuncValidator, Operator, OperatorsReader, Parser, ValType, ValidPayload, Validator,
     WasmModuleResources,
 };
 
@@ -87,6 +99,7 @@ impl Code {
         let mut function = Function::default();
         let (mut highest, mut widest_call, mut computed) = (0, 0, 0);
         let mut merges = Merges::default();
+        let mut merged = MergedValues::default();
         // Told apart by their types.
         let mut constants = HashSet::new();
         while !operators.eof() {
@@ -94,6 +107,7 @@ impl Code {
             let offset = operators.original_position();
             let operator = operators.read()?;
             let before = top(types);
+            merged.see(&operator, types, outline);
             types.op(offset, &operator)?;
             merges.see(&operator);
             highest = highest.max(types.operand_stack_height());
@@ -135,9 +149,66 @@ impl Code {
         let locals: u64 = locals.map(bytes_of).sum();
         let operands = u64::from(highest) * VECTOR_BYTES;
         let constants = constants.len() as u64 * INTEGER_BYTES;
-        function.frame_bytes =
-            BARE_FRAME_BYTES + locals + operands + widest_call + constants + computed;
+        function.frame_bytes = BARE_FRAME_BYTES
+            + locals
+            + operands
+            + widest_call
+            + constants
+            + computed
+            + merged.bytes;
         Ok(function)
+    }
+}
+
+/// Counts the operands that no instruction computes: they arise where paths merge.
+#[derive(Default)]
+struct MergedValues {
+    /// The locals whose present values are counted already.
+    counted: BTreeSet<u32>,
+    bytes: u64,
+}
+
+impl MergedValues {
+    /// Takes an operator that `types` has not seen yet.
+    fn see<R: WasmModuleResources>(
+        &mut self,
+        operator: &Operator<'_>,
+        types: &FuncValidator<R>,
+        outline: &Outline<'_>,
+    ) {
+        match *operator {
+            Operator::LocalGet { local_index } => {
+                let is_new = self.counted.insert(local_index);
+                self.bytes +=
+                    types.get_local_type(local_index).filter(|_| is_new).map_or(0, bytes_of);
+            }
+            Operator::LocalSet { local_index } | Operator::LocalTee { local_index } => {
+                self.counted.insert(local_index);
+            }
+            Operator::Loop { blockty } => {
+                self.counted.clear();
+                self.bytes += block_bytes(blockty, outline).0;
+            }
+            // The locals are again what they were before the `if`.
+            Operator::Else => self.counted.clear(),
+            Operator::End => {
+                self.counted.clear();
+                let block = types.get_control_frame(0);
+                self.bytes += block.map_or(0, |block| block_bytes(block.block_type, outline).1);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The sizes of a block's parameters and of its results.
+fn block_bytes(block: BlockType, outline: &Outline<'_>) -> (u64, u64) {
+    match block {
+        BlockType::Empty => (0, 0),
+        BlockType::Type(result) => (0, bytes_of(result)),
+        BlockType::FuncType(index) => outline
+            .type_at(index)
+            .map_or((0, 0), |ty| (register_bytes(ty.params()), register_bytes(ty.results()))),
     }
 }
 
@@ -195,7 +266,7 @@ fn bytes_of(ty: ValType) -> u64 {
 }
 
 /// Whether an instruction computes nothing that a compiler could keep: it only names a value, or
-/// only says where to go on. Constant integers are counted by themselves.
+/// only says where to go on. Constant integers and [`MergedValues`] are counted by themselves.
 fn leaves_nothing(operator: &Operator<'_>) -> bool {
     use Operator::*;
     matches!(

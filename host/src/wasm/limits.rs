@@ -25,7 +25,7 @@ pub const MAX_LOG_LINES_PER_SECOND: u32 = 100;
 pub(super) const MAX_TABLE_ELEMENTS: usize = 100_000;
 
 /// What the frames of functions that can come to call themselves may take of the native stack, as
-/// the host reckons it, in bytes. A small function is reckoned at 200, an ordinary one at 1,000.
+/// the host reckons it, in bytes. A small function is reckoned at 280, an ordinary one at 1,000.
 pub(super) const MAX_RECURSION_BYTES: u32 = 2 << 20;
 /// What all other functions on the stack may take together.
 pub(super) const MAX_STRAIGHT_STACK_BYTES: u64 = 512 << 10;

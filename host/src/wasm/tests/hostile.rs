@@ -354,7 +354,7 @@ fn what_compilers_make_is_far_from_the_limits() {
     assert!(stack.most_merges.0 < MAX_MERGES / 20, "{:?}", stack.most_merges);
     assert!(stack.merging_work < MAX_MERGING_WORK / 20, "{}", stack.merging_work);
     assert!(stack.largest_frame.0 < MAX_FRAME_BYTES / 20, "{:?}", stack.largest_frame);
-    assert!(stack.others_bytes < MAX_STRAIGHT_STACK_BYTES / 20, "{}", stack.others_bytes);
+    assert!(stack.others_bytes < MAX_STRAIGHT_STACK_BYTES / 10, "{}", stack.others_bytes);
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn recursion_too_deep_is_a_failed_command_in_whatever_way_it_goes() {
 #[test]
 fn depth_is_to_the_call_the_same_for_ever() {
     let depths = [DIRECT, MUTUAL, BY_TABLE, MANY_RESULTS].map(|f| depth(&recursive(f)));
-    assert_eq!(depths, [8191, 8321, 8191, 7942]);
+    assert_eq!(depths, [7488, 7709, 7488, 7083]);
 }
 
 #[test]
@@ -415,11 +415,11 @@ fn chain_of_calls_without_recursion_is_bounded_by_the_checks() {
 
 #[test]
 fn longest_legal_chain_runs() {
-    let functions: String = (0..2_800)
+    let functions: String = (0..2_600)
         .map(|i| format!("(func $f{i} (param i32) (result i32) (call $f{} (local.get 0)))", i + 1))
         .collect();
     let module = recursive(
-        &format!("{functions} (func $f2800 (param i32) (result i32) (local.get 0))")
+        &format!("{functions} (func $f2600 (param i32) (result i32) (local.get 0))")
             .replace("$f0 ", "$start "),
     );
     assert_eq!(nest(&module, 7, Reuse::Keep), Ok(7));
