@@ -87,7 +87,7 @@ pub use error::{FailureKind, HostError, ModuleError, PluginFailure, PluginResult
 pub use executor::{BatchOutcome, Executor, QueryOutcome, QueryResult, Reuse};
 pub use limits::{
     Limits, MAX_ENTRY_COST, MAX_LOG_LINES_PER_SECOND, MAX_MESSAGE_BYTES, MAX_OUTPUT_BYTES,
-    MAX_RESPONSE_BYTES, MAX_WRITTEN_BYTES,
+    MAX_RESPONSE_BYTES, MAX_WRITES, MAX_WRITTEN_BYTES,
 };
 pub use manifest::{Manifest, is_plugin_name};
 pub use memory::{MemoryStorage, Writes};

@@ -9,7 +9,7 @@ use crate::{
     metrics::Metrics,
     service::{RequestLimits, heavy_cpu_percent},
     wasm::{
-        Limits, MAX_ENTRY_COST, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES, MAX_RESPONSE_BYTES,
+        Limits, MAX_ENTRY_COST, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES, MAX_RESPONSE_BYTES, MAX_WRITES,
         MAX_WRITTEN_BYTES,
     },
 };
@@ -54,6 +54,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("heavy-cpu-percent", count(heavy_cpu_percent(2).into())),
         ("response-bytes", bytes(MAX_RESPONSE_BYTES as u64)),
         ("written-bytes", bytes(MAX_WRITTEN_BYTES as u64)),
+        ("command-writes", count(MAX_WRITES as u64)),
         ("fuel", count(plugin.fuel_per_command)),
         ("memory-bytes", bytes(plugin.memory_bytes as u64)),
         ("session-results", count(MAX_OUTCOMES as u64)),

@@ -15,7 +15,8 @@ use wasmtime::{Memory, ResourceLimiter};
 use super::abi;
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult, Stop};
 use super::limits::{
-    Limits, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, MAX_TABLE_ELEMENTS, MAX_WRITTEN_BYTES,
+    Limits, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, MAX_TABLE_ELEMENTS, MAX_WRITES, MAX_WRITTEN_BYTES,
+    WRITE_OVERHEAD_BYTES,
 };
 use super::log::PluginLog;
 use super::read_cost::ReadCost;
@@ -200,6 +201,8 @@ pub(super) struct GuestState {
     open_scans: u16,
     /// Bytes of keys and values that the running command has written.
     written_bytes: usize,
+    /// Its puts and deletes.
+    writes: usize,
     pub(super) reads: ReadCost,
 }
 
@@ -217,6 +220,7 @@ impl GuestState {
             failure: None,
             open_scans: 0,
             written_bytes: 0,
+            writes: 0,
             reads: ReadCost::default(),
         }
     }
@@ -250,18 +254,23 @@ impl GuestState {
         let Some(slot) = self.call().map(|call| call.slot) else { return };
         self.job.storage.begin(slot);
         self.written_bytes = 0;
+        self.writes = 0;
         self.reads.reset();
         self.phase = Phase::Running;
     }
 
-    /// The running command writes so much more: keys and values of all its writes are held in memory
-    /// until it ends.
+    /// The running command makes one more write, of so many bytes: keys and values of all its writes
+    /// are held in memory until it ends.
     pub(super) fn write(&mut self, bytes: usize) -> wasmtime::Result<()> {
         self.written_bytes += bytes;
-        if self.written_bytes <= MAX_WRITTEN_BYTES {
+        self.writes += 1;
+        let message = if self.written_bytes > MAX_WRITTEN_BYTES {
+            format!("the command writes more than {MAX_WRITTEN_BYTES} bytes")
+        } else if self.writes > MAX_WRITES {
+            format!("the command makes more than {MAX_WRITES} puts and deletes (command-writes)")
+        } else {
             return Ok(());
-        }
-        let message = format!("the command writes more than {MAX_WRITTEN_BYTES} bytes");
+        };
         Err(Stop::plugin(FailureKind::MemoryLimit, message))
     }
 
@@ -286,7 +295,8 @@ impl GuestState {
             self.job.storage.discard();
         }
         self.job.charge_entry(self.reads.total());
-        self.job.push(result, if is_kept { self.written_bytes } else { 0 });
+        let held_bytes = self.written_bytes + self.writes * WRITE_OVERHEAD_BYTES;
+        self.job.push(result, if is_kept { held_bytes } else { 0 });
         self.phase = Phase::Idle;
     }
 

@@ -2,7 +2,9 @@
 //! cut into batches, nor on what the instances did before.
 
 use super::support::*;
-use crate::wasm::{Call, Executor, FailureKind, Limits, PluginModule, PluginResult, Reuse};
+use crate::wasm::{
+    Call, Executor, FailureKind, Limits, MAX_WRITES, PluginModule, PluginResult, Reuse,
+};
 
 /// One kind of command a row: the payload's first byte, and what it does. The key is the payload's
 /// second byte, the value the rest. `$count`, `$cap`, `$evil`, `$leave` and `$ready` are statics.
@@ -296,4 +298,43 @@ fn reads_that_only_a_new_instance_repeats_do_not_change_the_cost_of_an_entry() {
     };
     assert_eq!([run(&warming, Reuse::Keep), run(&warming, Reuse::Never)], [25, 25]);
     assert_eq!(run(&get.repeat(40), Reuse::Keep), 5, "many repetitions are not free");
+}
+
+/// A loop that runs `write` so many times.
+fn repeated(write: &str, times: usize) -> String {
+    format!(
+        "(loop $l {write}
+           (br_if $l (i32.lt_u (local.tee $i (i32.add (local.get $i) (i32.const 1)))
+                               (i32.const {times}))))"
+    )
+}
+
+const TINY_PUT: &str = "(call $put (i32.const 0) (i32.const 3) (i32.const 0) (i32.const 0))";
+const TINY_DELETE: &str = "(call $delete (i32.const 0) (i32.const 3))";
+
+#[test]
+fn tiny_writes_fill_their_entry_and_their_batch_by_their_number() {
+    for write in [TINY_PUT, TINY_DELETE] {
+        // 990,000 bytes a command, of which 30,000 are keys.
+        let module = each(&repeated(write, 10_000));
+        for entries in [&[40_usize][..], &[1; 40][..]] {
+            assert_eq!(commands_run(&module, Reuse::Keep, entries, TestStorage::default()), 17);
+        }
+    }
+}
+
+#[test]
+fn the_writes_of_a_command_and_of_migrate_are_bounded_whatever_their_fuel() {
+    let limits = Limits { fuel_per_command: 4_000_000_000, ..Limits::default() };
+    let fields = r#"(memory (export "memory") 1) (export "migrate" (func $run))"#;
+    for (writes, expected) in [(MAX_WRITES, None), (MAX_WRITES + 1, Some(FailureKind::MemoryLimit))]
+    {
+        let module = each_with(fields, &repeated(TINY_PUT, writes));
+        let storage = || Box::new(TestStorage::default());
+        let applied = executor().apply(&module, &limits, vec![call("")], storage()).unwrap();
+        let migrated = executor().migrate(&module, &limits, call(""), storage()).unwrap();
+        for outcome in [applied, migrated] {
+            assert_eq!(outcome.results[0].as_ref().err().map(|failure| failure.kind), expected);
+        }
+    }
 }
