@@ -112,6 +112,41 @@ async fn commands_answered_with_a_million_times_their_size_do_not_end_a_node() {
     assert!(most < MOST_RESIDENT, "{} MiB", most / MIB);
 }
 
+/// A fresh shard expects short answers, so these are proposed together and overfill their entry.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_that_find_their_entry_full_are_proposed_again_and_take_effect_once() {
+    const COUNT: u64 = 40;
+    for has_session in [false, true] {
+        let node = NodeOptions::new().shards(1).start();
+        let client = node.client().await;
+        client.put("{x}large", vec![1; 1 << 20]).await.unwrap();
+        let increment = v1::IncrementRequest { key: "{x}n".into(), delta: 1, once: None };
+        let increment = v1::Operation { operation: Some(Wire::Increment(increment)) };
+        let request = |tag| {
+            let atomic = AtomicRequest {
+                operations: vec![get("{x}large"), increment.clone()],
+                once: has_session.then(|| once(1303, tag)),
+                ..AtomicRequest::default()
+            };
+            PipelineRequest { tag, request: Some(Request::Atomic(atomic)), timeout_ms: 0 }
+        };
+        let requests: Vec<_> = (1..=COUNT).map(request).collect();
+        let mut machine = grpc::state_machine(node.channel().await);
+        let stream = machine.pipeline(tokio_stream::iter(requests)).await.unwrap();
+        let counts = stream.into_inner().map(|answer| match answer.unwrap().result.unwrap() {
+            Answer::Atomic(mut atomic) => match atomic.results.pop().unwrap().result {
+                Some(Outcome::Increment(counted)) => counted.value,
+                other => panic!("{other:?}"),
+            },
+            other => panic!("{other:?}"),
+        });
+        let mut counts = timeout(ANSWERED_WITHIN, counts.collect::<Vec<i64>>()).await.unwrap();
+        counts.sort_unstable();
+        assert_eq!(counts, (1..=COUNT as i64).collect::<Vec<_>>());
+        assert_eq!(client.get("{x}n").await.unwrap().unwrap(), COUNT.to_string());
+    }
+}
+
 fn once(session: u64, sequence: u64) -> Once {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     Once { session, sequence, not_after_ms: now + 60_000, acked_below: 0 }
