@@ -9,7 +9,7 @@ use raft_kv_proto::v1::{
     pipeline_response::Result as Answer,
 };
 use raft_kv_tests::{Node, grpc, wait_for};
-use tokio::time::timeout;
+use tokio::{sync::mpsc, time::timeout};
 
 use crate::module::{failure, hostile_node, options};
 
@@ -230,6 +230,46 @@ async fn endless_loops_hold_up_nobody_for_good() {
         assert_eq!(kind, Kind::OutOfFuel);
     }
     assert_well(&client).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_at_the_highest_fuel_is_repaired_while_endless_commands_keep_coming() {
+    const WITHIN: Duration = Duration::from_secs(60);
+    let node = hostile_node(1);
+    let activate = |fuel: u64| {
+        let target = "/admin/plugin/hostile/activate?timeout=60";
+        let body = serde_json::json!({"version": "1.0.0", "shards": "all", "fuel": fuel});
+        let answer = node.http().request("POST", target, body.to_string().as_bytes()).unwrap();
+        assert_eq!(answer.status, 200, "{}", answer.text());
+        assert_eq!(answer.json()["state"], "done", "{}", answer.text());
+    };
+    activate(4_000_000_000);
+    let builder = RaftKVClient::builder().endpoints([node.endpoint()]);
+    let client = builder.request_timeout(WITHIN).connect().await.unwrap();
+    let (sender, mut failures) = mpsc::channel(1024);
+    let callers = [(); 2].map(|()| {
+        let (client, sender) = (client.clone(), sender.clone());
+        tokio::spawn(async move {
+            loop {
+                // On a loaded machine a command may also time out.
+                if let Err(Error::Plugin { message, .. }) = client.apply("endless", "E").await {
+                    sender.send(message).await.unwrap();
+                }
+            }
+        })
+    });
+    let mut runs_out_of = async |fuel: u64| {
+        let words = format!("its {fuel} units of fuel");
+        let ran_out = async { while !failures.recv().await.unwrap().contains(&words) {} };
+        timeout(WITHIN, ran_out).await.expect("a command runs out of the shard's fuel");
+    };
+    runs_out_of(4_000_000_000).await;
+    activate(1_000_000);
+    runs_out_of(1_000_000).await;
+    assert_well(&client).await;
+    for caller in callers {
+        caller.abort();
+    }
 }
 
 #[tokio::test]

@@ -21,6 +21,8 @@ const BEHAVIOURS: &[(char, &str)] = &[
     ('i', "(call_indirect (type $entry) (i32.const 3))"),
     // Takes what it can get.
     ('l', "(loop $again (br $again))"),
+    // The same in a quarter of the time: unused constants take only fuel.
+    ('E', "(loop $again (i32.const 0) (i32.const 0) (i32.const 0) (br $again))"),
     ('r', "(call $recurse)"),
     ('P', "(call $ping)"),
     ('I', "(call $by_table)"),
