@@ -247,6 +247,34 @@ fn answers_that_are_given_again_are_bounded_by_their_bytes() {
     assert!(rows.bytes() >= again * MAX_KEPT_BYTES, "the batch does not know what it holds");
 }
 
+/// One test for both caps, because the node's count is shared by all tests of the process.
+#[test]
+fn the_cache_is_dropped_beyond_its_caps_and_loses_no_outcome() {
+    // Adds a row of this weight, and gives what the cache holds then.
+    let add = |fixture: &mut Fixture, session: u64, weight: usize| {
+        let of = |sequence| Command { session, ..command(sequence, 0, 100) };
+        let commands: Vec<_> = (1..weight as u64).map(of).collect();
+        fixture.batch(10, &commands, &vec![applied("x"); commands.len()]);
+        let held = fixture.sessions.held;
+        assert_eq!(held, fixture.sessions.rows.values().map(Row::weight).sum::<usize>());
+        held
+    };
+    let mut shard = Fixture::new();
+    assert_eq!(add(&mut shard, 1, MOST_IN_MEMORY), MOST_IN_MEMORY);
+    assert_eq!(add(&mut shard, 2, 2), 0, "the shard's cap");
+
+    IN_MEMORY.fetch_add(MOST_IN_NODE, Relaxed);
+    let other_shards = Sessions { rows: BTreeMap::new(), held: MOST_IN_NODE };
+    assert_eq!(add(&mut shard, 3, KEPT_IN_ANY_CASE), KEPT_IN_ANY_CASE);
+    assert_eq!(add(&mut shard, 4, 2), 0, "the node's cap");
+    drop(other_shards);
+    assert_eq!(add(&mut shard, 5, MOST_IN_MEMORY), MOST_IN_MEMORY, "their room is free again");
+    for session in 1..=4 {
+        let again = shard.batch(10, &[Command { session, ..command(1, 0, 100) }], &[]);
+        assert_eq!(again, [Admission::Known(applied("x"))]);
+    }
+}
+
 /// What is stored, and what commands come to, must not depend on how they were batched.
 #[test]
 fn rows_do_not_depend_on_how_commands_were_batched() {
