@@ -13,8 +13,8 @@ use super::{
     plugin::PluginEntry,
 };
 use crate::{
-    Frozen, MergeId, Phase, PluginId, ShardRecord, Slot, SlotRange, normalized, ownership::enter,
-    without,
+    Frozen, MergeId, Phase, PluginId, ShardRecord, Slot, SlotRange, flattened, normalized,
+    ownership::enter, without,
 };
 
 /// Operations that ended and are still shown. Replicas that were rebuilt count apart: how often
@@ -197,6 +197,11 @@ impl MetaState {
         if let Some(shard) = self.shards.get(&GroupId(end.group)) {
             let unheard = if shard.phase == Phase::Retired { 0 } else { EPOCHS_SKIPPED };
             self.last_epoch = self.last_epoch.max(shard.epoch + unheard);
+            // A new shard in these slots was not split off one that an activation names.
+            let running = self.operations.values_mut().filter(|operation| operation.is_running());
+            for operation in running.filter(|operation| operation.changes_plugins()) {
+                operation.slots = flattened(&without(&operation.slot_ranges(), &shard.slots));
+            }
         }
         Ok(self.end(GroupId(end.group), None) || is_higher)
     }

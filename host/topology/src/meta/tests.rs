@@ -605,13 +605,14 @@ fn an_activation_is_about_the_shards_split_off_those_it_names() {
 }
 
 #[test]
-fn an_activation_reserves_no_slots_of_a_shard_that_was_deleted() {
+fn an_activation_gives_up_the_slots_of_a_shard_that_was_deleted() {
     let mut state = state();
-    begin_activation(&mut state, "shard_1");
+    let activation = begin_activation(&mut state, "shard_1");
     tell(&mut state, end(2)).unwrap();
     let nodes = vec!["node1".to_owned()];
     let mut create = Task { new_shard: "new".into(), nodes, ..Task::default() };
     create.set_kind(TaskKind::Create);
     let id = begin(&mut state, create).unwrap();
     assert_eq!(state.operations[&id].slot_ranges(), [range(8, 16)]);
+    assert_eq!(state.operations[&activation].slot_ranges(), []);
 }

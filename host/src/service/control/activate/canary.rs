@@ -47,7 +47,9 @@ impl Service {
             };
             commands += look.plugin_commands;
             let place = format!("on the canary, shard {}", look.record.name);
-            if self.has_differed(copy, operation, &look.record, switch.index) {
+            // A change of limits alone has the index of an older switch, and makes no replicas differ.
+            let is_new = switch.from != switch.to;
+            if is_new && self.has_differed(copy, operation, &look.record, switch.index) {
                 return Ok(give_up(operation, format!("the replicas' states differed {place}")));
             }
             if !look.plugin_warning.is_empty() {
