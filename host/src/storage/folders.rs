@@ -109,14 +109,15 @@ impl SnapshotFolders {
     }
 
     /// Bytes that a new snapshot of a group has to leave free. Only one group at a time may use the reserve,
-    /// unless the node would be nearly full without its snapshots too. A group's older snapshot does not
-    /// count, because it is released only when the new one is made.
+    /// unless the node would be nearly full without its snapshots too. The successor of a snapshot may
+    /// always use it: the older one is released only when the new one is made.
     fn floor_of_own(&self, group: GroupId) -> io::Result<u64> {
         let free = self.free()?;
         let own = self.own.lock();
-        let is_alone = own.values().all(|other| other.group == group || other.bytes == 0);
+        let is_successor = own.values().any(|other| other.group == group);
+        let is_alone = own.values().all(|other| other.bytes == 0);
         let without = own.values().fold(free, |sum, staged| sum.saturating_add(staged.bytes));
-        Ok(match is_alone || without < self.reserve_bytes {
+        Ok(match is_alone || is_successor || without < self.reserve_bytes {
             true => (self.reserve_bytes / 2).min(LEFT_BY_OWN_BYTES),
             false => self.reserve_bytes,
         })
@@ -260,5 +261,7 @@ mod tests {
         folders.remove(successor);
         stage(2).unwrap();
         folders.create_for_own(GroupId(3), eighth).unwrap();
+        // Two outdated snapshots do not block each other's successors.
+        stage(2).unwrap();
     }
 }

@@ -183,10 +183,7 @@ async fn answer_requests(pipeline: &Pipeline, mut requests: Requests) -> Result<
                 allowed *= 2;
                 continue;
             }
-            evicted = outlet.paused.eviction(), if is_full => {
-                end = Some(Err(evicted));
-                break;
-            }
+            evicted = outlet.paused.eviction(), if is_full => return Err(evicted),
         };
         outlet.send_all(done, &mut under_way).await?;
     }
