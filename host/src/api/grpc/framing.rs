@@ -67,7 +67,7 @@ impl<U> Messages<U> {
     }
 
     /// Takes the next message out of what has arrived, if it is whole.
-    fn split(&mut self) -> Result<Option<Bytes>, Status> {
+    fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
         if self.partial.is_empty()
             && let Some(length) = self.length_of(&self.piece)?
             && length <= self.piece.len()
@@ -98,7 +98,7 @@ impl<U: Message + Default + 'static> Stream for Messages<U> {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
-            if let Some(message) = self.split()? {
+            if let Some(message) = self.take_message()? {
                 return Poll::Ready(Some(decode_message(message)));
             }
             self.piece = match ready!(self.body.poll_next_unpin(context)) {
