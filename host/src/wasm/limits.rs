@@ -9,7 +9,7 @@ pub const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Bytes of keys and values that one command may write.
 pub const MAX_WRITTEN_BYTES: usize = 64 << 20;
 /// Puts and deletes of one command. Each holds about 130 bytes besides its key and value, and 32 in each
-/// open scan. An atomic batch of 100,000 puts with a TTL makes at most 700,000.
+/// open scan. An atomic batch of 100,000 puts with a TTL makes about 600,000.
 pub const MAX_WRITES: usize = 750_000;
 /// What a put or delete adds to [`MAX_OUTPUT_BYTES`] besides its key and value: its row in the overlay.
 pub(super) const WRITE_OVERHEAD_BYTES: usize = 96;

@@ -49,6 +49,9 @@ impl StateMachine for KeyValue {
     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
         match Command::decode(command).map_err(malformed)? {
             Command::Atomic(atomic) => atomic::run(context, &atomic),
+            Command::Put(put @ Put { ttl_ms: Some(ttl_ms), .. }) => {
+                put_ending(context, &put, ttl_ms)
+            }
             command => write(context, &command),
         }
     }
@@ -86,14 +89,19 @@ fn put(context: &Context<'_>, put: &Put<'_>) -> Result<Response, Failure> {
     }
     let version = next_version(context)?;
     let ends_ms = put.ttl_ms.map(|ttl_ms| context.time_ms().saturating_add(ttl_ms));
-    if let Some(ends_ms) = ends_ms {
-        expiry::remove_some(context, ends_ms)?;
-    }
     store(context, put.key, &Value { version, ends_ms, bytes: put.value });
     if let Some(ends_ms) = ends_ms {
         expiry::note(context, put.key, ends_ms)?;
     }
     Ok(version.to_le_bytes().into())
+}
+
+/// A put with a time to live, which removes a few values that are over.
+#[inline(never)]
+fn put_ending(context: &Context<'_>, put: &Put<'_>, ttl_ms: u64) -> Result<Response, Failure> {
+    let response = self::put(context, put)?;
+    expiry::remove_some(context, 1, ttl_ms)?;
+    Ok(response)
 }
 
 /// The version of what this command writes.

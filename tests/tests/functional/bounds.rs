@@ -217,6 +217,18 @@ async fn a_page_over_http_ends_after_ten_thousand_pairs() {
     assert_eq!(rest["cursor"], Value::Null);
 }
 
+#[test]
+fn thousands_of_puts_with_a_ttl_have_fuel_for_the_values_that_they_remove() {
+    let node = NodeOptions::new().shards(1).start();
+    for part in 0..3 {
+        let put =
+            |n| json!({"put": {"key": format!("{{s}}:{part}:{n}"), "value": "v", "ttl": "1ms"}});
+        let body = json!({"operations": (0..5000).map(put).collect::<Vec<_>>()}).to_string();
+        let answer = node.http().request("POST", "/kv-atomic", body.as_bytes()).unwrap();
+        assert_eq!(answer.status, 200, "{}", answer.text());
+    }
+}
+
 /// Tens of thousands of values that are over lie before the one that is not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scan_passes_what_is_over_however_much_there_is() {

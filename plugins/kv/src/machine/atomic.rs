@@ -4,7 +4,7 @@
 use raft_kv_sdk::{Buffer, Context, Failure, Response};
 
 use crate::protocol::{
-    Atomic, AtomicOperation, AtomicOutcome, Compare, Condition, failure, version,
+    Atomic, AtomicOperation, AtomicOutcome, Command, Compare, Condition, Put, failure, version,
 };
 
 /// Most bytes of a response; the host takes little more.
@@ -27,7 +27,11 @@ pub(super) fn run(context: &Context<'_>, atomic: &Atomic<'_>) -> Result<Response
     }
     let mut response = Buffer::new();
     response.push(AtomicOutcome::HELD);
+    let (mut ending, mut least_ttl_ms) = (0, u64::MAX);
     for (place, operation) in atomic.operations().enumerate() {
+        if let AtomicOperation::Write(Command::Put(Put { ttl_ms: Some(ttl_ms), .. })) = operation {
+            (ending, least_ttl_ms) = (ending + 1, least_ttl_ms.min(ttl_ms));
+        }
         let answer = match operation {
             AtomicOperation::Write(command) => super::write(context, &command),
             AtomicOperation::Get { key } => super::get(context, key),
@@ -42,6 +46,10 @@ pub(super) fn run(context: &Context<'_>, atomic: &Atomic<'_>) -> Result<Response
         }
         response.extend_from_slice(&(answer.len() as u32).to_le_bytes());
         response.extend_from_slice(answer);
+    }
+    if ending > 0 {
+        // Once for all: a scan pays for a whole chunk of rows, however few of them are removed.
+        super::expiry::remove_some(context, ending, least_ttl_ms)?;
     }
     Ok(response.into())
 }

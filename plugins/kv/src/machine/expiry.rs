@@ -32,11 +32,14 @@ const HEADER_LEN: usize = PREFIX.len() + 8;
 /// more than an atomic command of thousands of puts has fuel for.
 const REMOVED_AT_ONCE: usize = 2;
 
-/// Most rows that one put looks at for that: users' values may lie between the entries.
-const LOOKED_AT: usize = 64;
+/// Most rows that one command looks at besides: users' values may lie between the entries.
+const PASSED: usize = 62;
 
 /// Bytes of values that are over after which a put looks at no further one.
 const READ_BYTES: usize = 1 << 20;
+
+/// The same for all puts of a command: twice what it can add.
+const COMMAND_READ_BYTES: usize = 16 << 20;
 
 /// How far the index is kept to have been gone through, at the least, in milliseconds.
 const PROGRESS_STEP_MS: u64 = 100;
@@ -84,17 +87,23 @@ pub(super) fn forget(context: &Context<'_>, key: &[u8], ends_ms: u64) -> Result<
     remove_entry(context, &entry_key(ends_ms, key))
 }
 
-/// Removes a few values that are over, those first that have been for longest. An entry for `ends_ms`
-/// comes next.
+/// Removes a few values that are over for each of a command's `puts` with a time to live, those first that
+/// have been over for longest.
 #[inline(never)]
-pub(super) fn remove_some(context: &Context<'_>, ends_ms: u64) -> Result<(), Failure> {
+pub(super) fn remove_some(
+    context: &Context<'_>,
+    puts: usize,
+    least_ttl_ms: u64,
+) -> Result<(), Failure> {
     let now_ms = context.time_ms();
+    let most_removed = puts * REMOVED_AT_ONCE;
+    let most_read = puts.saturating_mul(READ_BYTES).min(COMMAND_READ_BYTES);
     let progress = Progress::read(context);
     let (mut removed, mut looked_at, mut read) = (0, 0, 0);
     let (mut next_ms, mut next_key) = (now_ms, Buffer::new());
     let mut rows = due(context, progress.next(), now_ms);
     while let Some(found) = rows.next_row() {
-        if removed == REMOVED_AT_ONCE || looked_at == LOOKED_AT || read >= READ_BYTES {
+        if removed == most_removed || looked_at == most_removed + PASSED || read >= most_read {
             let (time_ms, key) = place_of(found.key);
             next_ms = time_ms;
             next_key.extend_from_slice(key);
@@ -110,7 +119,8 @@ pub(super) fn remove_some(context: &Context<'_>, ends_ms: u64) -> Result<(), Fai
     }
     // It may have got further within this very millisecond.
     let next = progress.next().max((next_ms, next_key.as_slice()));
-    progress.write(context, next.min((ends_ms, FIRST_KEY)), looked_at > 0);
+    let first_added = (now_ms.saturating_add(least_ttl_ms), FIRST_KEY);
+    progress.write(context, next.min(first_added), looked_at > 0);
     Ok(())
 }
 
