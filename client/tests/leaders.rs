@@ -11,7 +11,7 @@ use std::{
 };
 
 use common::{
-    ACTIVATION_KEY, BATCH_KEY, Node, Proxy, ROUTING_KEY, Running, SLOTS, Store, UPLOAD_KEY,
+    BATCH_KEY, DRY_RUN_KEY, Node, Proxy, ROUTING_KEY, Running, SLOTS, Store, UPLOAD_KEY,
     dead_endpoint, eventually, not_leader,
 };
 use futures::{
@@ -370,13 +370,13 @@ async fn an_upload_is_begun_once_and_answered_though_the_probe_is_not() {
 async fn a_dry_run_is_begun_once_and_answered_though_the_probe_is_not() {
     let running = Running::start().await;
     let client = RaftKVClient::new(running.endpoint()).await.unwrap();
-    running.node.hold(ACTIVATION_KEY);
+    running.node.hold(DRY_RUN_KEY);
     running.node.hold(ROUTING_KEY);
     let admin = client.admin();
     let mut trial = Box::pin(admin.try_activation(Activation::new("counter", "0.2.0")));
     // Twice as long as it takes to give up a call that is cheap to make again.
     assert!(timeout(Duration::from_secs(3), &mut trial).await.is_err());
     assert!(running.node.requests() <= 1);
-    running.node.release(ACTIVATION_KEY);
+    running.node.release(DRY_RUN_KEY);
     trial.await.unwrap();
 }

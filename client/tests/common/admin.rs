@@ -321,11 +321,15 @@ impl Admin for Node {
         &self,
         request: Request<v1::ActivatePluginRequest>,
     ) -> Answer<v1::PluginResponse> {
-        let v1::ActivatePluginRequest { name, version, request_id, .. } = request.into_inner();
+        let v1::ActivatePluginRequest { name, version, request_id, dry_run, .. } =
+            request.into_inner();
+        if dry_run {
+            self.begin()?;
+            self.until_released(&DRY_RUN_KEY.into()).await;
+            return Ok(Response::new(v1::PluginResponse::default()));
+        }
         let description = format!("activate {name} {version}");
-        let answer = self.operate("plugins", description, request_id).map(plugin);
-        self.until_released(&ACTIVATION_KEY.into()).await;
-        answer
+        self.operate("plugins", description, request_id).map(plugin)
     }
 
     async fn roll_back_plugin(

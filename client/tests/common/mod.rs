@@ -54,8 +54,8 @@ pub const BATCH_KEY: &str = "batch";
 /// While this key is held, uploads are carried out and not answered.
 pub const UPLOAD_KEY: &str = "upload";
 
-/// While this key is held, activations are carried out and not answered.
-pub const ACTIVATION_KEY: &str = "activation";
+/// While this key is held, dry runs are not answered.
+pub const DRY_RUN_KEY: &str = "dry run";
 
 /// Slots of the keys.
 pub const SLOTS: u32 = 256;
