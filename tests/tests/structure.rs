@@ -14,7 +14,7 @@ use toml::{Table, Value};
 
 /// The crates, their folders, and which of ours they may depend on, directly or not; tests and
 /// benchmarks may depend on all.
-const CRATES: [(&str, &str, &[&str]); 12] = [
+const CRATES: [(&str, &str, &[&str]); 14] = [
     ("raft-kv-sdk", "sdk", &[]),
     ("raft-kv-formats", "proto/formats", &[]),
     ("raft-kv-proto", "proto", &["raft-kv-formats"]),
@@ -22,6 +22,8 @@ const CRATES: [(&str, &str, &[&str]); 12] = [
     ("raft-kv-topology", "host/topology", &["raft-kv-formats", "raft-lite"]),
     ("raft-lite-sim", "raft-lite/sim", &["raft-kv-formats", "raft-kv-topology", "raft-lite"]),
     ("raft-kv-client", "client", &["raft-kv-formats", "raft-kv-proto"]),
+    ("raft-kv-cli", "client/cli", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),
+    ("raft-kv-load", "client/load", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),
     ("raft-kv-plugin-kv", "plugins/kv", &["raft-kv-sdk"]),
     ("raft-kv-plugin-counter", "plugins/counter", &["raft-kv-sdk"]),
     ("raft-kv-plugin-ledger", "plugins/ledger", &["raft-kv-sdk"]),

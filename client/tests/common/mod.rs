@@ -33,7 +33,6 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Code, Status, transport::Server};
 
 mod admin;
-pub mod program;
 mod proxy;
 mod services;
 mod store;

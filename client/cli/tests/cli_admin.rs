@@ -2,9 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+#[path = "../../tests/common/mod.rs"]
 mod common;
+mod program;
 
-use common::{Course, Running, dead_endpoint, program::run};
+use common::{Course, Running, dead_endpoint};
+use program::run;
 use serde_json::{Value, json};
 
 /// A node whose first operation takes this course.

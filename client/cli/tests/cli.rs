@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+#[path = "../../tests/common/mod.rs"]
 mod common;
+mod program;
 
 use std::{
     ffi::{OsStr, OsString},
@@ -10,10 +12,8 @@ use std::{
     process::Stdio,
 };
 
-use common::{
-    HANGING_KEY, Running, dead_endpoint,
-    program::{Ran, command, run},
-};
+use common::{HANGING_KEY, Running, dead_endpoint};
+use program::{Ran, command, run};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tonic::Status;

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+#[path = "../../tests/common/mod.rs"]
 mod common;
 
 use std::{process::Output, time::Duration};
