@@ -60,6 +60,7 @@ mod batch;
 mod call;
 mod channel;
 mod client;
+pub mod duration;
 mod endpoint;
 mod error;
 mod failure;
