@@ -513,7 +513,12 @@ fn what_is_born_elects_at_once_and_what_is_absorbed_is_gone_with_its_log() {
     assert_eq!(answer, echo(&[b"x"]));
     fixture.change(1, 2, 3).unwrap();
     fixture.await_led(3, false);
-    assert_eq!(fixture.log.groups(), [GroupId(1), GroupId(2)]);
+    // The log is cleaned by the worker's next write, after the replica has left the registry.
+    let began = Instant::now();
+    while fixture.log.groups() != [GroupId(1), GroupId(2)] {
+        assert!(began.elapsed() < PATIENCE, "{:?}", fixture.log.groups());
+        thread::yield_now();
+    }
     // It was here: nothing brings it back.
     fixture.raft.add_replica(descriptor(3, false));
     assert!(fixture.read(1).is_ok());
