@@ -35,10 +35,10 @@ const REMOVED_AT_ONCE: usize = 2;
 /// Most rows that one command looks at besides: users' values may lie between the entries.
 const PASSED: usize = 62;
 
-/// Bytes of values that are over after which a put looks at no further one.
+/// Bytes of keys and values that a put reads before it stops looking for expired ones.
 const READ_BYTES: usize = 1 << 20;
 
-/// The same for all puts of a command: twice what it can add.
+/// The same for all puts of a command together.
 const COMMAND_READ_BYTES: usize = 16 << 20;
 
 /// How far the index is kept to have been gone through, at the least, in milliseconds.
@@ -115,7 +115,8 @@ pub(super) fn remove_some(
             removed += 1;
         }
         looked_at += 1;
-        read += found.value.len();
+        // The key is read twice: here, and to look up its value.
+        read += 2 * found.key.len() + found.value.len();
     }
     // It may have got further within this very millisecond.
     let next = progress.next().max((next_ms, next_key.as_slice()));
