@@ -65,6 +65,11 @@ impl ShardRequests {
     pub fn queries(&self) -> usize {
         if self.kind == RequestKind::Apply { 0 } else { self.items.len() }
     }
+
+    /// The memory that they take, roughly.
+    pub fn bytes(&self) -> usize {
+        self.items.iter().map(|item| item.payload.len() + ITEM_BYTES).sum()
+    }
 }
 
 pub(super) type Reply = Result<Bytes, ServiceError>;

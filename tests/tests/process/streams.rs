@@ -3,12 +3,16 @@
 use std::{
     io::{Read, Write},
     net::TcpStream,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
 };
 
 use raft_kv_proto::v1::{
     PipelineRequest, PutRequest, pipeline_request::Request, pipeline_response::Result as Answer,
 };
-use raft_kv_tests::{Node, NodeOptions, grpc, wait_for};
+use raft_kv_tests::{ClusterOptions, Node, NodeOptions, grpc, wait_for};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
@@ -39,6 +43,32 @@ async fn idle_pipelines_keep_no_memory_of_their_largest_messages() {
     // Each direction would keep 512 MiB.
     let grown = node.resident_bytes().saturating_sub(before) >> 20;
     assert!(grown < 300, "{grown} MiB");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pipeline_for_a_stuck_shard_is_not_read_without_end() {
+    let mut cluster = ClusterOptions::new().node(NodeOptions::new().shards(1)).start();
+    cluster.kill(1);
+    cluster.kill(2);
+    let mut machine = grpc::state_machine(cluster.node(0).channel().await);
+    let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
+    let request = |tag, put: &PutRequest, timeout_ms| PipelineRequest {
+        tag,
+        request: Some(Request::Put(put.clone())),
+        timeout_ms,
+    };
+    // Once it knows of no leader, requests wait until their deadline.
+    let first = tokio_stream::iter([request(0, &put, 4_000)]);
+    machine.pipeline(first).await.unwrap().into_inner().message().await.unwrap();
+    let put = PutRequest { value: vec![7; MIB / 4].into(), ..put };
+    let sent = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&sent);
+    let flood = (0..1_200).map(move |_| request(counted.fetch_add(1, SeqCst), &put, 3_000));
+    let mut answers = machine.pipeline(tokio_stream::iter(flood)).await.unwrap().into_inner();
+    answers.message().await.unwrap().unwrap();
+    // 64 groups of at most 2 MiB, and 16 MiB beyond them.
+    let sent_mib = sent.load(SeqCst) / 4;
+    assert!(sent_mib < 200, "{sent_mib} MiB were read before the first answer");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

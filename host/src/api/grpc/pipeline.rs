@@ -3,7 +3,10 @@
 use std::{
     collections::VecDeque,
     future::poll_fn,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     task::{Context, Poll},
     time::{Duration, Instant},
 };
@@ -48,8 +51,10 @@ const USUAL_REQUESTS: usize = 32;
 const GROUPS_UNDER_WAY: usize = 64;
 /// If none of them ends for this long their shard may be stuck, and twice as many are allowed,
 const STUCK_AFTER: Duration = Duration::from_millis(50);
-/// up to this many.
+/// up to this many,
 const MOST_GROUPS_UNDER_WAY: usize = 2048;
+/// as long as the additional ones hold less than this.
+const MAX_EXCESS_BYTES: usize = 16 << 20;
 /// Frames of answers that wait for the client to read them.
 const FRAMES_WAITING: usize = 32;
 
@@ -75,7 +80,10 @@ pub(super) async fn serve(State(pipelines): State<Pipelines>, request: Request) 
     let (frames, receiver) = mpsc::channel(FRAMES_WAITING);
     let outlet = Outlet { frames, held: service.answers().clone(), paused, silence };
     let options = options(&MetadataMap::from_headers(head.headers));
-    tokio::spawn(run_pipeline(Pipeline { service, options, outlet }, requests));
+    tokio::spawn(run_pipeline(
+        Pipeline { service, options, outlet, excess_bytes: Arc::default() },
+        requests,
+    ));
     framing::response(ReceiverStream::new(receiver))
 }
 
@@ -84,6 +92,27 @@ struct Pipeline {
     service: Arc<Service>,
     options: CallOptions,
     outlet: Outlet,
+    /// Bytes of the groups that are under way beyond [`GROUPS_UNDER_WAY`].
+    excess_bytes: Arc<AtomicUsize>,
+}
+
+/// Counts a group's bytes as excess until it is dropped.
+struct Excess {
+    total: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Excess {
+    fn new(total: &Arc<AtomicUsize>, bytes: usize) -> Self {
+        total.fetch_add(bytes, Relaxed);
+        Excess { total: Arc::clone(total), bytes }
+    }
+}
+
+impl Drop for Excess {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Relaxed);
+    }
 }
 
 /// The way of a pipeline's answers to its client.
@@ -168,7 +197,8 @@ async fn answer_requests(pipeline: &Pipeline, mut requests: Requests) -> Result<
         if under_way.len() < GROUPS_UNDER_WAY / 2 {
             allowed = GROUPS_UNDER_WAY;
         }
-        let is_full = under_way.len() >= allowed;
+        let is_heavy = pipeline.excess_bytes.load(Relaxed) >= MAX_EXCESS_BYTES;
+        let is_full = under_way.len() >= if is_heavy { GROUPS_UNDER_WAY } else { allowed };
         let stuck = async { sleep(STUCK_AFTER).await };
         let arrived = poll_fn(|context| Chunk::poll_from(&mut requests, service, context));
         let done = tokio::select! {
@@ -256,7 +286,10 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
     answers.reserve(groups.iter().map(ShardRequests::queries).sum());
     for group in groups {
         let (service, tags) = (Arc::clone(service), Arc::clone(&tags));
+        let is_excess = under_way.len() >= GROUPS_UNDER_WAY;
+        let excess = is_excess.then(|| Excess::new(&pipeline.excess_bytes, group.bytes()));
         let running = async move {
+            let _excess = excess;
             let replies = service.run_group(group, options).await;
             replies.map(|(place, reply)| answer(&tags[place], reply)).collect()
         };
