@@ -8,3 +8,4 @@ mod foreign;
 mod module;
 mod older;
 mod replay;
+mod stack;

@@ -54,9 +54,11 @@ fn a_call_is_worked_on_no_longer_than_its_caller_waits() {
         assert_ne!(answer.header("grpc-status"), Some("0"), "{answer:?}");
         asked.elapsed()
     };
-    // The first ones may have to find out that there is no leader.
-    let took = call("300m").min(call("1S"));
-    assert!(took < REQUEST_TIMEOUT / 2, "{took:?}");
+    // A deposed leader fails its first calls early by itself; the later ones wait for a new leader.
+    for timeout in ["1S", "1S", "300m", "300m"] {
+        let took = call(timeout);
+        assert!(took < REQUEST_TIMEOUT / 2, "{timeout}: {took:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
