@@ -2,7 +2,8 @@
 //! table. Both run in turn within one process, so that what else the machine does meets both; a row
 //! shows medians, and the median of the rounds' ratios.
 //!
-//! With `RAFTKV_TABLE=FILE` the table is also written into that file, between its two marks.
+//! An argument (`put`, `read` or `cluster`) chooses a part of the table. Without one and
+//! with `RAFTKV_TABLE=FILE` the table is also written into that file, between its two marks.
 
 use std::{fs, hint::black_box, time::Instant};
 
@@ -177,12 +178,22 @@ fn main() {
     if !std::env::args().any(|argument| argument == "--bench") {
         return;
     }
-    let [get, scan] = reads();
-    let rows =
-        [puts(64, 64 * 100), puts(1, 2_000), get, scan, replicated(1, 300), replicated(100, 5_000)];
+    let part = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
+    let is_chosen = |name: &str| part.as_deref().is_none_or(|part| part == name);
+    let mut rows = Vec::new();
+    if is_chosen("read") {
+        rows.extend(reads());
+    }
+    if is_chosen("put") {
+        rows.splice(..0, [puts(64, 64 * 100), puts(1, 2_000)]);
+    }
+    if is_chosen("cluster") {
+        rows.extend([replicated(1, 300), replicated(100, 5_000)]);
+    }
     let table = table(&rows);
     println!("{table}");
     if let Ok(file) = std::env::var("RAFTKV_TABLE")
+        && part.is_none()
         && let Err(error) = write(&file, &table)
     {
         eprintln!("the table is not written into {file}: {error}");
