@@ -88,12 +88,11 @@ impl Machine {
         batch.state.time_ms = record.time_after(before_ms, payload.epoch, payload.time_ms);
         let now_ms = record.session_time(batch.state.time_ms);
         batch.sessions.begin_entry();
-        let full = Admission::Rejected(Rejection::EntryFull);
         let mut is_full = false;
         for (position, command) in payload.commands.iter().enumerate() {
             let admission = match record.check(command, now_ms) {
                 // Once one is left out, so are all behind it: they keep their order.
-                _ if is_full => full.clone(),
+                _ if is_full => Admission::Rejected(Rejection::EntryFull),
                 Err(rejection) => Admission::Rejected(rejection),
                 Ok(()) if command.session == 0 => Admission::Run,
                 Ok(()) => {
@@ -101,8 +100,8 @@ impl Machine {
                     sessions.admit(&mut batch.sessions, &self.storage, command, place)?
                 }
             };
-            is_full |= admission == full;
-            if admission == Admission::Run {
+            is_full |= matches!(admission, Admission::Rejected(Rejection::EntryFull));
+            if matches!(admission, Admission::Run) {
                 batch.calls.push(call(record, &batch.state, position, command));
             }
             batch.admissions.push(admission);

@@ -189,7 +189,8 @@ struct Part {
     bytes: usize,
 }
 
-/// What is to be published once a group's batch is stored.
+/// What is to be published once a group's batch is stored. Every batch moves it several times, so its
+/// large and rare parts are boxed.
 pub(super) struct Progress {
     pub(super) shard: Arc<Shard>,
     pub(super) state: ApplyState,
@@ -198,7 +199,7 @@ pub(super) struct Progress {
     /// The shard itself or its members changed.
     pub(super) is_structural: bool,
     /// A shard that a split made, if it has a replica here.
-    pub(super) child: Option<Shard>,
+    pub(super) child: Option<Box<Shard>>,
     /// The plugin from now on, if it is another one, or may use more or less.
     pub(super) plugin: Option<ShardPlugin>,
     /// The replica of a shard that was taken in.
@@ -206,7 +207,7 @@ pub(super) struct Progress {
     /// The slots that changed hands without a replica here that has them.
     pub(super) lost: Vec<SlotRange>,
     /// The new state of the cluster's own group.
-    pub(super) meta: Option<MetaState>,
+    pub(super) meta: Option<Box<MetaState>>,
     /// Indexes, and the state hash after each, that are to be compared with other replicas'.
     pub(super) checkpoints: Vec<(u64, u64)>,
 }
@@ -235,7 +236,10 @@ impl Machine {
     /// into what that group has by then.
     fn has_lost_slots(&self, progress: &Progress) -> bool {
         let before = &progress.shard.record;
-        self.shard(before.group).is_some_and(|now| now.record.slots != before.slots)
+        let differs = |now: &Arc<Shard>| {
+            !Arc::ptr_eq(now, &progress.shard) && now.record.slots != before.slots
+        };
+        self.shards.read().get(&before.group).is_some_and(differs)
     }
 
     fn check_is_here(&self, shard: &Shard) -> Result<(), ApplyError> {

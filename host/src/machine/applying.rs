@@ -8,6 +8,7 @@ use std::{
 
 use parking_lot::Mutex;
 use raft_lite::GroupId;
+use rustix::time::{ClockId, clock_gettime};
 
 /// Answers or writes of this length are heavy work: copying them takes milliseconds.
 pub const HEAVY_BYTES: usize = 1 << 20;
@@ -26,10 +27,19 @@ pub(super) fn scheduling_fuel(fuel: u64, scan_time: Duration) -> u64 {
     fuel.max(scan_time.as_nanos() as u64)
 }
 
+/// The monotonic time to within some milliseconds, which is much cheaper to read than the exact one.
+fn coarse_now() -> Duration {
+    #[cfg(target_os = "linux")]
+    const CLOCK: ClockId = ClockId::MonotonicCoarse;
+    #[cfg(not(target_os = "linux"))]
+    const CLOCK: ClockId = ClockId::Monotonic;
+    Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default()
+}
+
 #[derive(Default)]
 pub(super) struct Applying {
-    /// The start times of the batches, at most one for each applier.
-    starts: Mutex<Vec<Instant>>,
+    /// The start times of the batches by [`coarse_now`], at most one for each applier.
+    starts: Mutex<Vec<Duration>>,
     /// Batches of commands or queries that were cheap.
     light: AtomicU64,
     /// When each expensive shard last had an expensive batch.
@@ -39,12 +49,12 @@ pub(super) struct Applying {
 /// A batch counts as being applied until this is dropped.
 pub(super) struct Running<'a> {
     applying: &'a Applying,
-    started: Instant,
+    started: Duration,
 }
 
 impl Applying {
     pub(super) fn begin(&self) -> Running<'_> {
-        let started = Instant::now();
+        let started = coarse_now();
         self.starts.lock().push(started);
         Running { applying: self, started }
     }
@@ -73,7 +83,8 @@ impl Applying {
     }
 
     pub(super) fn longest(&self) -> Duration {
-        self.starts.lock().iter().map(Instant::elapsed).max().unwrap_or_default()
+        let first = self.starts.lock().iter().copied().min();
+        first.map_or(Duration::ZERO, |first| coarse_now().saturating_sub(first))
     }
 }
 

@@ -129,7 +129,7 @@ impl Machine {
         if let Some((child, state)) = child {
             writes.put_record(&child);
             writes.put_apply_state(child.group, &state);
-            progress.child = Some(self.shard_of(child, state)?);
+            progress.child = Some(Box::new(self.shard_of(child, state)?));
         }
         if let Some((source, replica)) = absorbed {
             writes.bury(source, replica);
@@ -179,6 +179,7 @@ impl Machine {
         if let Some(meta) = &meta {
             writes.put_meta(&meta.encode());
         }
+        let meta = meta.map(Box::new);
         Ok(Progress { record, is_structural, meta, ..Progress::new(shard, state) })
     }
 
@@ -194,10 +195,12 @@ impl Machine {
         for (index, hash) in progress.checkpoints {
             shard.checkpoints.lock().note(index, hash);
         }
-        shard.sessions.lock().keep(sessions);
+        if !sessions.is_empty() {
+            shard.sessions.lock().keep(sessions);
+        }
         *shard.applied.lock() = state;
         if let Some(meta) = meta {
-            self.meta.send_replace(Some(Arc::new(meta)));
+            self.meta.send_replace(Some(Arc::from(meta)));
         }
         let Some(record) = record else { return Ok(()) };
         let group = record.group;
@@ -226,7 +229,7 @@ impl Machine {
             shards.insert(group, Arc::new(after));
             if let Some(child) = child {
                 effects.born.push(child.record.descriptor(INITIAL_POSITION));
-                shards.insert(child.record.group, Arc::new(child));
+                shards.insert(child.record.group, Arc::from(child));
             }
             if let Some((source, _)) = &absorbed {
                 shards.remove(source);

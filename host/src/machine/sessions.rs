@@ -178,6 +178,10 @@ impl BatchRows {
         self.entry_bytes = 0;
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     /// Bytes of the rows that the batch writes and of the answers that it gives again, roughly.
     pub(super) fn bytes(&self) -> usize {
         self.bytes

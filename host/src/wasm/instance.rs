@@ -130,7 +130,7 @@ impl Instance {
     /// Brings the state to rest: no command open, its fate decided.
     fn settle(&mut self, outcome: wasmtime::Result<()>) -> Result<Visit, HostError> {
         let left = self.store.get_fuel().unwrap_or(0);
-        let too_deep = self.is_too_deep();
+        let too_deep = outcome.is_err() && self.is_too_deep();
         let state = self.store.data_mut();
         if state.phase == Phase::Running {
             state.job.fuel += state.fuel_per_command.saturating_sub(left);

@@ -146,6 +146,7 @@ impl Job {
     ///
     /// The job ends with the call whose entry has reached the limit by itself, so that the same
     /// calls of an entry run however entries were batched; or else between two entries.
+    #[inline]
     pub(super) fn push(&mut self, result: PluginResult, written_bytes: usize) {
         let answered = result.as_ref().map_or_else(|failure| failure.message.len(), Bytes::len);
         self.results.push(result);
@@ -259,19 +260,26 @@ impl GuestState {
         self.phase = Phase::Running;
     }
 
-    /// The running command makes one more write, of so many bytes: keys and values of all its writes
+    /// Counts a write of the running command. The keys and values of all its writes
     /// are held in memory until it ends.
+    #[inline]
     pub(super) fn write(&mut self, bytes: usize) -> wasmtime::Result<()> {
         self.written_bytes += bytes;
         self.writes += 1;
+        if self.written_bytes > MAX_WRITTEN_BYTES || self.writes > MAX_WRITES {
+            return Err(self.wrote_too_much());
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn wrote_too_much(&self) -> wasmtime::Error {
         let message = if self.written_bytes > MAX_WRITTEN_BYTES {
             format!("the command writes more than {MAX_WRITTEN_BYTES} bytes")
-        } else if self.writes > MAX_WRITES {
-            format!("the command makes more than {MAX_WRITES} puts and deletes (command-writes)")
         } else {
-            return Ok(());
+            format!("the command makes more than {MAX_WRITES} puts and deletes (command-writes)")
         };
-        Err(Stop::plugin(FailureKind::MemoryLimit, message))
+        Stop::plugin(FailureKind::MemoryLimit, message)
     }
 
     /// The running command is over: keeps its writes if it did not `fail`, and its result.
@@ -282,7 +290,9 @@ impl GuestState {
 
     /// The same, with this response and not the one it gave before.
     pub(super) fn end_with(&mut self, response: Bytes) {
-        self.response.clear();
+        if !self.response.is_empty() {
+            self.response = Bytes::new();
+        }
         self.close_scans();
         let result = match self.failure.take() {
             Some(failure) => Err(failure),

@@ -168,6 +168,7 @@ pub fn first_replica(group: GroupId) -> ReplicaId {
 
 impl ShardRecord {
     /// Whether the shard is about to be merged into another, or deleted.
+    #[inline]
     pub fn is_frozen(&self) -> bool {
         matches!(self.phase, Phase::Frozen(_) | Phase::Retired)
     }
@@ -221,6 +222,7 @@ impl ShardRecord {
     }
 
     /// Checks a command before anything else is looked at, at `now_ms` by the sessions' time.
+    #[inline]
     pub fn check(&self, command: &Command, now_ms: u64) -> Result<(), Rejection> {
         if !self.owns(Slot(command.slot)) {
             Err(Rejection::SlotNotOwned)
@@ -238,11 +240,13 @@ impl ShardRecord {
     }
 
     /// The index that the plugin is shown for one of the log.
+    #[inline]
     pub fn shown_index(&self, index: Index) -> u64 {
         self.index_base + index.0
     }
 
     /// The time after an entry that was proposed at `epoch` and carries `entry_ms`.
+    #[inline]
     pub fn time_after(&self, time_ms: u64, epoch: u64, entry_ms: u64) -> u64 {
         let is_stale = epoch < self.timed_since && !planted("old entry moves a time that was set");
         if is_stale { time_ms } else { time_ms.max(entry_ms) }
@@ -250,11 +254,13 @@ impl ShardRecord {
 
     /// The time that `not_after` of a command is compared with; it never goes back. Else a write
     /// whose outcome was forgotten could take effect again.
+    #[inline]
     pub fn session_time(&self, time_ms: u64) -> u64 {
         time_ms.saturating_add(self.session_ahead_ms)
     }
 
     /// Whether the shard owns `slot`.
+    #[inline]
     pub fn owns(&self, slot: Slot) -> bool {
         self.slots.iter().any(|range| range.contains(slot))
     }

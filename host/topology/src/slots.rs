@@ -20,6 +20,7 @@ pub struct SlotRange {
 
 impl SlotRange {
     /// Whether `slot` lies in the range.
+    #[inline]
     pub fn contains(&self, slot: Slot) -> bool {
         self.start <= slot && slot < self.end
     }
