@@ -24,5 +24,6 @@ pub use detail::{detail_of, status_with_detail};
 pub use raft_kv_formats::{routing_key, slot_of};
 
 /// Metadata of a call that is not to be forwarded to the shard's leader: a node
-/// that does not lead answers with `NotLeader`. Any value will do.
+/// that does not lead answers with `NotLeader`. The value is `1` or `true`; any other
+/// value counts as absent.
 pub const DIRECT_METADATA: &str = "raftkv-direct";

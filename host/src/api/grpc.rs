@@ -153,7 +153,8 @@ fn options(metadata: &MetadataMap) -> CallOptions {
     let timeout =
         metadata.get("grpc-timeout").and_then(|timeout| timeout_of(timeout.to_str().ok()?));
     let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    CallOptions { direct: metadata.contains_key(DIRECT_METADATA), deadline }
+    let direct = metadata.get(DIRECT_METADATA).is_some_and(|value| value == "1" || value == "true");
+    CallOptions { direct, deadline }
 }
 
 /// Runs `work` until the caller's deadline, and drops it then.

@@ -96,6 +96,9 @@ async fn a_direct_call_is_told_who_leads() {
     assert_eq!(shard.address, cluster.node(leader).address().to_string());
     for place in 0..3 {
         let mut kv = grpc::kv(cluster.node(place).channel().await);
+        let mut forwarded = Request::new(put("key", "value"));
+        forwarded.metadata_mut().insert(DIRECT_METADATA, "0".parse().unwrap());
+        kv.put(forwarded).await.unwrap();
         let answers = [
             kv.put(direct(put("key", "value"))).await.map(drop),
             kv.get(direct(get("key"))).await.map(drop),
