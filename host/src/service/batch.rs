@@ -4,6 +4,9 @@
 //! They run in waves: a wave ends where an operation has to see, or must not be
 //! seen by, an earlier one on its key. Writes of one key need no new wave: the
 //! log keeps their order.
+//!
+//! A write that fails with a retryable error may be sent again, or may still take effect. So
+//! the later waves do not run the operations on its key: they would overtake it.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -146,14 +149,19 @@ impl Service {
         let deadline = self.deadline(options);
         let options = CallOptions { deadline: Some(deadline), ..options };
         let mut left = self.limits.request_bytes;
+        let mut stopped_keys = StoppedKeys::default();
         for wave in waves(operations) {
             if Instant::now() >= deadline {
                 let late = ServiceError::of_bound(Bound::RequestTimeout);
                 results.extend(wave.iter().map(|_| Err(late.clone())));
                 continue;
             }
-            let requests = wave.iter().map(|operation| self.request_of(operation)).collect();
+            let requests = wave.iter().map(|operation| {
+                stopped_keys.check(operation).and_then(|()| self.request_of(operation))
+            });
+            let requests = requests.collect();
             let mut replies = self.run_checked(requests, options).await;
+            stopped_keys.note(&wave, &replies);
             // A write has taken effect by now, and its reply is short.
             let reads = wave.iter().zip(&mut replies).filter(|(operation, _)| operation.is_read());
             for (_, reply) in reads {
@@ -197,6 +205,49 @@ impl Service {
     }
 }
 
+/// The keys of a batch whose remaining operations are not run, and the error that these get.
+#[derive(Default)]
+struct StoppedKeys(BTreeMap<Bytes, ServiceError>);
+
+impl StoppedKeys {
+    fn check(&self, operation: &Operation) -> Result<(), ServiceError> {
+        self.0.get(operation.key()).cloned().map_or(Ok(()), Err)
+    }
+
+    /// Stops the keys of the writes that failed with a retryable error.
+    fn note(&mut self, wave: &[Operation], replies: &[Result<Bytes, ServiceError>]) {
+        for (operation, reply) in wave.iter().zip(replies) {
+            if let Err(error) = reply
+                && !operation.is_read()
+                && let Some(error) = error_of_successors(error)
+            {
+                self.0.entry(operation.key().clone()).or_insert(error);
+            }
+        }
+    }
+}
+
+/// The error of the operations that follow a failed write of their key; `None` if they run. They
+/// run on a full disk, too, where reads and deletes must go on.
+fn error_of_successors(error: &ServiceError) -> Option<ServiceError> {
+    match error {
+        // Their own outcome is known: they had no effect.
+        ServiceError::OutcomeUnknown { .. } => Some(ServiceError::ShardUnavailable {
+            shard: String::new(),
+            reason: "an earlier write of this key in the batch has an unknown outcome, so this \
+                     operation was not run"
+                .to_owned(),
+        }),
+        ServiceError::NotLeader { .. }
+        | ServiceError::ShardUnavailable { .. }
+        | ServiceError::StaleRouting { .. }
+        | ServiceError::Frozen { .. }
+        | ServiceError::NotOpen { .. }
+        | ServiceError::ResourceExhausted { .. } => Some(error.clone()),
+        _ => None,
+    }
+}
+
 /// Cuts operations into waves.
 fn waves(operations: Vec<Operation>) -> Vec<Vec<Operation>> {
     let mut waves = Vec::new();
@@ -231,6 +282,17 @@ mod tests {
 
     fn lengths(operations: Vec<Operation>) -> Vec<usize> {
         waves(operations).iter().map(Vec::len).collect()
+    }
+
+    #[test]
+    fn only_a_retryable_failure_of_a_write_stops_its_key() {
+        let unknown = || Err(ServiceError::OutcomeUnknown { reason: String::new() });
+        let invalid = Err(ServiceError::invalid("value", "", ""));
+        let mut stopped = StoppedKeys::default();
+        stopped.note(&[put("a"), get("b"), put("c")], &[unknown(), unknown(), invalid]);
+        let not_run = stopped.check(&get("a"));
+        assert!(matches!(not_run, Err(ServiceError::ShardUnavailable { .. })), "{not_run:?}");
+        assert!(stopped.check(&put("b")).is_ok() && stopped.check(&put("c")).is_ok());
     }
 
     #[test]

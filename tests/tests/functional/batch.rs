@@ -120,3 +120,26 @@ async fn an_operation_that_asks_for_nothing_is_refused() {
     };
     assert_eq!(code, Code::InvalidArgument);
 }
+
+#[tokio::test]
+async fn no_operation_overtakes_a_write_of_its_key_that_may_be_sent_again() {
+    use v1::operation::Operation as Wire;
+    let node = shared_node();
+    let (key, other) = ("batch/overtaken", "batch/not overtaken");
+    let put = |key: &'static str, once| {
+        Wire::Put(v1::PutRequest { key: key.into(), once, ..Default::default() })
+    };
+    // A client sends an expired write again with a later time.
+    let expired = v1::Once { session: 7014, sequence: 1, not_after_ms: 1, acked_below: 1 };
+    let get = Wire::Get(v1::GetRequest { key: key.into(), ..Default::default() });
+    let operations = [put(key, Some(expired)), get, put(key, None), put(other, None)];
+    let operations = operations.map(|wire| v1::Operation { operation: Some(wire) }).into();
+    let answer = grpc::kv(node.channel().await).batch(BatchRequest { operations }).await;
+    let results = answer.unwrap().into_inner().results;
+    let has_failed = |result: &v1::OperationResult| {
+        matches!(result.result, Some(operation_result::Result::Error(_)))
+    };
+    let failed: Vec<bool> = results.iter().map(has_failed).collect();
+    assert_eq!(failed, [true, true, true, false], "{results:?}");
+    assert_eq!(node.client().await.get(key).await.unwrap(), None);
+}
