@@ -284,7 +284,7 @@ mod tests {
     #[test]
     fn a_final_failure_and_one_after_the_deadline_end_the_request() {
         let mut in_time = attempts(Duration::from_secs(60));
-        assert!(matches!(in_time.failed(answered(Code::Internal)), Err(Error::Other(_))));
+        assert!(matches!(in_time.failed(answered(Code::Internal)), Err(Error::Internal { .. })));
         let mut late = attempts(Duration::ZERO);
         let error = late.failed(answered(Code::Unavailable));
         assert!(matches!(error, Err(Error::Unavailable { .. })));

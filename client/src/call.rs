@@ -23,7 +23,7 @@ use crate::{
     attempts::{Attempts, Budget, Way},
     channel::{Connection, Node, Pool, is_there, is_working},
     client::{kv, machine, set_direct},
-    error::{Error, Result},
+    error::{Error, Result, check_size},
     failure::{Failure, Kind},
     pipeline::{Lost, Reply, Request},
     routing::Routing,
@@ -257,7 +257,9 @@ impl Cluster {
     ) -> Result<Reply, Failure> {
         let node = &*target.node;
         let is_leader = target.way == Way::Leader;
-        if size_of(&request) > LARGEST_SHARED_BYTES {
+        let bytes = size_of(&request);
+        if bytes > LARGEST_SHARED_BYTES {
+            check_size(bytes).map_err(|error| Failure { error, kind: Kind::Final })?;
             let answer = call_alone(node.channel_until(by), request, is_leader);
             return self.answer(node, by, Probe::Prompt, answer).await;
         }

@@ -18,16 +18,16 @@ use crate::{admin::ClusterOperation, endpoint::Endpoint};
 /// (`PutRequest` in `kv.proto`).
 const VERSION_MISMATCH: u32 = 1;
 
+/// The highest `request-bytes` that a node can be configured with.
+const MAX_REQUEST_BYTES: usize = 64 << 20;
+
 /// The result of a request.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a request failed.
 ///
-/// After [`Error::Unavailable`], [`Error::Timeout`], [`Error::BadResponse`] and
-/// [`Error::Other`] a write may or may not have taken effect, or may still do so
-/// for as long as it is valid: the request timeout and 30 s from its beginning.
-/// After any other error none of its attempts has. Either way it takes effect
-/// once at most; but to the cluster the same call made again is another write.
+/// [`Error::may_have_taken_effect`] tells whether a failed write certainly changed nothing.
+/// A write takes effect once at most; but to the cluster the same call made again is another write.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -148,12 +148,55 @@ pub enum Error {
         /// What it answered.
         message: String,
     },
-    /// Any other failure that a node reported.
+    /// A key-value operation met a shard that runs another plugin; nothing was done.
+    #[error("{message}")]
+    OtherPlugin {
+        /// The shard and its plugin.
+        message: String,
+    },
+    /// The write took effect, but its first answer was lost and was too long to be kept.
+    #[error("{message}")]
+    AnswerNotKept {
+        /// The node's explanation.
+        message: String,
+    },
+    /// The node does not know the call; nothing was done.
+    #[error(
+        "the node does not support the request ({message}): is it a RaftKV node of the client's \
+         version?"
+    )]
+    Unsupported {
+        /// The node's explanation; may be empty.
+        message: String,
+    },
+    /// The node failed internally; its log has the cause.
+    #[error("the node failed the request: {message}")]
+    Internal {
+        /// The node's explanation.
+        message: String,
+    },
+    /// A status that no node of this version sends, for example a proxy's.
     #[error("the node failed the request with {:?}: {}", .0.code(), .0.message())]
     Other(Box<Status>),
 }
 
 impl Error {
+    /// Whether a write that failed with this error may have taken effect, or may still do so for
+    /// as long as it is valid: the request timeout (at most 50 minutes) and 30 s from its
+    /// beginning. Otherwise none of its attempts changed anything.
+    pub fn may_have_taken_effect(&self) -> bool {
+        matches!(
+            self,
+            Self::Unavailable { .. }
+                | Self::Timeout { .. }
+                | Self::StillRunning { .. }
+                | Self::AnswerNotKept { .. }
+                | Self::Internal { .. }
+                | Self::BadResponse { .. }
+                | Self::Other(_)
+        )
+    }
+
     /// What the status of a call to `endpoint` means.
     pub(crate) fn from_call(status: Status, endpoint: &Endpoint) -> Self {
         if is_connect(&status) {
@@ -195,7 +238,14 @@ impl Error {
             (Some(Detail::ResourceExhausted(_)), _) | (None, Code::ResourceExhausted) => {
                 Self::ResourceExhausted { message }
             }
-            (Some(Detail::OtherCluster(_)) | None, _) => Self::Other(Box::new(status)),
+            (Some(Detail::OtherCluster(other)), _) => {
+                Self::OtherCluster { endpoint: other.node, message }
+            }
+            (_, Code::FailedPrecondition) => Self::OtherPlugin { message },
+            (_, Code::DataLoss) => Self::AnswerNotKept { message },
+            (_, Code::Unimplemented) => Self::Unsupported { message },
+            (_, Code::Internal) => Self::Internal { message },
+            _ => Self::Other(Box::new(status)),
         }
     }
 
@@ -229,6 +279,16 @@ impl From<OperationError> for Error {
         let status = Status::new(Code::from(error.code), error.message);
         Self::from_detail(error.detail.and_then(|detail| detail.detail), status)
     }
+}
+
+/// Refuses a request that no node takes. Sending it would break the stream, which looks retryable.
+pub(crate) fn check_size(bytes: usize) -> Result<()> {
+    if bytes <= MAX_REQUEST_BYTES {
+        return Ok(());
+    }
+    let message =
+        format!("its keys and values have {bytes} bytes, the limit is {MAX_REQUEST_BYTES}");
+    Err(Error::InvalidArgument { field: "request".to_owned(), message })
 }
 
 /// Whether no connection could be made, so that nothing was sent.

@@ -265,7 +265,7 @@ async fn what_another_attempt_cannot_mend_is_not_tried_again() {
     let (node, client) = node_and_client().await;
     node.node.fail_next([Status::internal("the disk is gone")]);
     let error = client.get("k").await.unwrap_err();
-    assert!(matches!(error, Error::Other(_)), "{error:?}");
+    assert!(matches!(error, Error::Internal { .. }), "{error:?}");
     let error = client.put("", "v").await.unwrap_err();
     assert_eq!(error.to_string(), "invalid key: a key has 1 byte at least");
     assert_eq!(node.node.requests(), 2);

@@ -75,8 +75,23 @@ fn a_status_without_detail_is_read_by_its_code() {
     assert!(matches!(error(Status::unavailable("x")), Error::Unavailable { .. }));
     let full = error(Status::resource_exhausted("x"));
     assert!(matches!(full, Error::ResourceExhausted { .. }));
-    let other = error(Status::data_loss("a bad block"));
-    assert_eq!(other.to_string(), "the node failed the request with DataLoss: a bad block");
+    let other = error(Status::permission_denied("no entry"));
+    assert_eq!(other.to_string(), "the node failed the request with PermissionDenied: no entry");
+}
+
+#[test]
+fn each_failure_that_a_node_reports_has_a_variant_and_a_known_effect() {
+    let error = |code| Error::from_call(Status::new(code, "x"), &endpoint());
+    assert!(matches!(error(Code::FailedPrecondition), Error::OtherPlugin { .. }));
+    assert!(matches!(error(Code::DataLoss), Error::AnswerNotKept { .. }));
+    assert!(matches!(error(Code::Unimplemented), Error::Unsupported { .. }));
+    assert!(matches!(error(Code::Internal), Error::Internal { .. }));
+    for code in [Code::DataLoss, Code::Internal, Code::DeadlineExceeded, Code::Unknown] {
+        assert!(error(code).may_have_taken_effect(), "{code:?}");
+    }
+    for code in [Code::FailedPrecondition, Code::Unimplemented, Code::ResourceExhausted] {
+        assert!(!error(code).may_have_taken_effect(), "{code:?}");
+    }
 }
 
 #[test]

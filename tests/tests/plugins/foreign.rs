@@ -24,7 +24,7 @@ async fn kv_calls_on_another_plugin_give_a_clear_error() {
     let delete = client.delete("k").await.unwrap_err().to_string();
     assert!(delete.contains("plugin"), "{delete}");
     let batch = client.batch([raft_kv_client::Operation::get("k")]).await.unwrap();
-    assert!(matches!(&batch[..], [Err(Error::Other(_))]), "{batch:?}");
+    assert!(matches!(&batch[..], [Err(Error::OtherPlugin { .. })]), "{batch:?}");
 
     let answer = node.http().get(&http::path_of(b"k")).unwrap();
     assert!((400..600).contains(&answer.status) && answer.status != 404, "{answer:?}");

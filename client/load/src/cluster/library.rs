@@ -78,6 +78,9 @@ impl From<Error> for Broken {
             Error::ResourceExhausted { .. } => "ResourceExhausted",
             Error::Timeout { .. } => "Timeout",
             Error::BadResponse { .. } => "BadResponse",
+            Error::OtherCluster { .. } => "OtherCluster",
+            Error::OtherPlugin { .. } => "OtherPlugin",
+            Error::Internal { .. } => "Internal",
             _ => "Other",
         };
         Self::new(kind, error.to_string())
