@@ -162,7 +162,7 @@ pub(crate) fn values_len(request: &v1::AtomicRequest) -> usize {
 }
 
 /// Key and value of an operation.
-fn parts(operation: &v1::Operation) -> (&[u8], &[u8]) {
+pub(crate) fn parts(operation: &v1::Operation) -> (&[u8], &[u8]) {
     match &operation.operation {
         Some(Wire::Put(v1::PutRequest { key, value, .. })) => (key, value),
         Some(

@@ -1,80 +1,203 @@
-//! A batch on its way: sent as a whole, and again as a whole as long as that may
-//! mend a part that failed. What took effect does not take effect again, and the
-//! order of operations on one key is kept.
+//! A batch on its way: its operations are sent until each has a final result.
+//!
+//! Invariants, which keep the order of the operations on one key over retries:
+//! - An operation with a final result is not sent again.
+//! - A call whose answer is lost is repeated as a whole. Its writes take effect once, but its reads
+//!   run again. So a read never shares a call with a later write of its key.
+//! - A node with a full disk refuses puts and runs deletes, and a repeated call might run the put
+//!   after all. So a put never shares a call with a later delete of its key.
+//! - Within a call, the node runs nothing behind a write of the same key that may be retried.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use raft_kv_proto::v1::{self, BatchRequest, OperationResult, operation, operation_result};
+use raft_kv_proto::v1::{
+    self, BatchRequest, OperationResult, operation::Operation as Wire, operation_result,
+};
 use tokio::time::sleep;
 
 use crate::{
+    atomic::parts,
     attempts::{LONGEST_PAUSE, SHORTEST_PAUSE, has_time_after},
     call::Cluster,
     client::kv,
-    error::{Error, Result},
+    error::{Error, Result, check_size},
     failure::{Failure, Kind},
     operation::Outcome,
+    session::Ticket,
 };
 
-/// Sends a batch, whose writes carry what makes them take effect once, until all of
-/// it is answered for good or the request timeout is over. Gives a result for each
-/// operation.
+/// One operation, and what is known of it so far.
+struct Entry {
+    operation: v1::Operation,
+    /// Its latest result; `None` until it is sent.
+    result: Option<Result<Outcome>>,
+    is_final: bool,
+    /// It is a write that an attempt may have carried out.
+    is_doubtful: bool,
+}
+
+/// Operations on one key share a call as long as their classes come in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Class {
+    Delete,
+    Put,
+    Read,
+}
+
+/// A batch's operations, and the numbers that were given to them in place of expired ones.
+struct Batch<'a> {
+    cluster: &'a Arc<Cluster>,
+    entries: Vec<Entry>,
+    tickets: Vec<Ticket>,
+}
+
+/// Sends a batch, whose writes carry what makes them take effect once, until each operation has a
+/// final result or the request timeout is over. Gives a result for each operation.
+///
+/// # Errors
+/// If the first call fails as a whole.
 pub(crate) async fn send(
     cluster: &Arc<Cluster>,
-    mut request: BatchRequest,
+    request: BatchRequest,
 ) -> Result<Vec<Result<Outcome>>> {
+    let sizes = request.operations.iter().map(parts);
+    check_size(sizes.map(|(key, value)| key.len() + value.len()).sum())?;
     let deadline = Instant::now() + cluster.request_timeout;
+    let left = || deadline.saturating_duration_since(Instant::now());
+    let entries = request.operations.into_iter().map(Entry::new).collect();
+    let mut batch = Batch { cluster, entries, tickets: Vec::new() };
+    let mut places = next_call(&batch.entries);
+    batch.call(&places, left()).await?;
     let mut pause = SHORTEST_PAUSE;
-    // Outstanding until the request is over.
-    let mut tickets = Vec::new();
-    let mut doubtful = false;
-    loop {
+    while batch.entries.iter().any(|entry| !entry.is_final) {
+        let is_retry = places.iter().any(|place| !batch.entries[*place].is_final);
+        let wait = if is_retry { cluster.budget.pause(pause, left()) } else { Duration::ZERO };
+        if !has_time_after(wait, left(), cluster.request_timeout) {
+            break;
+        }
+        if is_retry {
+            sleep(wait).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+        places = next_call(&batch.entries);
+        if let Err(error) = batch.call(&places, left()).await {
+            for place in places {
+                batch.entries[place].fail(error.clone());
+            }
+            break;
+        }
+    }
+    Ok(batch.entries.into_iter().map(|entry| entry.result.unwrap_or_else(not_sent)).collect())
+}
+
+impl Batch<'_> {
+    /// Sends the operations at these places in one call, and notes their results.
+    async fn call(&mut self, places: &[usize], time: Duration) -> Result<()> {
+        let operations = places.iter().map(|place| self.entries[*place].operation.clone());
+        let request = BatchRequest { operations: operations.collect() };
         let batch = |channel, request| async move { kv(channel).batch(request).await };
-        let time = deadline.saturating_duration_since(Instant::now());
-        let called = cluster.call_within(time, request.clone(), batch).await;
-        let called = called.map_err(|error| verdict(error, doubtful, true))?;
-        doubtful |= called.doubtful;
-        let results: Vec<_> = called.answer.results.into_iter().map(read).collect();
-        let failures = || results.iter().filter_map(|result| result.as_ref().err());
-        doubtful |= failures().any(|failure| matches!(failure.kind, Kind::Unknown));
-        let is_mendable = |failure: &Failure| match failure.kind {
-            Kind::NotLeader(_) | Kind::Stale(_) | Kind::Unknown => true,
-            Kind::Expired(_) => !doubtful,
-            _ => false,
-        };
-        let left = deadline.saturating_duration_since(Instant::now());
-        let wait = failures().any(is_mendable).then(|| cluster.budget.pause(pause, left));
-        let wait = wait.filter(|wait| has_time_after(*wait, left, cluster.request_timeout));
-        let Some(wait) = wait else {
-            let error = |failure: Failure| {
-                let without_effect = failure.is_without_effect();
-                verdict(failure.error, doubtful, without_effect)
-            };
-            return Ok(results.into_iter().map(|result| result.map_err(error)).collect());
-        };
-        // Later writes of the shard came after their time as well: the order stays.
-        for (operation, result) in request.operations.iter_mut().zip(&results) {
-            if let Err(Failure { kind: Kind::Expired(unix_ms), .. }) = result
-                && !doubtful
-                && let Some((key, once)) = once_of(operation)
-            {
-                let ticket = cluster.ticket_at(key, *unix_ms);
-                *once = ticket.once();
-                tickets.push(ticket);
+        let called = self.cluster.call_within(time, request, batch).await?;
+        let results = called.answer.results;
+        if results.len() != places.len() {
+            let message = format!("{} of {} operations", results.len(), places.len());
+            return Err(Error::BadResponse { message });
+        }
+        for (place, result) in places.iter().zip(results) {
+            let entry = &mut self.entries[*place];
+            match read(result) {
+                Ok(outcome) => (entry.result, entry.is_final) = (Some(Ok(outcome)), true),
+                Err(failure) => {
+                    let is_unknown = called.doubtful || matches!(failure.kind, Kind::Unknown);
+                    entry.is_doubtful |= is_unknown && entry.class() != Class::Read;
+                    self.tickets.extend(entry.note_failure(failure, self.cluster));
+                }
             }
         }
-        sleep(wait).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        Ok(())
     }
+}
+
+impl Entry {
+    fn new(operation: v1::Operation) -> Self {
+        Self { operation, result: None, is_final: false, is_doubtful: false }
+    }
+
+    fn class(&self) -> Class {
+        match self.operation.operation {
+            Some(Wire::Delete(_)) => Class::Delete,
+            Some(Wire::Put(_) | Wire::Increment(_)) => Class::Put,
+            Some(Wire::Get(_)) | None => Class::Read,
+        }
+    }
+
+    /// Notes a node's answer that it failed. A write that expired without effect gets a new number,
+    /// whose ticket is returned.
+    fn note_failure(&mut self, failure: Failure, cluster: &Cluster) -> Option<Ticket> {
+        let Failure { error, kind } = failure;
+        self.is_final = match kind {
+            Kind::NotLeader(_) | Kind::Stale(_) | Kind::Unknown => false,
+            // Only another attempt can tell whether an earlier one took effect.
+            Kind::Refused => !self.is_doubtful,
+            // With a new number it could take effect twice.
+            Kind::Expired(_) => self.is_doubtful,
+            _ => true,
+        };
+        if matches!(kind, Kind::Final) {
+            self.result = Some(Err(error));
+            return None;
+        }
+        self.fail(error);
+        let (Kind::Expired(unix_ms), false) = (kind, self.is_final) else { return None };
+        let (key, once) = once_of(&mut self.operation)?;
+        let ticket = cluster.ticket_at(key, unix_ms);
+        *once = ticket.once();
+        Some(ticket)
+    }
+
+    /// Notes the error of one attempt, which must not deny what an earlier attempt may have done.
+    fn fail(&mut self, error: Error) {
+        let error = if self.is_doubtful && !error.may_have_taken_effect() {
+            let message = format!("{error}; it may have taken effect when it was sent before");
+            Error::Unavailable { message }
+        } else {
+            error
+        };
+        self.result = Some(Err(error));
+    }
+}
+
+/// The places of the operations that can go in one call now: for each key, those without a final
+/// result up to the first that has to wait for the ones before it.
+fn next_call(entries: &[Entry]) -> Vec<usize> {
+    let open = || entries.iter().enumerate().filter(|(_, entry)| !entry.is_final);
+    if open().map(|(_, entry)| entry.class()).is_sorted() {
+        return open().map(|(place, _)| place).collect();
+    }
+    // The class of each key's latest operation in the call; `None` once one has to wait.
+    let mut latest: HashMap<&[u8], Option<Class>> = HashMap::new();
+    let mut places = Vec::new();
+    for (place, entry) in open() {
+        let class = entry.class();
+        let of_key = latest.entry(parts(&entry.operation).0).or_insert(Some(class));
+        *of_key = of_key.is_some_and(|before| before <= class).then_some(class);
+        if of_key.is_some() {
+            places.push(place);
+        }
+    }
+    places
 }
 
 /// The key of an operation, and what makes it take effect once, if it is a write.
 fn once_of(operation: &mut v1::Operation) -> Option<(&[u8], &mut v1::Once)> {
     let (key, once) = match operation.operation.as_mut()? {
-        operation::Operation::Put(v1::PutRequest { key, once, .. })
-        | operation::Operation::Delete(v1::DeleteRequest { key, once, .. })
-        | operation::Operation::Increment(v1::IncrementRequest { key, once, .. }) => (key, once),
-        operation::Operation::Get(_) => return None,
+        Wire::Put(v1::PutRequest { key, once, .. })
+        | Wire::Delete(v1::DeleteRequest { key, once, .. })
+        | Wire::Increment(v1::IncrementRequest { key, once, .. }) => (key, once),
+        Wire::Get(_) => return None,
     };
     Some((&key[..], once.as_mut()?))
 }
@@ -87,12 +210,45 @@ fn read(result: OperationResult) -> Result<Outcome, Failure> {
     }
 }
 
-/// The error, unless it claims that nothing happened and an earlier failure leaves
-/// that open.
-fn verdict(error: Error, doubtful: bool, claims_no_effect: bool) -> Error {
-    if !doubtful || !claims_no_effect || matches!(error, Error::Timeout { .. }) {
-        return error;
+fn not_sent() -> Result<Outcome> {
+    let message = "the operation was not sent: the batch ended while it waited for an earlier \
+                   operation on its key";
+    Err(Error::Unavailable { message: message.to_owned() })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter;
+
+    use super::*;
+    use crate::operation::Operation;
+
+    /// The calls that a batch takes if nothing fails.
+    fn calls(operations: &[Operation]) -> Vec<Vec<usize>> {
+        let entry =
+            |operation: &Operation| Entry::new(operation.clone().into_wire(&mut iter::empty()));
+        let mut entries: Vec<Entry> = operations.iter().map(entry).collect();
+        let mut calls = Vec::new();
+        while entries.iter().any(|entry| !entry.is_final) {
+            let places = next_call(&entries);
+            for place in &places {
+                entries[*place].is_final = true;
+            }
+            calls.push(places);
+        }
+        calls
     }
-    let message = format!("{error}; it may have taken effect when it was sent before");
-    Error::Unavailable { message }
+
+    #[test]
+    fn only_an_operation_that_a_repeated_call_could_reorder_waits_for_the_next_call() {
+        let put = |key: &str| Operation::put(key, "v");
+        let get = |key: &str| Operation::get(key);
+        let delete = |key: &str| Operation::delete(key);
+        assert_eq!(
+            calls(&[get("b"), delete("a"), put("a"), put("a"), get("a")]),
+            [[0, 1, 2, 3, 4]]
+        );
+        assert_eq!(calls(&[get("a"), put("a"), get("a"), put("b")]), [[0, 3], [1, 2]]);
+        assert_eq!(calls(&[put("a"), delete("a")]), [[0], [1]]);
+    }
 }

@@ -241,12 +241,15 @@ impl RaftKVClient {
         Scan::new(self.cluster.clone(), prefix.into_bytes())
     }
 
-    /// Carries out many operations in one call. There is one result for each,
-    /// in the order given; those on the same key take effect in that order.
+    /// Carries out many operations together. There is one result for each, in the order given;
+    /// those on the same key take effect in that order, also when they are retried.
     /// There is no atomicity: some may fail while others take effect.
     ///
+    /// A batch is one call, unless it writes a key after reading it, or deletes a key after
+    /// writing it: such an operation waits for the result of the earlier one.
+    ///
     /// # Errors
-    /// The outer error is that of the whole call.
+    /// The outer error means that no operation has a result; see [`Error::may_have_taken_effect`].
     pub async fn batch(
         &self,
         operations: impl IntoIterator<Item = Operation>,
@@ -261,10 +264,6 @@ impl RaftKVClient {
             operations: operations.map(|operation| operation.into_wire(&mut onces)).collect(),
         };
         let outcomes = batch::send(&self.cluster, request).await?;
-        if outcomes.len() != comparisons.len() {
-            let message = format!("{} of {} operations", outcomes.len(), comparisons.len());
-            return Err(Error::BadResponse { message });
-        }
         let outcomes = outcomes.into_iter().zip(comparisons);
         Ok(outcomes
             .map(|(outcome, comparison)| match outcome {

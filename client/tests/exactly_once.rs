@@ -6,9 +6,9 @@ mod common;
 
 use std::time::Duration;
 
-use common::{CLUSTER_TIME_MS, Proxy, Running, eventually};
+use common::{BATCH_KEY, CLUSTER_TIME_MS, Proxy, Running, eventually, not_leader};
 use futures::future::join_all;
-use raft_kv_client::{Error, RaftKVClient, Version};
+use raft_kv_client::{Error, Operation, Outcome, RaftKVClient, Version};
 use raft_kv_proto::{
     status_with_detail,
     v1::{InvalidArgument, error_detail::Detail},
@@ -159,4 +159,41 @@ async fn a_node_that_is_silent_and_comes_back_answers_in_the_end() {
     proxy.go_on();
     write.await.unwrap().unwrap();
     assert_eq!(node.node.store.effects(), 1);
+}
+
+#[tokio::test]
+async fn a_read_of_a_batch_does_not_see_a_later_write_when_the_answer_is_lost() {
+    let (node, proxy, client) = leader().await;
+    node.node.hold(BATCH_KEY);
+    let batch =
+        tokio::spawn(
+            async move { client.batch([Operation::get("k"), Operation::put("k", "v")]).await },
+        );
+    eventually("the call has come in", || node.node.requests() == 1).await;
+    proxy.cut();
+    eventually("it has come in again", || node.node.requests() == 2).await;
+    node.node.release(BATCH_KEY);
+    let results = batch.await.unwrap().unwrap();
+    assert!(matches!(results[..], [Ok(Outcome::Get(None)), Ok(Outcome::Put(_))]), "{results:?}");
+}
+
+#[tokio::test]
+async fn only_the_failed_operations_of_a_batch_are_sent_again() {
+    let (node, _proxy, client) = leader().await;
+    // If the first write were sent again, it would expire and run twice under a new number.
+    node.node.fail_next_operations([None, Some(not_leader("")), Some(expired())]);
+    let results = client.batch([Operation::increment("a", 1), Operation::increment("b", 1)]).await;
+    for result in results.unwrap() {
+        assert!(matches!(result, Ok(Outcome::Increment(1, _))), "{result:?}");
+    }
+    assert_eq!((node.node.requests(), node.node.store.effects()), (3, 2));
+}
+
+#[tokio::test]
+async fn a_batch_that_fails_half_way_reports_what_took_effect() {
+    let (node, _proxy, client) = leader().await;
+    let unknown = Status::deadline_exceeded("unknown");
+    node.node.fail_next_operations([None, Some(unknown), Some(expired())]);
+    let results = client.batch([Operation::put("a", "v"), Operation::put("b", "v")]).await.unwrap();
+    assert!(matches!(results[..], [Ok(_), Err(Error::Unavailable { .. })]), "{results:?}");
 }

@@ -251,7 +251,7 @@ async fn reads_and_writes_are_sent_again_when_the_node_is_unavailable_or_full() 
 #[tokio::test]
 async fn a_batch_with_writes_is_sent_again_with_the_same_numbers() {
     let (node, client) = node_and_client().await;
-    let operations = || [Operation::put("k", "v"), Operation::get("k"), Operation::delete("k")];
+    let operations = || [Operation::delete("k"), Operation::put("k", "v"), Operation::get("k")];
     client.batch(operations()).await.unwrap();
     node.node.fail_next([Status::unavailable("busy")]);
     client.batch(operations()).await.unwrap();
@@ -311,4 +311,16 @@ async fn a_connection_that_breaks_under_a_write_is_an_unavailable_cluster() {
         matches!(&error, Error::Unavailable { message } if message.contains("broke")),
         "{error:?}"
     );
+}
+
+#[tokio::test]
+async fn a_request_that_no_node_takes_is_refused_without_being_sent() {
+    let (node, client) = node_and_client().await;
+    let value = Bytes::from(vec![0; 80 << 20]);
+    let put = client.put("k", &value).await.unwrap_err();
+    let batch = client.batch([Operation::put("k", &value)]).await.unwrap_err();
+    for error in [put, batch] {
+        assert!(matches!(error, Error::InvalidArgument { .. }), "{error:?}");
+    }
+    assert_eq!(node.node.requests(), 0);
 }

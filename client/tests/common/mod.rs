@@ -65,6 +65,8 @@ pub struct Node {
     pub store: Arc<Store>,
     /// Given, one each, to the next requests instead of an answer.
     faults: Mutex<VecDeque<Status>>,
+    /// Given, one each, to the next operations of batches; `None` lets one run.
+    operation_faults: Mutex<VecDeque<Option<Status>>>,
     requests: AtomicUsize,
     /// What the node says of where keys live; nothing if it does not know the call.
     routing: Mutex<Option<v1::RoutingResponse>>,
@@ -98,6 +100,11 @@ impl Node {
     /// Fails the next requests with these.
     pub fn fail_next(&self, faults: impl IntoIterator<Item = Status>) {
         self.faults.lock().unwrap().extend(faults);
+    }
+
+    /// Fails the next operations of batches with these; `None` lets one run.
+    pub fn fail_next_operations(&self, faults: impl IntoIterator<Item = Option<Status>>) {
+        self.operation_faults.lock().unwrap().extend(faults);
     }
 
     /// How many requests have come in.
@@ -159,6 +166,11 @@ impl Node {
             unix_ms: CLUSTER_TIME_MS,
             nodes: Vec::new(),
         });
+    }
+
+    /// From now on says that the cluster's nodes are at these addresses; after [`Node::route`].
+    pub fn list_nodes(&self, addresses: &[String]) {
+        self.routing.lock().unwrap().as_mut().unwrap().nodes = addresses.to_vec();
     }
 
     /// From now on the leader is at `address`; at `None` this node leads.

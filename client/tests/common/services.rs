@@ -113,6 +113,9 @@ impl Kv for Node {
         use operation_result::Result as Wire;
         self.begin()?;
         let results = request.into_inner().operations.into_iter().map(|operation| {
+            if let Some(Some(fault)) = self.operation_faults.lock().unwrap().pop_front() {
+                return v1::OperationResult { result: Some(Wire::Error(operation_error(&fault))) };
+            }
             let result = match operation.operation.unwrap() {
                 Operation::Put(put) => {
                     self.note(put.once.as_ref());
