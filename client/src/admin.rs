@@ -20,6 +20,7 @@ use tokio::time::sleep_until;
 use tonic::{Response, Status};
 
 use crate::{
+    attempts::LONGEST_TIMEOUT,
     call::Cluster,
     channel::Connection,
     client::{RaftKVClient, admin},
@@ -80,9 +81,10 @@ impl fmt::Debug for Admin {
 }
 
 impl Admin {
-    /// Sets how long operations are waited for; 10 minutes unless set.
+    /// Sets how long operations are waited for; 10 minutes unless set. [`Duration::MAX`] means no
+    /// timeout.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timeout = timeout.min(LONGEST_TIMEOUT);
         self
     }
 

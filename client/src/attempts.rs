@@ -38,6 +38,9 @@ const DETOUR: Duration = Duration::from_millis(300);
 /// Detours that may take too long before they are given twice the time.
 const DETOURS_OF_EQUAL_LENGTH: u32 = 4;
 
+/// Longer timeouts are cut to this, which clocks, timers and `grpc-timeout` can all express.
+pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
+
 /// Who is asked, and so how long an attempt may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {

@@ -27,7 +27,7 @@ use crate::{
     failure::{Failure, Kind},
     pipeline::{Lost, Reply, Request},
     routing::Routing,
-    session::{Sessions, Ticket, VALIDITY_SLACK},
+    session::{LONGEST_VALIDITY, Sessions, Ticket, VALIDITY_SLACK},
 };
 
 /// How long a node that is to forward a request may take, at first, before another is asked.
@@ -114,7 +114,7 @@ impl Cluster {
 
     /// A number for a write of this key that begins at `unix_ms` by its shard's clock.
     pub fn ticket_at(&self, key: &[u8], unix_ms: u64) -> Ticket {
-        let validity = (self.request_timeout + VALIDITY_SLACK).as_millis();
+        let validity = (self.request_timeout.min(LONGEST_VALIDITY) + VALIDITY_SLACK).as_millis();
         let validity = u64::try_from(validity).unwrap_or(u64::MAX);
         self.sessions.begin(key, unix_ms.saturating_add(validity))
     }

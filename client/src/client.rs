@@ -14,6 +14,7 @@ use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap};
 
 use crate::{
     atomic::Atomic,
+    attempts::LONGEST_TIMEOUT,
     batch,
     call::{Cluster, mismatched},
     channel::{Connection, Pool},
@@ -63,15 +64,16 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets how long a request may take, with all its attempts; 10 s unless set.
+    /// Sets how long a request may take, with all its attempts; 10 s unless set. Any duration is
+    /// valid: [`Duration::MAX`] means no timeout.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
-        self.request_timeout = timeout;
+        self.request_timeout = timeout.min(LONGEST_TIMEOUT);
         self
     }
 
     /// Sets how long making a connection may take; 3 s unless set.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = timeout;
+        self.connect_timeout = timeout.min(LONGEST_TIMEOUT);
         self
     }
 

@@ -24,6 +24,8 @@ use raft_kv_proto::{slot_of, v1::Once};
 /// How much longer than its request timeout a write stays valid, for clocks that
 /// differ and for copies of it that are late.
 pub(crate) const VALIDITY_SLACK: Duration = Duration::from_secs(30);
+/// The most of a request timeout that a write stays valid for. Nodes refuse more than an hour.
+pub(crate) const LONGEST_VALIDITY: Duration = Duration::from_secs(50 * 60);
 /// As many as a cluster has slots, unless it was made with another number.
 const SESSIONS: usize = 256;
 

@@ -18,6 +18,7 @@ mod http_api;
 mod increments;
 mod introspection;
 mod keys_and_values;
+mod library;
 mod limits;
 mod pipeline;
 mod scan;
