@@ -26,7 +26,7 @@ use crate::{
     error::{Error, Result, check_size},
     failure::{Failure, Kind},
     pipeline::{Lost, Reply, Request},
-    routing::Routing,
+    routing::{self, Routing},
     session::{LONGEST_VALIDITY, Sessions, Ticket, VALIDITY_SLACK},
 };
 
@@ -60,6 +60,15 @@ struct Target {
 impl Target {
     fn leader(node: Arc<Node>) -> Self {
         Self { node, way: Way::Leader }
+    }
+
+    /// Until when an attempt may go on that begins now. A large request that has to be forwarded
+    /// gets all the time: through a slow tunnel, one that is begun again and again never arrives.
+    fn until(&self, request: &Request, attempts: &Attempts, now: Instant) -> Instant {
+        if self.way == Way::Forwarded && size_of(request) > LARGEST_SHARED_BYTES {
+            return attempts.deadline;
+        }
+        attempts.until(now, self.way)
     }
 }
 
@@ -136,7 +145,7 @@ impl Cluster {
             Some(leader) if leader.health.admits(now) => Target::leader(leader),
             _ => self.find(key_of(&request), false, attempts.deadline).await,
         };
-        let until = attempts.until(now, target.way);
+        let until = target.until(&request, &attempts, now);
         match self.attempt(&target, request.clone(), now, until).await {
             Ok(reply) => {
                 self.budget.earn();
@@ -149,7 +158,7 @@ impl Cluster {
 
     /// Goes on with a request whose first attempt failed.
     async fn persist(
-        &self,
+        self: &Arc<Self>,
         mut request: Request,
         mut target: Target,
         mut failure: Failure,
@@ -170,7 +179,7 @@ impl Cluster {
                 }
             }
             let now = Instant::now();
-            let until = attempts.until(now, target.way);
+            let until = target.until(&request, &attempts, now);
             match self.attempt(&target, request.clone(), now, until).await {
                 Ok(reply) => return Ok(reply),
                 Err(failed) => failure = failed,
@@ -180,7 +189,7 @@ impl Cluster {
 
     /// Whom to ask after a failed attempt, when it is time to.
     async fn next(
-        &self,
+        self: &Arc<Self>,
         key: &[u8],
         asked: &Target,
         failure: Failure,
@@ -198,7 +207,9 @@ impl Cluster {
                 }
                 refresh = true;
             }
-            Kind::Unreachable | Kind::Unknown => {
+            Kind::OtherCluster if self.pool.is_lost() => return attempts.give_up(),
+            // The leader may have moved to another address. If not, other nodes forward to it.
+            Kind::Unreachable | Kind::Unknown | Kind::OtherCluster => {
                 refresh = true;
                 self.pool.avoid(&asked.node);
             }
@@ -213,9 +224,6 @@ impl Cluster {
                 }
                 refresh = true;
             }
-            Kind::OtherCluster if self.pool.is_lost() => return attempts.give_up(),
-            // Others forward what that node seemed to lead.
-            Kind::OtherCluster => self.pool.avoid(&asked.node),
             Kind::Refused | Kind::Expired(_) | Kind::Final => {}
         }
         attempts.pause().await?;
@@ -224,12 +232,18 @@ impl Cluster {
 
     /// The leader of a key's shard if it is known and does not rest, after a
     /// refresh if it is not, or if one is asked for. Else any node.
-    async fn find(&self, key: &[u8], refresh: bool, deadline: Instant) -> Target {
+    async fn find(self: &Arc<Self>, key: &[u8], refresh: bool, deadline: Instant) -> Target {
         let now = Instant::now();
         let mut route = self.routing.route(key, now);
         let admitted = |leader: &Arc<Node>, now| leader.health.admits(now);
-        let is_foreign = |leader: &Arc<Node>| leader.health.is_foreign();
-        let rests = |leader: &Arc<Node>| leader.health.rests(now) && !is_foreign(leader);
+        let is_bypassed =
+            |leader: &Arc<Node>| leader.health.is_foreign() || leader.health.is_out_of_reach();
+        if let Some(leader) = &route.leader
+            && leader.health.is_due_for_probe(now)
+        {
+            self.probe_in_background(leader.clone());
+        }
+        let rests = |leader: &Arc<Node>| leader.health.rests(now) && !is_bypassed(leader);
         let rests = route.leader.as_ref().is_some_and(rests);
         if refresh || rests || (route.is_known && route.leader.is_none()) {
             let _ = timeout_at(deadline.into(), self.routing.refresh(&self.pool)).await;
@@ -239,8 +253,8 @@ impl Cluster {
         match route.leader {
             Some(leader) if admitted(&leader, now) => Target::leader(leader),
             leader => {
-                // If the leader's address leads elsewhere, there is no shorter way.
-                let is_detour = route.is_known && !leader.as_ref().is_some_and(is_foreign);
+                // If the leader's address leads elsewhere or nowhere, there is no shorter way.
+                let is_detour = route.is_known && !leader.as_ref().is_some_and(is_bypassed);
                 let way = if is_detour { Way::Detour } else { Way::Forwarded };
                 Target { node: self.pool.preferred(now), way }
             }
@@ -385,6 +399,13 @@ impl Cluster {
             _ => {}
         }
         Err(failure)
+    }
+
+    /// Finds out whether a leader that is out of reach answers by now, or has another address.
+    fn probe_in_background(self: &Arc<Self>, leader: Arc<Node>) {
+        self.refresh_in_background();
+        let cluster = self.pool.cluster.clone();
+        tokio::spawn(async move { routing::probe(leader, &cluster).await });
     }
 
     fn refresh_in_background(self: &Arc<Self>) {

@@ -1,18 +1,13 @@
 //! The nodes of a cluster and the connections to them: one HTTP/2 connection
 //! each, made when first needed and made anew when it breaks.
 //!
-//! A node that cannot be reached, or that has fallen silent, *rests* for a while:
-//! others are asked instead. When the rest is over one request tries it; the
-//! node's first sign of life ends its rest.
-//!
-//! An address may lead to a node of another cluster, behind a port forward for instance.
-//! Each request names the cluster that it is meant for, so that such a node refuses it; then
-//! it rests for long, and the others forward what would have been its business.
+//! The cluster's id is learned from the endpoints that were given, and no other address is used
+//! before. Each request names it, so that a node of another cluster refuses the request.
 
 use std::{
     sync::{
         Arc, PoisonError, RwLock,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -30,6 +25,7 @@ use crate::{
     client::machine,
     endpoint::Endpoint,
     error::{Error, Result},
+    health::Health,
     pipeline::Pipeline,
 };
 
@@ -42,13 +38,6 @@ const QUEUED_REQUESTS: usize = 4096;
 /// A peer that is gone without a word is found out after these two together.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a node rests after the first connection that failed, doubling with
-/// each more, and after it fell silent.
-const SHORTEST_REST: Duration = Duration::from_millis(5);
-const LONGEST_REST: Duration = Duration::from_millis(100);
-const REST_OF_SILENT: Duration = Duration::from_secs(1);
-/// How long a node of another cluster rests: its address may come to lead to ours.
-const REST_OF_FOREIGN: Duration = Duration::from_secs(30);
 /// Nodes known at most, besides those given.
 const LEARNED_NODES: usize = 256;
 
@@ -110,7 +99,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    fn new(endpoint: Endpoint, channel: Channel, cluster: &ClusterId, born: Instant) -> Arc<Self> {
+    fn new(endpoint: Endpoint, channel: Channel, cluster: &ClusterId, health: Health) -> Arc<Self> {
         let heading = Heading { cluster: cluster.clone(), until: None };
         Arc::new(Self {
             endpoint,
@@ -119,7 +108,7 @@ impl Node {
             cluster: cluster.clone(),
             direct: Pipeline::new(true, cluster),
             forwarding: Pipeline::new(false, cluster),
-            health: Arc::new(Health::new(born)),
+            health: Arc::new(health),
         })
     }
 
@@ -128,98 +117,6 @@ impl Node {
         let heading = Heading { cluster: self.cluster.clone(), until: Some(deadline) };
         InterceptedService::new(self.transport.clone(), heading)
     }
-}
-
-/// Whether a node is worth asking.
-#[derive(Debug)]
-pub(crate) struct Health {
-    born: Instant,
-    /// Milliseconds after `born` until which the node rests; 0 if it does not.
-    resting_until: AtomicU64,
-    failed_connections: AtomicU32,
-    /// Whether it said that it belongs to another cluster.
-    foreign: AtomicBool,
-}
-
-impl Health {
-    fn new(born: Instant) -> Self {
-        Self {
-            born,
-            resting_until: AtomicU64::new(0),
-            failed_connections: AtomicU32::new(0),
-            foreign: AtomicBool::new(false),
-        }
-    }
-
-    /// Whether the node may be asked now. At the end of a rest this is so for
-    /// one caller only, until the node shows a sign of life.
-    pub fn admits(&self, now: Instant) -> bool {
-        let until = self.resting_until.load(Ordering::Relaxed);
-        if until == 0 {
-            return true;
-        }
-        let rest = match self.failed_connections.load(Ordering::Relaxed) {
-            0 if self.is_foreign() => REST_OF_FOREIGN,
-            0 => REST_OF_SILENT,
-            failed => rest_after(failed),
-        };
-        // Of those who find the rest over at once, one goes on.
-        self.at(now) >= until
-            && self
-                .resting_until
-                .compare_exchange(until, self.at(now + rest), Ordering::Relaxed, Ordering::Relaxed)
-                .is_ok()
-    }
-
-    /// Whether the node is not worth asking now.
-    pub fn rests(&self, now: Instant) -> bool {
-        self.at(now) < self.resting_until.load(Ordering::Relaxed)
-    }
-
-    /// The node showed a sign of life.
-    pub fn heard(&self) {
-        if self.resting_until.load(Ordering::Relaxed) != 0 {
-            self.failed_connections.store(0, Ordering::Relaxed);
-            self.foreign.store(false, Ordering::Relaxed);
-            self.resting_until.store(0, Ordering::Relaxed);
-        }
-    }
-
-    /// No connection to the node could be made.
-    pub fn unreachable(&self, now: Instant) {
-        self.foreign.store(false, Ordering::Relaxed);
-        let failed = self.failed_connections.fetch_add(1, Ordering::Relaxed).saturating_add(1);
-        self.resting_until.store(self.at(now + rest_after(failed)), Ordering::Relaxed);
-    }
-
-    /// The node belongs to another cluster.
-    pub fn refused_as_foreign(&self, now: Instant) {
-        self.failed_connections.store(0, Ordering::Relaxed);
-        self.foreign.store(true, Ordering::Relaxed);
-        self.resting_until.store(self.at(now + REST_OF_FOREIGN), Ordering::Relaxed);
-    }
-
-    /// Whether the node belonged to another cluster when it was last heard of.
-    pub fn is_foreign(&self) -> bool {
-        self.foreign.load(Ordering::Relaxed)
-    }
-
-    /// The node did not answer in time, nor say anything else.
-    pub fn silent(&self, now: Instant) {
-        self.foreign.store(false, Ordering::Relaxed);
-        self.failed_connections.store(0, Ordering::Relaxed);
-        self.resting_until.store(self.at(now + REST_OF_SILENT), Ordering::Relaxed);
-    }
-
-    fn at(&self, time: Instant) -> u64 {
-        let after = time.saturating_duration_since(self.born).as_millis();
-        u64::try_from(after).unwrap_or(u64::MAX).max(1)
-    }
-}
-
-fn rest_after(failed_connections: u32) -> Duration {
-    let doublings = failed_connections.saturating_sub(1).min(8);
-    (SHORTEST_REST * (1 << doublings)).min(LONGEST_REST)
 }
 
 /// The nodes of a cluster: those given, and those that others named.
@@ -250,7 +147,7 @@ impl Pool {
         let preferred = first_to_answer(&endpoints, &mut channels, connections).await?;
         let (born, cluster) = (Instant::now(), ClusterId::default());
         let nodes = endpoints.into_iter().zip(channels);
-        let node = |(endpoint, channel)| Node::new(endpoint, channel, &cluster, born);
+        let node = |(endpoint, channel)| Node::new(endpoint, channel, &cluster, Health::new(born));
         let nodes: Vec<_> = nodes.map(node).collect();
         Ok(Self {
             cluster,
@@ -268,18 +165,27 @@ impl Pool {
         let nodes = self.nodes.read().unwrap_or_else(PoisonError::into_inner);
         let first = self.preferred.load(Ordering::Relaxed) % nodes.len();
         let mut in_order = nodes[first..].iter().chain(&nodes[..first]);
-        in_order.find(|node| node.health.admits(now)).unwrap_or(&nodes[first]).clone()
+        let admitted = in_order.clone().find(|node| node.health.admits(now));
+        let within_reach = || in_order.find(|node| !node.health.is_out_of_reach());
+        admitted.or_else(within_reach).unwrap_or(&nodes[first]).clone()
     }
 
     /// Prefers the next node, if `failed` is the preferred one.
     pub fn avoid(&self, failed: &Node) {
         let nodes = self.nodes.read().unwrap_or_else(PoisonError::into_inner);
         let preferred = self.preferred.load(Ordering::Relaxed);
-        if nodes[preferred % nodes.len()].endpoint == failed.endpoint {
+        let is_failed = |place: usize| nodes[place].endpoint == failed.endpoint;
+        let mut places = (0..nodes.len()).map(|step| (preferred + step) % nodes.len());
+        // Nodes that are out of reach are never asked, so they never fail.
+        let first =
+            places.find(|place| is_failed(*place) || !nodes[*place].health.is_out_of_reach());
+        if let Some(first) = first
+            && is_failed(first)
+        {
             // If another caller has moved on already, its choice stands.
             let _ = self.preferred.compare_exchange(
                 preferred,
-                (preferred + 1) % nodes.len(),
+                (first + 1) % nodes.len(),
                 Ordering::Relaxed,
                 Ordering::Relaxed,
             );
@@ -337,7 +243,7 @@ impl Pool {
             return Ok(node);
         }
         let channel = transport(&endpoint, self.connect_timeout)?.connect_lazy();
-        let node = Node::new(endpoint, channel, &self.cluster, self.born);
+        let node = Node::new(endpoint, channel, &self.cluster, Health::unproven(self.born));
         if nodes.len() == self.given + LEARNED_NODES {
             // The one learned first; whoever uses it keeps it.
             nodes.remove(self.given);
@@ -398,46 +304,5 @@ mod tests {
         let mut request = Request::new(());
         request.extensions_mut().insert(OpenEnded);
         assert!(!heading.call(request).unwrap().metadata().contains_key("grpc-timeout"));
-    }
-
-    #[test]
-    fn a_silent_node_rests_and_then_one_request_tries_it() {
-        let born = Instant::now();
-        let health = Health::new(born);
-        assert!(health.admits(born) && health.admits(born));
-        health.silent(born);
-        let later = born + REST_OF_SILENT + Duration::from_millis(2);
-        assert!(!health.admits(born));
-        assert!(health.admits(later));
-        assert!(!health.admits(later), "one tries it");
-        health.heard();
-        assert!(health.admits(later) && health.admits(later));
-    }
-
-    #[test]
-    fn a_node_of_another_cluster_is_left_alone_for_long() {
-        let born = Instant::now();
-        let health = Health::new(born);
-        health.refused_as_foreign(born);
-        assert!(health.is_foreign() && !health.admits(born + REST_OF_FOREIGN / 2));
-        let later = born + REST_OF_FOREIGN + Duration::from_millis(2);
-        assert!(health.admits(later));
-        assert!(!health.admits(later + REST_OF_FOREIGN / 2), "one tries it");
-        health.heard();
-        assert!(!health.is_foreign() && health.admits(later));
-    }
-
-    #[test]
-    fn an_unreachable_node_rests_longer_each_time() {
-        let born = Instant::now();
-        let health = Health::new(born);
-        health.unreachable(born);
-        assert!(!health.admits(born + SHORTEST_REST / 2));
-        assert!(health.admits(born + SHORTEST_REST * 2));
-        for _ in 0..20 {
-            health.unreachable(born);
-        }
-        assert!(!health.admits(born + LONGEST_REST / 2));
-        assert!(health.admits(born + LONGEST_REST * 2));
     }
 }

@@ -64,6 +64,7 @@ pub mod duration;
 mod endpoint;
 mod error;
 mod failure;
+mod health;
 mod operation;
 mod pipeline;
 mod routing;

@@ -40,10 +40,11 @@ use tokio::{
 use tonic::{Code, Status};
 
 use crate::{
-    channel::{Connection, Health, Node, is_there},
+    channel::{Connection, Node, is_there},
     client::{machine, set_direct},
     error::is_connect,
     failure::is_of_other_cluster,
+    health::Health,
 };
 
 /// Requests that may wait for the connection, before callers wait for room.

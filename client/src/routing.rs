@@ -295,7 +295,15 @@ async fn ask(node: Arc<Node>, cluster: &ClusterId) -> Result<RoutingResponse, St
         node.health.refused_as_foreign(Instant::now());
         return Err(Status::failed_precondition("the node belongs to another cluster"));
     }
-    answer.map(tonic::Response::into_inner)
+    let answer = answer?.into_inner();
+    node.health.reached();
+    Ok(answer)
+}
+
+/// Finds out whether a node that is out of reach answers by now.
+pub(crate) async fn probe(node: Arc<Node>, cluster: &ClusterId) {
+    // The outcome is noted in the node's health.
+    let _ = timeout(REFRESH_TIMEOUT, ask(node, cluster)).await;
 }
 
 #[cfg(test)]

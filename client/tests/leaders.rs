@@ -11,7 +11,7 @@ use std::{
 };
 
 use common::{
-    BATCH_KEY, DRY_RUN_KEY, Node, Proxy, ROUTING_KEY, Running, SLOTS, Store, UPLOAD_KEY,
+    BATCH_KEY, BlackHole, DRY_RUN_KEY, Node, Proxy, ROUTING_KEY, Running, SLOTS, Store, UPLOAD_KEY,
     dead_endpoint, eventually, not_leader,
 };
 use futures::{
@@ -379,4 +379,53 @@ async fn a_dry_run_is_begun_once_and_answered_though_the_probe_is_not() {
     assert!(running.node.requests() <= 1);
     running.node.release(DRY_RUN_KEY);
     trial.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_behind_a_nat_is_probed_in_the_background_and_used_once_it_answers() {
+    let nodes = cluster(2).await;
+    let nat = Proxy::before(nodes[0].address).await;
+    nat.hang();
+    lead(&nodes, 0, &nat.endpoint());
+    let client = RaftKVClient::new(nodes[1].endpoint()).await.unwrap();
+    client.put("k", "v").await.unwrap();
+    // Longer than a silent node rests.
+    let until = Instant::now() + Duration::from_millis(1500);
+    while Instant::now() < until {
+        client.put("k", "w").await.unwrap();
+    }
+    let while_hanging = 2..=nodes[1].node.onces().last().unwrap().sequence;
+    nat.go_on();
+    let deadline = Instant::now() + 4 * SOON;
+    while nodes[0].node.direct_requests() < 10 {
+        client.put("k", "x").await.unwrap();
+        assert!(Instant::now() < deadline, "the leader is not asked");
+    }
+    let sent = nodes[0].node.onces();
+    assert!(!sent.iter().any(|once| while_hanging.contains(&once.sequence)), "{sent:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_follows_a_node_to_its_new_address() {
+    let mut nodes = cluster(2).await;
+    let announce = |nodes: &[Running]| {
+        lead(nodes, 1, &nodes[1].endpoint());
+        for node in nodes {
+            node.node.list_nodes(&[nodes[0].endpoint(), nodes[1].endpoint()]);
+        }
+    };
+    announce(&nodes);
+    let client = RaftKVClient::new(nodes[0].endpoint()).await.unwrap();
+    client.put("k", "v").await.unwrap();
+    let moved = nodes.pop().unwrap().stop().await;
+    nodes.push(Running::start_on(moved, "127.0.0.1:0".parse().unwrap()).await);
+    announce(&nodes);
+    let deadline = Instant::now() + SOON;
+    while nodes[1].node.direct_requests() < 2 {
+        client.put("k", "w").await.unwrap();
+        assert!(Instant::now() < deadline, "the new address is not used");
+    }
+    // The new address is all that is left.
+    nodes.remove(0).stop().await;
+    assert_eq!(client.scan("k").collect().await.unwrap().len(), 1);
 }

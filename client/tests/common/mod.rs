@@ -24,10 +24,10 @@ use raft_kv_proto::{
     },
 };
 use tokio::{
-    net::TcpListener,
+    net::{TcpListener, TcpSocket, TcpStream},
     sync::{oneshot, watch},
     task::JoinHandle,
-    time::sleep,
+    time::{sleep, timeout},
 };
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Code, Status, transport::Server};
@@ -323,4 +323,32 @@ pub async fn eventually(what: &str, holds: impl Fn() -> bool) {
 pub async fn dead_endpoint() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap().to_string()
+}
+
+/// An address that drops connection attempts, like a machine that is switched off: a listener
+/// whose backlog is full.
+pub struct BlackHole {
+    listener: TcpListener,
+    backlog: Vec<TcpStream>,
+}
+
+impl BlackHole {
+    /// One on a free port.
+    pub async fn open() -> Self {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = socket.listen(1).unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut backlog = Vec::new();
+        let wait = Duration::from_millis(100);
+        while let Ok(Ok(stream)) = timeout(wait, TcpStream::connect(address)).await {
+            backlog.push(stream);
+        }
+        Self { listener, backlog }
+    }
+
+    /// Its address as host:port.
+    pub fn endpoint(&self) -> String {
+        self.listener.local_addr().unwrap().to_string()
+    }
 }
