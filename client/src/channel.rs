@@ -5,6 +5,7 @@
 //! before. Each request names it, so that a node of another cluster refuses the request.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, PoisonError, RwLock,
         atomic::{AtomicUsize, Ordering},
@@ -12,9 +13,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::{Stream, StreamExt, stream::FuturesOrdered};
+use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_proto::{ClusterId, v1::RoutingRequest};
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use tonic::{
     Code, Request, Status,
     service::{Interceptor, interceptor::InterceptedService},
@@ -38,6 +39,8 @@ const QUEUED_REQUESTS: usize = 4096;
 /// A peer that is gone without a word is found out after these two together.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an endpoint is waited for once one behind it in the list has taken a connection.
+const HEAD_START: Duration = Duration::from_millis(25);
 /// Nodes known at most, besides those given.
 const LEARNED_NODES: usize = 256;
 
@@ -135,16 +138,16 @@ pub(crate) struct Pool {
 
 impl Pool {
     /// Connects to all `endpoints` at once and prefers the first in order that
-    /// answers. Fails with [`Error::Connect`] if none does.
+    /// answers soon. Fails with [`Error::Connect`] if none does.
     pub async fn connect(endpoints: Vec<Endpoint>, connect_timeout: Duration) -> Result<Self> {
-        let mut channels = Vec::new();
-        let mut connections = FuturesOrdered::new();
-        for endpoint in &endpoints {
-            let transport = transport(endpoint, connect_timeout)?;
-            channels.push(transport.connect_lazy());
-            connections.push_back(async move { transport.connect().await });
-        }
-        let preferred = first_to_answer(&endpoints, &mut channels, connections).await?;
+        let transports = endpoints.iter().map(|endpoint| transport(endpoint, connect_timeout));
+        let transports = transports.collect::<Result<Vec<_>>>()?;
+        let mut channels: Vec<Channel> = transports.iter().map(Transport::connect_lazy).collect();
+        let (preferred, channel) = first_to_connect(transports).await.map_err(|error| {
+            let names: Vec<String> = endpoints.iter().map(Endpoint::to_string).collect();
+            Error::Connect { endpoint: names.join(", "), source: Arc::new(error) }
+        })?;
+        channels[preferred] = channel;
         let (born, cluster) = (Instant::now(), ClusterId::default());
         let nodes = endpoints.into_iter().zip(channels);
         let node = |(endpoint, channel)| Node::new(endpoint, channel, &cluster, Health::new(born));
@@ -168,6 +171,18 @@ impl Pool {
         let admitted = in_order.clone().find(|node| node.health.admits(now));
         let within_reach = || in_order.find(|node| !node.health.is_out_of_reach());
         admitted.or_else(within_reach).unwrap_or(&nodes[first]).clone()
+    }
+
+    /// The place of the preferred node among [`Pool::all`].
+    pub fn preferred_place(&self) -> usize {
+        self.preferred.load(Ordering::Relaxed)
+    }
+
+    /// Prefers this node.
+    pub fn prefer(&self, node: &Node) {
+        if let Some(place) = self.all().iter().position(|known| known.endpoint == node.endpoint) {
+            self.preferred.store(place, Ordering::Relaxed);
+        }
     }
 
     /// Prefers the next node, if `failed` is the preferred one.
@@ -253,26 +268,41 @@ impl Pool {
     }
 }
 
-/// Index of the first node that answers; it is given its connection.
-async fn first_to_answer(
-    endpoints: &[Endpoint],
-    channels: &mut [Channel],
-    mut connections: impl Stream<Item = Result<Channel, tonic::transport::Error>> + Unpin,
-) -> Result<usize> {
-    let mut first_error = None;
-    for (index, lazy) in channels.iter_mut().enumerate() {
-        match connections.next().await {
-            Some(Ok(channel)) => {
-                *lazy = channel;
-                return Ok(index);
+/// The first endpoint in order that takes a connection, and that connection. Once one has, those
+/// before it have [`HEAD_START`] more. Fails with the error of the first endpoint.
+async fn first_to_connect(
+    transports: Vec<Transport>,
+) -> Result<(usize, Channel), tonic::transport::Error> {
+    let mut pending: BTreeSet<usize> = (0..transports.len()).collect();
+    let mut connections = FuturesUnordered::new();
+    for (place, transport) in transports.into_iter().enumerate() {
+        connections.push(async move { (place, transport.connect().await) });
+    }
+    let (mut connected, mut errors) = (BTreeMap::new(), BTreeMap::new());
+    let mut until: Option<Instant> = None;
+    loop {
+        let next = match until {
+            Some(until) => timeout_at(until.into(), connections.next()).await.ok().flatten(),
+            None => connections.next().await,
+        };
+        let Some((place, connection)) = next else { break };
+        pending.remove(&place);
+        match connection {
+            Ok(channel) => {
+                connected.insert(place, channel);
+                until = until.or(Some(Instant::now() + HEAD_START));
             }
-            Some(Err(error)) => first_error = first_error.or(Some(error)),
-            None => break,
+            Err(error) => {
+                errors.insert(place, error);
+            }
+        }
+        if let Some((best, _)) = connected.first_key_value()
+            && pending.first().is_none_or(|first| first > best)
+        {
+            break;
         }
     }
-    let names: Vec<String> = endpoints.iter().map(Endpoint::to_string).collect();
-    let error = first_error.expect("the list of endpoints is not empty");
-    Err(Error::Connect { endpoint: names.join(", "), source: Arc::new(error) })
+    connected.pop_first().ok_or_else(|| errors.pop_first().expect("there is an endpoint").1)
 }
 
 /// How to connect to an endpoint.

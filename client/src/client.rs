@@ -77,7 +77,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Connects to the endpoints, and asks first the first of them that answers.
+    /// Connects to the endpoints and prefers the first of them that answers. A dead endpoint
+    /// delays this by some tens of milliseconds. The client stays with the cluster it meets here.
     ///
     /// # Errors
     /// [`Error::InvalidEndpoint`] if one of them is none, and [`Error::Connect`]

@@ -169,15 +169,23 @@ impl Routing {
         if self.refreshes.load(Ordering::Acquire) != seen || self.is_young() {
             return;
         }
-        let asked_first = usize::try_from(seen).unwrap_or_default();
+        let is_first_contact = !pool.cluster.is_known();
+        let asked_first = match is_first_contact {
+            true => pool.preferred_place(),
+            false => usize::try_from(seen).unwrap_or_default(),
+        };
         let answer = timeout(REFRESH_TIMEOUT, ask_any(pool, asked_first)).await;
         let answer = answer.ok().flatten();
-        if let Some(answer) = &answer {
+        if let Some((node, answer)) = &answer {
+            if is_first_contact {
+                // An endpoint before it may take connections and never answer, as a tunnel does.
+                pool.prefer(node);
+            }
             pool.learn(answer.nodes.iter().map(String::as_str));
         }
         let now = Instant::now();
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(answer) = answer {
+        if let Some((_, answer)) = answer {
             table.learn(answer, now, |address| pool.at(address));
         }
         table.asked_at = Some(now);
@@ -259,10 +267,10 @@ impl Table {
     }
 }
 
-/// The answer of whichever node answers first. The one in the place `first` is
+/// The node that answers first, and its answer. The one in the place `first` is
 /// asked, and as long as there is no answer, one more every little while; those
 /// that rest come last.
-async fn ask_any(pool: &Pool, first: usize) -> Option<RoutingResponse> {
+async fn ask_any(pool: &Pool, first: usize) -> Option<(Arc<Node>, RoutingResponse)> {
     let mut nodes = pool.all();
     let count = nodes.len();
     nodes.rotate_left(first % count);
@@ -285,7 +293,7 @@ async fn ask_any(pool: &Pool, first: usize) -> Option<RoutingResponse> {
 }
 
 /// The table that a node gives, if it belongs to the client's cluster.
-async fn ask(node: Arc<Node>, cluster: &ClusterId) -> Result<RoutingResponse, Status> {
+async fn ask(node: Arc<Node>, cluster: &ClusterId) -> Result<(Arc<Node>, RoutingResponse), Status> {
     let answer = machine(node.channel.clone()).routing(RoutingRequest {}).await;
     let is_foreign = match &answer {
         Ok(answer) => !cluster.meet(&answer.get_ref().cluster_id),
@@ -297,7 +305,7 @@ async fn ask(node: Arc<Node>, cluster: &ClusterId) -> Result<RoutingResponse, St
     }
     let answer = answer?.into_inner();
     node.health.reached();
-    Ok(answer)
+    Ok((node, answer))
 }
 
 /// Finds out whether a node that is out of reach answers by now.

@@ -429,3 +429,23 @@ async fn a_client_follows_a_node_to_its_new_address() {
     nodes.remove(0).stop().await;
     assert_eq!(client.scan("k").collect().await.unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn a_first_endpoint_that_is_switched_off_is_not_waited_for() {
+    let (nodes, off) = (cluster(1).await, BlackHole::open().await);
+    lead(&nodes, 0, &nodes[0].endpoint());
+    let builder = RaftKVClient::builder().endpoints([off.endpoint(), nodes[0].endpoint()]);
+    let connecting = builder.connect_timeout(Duration::MAX).connect();
+    let client = timeout(SOON, connecting).await.unwrap().unwrap();
+    client.status().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_first_endpoint_that_takes_connections_and_does_not_answer_is_not_preferred() {
+    let nodes = cluster(2).await;
+    lead(&nodes, 1, &nodes[1].endpoint());
+    nodes[0].node.hold(ROUTING_KEY);
+    let client = RaftKVClient::new([nodes[0].endpoint(), nodes[1].endpoint()]).await.unwrap();
+    client.scan("").collect().await.unwrap();
+    assert_eq!((nodes[0].node.requests(), nodes[1].node.requests()), (0, 1));
+}
