@@ -4,7 +4,7 @@
 //! shard. If that is not known or the node rests, the table is fetched anew, and
 //! failing that the request takes a detour: any other node forwards it. Calls
 //! that concern many keys, or none, go to the preferred node, which forwards
-//! them. Each failed attempt is followed by another, elsewhere if need be, until
+//! them; so do stale reads, and all requests of a client that is not direct. Each failed attempt is followed by another, elsewhere if need be, until
 //! the request's deadline; [`Attempts`] says when. A node that is merely slow has the request and is
 //! waited for: whatever is sent twice makes a slow cluster slower.
 
@@ -142,6 +142,7 @@ impl Cluster {
             self.refresh_in_background();
         }
         let target = match route.leader {
+            _ if self.is_for_any_node(&request) => self.any_node(),
             Some(leader) if leader.health.admits(now) => Target::leader(leader),
             _ => self.find(key_of(&request), false, attempts.deadline).await,
         };
@@ -170,7 +171,10 @@ impl Cluster {
         loop {
             let expired =
                 if let Kind::Expired(unix_ms) = failure.kind { Some(unix_ms) } else { None };
-            target = self.next(key_of(&request), &target, failure, &mut attempts).await?;
+            target = match self.is_for_any_node(&request) {
+                true => self.next_node(&target, failure, &mut attempts).await?,
+                false => self.next(key_of(&request), &target, failure, &mut attempts).await?,
+            };
             if let Some(unix_ms) = expired {
                 // No attempt has carried it out: as another write it has no past.
                 let fresh = self.ticket_at(key_of(&request), unix_ms);
@@ -185,6 +189,36 @@ impl Cluster {
                 Err(failed) => failure = failed,
             }
         }
+    }
+
+    /// Whether a request goes to the preferred node, whichever node leads its shard.
+    fn is_for_any_node(&self, request: &Request) -> bool {
+        !self.pool.is_direct || is_stale(request)
+    }
+
+    fn any_node(&self) -> Target {
+        Target { node: self.pool.preferred(Instant::now()), way: Way::Forwarded }
+    }
+
+    /// [`Cluster::next`] for a request that any node serves.
+    async fn next_node(
+        self: &Arc<Self>,
+        asked: &Target,
+        failure: Failure,
+        attempts: &mut Attempts,
+    ) -> Result<Target> {
+        match attempts.failed(failure)? {
+            Kind::OtherCluster if self.pool.is_lost() => return attempts.give_up(),
+            Kind::Unreachable | Kind::Unknown => {
+                // There may be nodes that are not known here.
+                self.routing.outdate();
+                self.refresh_in_background();
+            }
+            _ => {}
+        }
+        self.pool.avoid(&asked.node);
+        attempts.pause().await?;
+        Ok(self.any_node())
     }
 
     /// Whom to ask after a failed attempt, when it is time to.
@@ -469,6 +503,17 @@ fn key_of(request: &Request) -> &[u8] {
         | Request::Delete(v1::DeleteRequest { key, .. })
         | Request::Increment(v1::IncrementRequest { key, .. }) => key,
         Request::Atomic(request) => atomic::key_of(request),
+    }
+}
+
+/// Whether a request is a read that any replica may answer.
+fn is_stale(request: &Request) -> bool {
+    match request {
+        Request::Get(v1::GetRequest { consistency, .. })
+        | Request::Query(v1::QueryRequest { consistency, .. }) => {
+            *consistency == i32::from(v1::Consistency::Stale)
+        }
+        _ => false,
     }
 }
 

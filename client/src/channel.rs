@@ -127,6 +127,8 @@ impl Node {
 pub(crate) struct Pool {
     /// The cluster that the nodes have to belong to.
     pub cluster: ClusterId,
+    /// Whether addresses that nodes name are used, besides the endpoints given.
+    pub is_direct: bool,
     connect_timeout: Duration,
     born: Instant,
     given: usize,
@@ -139,7 +141,11 @@ pub(crate) struct Pool {
 impl Pool {
     /// Connects to all `endpoints` at once and prefers the first in order that
     /// answers soon. Fails with [`Error::Connect`] if none does.
-    pub async fn connect(endpoints: Vec<Endpoint>, connect_timeout: Duration) -> Result<Self> {
+    pub async fn connect(
+        endpoints: Vec<Endpoint>,
+        connect_timeout: Duration,
+        is_direct: bool,
+    ) -> Result<Self> {
         let transports = endpoints.iter().map(|endpoint| transport(endpoint, connect_timeout));
         let transports = transports.collect::<Result<Vec<_>>>()?;
         let mut channels: Vec<Channel> = transports.iter().map(Transport::connect_lazy).collect();
@@ -154,6 +160,7 @@ impl Pool {
         let nodes: Vec<_> = nodes.map(node).collect();
         Ok(Self {
             cluster,
+            is_direct,
             connect_timeout,
             born,
             given: nodes.len(),
@@ -213,7 +220,7 @@ impl Pool {
     pub fn learn<'a>(&self, addresses: impl Iterator<Item = &'a str>) {
         // What can not be read can not be asked either.
         let members: Vec<Endpoint> = addresses.filter_map(|address| address.parse().ok()).collect();
-        if members.is_empty() || !self.cluster.is_known() {
+        if members.is_empty() || !self.follows_addresses() {
             return;
         }
         let mut nodes = self.nodes.write().unwrap_or_else(PoisonError::into_inner);
@@ -234,10 +241,15 @@ impl Pool {
     }
 
     /// The node at `address`, which another node named; `None` if that is no address, or if
-    /// nobody could tell yet whether it leads to the same cluster.
+    /// such addresses are not followed.
     pub fn at(&self, address: &str) -> Option<Arc<Node>> {
-        let endpoint = address.parse().ok().filter(|_| self.cluster.is_known())?;
+        let endpoint = address.parse().ok().filter(|_| self.follows_addresses())?;
         self.node(endpoint).ok()
+    }
+
+    /// Until the cluster's id is known, nobody can tell whether an address leads to another cluster.
+    fn follows_addresses(&self) -> bool {
+        self.is_direct && self.cluster.is_known()
     }
 
     /// Whether no address leads to the client's cluster any more.

@@ -55,6 +55,7 @@ pub struct ClientBuilder {
     endpoints: Vec<String>,
     request_timeout: Duration,
     connect_timeout: Duration,
+    direct: bool,
 }
 
 impl ClientBuilder {
@@ -77,6 +78,17 @@ impl ClientBuilder {
         self
     }
 
+    /// Sets whether requests go straight to the shards' leaders, at the addresses that the cluster
+    /// publishes; they do unless set. With `false` the client connects to the given endpoints
+    /// only, and these forward its requests.
+    ///
+    /// Through a tunnel or a NAT either works. `false` saves the second that it takes to find out
+    /// that a published address drops packets.
+    pub fn direct(mut self, direct: bool) -> Self {
+        self.direct = direct;
+        self
+    }
+
     /// Connects to the endpoints and prefers the first of them that answers. A dead endpoint
     /// delays this by some tens of milliseconds. The client stays with the cluster it meets here.
     ///
@@ -85,7 +97,7 @@ impl ClientBuilder {
     /// if no node answers at any of them.
     pub async fn connect(self) -> Result<RaftKVClient> {
         let endpoints = Endpoint::parse_list(&self.endpoints)?;
-        let pool = Pool::connect(endpoints, self.connect_timeout).await?;
+        let pool = Pool::connect(endpoints, self.connect_timeout, self.direct).await?;
         let cluster = Cluster::new(pool, self.request_timeout).await;
         Ok(RaftKVClient { cluster: Arc::new(cluster) })
     }
@@ -106,6 +118,7 @@ impl RaftKVClient {
             endpoints: Vec::new(),
             request_timeout: DEFAULT_REQUEST_TIMEOUT,
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
+            direct: true,
         }
     }
 
@@ -172,7 +185,8 @@ impl RaftKVClient {
     }
 
     /// The value and version that a key had at some earlier time; `None` if it
-    /// did not exist then. The shard's leader is asked first, any other replica if it does not answer.
+    /// did not exist then. Any replica answers, even if the shard has no leader: the preferred
+    /// endpoint's own, if it has one. A later stale read may see an earlier state.
     pub async fn get_stale(&self, key: impl IntoBytes) -> Result<Option<Versioned>> {
         self.read(key.into_bytes(), true).await
     }
@@ -298,11 +312,20 @@ impl RaftKVClient {
     /// # Errors
     /// [`Error::Plugin`] if the plugin refuses or fails.
     pub async fn query(&self, key: impl IntoBytes, request: impl IntoBytes) -> Result<Bytes> {
-        let query = v1::QueryRequest {
-            key: key.into_bytes(),
-            request: request.into_bytes(),
-            consistency: consistency(false).into(),
-        };
+        self.ask(key.into_bytes(), request.into_bytes(), false).await
+    }
+
+    /// [`query`](Self::query) on some earlier state of the shard. Any replica answers, as it does
+    /// for [`get_stale`](Self::get_stale).
+    ///
+    /// # Errors
+    /// [`Error::Plugin`] if the plugin refuses or fails.
+    pub async fn query_stale(&self, key: impl IntoBytes, request: impl IntoBytes) -> Result<Bytes> {
+        self.ask(key.into_bytes(), request.into_bytes(), true).await
+    }
+
+    async fn ask(&self, key: Bytes, request: Bytes, stale: bool) -> Result<Bytes> {
+        let query = v1::QueryRequest { key, request, consistency: consistency(stale).into() };
         match self.cluster.run(Request::Query(query)).await? {
             Reply::Query(response) => Ok(response.response),
             _ => Err(mismatched()),

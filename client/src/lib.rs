@@ -25,12 +25,13 @@
 //! from the nodes which of them leads which shard, and sends each request for a
 //! key straight to the leader of the key's shard. Nodes that no longer lead say
 //! who does; when a leader cannot be reached, the client asks the others until
-//! there is a new one. Without a routing table, and for batches and scans, it asks
+//! there is a new one. Without a routing table, and for batches, scans and stale reads, it asks
 //! the first endpoint that answers, and that node forwards the request.
 //!
 //! Each request names the cluster that it is meant for, the first one that the client met. Where
 //! the nodes' addresses lead to another cluster, as they may behind a port forward, its nodes
-//! refuse the request, and the endpoints given forward it instead.
+//! refuse the request, and the endpoints given forward it instead. They also do where those
+//! addresses cannot be reached. With [`ClientBuilder::direct`] off, no other address is tried.
 //!
 //! # Coalescing
 //! Requests of all tasks for single keys go over one long-lived stream to each
@@ -48,8 +49,8 @@
 //! # Deadlines
 //! [`ClientBuilder::request_timeout`] bounds a request with all its attempts. An
 //! attempt that takes longer than a second or two, or half of that time, is
-//! followed by another, elsewhere if the node is silent. [`Error`] says after
-//! which errors the outcome of a write is unknown.
+//! followed by another, elsewhere if the node is silent. [`Error::may_have_taken_effect`]
+//! says after which errors the outcome of a write is unknown.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "a test may panic"))]
 

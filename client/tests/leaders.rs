@@ -449,3 +449,32 @@ async fn a_first_endpoint_that_takes_connections_and_does_not_answer_is_not_pref
     client.scan("").collect().await.unwrap();
     assert_eq!((nodes[0].node.requests(), nodes[1].node.requests()), (0, 1));
 }
+
+#[tokio::test]
+async fn a_client_that_is_not_direct_uses_the_given_endpoints_only() {
+    let nodes = cluster(2).await;
+    lead(&nodes, 1, &nodes[1].endpoint());
+    nodes[0].node.list_nodes(&[nodes[0].endpoint(), nodes[1].endpoint()]);
+    let builder = RaftKVClient::builder().endpoints(nodes[0].endpoint());
+    let client = builder.direct(false).connect().await.unwrap();
+    nodes[0].node.fail_next([not_leader(&nodes[1].endpoint()), Status::unavailable("busy")]);
+    client.put("k", "v").await.unwrap();
+    nodes[0].node.fail_next([not_leader(&nodes[1].endpoint())]);
+    client.scan("k").collect().await.unwrap();
+    assert_eq!(nodes[0].node.direct_requests(), 0);
+    assert_eq!((nodes[1].node.requests(), nodes[1].node.routings()), (0, 0));
+}
+
+#[tokio::test]
+async fn stale_reads_go_to_the_preferred_node_and_to_another_if_that_fails() {
+    let nodes = cluster(2).await;
+    lead(&nodes, 1, &nodes[1].endpoint());
+    nodes[0].node.list_nodes(&[nodes[0].endpoint(), nodes[1].endpoint()]);
+    let client = RaftKVClient::new(nodes[0].endpoint()).await.unwrap();
+    assert_eq!(client.get_stale("k").await.unwrap(), None);
+    assert_eq!(client.query_stale("k", "x").await.unwrap(), "asked x");
+    assert_eq!((nodes[0].node.requests(), nodes[1].node.requests()), (2, 0));
+    nodes[0].node.fail_next([Status::unavailable("its replica is halted")]);
+    assert_eq!(client.get_stale("k").await.unwrap(), None);
+    assert_eq!(nodes[1].node.requests(), 1);
+}

@@ -129,3 +129,20 @@ async fn the_status_lists_all_nodes() {
     });
     assert_eq!(nodes, expected.collect::<Vec<_>>());
 }
+
+#[tokio::test]
+async fn the_last_node_answers_the_stale_reads_of_a_client_that_is_not_direct() {
+    let mut cluster = Cluster::start();
+    let builder = RaftKVClient::builder().endpoints(cluster.node(0).endpoint());
+    let client = builder.direct(false).connect().await.unwrap();
+    for n in 0..12 {
+        client.put(format!("k{n}"), "v").await.unwrap();
+        // A linearizable read waits until this node's replica has applied the write.
+        assert_eq!(client.get(format!("k{n}")).await.unwrap().unwrap(), "v");
+    }
+    cluster.kill(1);
+    cluster.kill(2);
+    for n in 0..12 {
+        assert_eq!(client.get_stale(format!("k{n}")).await.unwrap().unwrap().value, "v");
+    }
+}
