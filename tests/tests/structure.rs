@@ -337,3 +337,48 @@ fn the_node_under_test_has_no_bugs_that_can_be_planted() {
     assert!(holds("the change was cancelled"), "the rules' texts are not found");
     assert!(!holds("absorb after cancel"), "it was built with the feature `simulation`");
 }
+
+#[test]
+fn the_client_library_needs_neither_protoc_nor_the_crates_of_the_programs() {
+    let tree = cargo_tree(&["-p", "raft-kv-client", "-e", "no-dev", "--prefix", "none"]);
+    let names: BTreeSet<&str> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
+    assert!(names.contains("protox"), "{tree}");
+    for name in ["etcd-client", "clap", "hdrhistogram", "mimalloc", "serde_json"] {
+        assert!(!names.contains(name), "the library depends on {name}");
+    }
+    // Of the code generators' entry points, `compile_protos` runs protoc and `compile_fds` does not.
+    for script in ["proto/build.rs", "proto/formats/build.rs"] {
+        let code = code_of(&workspace().join(script));
+        assert!(code.contains("compile_fds") && !code.contains("compile_protos"), "{script}");
+    }
+}
+
+/// `cargo run` looks among the default members for one `default-run`, or for one program of the
+/// name given.
+#[test]
+fn cargo_run_finds_each_program_from_the_root() {
+    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+    let output = std::process::Command::new(cargo)
+        .current_dir(workspace())
+        .args(["metadata", "--offline", "--no-deps", "--format-version", "1"])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let members = metadata["workspace_default_members"].as_array().unwrap();
+    let (mut defaults, mut programs) = (Vec::new(), Vec::new());
+    let packages = metadata["packages"].as_array().unwrap();
+    for package in packages.iter().filter(|package| members.contains(&package["id"])) {
+        defaults.extend(package["default_run"].as_str());
+        for target in package["targets"].as_array().unwrap() {
+            if target["kind"][0] == "bin" && target["required-features"].is_null() {
+                programs.push(target["name"].as_str().unwrap());
+            }
+        }
+    }
+    assert_eq!(defaults, ["raft-kv"]);
+    for name in ["raft-kv", "raft-kv-client", "raft-kv-benchmark", "raft-kv-plugin"] {
+        let count = programs.iter().filter(|program| **program == name).count();
+        assert_eq!(count, 1, "{name} among {programs:?}");
+    }
+}
