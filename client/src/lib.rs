@@ -90,3 +90,8 @@ pub use raft_kv_proto::v1::{
 pub use scan::{Scan, ScanStream};
 pub use ttl::{InvalidTtl, parse_ttl};
 pub use value::{IntoBytes, KeyValue, Version, Versioned};
+
+/// Compiles the code in the guide.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/rust-client.md")]
+struct Guide;
