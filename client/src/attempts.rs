@@ -270,6 +270,14 @@ mod tests {
     }
 
     #[test]
+    fn a_doubt_outlives_a_change_of_the_plugin() {
+        let mut attempts = attempts(Duration::from_secs(60));
+        attempts.failed(answered(Code::DeadlineExceeded)).unwrap();
+        let error = attempts.failed(answered(Code::FailedPrecondition)).unwrap_err();
+        assert!(error.may_have_taken_effect(), "{error:?}");
+    }
+
+    #[test]
     fn a_timeout_hides_an_earlier_error_only_if_that_would_deny_a_write() {
         let verdict = |is_read: bool, code: Code| {
             let mut attempts = attempts(Duration::from_secs(60));

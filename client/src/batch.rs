@@ -137,16 +137,15 @@ impl Entry {
     /// Notes a node's answer that it failed. A write that expired without effect gets a new number,
     /// whose ticket is returned.
     fn note_failure(&mut self, failure: Failure, cluster: &Cluster) -> Option<Ticket> {
+        let is_without_effect = failure.is_without_effect();
         let Failure { error, kind } = failure;
         self.is_final = match kind {
             Kind::NotLeader(_) | Kind::Stale(_) | Kind::Unknown => false,
-            // Only another attempt can tell whether an earlier one took effect.
-            Kind::Refused => !self.is_doubtful,
             // With a new number it could take effect twice.
             Kind::Expired(_) => self.is_doubtful,
             _ => true,
         };
-        if matches!(kind, Kind::Final) {
+        if !is_without_effect {
             self.result = Some(Err(error));
             return None;
         }

@@ -87,7 +87,10 @@ impl Failure {
 
     /// Whether the attempt certainly changed nothing.
     pub fn is_without_effect(&self) -> bool {
-        !matches!(self.kind, Kind::Unknown | Kind::Final)
+        // Unlike a plugin's answer, these say nothing about earlier attempts.
+        let is_turned_away =
+            matches!(self.error, Error::OtherPlugin { .. } | Error::Unsupported { .. });
+        is_turned_away || !matches!(self.kind, Kind::Unknown | Kind::Final)
     }
 }
 
