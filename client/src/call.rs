@@ -4,7 +4,8 @@
 //! shard. If that is not known or the node rests, the table is fetched anew, and
 //! failing that the request takes a detour: any other node forwards it. Calls
 //! that concern many keys, or none, go to the preferred node, which forwards
-//! them; so do stale reads, and all requests of a client that is not direct. Each failed attempt is followed by another, elsewhere if need be, until
+//! them; so do stale reads, and all requests of a client that is not direct.
+//! Each failed attempt is followed by another, elsewhere if need be, until
 //! the request's deadline; [`Attempts`] says when. A node that is merely slow has the request and is
 //! waited for: whatever is sent twice makes a slow cluster slower.
 
@@ -14,18 +15,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::v1;
 use tokio::time::{sleep, timeout, timeout_at};
 use tonic::{Response, Status};
 
 use crate::{
-    atomic,
     attempts::{Attempts, Budget, Way},
     channel::{Connection, Node, Pool, is_there, is_working},
-    client::{kv, machine, set_direct},
     error::{Error, Result, check_size},
     failure::{Failure, Kind},
     pipeline::{Lost, Reply, Request},
+    request::{call_alone, is_stale, key_of, once_of, size_of},
     routing::{self, Routing},
     session::{LONGEST_VALIDITY, Sessions, Ticket, VALIDITY_SLACK},
 };
@@ -461,84 +460,6 @@ pub(crate) struct Called<A> {
     pub answer: A,
     /// An earlier attempt may have been carried out, too.
     pub doubtful: bool,
-}
-
-/// Carries a request out with a call of its own.
-async fn call_alone(channel: Connection, request: Request, direct: bool) -> Result<Reply, Status> {
-    fn call<T>(request: T, direct: bool) -> tonic::Request<T> {
-        let mut request = tonic::Request::new(request);
-        if direct {
-            set_direct(request.metadata_mut());
-        }
-        request
-    }
-    Ok(match request {
-        Request::Put(put) => Reply::Put(kv(channel).put(call(put, direct)).await?.into_inner()),
-        Request::Get(get) => Reply::Get(kv(channel).get(call(get, direct)).await?.into_inner()),
-        Request::Delete(delete) => {
-            Reply::Delete(kv(channel).delete(call(delete, direct)).await?.into_inner())
-        }
-        Request::Increment(increment) => {
-            Reply::Increment(kv(channel).increment(call(increment, direct)).await?.into_inner())
-        }
-        Request::Atomic(atomic) => {
-            Reply::Atomic(kv(channel).atomic(call(atomic, direct)).await?.into_inner())
-        }
-        Request::Apply(apply) => {
-            Reply::Apply(machine(channel).apply(call(apply, direct)).await?.into_inner())
-        }
-        Request::Query(query) => {
-            Reply::Query(machine(channel).query(call(query, direct)).await?.into_inner())
-        }
-    })
-}
-
-/// The key that a request is routed by.
-fn key_of(request: &Request) -> &[u8] {
-    match request {
-        Request::Apply(v1::ApplyRequest { key, .. })
-        | Request::Query(v1::QueryRequest { key, .. })
-        | Request::Put(v1::PutRequest { key, .. })
-        | Request::Get(v1::GetRequest { key, .. })
-        | Request::Delete(v1::DeleteRequest { key, .. })
-        | Request::Increment(v1::IncrementRequest { key, .. }) => key,
-        Request::Atomic(request) => atomic::key_of(request),
-    }
-}
-
-/// Whether a request is a read that any replica may answer.
-fn is_stale(request: &Request) -> bool {
-    match request {
-        Request::Get(v1::GetRequest { consistency, .. })
-        | Request::Query(v1::QueryRequest { consistency, .. }) => {
-            *consistency == i32::from(v1::Consistency::Stale)
-        }
-        _ => false,
-    }
-}
-
-/// What makes a request take effect once, if it is a write.
-fn once_of(request: &mut Request) -> Option<&mut v1::Once> {
-    match request {
-        Request::Apply(v1::ApplyRequest { once, .. })
-        | Request::Put(v1::PutRequest { once, .. })
-        | Request::Delete(v1::DeleteRequest { once, .. })
-        | Request::Increment(v1::IncrementRequest { once, .. })
-        | Request::Atomic(v1::AtomicRequest { once, .. }) => once.as_mut(),
-        Request::Get(_) | Request::Query(_) => None,
-    }
-}
-
-/// About how many bytes a request takes.
-fn size_of(request: &Request) -> usize {
-    let payload = match request {
-        Request::Apply(apply) => apply.command.len(),
-        Request::Query(query) => query.request.len(),
-        Request::Put(put) => put.value.len(),
-        Request::Get(_) | Request::Delete(_) | Request::Increment(_) => 0,
-        Request::Atomic(request) => atomic::values_len(request),
-    };
-    key_of(request).len() + payload
 }
 
 /// The error that a node answered another request than was asked.

@@ -68,6 +68,7 @@ mod failure;
 mod health;
 mod operation;
 mod pipeline;
+mod request;
 mod routing;
 mod scan;
 mod session;

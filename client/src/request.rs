@@ -1,0 +1,93 @@
+//! The parts of a request for one key, whatever its kind, and the unary call that carries it.
+
+use raft_kv_proto::v1;
+use tonic::Status;
+
+use crate::{
+    atomic,
+    channel::Connection,
+    client::{kv, machine, set_direct},
+    pipeline::{Reply, Request},
+};
+
+/// Carries a request out with a call of its own.
+pub(crate) async fn call_alone(
+    channel: Connection,
+    request: Request,
+    direct: bool,
+) -> Result<Reply, Status> {
+    fn call<T>(request: T, direct: bool) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(request);
+        if direct {
+            set_direct(request.metadata_mut());
+        }
+        request
+    }
+    Ok(match request {
+        Request::Put(put) => Reply::Put(kv(channel).put(call(put, direct)).await?.into_inner()),
+        Request::Get(get) => Reply::Get(kv(channel).get(call(get, direct)).await?.into_inner()),
+        Request::Delete(delete) => {
+            Reply::Delete(kv(channel).delete(call(delete, direct)).await?.into_inner())
+        }
+        Request::Increment(increment) => {
+            Reply::Increment(kv(channel).increment(call(increment, direct)).await?.into_inner())
+        }
+        Request::Atomic(atomic) => {
+            Reply::Atomic(kv(channel).atomic(call(atomic, direct)).await?.into_inner())
+        }
+        Request::Apply(apply) => {
+            Reply::Apply(machine(channel).apply(call(apply, direct)).await?.into_inner())
+        }
+        Request::Query(query) => {
+            Reply::Query(machine(channel).query(call(query, direct)).await?.into_inner())
+        }
+    })
+}
+
+/// The key that a request is routed by.
+pub(crate) fn key_of(request: &Request) -> &[u8] {
+    match request {
+        Request::Apply(v1::ApplyRequest { key, .. })
+        | Request::Query(v1::QueryRequest { key, .. })
+        | Request::Put(v1::PutRequest { key, .. })
+        | Request::Get(v1::GetRequest { key, .. })
+        | Request::Delete(v1::DeleteRequest { key, .. })
+        | Request::Increment(v1::IncrementRequest { key, .. }) => key,
+        Request::Atomic(request) => atomic::key_of(request),
+    }
+}
+
+/// Whether a request is a read that any replica may answer.
+pub(crate) fn is_stale(request: &Request) -> bool {
+    match request {
+        Request::Get(v1::GetRequest { consistency, .. })
+        | Request::Query(v1::QueryRequest { consistency, .. }) => {
+            *consistency == i32::from(v1::Consistency::Stale)
+        }
+        _ => false,
+    }
+}
+
+/// What makes a request take effect once, if it is a write.
+pub(crate) fn once_of(request: &mut Request) -> Option<&mut v1::Once> {
+    match request {
+        Request::Apply(v1::ApplyRequest { once, .. })
+        | Request::Put(v1::PutRequest { once, .. })
+        | Request::Delete(v1::DeleteRequest { once, .. })
+        | Request::Increment(v1::IncrementRequest { once, .. })
+        | Request::Atomic(v1::AtomicRequest { once, .. }) => once.as_mut(),
+        Request::Get(_) | Request::Query(_) => None,
+    }
+}
+
+/// About how many bytes a request takes.
+pub(crate) fn size_of(request: &Request) -> usize {
+    let payload = match request {
+        Request::Apply(apply) => apply.command.len(),
+        Request::Query(query) => query.request.len(),
+        Request::Put(put) => put.value.len(),
+        Request::Get(_) | Request::Delete(_) | Request::Increment(_) => 0,
+        Request::Atomic(request) => atomic::values_len(request),
+    };
+    key_of(request).len() + payload
+}
