@@ -38,6 +38,9 @@ const DETOUR: Duration = Duration::from_millis(300);
 /// Detours that may take too long before they are given twice the time.
 const DETOURS_OF_EQUAL_LENGTH: u32 = 4;
 
+/// Longer timeouts are cut to this, which clocks, timers and `grpc-timeout` can all express.
+pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
+
 /// Who is asked, and so how long an attempt may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
@@ -267,6 +270,14 @@ mod tests {
     }
 
     #[test]
+    fn a_doubt_outlives_a_change_of_the_plugin() {
+        let mut attempts = attempts(Duration::from_secs(60));
+        attempts.failed(answered(Code::DeadlineExceeded)).unwrap();
+        let error = attempts.failed(answered(Code::FailedPrecondition)).unwrap_err();
+        assert!(error.may_have_taken_effect(), "{error:?}");
+    }
+
+    #[test]
     fn a_timeout_hides_an_earlier_error_only_if_that_would_deny_a_write() {
         let verdict = |is_read: bool, code: Code| {
             let mut attempts = attempts(Duration::from_secs(60));
@@ -284,7 +295,7 @@ mod tests {
     #[test]
     fn a_final_failure_and_one_after_the_deadline_end_the_request() {
         let mut in_time = attempts(Duration::from_secs(60));
-        assert!(matches!(in_time.failed(answered(Code::Internal)), Err(Error::Other(_))));
+        assert!(matches!(in_time.failed(answered(Code::Internal)), Err(Error::Internal { .. })));
         let mut late = attempts(Duration::ZERO);
         let error = late.failed(answered(Code::Unavailable));
         assert!(matches!(error, Err(Error::Unavailable { .. })));

@@ -4,7 +4,8 @@
 //! shard. If that is not known or the node rests, the table is fetched anew, and
 //! failing that the request takes a detour: any other node forwards it. Calls
 //! that concern many keys, or none, go to the preferred node, which forwards
-//! them. Each failed attempt is followed by another, elsewhere if need be, until
+//! them; so do stale reads, and all requests of a client that is not direct.
+//! Each failed attempt is followed by another, elsewhere if need be, until
 //! the request's deadline; [`Attempts`] says when. A node that is merely slow has the request and is
 //! waited for: whatever is sent twice makes a slow cluster slower.
 
@@ -14,20 +15,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::v1;
 use tokio::time::{sleep, timeout, timeout_at};
 use tonic::{Response, Status};
 
 use crate::{
-    atomic,
     attempts::{Attempts, Budget, Way},
     channel::{Connection, Node, Pool, is_there, is_working},
-    client::{kv, machine, set_direct},
-    error::{Error, Result},
+    error::{Error, Result, check_size},
     failure::{Failure, Kind},
     pipeline::{Lost, Reply, Request},
-    routing::Routing,
-    session::{Sessions, Ticket, VALIDITY_SLACK},
+    request::{call_alone, is_stale, key_of, once_of, size_of},
+    routing::{self, Routing},
+    session::{LONGEST_VALIDITY, Sessions, Ticket, VALIDITY_SLACK},
 };
 
 /// How long a node that is to forward a request may take, at first, before another is asked.
@@ -60,6 +59,15 @@ struct Target {
 impl Target {
     fn leader(node: Arc<Node>) -> Self {
         Self { node, way: Way::Leader }
+    }
+
+    /// Until when an attempt may go on that begins now. A large request that has to be forwarded
+    /// gets all the time: through a slow tunnel, one that is begun again and again never arrives.
+    fn until(&self, request: &Request, attempts: &Attempts, now: Instant) -> Instant {
+        if self.way == Way::Forwarded && size_of(request) > LARGEST_SHARED_BYTES {
+            return attempts.deadline;
+        }
+        attempts.until(now, self.way)
     }
 }
 
@@ -114,7 +122,7 @@ impl Cluster {
 
     /// A number for a write of this key that begins at `unix_ms` by its shard's clock.
     pub fn ticket_at(&self, key: &[u8], unix_ms: u64) -> Ticket {
-        let validity = (self.request_timeout + VALIDITY_SLACK).as_millis();
+        let validity = (self.request_timeout.min(LONGEST_VALIDITY) + VALIDITY_SLACK).as_millis();
         let validity = u64::try_from(validity).unwrap_or(u64::MAX);
         self.sessions.begin(key, unix_ms.saturating_add(validity))
     }
@@ -133,10 +141,11 @@ impl Cluster {
             self.refresh_in_background();
         }
         let target = match route.leader {
+            _ if self.is_for_any_node(&request) => self.any_node(),
             Some(leader) if leader.health.admits(now) => Target::leader(leader),
             _ => self.find(key_of(&request), false, attempts.deadline).await,
         };
-        let until = attempts.until(now, target.way);
+        let until = target.until(&request, &attempts, now);
         match self.attempt(&target, request.clone(), now, until).await {
             Ok(reply) => {
                 self.budget.earn();
@@ -149,7 +158,7 @@ impl Cluster {
 
     /// Goes on with a request whose first attempt failed.
     async fn persist(
-        &self,
+        self: &Arc<Self>,
         mut request: Request,
         mut target: Target,
         mut failure: Failure,
@@ -161,7 +170,10 @@ impl Cluster {
         loop {
             let expired =
                 if let Kind::Expired(unix_ms) = failure.kind { Some(unix_ms) } else { None };
-            target = self.next(key_of(&request), &target, failure, &mut attempts).await?;
+            target = match self.is_for_any_node(&request) {
+                true => self.next_node(&target, failure, &mut attempts).await?,
+                false => self.next(key_of(&request), &target, failure, &mut attempts).await?,
+            };
             if let Some(unix_ms) = expired {
                 // No attempt has carried it out: as another write it has no past.
                 let fresh = self.ticket_at(key_of(&request), unix_ms);
@@ -170,7 +182,7 @@ impl Cluster {
                 }
             }
             let now = Instant::now();
-            let until = attempts.until(now, target.way);
+            let until = target.until(&request, &attempts, now);
             match self.attempt(&target, request.clone(), now, until).await {
                 Ok(reply) => return Ok(reply),
                 Err(failed) => failure = failed,
@@ -178,9 +190,39 @@ impl Cluster {
         }
     }
 
+    /// Whether a request goes to the preferred node, whichever node leads its shard.
+    fn is_for_any_node(&self, request: &Request) -> bool {
+        !self.pool.is_direct || is_stale(request)
+    }
+
+    fn any_node(&self) -> Target {
+        Target { node: self.pool.preferred(Instant::now()), way: Way::Forwarded }
+    }
+
+    /// [`Cluster::next`] for a request that any node serves.
+    async fn next_node(
+        self: &Arc<Self>,
+        asked: &Target,
+        failure: Failure,
+        attempts: &mut Attempts,
+    ) -> Result<Target> {
+        match attempts.failed(failure)? {
+            Kind::OtherCluster if self.pool.is_lost() => return attempts.give_up(),
+            Kind::Unreachable | Kind::Unknown => {
+                // There may be nodes that are not known here.
+                self.routing.outdate();
+                self.refresh_in_background();
+            }
+            _ => {}
+        }
+        self.pool.avoid(&asked.node);
+        attempts.pause().await?;
+        Ok(self.any_node())
+    }
+
     /// Whom to ask after a failed attempt, when it is time to.
     async fn next(
-        &self,
+        self: &Arc<Self>,
         key: &[u8],
         asked: &Target,
         failure: Failure,
@@ -198,7 +240,9 @@ impl Cluster {
                 }
                 refresh = true;
             }
-            Kind::Unreachable | Kind::Unknown => {
+            Kind::OtherCluster if self.pool.is_lost() => return attempts.give_up(),
+            // The leader may have moved to another address. If not, other nodes forward to it.
+            Kind::Unreachable | Kind::Unknown | Kind::OtherCluster => {
                 refresh = true;
                 self.pool.avoid(&asked.node);
             }
@@ -213,9 +257,6 @@ impl Cluster {
                 }
                 refresh = true;
             }
-            Kind::OtherCluster if self.pool.is_lost() => return attempts.give_up(),
-            // Others forward what that node seemed to lead.
-            Kind::OtherCluster => self.pool.avoid(&asked.node),
             Kind::Refused | Kind::Expired(_) | Kind::Final => {}
         }
         attempts.pause().await?;
@@ -224,12 +265,18 @@ impl Cluster {
 
     /// The leader of a key's shard if it is known and does not rest, after a
     /// refresh if it is not, or if one is asked for. Else any node.
-    async fn find(&self, key: &[u8], refresh: bool, deadline: Instant) -> Target {
+    async fn find(self: &Arc<Self>, key: &[u8], refresh: bool, deadline: Instant) -> Target {
         let now = Instant::now();
         let mut route = self.routing.route(key, now);
         let admitted = |leader: &Arc<Node>, now| leader.health.admits(now);
-        let is_foreign = |leader: &Arc<Node>| leader.health.is_foreign();
-        let rests = |leader: &Arc<Node>| leader.health.rests(now) && !is_foreign(leader);
+        let is_bypassed =
+            |leader: &Arc<Node>| leader.health.is_foreign() || leader.health.is_out_of_reach();
+        if let Some(leader) = &route.leader
+            && leader.health.is_due_for_probe(now)
+        {
+            self.probe_in_background(leader.clone());
+        }
+        let rests = |leader: &Arc<Node>| leader.health.rests(now) && !is_bypassed(leader);
         let rests = route.leader.as_ref().is_some_and(rests);
         if refresh || rests || (route.is_known && route.leader.is_none()) {
             let _ = timeout_at(deadline.into(), self.routing.refresh(&self.pool)).await;
@@ -239,8 +286,8 @@ impl Cluster {
         match route.leader {
             Some(leader) if admitted(&leader, now) => Target::leader(leader),
             leader => {
-                // If the leader's address leads elsewhere, there is no shorter way.
-                let is_detour = route.is_known && !leader.as_ref().is_some_and(is_foreign);
+                // If the leader's address leads elsewhere or nowhere, there is no shorter way.
+                let is_detour = route.is_known && !leader.as_ref().is_some_and(is_bypassed);
                 let way = if is_detour { Way::Detour } else { Way::Forwarded };
                 Target { node: self.pool.preferred(now), way }
             }
@@ -257,7 +304,9 @@ impl Cluster {
     ) -> Result<Reply, Failure> {
         let node = &*target.node;
         let is_leader = target.way == Way::Leader;
-        if size_of(&request) > LARGEST_SHARED_BYTES {
+        let bytes = size_of(&request);
+        if bytes > LARGEST_SHARED_BYTES {
+            check_size(bytes).map_err(|error| Failure { error, kind: Kind::Final })?;
             let answer = call_alone(node.channel_until(by), request, is_leader);
             return self.answer(node, by, Probe::Prompt, answer).await;
         }
@@ -385,6 +434,13 @@ impl Cluster {
         Err(failure)
     }
 
+    /// Finds out whether a leader that is out of reach answers by now, or has another address.
+    fn probe_in_background(self: &Arc<Self>, leader: Arc<Node>) {
+        self.refresh_in_background();
+        let cluster = self.pool.cluster.clone();
+        tokio::spawn(async move { routing::probe(leader, &cluster).await });
+    }
+
     fn refresh_in_background(self: &Arc<Self>) {
         if self.routing.begin_background() {
             let cluster = self.clone();
@@ -404,73 +460,6 @@ pub(crate) struct Called<A> {
     pub answer: A,
     /// An earlier attempt may have been carried out, too.
     pub doubtful: bool,
-}
-
-/// Carries a request out with a call of its own.
-async fn call_alone(channel: Connection, request: Request, direct: bool) -> Result<Reply, Status> {
-    fn call<T>(request: T, direct: bool) -> tonic::Request<T> {
-        let mut request = tonic::Request::new(request);
-        if direct {
-            set_direct(request.metadata_mut());
-        }
-        request
-    }
-    Ok(match request {
-        Request::Put(put) => Reply::Put(kv(channel).put(call(put, direct)).await?.into_inner()),
-        Request::Get(get) => Reply::Get(kv(channel).get(call(get, direct)).await?.into_inner()),
-        Request::Delete(delete) => {
-            Reply::Delete(kv(channel).delete(call(delete, direct)).await?.into_inner())
-        }
-        Request::Increment(increment) => {
-            Reply::Increment(kv(channel).increment(call(increment, direct)).await?.into_inner())
-        }
-        Request::Atomic(atomic) => {
-            Reply::Atomic(kv(channel).atomic(call(atomic, direct)).await?.into_inner())
-        }
-        Request::Apply(apply) => {
-            Reply::Apply(machine(channel).apply(call(apply, direct)).await?.into_inner())
-        }
-        Request::Query(query) => {
-            Reply::Query(machine(channel).query(call(query, direct)).await?.into_inner())
-        }
-    })
-}
-
-/// The key that a request is routed by.
-fn key_of(request: &Request) -> &[u8] {
-    match request {
-        Request::Apply(v1::ApplyRequest { key, .. })
-        | Request::Query(v1::QueryRequest { key, .. })
-        | Request::Put(v1::PutRequest { key, .. })
-        | Request::Get(v1::GetRequest { key, .. })
-        | Request::Delete(v1::DeleteRequest { key, .. })
-        | Request::Increment(v1::IncrementRequest { key, .. }) => key,
-        Request::Atomic(request) => atomic::key_of(request),
-    }
-}
-
-/// What makes a request take effect once, if it is a write.
-fn once_of(request: &mut Request) -> Option<&mut v1::Once> {
-    match request {
-        Request::Apply(v1::ApplyRequest { once, .. })
-        | Request::Put(v1::PutRequest { once, .. })
-        | Request::Delete(v1::DeleteRequest { once, .. })
-        | Request::Increment(v1::IncrementRequest { once, .. })
-        | Request::Atomic(v1::AtomicRequest { once, .. }) => once.as_mut(),
-        Request::Get(_) | Request::Query(_) => None,
-    }
-}
-
-/// About how many bytes a request takes.
-fn size_of(request: &Request) -> usize {
-    let payload = match request {
-        Request::Apply(apply) => apply.command.len(),
-        Request::Query(query) => query.request.len(),
-        Request::Put(put) => put.value.len(),
-        Request::Get(_) | Request::Delete(_) | Request::Increment(_) => 0,
-        Request::Atomic(request) => atomic::values_len(request),
-    };
-    key_of(request).len() + payload
 }
 
 /// The error that a node answered another request than was asked.

@@ -14,6 +14,7 @@ use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap};
 
 use crate::{
     atomic::Atomic,
+    attempts::LONGEST_TIMEOUT,
     batch,
     call::{Cluster, mismatched},
     channel::{Connection, Pool},
@@ -54,6 +55,7 @@ pub struct ClientBuilder {
     endpoints: Vec<String>,
     request_timeout: Duration,
     connect_timeout: Duration,
+    direct: bool,
 }
 
 impl ClientBuilder {
@@ -63,26 +65,39 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets how long a request may take, with all its attempts; 10 s unless set.
+    /// Sets how long a request may take, with all its attempts; 10 s unless set. Any duration is
+    /// valid: [`Duration::MAX`] means no timeout.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
-        self.request_timeout = timeout;
+        self.request_timeout = timeout.min(LONGEST_TIMEOUT);
         self
     }
 
     /// Sets how long making a connection may take; 3 s unless set.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = timeout;
+        self.connect_timeout = timeout.min(LONGEST_TIMEOUT);
         self
     }
 
-    /// Connects to the endpoints, and asks first the first of them that answers.
+    /// Sets whether requests go straight to the shards' leaders, at the addresses that the cluster
+    /// publishes; they do unless set. With `false` the client connects to the given endpoints
+    /// only, and these forward its requests.
+    ///
+    /// Through a tunnel or a NAT either works. `false` saves the second that it takes to find out
+    /// that a published address drops packets.
+    pub fn direct(mut self, direct: bool) -> Self {
+        self.direct = direct;
+        self
+    }
+
+    /// Connects to the endpoints and prefers the first of them that answers. A dead endpoint
+    /// delays this by some tens of milliseconds. The client stays with the cluster it meets here.
     ///
     /// # Errors
     /// [`Error::InvalidEndpoint`] if one of them is none, and [`Error::Connect`]
     /// if no node answers at any of them.
     pub async fn connect(self) -> Result<RaftKVClient> {
         let endpoints = Endpoint::parse_list(&self.endpoints)?;
-        let pool = Pool::connect(endpoints, self.connect_timeout).await?;
+        let pool = Pool::connect(endpoints, self.connect_timeout, self.direct).await?;
         let cluster = Cluster::new(pool, self.request_timeout).await;
         Ok(RaftKVClient { cluster: Arc::new(cluster) })
     }
@@ -103,6 +118,7 @@ impl RaftKVClient {
             endpoints: Vec::new(),
             request_timeout: DEFAULT_REQUEST_TIMEOUT,
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
+            direct: true,
         }
     }
 
@@ -169,7 +185,8 @@ impl RaftKVClient {
     }
 
     /// The value and version that a key had at some earlier time; `None` if it
-    /// did not exist then. The shard's leader is asked first, any other replica if it does not answer.
+    /// did not exist then. Any replica answers, even if the shard has no leader: the preferred
+    /// endpoint's own, if it has one. A later stale read may see an earlier state.
     pub async fn get_stale(&self, key: impl IntoBytes) -> Result<Option<Versioned>> {
         self.read(key.into_bytes(), true).await
     }
@@ -241,12 +258,15 @@ impl RaftKVClient {
         Scan::new(self.cluster.clone(), prefix.into_bytes())
     }
 
-    /// Carries out many operations in one call. There is one result for each,
-    /// in the order given; those on the same key take effect in that order.
+    /// Carries out many operations together. There is one result for each, in the order given;
+    /// those on the same key take effect in that order, also when they are retried.
     /// There is no atomicity: some may fail while others take effect.
     ///
+    /// A batch is one call, unless it writes a key after reading it, or deletes a key after
+    /// writing it: such an operation waits for the result of the earlier one.
+    ///
     /// # Errors
-    /// The outer error is that of the whole call.
+    /// The outer error means that no operation has a result; see [`Error::may_have_taken_effect`].
     pub async fn batch(
         &self,
         operations: impl IntoIterator<Item = Operation>,
@@ -261,10 +281,6 @@ impl RaftKVClient {
             operations: operations.map(|operation| operation.into_wire(&mut onces)).collect(),
         };
         let outcomes = batch::send(&self.cluster, request).await?;
-        if outcomes.len() != comparisons.len() {
-            let message = format!("{} of {} operations", outcomes.len(), comparisons.len());
-            return Err(Error::BadResponse { message });
-        }
         let outcomes = outcomes.into_iter().zip(comparisons);
         Ok(outcomes
             .map(|(outcome, comparison)| match outcome {
@@ -296,11 +312,20 @@ impl RaftKVClient {
     /// # Errors
     /// [`Error::Plugin`] if the plugin refuses or fails.
     pub async fn query(&self, key: impl IntoBytes, request: impl IntoBytes) -> Result<Bytes> {
-        let query = v1::QueryRequest {
-            key: key.into_bytes(),
-            request: request.into_bytes(),
-            consistency: consistency(false).into(),
-        };
+        self.ask(key.into_bytes(), request.into_bytes(), false).await
+    }
+
+    /// [`query`](Self::query) on some earlier state of the shard. Any replica answers, as it does
+    /// for [`get_stale`](Self::get_stale).
+    ///
+    /// # Errors
+    /// [`Error::Plugin`] if the plugin refuses or fails.
+    pub async fn query_stale(&self, key: impl IntoBytes, request: impl IntoBytes) -> Result<Bytes> {
+        self.ask(key.into_bytes(), request.into_bytes(), true).await
+    }
+
+    async fn ask(&self, key: Bytes, request: Bytes, stale: bool) -> Result<Bytes> {
+        let query = v1::QueryRequest { key, request, consistency: consistency(stale).into() };
         match self.cluster.run(Request::Query(query)).await? {
             Reply::Query(response) => Ok(response.response),
             _ => Err(mismatched()),

@@ -24,10 +24,10 @@ use raft_kv_proto::{
     },
 };
 use tokio::{
-    net::TcpListener,
+    net::{TcpListener, TcpSocket, TcpStream},
     sync::{oneshot, watch},
     task::JoinHandle,
-    time::sleep,
+    time::{sleep, timeout},
 };
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Code, Status, transport::Server};
@@ -65,6 +65,8 @@ pub struct Node {
     pub store: Arc<Store>,
     /// Given, one each, to the next requests instead of an answer.
     faults: Mutex<VecDeque<Status>>,
+    /// Given, one each, to the next operations of batches; `None` lets one run.
+    operation_faults: Mutex<VecDeque<Option<Status>>>,
     requests: AtomicUsize,
     /// What the node says of where keys live; nothing if it does not know the call.
     routing: Mutex<Option<v1::RoutingResponse>>,
@@ -98,6 +100,11 @@ impl Node {
     /// Fails the next requests with these.
     pub fn fail_next(&self, faults: impl IntoIterator<Item = Status>) {
         self.faults.lock().unwrap().extend(faults);
+    }
+
+    /// Fails the next operations of batches with these; `None` lets one run.
+    pub fn fail_next_operations(&self, faults: impl IntoIterator<Item = Option<Status>>) {
+        self.operation_faults.lock().unwrap().extend(faults);
     }
 
     /// How many requests have come in.
@@ -159,6 +166,11 @@ impl Node {
             unix_ms: CLUSTER_TIME_MS,
             nodes: Vec::new(),
         });
+    }
+
+    /// From now on says that the cluster's nodes are at these addresses; after [`Node::route`].
+    pub fn list_nodes(&self, addresses: &[String]) {
+        self.routing.lock().unwrap().as_mut().unwrap().nodes = addresses.to_vec();
     }
 
     /// From now on the leader is at `address`; at `None` this node leads.
@@ -311,4 +323,32 @@ pub async fn eventually(what: &str, holds: impl Fn() -> bool) {
 pub async fn dead_endpoint() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap().to_string()
+}
+
+/// An address that drops connection attempts, like a machine that is switched off: a listener
+/// whose backlog is full.
+pub struct BlackHole {
+    listener: TcpListener,
+    backlog: Vec<TcpStream>,
+}
+
+impl BlackHole {
+    /// One on a free port.
+    pub async fn open() -> Self {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = socket.listen(1).unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut backlog = Vec::new();
+        let wait = Duration::from_millis(100);
+        while let Ok(Ok(stream)) = timeout(wait, TcpStream::connect(address)).await {
+            backlog.push(stream);
+        }
+        Self { listener, backlog }
+    }
+
+    /// Its address as host:port.
+    pub fn endpoint(&self) -> String {
+        self.listener.local_addr().unwrap().to_string()
+    }
 }

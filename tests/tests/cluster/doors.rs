@@ -96,6 +96,9 @@ async fn a_direct_call_is_told_who_leads() {
     assert_eq!(shard.address, cluster.node(leader).address().to_string());
     for place in 0..3 {
         let mut kv = grpc::kv(cluster.node(place).channel().await);
+        let mut forwarded = Request::new(put("key", "value"));
+        forwarded.metadata_mut().insert(DIRECT_METADATA, "0".parse().unwrap());
+        kv.put(forwarded).await.unwrap();
         let answers = [
             kv.put(direct(put("key", "value"))).await.map(drop),
             kv.get(direct(get("key"))).await.map(drop),
@@ -125,4 +128,21 @@ async fn the_status_lists_all_nodes() {
         (format!("node{}", place + 1), cluster.node(place).address().to_string(), true)
     });
     assert_eq!(nodes, expected.collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn the_last_node_answers_the_stale_reads_of_a_client_that_is_not_direct() {
+    let mut cluster = Cluster::start();
+    let builder = RaftKVClient::builder().endpoints(cluster.node(0).endpoint());
+    let client = builder.direct(false).connect().await.unwrap();
+    for n in 0..12 {
+        client.put(format!("k{n}"), "v").await.unwrap();
+        // A linearizable read waits until this node's replica has applied the write.
+        assert_eq!(client.get(format!("k{n}")).await.unwrap().unwrap(), "v");
+    }
+    cluster.kill(1);
+    cluster.kill(2);
+    for n in 0..12 {
+        assert_eq!(client.get_stale(format!("k{n}")).await.unwrap().unwrap().value, "v");
+    }
 }
