@@ -191,11 +191,12 @@ impl Error {
             (Some(Detail::NotFound(_)), _) | (None, Code::NotFound) => Self::NotFound { message },
             (Some(Detail::Conflict(_)), _) => Self::Conflict { message },
             (Some(Detail::StaleRouting(_) | Detail::ShardUnavailable(_)), _)
+            | (Some(Detail::OutcomeUnknown(_) | Detail::NodeUnavailable(_)), _)
             | (None, Code::Unavailable | Code::DeadlineExceeded) => Self::Unavailable { message },
             (Some(Detail::ResourceExhausted(_)), _) | (None, Code::ResourceExhausted) => {
                 Self::ResourceExhausted { message }
             }
-            (Some(Detail::OtherCluster(_)) | None, _) => Self::Other(Box::new(status)),
+            _ => Self::Other(Box::new(status)),
         }
     }
 

@@ -108,7 +108,41 @@ fn kind(code: Code, detail: Option<Detail>) -> Kind {
         (Some(Detail::InvalidArgument(invalid)), _) if invalid.unix_ms != 0 => {
             Kind::Expired(invalid.unix_ms)
         }
-        (None, Code::Unavailable | Code::DeadlineExceeded) => Kind::Unknown,
+        (Some(Detail::OutcomeUnknown(_) | Detail::NodeUnavailable(_)), _)
+        | (None, Code::Unavailable | Code::DeadlineExceeded) => Kind::Unknown,
         _ => Kind::Final,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_kv_proto::{status_with_detail, v1};
+
+    use super::*;
+
+    fn failure(code: Code, detail: Detail) -> Failure {
+        let endpoint = "127.0.0.1:5001".parse().unwrap();
+        Failure::from_call(status_with_detail(code, "a message", detail), &endpoint)
+    }
+
+    #[test]
+    fn unknown_outcomes_and_unavailable_nodes_are_retried_and_other_failures_are_not() {
+        for (code, detail) in [
+            (Code::DeadlineExceeded, Detail::OutcomeUnknown(v1::OutcomeUnknown::default())),
+            (Code::Unavailable, Detail::NodeUnavailable(v1::NodeUnavailable::default())),
+        ] {
+            let failure = failure(code, detail);
+            assert!(matches!(failure.kind, Kind::Unknown), "{failure:?}");
+            assert!(failure.error.is_passing(), "{failure:?}");
+        }
+        for (code, detail) in [
+            (Code::FailedPrecondition, Detail::OtherPlugin(v1::OtherPlugin::default())),
+            (Code::DataLoss, Detail::AnswerNotKept(v1::AnswerNotKept {})),
+            (Code::Unimplemented, Detail::Unsupported(v1::Unsupported {})),
+            (Code::Internal, Detail::InternalError(v1::InternalError {})),
+        ] {
+            let failure = failure(code, detail);
+            assert!(matches!(failure.kind, Kind::Final), "{failure:?}");
+        }
     }
 }

@@ -123,6 +123,6 @@ fn kind(code: Code, detail: Option<&Detail>) -> String {
         Some(Detail::NotFound(_)) => "NotFound".to_owned(),
         Some(Detail::Conflict(_)) => "Conflict".to_owned(),
         Some(Detail::OtherCluster(_)) => "OtherCluster".to_owned(),
-        None => format!("{code:?}"),
+        _ => format!("{code:?}"),
     }
 }
