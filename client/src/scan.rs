@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use raft_kv_proto::v1::{self, ScanRequest, ScanResponse};
 use tokio::time::timeout;
-use tonic::{Request, Streaming};
+use tonic::{Code, Request, Streaming};
 
 use crate::{
     call::Cluster,
@@ -177,6 +177,8 @@ impl Call {
     /// The pairs of the next page; `None` at the end of the call.
     async fn next(&mut self, wait: Duration) -> Result<Option<Vec<v1::KeyValue>>> {
         let page = match timeout(wait, self.pages.message()).await {
+            // The node ends a scan that is read slowly; the next call continues it.
+            Ok(Err(status)) if status.code() == Code::Aborted && !self.cursor.is_empty() => None,
             Ok(page) => page.map_err(|status| Error::from_call(status, &self.endpoint))?,
             Err(_) => {
                 return Err(Error::Timeout { endpoint: self.endpoint.to_string(), after: wait });

@@ -6,6 +6,7 @@ mod framing;
 mod kv;
 mod pipeline;
 mod raft;
+mod standard;
 mod state_machine;
 mod status;
 
@@ -25,14 +26,11 @@ use axum::{
     routing::post,
 };
 use bytes::Bytes;
-use http::HeaderValue;
+use futures::FutureExt;
 use http_body::Frame;
 use raft_kv_proto::{
     DIRECT_METADATA,
-    v1::{
-        self, kv_server::KvServer, raft_server::RaftServer,
-        state_machine_server::StateMachineServer,
-    },
+    v1::{kv_server::KvServer, raft_server::RaftServer, state_machine_server::StateMachineServer},
 };
 use tokio::time::timeout_at;
 use tonic::{Code, Status, metadata::MetadataMap, service::Routes};
@@ -48,14 +46,14 @@ use crate::{
     network::{Introduction, MAX_FRAME_BYTES},
     service::{Answers, CallOptions},
 };
-pub(super) use status::status_of;
+pub(super) use status::{node_unavailable, status_of, unknown_method};
 
 /// The names that health is reported for; the empty one is the whole node.
-const HEALTH_NAMES: [&str; 3] = ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine"];
+const HEALTH_NAMES: [&str; 4] = ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine", "raftkv.v1.Admin"];
 /// The stream that clients keep open for requests to come.
 pub(super) const PIPELINE: &str = "/raftkv.v1.StateMachine/Pipeline";
-/// Bytes of a request for health or reflection, which holds only a name.
-const NAME_BYTES: usize = 16 << 10;
+/// The stream of changes of the node's health.
+pub(super) const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 
 /// All services, with reflection and health.
 pub(super) fn router(
@@ -68,12 +66,8 @@ pub(super) fn router(
     // decoder's limit only bounds memory and must lie above.
     let limit = service.limits().message_bytes();
     let answers = service.answers().clone();
-    let reflection = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(v1::FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        .build_v1()
-        .map_err(io::Error::other)?;
-    let kv = KvServer::new(kv::KvApi { service: Arc::clone(&service) });
+    let closing = service.stopped().boxed().shared();
+    let kv = KvServer::new(kv::KvApi { service: Arc::clone(&service), silence: limits.silence });
     let state_machine =
         StateMachineServer::new(state_machine::StateMachineApi { service: Arc::clone(&service) });
     let pipelines =
@@ -81,21 +75,21 @@ pub(super) fn router(
     let admin = admin::routes(Arc::clone(&service));
     let raft = raft::RaftApi { network: Some(network), service: Some(service), introduction };
     let raft = raft_server(raft);
-    let routes = admin
-        .add_service(health.max_decoding_message_size(NAME_BYTES))
-        .add_service(reflection.max_decoding_message_size(NAME_BYTES))
+    let routes = standard::add_to(admin, health, closing)?
         .add_service(kv.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX))
         .add_service(
             state_machine.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX),
         )
         .add_service(raft);
-    let finish = move |response: Response| {
+    let finish = move |mut response: Response| {
         if let Some(status) = Status::from_header_map(response.headers()) {
             count_message_items(&status);
         }
+        status::name_oversized(response.headers_mut(), || status::oversized_message(limit));
+        status::complete(response.headers_mut());
         let answers = answers.clone();
         let counted = |body| Body::new(Counted { body, answers });
-        let response = name_oversized_message(response, limit).map(counted);
+        let response = response.map(counted);
         async move { response }
     };
     let router = routes.into_axum_router().layer(middleware::map_response(finish));
@@ -110,6 +104,7 @@ fn count_message_items(status: &Status) {
 }
 
 /// A response whose frames are counted on their way to the client: messages are copied to be sent.
+/// An error in its trailers gets a detail.
 struct Counted {
     body: Body,
     answers: Answers,
@@ -124,7 +119,12 @@ impl HttpBody for Counted {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let Counted { body, answers } = self.get_mut();
-        let count = |frame: Frame<Bytes>| frame.map_data(|data| answers.hold(data));
+        let count = |mut frame: Frame<Bytes>| {
+            if let Some(trailers) = frame.trailers_mut() {
+                status::complete(trailers);
+            }
+            frame.map_data(|data| answers.hold(data))
+        };
         // Tonic drops a message once it is encoded, before the frame can be counted.
         Answers::keep_room_during(|| Pin::new(body).poll_frame(context).map_ok(count))
     }
@@ -135,11 +135,19 @@ impl HttpBody for Counted {
 }
 
 /// What is served before the cluster is born.
-pub(super) async fn birth_router(introduction: Introduction) -> io::Result<Router> {
+pub(super) async fn birth_router(
+    introduction: Introduction,
+    closing: standard::Closing,
+) -> io::Result<Router> {
     let (reporter, health) = tonic_health::server::health_reporter();
     set_health(&reporter, false).await;
     let raft = raft_server(raft::RaftApi { network: None, service: None, introduction });
-    Ok(Routes::new(raft).add_service(health).into_axum_router())
+    let finish = |mut response: Response| async move {
+        status::complete(response.headers_mut());
+        response
+    };
+    let routes = standard::add_to(Routes::default(), health, closing)?.add_service(raft);
+    Ok(routes.into_axum_router().layer(middleware::map_response(finish)))
 }
 
 fn raft_server(api: raft::RaftApi) -> RaftServer<raft::RaftApi> {
@@ -189,19 +197,6 @@ pub(super) async fn set_health(health: &HealthReporter, ready: bool) {
     for name in HEALTH_NAMES {
         health.set_service_status(name, status).await;
     }
-}
-
-/// A message above the decoder's limit is an invalid argument to our users;
-/// tonic calls it out of range, which no handler here ever answers.
-fn name_oversized_message(mut response: Response, limit: usize) -> Response {
-    let headers = response.headers_mut();
-    let code = headers.get("grpc-status");
-    if code == Some(&HeaderValue::from(Code::OutOfRange as i32))
-        && let Err(error) = status::oversized_message(limit).add_header(headers)
-    {
-        tracing::debug!("cannot describe an oversized message: {error}");
-    }
-    response
 }
 
 #[cfg(test)]

@@ -10,20 +10,14 @@ use std::sync::Arc;
 
 use axum::{
     Json, Router,
-    body::Body,
     extract::{Request, State},
     response::{IntoResponse, Response},
     routing::{any, get, post},
 };
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-
-use tonic::Status;
+use http::{HeaderMap, Method, StatusCode, header};
 
 use crate::{network::Introduction, service::Service};
 pub(super) use error::ApiError;
-
-/// `grpc-status` of a method that is not served.
-const GRPC_UNIMPLEMENTED: &str = "12";
 
 pub(super) fn router(service: Arc<Service>) -> Router {
     let one = get(kv::get).put(kv::put).delete(kv::delete).post(kv::increment);
@@ -61,11 +55,7 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
 /// For paths that are neither ours nor a gRPC service's.
 pub(super) async fn not_found(request: Request) -> Response {
     if is_grpc(request.headers()) {
-        let mut response = Response::new(Body::empty());
-        let headers = response.headers_mut();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        headers.insert("grpc-status", HeaderValue::from_static(GRPC_UNIMPLEMENTED));
-        return response;
+        return super::grpc::unknown_method().into_http();
     }
     let message = format!("there is nothing at {}", request.uri().path());
     ApiError::new(StatusCode::NOT_FOUND, "not_found", message).into_response()
@@ -74,7 +64,7 @@ pub(super) async fn not_found(request: Request) -> Response {
 /// For whatever is not served before the cluster is born.
 pub(super) async fn not_born(introduction: Introduction, request: Request) -> Response {
     match is_grpc(request.headers()) {
-        true => Status::unavailable(introduction.waits_for()).into_http(),
+        true => super::grpc::node_unavailable(introduction.waits_for()).into_http(),
         false => not_found(request).await,
     }
 }

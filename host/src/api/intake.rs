@@ -29,7 +29,7 @@ use tonic::Status;
 use tower::Service;
 
 use super::{
-    grpc::{PIPELINE, status_of},
+    grpc::{HEALTH_WATCH, PIPELINE, status_of},
     http::is_grpc,
     limits::{ServerLimits, refuse},
     paused::Paused,
@@ -46,8 +46,6 @@ const LARGEST_BODY: usize = 48 << 20;
 const LEAST_PACE: usize = 256 << 10;
 /// Between two looks at whether there is room again.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// A watch of the node's health stays open, so it takes a pipeline's place and no request's.
-const WATCH: &str = "/grpc.health.v1.Health/Watch";
 /// Pipelines for each connection that there may be: the client library opens no more.
 const PIPELINES: usize = 2;
 /// The stream that another node keeps open.
@@ -117,7 +115,8 @@ where
             return Box::pin(self.inner.call(request.map(Body::new)));
         }
         let (is_grpc, is_stream) = (is_grpc(request.headers()), path == PIPELINE);
-        let is_watch = path == WATCH;
+        // A watch stays open, so it takes a pipeline's place and no request's.
+        let is_watch = path == HEALTH_WATCH;
         let (places, bound) = match is_stream || is_watch {
             true => (&self.room.pipelines, Bound::MaxConnections),
             false => (&self.room.requests, Bound::MaxRequests),

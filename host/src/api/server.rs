@@ -2,6 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use futures::FutureExt;
 use tokio::{
     net::TcpListener,
     sync::oneshot,
@@ -66,18 +67,17 @@ pub async fn serve_birth<T>(
     listener: &TcpListener,
     waiting: impl Future<Output = T>,
 ) -> io::Result<T> {
-    let router = grpc::birth_router(introduction.clone()).await?;
+    let (found, finding) = oneshot::channel::<()>();
+    // Whether it is sent or dropped, there is nothing more to wait for.
+    let closing = finding.map(drop).boxed().shared();
+    let router = grpc::birth_router(introduction.clone(), closing.clone()).await?;
     let router = router.merge(http::birth_router(introduction.clone()));
     let asked = introduction.clone();
     let router = router.fallback(move |request| http::not_born(asked, request));
-    let (found, finding) = oneshot::channel();
     let limits = ServerLimits::default();
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let entrance = SameCluster::new(Intake::new(router, limits, paused, None), None);
-    let serving = accept(Server::new(limits, None), entrance, listener, async {
-        // Either way there is nothing more to wait for.
-        let _ = finding.await;
-    });
+    let serving = accept(Server::new(limits, None), entrance, listener, closing);
     let waiting = async {
         let outcome = waiting.await;
         let _ = found.send(());

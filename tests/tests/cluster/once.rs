@@ -89,7 +89,7 @@ async fn what_is_over_is_refused() {
     let refused = |field: &str| (Code::InvalidArgument, field.to_owned());
     let past = Once { not_after_ms: now_ms() - 10_000, ..once(1) };
     let answer = apply(&cluster, 0, "add", past).await.unwrap_err();
-    assert_eq!(field(answer), refused("not_after"));
+    assert_eq!(field(answer), refused("not_after_ms"));
 
     let acked = Once { acked_below: 5, ..once(5) };
     apply(&cluster, 0, "add", acked).await.unwrap();

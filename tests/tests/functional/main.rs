@@ -14,6 +14,7 @@ mod command_line;
 mod compare_and_put;
 mod doors;
 mod expiry;
+mod grpc_errors;
 mod http_api;
 mod increments;
 mod introspection;

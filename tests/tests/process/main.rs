@@ -11,6 +11,7 @@ mod handles;
 mod program;
 mod stderr;
 mod strangers;
+mod stream_ends;
 mod streams;
 mod tasks;
 mod unborn;

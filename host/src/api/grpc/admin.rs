@@ -14,17 +14,32 @@ use tonic::{Request, Response, Status, metadata::MetadataMap, service::Routes};
 use super::{
     super::operation::{self, Asked, DEFAULT_WAIT, LONGEST_WAIT},
     options,
-    status::status_of,
+    status::{name_oversized, oversized_message, oversized_module, status_of},
     until,
 };
 use crate::service::{MAX_MODULE_BYTES, OperationRequest, Service, TimeChange, with_deadline};
 
+/// Bytes of a request: a module, and room for the other fields.
+const MESSAGE_BYTES: usize = MAX_MODULE_BYTES + (1 << 20);
+
 /// The routes of the service. Routes that are added later do not pass its middleware.
 pub(super) fn routes(service: Arc<Service>) -> Routes {
     let admin = AdminServer::new(AdminApi { service });
-    let admin = admin.max_decoding_message_size(MAX_MODULE_BYTES + (1 << 20));
+    let admin = admin.max_decoding_message_size(MESSAGE_BYTES);
     let router = Routes::new(admin).into_axum_router();
+    let router = router.route_layer(middleware::from_fn(name_limit));
     Routes::from(router.route_layer(middleware::from_fn(keep_deadline)))
+}
+
+/// Tells a caller whose request is too long the limit that applies to it.
+async fn name_limit(request: axum::extract::Request, next: Next) -> axum::response::Response {
+    let is_upload = request.uri().path().ends_with("/UploadPlugin");
+    let mut response = next.run(request).await;
+    name_oversized(response.headers_mut(), || match is_upload {
+        true => oversized_module(),
+        false => oversized_message(MESSAGE_BYTES),
+    });
+    response
 }
 
 /// Ends a call at its caller's deadline.

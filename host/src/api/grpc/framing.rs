@@ -25,7 +25,7 @@ use prost::Message;
 use raft_kv_proto::{decode_message, encode_message};
 use tonic::Status;
 
-use super::status::oversized_message;
+use super::status::{complete, oversized_message};
 
 /// A compression flag and a length, big endian, precede each message.
 const PREFIX_BYTES: usize = 5;
@@ -152,6 +152,7 @@ fn trailers(status: &Status) -> HeaderMap {
     if let Err(error) = status.add_header(&mut trailers) {
         tracing::debug!("cannot describe the end of a stream: {error}");
     }
+    complete(&mut trailers);
     trailers
 }
 

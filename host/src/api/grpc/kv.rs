@@ -2,17 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt, TryStreamExt, stream::BoxStream};
+use futures::{FutureExt, StreamExt, future, stream::BoxStream};
 use raft_kv_proto::v1::{
     self, kv_server::Kv, operation::Operation as ProtoOperation, operation_result::Result as Proto,
 };
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{self, error::SendTimeoutError};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::{
     atomic, options,
-    status::{operation_error, status_of},
+    status::{operation_error, scan_interrupted, status_of},
     until,
 };
 use crate::service::{
@@ -20,11 +20,10 @@ use crate::service::{
     Scanner, Service, ServiceError, Share, Versioned, WriteOptions,
 };
 
-/// How long a scan waits for its client to take a page.
-const SCAN_PATIENCE: Duration = Duration::from_secs(30);
-
 pub(super) struct KvApi {
     pub(super) service: Arc<Service>,
+    /// How long a scan waits for its client to take a page.
+    pub(super) silence: Duration,
 }
 
 #[tonic::async_trait]
@@ -102,14 +101,15 @@ impl Kv for KvApi {
         let service = Arc::clone(&self.service);
         let scanner = until(deadline, self.service.scan(request)).await?.map_err(status_of)?;
         let (pages, receiver) = mpsc::channel(1);
-        tokio::spawn(async move {
-            if let Err(late) = until(deadline, run_scan(service, scanner, pages.clone())).await {
-                // The client may be gone.
-                let _ = pages.send(Err(late)).await;
-            }
+        let scanning = run_scan(service, scanner, pages, self.silence);
+        let scanning = tokio::spawn(async move { until(deadline, scanning).await? });
+        // The stream ends as the task did, so only a complete scan ends with OK.
+        let failure = scanning.into_stream().filter_map(|ended| {
+            let ended = ended.unwrap_or_else(|error| Err(Status::internal(error.to_string())));
+            future::ready(ended.err().map(Err))
         });
-        let responses = ReceiverStream::new(receiver).map_ok(|(response, _share)| response);
-        Ok(Response::new(responses.boxed()))
+        let responses = ReceiverStream::new(receiver).map(|(response, _share)| Ok(response));
+        Ok(Response::new(responses.chain(failure).boxed()))
     }
 
     async fn batch(
@@ -133,27 +133,24 @@ impl Kv for KvApi {
 async fn run_scan(
     service: Arc<Service>,
     mut scanner: Scanner,
-    pages: mpsc::Sender<Result<(v1::ScanResponse, Share), Status>>,
-) {
+    pages: mpsc::Sender<(v1::ScanResponse, Share)>,
+    silence: Duration,
+) -> Result<(), Status> {
+    let left = || Status::cancelled("the client has left");
     loop {
         let scanned = tokio::select! {
             scanned = service.scan_page(scanner) => scanned,
-            () = pages.closed() => return,
+            () = pages.closed() => return Err(left()),
         };
-        let response = match scanned {
-            Ok((rest, page)) => {
-                scanner = rest;
-                let share = service.answers().share(page.iter().map(Pair::held_bytes).sum());
-                (scan_response(page, &scanner), share)
-            }
-            Err(error) => {
-                // The client may be gone.
-                let _ = pages.send(Err(status_of(error))).await;
-                return;
-            }
-        };
-        if pages.send_timeout(Ok(response), SCAN_PATIENCE).await.is_err() || scanner.is_done() {
-            return;
+        let (rest, page) = scanned.map_err(status_of)?;
+        scanner = rest;
+        let share = service.answers().share(page.iter().map(Pair::held_bytes).sum());
+        let response = (scan_response(page, &scanner), share);
+        match pages.send_timeout(response, silence).await {
+            Ok(()) if scanner.is_done() => return Ok(()),
+            Ok(()) => {}
+            Err(SendTimeoutError::Timeout(_)) => return Err(scan_interrupted()),
+            Err(SendTimeoutError::Closed(_)) => return Err(left()),
         }
     }
 }

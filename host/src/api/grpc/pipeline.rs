@@ -2,7 +2,9 @@
 
 use std::{
     collections::VecDeque,
+    convert::identity,
     future::poll_fn,
+    pin::pin,
     sync::Arc,
     task::{Context, Poll},
     time::{Duration, Instant},
@@ -30,7 +32,8 @@ use super::{
     framing::{self, Messages},
     kv::{consistency, delete, get, get_response, increment, increment_response, once, put},
     options,
-    status::operation_error,
+    status::{node_unavailable, operation_error},
+    until,
 };
 use crate::{
     bounds::Bound,
@@ -144,9 +147,10 @@ async fn run_pipeline(pipeline: Pipeline, requests: Requests) {
     let frames = &pipeline.outlet.frames;
     // A failure needs a place in the queue even if the client does not read.
     let Ok(last) = frames.reserve().await else { return };
+    let answering = pin!(answer_requests(&pipeline, requests));
     let ended = tokio::select! {
         biased;
-        ended = answer_requests(&pipeline, requests) => ended,
+        ended = until(pipeline.options.deadline, answering) => ended.and_then(identity),
         () = frames.closed() => return,
     };
     if let Err(status) = ended {
@@ -192,7 +196,8 @@ async fn answer_requests(pipeline: &Pipeline, mut requests: Requests) -> Result<
     while let Some(done) = under_way.next().await {
         outlet.send_all(done, &mut under_way).await?;
     }
-    end.unwrap_or(Ok(()))
+    let stopping = "the node is stopping: requests without an answer had no effect";
+    end.unwrap_or_else(|| Err(node_unavailable(stopping.to_owned())))
 }
 
 impl Outlet {
@@ -248,6 +253,8 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
     let service = &pipeline.service;
     let Chunk { tags, requests, timeout_ms, .. } = chunk;
     let deadline = timeout_ms.map(|longest| Instant::now() + Duration::from_millis(longest.into()));
+    // The stream's own deadline holds for each of its requests.
+    let deadline = deadline.into_iter().chain(pipeline.options.deadline).min();
     let options = CallOptions { deadline, ..pipeline.options };
     let tags = Arc::new(tags);
     let (refused, groups) = service.group_by_shard(requests);

@@ -7,7 +7,7 @@ use raft_kv_proto::v1::{self, raft_server::Raft};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::status::status_of;
+use super::status::{node_unavailable, status_of};
 use crate::{
     api::places::Claim,
     network::{Answers, Chunks, Introduction, MetaCopies, Network, ScannedPages, error_to_wire},
@@ -36,7 +36,7 @@ impl RaftApi {
 
     /// Why this node takes no part in a cluster yet.
     fn hindrance(&self) -> Status {
-        Status::unavailable(self.introduction.hindrance())
+        node_unavailable(self.introduction.hindrance())
     }
 }
 

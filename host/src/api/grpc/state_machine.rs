@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{
     kv::{consistency, once},
     options,
-    status::status_of,
+    status::{node_unavailable, status_of},
 };
 use crate::service::{LeaderRoute, Service, SlotRange, WriteOptions};
 
@@ -56,7 +56,7 @@ impl StateMachine for StateMachineApi {
     ) -> Result<Response<v1::RoutingResponse>, Status> {
         if self.service.stands_still() {
             // Clients ask for this to see whether a node that is slow is worth waiting for.
-            return Err(Status::unavailable("the node stands still"));
+            return Err(node_unavailable("the node stands still".to_owned()));
         }
         let (cluster_id, slots) = self.service.cluster();
         let (version, leaders) = self.service.leaders();

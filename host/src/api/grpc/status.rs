@@ -1,5 +1,6 @@
 //! The service's errors as gRPC statuses: the one place where they are mapped.
 
+use http::HeaderMap;
 use raft_kv_proto::{
     status_with_detail,
     v1::{self, ErrorDetail, OperationError, error_detail::Detail, plugin_error::Kind},
@@ -8,27 +9,21 @@ use tonic::{Code, Status};
 
 use crate::{
     bounds::Bound,
-    service::{FailureKind, ServiceError},
+    service::{FailureKind, MAX_MODULE_BYTES, ServiceError},
 };
-
-/// A plugin's own code for a compare-and-put that found something else.
-const VERSION_MISMATCH: u32 = raft_kv_plugin_kv::protocol::failure::VERSION_MISMATCH;
 
 /// The status of a failed call.
 pub(in crate::api) fn status_of(error: ServiceError) -> Status {
     let message = error.to_string();
     let (code, detail) = code_and_detail(error);
-    match detail {
-        Some(detail) => status_with_detail(code, message, detail),
-        None => Status::new(code, message),
-    }
+    status_with_detail(code, message, detail)
 }
 
 /// The failure of one operation among many.
 pub(super) fn operation_error(error: ServiceError) -> OperationError {
     let message = error.to_string();
     let (code, detail) = code_and_detail(error);
-    let detail = detail.map(|detail| ErrorDetail { detail: Some(detail) });
+    let detail = Some(ErrorDetail { detail: Some(detail) });
     OperationError { code: code as i32, message, detail }
 }
 
@@ -39,66 +34,149 @@ pub(super) fn oversized_message(limit: usize) -> Status {
     status_of(ServiceError::invalid(field, &limit, &Bound::RequestBytes.refusal(&message)))
 }
 
-fn code_and_detail(error: ServiceError) -> (Code, Option<Detail>) {
+/// The status of an upload that is too long to be decoded.
+pub(super) fn oversized_module() -> Status {
+    let limit = format!("at most {MAX_MODULE_BYTES} bytes");
+    let message = format!("the module is too long: {limit} are allowed");
+    status_of(ServiceError::invalid("module", &limit, &Bound::ModuleBytes.refusal(&message)))
+}
+
+/// The status of a node that does not serve now, and has not begun the request.
+pub(in crate::api) fn node_unavailable(reason: String) -> Status {
+    let detail = Detail::NodeUnavailable(v1::NodeUnavailable { reason: reason.clone() });
+    status_with_detail(Code::Unavailable, reason, detail)
+}
+
+/// The status of a scan whose client has stopped reading.
+pub(super) fn scan_interrupted() -> Status {
+    let message = "the scan was not read in time: continue from the cursor of the last page";
+    let detail = Detail::ScanInterrupted(v1::ScanInterrupted {});
+    status_with_detail(Code::Aborted, Bound::Silence.refusal(message), detail)
+}
+
+/// The status of a call to a method that does not exist.
+pub(in crate::api) fn unknown_method() -> Status {
+    let message = "the node does not have this method: reflection lists the ones it has";
+    status_with_detail(Code::Unimplemented, message, Detail::Unsupported(v1::Unsupported {}))
+}
+
+/// Adds a detail to an error in these headers or trailers that has none, as tonic's own errors do.
+pub(super) fn complete(headers: &mut HeaderMap) {
+    let has_failed = headers.get("grpc-status").is_some_and(|code| code != "0");
+    if has_failed
+        && !headers.contains_key("grpc-status-details-bin")
+        && let Some(status) = Status::from_header_map(headers)
+    {
+        overwrite(headers, &with_detail_of_code(&status));
+    }
+}
+
+/// Replaces the status of a message above the decoder's limit. That is an invalid argument to our
+/// users; tonic calls it out of range, which no handler here ever answers.
+pub(super) fn name_oversized(headers: &mut HeaderMap, named: impl FnOnce() -> Status) {
+    let code = headers.get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
+    if code == Some(Code::OutOfRange) {
+        overwrite(headers, &named());
+    }
+}
+
+fn overwrite(headers: &mut HeaderMap, status: &Status) {
+    // The code is added first, and cannot fail.
+    if let Err(error) = status.add_header(headers) {
+        tracing::debug!("cannot describe an error: {error}");
+    }
+}
+
+/// The same status with the detail that its code implies.
+fn with_detail_of_code(status: &Status) -> Status {
+    let text = || status.message().to_owned();
+    let detail = match status.code() {
+        Code::Unimplemented if status.message().is_empty() => return unknown_method(),
+        Code::Unimplemented => Detail::Unsupported(v1::Unsupported {}),
+        Code::InvalidArgument => {
+            let field = "request".to_owned();
+            Detail::InvalidArgument(v1::InvalidArgument { field, limit: text(), unix_ms: 0 })
+        }
+        Code::NotFound => Detail::NotFound(v1::NotFound::default()),
+        Code::FailedPrecondition => Detail::Conflict(v1::Conflict { message: text() }),
+        Code::ResourceExhausted => {
+            Detail::ResourceExhausted(v1::ResourceExhausted { resource: text() })
+        }
+        // Nothing says how far the call had come.
+        Code::DeadlineExceeded | Code::Unavailable | Code::Cancelled => {
+            Detail::OutcomeUnknown(v1::OutcomeUnknown { reason: text() })
+        }
+        _ => Detail::InternalError(v1::InternalError {}),
+    };
+    status_with_detail(status.code(), text(), detail)
+}
+
+fn code_and_detail(error: ServiceError) -> (Code, Detail) {
     match error {
         ServiceError::InvalidArgument { field, limit, .. } => {
             let detail = v1::InvalidArgument { field, limit, unix_ms: 0 };
-            (Code::InvalidArgument, Some(Detail::InvalidArgument(detail)))
+            (Code::InvalidArgument, Detail::InvalidArgument(detail))
         }
         ServiceError::NotOpen { unix_ms, is_over } => {
-            let (field, limit) = match is_over {
-                true => ("not_after", "a time not yet passed"),
-                false => ("not_after_ms", "a time within the next hour"),
+            let limit = match is_over {
+                true => "a time not yet passed",
+                false => "a time within the next hour",
             };
-            let (field, limit) = (field.to_owned(), limit.to_owned());
+            let (field, limit) = ("not_after_ms".to_owned(), limit.to_owned());
             let detail = v1::InvalidArgument { field, limit, unix_ms };
-            (Code::InvalidArgument, Some(Detail::InvalidArgument(detail)))
+            (Code::InvalidArgument, Detail::InvalidArgument(detail))
         }
         ServiceError::NotLeader { shard, leader } => {
             let (leader, address) = leader.unwrap_or_default();
             let detail = v1::NotLeader { shard, leader, address };
-            (Code::Unavailable, Some(Detail::NotLeader(detail)))
+            (Code::Unavailable, Detail::NotLeader(detail))
         }
         ServiceError::ShardUnavailable { shard, reason } => {
             let detail = v1::ShardUnavailable { shard, reason };
-            (Code::Unavailable, Some(Detail::ShardUnavailable(detail)))
+            (Code::Unavailable, Detail::ShardUnavailable(detail))
         }
         ServiceError::StaleRouting { version, owner, leader, .. } => {
             let (leader, address) = leader.unwrap_or_default();
             let detail = v1::StaleRouting { version, shard: owner, leader, address };
-            (Code::Unavailable, Some(Detail::StaleRouting(detail)))
+            (Code::Unavailable, Detail::StaleRouting(detail))
         }
         ServiceError::Frozen { shard } => {
             let detail = v1::ShardUnavailable { shard, reason: "it is frozen".to_owned() };
-            (Code::Unavailable, Some(Detail::ShardUnavailable(detail)))
+            (Code::Unavailable, Detail::ShardUnavailable(detail))
         }
         ServiceError::NotFound { what, name } => {
-            (Code::NotFound, Some(Detail::NotFound(v1::NotFound { what, name })))
+            (Code::NotFound, Detail::NotFound(v1::NotFound { what, name }))
         }
         ServiceError::Conflict { message } => {
-            (Code::FailedPrecondition, Some(Detail::Conflict(v1::Conflict { message })))
+            (Code::FailedPrecondition, Detail::Conflict(v1::Conflict { message }))
         }
         ServiceError::Plugin { kind, code, message } => {
             let status = match kind {
-                FailureKind::Failed if code == VERSION_MISMATCH => Code::FailedPrecondition,
-                FailureKind::Failed => Code::Aborted,
+                // Not `Aborted`, which generic clients retry.
+                FailureKind::Failed => Code::FailedPrecondition,
                 _ => Code::Internal,
             };
             let detail = v1::PluginError { kind: plugin_kind(kind) as i32, code, message };
-            (status, Some(Detail::PluginError(detail)))
+            (status, Detail::PluginError(detail))
         }
         ServiceError::ResourceExhausted { resource } => {
             let detail = v1::ResourceExhausted { resource };
-            (Code::ResourceExhausted, Some(Detail::ResourceExhausted(detail)))
+            (Code::ResourceExhausted, Detail::ResourceExhausted(detail))
         }
         ServiceError::DiskFull { node, .. } => {
             let detail = v1::ResourceExhausted { resource: format!("disk of node {node}") };
-            (Code::ResourceExhausted, Some(Detail::ResourceExhausted(detail)))
+            (Code::ResourceExhausted, Detail::ResourceExhausted(detail))
         }
-        ServiceError::OtherPlugin { .. } => (Code::FailedPrecondition, None),
-        ServiceError::AnswerNotKept => (Code::DataLoss, None),
-        ServiceError::OutcomeUnknown { .. } => (Code::DeadlineExceeded, None),
-        ServiceError::Internal(_) => (Code::Internal, None),
+        ServiceError::OtherPlugin { shard, plugin } => {
+            (Code::FailedPrecondition, Detail::OtherPlugin(v1::OtherPlugin { shard, plugin }))
+        }
+        ServiceError::AnswerNotKept => {
+            (Code::DataLoss, Detail::AnswerNotKept(v1::AnswerNotKept {}))
+        }
+        ServiceError::OutcomeUnknown { reason } => {
+            (Code::DeadlineExceeded, Detail::OutcomeUnknown(v1::OutcomeUnknown { reason }))
+        }
+        ServiceError::Internal(_) => (Code::Internal, Detail::InternalError(v1::InternalError {})),
     }
 }
 
@@ -117,6 +195,18 @@ fn plugin_kind(kind: FailureKind) -> Kind {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_without_a_detail_gets_one_and_keeps_its_code_and_message() {
+        for code in (0..=16).map(Code::from_i32) {
+            let mut headers = HeaderMap::new();
+            Status::new(code, "why").add_header(&mut headers).unwrap();
+            complete(&mut headers);
+            let status = Status::from_header_map(&headers).unwrap();
+            assert_eq!((status.code(), status.message()), (code, "why"));
+            assert_eq!(raft_kv_proto::detail_of(&status).is_some(), code != Code::Ok, "{code:?}");
+        }
+    }
 
     #[test]
     fn a_refusal_for_lack_of_room_is_retryable_and_names_its_bound() {
