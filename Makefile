@@ -22,7 +22,7 @@ PORT ?= 5001
 export PATH := /usr/lib/ccache:$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster build test lint sim hostile fmt bench compare plugins clean-data
+.PHONY: help run cluster build test test-tools lint sim hostile fmt bench compare plugins clean-data
 
 help: ## List these commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -44,6 +44,13 @@ build: ## Build all libraries and programs
 test: build ## Run every test, those of the documentation included
 	@scripts/run-tests.sh '$(TARGET_DIR)/release' $(RELEASE)
 	$(CARGO) test $(SIMULATOR) --no-fail-fast
+
+TOOLS := $(abspath $(TARGET_DIR))/tools
+test-tools: build ## Run the tests that need other tools: Python, Node.js, Prometheus, network namespaces
+	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
+	PATH='$(TOOLS)/bin:$(TOOLS)/venv/bin:$(TOOLS)/node_modules/.bin':"$$PATH":/usr/sbin \
+		NODE_PATH='$(TOOLS)/node_modules' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
+		$(CARGO) test $(RELEASE) --test tools -- --ignored
 
 lint: ## Check format, lints, documentation, and the crates depended on
 	@scripts/install-deps.sh lint

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs what building RaftKV needs and this machine lacks; nothing if nothing is missing.
 #
-# Usage: scripts/install-deps.sh [build|lint|plugins|compare]     (default build)
+# Usage: scripts/install-deps.sh [build|lint|plugins|compare|tools]     (default build)
 #
 #   build    what `make run` and `make test` need: a C++ compiler and make for RocksDB, libclang for
 #            the bindings to it, and ccache along with them, so that RocksDB is compiled once a machine;
@@ -9,14 +9,17 @@
 #   lint     that, and cargo-deny
 #   plugins  a compiler for wasm32-unknown-unknown
 #   compare  what building needs, and etcd's server
+#   tools    what `make test-tools` needs: Python, Node.js and ip from the system; and, in the folder
+#            tools/ of cargo's target directory, Prometheus and the packages pinned in scripts/tools/
 #
-# It calls apt-get, with sudo unless run by root, and `cargo install`. It never touches the Rust
+# It calls apt-get, with sudo unless run by root, `cargo install`, pip and npm. It never touches the Rust
 # toolchain. Exit codes: 0 all there, 2 bad usage, 3 something is missing that it cannot install.
 set -eu
 
 cd "$(dirname "$0")/.."
 purpose=${1:-build}
 cargo_deny_version=0.20.2
+tools=${CARGO_TARGET_DIR:-target}/tools
 
 say() { echo "install-deps: $*" >&2; }
 has() { command -v "$1" >/dev/null 2>&1; }
@@ -75,6 +78,13 @@ check_build() {
 
 check_compare() {
     has etcd || need "the comparison is with etcd" etcd-server
+}
+
+check_tools() {
+    python3 -c 'import ensurepip, venv' 2>/dev/null || need "some test clients are in Python" python3-venv
+    has node || need "a test client is in TypeScript" nodejs
+    has npm || need "its packages are installed by npm" npm
+    has ip || [ -x /usr/sbin/ip ] || need "tests create network namespaces" iproute2
 }
 
 check_lint() {
@@ -142,12 +152,61 @@ install_cargo_deny() {
     }
 }
 
+give_up() { say "$*"; exit 3; }
+
+# The package is unpacked and not installed, because installing it would start a service.
+install_prometheus() {
+    for program in prometheus promtool; do
+        if has "$program" || [ -x "$tools/bin/$program" ]; then continue; fi
+        has apt-get || give_up "this system has no apt-get: put prometheus and promtool on the PATH"
+        say "unpacking $program into $tools/bin"
+        unpack "$program" || { as_root apt-get update -qq && unpack "$program"; } ||
+            give_up "apt-get could not download $program"
+    done
+}
+
+# Unpacks a package's programs. Before Debian 13, promtool is a part of the package prometheus.
+unpack() (
+    rm -rf "$tools/package" && mkdir -p "$tools/package" "$tools/bin" && cd "$tools/package" &&
+        apt-get -qq -o APT::Sandbox::User="$(id -un)" download "$1" && dpkg-deb -x ./*.deb . &&
+        mv usr/bin/* ../bin/ && cd .. && rm -rf package
+)
+
+# A copy of the pinned list marks a finished installation, here and for npm.
+install_python_packages() {
+    pinned=scripts/tools/requirements.txt
+    if cmp -s $pinned "$tools/venv/installed" && "$tools/venv/bin/python3" -c 'import grpc'; then return; fi
+    say "installing the packages of $pinned into $tools/venv"
+    python3 -m venv --clear "$tools/venv" && "$tools/venv/bin/pip" install -q -r $pinned >&2 ||
+        give_up "pip could not install the packages of $pinned"
+    cp $pinned "$tools/venv/installed"
+}
+
+install_node_packages() {
+    pinned=scripts/tools/package-lock.json
+    if cmp -s $pinned "$tools/node_modules/.installed"; then return; fi
+    say "installing the packages of $pinned into $tools/node_modules"
+    cp scripts/tools/package.json $pinned "$tools/"
+    (cd "$tools" && npm ci --ignore-scripts --no-audit --no-fund >&2) ||
+        give_up "npm could not install the packages of $pinned"
+    cp $pinned "$tools/node_modules/.installed"
+}
+
+install_tools() {
+    mkdir -p "$tools"
+    install_prometheus
+    install_python_packages
+    install_node_packages
+}
+
 case $purpose in
     build) check_cargo; check_build ;;
     lint) check_cargo; check_build; check_lint ;;
     plugins) check_plugins ;;
     compare) check_cargo; check_build; check_compare ;;
-    *) echo "usage: scripts/install-deps.sh [build|lint|plugins|compare]" >&2; exit 2 ;;
+    tools) check_tools ;;
+    *) echo "usage: scripts/install-deps.sh [build|lint|plugins|compare|tools]" >&2; exit 2 ;;
 esac
 [ -z "$packages" ] || install_packages
 [ "$purpose" != lint ] || install_cargo_deny
+[ "$purpose" != tools ] || install_tools
