@@ -51,7 +51,8 @@ fn gets(criterion: &mut Criterion) {
             let (slot, request) = get_request(&log.next_key());
             let reader =
                 plugin.machine.reader(GROUP, Freshness::Latest).expect("the shard is there");
-            black_box(reader.query(&[Query { slot, request }], true)).expect("it answers")
+            black_box(reader.query(&[Query { slot, request, key: None }], true))
+                .expect("it answers")
         });
     });
     group.bench_function("native", |bencher| {

@@ -103,7 +103,7 @@ fn reads() -> [Row; 2] {
     let keys: Vec<Vec<u8>> = (0..5_000).map(|_| log.next_key()).collect();
     let ask = |slot, request| {
         let reader = plugin.machine.reader(GROUP, Freshness::Latest).expect("the shard is there");
-        black_box(reader.query(&[Query { slot, request }], true)).expect("it answers");
+        black_box(reader.query(&[Query { slot, request, key: None }], true)).expect("it answers");
     };
     let get = compare(
         "get",

@@ -79,6 +79,9 @@ pub struct Command {
     /// it was made; 0 for none.
     #[prost(fixed32, tag = "7")]
     pub fingerprint: u32,
+    /// The routing key, only if the state machine needs it.
+    #[prost(bytes = "bytes", optional, tag = "8")]
+    pub key: Option<Bytes>,
 }
 
 /// A log entry's payload that can not be read.
@@ -123,7 +126,7 @@ impl Payload {
 impl Command {
     /// Bytes the command takes up in an entry, at most.
     pub fn size(&self) -> usize {
-        self.payload.len() + 64
+        self.payload.len() + self.key.as_ref().map_or(0, |key| key.len() + 4) + 64
     }
 }
 
@@ -147,6 +150,7 @@ mod tests {
                 acked_below: 4,
                 payload: Bytes::from_static(b"\x00\xff"),
                 fingerprint: 5,
+                key: Some(Bytes::from_static(b"key")),
             }],
             structural: Bytes::new(),
             membership: Some(MembershipChange::leave_joint()),

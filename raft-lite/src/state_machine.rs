@@ -76,10 +76,12 @@ pub enum Rejection {
     SessionFull,
     /// The command's `not_after` is so far off that its outcome would be kept for good.
     TooFarOff,
+    /// The state machine needs the routing key, and the command was proposed without it.
+    KeyMissing,
 }
 
 impl Rejection {
-    const ALL: [Rejection; 10] = [
+    const ALL: [Rejection; 11] = [
         Rejection::SlotNotOwned,
         Rejection::Frozen,
         Rejection::Expired,
@@ -90,6 +92,7 @@ impl Rejection {
         Rejection::AnswerNotKept,
         Rejection::SessionFull,
         Rejection::TooFarOff,
+        Rejection::KeyMissing,
     ];
 
     /// A number that stands for the reason, on the wire and in hashes.

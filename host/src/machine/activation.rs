@@ -326,6 +326,7 @@ impl Switch<'_> {
             position,
             seed: Seed::At { group: self.record.group.0, index: index.0, position },
             payload,
+            key: None,
         }
     }
 }

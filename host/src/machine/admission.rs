@@ -1,6 +1,7 @@
-//! What is looked at before a command runs: whose slot it is, whether its time has passed, and
-//! whether it was answered before.
+//! What is looked at before a command runs: whose slot it is, whether its time has passed,
+//! whether it has the key that its plugin asks for, and whether it was answered before.
 
+use raft_kv_topology::check_key;
 use raft_lite::{
     ApplyError, Command, CommandOutcome, CommittedEntry, EntryKind, GroupId, MembershipChange,
     Payload, Rejection,
@@ -33,6 +34,13 @@ pub(super) struct Batch {
     pub(super) changes: Vec<CommandOutcome>,
     /// The shard's record after them, if it is another one.
     pub(super) record: Option<ShardRecord>,
+}
+
+impl Shard {
+    /// Whether its plugin asks for routing keys.
+    pub(super) fn takes_key(&self) -> bool {
+        self.module().is_some_and(|module| module.info().takes_key)
+    }
 }
 
 impl Machine {
@@ -90,8 +98,11 @@ impl Machine {
         batch.sessions.begin_entry();
         let full = Admission::Rejected(Rejection::EntryFull);
         let mut is_full = false;
+        let takes_key = shard.takes_key();
         for (position, command) in payload.commands.iter().enumerate() {
-            let admission = match record.check(command, now_ms) {
+            let checked =
+                record.check(command, now_ms).and_then(|()| check_key(command, takes_key));
+            let admission = match checked {
                 // Once one is left out, so are all behind it: they keep their order.
                 _ if is_full => full.clone(),
                 Err(rejection) => Admission::Rejected(rejection),
@@ -151,5 +162,6 @@ fn call(record: &ShardRecord, state: &ApplyState, position: usize, command: &Com
         position,
         seed: Seed::At { group: record.group.0, index, position },
         payload: command.payload.clone(),
+        key: command.key.clone(),
     }
 }

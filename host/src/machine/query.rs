@@ -35,6 +35,8 @@ pub struct Query {
     pub slot: Slot,
     /// What the plugin is given.
     pub request: Bytes,
+    /// The routing key, if the plugin may ask for it.
+    pub key: Option<Bytes>,
 }
 
 /// What became of a query.
@@ -129,6 +131,11 @@ impl ShardReader {
         self.shard.record.owns(slot)
     }
 
+    /// Whether the plugin of this state asks for routing keys.
+    pub fn takes_key(&self) -> bool {
+        self.shard.takes_key()
+    }
+
     /// The shard's replicated time in this state, in milliseconds since 1970.
     pub fn time_ms(&self) -> u64 {
         self.applied.time_ms
@@ -174,6 +181,7 @@ impl ShardReader {
             position: 0,
             seed: Seed::Given([0; 32]),
             payload: query.request.clone(),
+            key: query.key.clone(),
         };
         let mut calls = Vec::with_capacity(queries.len());
         calls.extend(queries.iter().filter(|query| owned(query)).map(call));

@@ -271,7 +271,7 @@ impl ServiceError {
                 shard,
                 reason: "it or its members changed meanwhile".to_owned(),
             },
-            Rejection::Frozen => ServiceError::Frozen { shard },
+            Rejection::Frozen | Rejection::KeyMissing => ServiceError::Frozen { shard },
             Rejection::Answered => ServiceError::InvalidArgument {
                 field: "sequence".to_owned(),
                 limit: "not below what the session has acknowledged".to_owned(),
@@ -294,6 +294,12 @@ impl ServiceError {
             Rejection::Expired => ServiceError::NotOpen { unix_ms: 0, is_over: true },
             Rejection::TooFarOff => ServiceError::NotOpen { unix_ms: 0, is_over: false },
         }
+    }
+
+    /// A request of the key-value store, whose key was not kept, met a plugin that asks for keys.
+    pub(super) fn key_not_kept(shard: &str) -> Self {
+        let reason = "its plugin has just been changed".to_owned();
+        ServiceError::ShardUnavailable { shard: shard.to_owned(), reason }
     }
 
     pub(super) fn of_query(error: QueryError, shard: &str) -> Self {

@@ -81,7 +81,7 @@ impl Service {
     ) -> Result<(ShardReader, bool), ServiceError> {
         let query = protocol::Query::Expiring { until_ms: self.unix_ms() }.encode();
         let request = bytes::Bytes::from(query);
-        let query = |slot: &Slot| Query { slot: *slot, request: request.clone() };
+        let query = |slot: &Slot| Query { slot: *slot, request: request.clone(), key: None };
         let queries: Vec<Query> = slots.iter().map(query).collect();
         let asking = move || {
             let answers = reader.query(&queries, false);

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::machine::{HEAVY_BYTES, Query, QueryReply};
 
@@ -19,20 +19,23 @@ impl LargeReads {
         LargeReads([const { AtomicU64::new(0) }; PLACES])
     }
 
-    fn place_of(&self, request: &[u8]) -> (&AtomicU64, u64) {
-        let hash = xxh3_64(request);
+    fn place_of(&self, key: Option<&[u8]>, request: &[u8]) -> (&AtomicU64, u64) {
+        let hash = match key {
+            Some(key) => xxh3_64_with_seed(request, xxh3_64(key)),
+            None => xxh3_64(request),
+        };
         (&self.0[hash as usize % PLACES], hash)
     }
 
-    pub(super) fn contains(&self, request: &[u8]) -> bool {
-        let (place, hash) = self.place_of(request);
+    pub(super) fn contains(&self, key: Option<&[u8]>, request: &[u8]) -> bool {
+        let (place, hash) = self.place_of(key, request);
         place.load(Relaxed) == hash
     }
 
     /// Remembers the queries with large replies, and forgets the others.
     pub(super) fn note(&self, queries: &[Query], replies: &[QueryReply]) {
         for (query, reply) in queries.iter().zip(replies) {
-            let (place, hash) = self.place_of(&query.request);
+            let (place, hash) = self.place_of(query.key.as_deref(), &query.request);
             if is_large(reply) {
                 place.store(hash, Relaxed);
             } else if place.load(Relaxed) == hash {
@@ -54,10 +57,10 @@ mod tests {
     #[test]
     fn a_query_is_remembered_while_its_answer_is_large() {
         let reads = LargeReads::new();
-        let queries = ["a", "b"].map(|key| Query { slot: Slot(0), request: key.into() });
+        let queries = ["a", "b"].map(|key| Query { slot: Slot(0), request: key.into(), key: None });
         let known_after = |lengths: [usize; 2]| {
             reads.note(&queries, &lengths.map(|bytes| QueryReply::Done(Ok(vec![0; bytes].into()))));
-            queries.each_ref().map(|query| reads.contains(&query.request))
+            queries.each_ref().map(|query| reads.contains(None, &query.request))
         };
         assert_eq!(known_after([HEAVY_BYTES, 8]), [true, false]);
         assert_eq!(known_after([8, HEAVY_BYTES]), [false, true]);

@@ -19,7 +19,7 @@ use tokio::{
     sync::oneshot,
     time::{sleep, timeout_at},
 };
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
     Answers, CallOptions, Service, ServiceError, caller,
@@ -43,7 +43,7 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 
 /// How fingerprints of commands are made, see [`Command`]. Another way needs another number.
-const FINGERPRINT: u32 = 1 << 24;
+const FINGERPRINT: u32 = 2 << 24;
 
 /// Commands of one shard, in order, and the kind of each.
 #[derive(Clone, Copy)]
@@ -112,16 +112,26 @@ fn removes(operation: &OperationKind) -> bool {
     *operation == OperationKind::Delete
 }
 
-fn command(item: Item) -> Command {
-    let Item { slot, payload, once, .. } = item;
+/// The command for the log. `takes_key`: the shard's plugin asks for routing keys.
+fn command(item: Item, takes_key: bool) -> Command {
+    let Item { slot, key, payload, once, operation } = item;
     let mut command = Command { slot: slot.0, payload, ..Default::default() };
     if let Some(once) = once {
         command.session = once.session;
         command.sequence = once.sequence;
         command.not_after_ms = once.not_after_ms;
         command.acked_below = once.acked_below;
-        command.fingerprint = FINGERPRINT | (xxh3_64(&command.payload) as u32 >> 8);
+        // The payloads of the key-value store contain their keys. A retry has the same fingerprint
+        // whether or not its key enters the log.
+        let hash = match &key {
+            Some(key) if operation == OperationKind::Apply => {
+                xxh3_64_with_seed(&command.payload, xxh3_64(key))
+            }
+            _ => xxh3_64(&command.payload),
+        };
+        command.fingerprint = FINGERPRINT | (hash as u32 >> 8);
     }
+    command.key = key.filter(|_| takes_key);
     command
 }
 
@@ -164,7 +174,9 @@ impl Service {
         let deadline = self.deadline(options);
         let options = CallOptions { deadline: Some(deadline), ..options };
         let operations: Vec<OperationKind> = items.iter().map(|item| item.operation).collect();
-        let commands: Vec<Command> = items.into_iter().map(command).collect();
+        let takes_key = route.takes_key();
+        let commands: Vec<Command> =
+            items.into_iter().map(|item| command(item, takes_key)).collect();
         let all = Asked { commands: &commands, operations: &operations };
         let mut replies: Vec<Reply> = Vec::with_capacity(commands.len());
         let mut pauses = Pauses::new();
@@ -352,6 +364,9 @@ impl Service {
             CommandOutcome::Applied(response) => Ok(self.answers.hold(response)),
             CommandOutcome::Failed(failure) => Err(failure.into()),
             CommandOutcome::Rejected(rejection) => {
+                if rejection == Rejection::KeyMissing {
+                    route.note_takes_key();
+                }
                 Err(ServiceError::of_rejection(rejection, &route.name))
             }
         }
@@ -488,6 +503,7 @@ fn note_answers(route: &ShardRoute, operations: &[OperationKind], outcomes: &[Co
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::service::Once;
 
     #[test]
     fn a_proposal_is_bounded_by_what_it_asks_and_by_what_it_is_answered() {
@@ -505,6 +521,21 @@ mod tests {
         assert_eq!(fitting(&small, OperationKind::Put, 1 << 30), count);
         let large = Command { payload: vec![0; 2 << 20].into(), ..Command::default() };
         assert_eq!(fitting(&[large.clone(), large], OperationKind::Put, 8), 1);
+    }
+
+    #[test]
+    fn a_key_enters_the_log_only_for_a_plugin_that_asks_and_a_retry_keeps_its_fingerprint() {
+        let item = |key: &'static str| Item {
+            slot: crate::storage::Slot(0),
+            key: Some(key.into()),
+            payload: "add".into(),
+            once: Some(Once { session: 1, sequence: 1, not_after_ms: 1, acked_below: 0 }),
+            operation: OperationKind::Apply,
+        };
+        let (without, with) = (command(item("a"), false), command(item("a"), true));
+        assert_eq!(without.key, None);
+        assert_eq!(with, Command { key: Some("a".into()), ..without });
+        assert_ne!(with.fingerprint, command(item("b"), true).fingerprint);
     }
 
     #[test]

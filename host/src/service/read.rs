@@ -91,7 +91,7 @@ impl Service {
 
     /// Whether one of these queries had a large answer when it was last asked.
     fn was_large(&self, items: &[Item]) -> bool {
-        items.iter().any(|item| self.large_reads.contains(&item.payload))
+        items.iter().any(|item| self.large_reads.contains(item.key.as_deref(), &item.payload))
     }
 
     /// Waits for the turn of a read that was too much for one job.
@@ -139,7 +139,11 @@ impl Service {
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
         let reader = self.reader(route, consistency, options).await?;
-        let query = |item: &Item| Query { slot: item.slot, request: item.payload.clone() };
+        let query = |item: &Item| Query {
+            slot: item.slot,
+            request: item.payload.clone(),
+            key: item.key.clone(),
+        };
         let queries: Vec<Query> = items.iter().map(query).collect();
         let time_ms = reader.time_ms();
         let QueryReplies { mut replies, depends_on_time } =
@@ -170,6 +174,9 @@ impl Service {
         queries: &[Query],
         is_long: bool,
     ) -> Result<QueryReplies, ServiceError> {
+        if reader.takes_key() && queries.iter().any(|query| query.key.is_none()) {
+            return Err(ServiceError::key_not_kept(&route.name));
+        }
         let of_query = |error| ServiceError::of_query(error, &route.name);
         if queries.len() <= INLINE_QUERIES
             && !is_long
@@ -240,7 +247,11 @@ impl Service {
             let leader = self.leader_of(route).or_else(|| self.anybody(route));
             return Err(self.request_error(RequestError::NotLeader { leader }, route));
         }
-        let query = |item: &Item| SlotQuery { slot: item.slot.0, request: item.payload.clone() };
+        let query = |item: &Item| SlotQuery {
+            slot: item.slot.0,
+            request: item.payload.clone(),
+            key: item.key.clone(),
+        };
         let deadline = self.deadline(options);
         let order = || {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -315,6 +326,7 @@ impl Service {
         }
         let item = |query: SlotQuery| Item {
             slot: Slot(query.slot),
+            key: query.key,
             payload: query.request,
             once: None,
             operation: OperationKind::Query,

@@ -6,7 +6,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, AtomicUsize},
+    atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
 
 use raft_lite::{GroupId, NodeId};
@@ -14,7 +14,7 @@ use raft_lite::{GroupId, NodeId};
 use super::{Service, error::ServiceError, fuel_window::FuelWindow};
 use crate::{
     meta::{META_GROUP, META_NAME},
-    metrics::ShardMetrics,
+    metrics::{OperationKind, ShardMetrics},
     storage::{ShardRecord, Slot, SlotRange, slot_of},
 };
 
@@ -47,6 +47,8 @@ pub struct ShardRoute {
     pub session_ahead_ms: u64,
     /// What its plugin calls itself; empty if it is not known here.
     pub plugin: Arc<str>,
+    /// Whether its plugin asks for routing keys, according to the module or to a rejection.
+    takes_key: Arc<AtomicBool>,
     /// Where to count.
     pub metrics: Arc<ShardMetrics>,
     /// The node that was last said to lead it; 0 for none. Of use where this node has no
@@ -119,6 +121,8 @@ impl Service {
         let route = |record: &ShardRecord| {
             let known = before.group(record.group);
             let plugin: Arc<str> = self.machine.plugin_name(&record.plugin).into();
+            let module = self.machine.plugin(&record.plugin);
+            let takes_key = module.is_some_and(|module| module.info().takes_key);
             let name = record.name.as_str();
             Arc::new(ShardRoute {
                 group: record.group,
@@ -133,6 +137,7 @@ impl Service {
                     .unwrap_or_default(),
                 fuel_window: known.map(|route| Arc::clone(&route.fuel_window)).unwrap_or_default(),
                 moved_on_ms: known.map(|route| Arc::clone(&route.moved_on_ms)).unwrap_or_default(),
+                takes_key: Arc::new(AtomicBool::new(takes_key)),
                 name: name.into(),
                 plugin,
             })
@@ -149,6 +154,24 @@ impl Service {
 const KV_PLUGIN: &str = "kv";
 
 impl ShardRoute {
+    /// Whether commands are proposed with their routing keys.
+    pub(super) fn takes_key(&self) -> bool {
+        self.takes_key.load(Ordering::Relaxed)
+    }
+
+    /// The shard rejected a command for lack of its key: this table is behind, or lacks the module.
+    pub(super) fn note_takes_key(&self) {
+        self.takes_key.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a request keeps its key after it is routed. Those of the key-value store do not pay for
+    /// that while the plugin is known not to ask.
+    pub(super) fn keeps_key(&self, operation: OperationKind) -> bool {
+        matches!(operation, OperationKind::Apply | OperationKind::Query)
+            || self.takes_key()
+            || self.plugin.is_empty()
+    }
+
     /// Whether the shard's plugin understands the commands of the key-value store.
     pub fn check_is_kv(&self) -> Result<(), ServiceError> {
         if &*self.plugin == KV_PLUGIN || self.plugin.is_empty() {

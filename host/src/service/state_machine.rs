@@ -47,6 +47,8 @@ pub(super) struct One {
 #[derive(Clone, Debug)]
 pub(super) struct Item {
     pub(super) slot: Slot,
+    /// The routing key, see [`ShardRoute::keeps_key`].
+    pub(super) key: Option<Bytes>,
     pub(super) payload: Bytes,
     pub(super) once: Option<Once>,
     pub(super) operation: OperationKind,
@@ -129,7 +131,8 @@ impl Service {
             (slot, Arc::clone(route))
         };
         self.check_once(one.once, &route)?;
-        let item = Item { slot, payload: one.payload, once: one.once, operation };
+        let key = route.keeps_key(operation).then(|| Bytes::copy_from_slice(key));
+        let item = Item { slot, key, payload: one.payload, once: one.once, operation };
         let replies = self.run_on_shard(one.kind, &route, vec![item], options).await;
         let reply = replies.and_then(|mut replies| {
             replies.pop().unwrap_or_else(|| Err(ServiceError::Internal("no reply".to_owned())))
@@ -181,17 +184,18 @@ impl Service {
                     RequestKind::Query(Consistency::Linearizable) => 1,
                     RequestKind::Query(Consistency::Stale) => 2,
                 };
+                let Request { key, payload, kind, once, operation } = request;
+                let key = route.keeps_key(operation).then_some(key);
                 // Large reads are paced, and small ones must not wait with them.
-                let is_large = request.kind != RequestKind::Apply
-                    && self.large_reads.contains(&request.payload);
+                let is_large = kind != RequestKind::Apply
+                    && self.large_reads.contains(key.as_deref(), &payload);
                 let group = groups.entry((order, is_large, route.group)).or_insert_with(|| {
-                    let (kind, route) = (request.kind, Arc::clone(route));
+                    let route = Arc::clone(route);
                     let (places, items) = (Vec::with_capacity(usual), Vec::with_capacity(usual));
                     ShardRequests { kind, route, places, items }
                 });
                 group.places.push(place);
-                let Request { payload, once, operation, .. } = request;
-                group.items.push(Item { slot, payload, once, operation });
+                group.items.push(Item { slot, key, payload, once, operation });
                 Ok(())
             });
             if let Err(error) = routed {
@@ -282,17 +286,20 @@ impl Service {
             }
             let table = self.table();
             let mut groups: BTreeMap<GroupId, (Arc<ShardRoute>, Vec<usize>)> = BTreeMap::new();
-            let mut unowned = Vec::new();
+            let mut refused = Vec::new();
             for place in (0..items.len()).filter(|place| is_passing(&replies[*place])) {
                 match table.owner(items[place].slot) {
+                    Ok(route) if route.takes_key() && items[place].key.is_none() => {
+                        refused.push((place, ServiceError::key_not_kept(&route.name)));
+                    }
                     Ok(route) => {
                         let new = || (Arc::clone(route), Vec::new());
                         groups.entry(route.group).or_insert_with(new).1.push(place);
                     }
-                    Err(error) => unowned.push((place, error)),
+                    Err(error) => refused.push((place, error)),
                 }
             }
-            for (place, error) in unowned {
+            for (place, error) in refused {
                 replies[place] = Err(error);
             }
             if groups.is_empty() {
@@ -364,7 +371,8 @@ impl Service {
 
 /// Room for requests, which may have to wait for a leader.
 fn room_for<'a>(items: &[Item], room: &'a Semaphore) -> Result<SemaphorePermit<'a>, ServiceError> {
-    let bytes: usize = items.iter().map(|item| item.payload.len() + ITEM_BYTES).sum();
+    let size = |item: &Item| item.payload.len() + item.key.as_ref().map_or(0, Bytes::len);
+    let bytes: usize = items.iter().map(|item| size(item) + ITEM_BYTES).sum();
     let room = room.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
     room.map_err(|_| ServiceError::of_bound(Bound::NodeRequestBytes))
 }
@@ -380,7 +388,8 @@ mod tests {
     #[test]
     fn requests_beyond_node_request_bytes_are_refused_until_others_end() {
         let payload = Bytes::from(vec![0; 1000]);
-        let items = [Item { slot: Slot(0), payload, once: None, operation: OperationKind::Put }];
+        let items =
+            [Item { slot: Slot(0), key: None, payload, once: None, operation: OperationKind::Put }];
         let room = Semaphore::new(2000);
         let first = room_for(&items, &room).unwrap();
         let refused = room_for(&items, &room).unwrap_err();

@@ -18,6 +18,9 @@ pub(super) const QUERY: &str = "query";
 /// The optional export that carries state over from an older version.
 pub(super) const MIGRATE: &str = "migrate";
 
+/// The import by which a module asks for the routing keys of its commands.
+pub(super) const KEY: &str = "key";
+
 /// What C and C++ call to set up a module that is linked as a reactor. The host does not.
 pub(super) const INITIALIZE: &str = "_initialize";
 
@@ -62,7 +65,7 @@ const fn import(
 }
 
 /// Every import there is.
-pub(super) const IMPORTS: [ImportType; 14] = [
+pub(super) const IMPORTS: [ImportType; 15] = [
     import("next_command", &[I32, I32], &[I64]),
     import("exchange", &[I32, I32, I32, I32, I32], &[I64]),
     import("get", &[I32, I32, I32, I32], &[I64]),
@@ -75,6 +78,7 @@ pub(super) const IMPORTS: [ImportType; 14] = [
     import("respond", &[I32, I32], &[]),
     import("fail", &[I32, I32, I32], &[]),
     import("context", &[I32, I32], &[I64]),
+    import(KEY, &[I32, I32], &[I64]),
     import("log", &[I32, I32, I32], &[]),
     import("abort", &[I32, I32], &[]),
 ];

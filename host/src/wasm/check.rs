@@ -47,6 +47,8 @@ pub struct ModuleInfo {
     pub initial_memory_bytes: u64,
     /// Whether it exports `migrate`.
     pub has_migrate: bool,
+    /// Whether it imports `key`: its commands then carry their routing keys in the log.
+    pub takes_key: bool,
 }
 
 /// Checks a module without compiling it.
@@ -103,6 +105,7 @@ fn examine_wanted<'a>(
         manifest,
         initial_memory_bytes: outline.initial_memory_bytes(),
         has_migrate: outline.export(abi::MIGRATE).is_some(),
+        takes_key: outline.imports.iter().any(|import| import.1 == abi::KEY),
     };
     Ok(Examined { info, outline, stack })
 }

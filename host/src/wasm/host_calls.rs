@@ -40,6 +40,7 @@ pub(super) fn link(linker: &mut Linker<GuestState>) -> wasmtime::Result<()> {
         .func_wrap(module, "respond", respond)?
         .func_wrap(module, "fail", fail)?
         .func_wrap(module, "context", context)?
+        .func_wrap(module, abi::KEY, routing_key)?
         .func_wrap(module, "log", log)?
         .func_wrap(module, "abort", abort)?;
     Ok(())
@@ -431,6 +432,18 @@ fn context(mut guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64> {
     state.job.asked_context = true;
     let context = state.call().map_or([0; abi::CONTEXT_BYTES], |call| call.context());
     Ok(deliver(&mut memory[buffer], &context))
+}
+
+fn routing_key(mut guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64> {
+    let fuel = guest.get_fuel()?;
+    let (memory, state) = parts(&mut guest)?;
+    state.running(abi::KEY)?;
+    let buffer = window(memory, abi::KEY, buf, cap)?;
+    let key = state.call().and_then(|call| call.key.as_deref()).unwrap_or_default();
+    let left = fuel::pay(fuel, fuel::CALL + fuel::moved(key.len()), state)?;
+    let size = deliver(&mut memory[buffer], key);
+    guest.set_fuel(left)?;
+    Ok(size)
 }
 
 fn log(mut guest: Guest<'_>, level: u32, ptr: u32, len: u32) -> wasmtime::Result<()> {

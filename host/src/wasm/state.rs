@@ -39,6 +39,9 @@ pub struct Call {
     pub seed: Seed,
     /// What the client sent.
     pub payload: Bytes,
+    /// The routing key. A migration and a scan have none, and other calls only need it if the module
+    /// asks for it.
+    pub key: Option<Bytes>,
 }
 
 impl Call {

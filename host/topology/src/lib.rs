@@ -6,6 +6,7 @@
 //!   by its own log.
 //! - [`unowned`], [`MetaState::shards_seen_with`](meta::MetaState::shards_seen_with): who owns a
 //!   slot.
+//! - [`check_key`]: whether a command may run without its routing key.
 //! - [`meta`]: what the cluster knows of itself.
 //!
 //! *Architecture invariant:* everything here is a pure function of its arguments. This crate never
@@ -19,6 +20,7 @@ pub mod meta;
 mod ownership;
 mod record;
 mod replicas;
+mod routing_key;
 mod shard_change;
 mod slots;
 
@@ -28,6 +30,7 @@ pub use record::{
     node_number,
 };
 pub use replicas::{Installed, Refounded, bars_founding, gets_back, install, refound};
+pub use routing_key::check_key;
 pub use shard_change::{Changed, Previous, Refusal, ShardChange, Surroundings};
 pub use slots::{
     MAX_SLOTS, Slot, SlotRange, count, flattened, normalized, overlap, slot_of, split_at, without,

@@ -22,6 +22,7 @@ pub const RULES: &[Bug] = &[
     ("index goes back in a split", "plugins give two writes of a slot the same version"),
     ("time of sessions goes back", "a write whose outcome was forgotten takes effect again"),
     ("old entry moves a time that was set", "a shard's time does not stay where it was set"),
+    ("command runs without its key", "a plugin that asks for the routing key is given none"),
     ("two local owners", "a snapshot is installed while another replica owns what it covers"),
     ("absorbed shard outlives a snapshot", "a replica that was merged bars its target's snapshot"),
     ("data of another owner is wiped", "slots that changed hands lose their data"),

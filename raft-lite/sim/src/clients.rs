@@ -5,14 +5,15 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_lite::{
-    Command, CommandOutcome, GroupId, Index, NodeId, Proposal, ReadReply, RequestError, Role,
+    Command, CommandOutcome, GroupId, Index, NodeId, Proposal, ReadReply, Rejection, RequestError,
+    Role,
 };
 use rand::Rng;
 
 use crate::{
     Sim,
     history::{History, How, Operation},
-    machine::Place,
+    machine::{Place, takes_key},
     pick,
 };
 
@@ -22,13 +23,17 @@ pub(crate) struct Clients {
     looks: Arc<Mutex<Vec<Look>>>,
     /// Commands that are sent once more at a true time, whatever came of them.
     again: Vec<(Duration, Write)>,
+    /// Commands that were rejected for lack of their keys, and are sent again with them.
+    keyless: Arc<Mutex<Vec<Write>>>,
     next_command: u64,
 }
 
 impl Clients {
     /// Whether nobody waits for anything.
     pub(crate) fn are_idle(&self) -> bool {
-        self.again.is_empty() && self.history.lock().unanswered == 0
+        self.again.is_empty()
+            && self.keyless.lock().is_empty()
+            && self.history.lock().unanswered == 0
     }
 }
 
@@ -50,6 +55,8 @@ struct Write {
     /// When it must not take effect any more, by the shard's time; 0 for a command that is sent
     /// only once.
     not_after_ms: u64,
+    /// Whether it carries its key, whatever the node knows of the plugin.
+    needs_key: bool,
 }
 
 impl Sim {
@@ -103,7 +110,8 @@ impl Sim {
     pub(crate) fn send_again(&mut self) {
         let now = self.now;
         let due: Vec<_> = self.clients.again.extract_if(.., |(at, _)| *at <= now).collect();
-        for (_, write) in due {
+        let keyless = std::mem::take(&mut *self.clients.keyless.lock());
+        for write in due.into_iter().map(|(_, write)| write).chain(keyless) {
             let (group, node) = self.address(write.operation.slot);
             self.write(group, node, write);
         }
@@ -122,14 +130,17 @@ impl Sim {
     fn new_write(&mut self, slot: u32, group: GroupId, node: NodeId) -> Write {
         self.clients.next_command += 1;
         let operation = self.clients.history.lock().begin(slot, group, node);
-        Write { number: self.clients.next_command, operation, not_after_ms: 0 }
+        Write { number: self.clients.next_command, operation, not_after_ms: 0, needs_key: false }
     }
 
     fn write(&mut self, group: GroupId, node: NodeId, write: Write) {
         if !self.nodes[&node].is_at_work() {
             return;
         }
-        let Write { number, operation, not_after_ms } = write;
+        let Write { number, operation, not_after_ms, needs_key } = write;
+        let record = self.nodes[&node].machine.record(group);
+        let has_key = needs_key || record.is_some_and(|record| takes_key(&record));
+        let keyless = Arc::clone(&self.clients.keyless);
         let history = Arc::clone(&self.clients.history);
         history.lock().unanswered += 1;
         let reply = Box::new(move |result: Result<Vec<CommandOutcome>, RequestError>| {
@@ -138,6 +149,11 @@ impl Sim {
             match result.as_deref() {
                 Ok([CommandOutcome::Applied(place)]) => {
                     history.wrote(operation, number, Place::decode(place.clone()));
+                }
+                Ok([CommandOutcome::Rejected(Rejection::KeyMissing)]) => {
+                    assert!(!has_key, "command {number} had its key");
+                    history.rejected += 1;
+                    keyless.lock().push(Write { needs_key: true, ..write });
                 }
                 Ok([CommandOutcome::Rejected(_)]) => history.rejected += 1,
                 Ok(other) => panic!("command {number} had the outcomes {other:?}"),
@@ -150,6 +166,7 @@ impl Sim {
             session: u64::from(not_after_ms != 0),
             sequence: number,
             not_after_ms,
+            key: has_key.then(|| Bytes::from_static(b"key")),
             ..Default::default()
         };
         let commands = vec![command];

@@ -11,6 +11,7 @@ mod ballots;
 mod cancel_is_final;
 mod committed_stays;
 mod election_safety;
+mod keys_are_given;
 mod leader_completeness;
 mod lease_exclusivity;
 mod local_ownership;
@@ -76,7 +77,8 @@ impl Invariants {
                 }
                 self.applied.check(node.0, entry.group, state);
             }
-            Event::Wrote { slot, place, number, shown } => {
+            Event::Wrote { slot, place, number, shown, lacked_key } => {
+                keys_are_given::check_key_given(number, lacked_key);
                 self.slots.check(slot, place, (number, shown));
             }
             Event::Changed(entry, change) => {

@@ -17,7 +17,7 @@ use raft_lite::{
     ReplicaId, SnapshotMeta, SnapshotReply, StateMachine, Stopped, planted,
 };
 
-pub(crate) use stored::{Content, Place, after_write};
+pub(crate) use stored::{Content, Place, after_write, takes_key};
 use stored::{Outcome, Stored, no_replica};
 
 /// It stops after each so many entries of a log, and has to be given the rest anew.
@@ -37,8 +37,9 @@ pub(crate) struct EntryId {
 pub(crate) enum Event {
     /// An entry was applied; the state after it.
     Applied(EntryId, ApplyState),
-    /// A command took effect. `shown` is the index that a plugin is shown.
-    Wrote { slot: u32, place: Place, number: u64, shown: u64 },
+    /// A command took effect. `shown` is the index that a plugin is shown; `lacked_key`, whether
+    /// the plugin asks for the routing key and got none.
+    Wrote { slot: u32, place: Place, number: u64, shown: u64, lacked_key: bool },
     /// A change of a shard took effect.
     Changed(EntryId, ShardChange),
     /// A change of members took effect.

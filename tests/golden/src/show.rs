@@ -34,6 +34,7 @@ fn reason(rejection: Rejection) -> &'static str {
         Rejection::AnswerNotKept => "it was carried out before, and its answer was not kept",
         Rejection::SessionFull => "its session has too many answers",
         Rejection::TooFarOff => "it would be open for too long",
+        Rejection::KeyMissing => "it lacks its key",
     }
 }
 

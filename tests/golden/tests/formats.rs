@@ -189,7 +189,7 @@ fn meta_commands() -> [(&'static str, Change); 11] {
 
 fn orders() -> [(&'static str, Kind); 9] {
     let (group, bytes, text) = (1, || Bytes::from_static(&[9]), || "a".to_owned());
-    let queries = vec![peer::SlotQuery { slot: 2, request: bytes() }];
+    let queries = vec![peer::SlotQuery { slot: 2, request: bytes(), key: None }];
     let query = peer::QueryOrder { group, queries, stale: true, timeout_ms: 3 };
     let switch =
         peer::TrySwitchOrder { group, plugin: bytes(), fuel: 2, memory_bytes: 3, force: true };
@@ -281,6 +281,7 @@ fn entry(kind: EntryKind) -> Payload {
         acked_below: 5,
         payload: Bytes::from_static(b"put"),
         fingerprint: 6,
+        key: None,
     };
     let new = NewReplica { replica: 1, node: 2, context: Bytes::from_static(b"node2") };
     let membership = MembershipChange { add: vec![new], promote: vec![3], remove: vec![4] };

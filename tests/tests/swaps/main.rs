@@ -5,6 +5,7 @@
 mod canary;
 mod crashes;
 mod guard;
+mod keys;
 mod life;
 mod log;
 mod lost;

@@ -19,6 +19,14 @@ pub enum Migrate {
     Forever,
 }
 
+const IMPORT_KEY: &str = r#"(import "raftkv_v1" "key" (func $key (param i32 i32) (result i64)))"#;
+/// Traps without a key, and answers it if the command begins with `k`.
+const CHECK_KEY: &str = "
+    (if (i64.eqz (call $key (i32.const 0) (i32.const 0))) (then (unreachable)))
+    (if (i32.eq (i32.load8_u (i32.const 1024)) (i32.const 107)) (then
+        (call $respond (i32.const 512) (i32.wrap_i64 (call $key (i32.const 512) (i32.const 256))))
+        (br $again)))";
+
 /// One version.
 #[derive(Clone, Debug)]
 pub struct Version {
@@ -30,6 +38,8 @@ pub struct Version {
     pub traps: bool,
     /// The code that counting fails with, if it does.
     pub fails: Option<u32>,
+    /// Whether it asks for routing keys, and traps without one. `k` then answers the key.
+    pub needs_key: bool,
     /// Makes another module of the same version.
     pub salt: u32,
 }
@@ -37,7 +47,15 @@ pub struct Version {
 impl Version {
     pub fn new(number: u8) -> Self {
         assert!(number < 10);
-        Version { number, name: "vers", migrate: Migrate::Well, traps: false, fails: None, salt: 0 }
+        Version {
+            number,
+            name: "vers",
+            migrate: Migrate::Well,
+            traps: false,
+            fails: None,
+            needs_key: false,
+            salt: 0,
+        }
     }
 
     /// What it calls its version.
@@ -53,7 +71,8 @@ impl Version {
         let fail = self.fails.map_or_else(String::new, |code| {
             format!("(call $fail (i32.const {code}) (i32.const 0) (i32.const 2)) (return)")
         });
-        let migrate = self.migrate();
+        let (import_key, check_key) =
+            if self.needs_key { (IMPORT_KEY, CHECK_KEY) } else { ("", "") };
         let text = format!(
             r#"(module
     (@custom "raftkv" "name={name}\nversion=0.{number}.0\nabi=1\n")
@@ -64,7 +83,7 @@ impl Version {
     (import "raftkv_v1" "context" (func $context (param i32 i32) (result i64)))
     (import "raftkv_v1" "respond" (func $respond (param i32 i32)))
     (import "raftkv_v1" "fail" (func $fail (param i32 i32 i32)))
-    (memory (export "memory") 2)
+    {import_key} (memory (export "memory") 2)
     (data (i32.const 0) "k{number}")
     (data (i32.const 16) "k_")
     (data (i32.const 24) "k_")
@@ -97,7 +116,7 @@ impl Version {
     (func (export "apply") (local $first i32)
         (loop $again
             (if (i32.lt_s (call $pull) (i32.const 0)) (then (return)))
-            (local.set $first (i32.load8_u (i32.const 1024)))
+            {check_key} (local.set $first (i32.load8_u (i32.const 1024)))
             (if (i32.eq (local.get $first) (i32.const {t})) (then (unreachable)))
             (if (i32.eq (local.get $first) (i32.const {s}))
                 (then (call $remember)) (else (call $count)))
@@ -105,10 +124,11 @@ impl Version {
     (func (export "query")
         (loop $again
             (if (i32.lt_s (call $pull) (i32.const 0)) (then (return)))
-            (call $load)
+            {check_key} (call $load)
             (call $answer)
             (br $again)))
     {migrate})"#,
+            migrate = self.migrate(),
             t = b't',
             s = b's',
         );

@@ -123,7 +123,11 @@ fn a_group_that_was_opened_after_its_rebuild_was_undone_gives_the_slots_back_too
 fn value(machine: &Arc<Machine>, group: GroupId) -> Option<Bytes> {
     let request = KvQuery::Get { key: b"a" }.encode().into();
     let reader = machine.reader(group, Freshness::Any).unwrap();
-    let reply = reader.query(&[Query { slot: Slot(1), request }], true).unwrap().replies.remove(0);
+    let reply = reader
+        .query(&[Query { slot: Slot(1), request, key: None }], true)
+        .unwrap()
+        .replies
+        .remove(0);
     let QueryReply::Done(Ok(response)) = reply else { panic!("{reply:?}") };
     protocol::decode_get(&response).unwrap().map(|found| response.slice(found.value))
 }

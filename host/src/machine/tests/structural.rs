@@ -66,7 +66,11 @@ fn a_split_hands_slots_over_with_what_is_in_them_and_is_on_disk_then() {
     assert_eq!(of_others, [CommandOutcome::Rejected(Rejection::SlotNotOwned)]);
     let reader = fixture.machine.reader(CHILD, Freshness::Latest).unwrap();
     let request = KvQuery::Get { key: b"b" }.encode().into();
-    let reply = reader.query(&[Query { slot: Slot(9), request }], true).unwrap().replies.remove(0);
+    let reply = reader
+        .query(&[Query { slot: Slot(9), request, key: None }], true)
+        .unwrap()
+        .replies
+        .remove(0);
     assert!(matches!(reply, QueryReply::Done(Ok(found)) if !found.is_empty()));
 }
 

@@ -403,3 +403,19 @@ fn executors_beyond_the_engines_room_are_refused() {
     drop(first);
     Executor::new(&engine, Reuse::Keep).unwrap();
 }
+
+#[test]
+fn each_command_is_told_its_key_and_a_key_that_does_not_fit_is_not_written() {
+    let module = each(
+        "(i64.store (i32.const 8) (i64.const 0))
+         (i64.store (i32.const 0) (call $routing_key (i32.const 8) (i32.const 3)))
+         (call $respond (i32.const 0) (i32.const 11))",
+    );
+    assert!(module.info().takes_key);
+    let keys = [Some("bob"), Some("alice"), None];
+    let calls = keys.map(|key| Call { key: key.map(Into::into), ..call("") }).to_vec();
+    let storage = Box::new(TestStorage::default());
+    let results = executor().apply(&module, &limits(), calls, storage).unwrap().results;
+    let told = |size: u64, written: &[u8]| ok(&[&size.to_le_bytes()[..], written].concat());
+    assert_eq!(results, [told(3, b"bob"), told(5, &[0; 3]), told(0, &[0; 3])]);
+}

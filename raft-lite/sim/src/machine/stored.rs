@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use raft_kv_topology::{
     ApplyState, Changed, Installed, Refusal, ShardChange, ShardRecord, Slot, SlotRange,
-    Surroundings, bars_founding, gets_back, install, unowned,
+    Surroundings, bars_founding, check_key, gets_back, install, unowned,
 };
 use raft_lite::{
     ApplyError, Command, CommandFailure, CommandOutcome, CommittedEntry, Effects, EntryKind,
@@ -49,6 +49,11 @@ pub(crate) struct Content {
 /// The hash of a slot's data after one more command.
 pub(crate) fn after_write(hash: u64, number: u64) -> u64 {
     xxh3_64_with_seed(&number.to_le_bytes(), hash)
+}
+
+/// Whether a shard's plugin asks for routing keys: one of the two that storms activate does.
+pub(crate) fn takes_key(record: &ShardRecord) -> bool {
+    record.plugin == [1; 32]
 }
 
 #[derive(Clone)]
@@ -191,6 +196,7 @@ impl Stored {
     ) -> Result<Place, Rejection> {
         let now_ms = record.session_time(state.time_ms);
         record.check(command, now_ms)?;
+        check_key(command, takes_key(record))?;
         let number = number_of(&command.payload);
         let content = Arc::make_mut(self.data.entry(command.slot).or_default());
         content.answered.retain(|_, (_, until)| now_ms <= *until);
@@ -204,7 +210,8 @@ impl Stored {
             content.answered.insert(number, (place, command.not_after_ms));
         }
         let shown = record.shown_index(state.applied.index);
-        outcome.events.push(Event::Wrote { slot: command.slot, place, number, shown });
+        let lacked_key = takes_key(record) && command.key.is_none();
+        outcome.events.push(Event::Wrote { slot: command.slot, place, number, shown, lacked_key });
         Ok(place)
     }
 
