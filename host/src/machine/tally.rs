@@ -10,6 +10,8 @@ use crate::wasm::{FailureKind, PluginResult};
 const UNREADABLE: u32 = 1_000_002;
 /// Failure codes that are told apart.
 const MAX_CODES: usize = 64;
+/// Characters of a fault that are quoted. Every report of the replica carries them.
+const QUOTED_CHARS: usize = 300;
 /// Shares of fewer commands are not compared.
 const MIN_COMMANDS: u64 = 20;
 /// The rise of a code's share of all commands, in percentage points, that counts as a regression.
@@ -35,6 +37,7 @@ impl Counts {
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     faults: u64,
+    first_fault: String,
     usual_fuel: u64,
     now: Counts,
     before: Counts,
@@ -51,6 +54,9 @@ impl Tally {
         let refused = &mut self.now.refused;
         for failure in results.iter().filter_map(|result| result.as_ref().err()) {
             if failure.kind != FailureKind::Failed || failure.code == UNREADABLE {
+                if self.faults == 0 {
+                    self.first_fault = failure.to_string().chars().take(QUOTED_CHARS).collect();
+                }
                 self.faults += 1;
             } else if refused.len() < MAX_CODES || refused.contains_key(&failure.code) {
                 *refused.entry(failure.code).or_default() += 1;
@@ -77,6 +83,11 @@ impl Tally {
     /// Commands that trapped, exceeded a limit or could not read the stored data.
     pub fn faults(&self) -> u64 {
         self.faults
+    }
+
+    /// The kind and message of the first fault; empty if there was none.
+    pub fn first_fault(&self) -> &str {
+        &self.first_fault
     }
 
     /// Describes a failure code that is much more frequent than before the activation, if any is.

@@ -37,6 +37,8 @@ pub(super) struct Look {
     /// Commands that failed there by the plugin's fault since the last activation, and all that ran.
     pub(super) plugin_faults: u64,
     pub(super) plugin_commands: u64,
+    /// The kind and message of the first of those faults.
+    pub(super) plugin_first_fault: String,
     /// Describes a failure code that is much more frequent than before; empty if none is.
     pub(super) plugin_regression: String,
     /// Describes failures that too few commands ran to judge; empty if there are none.
@@ -185,6 +187,7 @@ impl Service {
             all_caught_up,
             plugin_faults: report.plugin_faults,
             plugin_commands: report.plugin_commands,
+            plugin_first_fault: report.plugin_first_fault,
             plugin_regression: report.plugin_regression,
             plugin_warning: report.plugin_warning,
             time_ms: report.time_ms,
@@ -381,6 +384,7 @@ impl Service {
             checkpoints: shard.checkpoints().into_iter().map(checkpoint).collect(),
             plugin_faults: tally.faults(),
             plugin_commands: tally.commands(),
+            plugin_first_fault: tally.first_fault().to_owned(),
             plugin_regression: tally.regression().unwrap_or_default(),
             plugin_warning: tally.warning().unwrap_or_default(),
             commit_index: 0,

@@ -267,6 +267,7 @@ fn run_alone(module: &PluginModule, budget: &mut Budget, job: &mut Job) -> Resul
                     FailureKind::OutOfFuel => limits.fuel_per_command,
                     _ => job.fuel - fuel_before,
                 };
+                module.log().fault(&failure);
                 job.charge_entry(cost);
                 job.push(Err(failure), 0);
             }

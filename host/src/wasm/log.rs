@@ -3,6 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::error::PluginFailure;
+use super::limits::MAX_LOG_LINE_BYTES;
 use crate::bounds::Bound;
 
 /// The log of all instances of one module.
@@ -48,6 +50,13 @@ impl PluginLog {
                  (plugin-log)"
             );
         }
+    }
+
+    /// Warns of a panic, a trap or an exceeded limit, as one of the plugin's lines.
+    #[cold]
+    pub(super) fn fault(&self, failure: &PluginFailure) {
+        let line = format!("a call of the plugin failed: {failure}");
+        self.write(1, None, &line[..line.floor_char_boundary(MAX_LOG_LINE_BYTES)]);
     }
 
     /// Which line of its second this one is, from 1.

@@ -42,6 +42,7 @@ async fn a_fault_on_a_shard_split_off_the_canary_undoes_the_activation() {
     client.apply(&key, "t").await.unwrap_err();
     let ended = cluster.request(0, "GET", &operation, "");
     assert!(ended.text().contains("fault on the canary, shard shard_7"), "{}", ended.text());
+    assert!(ended.text().contains("(the first: trap: "), "{}", ended.text());
     assert_eq!(active_as(&cluster, 0, 1).len(), 2);
 }
 

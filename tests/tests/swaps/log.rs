@@ -30,3 +30,19 @@ async fn a_plugin_cannot_forge_a_line_of_the_node() {
     .await;
     assert!(!said.split(['\n', '\r']).any(|line| line.starts_with(forged)), "{said}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_panic_is_quoted_in_the_log_of_the_node() {
+    let panics = LOGS_COMMANDS
+        .replace(
+            r#""log" (func $log (param i32 i32 i32))"#,
+            r#""abort" (func $abort (param i32 i32))"#,
+        )
+        .replace("(call $log (i32.const 0)", "(call $abort");
+    let node = NodeOptions::new().shards(1).plugin_module(wat::parse_str(panics).unwrap()).start();
+    node.client().await.apply("a", "no such account").await.unwrap_err();
+    eventually("the panic's line", Duration::from_secs(30), async || {
+        node.stderr().contains("a call of the plugin failed: panic: no such account").then_some(())
+    })
+    .await;
+}

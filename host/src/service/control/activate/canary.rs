@@ -56,11 +56,16 @@ impl Service {
                 warnings.push(format!("{place}, {}", look.plugin_warning));
             }
             let finding = match look.plugin_faults {
-                0 if is_over && !look.plugin_regression.is_empty() => look.plugin_regression,
+                0 if is_over && !look.plugin_regression.is_empty() => {
+                    format!("{} {place}", look.plugin_regression)
+                }
                 0 => continue,
-                faults => format!("{faults} commands failed by the plugin's fault"),
+                faults => format!(
+                    "{faults} commands failed by the plugin's fault {place} (the first: {})",
+                    look.plugin_first_fault
+                ),
             };
-            return Ok(give_up(operation, format!("{finding} {place}")));
+            return Ok(give_up(operation, finding));
         }
         if !is_over {
             return Attempt::wait(format!("the canary, shard {name}, is watched"));
