@@ -163,6 +163,11 @@ impl native::Host for NativeHost {
         self.place
     }
 
+    fn key(&self) -> &[u8] {
+        // The key-value store does not ask.
+        &[]
+    }
+
     fn seed(&self) -> [u8; 32] {
         let Place { log_index: index, position, .. } = self.place;
         Seed::At { group: GROUP.0, index, position }.bytes()

@@ -71,6 +71,9 @@ RAFTKV_STATIC_ASSERT(sizeof(void *) == 4, "plugins are built for wasm32");
 #define RAFTKV_MAX_RESPONSE_LEN (UINT32_C(16) * 1024 * 1024)
 #define RAFTKV_MAX_OPEN_SCANS 16
 
+/* No routing key is longer. */
+#define RAFTKV_MAX_ROUTING_KEY_LEN UINT32_C(65536)
+
 /* How much a line of the log matters. */
 #define RAFTKV_LOG_ERROR UINT32_C(0)
 #define RAFTKV_LOG_WARN UINT32_C(1)
@@ -156,6 +159,11 @@ RAFTKV_IMPORT(fail) void raftkv_fail(uint32_t code, const char *message, uint32_
 
 /* Writes a raftkv_context_t; cap is its size. Gives 64. */
 RAFTKV_IMPORT(context) int64_t raftkv_context(raftkv_context_t *buf, uint32_t cap);
+
+/* The routing key that the client sent, whole: a size of at most RAFTKV_MAX_ROUTING_KEY_LEN, and 0 in
+ * migrate. Many routing keys share a slot and its storage; store under this key to keep their data apart.
+ * Only the commands of a module that calls this carry their keys in the log. */
+RAFTKV_IMPORT(key) int64_t raftkv_key(void *buf, uint32_t cap);
 
 /* A line for the log of the node, no part of the result. */
 RAFTKV_IMPORT(log) void raftkv_log(uint32_t level, const char *message, uint32_t len);

@@ -7,7 +7,7 @@
 //! Where the calls go is the matter of the backend: the ABI's imports in WebAssembly, a
 //! [`native::Host`](crate::native::Host) elsewhere.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::ops::Deref;
 
 #[cfg(target_arch = "wasm32")]
@@ -55,15 +55,49 @@ pub struct QueryContext<'h> {
     backend: Backend<'h>,
     /// Fetched when first asked for, unless it came with the command.
     place: OnceCell<Place>,
+    /// Replaces the routing key within [`with_key`](Self::with_key).
+    other_key: Cell<Option<Buffer>>,
 }
 
 impl<'h> QueryContext<'h> {
     pub(crate) fn new(backend: Backend<'h>, place: Option<Place>) -> Self {
-        Self { backend, place: place.map_or_else(OnceCell::new, OnceCell::from) }
+        Self {
+            backend,
+            place: place.map_or_else(OnceCell::new, OnceCell::from),
+            other_key: Cell::new(None),
+        }
     }
 
     pub(crate) const fn backend(&self) -> &Backend<'h> {
         &self.backend
+    }
+
+    /// The routing key that the client sent with the command or query, whole, with its `{tag}` if it
+    /// has one. It is empty in a migration, which covers all keys of a slot.
+    ///
+    /// Many routing keys share a slot and its storage. Store under this key, or use the `per_key`
+    /// collections of [`storage`](crate::storage), to keep their data apart.
+    ///
+    /// Only the commands of a plugin that calls this carry their keys in the log.
+    #[must_use]
+    pub fn key(&self) -> Buffer {
+        let mut key = Buffer::new();
+        let other = self.other_key.take();
+        match &other {
+            Some(other) => key.extend_from_slice(other),
+            None => self.backend.key(&mut key),
+        }
+        self.other_key.set(other);
+        key
+    }
+
+    /// Runs `work` as if the routing key were `key`: to migrate `per_key` collections, or to reach
+    /// those of another key with the same `{tag}`. The slot stays the same, so `key` has to fall into it.
+    pub fn with_key<R>(&self, key: &[u8], work: impl FnOnce() -> R) -> R {
+        let before = self.other_key.replace(Some(key.into()));
+        let result = work();
+        self.other_key.set(before);
+        result
     }
 
     /// The value of `key`, if it has one.

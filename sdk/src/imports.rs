@@ -35,6 +35,7 @@ mod raw {
         pub safe fn scan_close(handle: u32);
         pub fn fail(code: u32, ptr: *const u8, len: usize);
         pub fn context(buf: *mut u8, cap: usize) -> i64;
+        pub fn key(buf: *mut u8, cap: usize) -> i64;
         pub fn log(level: u32, ptr: *const u8, len: usize);
         pub fn abort(ptr: *const u8, len: usize) -> !;
     }
@@ -131,6 +132,13 @@ impl Backend<'_> {
 
     pub fn seed(&self) -> [u8; 32] {
         field(&context(), 32)
+    }
+
+    pub fn key(&self, key: &mut Vec<u8>) {
+        append(key, |buf, cap| {
+            // SAFETY: `append` gives a buffer of `cap` bytes.
+            unsafe { raw::key(buf, cap) }
+        });
     }
 
     pub fn log(&self, level: Level, message: &str) {

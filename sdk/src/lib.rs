@@ -6,7 +6,7 @@
 //! no clock but [`time_ms`](QueryContext::time_ms), no randomness but [`seed`](QueryContext::seed),
 //! and no state of its own between commands.
 //!
-//! A whole plugin, a counter for each key space:
+//! A whole plugin, a counter for each routing key:
 //!
 //! ```
 //! use raft_kv_sdk::{Context, Failure, QueryContext, Response, StateMachine};
@@ -14,7 +14,7 @@
 //! struct Counter;
 //!
 //! fn total(context: &QueryContext<'_>) -> u64 {
-//!     let stored = context.get(b"total").and_then(|value| value[..].try_into().ok());
+//!     let stored = context.get(&context.key()).and_then(|value| value[..].try_into().ok());
 //!     stored.map_or(0, u64::from_le_bytes)
 //! }
 //!
@@ -22,7 +22,7 @@
 //!     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
 //!         let step = command.try_into().map_err(|_| Failure::new(1, "a step has 8 bytes"))?;
 //!         let total = total(context).wrapping_add(u64::from_le_bytes(step)).to_le_bytes();
-//!         context.put(b"total", &total);
+//!         context.put(&context.key(), &total);
 //!         Ok(total.into())
 //!     }
 //!     fn query(context: &QueryContext<'_>, _request: &[u8]) -> Result<Response, Failure> {
@@ -40,6 +40,8 @@
 //! host.apply(&3_u64.to_le_bytes()).expect("eight bytes are a step");
 //! assert_eq!(host.query(b""), Ok(5_u64.to_le_bytes().to_vec()));
 //! assert_eq!(host.apply(b"five").unwrap_err().code, 1);
+//! host.set_key("another");
+//! assert_eq!(host.query(b""), Ok(0_u64.to_le_bytes().to_vec()));
 //! ```
 //!
 //! To make a module of it, the crate is a `cdylib` and is built for `wasm32-unknown-unknown`. The
@@ -52,9 +54,10 @@
 //! - [`plugin!`]: makes it a module.
 //! - [`TypedMachine`], [`Typed`]: commands that are types instead of bytes, in JSON (feature `json`),
 //!   protocol buffers (feature `prost`), or a format of one's own.
-//! - [`storage`]: maps, indexes, queues and counters with documented layouts.
+//! - [`storage`]: maps, indexes, queues and counters with documented layouts, for each routing key or
+//!   for the whole slot.
 //! - [`Random`], [`error!`], [`warn!`], [`info!`], [`debug!`]: random numbers from the command's seed, lines
-//!   for the node's log.
+//!   for the node's log. A module has no standard output: `println!` prints nothing there.
 //! - The feature `small-allocator`: a module smaller by 10 kB and a little slower, for plugins whose
 //!   messages are small.
 //! - `testing` and `native` (not on wasm32): the same plugin in `cargo test`, and on a host of one's

@@ -13,7 +13,8 @@ use crate::{Buffer, Context, QueryContext};
 /// - **All or nothing.** The writes of a command that fails or panics are dropped; the failure is its
 ///   recorded result, and the log goes on.
 /// - **One slot.** A command sees the keys of its own slot only: those written by commands whose
-///   routing key falls into the same slot.
+///   routing key falls into the same slot. Many routing keys share a slot;
+///   [`key`](QueryContext::key) tells them apart.
 pub trait StateMachine {
     /// Carries out one command of the log.
     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure>;

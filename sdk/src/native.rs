@@ -20,6 +20,9 @@ pub trait Host {
     /// Random bytes, different for every command.
     fn seed(&self) -> [u8; 32];
 
+    /// The routing key of the running command; empty in a migration.
+    fn key(&self) -> &[u8];
+
     /// Appends the value of `key` to `value` and says whether there is one.
     fn get(&mut self, key: &[u8], value: &mut Vec<u8>) -> bool;
 
@@ -144,6 +147,10 @@ impl<'h> Backend<'h> {
 
     pub(crate) fn seed(&self) -> [u8; 32] {
         self.0.borrow().seed()
+    }
+
+    pub(crate) fn key(&self, key: &mut Vec<u8>) {
+        key.extend_from_slice(self.0.borrow().key());
     }
 
     pub(crate) fn log(&self, level: Level, message: &str) {

@@ -5,7 +5,7 @@
 //! does not count fuel, and a panic of the plugin is a panic of the test.
 //!
 //! `raft-kv-plugin test --compare` runs the same tests and then all that they did again, with the built
-//! module in the real sandbox: both have to come to the same.
+//! module in the real sandbox: both must give the same results.
 
 mod record;
 
@@ -47,6 +47,7 @@ type OwnedRow = (Vec<u8>, Vec<u8>);
 pub struct TestHost<M> {
     slots: BTreeMap<u32, KeySpace>,
     slot: u32,
+    key: Vec<u8>,
     log_index: u64,
     time_ms: u64,
     logs: Vec<(Level, String)>,
@@ -55,12 +56,13 @@ pub struct TestHost<M> {
 }
 
 impl<M: StateMachine> TestHost<M> {
-    /// An empty shard at log index 0 and time 0; commands go to slot 0.
+    /// An empty shard at log index 0 and time 0; commands go to slot 0, with the routing key `key`.
     #[must_use]
     pub fn new() -> Self {
         Self {
             slots: BTreeMap::new(),
             slot: 0,
+            key: b"key".to_vec(),
             log_index: 0,
             time_ms: 0,
             logs: Vec::new(),
@@ -90,6 +92,16 @@ impl<M: StateMachine> TestHost<M> {
     /// Answers one query.
     pub fn query(&mut self, request: &[u8]) -> Result<Vec<u8>, Failure> {
         self.run("query", 0, request, |host| native::query::<M>(host, request))
+    }
+
+    /// Sets the routing key of the commands and queries that follow. The slot stays the same, as it
+    /// does for some keys on a cluster: a test finds a plugin that mixes up their data.
+    ///
+    /// # Panics
+    /// If the key is empty: a node refuses that.
+    pub fn set_key(&mut self, key: impl AsRef<[u8]>) {
+        assert!(!key.as_ref().is_empty(), "a routing key has at least one byte");
+        self.key = key.as_ref().to_vec();
     }
 
     /// Sends what follows to another slot.
@@ -150,8 +162,10 @@ impl<M: StateMachine> TestHost<M> {
         if let Some(record) = &mut self.record {
             record.note(self.slot, stored);
         }
+        let key: &[u8] = if what == "migrate" { &[] } else { &self.key };
         let mut command = Command {
             place,
+            key,
             stored,
             undo: Vec::new(),
             scans: BTreeMap::new(),
@@ -167,7 +181,7 @@ impl<M: StateMachine> TestHost<M> {
             written = command.undo.iter().map(|(key, _)| (key.clone(), value(key))).collect();
         }
         if let Some(record) = &mut self.record {
-            record.ran(&Ran { what, place, seed: seed(place), input }, &result, &written);
+            record.ran(&Ran { what, place, seed: seed(place), input, key }, &result, &written);
         }
         result
     }
@@ -242,6 +256,7 @@ fn seed(Place { slot, log_index, position, .. }: Place) -> [u8; 32] {
 /// One running command: it writes in place and keeps what it needs to take that back.
 struct Command<'a> {
     place: Place,
+    key: &'a [u8],
     stored: &'a mut KeySpace,
     /// Each key written and its value before, in the order of the writes.
     undo: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -273,6 +288,10 @@ impl Host for Command<'_> {
 
     fn seed(&self) -> [u8; 32] {
         seed(self.place)
+    }
+
+    fn key(&self) -> &[u8] {
+        self.key
     }
 
     fn get(&mut self, key: &[u8], value: &mut Vec<u8>) -> bool {

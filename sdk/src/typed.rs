@@ -43,7 +43,7 @@ pub trait Encode<T> {
 ///     by: u64,
 /// }
 ///
-/// const TOTAL: Counter = Counter::new("total");
+/// const TOTAL: Counter = Counter::per_key("total");
 ///
 /// struct Visits;
 ///

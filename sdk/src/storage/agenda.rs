@@ -23,10 +23,16 @@ pub struct Agenda<T> {
 }
 
 impl<T: Key> Agenda<T> {
-    /// The agenda of this name.
+    /// The agenda of this name, shared by all routing keys of a slot.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         Self { space: Space::new(Kind::Agenda, name), types: PhantomData }
+    }
+
+    /// An agenda of this name for each routing key.
+    #[must_use]
+    pub const fn per_key(name: &'static str) -> Self {
+        Self { space: Space::per_key(Kind::Agenda, name), types: PhantomData }
     }
 
     /// Puts `item` at a time; nothing happens if it is there.
@@ -35,8 +41,8 @@ impl<T: Key> Agenda<T> {
         T: Borrow<U>,
         U: KeyBytes + ?Sized,
     {
-        let key = self.key(time_ms, item)?;
-        if key.as_slice() < self.beginning(context).as_slice() {
+        let key = self.key(context, time_ms, item)?;
+        if key.as_slice() < self.beginning(context)?.as_slice() {
             self.set_beginning(context, &key);
         }
         context.put(&key, b"");
@@ -49,7 +55,7 @@ impl<T: Key> Agenda<T> {
         T: Borrow<U>,
         U: KeyBytes + ?Sized,
     {
-        context.delete(&self.key(time_ms, item)?);
+        context.delete(&self.key(context, time_ms, item)?);
         Ok(())
     }
 
@@ -60,14 +66,14 @@ impl<T: Key> Agenda<T> {
             // Whoever takes none learns nothing of where the first one is.
             return Ok(Vec::new());
         }
-        let (now_ms, beginning) = (context.time_ms(), self.beginning(context));
+        let (now_ms, beginning) = (context.time_ms(), self.beginning(context)?);
         let due = self.scan_from(context, &beginning).up_to(&now_ms);
         let due: Vec<(u64, T)> = due.keys().take(max).collect::<Result<_, _>>()?;
         let next = match due.first() {
-            Some((time_ms, item)) => self.key(*time_ms, item)?,
-            None => self.space.key(&now_ms)?,
+            Some((time_ms, item)) => self.key(context, *time_ms, item)?,
+            None => self.space.key(context, &now_ms)?,
         };
-        let mut begins = beginning.get(self.space.prefix().len()..).unwrap_or_default();
+        let mut begins = beginning.get(self.space.prefix(context).len()..).unwrap_or_default();
         let begins_ms = u64::decode_key(&mut begins).unwrap_or(0);
         let is_worth_it = !due.is_empty() || now_ms >= begins_ms.saturating_add(STEP_MS);
         if next.as_slice() > beginning.as_slice() && is_worth_it {
@@ -78,7 +84,7 @@ impl<T: Key> Agenda<T> {
 
     /// The first item and its time, whether or not it has come.
     pub fn first(&self, context: &QueryContext<'_>) -> Result<Option<(u64, T)>, Failure> {
-        self.scan_from(context, &self.beginning(context)).keys().next().transpose()
+        self.scan_from(context, &self.beginning(context)?).keys().next().transpose()
     }
 
     /// The items whose stored keys are at or above `key`.
@@ -92,20 +98,27 @@ impl<T: Key> Agenda<T> {
 
     /// The stored key before which there is nothing. A time alone would not do: any number of items may
     /// have the same.
-    fn beginning(&self, context: &QueryContext<'_>) -> Buffer {
-        let mut key = self.space.prefix();
-        if !context.get_into(&self.space.prefix(), &mut key) {
+    fn beginning(&self, context: &QueryContext<'_>) -> Result<Buffer, Failure> {
+        let head = self.space.head(context)?;
+        let mut key = head.clone();
+        if !context.get_into(&head, &mut key) {
             0_u64.encode_key(&mut key);
         }
-        key
+        self.space.check(&key)?;
+        Ok(key)
     }
 
     fn set_beginning(&self, context: &Context<'_>, key: &[u8]) {
-        let prefix = self.space.prefix();
+        let prefix = self.space.prefix(context);
         context.put(&prefix, key.get(prefix.len()..).unwrap_or_default());
     }
 
-    fn key(&self, time_ms: u64, item: &(impl KeyBytes + ?Sized)) -> Result<Buffer, Failure> {
-        self.space.key(&(&time_ms, item))
+    fn key(
+        &self,
+        context: &QueryContext<'_>,
+        time_ms: u64,
+        item: &(impl KeyBytes + ?Sized),
+    ) -> Result<Buffer, Failure> {
+        self.space.key(context, &(&time_ms, item))
     }
 }

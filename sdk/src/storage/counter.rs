@@ -1,7 +1,7 @@
 //! A number.
 
 use super::space::{Kind, Space};
-use crate::{Buffer, Context, Failure, QueryContext, codes};
+use crate::{Context, Failure, QueryContext, codes};
 
 /// A number that begins at 0. Its layout and its failures are those of [`storage`](crate::storage).
 #[derive(Debug)]
@@ -11,20 +11,26 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// The counter of this name.
+    /// The counter of this name, shared by all routing keys of a slot.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         Self { space: Space::new(Kind::Counter, name), name }
     }
 
+    /// A counter of this name for each routing key.
+    #[must_use]
+    pub const fn per_key(name: &'static str) -> Self {
+        Self { space: Space::per_key(Kind::Counter, name), name }
+    }
+
     /// The number; 0 if it was never set.
     pub fn get(&self, context: &QueryContext<'_>) -> Result<u64, Failure> {
-        Ok(self.space.get(context, &self.key())?.unwrap_or(0))
+        Ok(self.space.get(context, &self.space.head(context)?)?.unwrap_or(0))
     }
 
     /// Sets the number.
     pub fn set(&self, context: &Context<'_>, number: u64) -> Result<(), Failure> {
-        self.space.put(context, &self.key(), &number)
+        self.space.put(context, &self.space.head(context)?, &number)
     }
 
     /// Adds `amount` and gives the sum.
@@ -54,9 +60,5 @@ impl Counter {
         })?;
         self.set(context, changed)?;
         Ok(changed)
-    }
-
-    fn key(&self) -> Buffer {
-        self.space.prefix()
     }
 }

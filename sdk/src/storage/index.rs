@@ -11,6 +11,24 @@ use crate::{Context, Failure, QueryContext};
 /// have several. It knows nothing of the map it belongs to; whoever changes one changes the other.
 /// For what is taken from the beginning as time goes on there is [`Agenda`](super::Agenda).
 ///
+/// Scans are narrowed by the whole sort key. So the part that they select by is the sort key, and the
+/// rest of the order goes into the item. A `&str` can stand for a `String` only outside of tuples.
+///
+/// ```
+/// use std::cmp::Reverse;
+///
+/// use raft_kv_sdk::storage::Index;
+/// use raft_kv_sdk::{Failure, QueryContext};
+///
+/// /// By board; then the highest score first, then by player.
+/// const SCORES: Index<String, (Reverse<i64>, String)> = Index::new("scores");
+///
+/// fn top_ten(context: &QueryContext<'_>, board: &str) -> Result<Vec<String>, Failure> {
+///     let rows = SCORES.scan(context).at(board).keys().take(10);
+///     rows.map(|row| row.map(|(_board, (_score, player))| player)).collect()
+/// }
+/// ```
+///
 /// Its layout and its failures are those of [`storage`](crate::storage).
 #[derive(Debug)]
 pub struct Index<K, T> {
@@ -19,10 +37,16 @@ pub struct Index<K, T> {
 }
 
 impl<K: Key, T: Key> Index<K, T> {
-    /// The index of this name.
+    /// The index of this name, shared by all routing keys of a slot.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         Self { space: Space::new(Kind::Index, name), types: PhantomData }
+    }
+
+    /// An index of this name for each routing key.
+    #[must_use]
+    pub const fn per_key(name: &'static str) -> Self {
+        Self { space: Space::per_key(Kind::Index, name), types: PhantomData }
     }
 
     /// Puts `item` at `key`; nothing happens if it is there.
@@ -33,7 +57,7 @@ impl<K: Key, T: Key> Index<K, T> {
         Q: KeyBytes + ?Sized,
         U: KeyBytes + ?Sized,
     {
-        context.put(&self.space.key(&(key, item))?, b"");
+        context.put(&self.space.key(context, &(key, item))?, b"");
         Ok(())
     }
 
@@ -45,7 +69,7 @@ impl<K: Key, T: Key> Index<K, T> {
         Q: KeyBytes + ?Sized,
         U: KeyBytes + ?Sized,
     {
-        context.delete(&self.space.key(&(key, item))?);
+        context.delete(&self.space.key(context, &(key, item))?);
         Ok(())
     }
 
@@ -62,7 +86,7 @@ impl<K: Key, T: Key> Index<K, T> {
         Q: KeyBytes + ?Sized,
         U: KeyBytes + ?Sized,
     {
-        Ok(context.contains(&self.space.key(&(key, item))?))
+        Ok(context.contains(&self.space.key(context, &(key, item))?))
     }
 
     /// A scan in the order of the sort keys, to be narrowed by them; [`keys`](Range::keys) gives the

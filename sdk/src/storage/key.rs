@@ -1,8 +1,10 @@
 //! How keys are written: so that the order of the bytes is the order of the keys, and no key is the
 //! beginning of another, which lets one stand before the next in a tuple.
 
+use std::cmp::Reverse;
+
 /// Ends a string or bytes within a key.
-const END: [u8; 2] = [0x00, 0x01];
+pub(super) const END: [u8; 2] = [0x00, 0x01];
 
 /// Stands for a zero byte of a string or bytes, which so stays above [`END`].
 const ZERO: [u8; 2] = [0x00, 0xFF];
@@ -17,6 +19,7 @@ const ZERO: [u8; 2] = [0x00, 0xFF];
 /// | strings, bytes | as they are, each `0x00` as `0x00 0xFF`; then `0x00 0x01` |
 /// | `[u8; N]` | as they are |
 /// | tuples of two to four | one element after the other |
+/// | [`Reverse`] of a key | that key, all bits flipped: descending order |
 ///
 /// An implementation of one's own must write different keys differently, none of them the beginning
 /// of another.
@@ -152,6 +155,26 @@ impl<const N: usize> Key for [u8; N] {
     }
 }
 
+impl<K: KeyBytes> KeyBytes for Reverse<K> {
+    fn encode_key(&self, bytes: &mut Vec<u8>) {
+        let start = bytes.len();
+        self.0.encode_key(bytes);
+        bytes[start..].iter_mut().for_each(|byte| *byte = !*byte);
+    }
+}
+
+impl<K: Key> Key for Reverse<K> {
+    type First = Self;
+
+    fn decode_key(bytes: &mut &[u8]) -> Option<Self> {
+        let flipped: Vec<u8> = bytes.iter().map(|byte| !byte).collect();
+        let mut rest = flipped.as_slice();
+        let key = K::decode_key(&mut rest)?;
+        bytes.split_off(..flipped.len() - rest.len())?;
+        Some(Self(key))
+    }
+}
+
 macro_rules! tuple_keys {
     ($($first:ident $($rest:ident)*;)*) => {$(
         impl<$first: KeyBytes, $($rest: KeyBytes),*> KeyBytes for ($first, $($rest),*) {
@@ -179,7 +202,7 @@ tuple_keys! { A B; A B C; A B C D; }
 mod tests {
     use std::fmt::Debug;
 
-    use super::Key;
+    use super::{Key, Reverse};
 
     /// Checks that `keys`, which ascend, do so as bytes, can be read back, and that none begins with
     /// another.
@@ -241,6 +264,13 @@ mod tests {
         ]);
         check(&[(-1_i32, true, 1_u8), (0, false, 2), (0, true, 1), (0, true, 2)]);
         check(&[(0_u8, 1_u8, String::new(), 0_u8), (0, 1, "a".to_owned(), 0)]);
+    }
+
+    #[test]
+    fn reversed_keys_descend() {
+        check(&[Reverse(7_i64), Reverse(0), Reverse(-1)]);
+        check(&["b", "ab", "a\0", "a", ""].map(|word| Reverse(word.to_owned())));
+        check(&[(Reverse(9_u8), 1_u8), (Reverse(9), 2), (Reverse(3), 0)]);
     }
 
     #[test]

@@ -16,10 +16,16 @@ pub struct Map<K, V> {
 }
 
 impl<K: Key, V: Value> Map<K, V> {
-    /// The map of this name.
+    /// The map of this name, shared by all routing keys of a slot.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         Self { space: Space::new(Kind::Map, name), types: PhantomData }
+    }
+
+    /// A map of this name for each routing key.
+    #[must_use]
+    pub const fn per_key(name: &'static str) -> Self {
+        Self { space: Space::per_key(Kind::Map, name), types: PhantomData }
     }
 
     /// The value of `key`, if it has one.
@@ -31,7 +37,7 @@ impl<K: Key, V: Value> Map<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.space.get(context, &self.space.key(key)?)
+        self.space.get(context, &self.space.key(context, key)?)
     }
 
     /// Whether `key` has a value. Cheaper than [`get`](Self::get): the value is not read.
@@ -43,7 +49,7 @@ impl<K: Key, V: Value> Map<K, V> {
     where
         K: Borrow<Q>,
     {
-        Ok(context.contains(&self.space.key(key)?))
+        Ok(context.contains(&self.space.key(context, key)?))
     }
 
     /// Sets `key` to `value`.
@@ -56,7 +62,7 @@ impl<K: Key, V: Value> Map<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.space.put(context, &self.space.key(key)?, value)
+        self.space.put(context, &self.space.key(context, key)?, value)
     }
 
     /// Removes `key`; nothing happens if it has no value.
@@ -68,7 +74,7 @@ impl<K: Key, V: Value> Map<K, V> {
     where
         K: Borrow<Q>,
     {
-        context.delete(&self.space.key(key)?);
+        context.delete(&self.space.key(context, key)?);
         Ok(())
     }
 

@@ -18,6 +18,27 @@
 //! }
 //! ```
 //!
+//! # One for each routing key
+//!
+//! A collection made with `new` is shared by all routing keys of a slot. One made with `per_key` exists
+//! once for each [routing key](crate::QueryContext::key), and a command sees that of its own key. A
+//! migration has no key, and visits those of its slot:
+//!
+//! ```
+//! use raft_kv_sdk::storage::{Counter, routing_keys};
+//! use raft_kv_sdk::{Context, Failure};
+//!
+//! const SECONDS: Counter = Counter::per_key("seconds");
+//! const MILLISECONDS: Counter = Counter::per_key("milliseconds");
+//!
+//! fn upgrade(context: &Context<'_>) -> Result<(), Failure> {
+//!     for key in routing_keys(context)? {
+//!         context.with_key(&key, || MILLISECONDS.set(context, 1000 * SECONDS.get(context)?))?;
+//!     }
+//!     Ok(())
+//! }
+//! ```
+//!
 //! # Layout
 //!
 //! The layouts are part of what a plugin leaves behind for its next version, so they never change:
@@ -31,8 +52,9 @@
 //! | [`Queue`] | `0x04`, name, `u64` position | item |
 //! | [`Agenda`] | `0x05`, name | `u64` time, and perhaps the item, before which there is nothing |
 //! | [`Agenda`] | `0x05`, name, `u64` time, item | nothing |
+//! | any, `per_key` | `0x06`, routing key, then as above | as above |
 //!
-//! The name is encoded as the [`Key`] that its string is, so that no name is the beginning of another.
+//! Names and routing keys are encoded as [`Key`]s, so that none is the beginning of another.
 //! Two collections of one kind must have different names; of different kinds, they may share one. A
 //! plugin that also writes keys by itself keeps out of the way by not beginning them with these bytes.
 //! Numbers are big-endian; [`Key`] and [`Value`] say how the rest is written.
@@ -60,4 +82,5 @@ pub use key::{Key, KeyBytes};
 pub use map::Map;
 pub use queue::Queue;
 pub use range::{Entries, Range};
+pub use space::routing_keys;
 pub use value::Value;

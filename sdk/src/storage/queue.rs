@@ -24,16 +24,22 @@ struct Span {
 }
 
 impl<V: Value> Queue<V> {
-    /// The queue of this name.
+    /// The queue of this name, shared by all routing keys of a slot.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         Self { space: Space::new(Kind::Queue, name), types: PhantomData }
     }
 
+    /// A queue of this name for each routing key.
+    #[must_use]
+    pub const fn per_key(name: &'static str) -> Self {
+        Self { space: Space::per_key(Kind::Queue, name), types: PhantomData }
+    }
+
     /// Puts `item` behind all others.
     pub fn push(&self, context: &Context<'_>, item: &V) -> Result<(), Failure> {
         let Span { first, end } = self.span(context)?;
-        self.space.put(context, &self.key(end)?, item)?;
+        self.space.put(context, &self.key(context, end)?, item)?;
         let end = end.checked_add(1).expect("no queue takes 2^64 items");
         self.set_span(context, Span { first, end })
     }
@@ -45,7 +51,7 @@ impl<V: Value> Queue<V> {
             return Ok(None);
         }
         let item = self.item(context, first)?;
-        context.delete(&self.key(first)?);
+        context.delete(&self.key(context, first)?);
         self.set_span(context, Span { first: first + 1, end })?;
         Ok(Some(item))
     }
@@ -68,12 +74,12 @@ impl<V: Value> Queue<V> {
     }
 
     fn item(&self, context: &QueryContext<'_>, position: u64) -> Result<V, Failure> {
-        let item = self.space.get(context, &self.key(position)?)?;
+        let item = self.space.get(context, &self.key(context, position)?)?;
         item.ok_or_else(|| self.space.unreadable("an item", "it is missing"))
     }
 
     fn span(&self, context: &QueryContext<'_>) -> Result<Span, Failure> {
-        let stored = self.space.get(context, &self.space.prefix())?;
+        let stored = self.space.get(context, &self.space.head(context)?)?;
         let (first, end) = stored.unwrap_or((0, 0));
         if first > end {
             return Err(self.space.unreadable("the length", "it is below 0"));
@@ -82,10 +88,10 @@ impl<V: Value> Queue<V> {
     }
 
     fn set_span(&self, context: &Context<'_>, span: Span) -> Result<(), Failure> {
-        self.space.put(context, &self.space.prefix(), &(span.first, span.end))
+        self.space.put(context, &self.space.head(context)?, &(span.first, span.end))
     }
 
-    fn key(&self, position: u64) -> Result<Buffer, Failure> {
-        self.space.key(&position)
+    fn key(&self, context: &QueryContext<'_>, position: u64) -> Result<Buffer, Failure> {
+        self.space.key(context, &position)
     }
 }

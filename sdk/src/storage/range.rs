@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 use std::marker::PhantomData;
 
+use super::key::END;
 use super::space::Space;
 use super::{Key, KeyBytes, Value};
 use crate::{Buffer, Failure, QueryContext, Rows, Scan};
@@ -26,16 +27,19 @@ use crate::{Buffer, Failure, QueryContext, Rows, Scan};
 #[must_use = "a range does nothing until it is iterated over"]
 pub struct Range<'c, 'h, K, V> {
     space: Space,
+    /// The beginning of all stored keys of the collection.
+    prefix: Buffer,
     scan: Scan<'c, 'h>,
-    /// Why there is nothing to scan: a limit that is too long.
+    /// Why there is nothing to scan: a prefix or limit that is too long.
     failure: Option<Failure>,
     types: PhantomData<fn() -> (K, V)>,
 }
 
 impl<'c, 'h, K: Key, V: Value> Range<'c, 'h, K, V> {
     pub(super) fn new(space: Space, context: &'c QueryContext<'h>) -> Self {
-        let scan = context.scan().prefix(&space.prefix());
-        Self { space, scan, failure: None, types: PhantomData }
+        let prefix = space.prefix(context);
+        let (scan, failure) = (context.scan().prefix(&prefix), space.check(&prefix).err());
+        Self { space, prefix, scan, failure, types: PhantomData }
     }
 
     /// Only keys at or above `key`.
@@ -78,6 +82,14 @@ impl<'c, 'h, K: Key, V: Value> Range<'c, 'h, K, V> {
         self.narrow(key, |scan, key| scan.prefix(key))
     }
 
+    /// Only keys that begin with `text`: of tuples, those whose first element does.
+    pub fn starting_with(self, text: &str) -> Self
+    where
+        K::First: Borrow<str>,
+    {
+        self.narrow(text, |scan, key| scan.prefix(&key[..key.len() - END.len()]))
+    }
+
     /// Only keys above the whole of `key`, as for going on where an earlier scan ended.
     pub fn after<Q: KeyBytes + ?Sized>(self, key: &Q) -> Self
     where
@@ -108,8 +120,10 @@ impl<'c, 'h, K: Key, V: Value> Range<'c, 'h, K, V> {
         key: &Q,
         limit: impl FnOnce(Scan<'c, 'h>, &[u8]) -> Scan<'c, 'h>,
     ) -> Self {
-        match self.space.key(key) {
-            Ok(key) => self.scan = limit(self.scan, &key),
+        let mut stored = self.prefix.clone();
+        key.encode_key(&mut stored);
+        match self.space.check(&stored) {
+            Ok(()) => self.scan = limit(self.scan, &stored),
             Err(failure) => self.failure = Some(failure),
         }
         self
@@ -129,7 +143,7 @@ impl<'c, 'h, K: Key, V: Value> IntoIterator for Range<'c, 'h, K, V> {
     /// Opens the scan. It does not see what the same command writes from here on.
     fn into_iter(self) -> Entries<'c, 'h, K, V> {
         Entries {
-            prefix_len: self.space.prefix().len(),
+            prefix_len: self.prefix.len(),
             space: self.space,
             rows: self.failure.is_none().then(|| self.scan.rows()),
             failure: self.failure,

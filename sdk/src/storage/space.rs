@@ -14,34 +14,89 @@ pub(super) enum Kind {
     Agenda = 5,
 }
 
+/// The first byte of all keys of `per_key` collections.
+const PER_KEY: u8 = 6;
+
+/// Appends the bytes that come before a collection's kind.
+type Scope = fn(&QueryContext<'_>, &mut Vec<u8>);
+
+fn routing_key_scope(context: &QueryContext<'_>, prefix: &mut Vec<u8>) {
+    prefix.push(PER_KEY);
+    context.key().as_slice().encode_key(prefix);
+}
+
+/// The routing keys that have rows in `per_key` collections of this slot, in byte order. It scans all
+/// those rows, and is meant for migrations: visit each key with [`with_key`](QueryContext::with_key).
+///
+/// # Errors
+/// [`codes::UNREADABLE`] if a stored key is not in the layout of [`storage`](crate::storage).
+pub fn routing_keys(context: &QueryContext<'_>) -> Result<Vec<Vec<u8>>, Failure> {
+    let unreadable = || Failure::new(codes::UNREADABLE, "a stored routing key cannot be read");
+    let mut keys = Vec::new();
+    let mut rows = context.scan().prefix(&[PER_KEY]).rows();
+    while let Some(row) = rows.next_row() {
+        let key = Vec::<u8>::decode_key(&mut &row.key[1..]).ok_or_else(unreadable)?;
+        if keys.last() != Some(&key) {
+            keys.push(key);
+        }
+    }
+    Ok(keys)
+}
+
 /// The keys of one collection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
     kind: Kind,
     name: &'static str,
+    /// A function and not a flag, so that a module imports `key` only if it has such a collection.
+    scope: Option<Scope>,
 }
 
 impl Space {
     pub(super) const fn new(kind: Kind, name: &'static str) -> Self {
-        Self { kind, name }
+        Self { kind, name, scope: None }
     }
 
-    /// What all keys of the collection begin with.
-    pub(super) fn prefix(&self) -> Buffer {
+    pub(super) const fn per_key(kind: Kind, name: &'static str) -> Self {
+        Self { kind, name, scope: Some(routing_key_scope) }
+    }
+
+    /// The beginning of all keys of the collection. It may be too long to be a key.
+    pub(super) fn prefix(&self, context: &QueryContext<'_>) -> Buffer {
         let mut prefix = Buffer::new();
+        if let Some(scope) = self.scope {
+            scope(context, &mut prefix);
+        }
         prefix.push(self.kind as u8);
         self.name.encode_key(&mut prefix);
         prefix
     }
 
+    /// The stored key of the collection's own row: its prefix alone.
+    pub(super) fn head(&self, context: &QueryContext<'_>) -> Result<Buffer, Failure> {
+        let prefix = self.prefix(context);
+        self.check(&prefix)?;
+        Ok(prefix)
+    }
+
     /// The stored key of `key`.
-    pub(super) fn key(&self, key: &(impl KeyBytes + ?Sized)) -> Result<Buffer, Failure> {
-        let mut bytes = self.prefix();
+    pub(super) fn key(
+        &self,
+        context: &QueryContext<'_>,
+        key: &(impl KeyBytes + ?Sized),
+    ) -> Result<Buffer, Failure> {
+        let mut bytes = self.prefix(context);
         key.encode_key(&mut bytes);
-        if bytes.len() <= MAX_KEY_LEN {
-            return Ok(bytes);
+        self.check(&bytes)?;
+        Ok(bytes)
+    }
+
+    /// Checks the length of a stored key.
+    pub(super) fn check(&self, key: &[u8]) -> Result<(), Failure> {
+        if key.len() <= MAX_KEY_LEN {
+            return Ok(());
         }
-        let message = format!("a key of `{}` has {} bytes, too many", self.name, bytes.len());
+        let message = format!("a key of `{}` has {} bytes, too many", self.name, key.len());
         Err(Failure::new(codes::TOO_LONG, message))
     }
 

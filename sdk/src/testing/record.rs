@@ -6,7 +6,7 @@
 //! ```text
 //! machine NAME                          the type of the state machine
 //! row SLOT KEY VALUE|-                  the test itself changed what is stored
-//! apply|query|migrate SLOT INDEX TIME POSITION SEED INPUT
+//! apply|query|migrate SLOT INDEX TIME POSITION SEED INPUT ROUTING-KEY
 //! ok RESPONSE  or  failed CODE MESSAGE  what that came to
 //! wrote KEY VALUE|-                     each key that it wrote, in order
 //! done
@@ -40,6 +40,7 @@ pub(super) struct Ran<'a> {
     pub(super) place: Place,
     pub(super) seed: [u8; 32],
     pub(super) input: &'a [u8],
+    pub(super) key: &'a [u8],
 }
 
 impl Record {
@@ -81,9 +82,9 @@ impl Record {
         written: &BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     ) {
         let Place { log_index, time_ms, slot, position } = ran.place;
-        let (seed, input) = (hex(&ran.seed), hex(ran.input));
+        let (seed, input, key) = (hex(&ran.seed), hex(ran.input), hex(ran.key));
         let mut lines =
-            format!("{} {slot} {log_index} {time_ms} {position} {seed} {input}\n", ran.what);
+            format!("{} {slot} {log_index} {time_ms} {position} {seed} {input} {key}\n", ran.what);
         lines += &match result {
             Ok(response) => format!("ok {}\n", hex(response)),
             Err(Failure { code, message }) => {

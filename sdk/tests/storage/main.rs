@@ -1,5 +1,7 @@
 //! The collections in storage, against models of the standard library, and their layouts.
 
+mod keys;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raft_kv_sdk::storage::{Counter, Index, Map, Queue};
