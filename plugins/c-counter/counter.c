@@ -1,7 +1,7 @@
 /* A counter in C: what plugins/counter does, without the SDK for Rust.
  *
  * A command is a number in digits, the step to add; no digits at all are a step of 1. The response, and
- * the answer to any query, is the total in digits. Stored: under the key "total", a little-endian
+ * the answer to any query, is the total in digits. Stored: under the routing key, a little-endian
  * uint64_t.
  */
 
@@ -15,7 +15,9 @@ enum { NO_NUMBER = 1, OVERFLOW = 2, UNREADABLE = 3 };
 /* A uint64_t has at most 20 digits. */
 enum { MAX_DIGITS = 20 };
 
-static const char TOTAL[] = {'t', 'o', 't', 'a', 'l'};
+/* The routing key of the running command. read_total sets it anew for each one. */
+static unsigned char key[RAFTKV_MAX_ROUTING_KEY_LEN];
+static uint32_t key_len;
 
 #define FAIL(code, message) raftkv_fail(code, message, sizeof(message) - 1)
 
@@ -61,10 +63,11 @@ static int parse(command_t command, uint64_t *step) {
     return 1;
 }
 
-/* Reads the total. Returns 0, and has made the command fail, if somebody else wrote it. */
+/* Reads the key and its total. Returns 0, and has made the command fail, if somebody else wrote it. */
 static int read_total(uint64_t *total) {
     uint64_t stored = 0;
-    int64_t len = raftkv_get(TOTAL, sizeof TOTAL, &stored, sizeof stored);
+    key_len = (uint32_t)raftkv_key(key, sizeof key);
+    int64_t len = raftkv_get(key, key_len, &stored, sizeof stored);
     if (len != RAFTKV_NONE && len != sizeof stored) {
         FAIL(UNREADABLE, "the stored total has another length than 8 bytes");
         return 0;
@@ -96,7 +99,7 @@ static void add(command_t command) {
         FAIL(OVERFLOW, "the total would leave its range");
         return;
     }
-    raftkv_put(TOTAL, sizeof TOTAL, &total, sizeof total);
+    raftkv_put(key, key_len, &total, sizeof total);
     respond_number(total);
 }
 

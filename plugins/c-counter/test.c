@@ -1,5 +1,5 @@
 /* What the counter promises, without a node: the plugin built for this machine, on a host that keeps
- * one value. */
+ * a few rows of one slot. */
 
 #include <assert.h>
 #include <stdio.h>
@@ -15,9 +15,15 @@ void query(void);
 static const char *offered;
 static int tries;
 
-static char stored[64];
-static uint32_t stored_len;
-static int is_stored;
+static const char *routing_key = "visits";
+
+typedef struct {
+    int is_used;
+    uint32_t key_len, value_len;
+    char key[64], value[64];
+} row_t;
+
+static row_t rows[8];
 
 static char answer[64];
 static uint32_t failed;
@@ -35,19 +41,38 @@ int64_t raftkv_next_command(void *buf, uint32_t cap) {
     return len;
 }
 
-int64_t raftkv_get(const void *key, uint32_t key_len, void *buf, uint32_t cap) {
-    assert(key_len == 5 && memcmp(key, "total", 5) == 0);
-    if (is_stored && stored_len <= cap) {
-        memcpy(buf, stored, stored_len);
+int64_t raftkv_key(void *buf, uint32_t cap) {
+    uint32_t len = (uint32_t)strlen(routing_key);
+    if (len <= cap) {
+        memcpy(buf, routing_key, len);
     }
-    return is_stored ? stored_len : RAFTKV_NONE;
+    return len;
+}
+
+/* The row of a key; a free one if it has none. */
+static row_t *find(const void *key, uint32_t key_len) {
+    row_t *row = rows;
+    while (row->is_used && (row->key_len != key_len || memcmp(row->key, key, key_len) != 0)) {
+        row++;
+        assert(row < rows + sizeof rows / sizeof *rows);
+    }
+    return row;
+}
+
+int64_t raftkv_get(const void *key, uint32_t key_len, void *buf, uint32_t cap) {
+    row_t *row = find(key, key_len);
+    if (row->is_used && row->value_len <= cap) {
+        memcpy(buf, row->value, row->value_len);
+    }
+    return row->is_used ? row->value_len : RAFTKV_NONE;
 }
 
 void raftkv_put(const void *key, uint32_t key_len, const void *value, uint32_t value_len) {
-    assert(key_len == 5 && memcmp(key, "total", 5) == 0 && value_len <= sizeof stored);
-    memcpy(stored, value, value_len);
-    stored_len = value_len;
-    is_stored = 1;
+    row_t *row = find(key, key_len);
+    assert(key_len <= sizeof row->key && value_len <= sizeof row->value);
+    *row = (row_t){.is_used = 1, .key_len = key_len, .value_len = value_len};
+    memcpy(row->key, key, key_len);
+    memcpy(row->value, value, value_len);
 }
 
 void raftkv_respond(const void *bytes, uint32_t len) {
@@ -91,6 +116,13 @@ static void steps_add_up(void) {
     CHECK_ANSWER(query, "anything", "10000000003");
 }
 
+static void keys_of_one_slot_have_totals_of_their_own(void) {
+    routing_key = "likes";
+    CHECK_ANSWER(apply, "7", "7");
+    routing_key = "visits";
+    CHECK_ANSWER(query, "", "10000000003");
+}
+
 static void what_is_no_number_is_refused(void) {
     const char *commands[] = {"two", "-1", "1.5", " 1", "1 ", "18446744073709551616"};
     for (size_t at = 0; at < sizeof commands / sizeof *commands; at++) {
@@ -113,15 +145,16 @@ static void a_command_that_does_not_fit_is_asked_for_again(void) {
 }
 
 static void what_somebody_else_wrote_is_refused(void) {
-    raftkv_put("total", 5, "seven", 5);
+    raftkv_put("visits", 6, "seven", 5);
     CHECK_FAILURE(apply, "1", 3);
     CHECK_FAILURE(query, "", 3);
-    raftkv_put("total", 5, "more than eight", 15);
+    raftkv_put("visits", 6, "more than eight", 15);
     CHECK_FAILURE(query, "", 3);
 }
 
 int main(void) {
     steps_add_up();
+    keys_of_one_slot_have_totals_of_their_own();
     what_is_no_number_is_refused();
     the_total_keeps_within_its_range();
     a_command_that_does_not_fit_is_asked_for_again();

@@ -49,11 +49,12 @@ fn what_is_no_number_is_refused() {
 }
 
 #[test]
-fn each_slot_counts_for_itself() {
+fn keys_of_one_slot_have_totals_of_their_own() {
     let mut host = TestHost::new();
+    host.set_key("alice");
     add(&mut host, "5");
-    host.set_slot(1);
+    host.set_key("bob");
     assert_eq!(add(&mut host, "1"), "1");
-    host.set_slot(0);
+    host.set_key("alice");
     assert_eq!(host.query(b""), Ok(b"5".to_vec()));
 }

@@ -11,10 +11,10 @@ use raft_kv_sdk::{Context, Failure, QueryContext};
 type Entry = (u64, u64);
 
 /// The entries at positions 1 to `LEN`. The entry at `n` is less than those at `2n` and `2n + 1`.
-const ENTRIES: Map<u64, Entry> = Map::new("heap");
+const ENTRIES: Map<u64, Entry> = Map::per_key("heap");
 /// The position of each id in `ENTRIES`.
-const POSITIONS: Map<u64, u64> = Map::new("positions");
-const LEN: Counter = Counter::new("count");
+const POSITIONS: Map<u64, u64> = Map::per_key("positions");
+const LEN: Counter = Counter::per_key("count");
 
 pub(crate) fn len(context: &QueryContext<'_>) -> Result<u64, Failure> {
     LEN.get(context)

@@ -22,9 +22,9 @@ struct Stored {
 }
 
 /// The messages by their ids.
-const MESSAGES: Map<u64, Json<Stored>> = Map::new("messages");
+const MESSAGES: Map<u64, Json<Stored>> = Map::per_key("messages");
 /// The id of the message sent last.
-const LAST_ID: Counter = Counter::new("last-id");
+const LAST_ID: Counter = Counter::per_key("last-id");
 
 /// The state machine.
 pub struct Messages;

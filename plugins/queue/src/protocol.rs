@@ -48,7 +48,7 @@ fn one() -> usize {
 /// A message that was received.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 pub struct Message {
-    /// Its number; no other message of the slot has it.
+    /// Its number; no other message of the queue has it.
     pub id: u64,
     /// How often it was delivered, this time included. Above 1, an earlier receiver did not
     /// acknowledge it in time.

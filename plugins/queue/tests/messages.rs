@@ -11,6 +11,15 @@ use raft_kv_sdk::{Failure, Random, Typed, codes};
 
 type Host = TestHost<Typed<Messages>>;
 
+#[test]
+fn queues_of_one_slot_stay_apart() {
+    let mut host = Host::new();
+    for (queue, id) in [("mail", 1), ("jobs", 1), ("mail", 2)] {
+        host.set_key(queue);
+        assert_eq!(send_later(&mut host, "hello", 0), id);
+    }
+}
+
 fn send_later(host: &mut Host, body: &str, delay_ms: u64) -> u64 {
     match host.send(&Command::Send { body: body.to_owned(), delay_ms }) {
         Ok(Reply::Done { id }) => id,
