@@ -81,9 +81,14 @@ mod validate;
 
 pub use accounting::Accounting;
 pub use artifact::ArtifactError;
-pub use check::{MAX_MODULE_BYTES, ModuleInfo, check as check_module, check_wanted};
+pub use check::{
+    MAX_MODULE_BYTES, ModuleInfo, check as check_module, check_wanted, interface_faults,
+};
 pub use engine::PluginEngine;
-pub use error::{FailureKind, HostError, ModuleError, PluginFailure, PluginResult, StorageError};
+pub use error::{
+    FailureKind, HostError, ModuleError, NO_COMMAND_TAKEN, PluginFailure, PluginResult,
+    StorageError,
+};
 pub use executor::{BatchOutcome, Executor, QueryOutcome, QueryResult, Reuse};
 pub use limits::{
     Limits, MAX_ENTRY_COST, MAX_LOG_LINES_PER_SECOND, MAX_MESSAGE_BYTES, MAX_OUTPUT_BYTES,

@@ -45,19 +45,21 @@ fn a_new_project_builds_and_its_module_passes() {
     assert_eq!(code, 0, "{error}");
     assert!(said.contains("a node would take it"), "{said}");
     assert!(said.contains("plugin       my-counter 0.1.0"), "{said}");
-    assert!(!said.contains("not told"), "the module carries the hash of its sources: {said}");
+    assert!(!said.contains("not given"), "the module carries the hash of its sources: {said}");
     let module = "target/my-counter.wasm";
     let (code, said, error) = run(&project, &["test", module]);
     assert_eq!(code, 0, "{error}");
-    assert!(said.contains(r#""add 3"  answers "5"; writes "total""#), "{said}");
+    assert!(said.contains(r#""visits" "add 3"  answers "5"; writes "visits""#), "{said}");
+    assert!(said.contains(r#""likes" "add 37"  answers "37""#), "{said}");
+    assert!(said.contains(r#""subtract 1"  fails (code 1): say: add NUMBER"#), "{said}");
     let (code, said, error) = run(&project, &["test", module, "--determinism"]);
     assert_eq!(code, 0, "{error}");
-    assert!(said.starts_with("6 commands (3 of them fail) came out the same in"), "{said}");
+    assert!(said.starts_with("6 commands (3 failing) gave the same results in"), "{said}");
     // Its tests, natively and in the module; then as if the module were built of other sources.
     let compare = ["test", module, "--compare"];
     let (code, said, error) = run(&project, &compare);
     assert_eq!(code, 0, "{error}");
-    assert!(said.contains("4 commands and 1 queries on 1 test hosts came out the same"), "{said}");
+    assert!(said.contains("6 commands and 1 query on 2 test hosts gave the same"), "{said}");
     let source = project.join("src/lib.rs");
     let text = fs::read_to_string(&source).unwrap();
     fs::write(&source, text.replace("total.to_le_bytes()", "total.to_be_bytes()")).unwrap();
@@ -67,9 +69,9 @@ fn a_new_project_builds_and_its_module_passes() {
     fs::write(&source, text.replace("would be too large", "is too large")).unwrap();
     let (code, _, error) = run(&project, &compare);
     assert_eq!(code, 1, "{error}");
-    assert!(error.contains("natively it fails: failed: the total is too large"), "{error}");
+    assert!(error.contains("natively it fails (code 2): the total is too large"), "{error}");
     assert!(
-        error.contains("in the module it fails: failed: the total would be too large"),
+        error.contains("in the module it fails (code 2): the total would be too large"),
         "{error}"
     );
     fs::write(&source, text).unwrap();
@@ -149,7 +151,8 @@ fn what_a_node_would_refuse_is_refused_with_the_reason() {
     let (code, said, _) = run(folder.path(), &["check", "kv.wasm"]);
     assert_eq!(code, 0);
     assert!(said.contains("kv.wasm: a node would take it"), "{said}");
-    assert!(!said.contains("--memory-bytes"), "{said}");
+    assert!(!said.contains("--memory-bytes") && !said.contains("warning"), "{said}");
+    assert!(said.contains("routing key  not used"), "{said}");
     let large = r#"(module (@custom "raftkv" "name=x\nversion=0.1.0\nabi=1\n")
         (memory (export "memory") 1025) (func (export "apply")) (func (export "query")))"#;
     file("large.wasm", &wat::parse_str(large).unwrap());
@@ -160,6 +163,7 @@ fn what_a_node_would_refuse_is_refused_with_the_reason() {
         ("cut.wasm", 1, "was the upload cut short?"),
         ("wasi.wasm", 1, "wasi_snapshot_preview1.fd_write"),
         ("bare.wasm", 1, "no custom section `raftkv`"),
+        ("bare.wasm", 1, "`query`"),
         ("absent.wasm", 2, "cannot read the module absent.wasm"),
     ] {
         let (found, _, error) = run(folder.path(), &["check", name]);
@@ -187,4 +191,30 @@ fn what_is_asked_wrongly_is_told_and_makes_nothing() {
     assert_eq!(code, 0);
     let (code, _, error) = run(folder.path(), &["new", "twice"]);
     assert!(code == 2 && error.contains("is there already"), "{error}");
+}
+
+#[test]
+fn a_test_shows_log_lines_and_a_check_warns_of_an_export_that_takes_no_command() {
+    let folder = tempfile::tempdir().unwrap();
+    let logs_key = r#"(module (@custom "raftkv" "name=x\nversion=0.1.0\nabi=1\n")
+        (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
+        (import "raftkv_v1" "key" (func $key (param i32 i32) (result i64)))
+        (import "raftkv_v1" "log" (func $log (param i32 i32 i32)))
+        (memory (export "memory") 1)
+        (func (export "apply")
+          (loop $again
+            (if (i64.lt_s (call $next (i32.const 0) (i32.const 99)) (i64.const 0)) (then (return)))
+            (call $log (i32.const 3) (i32.const 0)
+              (i32.wrap_i64 (call $key (i32.const 0) (i32.const 99))))
+            (br $again)))
+        (func (export "query")))"#;
+    fs::write(folder.path().join("x.wasm"), wat::parse_str(logs_key).unwrap()).unwrap();
+    fs::write(folder.path().join("commands.txt"), "@key alice\nhello\n").unwrap();
+    let (code, said, error) = run(folder.path(), &["test", "x.wasm"]);
+    assert_eq!((code, said.as_str()), (0, "\"alice\" \"hello\"  answers \"\"\n"), "{error}");
+    assert!(error.contains("DEBUG alice"), "{error}");
+    let (code, said, error) = run(folder.path(), &["check", "x.wasm"]);
+    assert_eq!(code, 0, "{error}");
+    assert!(said.contains("routing key  used"), "{said}");
+    assert!(said.contains("warning: `query` returns") && !said.contains("`apply`"), "{said}");
 }

@@ -15,6 +15,7 @@ use std::{
 use bytes::Bytes;
 use serde::Serialize;
 
+use super::commands::Command;
 use crate::{
     storage::{Overlay, ReadView, Storage, StorageError, StorageOptions, WriteSet},
     wasm::{
@@ -50,9 +51,9 @@ pub struct Plan<'a> {
     /// The plugin.
     pub module: &'a PluginModule,
     /// Its commands, repeated as often as there is time.
-    pub commands: &'a [Bytes],
+    pub commands: &'a [Command],
     /// Its queries.
-    pub queries: &'a [Bytes],
+    pub queries: &'a [Command],
     /// Commands of a large batch.
     pub batch: usize,
     /// For each of the measurements.
@@ -109,7 +110,7 @@ pub struct Report {
 /// If this machine cannot do it. A plugin whose commands fail is measured all the same.
 pub fn run(engine: &PluginEngine, plan: &Plan<'_>) -> Result<Report, BenchError> {
     let idle = PluginModule::compile(engine, &idle::module())?;
-    let nothing = [Bytes::new()];
+    let nothing = [Command::new(Bytes::new())];
     let (mut commands, mut bytes_written) = (Vec::new(), 0.0);
     for batch in [1, plan.batch] {
         let crossing = Bench::new(engine, &idle, &nothing)?.commands(batch, plan.time)?;
@@ -154,7 +155,7 @@ impl Measured {
 /// A plugin with a database of its own.
 struct Bench<'a> {
     module: &'a PluginModule,
-    commands: &'a [Bytes],
+    commands: &'a [Command],
     executor: Executor,
     /// For runs that are to use what a command needs alone.
     alone: Executor,
@@ -169,7 +170,7 @@ impl<'a> Bench<'a> {
     fn new(
         engine: &PluginEngine,
         module: &'a PluginModule,
-        commands: &'a [Bytes],
+        commands: &'a [Command],
     ) -> Result<Self, BenchError> {
         let folder = tempfile::tempdir()?;
         let storage = Storage::open(folder.path(), StorageOptions::default())?;
@@ -189,7 +190,7 @@ impl<'a> Bench<'a> {
         Box::new(Overlay::new(ReadView::Latest(Arc::clone(&self.storage))))
     }
 
-    fn call(&mut self, payload: &Bytes) -> Call {
+    fn call(&mut self, command: &Command) -> Call {
         self.index += 1;
         Call {
             slot: 0,
@@ -197,7 +198,8 @@ impl<'a> Bench<'a> {
             time_ms: FIRST_TIME_MS + self.index,
             position: 0,
             seed: Seed::At { group: 0, index: self.index, position: 0 },
-            payload: payload.clone(),
+            payload: command.payload.clone(),
+            key: self.module.info().takes_key.then(|| command.key.clone()),
         }
     }
 
@@ -249,7 +251,7 @@ impl<'a> Bench<'a> {
         Ok(bytes)
     }
 
-    fn queries(&mut self, queries: &[Bytes], time: Duration) -> Result<Measured, BenchError> {
+    fn queries(&mut self, queries: &[Command], time: Duration) -> Result<Measured, BenchError> {
         let mut measured = Measured { calls: 0, failed: 0, bytes: 0, took: Duration::ZERO };
         let started = Instant::now();
         for round in repeat(time) {

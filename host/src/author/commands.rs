@@ -1,8 +1,36 @@
 //! Files of commands, for trying a plugin: one command a line.
+//!
+//! A line `@key NAME` sets the routing key of the commands after it, and `@step 250ms` the replicated
+//! time that passes before each of them.
 
 use std::{fs, path::Path};
 
 use bytes::Bytes;
+
+/// The routing key until a file sets another.
+const FIRST_KEY: &[u8] = b"key";
+/// The time between two commands until a file sets another, in milliseconds.
+const FIRST_STEP_MS: u64 = 1_000;
+/// Replicated time before the first command, in milliseconds since 1970.
+const START_MS: u64 = 1_700_000_000_000;
+
+/// One command of a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Command {
+    /// Its routing key.
+    pub key: Bytes,
+    /// Its bytes.
+    pub payload: Bytes,
+    /// Its replicated time, in milliseconds since 1970.
+    pub time_ms: u64,
+}
+
+impl Command {
+    /// A command with the default key and time.
+    pub fn new(payload: Bytes) -> Self {
+        Command { key: Bytes::from_static(FIRST_KEY), payload, time_ms: START_MS }
+    }
+}
 
 /// Why a file of commands cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -41,30 +69,47 @@ pub enum CommandsError {
 ///
 /// # Errors
 /// If the file cannot be read, a line is wrong, or there is no command.
-pub fn read(path: &Path) -> Result<Vec<Bytes>, CommandsError> {
+pub fn read(path: &Path) -> Result<Vec<Command>, CommandsError> {
     let shown = path.display().to_string();
     let text = fs::read_to_string(path)
         .map_err(|source| CommandsError::Read { path: shown.clone(), source })?;
     let mut commands = Vec::new();
+    let (mut key, mut step_ms, mut time_ms) =
+        (Bytes::from_static(FIRST_KEY), FIRST_STEP_MS, START_MS);
     for (line, text) in (1..).zip(text.lines()) {
         let text = text.trim_end();
-        if text.is_empty() || text.starts_with('#') {
-            continue;
+        let wrong = |problem| CommandsError::Line { path: shown.clone(), line, problem };
+        if let Some(name) = text.strip_prefix("@key ") {
+            key = text_or_hex(name.trim_start()).map_err(wrong)?;
+            if key.is_empty() {
+                return Err(wrong("a routing key has at least one byte"));
+            }
+        } else if let Some(step) = text.strip_prefix("@step ") {
+            let step = raft_kv_client::duration::parse(step.trim_start());
+            let step = step.map_err(|_| wrong("@step takes a duration such as 250ms or 5s"))?;
+            step_ms = u64::try_from(step.as_millis()).unwrap_or(u64::MAX);
+        } else if text.starts_with('@') {
+            return Err(wrong(
+                "expected @key NAME or @step DURATION; write a command that begins with @ in hex",
+            ));
+        } else if !text.is_empty() && !text.starts_with('#') {
+            time_ms = time_ms.saturating_add(step_ms);
+            let payload = text_or_hex(text).map_err(wrong)?;
+            commands.push(Command { key: key.clone(), payload, time_ms });
         }
-        let command = match text.strip_prefix("hex:") {
-            Some(digits) => bytes_of(digits.trim()).ok_or(CommandsError::Line {
-                path: shown.clone(),
-                line,
-                problem: "after hex: come pairs of the digits 0-9 and a-f",
-            })?,
-            None => text.as_bytes().to_vec(),
-        };
-        commands.push(command.into());
     }
     match commands.is_empty() {
         true => Err(CommandsError::Empty { path: shown }),
         false => Ok(commands),
     }
+}
+
+fn text_or_hex(text: &str) -> Result<Bytes, &'static str> {
+    let Some(digits) = text.strip_prefix("hex:") else {
+        return Ok(Bytes::copy_from_slice(text.as_bytes()));
+    };
+    let bytes = bytes_of(digits.trim()).ok_or("after hex: come pairs of the digits 0-9 and a-f")?;
+    Ok(bytes.into())
 }
 
 pub(super) fn bytes_of(digits: &str) -> Option<Vec<u8>> {
@@ -80,7 +125,7 @@ pub(super) fn bytes_of(digits: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    fn read_text(text: &str) -> Result<Vec<Bytes>, CommandsError> {
+    fn read_text(text: &str) -> Result<Vec<Command>, CommandsError> {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("commands.txt");
         fs::write(&file, text).unwrap();
@@ -90,7 +135,24 @@ mod tests {
     #[test]
     fn a_line_is_a_command_as_text_or_in_hex() {
         let commands = read_text("# first\nadd 2\n\nhex:00fF\nhex:\n").unwrap();
-        assert_eq!(commands, [&b"add 2"[..], &[0, 255], b""]);
+        let payloads: Vec<&[u8]> = commands.iter().map(|command| &command.payload[..]).collect();
+        assert_eq!(payloads, [&b"add 2"[..], &[0, 255], b""]);
+    }
+
+    #[test]
+    fn keys_and_steps_hold_for_the_commands_after_them() {
+        let commands =
+            read_text("a\n@key alice\n@step 5ms\nb\nc\n@key hex:00\n@step 0s\nd").unwrap();
+        let keys: Vec<&[u8]> = commands.iter().map(|command| &command.key[..]).collect();
+        assert_eq!(keys, [&b"key"[..], b"alice", b"alice", &[0]]);
+        let times: Vec<u64> = commands.iter().map(|command| command.time_ms - START_MS).collect();
+        assert_eq!(times, [1000, 1005, 1010, 1010]);
+        for wrong in ["@key\na", "@key hex:\na", "@step soon\na", "@other\na"] {
+            assert!(
+                matches!(read_text(wrong), Err(CommandsError::Line { line: 1, .. })),
+                "{wrong}"
+            );
+        }
     }
 
     #[test]

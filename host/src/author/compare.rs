@@ -70,6 +70,7 @@ struct RecordedCall {
     position: u32,
     seed: [u8; 32],
     input: Vec<u8>,
+    key: Vec<u8>,
 }
 
 /// What doing it again came to.
@@ -137,7 +138,7 @@ pub fn run(
                 report.difference = Some(format!(
                     "{} {} (log index {}, slot {}) comes out differently:\n  natively it {natively}\n  \
                      in the module it {came}\nWas the module built from these sources? Does the plugin \
-                     depend on the size of `usize`, on a `static`, or on what only one of the two has?",
+                     depend on the size of `usize`, on the order of a `HashMap`, on a `static`, or on a clock?",
                     match what {
                         What::Apply => "the command",
                         What::Query => "the query",
@@ -163,9 +164,17 @@ struct Host<'a> {
 
 impl Host<'_> {
     fn run(&mut self, what: What, recorded: &RecordedCall) -> Result<Came, HostError> {
-        let RecordedCall { slot, index, time_ms, position, seed, input } = recorded.clone();
+        let RecordedCall { slot, index, time_ms, position, seed, input, key } = recorded.clone();
         let seed = Seed::Given(seed);
-        let call = Call { slot, index, time_ms, position, seed, payload: input.into() };
+        let call = Call {
+            slot,
+            index,
+            time_ms,
+            position,
+            seed,
+            payload: input.into(),
+            key: Some(key.into()),
+        };
         let storage = Box::new(std::mem::take(&mut self.storage));
         let (module, limits) = (self.module, Limits::default());
         let (result, storage) = match what {
@@ -237,6 +246,8 @@ fn take(record: &mut Record, open: &mut Option<Open>, line: &str) -> Option<()> 
                 position: fields.next()?.parse().ok()?,
                 seed: bytes(fields.next()?)?.try_into().ok()?,
                 input: bytes(fields.next()?)?,
+                // An older SDK records none.
+                key: bytes(fields.next().unwrap_or("."))?,
             };
             *open = Some(Open { what, call, result: None, writes: Writes::new() });
         }
@@ -309,7 +320,7 @@ mod tests {
             ("apply 3 7 0 0 SEED 61; ok 62; wrote 61 61; done", r#"natively it answers "b""#),
             ("apply 3 7 0 0 SEED 61; ok 61; done", r#"it answers "a"; writes "a" = "a""#),
             ("apply 3 7 0 0 SEED 61; ok 61; wrote 61 -; done", r#"writes "a" = nothing"#),
-            ("apply 3 7 0 0 SEED 61; failed 4 6e6f; done", "natively it fails: "),
+            ("apply 3 7 0 0 SEED 61; failed 4 6e6f; done", "natively it fails (code 4): no"),
             ("query 3 7 0 0 SEED 61; ok 61; done", "the query \"a\" (log index 7, slot 3)"),
             ("migrate 3 7 0 0 SEED 61; ok 61; done", "the migration"),
         ] {

@@ -5,23 +5,23 @@
 //! by one, all at once, at random, and on one that has run them all before. What a command answers
 //! and writes has to be the same each time. It is what replicas of a shard do to a plugin.
 
-use std::fmt;
+use std::{fmt, mem, ops::Range};
 
 use bytes::Bytes;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
+use super::commands::Command;
 use crate::wasm::{
-    Call, Executor, HostError, Limits, MemoryStorage, PluginEngine, PluginModule, PluginResult,
-    Reuse, Seed, Writes,
+    Call, Executor, FailureKind, HostError, Limits, MemoryStorage, NO_COMMAND_TAKEN, PluginEngine,
+    PluginFailure, PluginModule, PluginResult, QueryResult, Reuse, Seed, Writes,
 };
 
 /// Ways of cutting the commands at random.
 const RANDOM_CUTS: u64 = 20;
 /// Commands of a batch cut at random, at most.
 const LONGEST_BATCH: usize = 64;
-/// Replicated time of the first command, and between two commands.
-const FIRST_TIME_MS: u64 = 1_700_000_000_000;
-const STEP_MS: u64 = 1_000;
+/// Rust's standard library panics with this when a module reads a clock.
+const NO_CLOCK: &str = "time not implemented on this platform";
 /// Bytes of an answer or a value that a report shows.
 const SHOWN_BYTES: usize = 120;
 
@@ -68,16 +68,48 @@ impl fmt::Display for Came {
     }
 }
 
-/// Runs the commands once, in order, on empty storage.
+/// Runs the commands once, in order, on empty storage: each one when its result is asked for.
 ///
 /// # Errors
 /// If this machine cannot run the plugin.
-pub fn run_once(
+pub fn run_once<'a>(
+    engine: &'a PluginEngine,
+    module: &'a PluginModule,
+    commands: &'a [Command],
+) -> Result<impl Iterator<Item = Result<Came, HostError>> + 'a, HostError> {
+    let tester = Tester { engine, module, commands };
+    let (mut executor, mut storage) = (tester.executor(Reuse::Keep)?, MemoryStorage::default());
+    Ok((0..commands.len()).map(move |place| {
+        let mut came = tester.batch(&mut executor, &mut storage, place..place + 1)?;
+        Ok(came.pop().expect("the first command of a batch always runs"))
+    }))
+}
+
+/// The exports among `apply` and `query` that return without pulling a command: all their calls fail.
+///
+/// # Errors
+/// If this machine cannot run the plugin.
+pub fn idle_exports(
     engine: &PluginEngine,
     module: &PluginModule,
-    commands: &[Bytes],
-) -> Result<Vec<Came>, HostError> {
-    Tester { engine, module, commands }.kept(&mut |_| 1)
+) -> Result<Vec<&'static str>, HostError> {
+    let commands = [Command::new(Bytes::new())];
+    let tester = Tester { engine, module, commands: &commands };
+    let (mut executor, limits) = (tester.executor(Reuse::Never)?, Limits::default());
+    let (calls, storage) = (vec![tester.call(0)], Box::new(MemoryStorage::default()));
+    let applied = executor.apply(module, &limits, calls.clone(), storage)?;
+    let queried = executor.query(module, &limits, None, calls, applied.storage)?;
+    let is_idle = |failure: &PluginFailure| {
+        failure.kind == FailureKind::BadCall && failure.message == NO_COMMAND_TAKEN
+    };
+    let mut idle = Vec::new();
+    if matches!(&applied.results[..], [Err(failure)] if is_idle(failure)) {
+        idle.push("apply");
+    }
+    if matches!(&queried.results[..], [QueryResult::Done(Err(failure))] if is_idle(failure)) {
+        idle.push("query");
+    }
+    Ok(idle)
 }
 
 /// Runs the commands in many ways and compares.
@@ -87,7 +119,7 @@ pub fn run_once(
 pub fn test(
     engine: &PluginEngine,
     module: &PluginModule,
-    commands: &[Bytes],
+    commands: &[Command],
     seed: u64,
 ) -> Result<Report, HostError> {
     let tester = Tester { engine, module, commands };
@@ -129,7 +161,7 @@ pub fn test(
 struct Tester<'a> {
     engine: &'a PluginEngine,
     module: &'a PluginModule,
-    commands: &'a [Bytes],
+    commands: &'a [Command],
 }
 
 impl Tester<'_> {
@@ -152,29 +184,42 @@ impl Tester<'_> {
         while came.len() < self.commands.len() {
             let first = came.len();
             let count = cut(self.commands.len() - first).max(1);
-            let calls = (first..first + count).map(|place| self.call(place)).collect();
-            let limits = Limits::default();
-            let outcome = executor.apply(self.module, &limits, calls, Box::new(storage))?;
-            storage = MemoryStorage::back(outcome.storage).unwrap_or_default();
-            let mut writes = storage.take_writes().into_iter();
-            came.extend(outcome.results.into_iter().map(|result| {
-                // One that failed wrote nothing.
-                let writes = result.as_ref().ok().and_then(|_| writes.next()).unwrap_or_default();
-                Came { result, writes }
-            }));
+            came.extend(self.batch(executor, &mut storage, first..first + count)?);
         }
         Ok(came)
     }
 
+    /// Runs the commands at these places as one batch; only the first ones, if they write much.
+    fn batch(
+        &self,
+        executor: &mut Executor,
+        storage: &mut MemoryStorage,
+        places: Range<usize>,
+    ) -> Result<Vec<Came>, HostError> {
+        let calls = places.map(|place| self.call(place)).collect();
+        let lent = Box::new(mem::take(storage));
+        let outcome = executor.apply(self.module, &Limits::default(), calls, lent)?;
+        *storage = MemoryStorage::back(outcome.storage).unwrap_or_default();
+        let mut writes = storage.take_writes().into_iter();
+        let came = outcome.results.into_iter().map(|result| {
+            // One that failed wrote nothing.
+            let writes = result.as_ref().ok().and_then(|_| writes.next()).unwrap_or_default();
+            Came { result, writes }
+        });
+        Ok(came.collect())
+    }
+
     fn call(&self, place: usize) -> Call {
         let index = place as u64 + 1;
+        let Command { key, payload, time_ms } = self.commands[place].clone();
         Call {
             slot: 0,
             index,
-            time_ms: FIRST_TIME_MS + index * STEP_MS,
+            time_ms,
             position: 0,
             seed: Seed::At { group: 0, index, position: 0 },
-            payload: self.commands[place].clone(),
+            payload,
+            key: Some(key),
         }
     }
 }
@@ -193,7 +238,13 @@ fn difference(run: &str, alone: &[Came], again: &[Came]) -> Option<Difference> {
 fn shown_result(result: &PluginResult) -> String {
     match result {
         Ok(response) => format!("answers {}", shown_bytes(response)),
-        Err(failure) => format!("fails: {failure}"),
+        Err(PluginFailure { kind: FailureKind::Failed, code, message }) => {
+            format!("fails (code {code}): {message}")
+        }
+        Err(PluginFailure { kind, message, .. }) if message.contains(NO_CLOCK) => {
+            format!("fails ({kind}): {message}; a plugin has no clock: use context.time_ms()")
+        }
+        Err(PluginFailure { kind, message, .. }) => format!("fails ({kind}): {message}"),
     }
 }
 
@@ -236,7 +287,7 @@ mod tests {
     use crate::wasm::tests::support::{each, engine};
 
     fn test_body(body: &str) -> Report {
-        let commands = [&b"a"[..], b"b", b"a"].map(Bytes::from_static);
+        let commands = [&b"a"[..], b"b", b"a"].map(Bytes::from_static).map(Command::new);
         test(engine(), &each(body), &commands, 1).unwrap()
     }
 
@@ -249,6 +300,12 @@ mod tests {
         ));
         assert_eq!((report.commands, report.failed, report.difference), (3, 0, None));
         assert!(report.runs > 20);
+    }
+
+    #[test]
+    fn a_panic_about_the_clock_names_the_remedy() {
+        let failure = PluginFailure { kind: FailureKind::Panic, code: 0, message: NO_CLOCK.into() };
+        assert!(shown_result(&Err(failure)).ends_with("use context.time_ms()"));
     }
 
     /// Adds one to what it keeps in its memory.

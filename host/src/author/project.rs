@@ -2,7 +2,7 @@
 
 use std::{
     fs, io,
-    path::{Path, PathBuf},
+    path::{Component, Path, PathBuf},
 };
 
 use crate::wasm::is_plugin_name;
@@ -67,12 +67,27 @@ pub fn make(name: &str, folder: &Path, sdk: &Path) -> Result<(), ProjectError> {
     if !manifest.contains("name = \"raft-kv-sdk\"") {
         return Err(no_sdk());
     }
-    let sdk = sdk.display().to_string().replace('\\', "\\\\").replace('"', "\\\"");
+    let place = fs::create_dir_all(folder).and_then(|()| folder.canonicalize());
+    let place = place
+        .map_err(|source| ProjectError::Write { path: folder.display().to_string(), source })?;
+    let sdk =
+        path_from(&place, &sdk).display().to_string().replace('\\', "\\\\").replace('"', "\\\"");
     let fill = |text: &str| {
         let library = name.replace('-', "_");
         text.replace("{name}", name).replace("{library}", &library).replace("{sdk}", &sdk)
     };
     FILES.iter().try_for_each(|(path, text)| write(&folder.join(path), &fill(text)))
+}
+
+/// The path from one canonical folder to another. It is relative if they share more than the root, so
+/// that it holds on every machine where the two are checked out side by side.
+fn path_from(from: &Path, to: &Path) -> PathBuf {
+    let shared = from.components().zip(to.components()).take_while(|(a, b)| a == b).count();
+    if shared <= 1 {
+        return to.to_owned();
+    }
+    let up = from.components().skip(shared).map(|_| Component::ParentDir);
+    up.chain(to.components().skip(shared)).collect()
 }
 
 fn write(path: &Path, text: &str) -> Result<(), ProjectError> {
@@ -81,4 +96,16 @@ fn write(path: &Path, text: &str) -> Result<(), ProjectError> {
         None => fs::write(path, text),
     };
     written.map_err(|source| ProjectError::Write { path: path.display().to_string(), source })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sdk_of_a_neighbouring_folder_has_a_relative_path() {
+        let from = |folder: &str| path_from(Path::new(folder), Path::new("/src/raftkv/sdk"));
+        assert_eq!(from("/src/my-counter"), Path::new("../raftkv/sdk"));
+        assert_eq!(from("/elsewhere/my-counter"), Path::new("/src/raftkv/sdk"));
+    }
 }

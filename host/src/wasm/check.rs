@@ -67,6 +67,27 @@ pub fn check_wanted(bytes: &[u8], is_wanted: &dyn Fn() -> bool) -> Result<Module
     examine_wanted(bytes, is_wanted).map(|examined| examined.info)
 }
 
+/// Describes every fault of a module's manifest, imports and exports, where [`check`] stops at the first.
+/// Empty if there is none, or if the bytes are not a valid module.
+pub fn interface_faults(bytes: &[u8]) -> Vec<String> {
+    let read = check_size(bytes)
+        .and_then(|()| check_is_core_module(bytes))
+        .and_then(|()| check_features(bytes, &|| true))
+        .and_then(|()| Outline::read(bytes).map_err(invalid));
+    let Ok(outline) = read else { return Vec::new() };
+    let mut checks = vec![check_manifest(&outline).map(drop)];
+    checks.extend(outline.imports.iter().map(|import| check_import(&outline, *import)));
+    checks.extend([
+        check_entry(&outline, abi::APPLY, true),
+        check_entry(&outline, abi::QUERY, true),
+        check_entry(&outline, abi::MIGRATE, false),
+        check_other_exports(&outline),
+        check_start(&outline),
+        check_memory(&outline),
+    ]);
+    checks.into_iter().filter_map(Result::err).map(|fault| fault.to_string()).collect()
+}
+
 /// A module that passed all checks, and what the next step needs of it.
 pub(super) struct Examined<'a> {
     pub(super) info: ModuleInfo,
@@ -180,29 +201,33 @@ fn check_manifest(outline: &Outline<'_>) -> Result<Manifest, ModuleError> {
 }
 
 fn check_imports(outline: &Outline<'_>) -> Result<(), ModuleError> {
-    for &(module, name, ty) in &outline.imports {
-        let allowed = abi::IMPORTS.iter().find(|import| import.name == name);
-        let (Some(allowed), true) = (allowed, module == abi::IMPORT_MODULE) else {
-            return Err(ModuleError::Import {
-                module: shown(module),
-                name: shown(name),
-                help: import_help(module).to_owned(),
-            });
-        };
-        let expected =
-            FuncType::new(allowed.params.iter().copied(), allowed.results.iter().copied());
-        let found = match ty {
-            TypeRef::Func(ty) => outline.type_at(ty),
-            _ => None,
-        };
-        if found != Some(&expected) {
-            return Err(ModuleError::ImportType {
-                module: shown(module),
-                name: shown(name),
-                found: found.map_or("something that is not a function".to_owned(), signature),
-                expected: signature(&expected),
-            });
-        }
+    outline.imports.iter().try_for_each(|import| check_import(outline, *import))
+}
+
+fn check_import(
+    outline: &Outline<'_>,
+    (module, name, ty): (&str, &str, TypeRef),
+) -> Result<(), ModuleError> {
+    let allowed = abi::IMPORTS.iter().find(|import| import.name == name);
+    let (Some(allowed), true) = (allowed, module == abi::IMPORT_MODULE) else {
+        return Err(ModuleError::Import {
+            module: shown(module),
+            name: shown(name),
+            help: import_help(module).to_owned(),
+        });
+    };
+    let expected = FuncType::new(allowed.params.iter().copied(), allowed.results.iter().copied());
+    let found = match ty {
+        TypeRef::Func(ty) => outline.type_at(ty),
+        _ => None,
+    };
+    if found != Some(&expected) {
+        return Err(ModuleError::ImportType {
+            module: shown(module),
+            name: shown(name),
+            found: found.map_or("something that is not a function".to_owned(), signature),
+            expected: signature(&expected),
+        });
     }
     Ok(())
 }
@@ -242,13 +267,17 @@ fn signature(ty: &FuncType) -> String {
 }
 
 fn check_exports(outline: &Outline<'_>) -> Result<(), ModuleError> {
+    check_entry(outline, abi::APPLY, true)?;
+    check_entry(outline, abi::QUERY, true)?;
+    check_entry(outline, abi::MIGRATE, false)?;
+    check_other_exports(outline)
+}
+
+fn check_other_exports(outline: &Outline<'_>) -> Result<(), ModuleError> {
     if outline.export(abi::STACK_LEFT).is_some() {
         let problem = "is the host's own: give that export another name".to_owned();
         return Err(ModuleError::Export { name: abi::STACK_LEFT, problem });
     }
-    check_entry(outline, abi::APPLY, true)?;
-    check_entry(outline, abi::QUERY, true)?;
-    check_entry(outline, abi::MIGRATE, false)?;
     if outline.export(abi::INITIALIZE).is_some() {
         let problem = "would never be called, and what it sets up would be missing: link with \
                        `--no-entry` and not as a reactor, so that each entry sets up by itself, or \

@@ -274,8 +274,7 @@ fn run_alone(module: &PluginModule, budget: &mut Budget, job: &mut Job) -> Resul
         }
         Visit::Returned | Visit::TrappedAfterTheEnd if job.results.len() > before => {}
         Visit::Returned | Visit::TrappedAfterTheEnd => {
-            let message = "it returned before it took a command";
-            job.push(Err(PluginFailure::of(FailureKind::BadCall, message)), 0);
+            job.push(Err(PluginFailure::of(FailureKind::BadCall, super::NO_COMMAND_TAKEN)), 0);
         }
     }
     Ok(())

@@ -23,7 +23,8 @@ async fn no_command_is_lost_repeated_or_run_without_its_key_when_such_a_plugin_i
     cluster.assert_replicas_identical().await;
 
     // Two nodes forward commands, and the new one has no replica: it forwards queries too.
-    cluster.join(0);
+    let joined = cluster.join(0);
+    cluster.node_mut(joined).wait_until_ready();
     cluster.agreed_view();
     for place in 0..cluster.size() {
         let mut machine = grpc::state_machine(cluster.node(place).channel().await);

@@ -1,7 +1,6 @@
 //! The author's program: makes, builds and tries plugins. It needs no cluster.
 //!
-//! Exit codes: 0 done; 1 the plugin is not as it should be: it does not compile, a node would refuse
-//! it, or its results depend on more than they may; 2 wrong usage; 3 it cannot be done here.
+//! Exit codes: see [`EXIT_CODES`].
 
 mod report;
 
@@ -18,20 +17,34 @@ use std::{
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use raft_kv::{
     author::{
-        bench, commands, compare,
-        determinism::{self, Came},
+        bench, commands, compare, determinism,
         project::{self, ProjectError},
         toolchain::{self, BuildError},
     },
-    wasm::{Limits, ModuleError, ModuleHash, PluginEngine, PluginModule},
+    wasm::{
+        HostError, Limits, ModuleError, ModuleHash, PluginEngine, PluginModule, interface_faults,
+    },
 };
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+const EXIT_CODES: &str = "\
+Exit codes:
+  0  success
+  1  the plugin is faulty: it does not compile, a node would refuse it, or it is not deterministic
+  2  bad usage
+  3  this machine cannot do it, for example for lack of a compiler";
+
+const COMMANDS_FILE: &str = "\
+A file of commands has one on each line, as text or as hex:00ff. Other lines:
+  # comment
+  @key NAME     the routing key of the commands after it (default: key); all keys share one slot
+  @step 250ms   the replicated time between them (default: 1s; bench always uses 1ms)";
+
 /// Makes, builds and tries plugins for RaftKV; no cluster is needed
 #[derive(Debug, Parser)]
-#[command(name = "raft-kv-plugin", version)]
+#[command(name = "raft-kv-plugin", version, after_help = EXIT_CODES)]
 struct Arguments {
     #[command(subcommand)]
     command: Action,
@@ -61,9 +74,11 @@ enum Action {
         /// The module
         module: PathBuf,
     },
-    /// Run commands on an empty state and show what each comes to
+    /// Run commands on an empty state and show their results, writes and log lines
+    #[command(after_help = COMMANDS_FILE)]
     Test(Try),
     /// Measure a module on a database in a temporary folder, as a node runs it
+    #[command(after_help = COMMANDS_FILE)]
     Bench(Measure),
 }
 
@@ -77,10 +92,10 @@ struct Try {
     /// Run them in many ways and compare: kept and fresh instances, differing batches
     #[arg(long)]
     determinism: bool,
-    /// What batches are cut by at random
+    /// The random seed that --determinism cuts batches by
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Run the tests of the project in DIR, and do what they did natively again with the module
+    /// Run the tests of the project in DIR, replay their calls with the module, and compare
     #[arg(
         long,
         value_name = "DIR",
@@ -89,7 +104,7 @@ struct Try {
         conflicts_with = "determinism"
     )]
     compare: Option<PathBuf>,
-    /// Of tests of several state machines, the type of the module's
+    /// The Rust type of the module's state machine, if the tests use several
     #[arg(long, value_name = "TYPE", requires = "compare")]
     machine: Option<String>,
 }
@@ -110,7 +125,7 @@ struct Measure {
     /// Commands of a large batch
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(2..=4096))]
     batch: u16,
-    /// How to tell
+    /// The output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
 }
@@ -125,7 +140,7 @@ enum Output {
 
 /// Why it ends without success.
 enum Failure {
-    /// The plugin is not as it should be.
+    /// The plugin is faulty.
     Plugin(String),
     Usage(String),
     Here(String),
@@ -137,6 +152,12 @@ impl From<ProjectError> for Failure {
             ProjectError::Write { .. } => Failure::Here(error.to_string()),
             _ => Failure::Usage(error.to_string()),
         }
+    }
+}
+
+impl From<HostError> for Failure {
+    fn from(error: HostError) -> Self {
+        Failure::Here(error.to_string())
     }
 }
 
@@ -202,10 +223,11 @@ fn new(name: &str, dir: Option<PathBuf>, sdk: Option<PathBuf>) -> Result<(), Fai
 }
 
 fn check(path: &Path) -> Result<(), Failure> {
-    let (bytes, module) = load(path, &engine()?)?;
+    let engine = engine()?;
+    let (bytes, module) = load(path, &engine)?;
     let (info, manifest) = (module.info(), &module.info().manifest);
     let hash = |hash: [u8; 32]| ModuleHash(hash).to_string();
-    let sources = manifest.source_hash.map_or_else(|| "not told".to_owned(), hash);
+    let sources = manifest.source_hash.map_or_else(|| "not given".to_owned(), hash);
     let needed = info.initial_memory_bytes;
     let advice = match needed > Limits::default().memory_bytes as u64 {
         true => {
@@ -215,34 +237,47 @@ fn check(path: &Path) -> Result<(), Failure> {
     };
     say(&format!(
         "{}: a node would take it\nplugin       {} {}\nABI          1\nsize         {} bytes\nmemory       \
-         {needed} bytes at the start{advice}\nmigrate      {}\nsource hash  {sources}\nmodule hash  {}",
+         {needed} bytes at the start{advice}\nmigrate      {}\nrouting key  {}\nsource hash  {sources}\nmodule hash  {}",
         path.display(),
         manifest.name,
         manifest.version,
         bytes.len(),
         if info.has_migrate { "yes" } else { "no" },
+        if info.takes_key { "used" } else { "not used" },
         module.hash(),
-    ))
+    ))?;
+    for export in determinism::idle_exports(&engine, &module)? {
+        say(&format!(
+            "warning: `{export}` returns without calling `next_command`, so all its calls will fail"
+        ))?;
+    }
+    Ok(())
 }
 
 fn test(path: &Path, commands: &Path, seed: Option<u64>) -> Result<(), Failure> {
     let engine = engine()?;
     let (_, module) = load(path, &engine)?;
     let read = commands::read(commands).map_err(|error| Failure::Usage(error.to_string()))?;
-    let cannot = |error: raft_kv::wasm::HostError| Failure::Here(error.to_string());
     let Some(seed) = seed else {
-        let came = determinism::run_once(&engine, &module, &read).map_err(cannot)?;
-        return read.iter().zip(came).try_for_each(|(command, came): (_, Came)| {
-            say(&format!("{}  {came}", determinism::shown_bytes(command)))
-        });
+        show_plugin_log();
+        for (command, came) in read.iter().zip(determinism::run_once(&engine, &module, &read)?) {
+            let mut line = format!("{}  {}", determinism::shown_bytes(&command.payload), came?);
+            if module.info().takes_key {
+                line = format!("{} {line}", determinism::shown_bytes(&command.key));
+            }
+            say(&line)?;
+        }
+        return Ok(());
     };
-    let report = determinism::test(&engine, &module, &read, seed).map_err(cannot)?;
+    let report = determinism::test(&engine, &module, &read, seed)?;
     if let Some(difference) = report.difference {
         return Err(Failure::Plugin(difference.to_string()));
     }
     say(&format!(
-        "{} commands ({} of them fail) came out the same in {} runs",
-        report.commands, report.failed, report.runs
+        "{} ({} failing) gave the same results in {} runs",
+        counted(report.commands, "command", "commands"),
+        report.failed,
+        report.runs
     ))?;
     match report.failed == report.commands {
         false => Ok(()),
@@ -251,6 +286,16 @@ fn test(path: &Path, commands: &Path, seed: Option<u64>) -> Result<(), Failure> 
             commands.display()
         ))),
     }
+}
+
+/// Writes the plugin's log lines to stderr, each before the result of its command.
+fn show_plugin_log() {
+    let lines = tracing_subscriber::fmt().with_env_filter("plugin=debug").with_writer(io::stderr);
+    lines.with_ansi(false).without_time().with_target(false).init();
+}
+
+fn counted(count: usize, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
 }
 
 /// Runs a project's tests, and what they did natively again with the module.
@@ -279,8 +324,10 @@ fn compared(path: &Path, dir: &Path, machine: Option<&str>) -> Result<(), Failur
     match report.difference {
         Some(difference) => Err(Failure::Plugin(difference)),
         None => say(&format!(
-            "{} commands and {} queries on {} test hosts came out the same natively and in the module",
-            report.commands, report.queries, report.hosts
+            "{} and {} on {} gave the same results natively and in the module",
+            counted(report.commands, "command", "commands"),
+            counted(report.queries, "query", "queries"),
+            counted(report.hosts, "test host", "test hosts")
         )),
     }
 }
@@ -313,8 +360,14 @@ fn load(path: &Path, engine: &PluginEngine) -> Result<(Vec<u8>, PluginModule), F
     let shown = path.display();
     let bytes = fs::read(path)
         .map_err(|error| Failure::Usage(format!("cannot read the module {shown}: {error}")))?;
-    let refused =
-        |error: ModuleError| Failure::Plugin(format!("{shown}: a node would refuse it: {error}"));
+    let refused = |error: ModuleError| {
+        let faults = interface_faults(&bytes);
+        let why = match faults.len() {
+            0 | 1 => format!(" {error}"),
+            _ => format!("\n  - {}", faults.join("\n  - ")),
+        };
+        Failure::Plugin(format!("{shown}: a node would refuse it:{why}"))
+    };
     let module = PluginModule::compile(engine, &bytes).map_err(refused)?;
     Ok((bytes, module))
 }
