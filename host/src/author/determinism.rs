@@ -79,7 +79,7 @@ pub fn run_once<'a>(
 ) -> Result<impl Iterator<Item = Result<Came, HostError>> + 'a, HostError> {
     let tester = Tester { engine, module, commands };
     let (mut executor, mut storage) = (tester.executor(Reuse::Keep)?, MemoryStorage::default());
-    Ok((0..commands.len()).map(move |place| {
+    Ok((0..commands.len()).map(move |place| -> Result<Came, HostError> {
         let mut came = tester.batch(&mut executor, &mut storage, place..place + 1)?;
         Ok(came.pop().expect("the first command of a batch always runs"))
     }))

@@ -123,12 +123,8 @@ fn command(item: Item, takes_key: bool) -> Command {
         command.acked_below = once.acked_below;
         // The payloads of the key-value store contain their keys. A retry has the same fingerprint
         // whether or not its key enters the log.
-        let hash = match &key {
-            Some(key) if operation == OperationKind::Apply => {
-                xxh3_64_with_seed(&command.payload, xxh3_64(key))
-            }
-            _ => xxh3_64(&command.payload),
-        };
+        let seed = key.as_deref().filter(|_| operation == OperationKind::Apply).map_or(0, xxh3_64);
+        let hash = xxh3_64_with_seed(&command.payload, seed);
         command.fingerprint = FINGERPRINT | (hash as u32 >> 8);
     }
     command.key = key.filter(|_| takes_key);
