@@ -267,14 +267,14 @@ fn run_alone(module: &PluginModule, budget: &mut Budget, job: &mut Job) -> Resul
                     FailureKind::OutOfFuel => limits.fuel_per_command,
                     _ => job.fuel - fuel_before,
                 };
+                module.log().fault(&failure);
                 job.charge_entry(cost);
                 job.push(Err(failure), 0);
             }
         }
         Visit::Returned | Visit::TrappedAfterTheEnd if job.results.len() > before => {}
         Visit::Returned | Visit::TrappedAfterTheEnd => {
-            let message = "it returned before it took a command";
-            job.push(Err(PluginFailure::of(FailureKind::BadCall, message)), 0);
+            job.push(Err(PluginFailure::of(FailureKind::BadCall, super::NO_COMMAND_TAKEN)), 0);
         }
     }
     Ok(())
