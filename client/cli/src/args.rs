@@ -203,6 +203,14 @@ impl Prefix {
     }
 }
 
+/// Whether arguments that cannot be parsed contain `--output json`.
+pub fn asks_for_json(arguments: &[OsString]) -> bool {
+    let end = arguments.iter().position(|argument| argument == "--").unwrap_or(arguments.len());
+    let options = &arguments[..end];
+    options.iter().any(|option| option == "--output=json")
+        || options.windows(2).any(|pair| pair[0] == "--output" && pair[1] == "json")
+}
+
 /// The bytes that an argument stands for.
 fn decode(argument: OsString, hex: bool) -> Result<Vec<u8>, Failure> {
     if !hex {

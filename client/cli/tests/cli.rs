@@ -80,7 +80,7 @@ async fn a_put_may_expect_a_version() {
     let at = node.endpoint();
     let put = |expected: &'static str| ["put", "k", "v", "--expected-version", expected];
     run(&at, put("0")).await.text();
-    let message = run(&at, put("0")).await.failure(3);
+    let message = run(&at, put("0")).await.failure(4);
     assert!(message.contains("the version is 1"), "{message}");
     run(&at, put("1")).await.text();
 }
@@ -185,6 +185,35 @@ async fn a_cluster_that_cannot_serve_is_exit_code_3() {
     node.node.fail_next(vec![Status::unavailable("no quorum"); 1000]);
     let message = run(&at, ["--timeout", "2", "put", "k", "v"]).await.failure(3);
     assert!(message.contains("no quorum"), "{message}");
+}
+
+#[tokio::test]
+async fn a_command_that_the_plugin_refuses_is_exit_code_4() {
+    let node = Running::start().await;
+    let message = run(&node.endpoint(), ["call", "k", "refuse"]).await.failure(4);
+    assert!(message.contains("as told"), "{message}");
+}
+
+#[tokio::test]
+async fn errors_are_json_with_json_output() {
+    let node = Running::start().await;
+    let (at, dead) = (node.endpoint(), dead_endpoint().await);
+    for (endpoint, arguments, exit, code) in [
+        (&at, "--output json get k", 1, "not_found"),
+        (&at, "--output json get --hex f", 2, "invalid_argument"),
+        (&at, "frobnicate --output json", 2, "invalid_argument"),
+        (&at, "--output=json put k", 2, "invalid_argument"),
+        (&dead, "--output json get k", 3, "unreachable"),
+        (&at, "--output json put k v --if-version 7", 4, "version_mismatch"),
+        (&at, "--output json call k refuse", 4, "plugin_error"),
+    ] {
+        let stderr = run(endpoint, arguments.split(' ')).await.failure(exit);
+        assert_eq!(stderr.lines().count(), 1, "{arguments}: {stderr}");
+        let error: Value = serde_json::from_str(&stderr).unwrap();
+        assert_eq!(error["error"]["code"], code, "{arguments}");
+        assert_ne!(error["error"]["message"].as_str().unwrap(), "", "{arguments}");
+    }
+    assert!(run(&at, ["--output", "json", "--help"]).await.text().contains("Usage"));
 }
 
 #[tokio::test]

@@ -108,9 +108,8 @@ async fn an_operation_is_waited_for_and_printed_as_json() {
 async fn an_operation_that_goes_on_is_exit_code_3_and_can_be_looked_at_and_cancelled() {
     let (_node, at) = node(Course::ENDLESS).await;
     let message = run(&at, "shard split a --into a,b --timeout 4".split(' ')).await.failure(3);
-    let expected = "error: operation 1 (split a into a,b) is still under way (move: the new \
-                    replica catches up) and goes on: see how it stands with `raft-kv-client \
-                    operation show 1`\n";
+    let expected = "error: operation 1 (split a into a,b) is still running (move: the new \
+                    replica catches up); check it with `raft-kv-client operation show 1`\n";
     assert_eq!(message, expected);
 
     let shown = run(&at, ["operation", "show", "1"]).await.text();

@@ -65,7 +65,7 @@ fn exit_codes_tell_what_is_the_matter() {
         (&here, &["get", "--hex", "xyz"], 2, "xyz"),
         (&here, &["put", "", "v"], 2, "key"),
         ("not an endpoint", &["get", "k"], 2, "endpoint"),
-        (&here, &["put", "cli/exit", "v", "--expected-version", "1"], 3, "version"),
+        (&here, &["put", "cli/exit", "v", "--expected-version", "1"], 4, "version"),
         (&nowhere, &["get", "k"], 3, "running"),
         (&nowhere, &["status"], 3, "running"),
     ];
@@ -86,7 +86,7 @@ fn compare_and_put_works_from_a_shell() {
     let run = |arguments: &[&str]| cli::run(&node.endpoint(), arguments);
     let first = run(&["put", "cli/compare", "1", "--expected-version", "0"]);
     let version = first.text().trim().strip_prefix("version ").unwrap().to_owned();
-    assert_eq!(run(&["put", "cli/compare", "no", "--expected-version", "0"]).code, 3);
+    assert_eq!(run(&["put", "cli/compare", "no", "--expected-version", "0"]).code, 4);
     let second = run(&["put", "cli/compare", "2", "--expected-version", &version]);
     assert_eq!(second.code, 0, "{second:?}");
     assert_eq!(run(&["get", "cli/compare"]).text(), "2\n");

@@ -77,12 +77,12 @@ fn over_http_and_from_a_shell_a_delete_can_compare() {
     assert_eq!(delete("abc").status, 400);
     let run = |arguments: &[&str]| cli::run(&node.endpoint(), arguments);
     let refused = run(&["delete", "compare/delete/doors", "--if-version", "7"]);
-    assert_eq!(refused.code, 3, "{refused:?}");
+    assert_eq!(refused.code, 4, "{refused:?}");
     let deleted = run(&["delete", "compare/delete/doors", "--if-version", &version]);
     assert_eq!((deleted.code, deleted.text()), (0, "deleted\n".to_owned()), "{deleted:?}");
     let put = run(&["put", "compare/delete/doors", "2", "--if-absent"]);
     assert_eq!(put.code, 0, "{put:?}");
-    assert_eq!(run(&["put", "compare/delete/doors", "3", "--if-absent"]).code, 3);
+    assert_eq!(run(&["put", "compare/delete/doors", "3", "--if-absent"]).code, 4);
     let version = put.text().trim().strip_prefix("version ").unwrap().to_owned();
     assert_eq!(run(&["put", "compare/delete/doors", "3", "--if-version", &version]).code, 0);
     let both = ["put", "k", "v", "--if-version", "1", "--if-absent"];

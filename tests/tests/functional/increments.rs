@@ -126,6 +126,6 @@ fn increments_work_from_a_shell() {
     assert_eq!(run(&["increment", "increment/cli", "--by", "x"]).code, 2);
     run(&["put", "increment/cli", "x"]);
     let refused = run(&["increment", "increment/cli"]);
-    assert_eq!(refused.code, 3, "{refused:?}");
+    assert_eq!(refused.code, 4, "{refused:?}");
     assert!(refused.stderr.contains("decimal text"), "{refused:?}");
 }

@@ -54,8 +54,8 @@ impl<W: Write> Session<'_, W> {
             AtomicOutcome::Failed { compare, version } => {
                 let condition = conditions.get(*compare).copied().unwrap_or("a condition");
                 let found = match *version {
-                    Version::ABSENT => "it does not exist".to_owned(),
-                    version => format!("its version is {version}"),
+                    Version::ABSENT => "the key does not exist".to_owned(),
+                    version => format!("the key has version {version}"),
                 };
                 let condition = condition.to_owned();
                 return Err(Failure::ConditionFailed { condition, found });

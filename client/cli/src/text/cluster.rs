@@ -217,11 +217,11 @@ pub fn end(operation: &ClusterOperation) -> String {
 
 /// How an operation comes along, in a line.
 pub fn progress(operation: &ClusterOperation, now: Duration) -> String {
-    format!("operation {}, {}: {}", operation.id, took(operation, now), stand(operation))
+    format!("operation {}, {}: {}", operation.id, took(operation, now), current_step(operation))
 }
 
-/// What an operation does now, and how that stands.
-pub fn stand(operation: &ClusterOperation) -> String {
+/// The step that an operation is in, and its message.
+pub fn current_step(operation: &ClusterOperation) -> String {
     let ClusterOperation { step, message, .. } = operation;
     match message.as_str() {
         "" => step.clone(),

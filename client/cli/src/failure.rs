@@ -1,0 +1,130 @@
+//! Why a command failed: its exit code, and its message as text or JSON.
+
+use std::{error::Error as _, io};
+
+use raft_kv_client::{ClusterOperation, Error, PluginErrorKind};
+use serde_json::{Value, json};
+
+use crate::text;
+
+/// Why a command did not succeed.
+#[derive(Debug, thiserror::Error)]
+pub enum Failure {
+    #[error("the key {0} does not exist")]
+    NoSuchKey(String),
+    #[error("there is no shard {0}")]
+    NoSuchShard(String),
+    #[error("there is no plugin {0}")]
+    NoSuchPlugin(String),
+    #[error("shard {0} would refuse the activation: {1}")]
+    WouldBeRefused(String, String),
+    #[error("{0}")]
+    BadUsage(String),
+    #[error("the condition `{condition}` does not hold ({found}); nothing was changed")]
+    ConditionFailed { condition: String, found: String },
+    #[error(
+        "operation {} ({}) is still running ({}); check it with \
+         `raft-kv-client operation show {}`",
+        .0.id, .0.description, text::cluster::current_step(.0), .0.id
+    )]
+    StillRunning(Box<ClusterOperation>),
+    #[error(transparent)]
+    Client(#[from] Error),
+    #[error("cannot write to stdout: {0}")]
+    Output(#[from] io::Error),
+}
+
+/// The exit codes of failures. Scripts rely on the numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exit {
+    NotFound = 1,
+    BadUsage = 2,
+    NotServed = 3,
+    Refused = 4,
+}
+
+impl Failure {
+    pub fn exit(&self) -> Exit {
+        self.class().0
+    }
+
+    /// The exit code, and the code in JSON: HTTP's, where HTTP has the same error.
+    fn class(&self) -> (Exit, &'static str) {
+        match self {
+            Self::NoSuchKey(_) | Self::NoSuchShard(_) | Self::NoSuchPlugin(_) => {
+                (Exit::NotFound, "not_found")
+            }
+            Self::BadUsage(_) => (Exit::BadUsage, "invalid_argument"),
+            Self::WouldBeRefused(..) => (Exit::Refused, "activation_refused"),
+            Self::ConditionFailed { .. } => (Exit::Refused, "condition_failed"),
+            Self::StillRunning(_) => (Exit::NotServed, "still_running"),
+            Self::Output(_) => (Exit::NotServed, "output_failed"),
+            Self::Client(error) => class_of(error),
+        }
+    }
+
+    /// Whether the reader closed stdout.
+    pub fn is_broken_pipe(&self) -> bool {
+        matches!(self, Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe)
+    }
+
+    /// The message, with its root cause if there is one.
+    pub fn message(&self) -> String {
+        let mut cause = self.source();
+        while let Some(deeper) = cause.and_then(|cause| cause.source()) {
+            cause = Some(deeper);
+        }
+        match cause {
+            Some(cause) => format!("{self} ({cause})"),
+            None => self.to_string(),
+        }
+    }
+
+    /// The failure in the shape of HTTP's errors.
+    pub fn json(&self) -> Value {
+        let mut error = json!({ "code": self.class().1, "message": self.message() });
+        if let Self::Client(Error::Plugin { kind: PluginErrorKind::Failed, code, .. }) = self {
+            error["plugin_code"] = (*code).into();
+        }
+        json!({ "error": error })
+    }
+}
+
+fn class_of(error: &Error) -> (Exit, &'static str) {
+    match error {
+        Error::NotFound { .. } => (Exit::NotFound, "not_found"),
+        Error::InvalidEndpoint { .. } | Error::InvalidArgument { .. } => {
+            (Exit::BadUsage, "invalid_argument")
+        }
+        Error::VersionMismatch { .. } => (Exit::Refused, "version_mismatch"),
+        Error::Plugin { kind: PluginErrorKind::Failed, .. } => (Exit::Refused, "plugin_error"),
+        // A trap or an exceeded limit is a fault of the plugin, not its decision.
+        Error::Plugin { .. } => (Exit::NotServed, "plugin_error"),
+        Error::Conflict { .. } => (Exit::NotServed, "conflict"),
+        Error::RolledBack { .. } => (Exit::NotServed, "rolled_back"),
+        Error::StillRunning { .. } => (Exit::NotServed, "still_running"),
+        Error::Connect { .. } => (Exit::NotServed, "unreachable"),
+        Error::NotLeader { .. } => (Exit::NotServed, "not_leader"),
+        Error::OtherCluster { .. } => (Exit::NotServed, "other_cluster"),
+        Error::Unavailable { .. } => (Exit::NotServed, "unavailable"),
+        Error::ResourceExhausted { .. } => (Exit::NotServed, "resource_exhausted"),
+        Error::Timeout { .. } => (Exit::NotServed, "timeout"),
+        _ => (Exit::NotServed, "internal"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plugin_that_refuses_is_told_from_one_that_crashes() {
+        let failure = |kind| Failure::from(Error::Plugin { kind, code: 7, message: "no".into() });
+        let refused = failure(PluginErrorKind::Failed);
+        assert_eq!(refused.exit(), Exit::Refused);
+        assert_eq!(refused.json()["error"]["plugin_code"], 7);
+        let crashed = failure(PluginErrorKind::Panic);
+        assert_eq!(crashed.exit(), Exit::NotServed);
+        assert_eq!(crashed.json()["error"].get("plugin_code"), None);
+    }
+}
