@@ -1,4 +1,5 @@
-//! Answers for programs.
+//! Results as JSON, in the dialect of the HTTP API: versions and counters are strings, because
+//! they can exceed 2^53; bytes that are not UTF-8 go into a field whose name ends in `_base64`.
 
 pub mod cluster;
 pub mod plugin;
@@ -10,15 +11,15 @@ use serde_json::{Value, json};
 
 /// A key and its new version.
 pub fn written(key: &[u8], version: Version) -> Value {
-    json!({ "key": bytes(key), "version": version.0 })
+    with_bytes(json!({ "version": version.to_string() }), "key", key)
 }
 
 /// A key, its value and its version.
 pub fn pair(key: &[u8], value: &[u8], version: Version) -> Value {
-    json!({ "key": bytes(key), "value": bytes(value), "version": version.0 })
+    with_bytes(written(key, version), "value", value)
 }
 
-/// A key, its value, its version, and in how many milliseconds it is gone if it is to go.
+/// A key, its value, its version, and its remaining TTL if it has one.
 pub fn found(key: &[u8], found: &Versioned) -> Value {
     with_ttl(pair(key, &found.value, found.version), found.ttl)
 }
@@ -32,10 +33,10 @@ fn with_ttl(mut found: Value, ttl: Option<Duration>) -> Value {
 
 /// A key and the number that is its value.
 pub fn number(key: &[u8], number: i64) -> Value {
-    json!({ "key": bytes(key), "value": number })
+    with_bytes(json!({ "value": number.to_string() }), "key", key)
 }
 
-/// What became of an atomic request.
+/// The outcome of an atomic batch.
 pub fn atomic(outcome: &AtomicOutcome) -> Value {
     match outcome {
         AtomicOutcome::Held(outcomes) => {
@@ -43,36 +44,42 @@ pub fn atomic(outcome: &AtomicOutcome) -> Value {
             json!({ "held": true, "results": results })
         }
         AtomicOutcome::Failed { compare, version } => {
-            json!({ "held": false, "failed": { "condition": compare, "version": version.0 } })
+            let failed = json!({ "compare": compare, "version": version.to_string() });
+            json!({ "held": false, "failed": failed })
         }
     }
 }
 
 fn one_of_many(outcome: &Outcome) -> Value {
     match outcome {
-        Outcome::Put(version) => json!({ "version": version.0 }),
+        Outcome::Put(version) => json!({ "version": version.to_string() }),
         Outcome::Get(None) => json!({ "found": false }),
         Outcome::Get(Some(Versioned { value, version, ttl })) => {
-            let found = json!({ "found": true, "value": bytes(value), "version": version.0 });
-            with_ttl(found, *ttl)
+            let found = json!({ "found": true, "version": version.to_string() });
+            with_ttl(with_bytes(found, "value", value), *ttl)
         }
         Outcome::Delete(existed) => json!({ "existed": existed }),
-        Outcome::Increment(value, version) => json!({ "value": value, "version": version.0 }),
+        Outcome::Increment(value, version) => {
+            json!({ "value": value.to_string(), "version": version.to_string() })
+        }
     }
 }
 
 /// A key and whether it existed.
 pub fn deleted(key: &[u8], existed: bool) -> Value {
-    json!({ "key": bytes(key), "existed": existed })
+    with_bytes(json!({ "existed": existed }), "key", key)
 }
 
-/// A shard, a node, and the number of the node's replica.
-pub fn replica(shard: &str, node: &str, replica: u64) -> Value {
-    json!({ "shard": shard, "node": node, "replica": replica })
+/// A shard, the node that now leads it, and the number of that node's replica.
+pub fn leader(shard: &str, node: &str, replica: u64) -> Value {
+    json!({ "shard_id": shard, "leader": node, "replica": replica })
 }
 
 /// All that a node knows.
 pub fn status(status: &StatusResponse) -> Value {
+    let nodes = status.nodes.iter().map(|node| {
+        json!({ "node_id": node.node_id, "address": node.address, "connected": node.connected })
+    });
     json!({
         "node_id": status.node_id,
         "cluster_id": status.cluster_id,
@@ -90,11 +97,12 @@ pub fn status(status: &StatusResponse) -> Value {
             })
         }),
         "shards": status.shards.iter().map(shard).collect::<Vec<_>>(),
+        "nodes": nodes.collect::<Vec<_>>(),
     })
 }
 
 fn shard(shard: &ShardStatus) -> Value {
-    json!({
+    let object = json!({
         "name": shard.name,
         "group": shard.group,
         "slots": cluster::slots(&shard.slots),
@@ -109,16 +117,25 @@ fn shard(shard: &ShardStatus) -> Value {
         "plugin": shard.plugin.as_ref().map(cluster::plugin),
         "state_hash": shard.state_hash,
         "time_ahead_ms": shard.time_ahead_ms,
-        "reason": shard.reason,
-    })
+    });
+    with_text(object, "reason", &shard.reason)
 }
 
-/// A string, or `{"base64": …}` for what is not UTF-8.
-fn bytes(bytes: &[u8]) -> Value {
+/// Adds the field `name` to an object, or `name_base64` if the bytes are not UTF-8.
+fn with_bytes(mut object: Value, name: &str, bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
-        Ok(text) => text.into(),
-        Err(_) => json!({ "base64": base64(bytes) }),
+        Ok(text) => object[name] = text.into(),
+        Err(_) => object[format!("{name}_base64")] = base64(bytes).into(),
     }
+    object
+}
+
+/// Adds the field `name` to an object, unless the text is empty.
+fn with_text(mut object: Value, name: &str, text: &str) -> Value {
+    if !text.is_empty() {
+        object[name] = text.into();
+    }
+    object
 }
 
 /// Standard base64 with padding (RFC 4648, section 4).
@@ -163,7 +180,7 @@ mod tests {
 
     #[test]
     fn only_what_is_not_utf8_is_base64() {
-        assert_eq!(bytes("ü\n".as_bytes()), json!("ü\n"));
-        assert_eq!(bytes(&[0xff]), json!({ "base64": "/w==" }));
+        assert_eq!(with_bytes(json!({}), "key", "ü\n".as_bytes()), json!({ "key": "ü\n" }));
+        assert_eq!(with_bytes(json!({}), "key", &[0xff]), json!({ "key_base64": "/w==" }));
     }
 }

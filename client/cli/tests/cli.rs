@@ -105,15 +105,15 @@ async fn json_answers_are_one_object_a_line() {
     let node = Running::start().await;
     let at = node.endpoint();
     let put = run(&at, ["--output", "json", "put", "k", "v"]).await;
-    assert_eq!(put.json(), [json!({ "key": "k", "version": 1 })]);
+    assert_eq!(put.json(), [json!({ "key": "k", "version": "1" })]);
     let get = run(&at, ["get", "k", "--output", "json"]).await;
-    let pair = json!({ "key": "k", "value": "v", "version": 1 });
+    let pair = json!({ "key": "k", "value": "v", "version": "1" });
     assert_eq!(get.json(), std::slice::from_ref(&pair));
 
     let binary = OsString::from_vec(vec![b'k', 0xff]);
     run(&at, [OsStr::new("put"), &binary, OsStr::new("line\n2")]).await.text();
     let scan = run(&at, ["--output=json", "scan", "k"]).await.json();
-    let binary = json!({ "key": { "base64": "a/8=" }, "value": "line\n2", "version": 2 });
+    let binary = json!({ "key_base64": "a/8=", "value": "line\n2", "version": "2" });
     assert_eq!(scan, [pair, binary]);
 
     let delete = run(&at, ["--output=json", "delete", "k"]).await;

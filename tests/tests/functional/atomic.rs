@@ -285,8 +285,7 @@ fn requests_from_a_shell_are_lines() {
     assert_eq!((failed.code, failed.stdout.is_empty()), (4, true), "{failed:?}");
     assert!(failed.stderr.contains(condition) && failed.stderr.contains(version), "{failed:?}");
     let failed = run(&["--output", "json", "atomic", condition, "delete {atomic/cli}a"]);
-    let version: u64 = version.parse().unwrap();
-    let said = json!({"held": false, "failed": {"condition": 0, "version": version}});
+    let said = json!({"held": false, "failed": {"compare": 0, "version": version}});
     assert_eq!((failed.code, failed.json()), (4, vec![said]));
     let held = run(&["--output", "json", "atomic", "get {atomic/cli}a", "get {atomic/cli}no"]);
     assert_eq!(held.json()[0]["results"][0]["value"], "two words");

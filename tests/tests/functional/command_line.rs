@@ -1,7 +1,7 @@
 //! The command line: its output and its exit codes.
 
 use raft_kv_tests::{ReservedPort, cli, shared_node};
-use serde_json::json;
+use serde_json::{Value, json};
 
 #[test]
 fn put_get_delete_and_scan_work_as_in_the_manual() {
@@ -36,17 +36,37 @@ fn json_output_is_one_object_a_line() {
         ran.json()
     };
     let put = run(&["--output", "json", "put", "cli/json/a", "1"]);
-    let version = put[0]["version"].as_u64().unwrap();
+    let version = put[0]["version"].as_str().unwrap();
     assert_eq!(put, [json!({ "key": "cli/json/a", "version": version })]);
     run(&["--output", "json", "put", "--hex", "636c692f6a736f6e2fff", "2"]);
     let scan = run(&["--output", "json", "scan", "cli/json/"]);
     assert_eq!(scan[0], json!({ "key": "cli/json/a", "value": "1", "version": version }));
-    assert_eq!(scan[1]["key"], json!({ "base64": "Y2xpL2pzb24v/w==" }));
+    assert_eq!(scan[1]["key_base64"], "Y2xpL2pzb24v/w==");
     let delete = run(&["delete", "cli/json/a", "--output", "json"]);
     assert_eq!(delete, [json!({ "key": "cli/json/a", "existed": true })]);
     let status = run(&["--output", "json", "status", "--node"]);
     assert_eq!(status[0]["node_id"], "node1");
     assert_eq!(status[0]["shards"].as_array().unwrap().len(), 4);
+}
+
+#[test]
+fn json_output_has_the_dialect_of_http() {
+    let node = shared_node();
+    let run = |arguments: &str| {
+        cli::run(&node.endpoint(), arguments.split(' ').chain(["--output", "json"])).json()
+    };
+    let over_http = |target: &str| node.http().get(target).unwrap().json();
+    run("put clidialect/a 1");
+    cli::run_with_stdin(&node.endpoint(), ["put", "clidialect/b", "-"], &[0xff]);
+    let pairs = run("scan clidialect");
+    assert_eq!(pairs.len(), 2);
+    assert_eq!(json!(pairs), over_http("/kv?prefix=clidialect")["pairs"]);
+
+    let fields = |object: &Value| object.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
+    let (status, expected) = (run("status --node").remove(0), over_http("/status"));
+    assert_eq!(status["nodes"], expected["nodes"]);
+    assert_eq!(fields(&status["shards"][0]), fields(&expected["shards"][0]));
+    assert_eq!(fields(&run("plugin list")[0]), fields(&over_http("/admin/plugin")["plugins"][0]));
 }
 
 #[test]

@@ -122,7 +122,7 @@ fn increments_work_from_a_shell() {
     assert_eq!(run(&["increment", "increment/cli"]).text(), "1\n");
     assert_eq!(run(&["increment", "increment/cli", "--by", "-3"]).text(), "-2\n");
     let answer = run(&["--output", "json", "increment", "increment/cli", "--by", "10"]).json();
-    assert_eq!(answer, [json!({ "key": "increment/cli", "value": 8 })]);
+    assert_eq!(answer, [json!({ "key": "increment/cli", "value": "8" })]);
     assert_eq!(run(&["increment", "increment/cli", "--by", "x"]).code, 2);
     run(&["put", "increment/cli", "x"]);
     let refused = run(&["increment", "increment/cli"]);

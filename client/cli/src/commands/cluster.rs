@@ -124,7 +124,7 @@ impl<W: Write> Session<'_, W> {
         let Replica { shard, node } = to;
         let number = self.admin().await?.transfer_leader(&shard, &node).await?;
         let text = format!("{node} leads {shard} (replica {number})\n");
-        self.print(&text, [json::replica(&shard, &node, number)])
+        self.print(&text, [json::leader(&shard, &node, number)])
     }
 
     async fn set_time(

@@ -3,7 +3,7 @@
 use raft_kv_client::{ClusterOperation, PluginInfo, PluginView, ShardTrial};
 use serde_json::{Value, json};
 
-use super::{bytes, cluster};
+use super::{cluster, with_bytes, with_text};
 
 /// A plugin, the nodes that have it, and the shards that run it.
 pub fn view(plugin: &PluginView) -> Value {
@@ -16,19 +16,21 @@ pub fn view(plugin: &PluginView) -> Value {
             "fresh_instances": shard.fresh_instances,
         })
     });
-    json!({
+    let mut object = json!({
         "name": plugin.name,
         "version": plugin.version,
         "sha256": plugin.sha256,
-        "source_hash": plugin.source_hash,
         "bytes": plugin.bytes,
         "migrates": plugin.migrates,
         "uploaded_unix_ms": plugin.uploaded_unix_ms,
         "nodes": plugin.nodes,
-        "refusals": plugin.refusals,
         "active": active.collect::<Vec<_>>(),
         "previous": plugin.previous,
-    })
+    });
+    if !plugin.refusals.is_empty() {
+        object["refusals"] = json!(plugin.refusals);
+    }
+    with_text(object, "source_hash", &plugin.source_hash)
 }
 
 /// A plugin that was uploaded, and the operation that brought it to all nodes.
@@ -36,25 +38,43 @@ pub fn uploaded(plugin: &PluginInfo, operation: &ClusterOperation) -> Value {
     json!({ "plugin": cluster::plugin(plugin), "operation": cluster::operation(operation) })
 }
 
-/// A plugin that was forgotten.
+/// A plugin that was deleted.
 pub fn deleted(name: &str, version: &str) -> Value {
     json!({ "name": name, "version": version, "deleted": true })
 }
 
 /// What switching a shard would do.
 pub fn trial(trial: &ShardTrial) -> Value {
-    json!({
+    let object = json!({
         "shard_id": trial.shard,
-        "refusal": trial.refusal,
         "slots": trial.slots,
         "rows": trial.rows,
         "bytes": trial.bytes,
         "fuel": trial.fuel,
         "micros": trial.micros,
-    })
+    });
+    with_text(object, "refusal", &trial.refusal)
 }
 
-/// What a plugin answered.
+/// A plugin's response; also parsed, if it is a JSON object or array.
 pub fn response(key: &[u8], response: &[u8]) -> Value {
-    json!({ "key": bytes(key), "response": bytes(response) })
+    let mut object = with_bytes(with_bytes(json!({}), "key", key), "response", response);
+    if let Ok(parsed @ (Value::Object(_) | Value::Array(_))) =
+        serde_json::from_slice::<Value>(response)
+    {
+        object["response_json"] = parsed;
+    }
+    object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_that_is_json_is_also_given_parsed() {
+        let expected = json!({ "key": "k", "response": "{\"a\":1}", "response_json": { "a": 1 } });
+        assert_eq!(response(b"k", b"{\"a\":1}"), expected);
+        assert_eq!(response(b"k", b"12"), json!({ "key": "k", "response": "12" }));
+    }
 }
