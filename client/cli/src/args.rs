@@ -1,4 +1,4 @@
-//! What can be asked on the command line.
+//! The commands and their options. Doc comments here are the text of `--help` and the man pages.
 
 mod cluster;
 mod plugin;
@@ -10,75 +10,94 @@ use std::{
 };
 
 use clap::{Parser, Subcommand, ValueEnum};
-use raft_kv_client::parse_ttl;
+use raft_kv_client::duration;
 
 use crate::{Failure, text};
 
 pub use cluster::{BalancerCommand, NodeCommand, OperationCommand, Replica, ShardCommand};
-pub use plugin::{Call, PluginCommand};
+pub use plugin::{Activate, Call, PluginCommand};
+
+/// The name of the program, which differs from that of its package.
+pub const PROGRAM: &str = "raft-kv-client";
+
+/// Longer waits are cut to this, so that adding one to the present time cannot overflow.
+const LONGEST_WAIT: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 const AFTER_HELP: &str = "\
-Keys and values are any bytes. Text output escapes what cannot be printed in the \
-pairs of a scan; `get` prints the value as it is, and a newline. With --output json \
-each answer, and each pair of a scan or item of a list, is one JSON object on one \
-line; a key or value that is not UTF-8 is given as {\"base64\": \"…\"} instead of a \
-string.
+Keys and values are arbitrary bytes. `get` prints the raw value and a newline; `scan`
+escapes unprintable bytes. With --output json, each result, list item and error is one
+JSON object on one line. Errors go to stderr.
 
-What changes shards or nodes is an operation, which the command waits for. When the \
-time is up it goes on: `operation show ID` tells how it stands.
+A DURATION is a whole number with ms, s, m, h or d, such as 30s.
 
-Exit codes: 0 done; 1 the key, shard, node or operation does not exist; 2 bad usage; 3 \
-the cluster could not serve it, or not in time.";
+Commands that change shards, nodes or plugins start an operation and wait for it. After
+--timeout the operation keeps running; check it with `operation show ID`.
+
+Exit codes:
+  0  success
+  1  the key, shard, node, operation or plugin does not exist
+  2  bad usage
+  3  the cluster could not serve the request, or not in time
+  4  a condition did not hold, or the plugin refused the command";
 
 const AFTER_ATOMIC_HELP: &str = "\
-Each line is a condition or an operation, in words with blanks between them:
-  if KEY version N        the key has this version
-  if KEY exists           the key exists
-  if KEY absent           the key does not exist
-  put KEY VALUE [ttl T]   set a key, to be gone after the time T, such as 30s
-  get KEY                 read a key
-  delete KEY              remove a key
-  increment KEY [N]       add to the number that is a key's value; 1 unless said otherwise
-Keys and values are written as a scan prints them: \\t, \\n, \\r, \\\\ and \\xNN stand for bytes, \
-\\x20 for a blank, and \"\" for nothing. Empty lines and those that begin with # do not count.
+Each line is a condition or an operation; spaces separate its words:
+  if KEY version N              the key has this version
+  if KEY exists                 the key exists
+  if KEY absent                 the key does not exist
+  put KEY VALUE [ttl DURATION]  set a key, optionally with a TTL such as 30s
+  get KEY                       read a key
+  delete KEY                    delete a key
+  increment KEY [N]             add N (default: 1) to a counter
 
-All conditions are looked at first; if one does not hold, nothing is done. Operations take \
-effect in their order. There is one line of output for each operation.";
+Keys and values use the escapes of `scan`: \\t, \\n, \\r, \\\\ and \\xNN. Write \\x20 for a space
+and \"\" for an empty value. Empty lines and lines that start with # are ignored.
 
-/// Command line of a RaftKV cluster.
+All conditions are checked first. If one does not hold, nothing changes and the exit code
+is 4. Operations take effect in order, and each prints one line.";
+
+/// Read, write and administer a RaftKV cluster.
 #[derive(Debug, Parser)]
-#[command(version, after_help = AFTER_HELP)]
+#[command(name = PROGRAM, version, after_help = AFTER_HELP)]
 pub struct Args {
-    /// Nodes to ask, in this order, separated by commas.
+    /// Nodes to connect to, separated by commas.
     #[arg(
         long,
         global = true,
+        help_heading = "Global options",
         value_name = "URL,URL",
         env = "RAFT_KV_ENDPOINTS",
         default_value = "http://127.0.0.1:5001"
     )]
     pub endpoints: String,
 
-    /// How to print answers.
-    #[arg(long, global = true, value_enum, default_value_t)]
+    /// Format of results and errors.
+    #[arg(long, global = true, help_heading = "Global options", value_enum, default_value_t)]
     pub output: Output,
 
-    /// How many seconds to wait: 10 for an answer, 600 for the end of an operation,
-    /// unless said otherwise.
-    #[arg(long, global = true, value_name = "SECONDS", value_parser = seconds)]
+    /// How long to wait (default: 10s for a request, 10m for an operation).
+    #[arg(
+        long,
+        global = true,
+        help_heading = "Global options",
+        value_name = "DURATION",
+        value_parser = wait
+    )]
     pub timeout: Option<Duration>,
+
+    /// Connect only to the given endpoints, never to other nodes: for tunnels, proxies and NAT.
+    #[arg(long, global = true, help_heading = "Global options")]
+    pub no_direct: bool,
 
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// How to print answers.
+/// Text for people, or JSON for programs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people.
     #[default]
     Text,
-    /// For programs.
     Json,
 }
 
@@ -88,16 +107,19 @@ pub enum Command {
     Put {
         #[command(flatten)]
         key: Key,
-        /// Its new value; `-` reads it from stdin.
-        #[arg(allow_negative_numbers = true)]
+        /// The value; `-` reads it from stdin.
+        #[arg(allow_hyphen_values = true)]
         value: OsString,
-        /// The key is gone after this time: a whole number of ms, s, m, h or d, such as 30s.
-        #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+        /// Take the value `-` literally instead of reading stdin.
+        #[arg(long)]
+        literal: bool,
+        /// Expire the key after this time, such as 30s.
+        #[arg(long, value_name = "DURATION", value_parser = ttl)]
         ttl: Option<Duration>,
-        /// Only if the key has this version; 0: only if it does not exist.
+        /// Write only if the key has this version; 0 means that it must not exist.
         #[arg(long, alias = "expected-version", value_name = "N")]
         if_version: Option<u64>,
-        /// Only if the key does not exist.
+        /// Write only if the key does not exist.
         #[arg(long, conflicts_with = "if_version")]
         if_absent: bool,
     },
@@ -105,66 +127,64 @@ pub enum Command {
     Get {
         #[command(flatten)]
         key: Key,
-        /// Take some earlier state instead of the latest.
+        /// Allow a stale read, which works without a leader.
         #[arg(long)]
         stale: bool,
     },
-    /// Remove a key.
+    /// Delete a key.
     Delete {
         #[command(flatten)]
         key: Key,
-        /// Only if the key has this version.
+        /// Delete only if the key has this version.
         #[arg(long, value_name = "N")]
         if_version: Option<u64>,
     },
-    /// Add to the number that is a key's value; a key that does not exist counts as 0.
+    /// Add to a counter and print the result; a missing key counts as 0.
     Increment {
         #[command(flatten)]
         key: Key,
-        /// What to add; it may be negative.
+        /// The amount to add; it may be negative.
         #[arg(long, value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
     },
-    /// Carry out many operations on keys that share a {tag}: all of them or none.
+    /// Run an atomic batch on keys that share a {tag}.
     #[command(after_help = AFTER_ATOMIC_HELP)]
     Atomic {
-        /// Lines, one an argument; without any they are read from stdin.
-        #[arg(allow_hyphen_values = true)]
+        /// One condition or operation per argument (default: read lines from stdin).
         lines: Vec<String>,
     },
-    /// Print the pairs whose key starts with a prefix, in byte order of the keys.
+    /// Print the keys with a prefix and their values, ordered by key.
     Scan {
-        /// What the keys start with; all keys if it is empty.
         #[command(flatten)]
         prefix: Prefix,
-        /// At most so many pairs.
+        /// Print at most N pairs.
         #[arg(long, value_name = "N")]
         limit: Option<u64>,
-        /// Take some earlier state instead of the latest.
+        /// Allow stale reads, which work without a leader.
         #[arg(long)]
         stale: bool,
     },
-    /// Print how the cluster is: its nodes, shards and operations.
+    /// Send a command or query to the plugin of a key's shard, and print the response.
+    Call(Call),
+    /// Show the cluster's nodes, shards and recent operations.
     Status {
-        /// Only what one node knows of itself and its shards.
+        /// Show one node's own view instead; this works without a quorum.
         #[arg(long)]
         node: bool,
     },
-    /// Look at shards, make and end them, and move their replicas and leaders.
+    /// List, create, split, merge, move and repair shards.
     #[command(subcommand)]
     Shard(ShardCommand),
-    /// Look at the cluster's nodes, add and remove them.
+    /// List, add and remove nodes.
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Look at plugins, upload them, and switch shards to them and back.
+    /// List, upload, activate and roll back plugins.
     #[command(subcommand)]
     Plugin(PluginCommand),
-    /// Run a command of the plugin that a key's shard runs, whatever that is, and print the answer.
-    Call(Call),
-    /// Look at operations, and have them rolled back.
+    /// List, inspect and cancel cluster operations.
     #[command(subcommand)]
     Operation(OperationCommand),
-    /// Whether the cluster spreads replicas and leaders over its nodes by itself.
+    /// Turn automatic rebalancing of replicas and leaders on or off.
     #[command(subcommand)]
     Balancer(BalancerCommand),
 }
@@ -174,7 +194,7 @@ pub struct Key {
     /// The key.
     #[arg(allow_negative_numbers = true)]
     key: OsString,
-    /// The key is given in hexadecimal.
+    /// Read the key in hexadecimal.
     #[arg(long)]
     hex: bool,
 }
@@ -188,10 +208,10 @@ impl Key {
 
 #[derive(Debug, clap::Args)]
 pub struct Prefix {
-    /// What the keys start with; all keys if it is empty.
+    /// The prefix; "" matches all keys.
     #[arg(allow_negative_numbers = true)]
     prefix: OsString,
-    /// The prefix is given, and the keys are printed as text, in hexadecimal.
+    /// Read the prefix and print the keys in hexadecimal.
     #[arg(long)]
     pub hex: bool,
 }
@@ -224,11 +244,27 @@ fn decode(argument: OsString, hex: bool) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// Reads a number of seconds, such as `10` or `0.5`.
-fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds: f64 = text.parse().map_err(|_| "not a number".to_owned())?;
-    match Duration::try_from_secs_f64(seconds) {
-        Ok(timeout) if !timeout.is_zero() => Ok(timeout),
-        _ => Err("not a time above zero".to_owned()),
+/// Reads a time to wait: a duration, or a bare number of seconds such as `10` or `0.5`.
+fn wait(text: &str) -> Result<Duration, String> {
+    let is_bare = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    let wait = match text.parse::<f64>() {
+        Ok(seconds) if is_bare => Duration::try_from_secs_f64(seconds).unwrap_or(LONGEST_WAIT),
+        _ => duration::parse(text).map_err(|error| error.to_string())?,
+    };
+    above_zero(wait.min(LONGEST_WAIT))
+}
+
+/// Reads a TTL, which requires a unit.
+pub fn ttl(text: &str) -> Result<Duration, String> {
+    above_zero(duration::parse(text).map_err(|error| error.to_string())?)
+}
+
+fn above_zero(duration: Duration) -> Result<Duration, String> {
+    match duration < Duration::from_millis(1) {
+        true => Err("the duration must be at least 1ms, such as 30s".to_owned()),
+        false => Ok(duration),
     }
 }
+
+#[cfg(test)]
+mod tests;

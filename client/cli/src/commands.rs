@@ -1,4 +1,4 @@
-//! Asks the cluster and writes what it answers.
+//! Runs the commands and writes their results.
 
 mod atomic;
 mod cluster;
@@ -20,19 +20,20 @@ use crate::{
     json, text,
 };
 
-/// How long to wait for an answer unless said otherwise.
+/// How long to wait for a response by default, and for a connection at most.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Carries out a command and writes the answer to `out`.
+/// Runs a command and writes its result to `out`.
 pub async fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
     let timeout = args.timeout.unwrap_or(DEFAULT_TIMEOUT);
     let builder = RaftKVClient::builder()
         .endpoints(args.endpoints)
         .request_timeout(timeout)
-        .connect_timeout(timeout);
+        .connect_timeout(timeout.min(DEFAULT_TIMEOUT))
+        .direct(!args.no_direct);
     let session = Session { builder, timeout: args.timeout, output: args.output, out };
     match args.command {
-        Command::Put { key, value, ttl, if_version, if_absent } => {
+        Command::Put { key, value, literal, ttl, if_version, if_absent } => {
             let mut options = PutOptions::new();
             if let Some(ttl) = ttl {
                 options = options.ttl(ttl);
@@ -40,7 +41,7 @@ pub async fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
             if let Some(version) = if_version.or(if_absent.then_some(0)) {
                 options = options.if_version(version);
             }
-            session.put(key.bytes()?, value, options).await
+            session.put(key.bytes()?, payload(value, literal)?, options).await
         }
         Command::Get { key, stale } => session.get(key.bytes()?, stale).await,
         Command::Delete { key, if_version } => session.delete(key.bytes()?, if_version).await,
@@ -61,18 +62,14 @@ pub async fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
 /// One run of the program, once its arguments are known.
 struct Session<'a, W> {
     builder: raft_kv_client::ClientBuilder,
-    /// How long to wait, if that was said.
+    /// The value of `--timeout`.
     timeout: Option<Duration>,
     output: Output,
     out: &'a mut W,
 }
 
 impl<W: Write> Session<'_, W> {
-    async fn put(self, key: Vec<u8>, value: OsString, options: PutOptions) -> Result<(), Failure> {
-        let value = match value == "-" {
-            true => read_stdin()?,
-            false => value.into_vec(),
-        };
+    async fn put(self, key: Vec<u8>, value: Vec<u8>, options: PutOptions) -> Result<(), Failure> {
         let client = self.builder.connect().await?;
         let version = client.put_with(&key, value, options).await?;
         match self.output {
@@ -118,7 +115,7 @@ impl<W: Write> Session<'_, W> {
         let existed = match if_version {
             Some(version) => {
                 client.compare_and_delete(&key, version).await?;
-                // What is expected not to exist did not.
+                // Version 0 requires the key to be absent.
                 version != 0
             }
             None => client.delete(&key).await?,
@@ -174,6 +171,14 @@ impl<W: Write> Session<'_, W> {
 /// Writes a value on a line of its own.
 fn write_json(out: &mut impl Write, value: &Value) -> io::Result<()> {
     writeln!(out, "{value}")
+}
+
+/// The bytes of a value or command: the argument itself, or stdin for `-`.
+fn payload(argument: OsString, literal: bool) -> Result<Vec<u8>, Failure> {
+    match argument == "-" && !literal {
+        true => read_stdin(),
+        false => Ok(argument.into_vec()),
+    }
 }
 
 fn read_stdin() -> Result<Vec<u8>, Failure> {

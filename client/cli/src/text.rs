@@ -114,14 +114,14 @@ pub fn status(status: &StatusResponse) -> String {
 
     for shard in status.shards.iter().filter(|shard| !shard.reason.is_empty()) {
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "{} does not serve: {}", shard.name, shard.reason);
+        let _ = writeln!(text, "{} is not serving: {}", shard.name, shard.reason);
     }
     for shard in status.shards.iter().filter(|shard| shard.time_ahead_ms > 0) {
         let ahead = time(shard.time_ahead_ms.div_ceil(1000));
         let _ = writeln!(
             text,
-            "{0}'s time is {ahead} ahead: it goes half as fast until the clocks have caught up, unless \
-             `shard set-time {0}` sets it back",
+            "{0}'s time is {ahead} ahead and runs at half speed until the clocks catch up; \
+             `shard set-time {0}` resets it",
             shard.name
         );
     }
@@ -131,16 +131,16 @@ pub fn status(status: &StatusResponse) -> String {
 /// What is the matter with a node's clock; empty if nothing is.
 fn clock(clock: Option<ClockStatus>) -> String {
     let Some(ClockStatus { ahead_ms, is_off: true, .. }) = clock else { return String::new() };
-    let which = if ahead_ms > 0 { "ahead" } else { "behind" };
+    let which = if ahead_ms > 0 { "ahead of" } else { "behind" };
     let by = time(ahead_ms.unsigned_abs().div_ceil(1000));
-    format!("{by} {which} of most nodes' clocks, and ignored: set it")
+    format!("{by} {which} most nodes' clocks, and ignored: correct this node's clock")
 }
 
 /// What is the matter with its time since boot; empty if nothing is.
 fn boot_clock(clock: Option<ClockStatus>) -> String {
     match clock {
         Some(ClockStatus { is_slow: true, .. }) => {
-            "fell behind the other nodes': a quorum confirms each read".to_owned()
+            "slower than on other nodes, so each read is confirmed by a quorum".to_owned()
         }
         _ => String::new(),
     }

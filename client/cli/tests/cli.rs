@@ -75,6 +75,41 @@ async fn keys_are_any_bytes_and_may_be_given_in_hexadecimal() {
 }
 
 #[tokio::test]
+async fn a_value_may_be_a_dash_or_start_with_one() {
+    let node = Running::start().await;
+    let at = node.endpoint();
+    for (put, value) in [
+        ("put k - --literal", "-\n"),
+        ("put k -x", "-x\n"),
+        ("put k --timeout 1m --x --output text", "--x\n"),
+        ("put k -- --ttl", "--ttl\n"),
+    ] {
+        run(&at, put.split(' ')).await.text();
+        assert_eq!(run(&at, ["get", "k"]).await.text(), value, "{put}");
+    }
+    assert_eq!(run(&at, ["call", "k", "-", "--literal"]).await.text(), "applied -\n");
+    assert_eq!(run(&at, ["call", "k", "-x"]).await.text(), "applied -x\n");
+}
+
+#[tokio::test]
+async fn only_a_query_may_be_stale() {
+    let node = Running::start().await;
+    let at = node.endpoint();
+    assert_eq!(run(&at, "call k q --query --stale".split(' ')).await.text(), "asked q\n");
+    let message = run(&at, "call k q --stale".split(' ')).await.failure(2);
+    assert!(message.contains("--query"), "{message}");
+}
+
+#[tokio::test]
+async fn no_direct_keeps_requests_at_the_given_endpoints() {
+    let (given, leader) = (Running::start().await, Running::start().await);
+    given.node.route_all_to(&leader.endpoint());
+    run(&given.endpoint(), ["--no-direct", "put", "k", "v"]).await.text();
+    assert!(given.node.has("k"));
+    assert_eq!((given.node.direct_requests(), leader.node.requests()), (0, 0));
+}
+
+#[tokio::test]
 async fn a_put_may_expect_a_version() {
     let node = Running::start().await;
     let at = node.endpoint();
@@ -140,7 +175,7 @@ disk     1.5 KiB
 SHARD     SLOTS    LEADER  ROLE         TERM  COMMIT  APPLIED  PLUGIN
 shard_0   0-127    node1   leader       3     17      16       kv 0.1.0
 shard_10  128-255  -       quarantined  3     17      16       -
-shard_10 does not serve: its state differs
+shard_10 is not serving: its state differs
 ";
     assert_eq!(run(&at, ["status", "--node"]).await.text(), expected);
 

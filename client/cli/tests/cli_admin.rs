@@ -52,12 +52,12 @@ async fn setting_a_time_says_what_it_means_for_keys() {
         (
             "shard set-time a --to 1970-01-01T00:00:30Z --dry-run",
             "the time of a would be set from 1970-01-01T00:01:30Z to 1970-01-01T00:00:30Z: keys \
-             with a time to live end 1 min 0 s later\n",
+             with a TTL expire 1 min 0 s later\n",
         ),
         (
             "shard set-time a --to 1970-01-01T00:02:00Z",
             "the time of a was set from 1970-01-01T00:01:30Z to 1970-01-01T00:02:00Z: keys with a \
-             time to live are gone if they end before that\n",
+             TTL are removed if they expire before then\n",
         ),
     ] {
         assert_eq!(run(&at, command.split(' ')).await.text(), expected);
@@ -113,7 +113,7 @@ async fn an_operation_that_goes_on_is_exit_code_3_and_can_be_looked_at_and_cance
     assert_eq!(message, expected);
 
     let shown = run(&at, ["operation", "show", "1"]).await.text();
-    assert!(shown.contains("state      running: move\n"), "{shown}");
+    assert!(shown.contains("state        running: move\n"), "{shown}");
     let shown = run(&at, "operation show 1 --output json".split(' ')).await.json();
     assert_eq!((&shown[0]["state"], &shown[0]["ended_unix_ms"]), (&json!("running"), &Value::Null));
     let listed = run(&at, ["operation", "list"]).await.text();
@@ -190,7 +190,7 @@ async fn the_status_of_the_cluster_can_be_read_in_one_go() {
     run(&at, "shard split a --into a,b".split(' ')).await.text();
     let expected = "\
 cluster 6f3a, 256 slots, routing version 12, balancer off
-no shard owns the slots 200-255
+unowned slots: 200-255
 
 NODE   ADDRESS         STATE           REPLICAS  LEADERS  DISK     FREE     VERSION
 node1  127.0.0.1:5001  up, meta        2         1        1.5 KiB  3.0 TiB  0.1.0

@@ -101,6 +101,17 @@ fn exit_codes_tell_what_is_the_matter() {
 }
 
 #[test]
+fn a_timeout_may_have_any_length() {
+    let node = shared_node();
+    for timeout in ["3600", "2h", "99999999999d"] {
+        for command in [&["put", "cli/timeout", "v"][..], &["status"][..]] {
+            let ran = cli::run(&node.endpoint(), [command, &["--timeout", timeout][..]].concat());
+            assert_eq!(ran.code, 0, "{command:?} with {timeout}: {ran:?}");
+        }
+    }
+}
+
+#[test]
 fn compare_and_put_works_from_a_shell() {
     let node = shared_node();
     let run = |arguments: &[&str]| cli::run(&node.endpoint(), arguments);

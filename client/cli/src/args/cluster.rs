@@ -1,4 +1,4 @@
-//! What can be asked about the cluster itself.
+//! The commands that manage shards, nodes, operations and the balancer.
 
 use std::time::SystemTime;
 
@@ -6,44 +6,43 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub enum ShardCommand {
-    /// Print all shards.
+    /// List the shards.
     List,
-    /// Print all about one shard.
+    /// Show the details of a shard.
     Show {
         /// The shard's name.
         shard: String,
     },
-    /// Make a shard, of slots that no shard owns or else of half of the largest one's.
+    /// Create a shard from unowned slots, or else from half of the largest shard's slots.
     Create {
-        /// Its name: letters, digits, `-`, `_` and `.`, 64 at most.
+        /// The shard's name: up to 64 letters, digits, `-`, `_` and `.`.
         shard: String,
-        /// The nodes that shall replicate it, separated by commas; the cluster chooses
-        /// otherwise.
+        /// The nodes for its replicas, separated by commas (default: the cluster chooses).
         #[arg(long, value_name = "NODE,NODE", value_delimiter = ',')]
         nodes: Vec<String>,
     },
-    /// End a shard; no shard owns its slots then.
+    /// Delete a shard; its slots become unowned.
     Delete {
         /// The shard's name.
         shard: String,
-        /// Also if there are keys in it, which are lost.
+        /// Delete the shard even if it holds keys. The keys are lost.
         #[arg(long)]
         force: bool,
     },
-    /// Rebuild a shard that has no leader and can get none from one of its replicas.
+    /// Rebuild a shard that cannot elect a leader, from one surviving replica.
     ///
-    /// The shard begins with that replica's state as it is. Writes that are not in it are lost, even
-    /// if they were acknowledged: --dry-run says which may be.
+    /// The shard restarts from that replica's state. Writes that the replica lacks are lost, even
+    /// acknowledged ones. Use --dry-run to see what may be lost.
     Rebuild {
         /// The shard's name.
         shard: String,
         /// The node with the replica to rebuild it from.
         #[arg(long, value_name = "NODE")]
         from: String,
-        /// Nodes that cannot be reached are gone for good.
+        /// Treat unreachable nodes as permanently lost.
         #[arg(long)]
         force: bool,
-        /// Only print the shard's replicas and what may be lost.
+        /// Show the shard's replicas and the writes that may be lost; change nothing.
         #[arg(long)]
         dry_run: bool,
     },
@@ -51,50 +50,49 @@ pub enum ShardCommand {
     Migrate {
         /// The shard's name.
         shard: String,
-        /// The node that loses it.
+        /// The node that has the replica now.
         #[arg(long, value_name = "NODE")]
         from: String,
-        /// The node that gets it.
+        /// The node to move the replica to.
         #[arg(long, value_name = "NODE")]
         to: String,
     },
-    /// Cut a shard in two.
+    /// Split a shard in two.
     Split {
         /// The shard's name.
         shard: String,
-        /// The names of the shards that it becomes, separated by a comma.
+        /// The names of the two resulting shards, separated by a comma.
         #[arg(long, value_name = "SHARD,SHARD", value_delimiter = ',', required = true)]
         into: Vec<String>,
     },
-    /// Make one shard of several.
+    /// Merge shards into one.
     Merge {
-        /// The shards' names, separated by commas.
+        /// The shards to merge, separated by commas.
         #[arg(long, value_name = "SHARD,SHARD", value_delimiter = ',', required = true)]
         sources: Vec<String>,
-        /// The shard that owns all their slots in the end; it exists already.
+        /// The existing shard that receives their slots.
         #[arg(long, value_name = "SHARD")]
         target: String,
     },
-    /// Give a node a replica; done when it has caught up and votes.
+    /// Add a replica on a node, and wait until it is a voter.
     AddReplica(Replica),
-    /// Take a node's replica away, and its data off the node.
+    /// Remove a node's replica and delete its data.
     RemoveReplica(Replica),
-    /// Have a node take over the leadership.
+    /// Transfer a shard's leadership to a node.
     TransferLeader(Replica),
-    /// Set a shard's time to the cluster's: the way back for one that is far ahead.
+    /// Reset a shard's time to the cluster's, if it has run far ahead.
     ///
-    /// A shard can be ahead if the clocks of most nodes were wrong once. Keys with a time to live
-    /// keep the time at which they end: if the shard's time goes back they live longer by as much,
-    /// and keys that had ended may come back; if it goes forward those that end before the new time
-    /// are gone. Writes that are sent again still take effect once.
+    /// A shard's time can be ahead after most nodes had a wrong clock. Keys with a TTL keep their
+    /// expiry time: if the shard's time goes back, they live that much longer and expired keys may
+    /// reappear; if it goes forward, keys expire earlier. Retried writes still take effect once.
     SetTime {
         /// The shard's name.
         shard: String,
-        /// A time in UTC, such as 2026-01-31T12:00:00Z, in place of the cluster's, on which the
-        /// clocks of most nodes have to agree.
+        /// A time in UTC, such as 2026-01-31T12:00:00Z (default: the time that a majority of the
+        /// nodes' clocks agree on).
         #[arg(long, value_name = "TIME", value_parser = humantime::parse_rfc3339)]
         to: Option<SystemTime>,
-        /// Only print the shard's time and what it would be set to.
+        /// Show the shard's current and new time; change nothing.
         #[arg(long)]
         dry_run: bool,
     },
@@ -110,44 +108,44 @@ pub struct Replica {
 
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
-    /// Print all nodes.
+    /// List the nodes.
     List,
-    /// Let a node into the cluster.
+    /// Add a node to the cluster.
     Add {
-        /// Its id.
+        /// The node's id.
         node: String,
-        /// Its address, host:port.
+        /// The node's address, as HOST:PORT.
         address: String,
     },
-    /// Move all replicas off a node and take it out of the cluster.
+    /// Move all replicas off a node and remove it from the cluster.
     Remove {
-        /// Its id.
+        /// The node's id.
         node: String,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub enum OperationCommand {
-    /// Print those that are under way, and the last that ended.
+    /// List running and recently finished operations.
     List,
-    /// Print how one stands.
+    /// Show the state of an operation.
     Show {
-        /// Its number.
+        /// The operation's id.
         id: u64,
     },
-    /// Have one rolled back, where that is safe, and wait for it.
+    /// Roll back an operation if that is still safe, and wait until it ends.
     Cancel {
-        /// Its number.
+        /// The operation's id.
         id: u64,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub enum BalancerCommand {
-    /// The cluster spreads them.
+    /// Turn automatic rebalancing on.
     On,
-    /// They stay where they are.
+    /// Turn automatic rebalancing off.
     Off,
-    /// Print which of the two it is.
+    /// Show whether automatic rebalancing is on.
     Status,
 }

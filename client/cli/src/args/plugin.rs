@@ -1,73 +1,79 @@
-//! What can be asked about plugins, and of them.
+//! The commands that manage and call plugins.
 
-use std::{ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
+use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::Subcommand;
 
-use super::{Key, seconds};
+use super::{Key, wait};
 
 #[derive(Debug, Subcommand)]
 pub enum PluginCommand {
-    /// Print all plugins.
+    /// List the uploaded plugins.
     List,
-    /// Make a plugin known to the cluster: it is checked, compiled, and brought to all nodes.
+    /// Upload a plugin; the cluster checks it, compiles it and copies it to all nodes.
     Upload {
         /// The module, a `.wasm` file.
         file: PathBuf,
     },
-    /// Have shards run a plugin, one after the other; undone if one of them refuses.
+    /// Switch shards to a plugin, one at a time; roll back if a shard refuses it.
     Activate(Activate),
-    /// Have shards run again what they ran before the last activation.
+    /// Switch shards back to the plugin they ran before the last activation.
     Rollback {
-        /// Name of the plugin that they run.
+        /// The name of the plugin that the shards run now.
         name: String,
-        /// The shards, separated by commas; all that run it otherwise.
+        /// The shards, separated by commas (default: all that run the plugin).
         #[arg(long, value_name = "SHARD,SHARD", value_delimiter = ',')]
         shards: Vec<String>,
-        /// Even if shards have data that nobody carries over.
+        /// Switch even if shards hold data that the plugin does not migrate.
         #[arg(long)]
         force: bool,
     },
-    /// Print which shards run which plugin since when, and which nodes have it.
+    /// Show which shards run each plugin, and which nodes have it.
     Status {
-        /// Only versions of this plugin.
+        /// Show only the versions of this plugin.
         name: Option<String>,
     },
-    /// Make the cluster forget a plugin that no shard runs or ran before.
+    /// Delete a plugin version that no shard runs or can roll back to.
     Delete {
-        /// Its name.
+        /// The plugin's name.
         name: String,
-        /// Its version.
+        /// The plugin's version.
         version: String,
     },
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Activate {
-    /// Name of the plugin.
+    /// The plugin's name.
     pub name: String,
-    /// Its version.
+    /// The plugin's version.
     pub version: String,
-    /// The shards, separated by commas; all otherwise.
+    /// The shards, separated by commas (default: all).
     #[arg(long, value_name = "SHARD,SHARD", value_delimiter = ',')]
     pub shards: Vec<String>,
-    /// Change nothing: try on each shard's present state what it would do.
+    /// Test the activation on each shard's current state without changing it.
     #[arg(long)]
     pub dry_run: bool,
-    /// The shard that runs it first, and alone for a while: commands that fail there by the
-    /// plugin's fault undo it.
+    /// Switch this shard first, and roll back if the plugin fails there within --canary-time.
     #[arg(long, value_name = "SHARD", conflicts_with = "dry_run")]
     pub canary: Option<String>,
-    /// For how many seconds.
-    #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = "10")]
-    pub canary_seconds: Duration,
-    /// Fuel for each command, if not the default.
+    /// How long the --canary shard runs the plugin before the other shards switch.
+    #[arg(
+        long,
+        visible_alias = "canary-seconds",
+        value_name = "DURATION",
+        value_parser = wait,
+        default_value = "10s",
+        requires = "canary"
+    )]
+    pub canary_time: Duration,
+    /// The fuel limit of each command (default: the cluster's).
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     pub fuel: u64,
-    /// Bytes of memory of an instance, if not the default.
+    /// The memory limit of a plugin instance, in bytes (default: the cluster's).
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     pub memory_bytes: u64,
-    /// Even if shards have data of another plugin that nobody carries over.
+    /// Switch even if shards hold another plugin's data that this one does not migrate.
     #[arg(long)]
     pub force: bool,
 }
@@ -77,17 +83,15 @@ pub struct Call {
     #[command(flatten)]
     pub key: Key,
     /// The command; `-` reads it from stdin.
-    #[arg(allow_negative_numbers = true)]
-    command: OsString,
-    /// It only reads: a query, not a command that goes through the log.
+    #[arg(allow_hyphen_values = true)]
+    pub command: OsString,
+    /// Take the command `-` literally instead of reading stdin.
+    #[arg(long)]
+    pub literal: bool,
+    /// Send a read-only query instead of a command.
     #[arg(long)]
     pub query: bool,
-}
-
-impl Call {
-    /// The key, and the command unless it is to be read from stdin.
-    pub fn parts(self) -> (Key, Option<Vec<u8>>) {
-        let command = (self.command != "-").then(|| self.command.into_vec());
-        (self.key, command)
-    }
+    /// Allow the query to read stale state, which works without a leader.
+    #[arg(long, requires = "query")]
+    pub stale: bool,
 }

@@ -2,10 +2,14 @@
 
 use std::io::Write;
 
-use raft_kv_client::{Atomic, AtomicOutcome, Operation, Outcome, PutOptions, Version, parse_ttl};
+use raft_kv_client::{Atomic, AtomicOutcome, Operation, Outcome, PutOptions, Version};
 
 use super::{Session, read_stdin, write_json};
-use crate::{Failure, args::Output, json, text};
+use crate::{
+    Failure,
+    args::{self, Output},
+    json, text,
+};
 
 /// A condition or an operation.
 #[derive(Debug, PartialEq, Eq)]
@@ -85,11 +89,11 @@ fn in_words(outcome: &Outcome) -> String {
     }
 }
 
-/// Reads a line; none if there is nothing in it. An error says what is the matter.
+/// Parses a line; `None` for an empty line or a comment.
 fn parse(line: &str) -> Result<Option<Line>, String> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let number = |word: &str| {
-        word.parse().map_err(|_| format!("{word:?} is no version: that is a number from 0 on"))
+        word.parse().map_err(|_| format!("{word:?} is not a version: write a whole number"))
     };
     Ok(Some(match words[..] {
         [] => return Ok(None),
@@ -99,7 +103,7 @@ fn parse(line: &str) -> Result<Option<Line>, String> {
         ["if", key, "absent"] => Line::IfAbsent(bytes(key)?),
         ["put", key, value] => Line::Do(Operation::put(bytes(key)?, bytes(value)?)),
         ["put", key, value, "ttl", ttl] => {
-            let ttl = parse_ttl(ttl).map_err(|error| error.to_string())?;
+            let ttl = args::ttl(ttl)?;
             let options = PutOptions::new().ttl(ttl);
             Line::Do(Operation::put_with(bytes(key)?, bytes(value)?, options))
         }
@@ -107,12 +111,13 @@ fn parse(line: &str) -> Result<Option<Line>, String> {
         ["delete", key] => Line::Do(Operation::delete(bytes(key)?)),
         ["increment", key] => Line::Do(Operation::increment(bytes(key)?, 1)),
         ["increment", key, delta] => {
-            let delta = delta.parse().map_err(|_| format!("{delta:?} is no number to add"))?;
+            let delta = delta.parse().map_err(|_| format!("{delta:?} is not an integer"))?;
             Line::Do(Operation::increment(bytes(key)?, delta))
         }
         _ => {
-            return Err("it is none of `if KEY version N`, `if KEY exists`, `if KEY absent`, \
-                        `put KEY VALUE [ttl T]`, `get KEY`, `delete KEY` and `increment KEY [N]`"
+            return Err("expected one of `if KEY version N`, `if KEY exists`, `if KEY absent`, \
+                        `put KEY VALUE [ttl DURATION]`, `get KEY`, `delete KEY`, \
+                        `increment KEY [N]`"
                 .to_owned());
         }
     }))
@@ -123,7 +128,7 @@ fn bytes(word: &str) -> Result<Vec<u8>, String> {
     let none = "\"\"";
     let escaped = if word == none { "" } else { word };
     text::unescape(escaped).ok_or_else(|| {
-        format!("{word:?} has a backslash that begins none of \\t, \\n, \\r, \\\\ and \\xNN")
+        format!("{word:?} has an unknown backslash escape: use \\t, \\n, \\r, \\\\ or \\xNN")
     })
 }
 
@@ -154,13 +159,13 @@ mod tests {
     #[test]
     fn other_lines_are_refused() {
         for (line, said) in [
-            ("frobnicate k", "none of"),
-            ("put k", "none of"),
-            ("put k two words", "none of"),
-            ("if k version x", "no version"),
-            ("if k version -1", "no version"),
-            ("increment k x", "no number"),
-            ("put k v ttl 5", "time to live"),
+            ("frobnicate k", "expected one of"),
+            ("put k", "expected one of"),
+            ("put k two words", "expected one of"),
+            ("if k version x", "not a version"),
+            ("if k version -1", "not a version"),
+            ("increment k x", "not an integer"),
+            ("put k v ttl 5", "not a duration"),
             ("get \\q", "backslash"),
         ] {
             let why = parse(line).unwrap_err();

@@ -1,19 +1,22 @@
-//! Commands about plugins, and for them.
+//! Commands that manage and call plugins.
 
-use std::{fs, io::Write};
+use std::{fs, io::Write, time::Duration};
 
 use raft_kv_client::{Activation, Change, ShardTrial};
 
 use super::{
     Session,
     cluster::{now, with_progress},
-    read_stdin, write_json,
+    payload, write_json,
 };
 use crate::{
     Failure,
-    args::{Call, Output, PluginCommand},
+    args::{Activate, Call, Output, PluginCommand},
     json, text,
 };
+
+/// How long an activation is waited for beyond its canary time, by default.
+const WAIT_AFTER_CANARY: Duration = Duration::from_secs(600);
 
 impl<W: Write> Session<'_, W> {
     pub(super) async fn plugin(self, command: PluginCommand) -> Result<(), Failure> {
@@ -52,28 +55,31 @@ impl<W: Write> Session<'_, W> {
                     Err(error) => self.ended(Err(error)),
                 }
             }
-            PluginCommand::Activate(activate) => {
-                let mut activation = Activation::new(activate.name, activate.version)
-                    .shards(activate.shards)
-                    .limits(activate.fuel, activate.memory_bytes)
-                    .force(activate.force);
-                if activate.dry_run {
-                    return self.try_activation(activation).await;
-                }
-                if let Some(shard) = activate.canary {
-                    activation = activation.canary(shard, activate.canary_seconds);
-                }
-                self.change(Change::ActivatePlugin(activation)).await
-            }
+            PluginCommand::Activate(activate) => self.activate(activate).await,
             PluginCommand::Rollback { name, shards, force } => {
                 self.change(Change::RollBackPlugin { name, shards, force }).await
             }
             PluginCommand::Delete { name, version } => {
                 self.admin().await?.delete_plugin(&name, &version).await?;
-                let text = format!("plugin {name} {version} is forgotten\n");
+                let text = format!("plugin {name} {version} was deleted\n");
                 self.print(&text, [json::plugin::deleted(&name, &version)])
             }
         }
+    }
+
+    async fn activate(mut self, activate: Activate) -> Result<(), Failure> {
+        let mut activation = Activation::new(activate.name, activate.version)
+            .shards(activate.shards)
+            .limits(activate.fuel, activate.memory_bytes)
+            .force(activate.force);
+        if activate.dry_run {
+            return self.try_activation(activation).await;
+        }
+        if let Some(shard) = activate.canary {
+            activation = activation.canary(shard, activate.canary_time);
+            self.timeout = self.timeout.or(Some(activate.canary_time + WAIT_AFTER_CANARY));
+        }
+        self.change(Change::ActivatePlugin(activation)).await
     }
 
     async fn try_activation(self, activation: Activation) -> Result<(), Failure> {
@@ -88,17 +94,13 @@ impl<W: Write> Session<'_, W> {
     }
 
     pub(super) async fn call(self, call: Call) -> Result<(), Failure> {
-        let is_query = call.query;
-        let (key, command) = call.parts();
-        let key = key.bytes()?;
-        let command = match command {
-            Some(command) => command,
-            None => read_stdin()?,
-        };
+        let key = call.key.bytes()?;
+        let command = payload(call.command, call.literal)?;
         let client = self.builder.connect().await?;
-        let response = match is_query {
-            true => client.query(&key, command).await?,
-            false => client.apply(&key, command).await?,
+        let response = match (call.query, call.stale) {
+            (true, true) => client.query_stale(&key, command).await?,
+            (true, false) => client.query(&key, command).await?,
+            (false, _) => client.apply(&key, command).await?,
         };
         match self.output {
             Output::Text => {

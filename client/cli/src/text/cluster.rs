@@ -25,7 +25,7 @@ pub fn overview(cluster: &ClusterState, now: Duration) -> String {
     );
     // Writing to a string cannot fail.
     if !cluster.unowned_slots.is_empty() {
-        let _ = writeln!(text, "no shard owns the slots {}", slots(&cluster.unowned_slots));
+        let _ = writeln!(text, "unowned slots: {}", slots(&cluster.unowned_slots));
     }
     let _ = write!(text, "\n{}\n{}", nodes(&cluster.nodes), shards(&cluster.shards));
     let mut shown: Vec<ClusterOperation> = cluster.operations.clone();
@@ -115,7 +115,7 @@ pub fn rebuild_preview(preview: &RebuildPreview) -> String {
     }));
     let lost: String = preview.may_be_lost.iter().map(|lost| format!("  {lost}\n")).collect();
     let lost = match lost.is_empty() {
-        true => "nothing would be lost, as far as the nodes know\n".to_owned(),
+        true => "the nodes know of no writes that would be lost\n".to_owned(),
         false => format!("may be lost:\n{lost}"),
     };
     format!("{}\n{lost}", table(&rows))
@@ -129,11 +129,11 @@ pub fn time_change(shard: &str, change: &TimeChange, dry_run: bool) -> String {
     let utc = |time: SystemTime| humantime::format_rfc3339_seconds(time.min(last));
     let verb = if dry_run { "would be" } else { "was" };
     let effect = match from.duration_since(to) {
-        Ok(back) => format!("end {} later", time(back.as_secs())),
-        Err(_) => "are gone if they end before that".to_owned(),
+        Ok(back) => format!("expire {} later", time(back.as_secs())),
+        Err(_) => "are removed if they expire before then".to_owned(),
     };
     format!(
-        "the time of {shard} {verb} set from {} to {}: keys with a time to live {effect}\n",
+        "the time of {shard} {verb} set from {} to {}: keys with a TTL {effect}\n",
         utc(from),
         utc(to)
     )
@@ -192,7 +192,7 @@ pub fn operations(operations: &[ClusterOperation], now: Duration) -> String {
 pub fn operation(operation: &ClusterOperation, now: Duration) -> String {
     table(&[
         ["operation".to_owned(), operation.id.to_string()],
-        ["what".to_owned(), operation.description.clone()],
+        ["description".to_owned(), operation.description.clone()],
         ["state".to_owned(), operation_state(operation)],
         ["message".to_owned(), or_dash(operation.message.clone())],
         ["reason".to_owned(), or_dash(operation.reason.clone())],

@@ -28,7 +28,7 @@ pub fn list(plugins: &[PluginView], now: Duration) -> String {
 
 fn uploaded(plugin: &PluginView, now: Duration) -> String {
     match plugin.uploaded_unix_ms {
-        0 => "with the cluster".to_owned(),
+        0 => "at bootstrap".to_owned(),
         at => format!("{} ago", time(now.saturating_sub(Duration::from_millis(at)).as_secs())),
     }
 }
@@ -48,14 +48,14 @@ pub fn status(plugins: &[PluginView], now: Duration) -> String {
             .collect();
         let mut rows = vec![
             ["  runs on".to_owned(), or_dash(active.join(", "))],
-            ["  ran before on".to_owned(), or_dash(plugin.previous.join(", "))],
+            ["  previously on".to_owned(), or_dash(plugin.previous.join(", "))],
             ["  nodes".to_owned(), or_dash(plugin.nodes.join(", "))],
             ["  uploaded".to_owned(), uploaded(plugin, now)],
             ["  sha256".to_owned(), plugin.sha256.clone()],
         ];
         rows.extend(limits(plugin));
         if !plugin.source_hash.is_empty() {
-            rows.push(["  sources".to_owned(), plugin.source_hash.clone()]);
+            rows.push(["  source hash".to_owned(), plugin.source_hash.clone()]);
         }
         for (node, reason) in &plugin.refusals {
             rows.push([format!("  refused on {node}"), reason.clone()]);
@@ -91,7 +91,7 @@ pub fn trials(trials: &[ShardTrial]) -> String {
             size(trial.bytes),
             trial.fuel.to_string(),
             format!("{:.1} ms", trial.micros as f64 / 1_000.0),
-            if trial.refusal.is_empty() { "fine".to_owned() } else { trial.refusal.clone() },
+            if trial.refusal.is_empty() { "ok".to_owned() } else { trial.refusal.clone() },
         ]
     }));
     table(&rows)
