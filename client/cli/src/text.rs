@@ -1,11 +1,14 @@
-//! Answers for people.
+//! Results as text.
 
 pub mod cluster;
 pub mod plugin;
+mod table;
 
 use std::fmt::Write;
 
 use raft_kv_client::{ClockStatus, ShardStatus, SlotRange, StatusResponse};
+
+use table::{fields, table};
 
 /// The columns of the table of shards.
 const COLUMNS: [&str; 8] =
@@ -105,7 +108,7 @@ pub fn status(status: &StatusResponse) -> String {
         ["boot clock".to_owned(), boot_clock(status.clock)],
     ];
     rows.retain(|[_, value]| !value.is_empty());
-    let mut text = table(&rows);
+    let mut text = fields(&rows);
 
     let mut rows = vec![COLUMNS.map(str::to_owned)];
     rows.extend(status.shards.iter().map(shard_row));
@@ -212,27 +215,6 @@ fn time(seconds: u64) -> String {
         (0, _, _) => format!("{hours} h {} min", minutes % 60),
         _ => format!("{days} d {} h", hours % 24),
     }
-}
-
-/// Rows as lines, with columns aligned on the left and two spaces between.
-fn table<const N: usize>(rows: &[[String; N]]) -> String {
-    let mut widths = [0; N];
-    for row in rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().max(*width);
-        }
-    }
-    let mut text = String::new();
-    for row in rows {
-        let mut line = String::new();
-        for (width, cell) in widths.iter().zip(row) {
-            // Writing to a string cannot fail.
-            let _ = write!(line, "{cell:width$}  ");
-        }
-        text.push_str(line.trim_end());
-        text.push('\n');
-    }
-    text
 }
 
 #[cfg(test)]

@@ -11,7 +11,11 @@ use raft_kv_client::{
     RebuildPreview, TimeChange,
 };
 
-use super::{on_or_off, or_dash, size, slots, table, time};
+use super::{
+    on_or_off, or_dash, size, slots,
+    table::{fields, table},
+    time,
+};
 
 /// Operations that have ended, in the overview.
 const ENDED_SHOWN: usize = 5;
@@ -167,7 +171,7 @@ pub fn shard(shard: &ClusterShard) -> String {
         ["plugin".to_owned(), or_dash(plugin.unwrap_or_default())],
     ];
     rows.extend(shard.failed.iter().map(failed));
-    table(&rows)
+    fields(&rows)
 }
 
 /// A table of operations.
@@ -190,7 +194,7 @@ pub fn operations(operations: &[ClusterOperation], now: Duration) -> String {
 
 /// All about an operation.
 pub fn operation(operation: &ClusterOperation, now: Duration) -> String {
-    table(&[
+    fields(&[
         ["operation".to_owned(), operation.id.to_string()],
         ["description".to_owned(), operation.description.clone()],
         ["state".to_owned(), operation_state(operation)],

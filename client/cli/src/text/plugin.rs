@@ -4,7 +4,11 @@ use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
 use raft_kv_client::{PluginView, ShardTrial};
 
-use super::{or_dash, size, table, time};
+use super::{
+    or_dash, size,
+    table::{fields, table},
+    time,
+};
 
 /// A table of plugins.
 pub fn list(plugins: &[PluginView], now: Duration) -> String {
@@ -60,7 +64,7 @@ pub fn status(plugins: &[PluginView], now: Duration) -> String {
         for (node, reason) in &plugin.refusals {
             rows.push([format!("  refused on {node}"), reason.clone()]);
         }
-        let _ = writeln!(text, "{}", table(&rows));
+        let _ = writeln!(text, "{}", fields(&rows));
     }
     text
 }
