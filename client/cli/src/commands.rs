@@ -17,21 +17,26 @@ use serde_json::Value;
 use crate::{
     Failure,
     args::{Args, Command, Output, Prefix},
-    json, text,
+    json,
+    progress::Progress,
+    text,
 };
 
 /// How long to wait for a response by default, and for a connection at most.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How often a scan updates its progress.
+const PAIRS_PER_REPORT: u64 = 100;
+
 /// Runs a command and writes its result to `out`.
-pub async fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
+pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Result<(), Failure> {
     let timeout = args.timeout.unwrap_or(DEFAULT_TIMEOUT);
     let builder = RaftKVClient::builder()
         .endpoints(args.endpoints)
         .request_timeout(timeout)
         .connect_timeout(timeout.min(DEFAULT_TIMEOUT))
         .direct(!args.no_direct);
-    let session = Session { builder, timeout: args.timeout, output: args.output, out };
+    let session = Session { builder, timeout: args.timeout, output: args.output, progress, out };
     match args.command {
         Command::Put { key, value, literal, ttl, if_version, if_absent } => {
             let mut options = PutOptions::new();
@@ -65,6 +70,7 @@ struct Session<'a, W> {
     /// The value of `--timeout`.
     timeout: Option<Duration>,
     output: Output,
+    progress: &'a Progress,
     out: &'a mut W,
 }
 
@@ -143,7 +149,12 @@ impl<W: Write> Session<'_, W> {
             scan = scan.stale();
         }
         let mut pairs = scan.stream();
+        let mut count = 0_u64;
         while let Some(pair) = pairs.next().await.transpose()? {
+            if count.is_multiple_of(PAIRS_PER_REPORT) {
+                self.progress.say(format!("scanning: {count} pairs so far"));
+            }
+            count += 1;
             if self.output == Output::Json {
                 write_json(self.out, &json::pair(&pair.key, &pair.value, pair.version))?;
                 continue;

@@ -8,6 +8,7 @@ mod args;
 mod commands;
 mod failure;
 mod json;
+mod progress;
 mod text;
 
 use std::{
@@ -21,6 +22,7 @@ use clap::Parser;
 
 use args::{Args, Output};
 use failure::Failure;
+use progress::Progress;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -35,8 +37,15 @@ async fn main() -> ExitCode {
         Err(error) => error.exit(),
     };
     let output = args.output;
-    let mut out = BufWriter::new(io::stdout().lock());
-    let result = commands::run(args, &mut out).await;
+    let progress = Progress::hidden();
+    let mut out = BufWriter::new(progress.stdout());
+    let result = tokio::select! {
+        // The command goes first, so that the spinner's delay starts after stdin has been read.
+        biased;
+        result = commands::run(args, &progress, &mut out) => result,
+        never = progress.animate() => match never {},
+    };
+    progress.clear();
     // Output written before a failure is still delivered.
     match result.and(out.flush().map_err(Failure::from)) {
         Ok(()) => ExitCode::SUCCESS,

@@ -2,11 +2,11 @@
 
 use std::{
     cmp::Reverse,
-    io::{self, IsTerminal, Write},
+    io::Write,
     time::{Duration, SystemTime},
 };
 
-use raft_kv_client::{Admin, Change, ClusterOperation, ClusterState, Error, OperationState};
+use raft_kv_client::{Admin, Change, ClusterOperation, ClusterState, Error};
 use serde_json::Value;
 
 use super::{Session, write_json};
@@ -15,9 +15,6 @@ use crate::{
     args::{BalancerCommand, NodeCommand, OperationCommand, Output, Replica, ShardCommand},
     json, text,
 };
-
-/// How much of a line of a terminal progress takes.
-const PROGRESS_WIDTH: usize = 79;
 
 impl<W: Write> Session<'_, W> {
     pub(super) async fn cluster_status(self) -> Result<(), Failure> {
@@ -80,9 +77,7 @@ impl<W: Write> Session<'_, W> {
                 self.print(&text, [json::cluster::operation(&operation)])
             }
             OperationCommand::Cancel { id } => {
-                let (admin, progress) = with_progress(self.admin().await?);
-                let ended = admin.cancel(id).await;
-                progress.end();
+                let ended = self.admin().await?.cancel(id).await;
                 self.ended(ended)
             }
         }
@@ -143,9 +138,7 @@ impl<W: Write> Session<'_, W> {
     }
 
     pub(super) async fn change(self, change: Change) -> Result<(), Failure> {
-        let (admin, progress) = with_progress(self.admin().await?);
-        let ended = admin.change(change).await;
-        progress.end();
+        let ended = self.admin().await?.change(change).await;
         self.ended(ended)
     }
 
@@ -164,7 +157,7 @@ impl<W: Write> Session<'_, W> {
             }
             Err(error) => return Err(error.into()),
         };
-        // Programs learn all of it; for people it is in the message.
+        // JSON output has the whole operation; text output has only the error message.
         self.print("", [json::cluster::operation(&operation)])?;
         Err(failure)
     }
@@ -175,6 +168,9 @@ impl<W: Write> Session<'_, W> {
 
     pub(super) async fn admin(&self) -> Result<Admin, Error> {
         let admin = self.builder.clone().connect().await?.admin();
+        let progress = self.progress.clone();
+        let admin =
+            admin.on_progress(move |operation| progress.say(text::cluster::progress(operation)));
         Ok(match self.timeout {
             Some(timeout) => admin.timeout(timeout),
             None => admin,
@@ -194,37 +190,6 @@ impl<W: Write> Session<'_, W> {
             }
         }
         Ok(())
-    }
-}
-
-/// What shows on a terminal how an operation comes along.
-pub(super) struct Progress {
-    is_shown: bool,
-}
-
-/// Shows how operations that are waited for come along, if there is a terminal.
-pub(super) fn with_progress(admin: Admin) -> (Admin, Progress) {
-    if !io::stderr().is_terminal() {
-        return (admin, Progress { is_shown: false });
-    }
-    let show = |operation: &ClusterOperation| {
-        if operation.state == OperationState::Running {
-            let line = text::cluster::progress(operation, now());
-            let line: String = line.chars().take(PROGRESS_WIDTH).collect();
-            // Whoever does not see it misses nothing.
-            let _ = write!(io::stderr(), "\r{line}\x1b[K");
-        }
-    };
-    (admin.on_progress(show), Progress { is_shown: true })
-}
-
-impl Progress {
-    /// Leaves the line empty.
-    pub(super) fn end(self) {
-        if self.is_shown {
-            // As above.
-            let _ = write!(io::stderr(), "\r\x1b[K");
-        }
     }
 }
 

@@ -4,11 +4,7 @@ use std::{fs, io::Write, time::Duration};
 
 use raft_kv_client::{Activation, Change, ShardTrial};
 
-use super::{
-    Session,
-    cluster::{now, with_progress},
-    payload, write_json,
-};
+use super::{Session, cluster::now, payload, write_json};
 use crate::{
     Failure,
     args::{Activate, Call, Output, PluginCommand},
@@ -41,9 +37,9 @@ impl<W: Write> Session<'_, W> {
                 let module = fs::read(&file).map_err(|error| {
                     Failure::BadUsage(format!("cannot read {}: {error}", file.display()))
                 })?;
-                let (admin, progress) = with_progress(self.admin().await?);
+                let admin = self.admin().await?;
+                self.progress.say(format!("uploading and compiling {}", file.display()));
                 let uploaded = admin.upload_plugin(module).await;
-                progress.end();
                 match uploaded {
                     Ok((plugin, operation)) => {
                         let text = format!(
@@ -83,7 +79,9 @@ impl<W: Write> Session<'_, W> {
     }
 
     async fn try_activation(self, activation: Activation) -> Result<(), Failure> {
-        let trials = self.admin().await?.try_activation(activation).await?;
+        let admin = self.admin().await?;
+        self.progress.say("testing the activation on each shard".to_owned());
+        let trials = admin.try_activation(activation).await?;
         let refused: Vec<ShardTrial> =
             trials.iter().filter(|trial| !trial.refusal.is_empty()).cloned().collect();
         self.print(&text::plugin::trials(&trials), trials.iter().map(json::plugin::trial))?;

@@ -219,9 +219,9 @@ pub fn end(operation: &ClusterOperation) -> String {
     text
 }
 
-/// How an operation comes along, in a line.
-pub fn progress(operation: &ClusterOperation, now: Duration) -> String {
-    format!("operation {}, {}: {}", operation.id, took(operation, now), current_step(operation))
+/// The progress of an operation, in a line.
+pub fn progress(operation: &ClusterOperation) -> String {
+    format!("operation {}: {}", operation.id, current_step(operation))
 }
 
 /// The step that an operation is in, and its message.

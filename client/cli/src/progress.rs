@@ -1,0 +1,87 @@
+//! A spinner on stderr for commands that take longer than a second.
+//!
+//! It is drawn only if stderr is a terminal. It is removed before the first output, which may
+//! reach the same terminal directly or through a pipe; it stays while output goes to a file.
+
+use std::{
+    convert::Infallible,
+    fs::File,
+    io::{self, Write},
+    os::fd::AsFd,
+    time::Duration,
+};
+
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use tokio::time::sleep;
+
+/// Commands that finish sooner show nothing.
+const DELAY: Duration = Duration::from_secs(1);
+const TICK: Duration = Duration::from_millis(100);
+
+/// The spinner. Clones share it.
+#[derive(Clone)]
+pub struct Progress(ProgressBar);
+
+impl Progress {
+    pub fn hidden() -> Self {
+        let style = ProgressStyle::with_template("{spinner} {elapsed} {wide_msg}");
+        let style = style.expect("the template is valid");
+        Self(ProgressBar::hidden().with_style(style).with_message("waiting for the cluster"))
+    }
+
+    /// Shows the spinner after the delay, and turns it until this future is dropped.
+    pub async fn animate(&self) -> Infallible {
+        self.0.reset_elapsed();
+        sleep(DELAY).await;
+        if !self.0.is_finished() {
+            // This target draws nothing unless stderr is a terminal.
+            self.0.set_draw_target(ProgressDrawTarget::stderr());
+        }
+        while !self.0.is_finished() && !self.0.is_hidden() {
+            self.0.tick();
+            sleep(TICK).await;
+        }
+        std::future::pending().await
+    }
+
+    /// Says what the command is doing.
+    pub fn say(&self, message: String) {
+        if !self.0.is_finished() {
+            self.0.set_message(message);
+        }
+    }
+
+    /// Removes the spinner for good.
+    pub fn clear(&self) {
+        if !self.0.is_finished() {
+            self.0.finish_and_clear();
+        }
+    }
+
+    /// Stdout, which removes the spinner when their output could mix.
+    pub fn stdout(&self) -> Stdout {
+        let out = io::stdout().lock();
+        let metadata = out.as_fd().try_clone_to_owned().and_then(|fd| File::from(fd).metadata());
+        let is_file = metadata.is_ok_and(|metadata| metadata.is_file());
+        Stdout { out, to_clear: (!is_file).then(|| self.clone()) }
+    }
+}
+
+/// See [`Progress::stdout`].
+pub struct Stdout {
+    out: io::StdoutLock<'static>,
+    to_clear: Option<Progress>,
+}
+
+impl Write for Stdout {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(progress) = self.to_clear.take() {
+            progress.clear();
+        }
+        self.out.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
