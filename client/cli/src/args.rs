@@ -6,6 +6,7 @@ mod plugin;
 use std::{
     ffi::OsString,
     os::unix::ffi::{OsStrExt, OsStringExt},
+    path::PathBuf,
     time::Duration,
 };
 
@@ -187,6 +188,30 @@ pub enum Command {
     /// Turn automatic rebalancing of replicas and leaders on or off.
     #[command(subcommand)]
     Balancer(BalancerCommand),
+    /// Print a completion script for a shell.
+    Completions {
+        /// The shell.
+        #[arg(value_enum)]
+        shell: Shell,
+    },
+    /// Print a man page, or write all man pages to a directory.
+    Man(Man),
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum Shell {
+    Bash,
+    Zsh,
+    Fish,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Man {
+    /// The command whose page to print, such as `shard split` (default: the main page).
+    pub command: Vec<String>,
+    /// Write the pages of all commands to this directory.
+    #[arg(long, value_name = "DIR", conflicts_with = "command")]
+    pub dir: Option<PathBuf>,
 }
 
 #[derive(Debug, clap::Args)]

@@ -2,6 +2,7 @@
 
 mod atomic;
 mod cluster;
+mod manual;
 mod plugin;
 
 use std::{
@@ -61,6 +62,8 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         Command::Node(command) => session.node(command).await,
         Command::Operation(command) => session.operation(command).await,
         Command::Balancer(command) => session.balancer(command).await,
+        Command::Completions { shell } => manual::completions(shell, session.out),
+        Command::Man(man) => manual::man(man, session.out),
     }
 }
 

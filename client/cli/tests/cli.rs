@@ -275,3 +275,41 @@ async fn a_reader_that_has_seen_enough_ends_the_program_quietly() {
     let ran: Ran = scan.wait_with_output().await.unwrap().into();
     assert_eq!((ran.code, ran.stderr.as_str()), (Some(0), ""));
 }
+
+#[tokio::test]
+async fn completions_need_no_cluster_and_reach_the_options_of_subcommands() {
+    let dead = dead_endpoint().await;
+    for shell in ["zsh", "fish"] {
+        let script = run(&dead, ["completions", shell]).await.text();
+        assert!(script.contains("raft-kv-client") && script.contains("canary-time"), "{shell}");
+    }
+    let script = r#"
+        eval "$("$0" completions bash)"
+        registered=$(complete -p raft-kv-client)
+        name=${registered#*-F }
+        COMP_WORDS=(raft-kv-client shard set-time --dr)
+        COMP_CWORD=3
+        ${name%% *} raft-kv-client --dr set-time
+        echo "${COMPREPLY[@]}"
+    "#;
+    let mut bash = tokio::process::Command::new("bash");
+    bash.args(["-c", script, env!("CARGO_BIN_EXE_raft-kv-client")]);
+    let ran: Ran = bash.output().await.unwrap().into();
+    assert_eq!(ran.stdout, b"--dry-run\n", "{ran:?}");
+}
+
+#[tokio::test]
+async fn every_command_has_a_man_page() {
+    let dead = dead_endpoint().await;
+    let page = run(&dead, ["man"]).await.text();
+    assert!(page.contains(".TH") && page.contains("Exit codes"), "{page}");
+    let page = run(&dead, ["man", "shard", "split"]).await.text();
+    assert!(page.contains("Split a shard in two"), "{page}");
+    run(&dead, ["man", "shard", "frobnicate"]).await.failure(2);
+
+    let dir = format!("{}/man-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    run(&dead, ["man", "--dir", &dir]).await.text();
+    let written = std::fs::read_to_string(format!("{dir}/raft-kv-client-shard-split.1"));
+    std::fs::remove_dir_all(&dir).unwrap();
+    assert!(written.unwrap().contains("Split a shard in two"));
+}
