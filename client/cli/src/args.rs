@@ -173,6 +173,11 @@ pub enum Command {
         #[arg(long)]
         node: bool,
     },
+    /// Show live rates and latencies of nodes and shards.
+    ///
+    /// On a terminal, the screen is redrawn until Ctrl-C. In a pipe or with --output json, one
+    /// frame is printed after one interval.
+    Top(Top),
     /// List, create, split, merge, move and repair shards.
     #[command(subcommand)]
     Shard(ShardCommand),
@@ -196,6 +201,19 @@ pub enum Command {
     },
     /// Print a man page, or write all man pages to a directory.
     Man(Man),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Top {
+    /// The time between two frames.
+    #[arg(long, value_name = "DURATION", value_parser = wait, default_value = "2s")]
+    pub interval: Duration,
+    /// Exit after N frames.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub frames: Option<u64>,
+    /// Show only the N busiest shards.
+    #[arg(long, value_name = "N")]
+    pub limit: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

@@ -4,6 +4,7 @@ mod atomic;
 mod cluster;
 mod manual;
 mod plugin;
+mod top;
 
 use std::{
     ffi::OsString,
@@ -33,7 +34,7 @@ const PAIRS_PER_REPORT: u64 = 100;
 pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Result<(), Failure> {
     let timeout = args.timeout.unwrap_or(DEFAULT_TIMEOUT);
     let builder = RaftKVClient::builder()
-        .endpoints(args.endpoints)
+        .endpoints(&args.endpoints)
         .request_timeout(timeout)
         .connect_timeout(timeout.min(DEFAULT_TIMEOUT))
         .direct(!args.no_direct);
@@ -56,6 +57,7 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         Command::Scan { prefix, limit, stale } => session.scan(prefix, limit, stale).await,
         Command::Status { node: true } => session.node_status().await,
         Command::Status { node: false } => session.cluster_status().await,
+        Command::Top(top) => session.top(top, &args.endpoints, !args.no_direct).await,
         Command::Shard(command) => session.shard(command).await,
         Command::Plugin(command) => session.plugin(command).await,
         Command::Call(call) => session.call(call).await,

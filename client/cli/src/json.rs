@@ -3,6 +3,7 @@
 
 pub mod cluster;
 pub mod plugin;
+pub mod top;
 
 use std::time::Duration;
 

@@ -10,6 +10,7 @@ mod failure;
 mod json;
 mod progress;
 mod text;
+mod top;
 
 use std::{
     env,

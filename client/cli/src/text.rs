@@ -3,11 +3,13 @@
 pub mod cluster;
 pub mod plugin;
 mod table;
+pub mod top;
 
 use std::fmt::Write;
 
 use raft_kv_client::{ClockStatus, ShardStatus, SlotRange, StatusResponse};
 
+pub use table::Layout;
 use table::{fields, table};
 
 /// The columns of the table of shards.

@@ -1,6 +1,8 @@
 //! The command line: its output and its exit codes.
 
-use raft_kv_tests::{ReservedPort, cli, shared_node};
+use std::{thread, time::Duration};
+
+use raft_kv_tests::{ReservedPort, cli, http, shared_node, wait_for};
 use serde_json::{Value, json};
 
 #[test]
@@ -131,5 +133,43 @@ fn the_status_of_a_node_is_a_table_of_shards() {
     let text = ran.text();
     for part in ["node1", "shard_0", "shard_3", "leader", "SHARD"] {
         assert!(text.contains(part), "{part} is not in\n{text}");
+    }
+}
+
+#[test]
+fn top_prints_one_frame_into_a_pipe() {
+    let node = shared_node();
+    let ran = cli::run(&node.endpoint(), "top --interval 10ms --limit 2 --timeout 30s".split(' '));
+    assert_eq!((ran.code, ran.stderr.as_str()), (0, ""), "{ran:?}");
+    let text = ran.text();
+    assert_eq!(text.matches("1/1 nodes up").count(), 1, "{text}");
+    assert_eq!(text.lines().filter(|line| line.starts_with("shard_")).count(), 2, "{text}");
+    assert!(!text.contains('\x1b') && !text.contains("warning"), "{text}");
+}
+
+#[test]
+fn top_measures_the_rate_and_latency_of_puts() {
+    let node = shared_node();
+    let (endpoint, mut connection) = (node.endpoint(), node.http());
+    let is_positive = |figure: &Value| figure.as_f64().is_some_and(|figure| figure > 0.0);
+    for options in ["--output json", "--output json --no-direct"] {
+        let arguments = format!("top --interval 200ms {options}");
+        let frame = wait_for("a frame with puts", Duration::from_secs(60), || {
+            let ran = thread::scope(|scope| {
+                let top = scope.spawn(|| cli::run(&endpoint, arguments.split(' ')));
+                while !top.is_finished() {
+                    connection.request("PUT", &http::path_of(b"cli/top"), b"v").unwrap();
+                }
+                top.join().unwrap()
+            });
+            assert_eq!(ran.code, 0, "{ran:?}");
+            let frame = ran.json().remove(0);
+            let puts = frame["ops"].as_array()?.iter().find(|kind| kind["op"] == "put")?;
+            let has_puts = is_positive(&puts["ops_per_second"]) && is_positive(&puts["p99_ms"]);
+            has_puts.then_some(frame)
+        });
+        for part in [&frame["total"], &frame["nodes"][0], &frame["shards"][0]] {
+            assert!(is_positive(&part["ops_per_second"]), "{frame}");
+        }
     }
 }

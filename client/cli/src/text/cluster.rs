@@ -64,7 +64,7 @@ pub fn nodes(nodes: &[ClusterNode]) -> String {
     table(&rows)
 }
 
-fn node_state(node: &ClusterNode) -> String {
+pub(super) fn node_state(node: &ClusterNode) -> String {
     let remarks =
         [(node.draining, ", draining"), (node.catching_up, ", catching up"), (node.meta, ", meta")];
     let remarks = remarks.into_iter().filter(|(applies, _)| *applies);
@@ -94,7 +94,7 @@ fn replicas(shard: &ClusterShard) -> String {
     shard.replicas.iter().cloned().chain(learners).collect::<Vec<_>>().join(",")
 }
 
-fn shard_state(shard: &ClusterShard) -> String {
+pub(super) fn shard_state(shard: &ClusterShard) -> String {
     let state = shard.state.replace('_', " ");
     match shard.operation {
         Some(operation) => format!("{state}, operation {operation}"),
@@ -233,7 +233,7 @@ pub fn current_step(operation: &ClusterOperation) -> String {
     }
 }
 
-fn is_running(operation: &ClusterOperation) -> bool {
+pub(super) fn is_running(operation: &ClusterOperation) -> bool {
     operation.state == OperationState::Running
 }
 

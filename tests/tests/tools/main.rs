@@ -1,0 +1,5 @@
+//! Tests that need other tools than cargo: `make test-tools`.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod terminal;

@@ -1,0 +1,41 @@
+//! The command line on a terminal, which `script` provides.
+
+use std::{
+    net::TcpListener,
+    process::{Command, Stdio},
+};
+
+use raft_kv_tests::{Node, binary};
+
+/// What a terminal receives from the command line. The arguments may contain redirections.
+fn on_terminal(endpoint: &str, arguments: &str) -> String {
+    let output = Command::new("script")
+        .args(["--quiet", "--command", &format!("\"$PROGRAM\" {arguments}"), "/dev/null"])
+        .env("PROGRAM", binary("raft-kv-client"))
+        .envs([("RAFT_KV_ENDPOINTS", endpoint), ("TERM", "xterm"), ("SHELL", "/bin/sh")])
+        .stdin(Stdio::null())
+        .output()
+        .expect("script is on the PATH");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn a_slow_command_shows_progress_only_on_a_terminal() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = silent.local_addr().unwrap().to_string();
+    let shown = on_terminal(&endpoint, "--timeout 3s get k");
+    assert!(shown.contains("waiting for the cluster") && shown.contains("error: "), "{shown:?}");
+    let piped = on_terminal(&endpoint, "--timeout 2s get k 2>&1 | cat");
+    assert!(!piped.contains("waiting for the cluster") && piped.contains("error: "), "{piped:?}");
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn top_redraws_the_screen() {
+    let node = Node::start();
+    let shown = on_terminal(&node.endpoint(), "top --interval 50ms --frames 2");
+    // The first screen is drawn before any rate is known.
+    assert_eq!(shown.matches("\x1b[H").count(), 3, "{shown:?}");
+    assert!(shown.contains("1/1 nodes up") && shown.contains("────"), "{shown:?}");
+}
