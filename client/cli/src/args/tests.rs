@@ -1,4 +1,10 @@
+use std::collections::BTreeSet;
+
+use clap::CommandFactory;
+
 use super::*;
+
+const PAGE: &str = include_str!("../../../../docs/command-line.md");
 
 fn parse(line: &str) -> Result<Args, clap::Error> {
     Args::try_parse_from([PROGRAM].into_iter().chain(line.split(' ')))
@@ -34,4 +40,47 @@ fn the_canary_time_has_two_names_and_requires_a_canary() {
 fn global_options_may_follow_the_lines_of_an_atomic_batch() {
     let args = Args::try_parse_from([PROGRAM, "atomic", "get k", "--output", "json"]).unwrap();
     assert_eq!(args.output, Output::Json);
+}
+
+/// The commands that have no subcommands, each with the words that select it.
+fn leaves(command: &clap::Command) -> Vec<(String, &clap::Command)> {
+    let mut found = Vec::new();
+    for child in command.get_subcommands() {
+        let name = child.get_name();
+        if !child.has_subcommands() {
+            found.push((name.to_owned(), child));
+        }
+        found
+            .extend(leaves(child).into_iter().map(|(path, leaf)| (format!("{name} {path}"), leaf)));
+    }
+    found
+}
+
+/// The names of the options in a piece of the page.
+fn options_in(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|c: char| c != '-' && !c.is_ascii_alphanumeric());
+    words.filter_map(|word| word.strip_prefix("--")).collect()
+}
+
+#[test]
+fn the_page_names_every_command_with_exactly_its_options() {
+    let root = Args::command();
+    let everywhere = options_in(PAGE);
+    for option in root.get_arguments().filter_map(clap::Arg::get_long) {
+        assert!(everywhere.contains(option), "--{option} is missing");
+    }
+    let commands = leaves(&root);
+    assert!(commands.iter().any(|(path, _)| path == "shard split"));
+    for (path, command) in commands {
+        let mut synopses =
+            PAGE.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+        let synopsis = synopses.find(|text| format!("{text} ").starts_with(&format!("{path} ")));
+        let synopsis = synopsis.unwrap_or_else(|| panic!("`{path}` is missing"));
+        let options: BTreeSet<&str> =
+            command.get_arguments().filter_map(clap::Arg::get_long).collect();
+        assert_eq!(options_in(synopsis), options, "{path}");
+        for alias in command.get_arguments().filter_map(clap::Arg::get_all_aliases).flatten() {
+            assert!(everywhere.contains(alias), "--{alias} is missing");
+        }
+    }
 }
