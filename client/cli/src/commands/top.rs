@@ -6,7 +6,7 @@ use std::{
 };
 
 use console::Term;
-use raft_kv_client::{Admin, ClusterState};
+use raft_kv_client::{Admin, ClusterState, Endpoint};
 use tokio::time::{sleep, timeout};
 
 use super::{Session, write_json};
@@ -31,7 +31,8 @@ impl<W: Write> Session<'_, W> {
         let admin = self.admin().await?;
         let mut cluster = admin.cluster().await?;
         // The client has already refused invalid endpoints.
-        let endpoints = endpoints.split(',').filter_map(|endpoint| endpoint.parse().ok()).collect();
+        let endpoints =
+            endpoints.split(',').filter_map(|endpoint| endpoint.parse::<Endpoint>().ok()).collect();
         let scraper = Scraper { endpoints, direct, timeout: self.timeout.unwrap_or(NODE_TIMEOUT) };
         let is_live =
             self.output == Output::Text && Term::stdout().is_term() && !console::is_dumb();
