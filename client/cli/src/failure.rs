@@ -70,6 +70,9 @@ impl Failure {
 
     /// The message, with its root cause if there is one.
     pub fn message(&self) -> String {
+        if let Self::Client(Error::OtherPlugin { .. }) = self {
+            return format!("{self} (on the command line: `raft-kv-client call KEY COMMAND`)");
+        }
         let mut cause = self.source();
         while let Some(deeper) = cause.and_then(|cause| cause.source()) {
             cause = Some(deeper);
@@ -106,6 +109,8 @@ fn class_of(error: &Error) -> (Exit, &'static str) {
         Error::Connect { .. } => (Exit::NotServed, "unreachable"),
         Error::NotLeader { .. } => (Exit::NotServed, "not_leader"),
         Error::OtherCluster { .. } => (Exit::NotServed, "other_cluster"),
+        Error::OtherPlugin { .. } => (Exit::NotServed, "other_plugin"),
+        Error::AnswerNotKept { .. } => (Exit::NotServed, "answer_not_kept"),
         Error::Unavailable { .. } => (Exit::NotServed, "unavailable"),
         Error::ResourceExhausted { .. } => (Exit::NotServed, "resource_exhausted"),
         Error::Timeout { .. } => (Exit::NotServed, "timeout"),

@@ -31,7 +31,7 @@ async fn kv_calls_on_another_plugin_give_a_clear_error() {
     assert!(answer.error().1.contains("plugin"), "{}", answer.text());
     let ran = cli::run(&node.endpoint(), ["get", "k"]);
     assert_eq!(ran.code, 3, "{ran:?}");
-    assert!(ran.stderr.contains("plugin"), "{ran:?}");
+    assert!(ran.stderr.contains("raft-kv-client call"), "{ran:?}");
 
     assert_eq!(client.apply("k", "echo").await.unwrap(), "echo");
 }
