@@ -1,11 +1,16 @@
-//! Answers for people.
+//! Results as text.
 
 pub mod cluster;
 pub mod plugin;
+mod table;
+pub mod top;
 
 use std::fmt::Write;
 
 use raft_kv_client::{ClockStatus, ShardStatus, SlotRange, StatusResponse};
+
+pub use table::Layout;
+use table::{fields, table};
 
 /// The columns of the table of shards.
 const COLUMNS: [&str; 8] =
@@ -105,7 +110,7 @@ pub fn status(status: &StatusResponse) -> String {
         ["boot clock".to_owned(), boot_clock(status.clock)],
     ];
     rows.retain(|[_, value]| !value.is_empty());
-    let mut text = table(&rows);
+    let mut text = fields(&rows);
 
     let mut rows = vec![COLUMNS.map(str::to_owned)];
     rows.extend(status.shards.iter().map(shard_row));
@@ -114,14 +119,14 @@ pub fn status(status: &StatusResponse) -> String {
 
     for shard in status.shards.iter().filter(|shard| !shard.reason.is_empty()) {
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "{} does not serve: {}", shard.name, shard.reason);
+        let _ = writeln!(text, "{} is not serving: {}", shard.name, shard.reason);
     }
     for shard in status.shards.iter().filter(|shard| shard.time_ahead_ms > 0) {
         let ahead = time(shard.time_ahead_ms.div_ceil(1000));
         let _ = writeln!(
             text,
-            "{0}'s time is {ahead} ahead: it goes half as fast until the clocks have caught up, unless \
-             `shard set-time {0}` sets it back",
+            "{0}'s time is {ahead} ahead and runs at half speed until the clocks catch up; \
+             `shard set-time {0}` resets it",
             shard.name
         );
     }
@@ -131,16 +136,16 @@ pub fn status(status: &StatusResponse) -> String {
 /// What is the matter with a node's clock; empty if nothing is.
 fn clock(clock: Option<ClockStatus>) -> String {
     let Some(ClockStatus { ahead_ms, is_off: true, .. }) = clock else { return String::new() };
-    let which = if ahead_ms > 0 { "ahead" } else { "behind" };
+    let which = if ahead_ms > 0 { "ahead of" } else { "behind" };
     let by = time(ahead_ms.unsigned_abs().div_ceil(1000));
-    format!("{by} {which} of most nodes' clocks, and ignored: set it")
+    format!("{by} {which} most nodes' clocks, and ignored: correct this node's clock")
 }
 
 /// What is the matter with its time since boot; empty if nothing is.
 fn boot_clock(clock: Option<ClockStatus>) -> String {
     match clock {
         Some(ClockStatus { is_slow: true, .. }) => {
-            "fell behind the other nodes': a quorum confirms each read".to_owned()
+            "slower than on other nodes, so each read is confirmed by a quorum".to_owned()
         }
         _ => String::new(),
     }
@@ -212,27 +217,6 @@ fn time(seconds: u64) -> String {
         (0, _, _) => format!("{hours} h {} min", minutes % 60),
         _ => format!("{days} d {} h", hours % 24),
     }
-}
-
-/// Rows as lines, with columns aligned on the left and two spaces between.
-fn table<const N: usize>(rows: &[[String; N]]) -> String {
-    let mut widths = [0; N];
-    for row in rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().max(*width);
-        }
-    }
-    let mut text = String::new();
-    for row in rows {
-        let mut line = String::new();
-        for (width, cell) in widths.iter().zip(row) {
-            // Writing to a string cannot fail.
-            let _ = write!(line, "{cell:width$}  ");
-        }
-        text.push_str(line.trim_end());
-        text.push('\n');
-    }
-    text
 }
 
 #[cfg(test)]

@@ -75,12 +75,47 @@ async fn keys_are_any_bytes_and_may_be_given_in_hexadecimal() {
 }
 
 #[tokio::test]
+async fn a_value_may_be_a_dash_or_start_with_one() {
+    let node = Running::start().await;
+    let at = node.endpoint();
+    for (put, value) in [
+        ("put k - --literal", "-\n"),
+        ("put k -x", "-x\n"),
+        ("put k --timeout 1m --x --output text", "--x\n"),
+        ("put k -- --ttl", "--ttl\n"),
+    ] {
+        run(&at, put.split(' ')).await.text();
+        assert_eq!(run(&at, ["get", "k"]).await.text(), value, "{put}");
+    }
+    assert_eq!(run(&at, ["call", "k", "-", "--literal"]).await.text(), "applied -\n");
+    assert_eq!(run(&at, ["call", "k", "-x"]).await.text(), "applied -x\n");
+}
+
+#[tokio::test]
+async fn only_a_query_may_be_stale() {
+    let node = Running::start().await;
+    let at = node.endpoint();
+    assert_eq!(run(&at, "call k q --query --stale".split(' ')).await.text(), "asked q\n");
+    let message = run(&at, "call k q --stale".split(' ')).await.failure(2);
+    assert!(message.contains("--query"), "{message}");
+}
+
+#[tokio::test]
+async fn no_direct_keeps_requests_at_the_given_endpoints() {
+    let (given, leader) = (Running::start().await, Running::start().await);
+    given.node.route_all_to(&leader.endpoint());
+    run(&given.endpoint(), ["--no-direct", "put", "k", "v"]).await.text();
+    assert!(given.node.has("k"));
+    assert_eq!((given.node.direct_requests(), leader.node.requests()), (0, 0));
+}
+
+#[tokio::test]
 async fn a_put_may_expect_a_version() {
     let node = Running::start().await;
     let at = node.endpoint();
     let put = |expected: &'static str| ["put", "k", "v", "--expected-version", expected];
     run(&at, put("0")).await.text();
-    let message = run(&at, put("0")).await.failure(3);
+    let message = run(&at, put("0")).await.failure(4);
     assert!(message.contains("the version is 1"), "{message}");
     run(&at, put("1")).await.text();
 }
@@ -105,15 +140,15 @@ async fn json_answers_are_one_object_a_line() {
     let node = Running::start().await;
     let at = node.endpoint();
     let put = run(&at, ["--output", "json", "put", "k", "v"]).await;
-    assert_eq!(put.json(), [json!({ "key": "k", "version": 1 })]);
+    assert_eq!(put.json(), [json!({ "key": "k", "version": "1" })]);
     let get = run(&at, ["get", "k", "--output", "json"]).await;
-    let pair = json!({ "key": "k", "value": "v", "version": 1 });
+    let pair = json!({ "key": "k", "value": "v", "version": "1" });
     assert_eq!(get.json(), std::slice::from_ref(&pair));
 
     let binary = OsString::from_vec(vec![b'k', 0xff]);
     run(&at, [OsStr::new("put"), &binary, OsStr::new("line\n2")]).await.text();
     let scan = run(&at, ["--output=json", "scan", "k"]).await.json();
-    let binary = json!({ "key": { "base64": "a/8=" }, "value": "line\n2", "version": 2 });
+    let binary = json!({ "key_base64": "a/8=", "value": "line\n2", "version": "2" });
     assert_eq!(scan, [pair, binary]);
 
     let delete = run(&at, ["--output=json", "delete", "k"]).await;
@@ -140,7 +175,7 @@ disk     1.5 KiB
 SHARD     SLOTS    LEADER  ROLE         TERM  COMMIT  APPLIED  PLUGIN
 shard_0   0-127    node1   leader       3     17      16       kv 0.1.0
 shard_10  128-255  -       quarantined  3     17      16       -
-shard_10 does not serve: its state differs
+shard_10 is not serving: its state differs
 ";
     assert_eq!(run(&at, ["status", "--node"]).await.text(), expected);
 
@@ -188,6 +223,35 @@ async fn a_cluster_that_cannot_serve_is_exit_code_3() {
 }
 
 #[tokio::test]
+async fn a_command_that_the_plugin_refuses_is_exit_code_4() {
+    let node = Running::start().await;
+    let message = run(&node.endpoint(), ["call", "k", "refuse"]).await.failure(4);
+    assert!(message.contains("as told"), "{message}");
+}
+
+#[tokio::test]
+async fn errors_are_json_with_json_output() {
+    let node = Running::start().await;
+    let (at, dead) = (node.endpoint(), dead_endpoint().await);
+    for (endpoint, arguments, exit, code) in [
+        (&at, "--output json get k", 1, "not_found"),
+        (&at, "--output json get --hex f", 2, "invalid_argument"),
+        (&at, "frobnicate --output json", 2, "invalid_argument"),
+        (&at, "--output=json put k", 2, "invalid_argument"),
+        (&dead, "--output json get k", 3, "unreachable"),
+        (&at, "--output json put k v --if-version 7", 4, "version_mismatch"),
+        (&at, "--output json call k refuse", 4, "plugin_error"),
+    ] {
+        let stderr = run(endpoint, arguments.split(' ')).await.failure(exit);
+        assert_eq!(stderr.lines().count(), 1, "{arguments}: {stderr}");
+        let error: Value = serde_json::from_str(&stderr).unwrap();
+        assert_eq!(error["error"]["code"], code, "{arguments}");
+        assert_ne!(error["error"]["message"].as_str().unwrap(), "", "{arguments}");
+    }
+    assert!(run(&at, ["--output", "json", "--help"]).await.text().contains("Usage"));
+}
+
+#[tokio::test]
 async fn a_reader_that_has_seen_enough_ends_the_program_quietly() {
     let node = Running::start().await;
     let at = node.endpoint();
@@ -210,4 +274,42 @@ async fn a_reader_that_has_seen_enough_ends_the_program_quietly() {
     drop(scan.stdout.take());
     let ran: Ran = scan.wait_with_output().await.unwrap().into();
     assert_eq!((ran.code, ran.stderr.as_str()), (Some(0), ""));
+}
+
+#[tokio::test]
+async fn completions_need_no_cluster_and_reach_the_options_of_subcommands() {
+    let dead = dead_endpoint().await;
+    for shell in ["zsh", "fish"] {
+        let script = run(&dead, ["completions", shell]).await.text();
+        assert!(script.contains("raft-kv-client") && script.contains("canary-time"), "{shell}");
+    }
+    let script = r#"
+        eval "$("$0" completions bash)"
+        registered=$(complete -p raft-kv-client)
+        name=${registered#*-F }
+        COMP_WORDS=(raft-kv-client shard set-time --dr)
+        COMP_CWORD=3
+        ${name%% *} raft-kv-client --dr set-time
+        echo "${COMPREPLY[@]}"
+    "#;
+    let mut bash = tokio::process::Command::new("bash");
+    bash.args(["-c", script, env!("CARGO_BIN_EXE_raft-kv-client")]);
+    let ran: Ran = bash.output().await.unwrap().into();
+    assert_eq!(ran.stdout, b"--dry-run\n", "{ran:?}");
+}
+
+#[tokio::test]
+async fn every_command_has_a_man_page() {
+    let dead = dead_endpoint().await;
+    let page = run(&dead, ["man"]).await.text();
+    assert!(page.contains(".TH") && page.contains("Exit codes"), "{page}");
+    let page = run(&dead, ["man", "shard", "split"]).await.text();
+    assert!(page.contains("Split a shard in two"), "{page}");
+    run(&dead, ["man", "shard", "frobnicate"]).await.failure(2);
+
+    let dir = format!("{}/man-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    run(&dead, ["man", "--dir", &dir]).await.text();
+    let written = std::fs::read_to_string(format!("{dir}/raft-kv-client-shard-split.1"));
+    std::fs::remove_dir_all(&dir).unwrap();
+    assert!(written.unwrap().contains("Split a shard in two"));
 }

@@ -11,7 +11,11 @@ use raft_kv_client::{
     RebuildPreview, TimeChange,
 };
 
-use super::{on_or_off, or_dash, size, slots, table, time};
+use super::{
+    on_or_off, or_dash, size, slots,
+    table::{fields, table},
+    time,
+};
 
 /// Operations that have ended, in the overview.
 const ENDED_SHOWN: usize = 5;
@@ -25,7 +29,7 @@ pub fn overview(cluster: &ClusterState, now: Duration) -> String {
     );
     // Writing to a string cannot fail.
     if !cluster.unowned_slots.is_empty() {
-        let _ = writeln!(text, "no shard owns the slots {}", slots(&cluster.unowned_slots));
+        let _ = writeln!(text, "unowned slots: {}", slots(&cluster.unowned_slots));
     }
     let _ = write!(text, "\n{}\n{}", nodes(&cluster.nodes), shards(&cluster.shards));
     let mut shown: Vec<ClusterOperation> = cluster.operations.clone();
@@ -60,7 +64,7 @@ pub fn nodes(nodes: &[ClusterNode]) -> String {
     table(&rows)
 }
 
-fn node_state(node: &ClusterNode) -> String {
+pub(super) fn node_state(node: &ClusterNode) -> String {
     let remarks =
         [(node.draining, ", draining"), (node.catching_up, ", catching up"), (node.meta, ", meta")];
     let remarks = remarks.into_iter().filter(|(applies, _)| *applies);
@@ -90,7 +94,7 @@ fn replicas(shard: &ClusterShard) -> String {
     shard.replicas.iter().cloned().chain(learners).collect::<Vec<_>>().join(",")
 }
 
-fn shard_state(shard: &ClusterShard) -> String {
+pub(super) fn shard_state(shard: &ClusterShard) -> String {
     let state = shard.state.replace('_', " ");
     match shard.operation {
         Some(operation) => format!("{state}, operation {operation}"),
@@ -115,7 +119,7 @@ pub fn rebuild_preview(preview: &RebuildPreview) -> String {
     }));
     let lost: String = preview.may_be_lost.iter().map(|lost| format!("  {lost}\n")).collect();
     let lost = match lost.is_empty() {
-        true => "nothing would be lost, as far as the nodes know\n".to_owned(),
+        true => "the nodes know of no writes that would be lost\n".to_owned(),
         false => format!("may be lost:\n{lost}"),
     };
     format!("{}\n{lost}", table(&rows))
@@ -129,11 +133,11 @@ pub fn time_change(shard: &str, change: &TimeChange, dry_run: bool) -> String {
     let utc = |time: SystemTime| humantime::format_rfc3339_seconds(time.min(last));
     let verb = if dry_run { "would be" } else { "was" };
     let effect = match from.duration_since(to) {
-        Ok(back) => format!("end {} later", time(back.as_secs())),
-        Err(_) => "are gone if they end before that".to_owned(),
+        Ok(back) => format!("expire {} later", time(back.as_secs())),
+        Err(_) => "are removed if they expire before then".to_owned(),
     };
     format!(
-        "the time of {shard} {verb} set from {} to {}: keys with a time to live {effect}\n",
+        "the time of {shard} {verb} set from {} to {}: keys with a TTL {effect}\n",
         utc(from),
         utc(to)
     )
@@ -167,7 +171,7 @@ pub fn shard(shard: &ClusterShard) -> String {
         ["plugin".to_owned(), or_dash(plugin.unwrap_or_default())],
     ];
     rows.extend(shard.failed.iter().map(failed));
-    table(&rows)
+    fields(&rows)
 }
 
 /// A table of operations.
@@ -190,9 +194,9 @@ pub fn operations(operations: &[ClusterOperation], now: Duration) -> String {
 
 /// All about an operation.
 pub fn operation(operation: &ClusterOperation, now: Duration) -> String {
-    table(&[
+    fields(&[
         ["operation".to_owned(), operation.id.to_string()],
-        ["what".to_owned(), operation.description.clone()],
+        ["description".to_owned(), operation.description.clone()],
         ["state".to_owned(), operation_state(operation)],
         ["message".to_owned(), or_dash(operation.message.clone())],
         ["reason".to_owned(), or_dash(operation.reason.clone())],
@@ -215,13 +219,13 @@ pub fn end(operation: &ClusterOperation) -> String {
     text
 }
 
-/// How an operation comes along, in a line.
-pub fn progress(operation: &ClusterOperation, now: Duration) -> String {
-    format!("operation {}, {}: {}", operation.id, took(operation, now), stand(operation))
+/// The progress of an operation, in a line.
+pub fn progress(operation: &ClusterOperation) -> String {
+    format!("operation {}: {}", operation.id, current_step(operation))
 }
 
-/// What an operation does now, and how that stands.
-pub fn stand(operation: &ClusterOperation) -> String {
+/// The step that an operation is in, and its message.
+pub fn current_step(operation: &ClusterOperation) -> String {
     let ClusterOperation { step, message, .. } = operation;
     match message.as_str() {
         "" => step.clone(),
@@ -229,7 +233,7 @@ pub fn stand(operation: &ClusterOperation) -> String {
     }
 }
 
-fn is_running(operation: &ClusterOperation) -> bool {
+pub(super) fn is_running(operation: &ClusterOperation) -> bool {
     operation.state == OperationState::Running
 }
 
