@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use raft_kv_client::Endpoint;
+use raft_kv_client::{Endpoint, duration::parse_or_seconds};
 
 use crate::cluster::MAX_TXN_OPERATIONS;
 
@@ -13,13 +13,15 @@ Each caller sends a call, waits for its answer, and sends the next one. The phas
 (1 s, or a tenth of the duration if that is shorter). What is counted are the operations \
 that begin within the duration; latencies are those of the calls that succeed.
 
-Durations are written as 500ms, 10s, 1.5m or 1h; a number alone is seconds.
+Durations are written as a whole number with ms, s, m, h or d; a number alone is seconds.
 
 Exit codes: 0 done; 2 bad usage; 3 no endpoint answers, or every operation of a phase \
 failed.";
 
 /// The longest duration, so that clocks do not overflow.
 const LONGEST: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The largest value that a node accepts.
+const MAX_VALUE_BYTES: usize = 8 << 20;
 /// The longest warm-up.
 const WARM_UP: Duration = Duration::from_secs(1);
 
@@ -241,7 +243,7 @@ fn count(text: &str) -> Result<usize, String> {
 }
 
 fn value_size(text: &str) -> Result<usize, String> {
-    at_most(text, 0, 64 << 20)
+    at_most(text, 0, MAX_VALUE_BYTES)
 }
 
 fn at_most(text: &str, least: usize, most: usize) -> Result<usize, String> {
@@ -259,22 +261,12 @@ fn share(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Reads a time above zero, such as `500ms`, `10s`, `1.5m`, `1h`, or `10`, which
-/// is in seconds.
+/// Reads a duration above zero; a number without a unit is seconds.
 fn duration(text: &str) -> Result<Duration, String> {
-    let unit_at = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_at);
-    let seconds_a_unit = match unit {
-        "ms" => 1e-3,
-        "" | "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        _ => return Err(format!("{unit:?} is not a unit: write ms, s, m or h")),
-    };
-    let number: f64 = number.parse().map_err(|_| "not a number and a unit".to_owned())?;
-    match Duration::try_from_secs_f64(number * seconds_a_unit) {
+    match parse_or_seconds(text) {
         Ok(time) if !time.is_zero() && time <= LONGEST => Ok(time),
-        _ => Err("not a time above zero and of at most 30 days".to_owned()),
+        Ok(_) => Err("not a time above zero and of at most 30 days".to_owned()),
+        Err(error) => Err(error.to_string()),
     }
 }
 
@@ -290,7 +282,7 @@ mod tests {
     #[test]
     fn durations_have_a_unit_or_are_seconds() {
         for (text, milliseconds) in
-            [("500ms", 500), ("10s", 10_000), ("1m", 60_000), ("1.5m", 90_000), ("2h", 7_200_000)]
+            [("500ms", 500), ("10s", 10_000), ("1m", 60_000), ("1d", 86_400_000), ("2h", 7_200_000)]
         {
             assert_eq!(duration(text), Ok(Duration::from_millis(milliseconds)), "{text}");
         }
@@ -299,9 +291,20 @@ mod tests {
 
     #[test]
     fn what_is_no_duration_is_refused() {
-        for text in
-            ["", "s", "0", "0ms", "-1s", "1d", "10 s", "1s2", "nan", "infs", "1e300h", "31000000s"]
-        {
+        for text in [
+            "",
+            "s",
+            "0",
+            "0ms",
+            "-1s",
+            "1.5m",
+            "10 s",
+            "1s2",
+            "nan",
+            "infs",
+            "1e300h",
+            "31000000s",
+        ] {
             assert!(duration(text).is_err(), "{text}");
         }
     }
@@ -345,7 +348,7 @@ mod tests {
             ("--concurrency=0", "from 1 to"),
             ("--keys=0", "from 1 to"),
             ("--batch=0", "from 1 to"),
-            ("--value-size=99999999999", "from 0 to"),
+            ("--value-size=8388609", "from 0 to 8388608"),
             ("--read-ratio=1.5", "from 0 to 1"),
             ("--duration=0s", "above zero"),
             ("--ops=put,fly", "possible values: put, get, mixed"),
