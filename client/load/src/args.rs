@@ -5,23 +5,30 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum};
 use raft_kv_client::{Endpoint, duration::parse_or_seconds};
 
-use crate::cluster::MAX_TXN_OPERATIONS;
+use crate::{
+    cluster::MAX_TXN_OPERATIONS,
+    phase::{DataSet, Distribution, Phase},
+};
 
 const AFTER_HELP: &str = "\
-Each caller sends a call, waits for its answer, and sends the next one. The phases of \
---ops run one after the other, each for --duration after a warm-up that is not counted \
-(1 s, or a tenth of the duration if that is shorter). What is counted are the operations \
-that begin within the duration; latencies are those of the calls that succeed.
+Without --rate, each caller sends a call, waits for its answer, and sends the next one \
+(a closed loop). With --rate, calls are due at fixed times, and latencies count from those \
+times (an open loop). The phases run one after the other, each for --duration after a \
+warm-up that is not counted (1 s, or a tenth of the duration if that is shorter). Operations \
+count if they begin within the duration; failed calls have no latency.
 
 Durations are written as a whole number with ms, s, m, h or d; a number alone is seconds.
 
 Exit codes: 0 done; 2 bad usage; 3 no endpoint answers, or every operation of a phase \
-failed.";
+failed; 4 the transfers did not conserve money.";
 
 /// The longest duration, so that clocks do not overflow.
 const LONGEST: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The largest value that a node accepts.
 const MAX_VALUE_BYTES: usize = 8 << 20;
+/// The default size of a value, and that of a YCSB record: ten fields of 100 bytes.
+const VALUE_BYTES: usize = 256;
+const RECORD_BYTES: usize = 1000;
 /// The longest warm-up.
 const WARM_UP: Duration = Duration::from_secs(1);
 
@@ -43,25 +50,44 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value = "100", value_parser = count)]
     pub concurrency: usize,
 
+    /// Operations a second, of all callers together (an open loop); without it, as many as the
+    /// cluster serves.
+    #[arg(long, value_name = "N", value_parser = count)]
+    pub rate: Option<usize>,
+
     /// How long each phase is measured.
     #[arg(long, default_value = "60s", value_parser = duration)]
     pub duration: Duration,
 
-    /// What to do, one phase each, separated by commas.
-    #[arg(long, value_name = "OP,OP", value_delimiter = ',', default_value = "put,get")]
+    /// The workloads, one phase each, separated by commas.
+    #[arg(
+        long,
+        visible_alias = "workload",
+        value_name = "NAME,NAME",
+        value_delimiter = ',',
+        default_value = "put,get"
+    )]
     pub ops: Vec<Phase>,
 
     /// The share of gets in a mixed phase, from 0 to 1.
     #[arg(long, value_name = "SHARE", default_value = "0.5", value_parser = share)]
     pub read_ratio: f64,
 
-    /// Bytes in a value, which are random.
-    #[arg(long, value_name = "BYTES", default_value = "256", value_parser = value_size)]
-    pub value_size: usize,
+    /// Bytes in a value, which are random; without it 256, or 1000 for YCSB.
+    #[arg(long, value_name = "BYTES", value_parser = value_size)]
+    value_size: Option<usize>,
 
-    /// Keys to choose from, each as likely as the others.
+    /// Keys, records or accounts to choose from.
     #[arg(long, value_name = "N", default_value = "100000", value_parser = count)]
     pub keys: usize,
+
+    /// How keys are chosen; without it as YCSB defines, and uniformly for other workloads.
+    #[arg(long, value_enum)]
+    distribution: Option<Distribution>,
+
+    /// The skew of the distributions zipfian and latest, from 0 to 10.
+    #[arg(long, value_name = "S", default_value = "0.99", value_parser = exponent)]
+    pub zipf_exponent: f64,
 
     /// Send so many operations in each call; without it, calls are Put and Get.
     #[arg(long, value_name = "N", value_parser = count)]
@@ -80,7 +106,7 @@ pub struct Args {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub timeout: Duration,
 
-    /// Do not write all keys before the first phase that reads.
+    /// Do not write all keys, or open all accounts, before the first phase that reads.
     #[arg(long)]
     pub no_load: bool,
 
@@ -99,6 +125,10 @@ pub struct Args {
     /// Which node of RaftKV a unary call goes to.
     #[arg(long, value_enum, default_value_t)]
     pub route: Route,
+
+    /// Report the CPU time per operation of these processes on this machine (Linux only).
+    #[arg(long, value_name = "PID,PID", value_delimiter = ',')]
+    pub server_pids: Vec<u32>,
 
     /// How to print the figures.
     #[arg(long, value_enum, default_value_t)]
@@ -130,40 +160,59 @@ impl Args {
             Some(size) if etcd && size > MAX_TXN_OPERATIONS => Err(format!(
                 "--batch {size}: etcd takes at most {MAX_TXN_OPERATIONS} operations in a call"
             )),
-            _ => Ok(()),
+            _ => self.check_workload(),
         }
+    }
+
+    fn check_workload(&self) -> Result<(), String> {
+        let data_set = self.data_set();
+        let (etcd, transfers) = (self.target == Target::Etcd, data_set == DataSet::Accounts);
+        let skewed = self.distribution.is_some_and(|chosen| chosen != Distribution::Uniform);
+        let calls = self.calls_per_second().map(|rate| rate * self.duration.as_secs_f64());
+        let reason = if self.ops.iter().any(|phase| phase.data_set() != data_set) {
+            "put, get and mixed, the YCSB workloads, and transfer use different data: run them separately"
+        } else if self.batch.is_some() && data_set != DataSet::Keys {
+            "--batch requires the workload put, get or mixed"
+        } else if self.batch.is_some() && etcd && skewed {
+            "--batch on etcd requires uniform keys: etcd refuses two puts of a key in one call"
+        } else if transfers && etcd {
+            "the transfer workload requires RaftKV with the ledger plugin"
+        } else if transfers && self.keys < 2 {
+            "the transfer workload requires --keys 2 or more"
+        } else if calls.is_some_and(|calls| calls < 1.0) {
+            "--rate has to allow at least one call within --duration"
+        } else {
+            return Ok(());
+        };
+        Err(reason.to_owned())
+    }
+
+    /// The data that the phases work on.
+    pub fn data_set(&self) -> DataSet {
+        self.ops.first().map_or(DataSet::Keys, |phase| phase.data_set())
+    }
+
+    /// Bytes in a value.
+    pub fn value_size(&self) -> usize {
+        self.value_size.unwrap_or(match self.data_set() {
+            DataSet::Records => RECORD_BYTES,
+            DataSet::Keys | DataSet::Accounts => VALUE_BYTES,
+        })
+    }
+
+    /// How a phase chooses its keys.
+    pub fn distribution_of(&self, phase: Phase) -> Distribution {
+        self.distribution.unwrap_or(phase.distribution())
+    }
+
+    /// The rate of calls in an open loop.
+    pub fn calls_per_second(&self) -> Option<f64> {
+        self.rate.map(|rate| rate as f64 / self.batch.unwrap_or(1) as f64)
     }
 
     /// How long each phase runs before it is measured.
     pub fn warm_up(&self) -> Duration {
         WARM_UP.min(self.duration / 10)
-    }
-}
-
-/// What the callers do for a while.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Phase {
-    /// Set keys.
-    Put,
-    /// Read keys, linearizably.
-    Get,
-    /// Some of both.
-    Mixed,
-}
-
-impl Phase {
-    /// Its name on the command line and in reports.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Put => "put",
-            Self::Get => "get",
-            Self::Mixed => "mixed",
-        }
-    }
-
-    /// Whether it needs keys to read.
-    pub fn reads(self) -> bool {
-        self != Self::Put
     }
 }
 
@@ -261,6 +310,13 @@ fn share(text: &str) -> Result<f64, String> {
     }
 }
 
+fn exponent(text: &str) -> Result<f64, String> {
+    match text.parse() {
+        Ok(exponent) if (0.0..=10.0).contains(&exponent) => Ok(exponent),
+        _ => Err("not a number from 0 to 10".to_owned()),
+    }
+}
+
 /// Reads a duration above zero; a number without a unit is seconds.
 fn duration(text: &str) -> Result<Duration, String> {
     match parse_or_seconds(text) {
@@ -335,7 +391,7 @@ mod tests {
         let endpoints: Vec<String> = args.endpoints.iter().map(Endpoint::to_string).collect();
         assert_eq!(endpoints, ["127.0.0.1:5001", "127.0.0.1:5002"]);
         assert_eq!(args.ops, [Phase::Put, Phase::Get, Phase::Mixed]);
-        assert_eq!((args.concurrency, args.value_size, args.keys), (10, 0, 7));
+        assert_eq!((args.concurrency, args.value_size(), args.keys), (10, 0, 7));
         assert_eq!(
             (args.batch, args.target, args.output),
             (Some(100), Target::Raftkv, Output::Json)
@@ -350,6 +406,8 @@ mod tests {
             ("--batch=0", "from 1 to"),
             ("--value-size=8388609", "from 0 to 8388608"),
             ("--read-ratio=1.5", "from 0 to 1"),
+            ("--rate=0", "from 1 to"),
+            ("--zipf-exponent=nan", "from 0 to 10"),
             ("--duration=0s", "above zero"),
             ("--ops=put,fly", "possible values: put, get, mixed"),
             ("--endpoints=https://localhost:1", "only http"),
@@ -369,11 +427,28 @@ mod tests {
             (["--target=etcd", "--batch=129"], "at most 128"),
             (["--route=leader", "--via=client"], "leave out --route"),
             (["--route=leader", "--batch=2"], "many leaders"),
+            (["--workload=a,transfer", "--keys=9"], "run them separately"),
+            (["--workload=ycsb-e", "--batch=2"], "put, get or mixed"),
+            (["--workload=transfer", "--target=etcd"], "ledger plugin"),
+            (["--workload=transfer", "--keys=1"], "2 or more"),
+            (["--rate=1", "--duration=500ms"], "at least one call"),
         ] {
             let message = parse(arguments).unwrap().check().unwrap_err();
             assert!(message.contains(reason), "{arguments:?}: {message}");
         }
         assert_eq!(parse(["--target=etcd", "--batch=128"]).unwrap().check(), Ok(()));
+    }
+
+    #[test]
+    fn ycsb_has_its_own_defaults_which_options_override() {
+        let args = parse(["--workload=a,ycsb-d"]).unwrap();
+        assert_eq!(args.ops, [Phase::YcsbA, Phase::YcsbD]);
+        assert_eq!(args.value_size(), 1000);
+        assert_eq!(args.distribution_of(Phase::YcsbA), Distribution::Zipfian);
+        let args = parse(["--workload=a", "--value-size=5", "--distribution=uniform"]).unwrap();
+        assert_eq!(args.value_size(), 5);
+        assert_eq!(args.distribution_of(Phase::YcsbA), Distribution::Uniform);
+        assert_eq!(parse(["--ops=put"]).unwrap().value_size(), 256);
     }
 
     #[test]

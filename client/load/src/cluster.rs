@@ -17,12 +17,14 @@ mod unary;
 
 use std::{error::Error, time::Duration};
 
+use bytes::Bytes;
 use raft_kv_client::Endpoint;
 use raft_kv_proto::ClusterId;
 use tokio::time::timeout;
 
 pub use channels::Unreachable;
 pub use leaders::NoLeaders;
+pub use library::client;
 
 use crate::{
     args::{Args, Route, Target, Via},
@@ -149,6 +151,27 @@ impl Connection {
             Self::Etcd(etcd) => etcd.batch(operations).await,
         }
     }
+
+    /// Reads up to `records` of YCSB's records whose keys follow `after`.
+    pub async fn scan(&mut self, after: Bytes, records: u64) -> Answer {
+        match self {
+            Self::Unary(unary) => unary.scan(after, records).await,
+            // A scan reads all shards, so any leader is as good as another.
+            Self::ToLeaders(leaders) => leaders.of_key(&after).scan(after, records).await,
+            Self::Library(library) => library.scan(after, records).await,
+            Self::Etcd(etcd) => etcd.scan(after, records).await,
+        }
+    }
+
+    /// Runs a command of the cluster's plugin.
+    pub async fn apply(&mut self, key: Bytes, command: Bytes) -> Answer {
+        match self {
+            Self::Unary(unary) => unary.apply(key, command).await,
+            Self::ToLeaders(leaders) => leaders.of_key(&key).apply(key, command).await,
+            Self::Library(library) => library.apply(key, command).await,
+            Self::Etcd(_) => unreachable!("etcd has no plugins: Args::check"),
+        }
+    }
 }
 
 /// What a call did.
@@ -172,6 +195,16 @@ pub struct Failure {
 }
 
 impl Answer {
+    /// The answer to a command that succeeded.
+    fn applied() -> Self {
+        Self { done: 1, ..Self::default() }
+    }
+
+    /// The answer to a scan that read this many records.
+    fn scanned(records: usize) -> Self {
+        Self { done: 1, missing: u64::from(records == 0), ..Self::default() }
+    }
+
     /// Counts a put.
     fn put(&mut self) {
         self.done += 1;

@@ -1,26 +1,34 @@
-//! The callers: closed loops over the connections, from the warm-up to the end of
-//! the phase.
+//! The callers: loops over the connections, from the warm-up to the end of the phase.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    future::pending,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use futures::{TryStreamExt, stream};
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep},
+    time::{Instant, sleep, sleep_until},
 };
 
 use crate::{
-    args::{Args, Phase},
-    cluster::{CannotLoad, Cluster, Connection},
+    args::Args,
+    cluster::{Answer, CannotLoad, Cluster, Connection},
+    cpu,
+    keys::Population,
+    phase::Phase,
+    progress, report,
+    schedule::Schedule,
     tally::Tally,
-    workload::{Operation, Operations, Workload},
+    workload::{Call, Calls, Operation, Workload},
 };
 
-/// A caller whose call failed waits so long, for a cluster that is down not to be
-/// hammered.
+/// The time between two updates of a phase's progress bar.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// In a closed loop a caller waits this long after a failed call, so that a cluster that is down
+/// is not flooded.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(10);
 
 /// Calls in flight while the keys are loaded, the size of each, and how often
@@ -42,79 +50,170 @@ struct Window {
 /// One of the loops.
 struct Caller {
     connection: Connection,
-    operations: Operations,
-    /// Operations in a call; `None` for calls of one operation only.
-    batch: Option<usize>,
+    calls: Calls,
+    population: Arc<Population>,
+    /// `None` in a closed loop.
+    schedule: Option<Arc<Schedule>>,
+    /// Whether latencies are also kept for each kind of operation.
+    by_kind: bool,
     window: Window,
     tally: Arc<Mutex<Tally>>,
 }
 
 /// Runs all callers through a phase; gives what they counted together.
-pub async fn run_phase(args: &Args, phase: Phase, cluster: &Cluster) -> Tally {
-    let workload = Workload::new(args, phase);
+pub async fn run_phase(
+    args: &Args,
+    phase: Phase,
+    cluster: &Cluster,
+    population: &Arc<Population>,
+) -> Tally {
+    let workload = Workload::new(args, phase, population);
     // One for all callers of a connection: a histogram for each would crowd the
     // caches, and one for all would be fought over.
     let tallies: Vec<Arc<Mutex<Tally>>> =
         (0..cluster.connections()).map(|_| Arc::new(Mutex::new(Tally::new()))).collect();
-    let start = Instant::now() + args.warm_up();
+    let begin = Instant::now();
+    let start = begin + args.warm_up();
     let window = Window { start, end: start + args.duration };
+    let schedule = args
+        .calls_per_second()
+        .map(|rate| Arc::new(Schedule::new(begin, window.end - begin, rate)));
     let mut callers = JoinSet::new();
     for caller in 0..args.concurrency {
         let caller = Caller {
             connection: cluster.connection_of(caller),
-            operations: workload.of_caller(caller),
-            batch: args.batch,
+            calls: workload.of_caller(caller),
+            population: Arc::clone(population),
+            schedule: schedule.clone(),
+            by_kind: phase.mix(args.read_ratio).has_both(),
             window,
             tally: Arc::clone(&tallies[caller % tallies.len()]),
         };
         callers.spawn(caller.run());
     }
-    callers.join_all().await;
+    let measured = async { tokio::join!(callers.join_all(), server_cpu(args, window)).1 };
+    let cpu_time = tokio::select! {
+        cpu_time = measured => cpu_time,
+        () = show_progress(phase, window, &tallies) => unreachable!("progress never ends"),
+    };
 
-    let mut sum = Tally::new();
-    for tally in tallies {
-        let tally = Arc::into_inner(tally).expect("all callers have ended");
-        sum.merge(tally.into_inner().unwrap_or_else(PoisonError::into_inner));
+    let mut sum = sum_of(&tallies);
+    sum.server_cpu = cpu_time;
+    for (waited, calls) in schedule.iter().flat_map(|schedule| schedule.unsent()) {
+        sum.record_unsent(waited, calls);
     }
     sum
 }
 
+fn lock(tally: &Mutex<Tally>) -> MutexGuard<'_, Tally> {
+    tally.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn sum_of(tallies: &[Arc<Mutex<Tally>>]) -> Tally {
+    let mut sum = Tally::new();
+    for tally in tallies {
+        let copy = lock(tally).clone();
+        sum.merge(copy);
+    }
+    sum
+}
+
+/// The CPU time of `--server-pids` within the window; `None` without them, or if one has ended.
+async fn server_cpu(args: &Args, window: Window) -> Option<Duration> {
+    if args.server_pids.is_empty() {
+        return None;
+    }
+    sleep_until(window.start).await;
+    let before = cpu::time_of(&args.server_pids).ok()?;
+    sleep_until(window.end).await;
+    cpu::time_of(&args.server_pids).ok()?.checked_sub(before)
+}
+
+/// Keeps a progress bar up to date. It never returns: the caller drops it.
+async fn show_progress(phase: Phase, window: Window, tallies: &[Arc<Mutex<Tally>>]) {
+    let bar = progress::with_message(phase.name(), (window.end - window.start).as_millis() as u64);
+    if bar.is_hidden() {
+        return pending().await;
+    }
+    bar.set_message("warming up");
+    sleep_until(window.start).await;
+    let (mut then, mut operations) = (window.start, 0);
+    loop {
+        sleep(PROGRESS_INTERVAL).await;
+        let (now, sum) = (Instant::now(), sum_of(tallies));
+        let rate = (sum.operations - operations) as f64 / (now - then).as_secs_f64();
+        bar.set_position((now.min(window.end) - window.start).as_millis() as u64);
+        bar.set_message(report::live(rate, &sum));
+        (then, operations) = (now, sum.operations);
+    }
+}
+
 impl Caller {
     async fn run(mut self) {
-        let mut began = Instant::now();
-        while began < self.window.end {
-            let answer = match self.batch {
-                None => self.connection.single(self.operations.next()).await,
-                Some(size) => {
-                    let operations = (0..size).map(|_| self.operations.next()).collect();
-                    self.connection.batch(operations).await
-                }
+        let mut free = Instant::now();
+        while free < self.window.end {
+            let due = match &self.schedule {
+                Some(schedule) => schedule.take().await,
+                None => Some(free),
             };
-            let ended = Instant::now();
+            let Some(due) = due else { return };
+            let began = free.max(due);
+            let call = self.calls.next();
+            let kind = call.kind().filter(|_| self.by_kind);
+            let answer = self.send(call).await;
+            free = Instant::now();
             let failed = answer.done == 0;
             if began >= self.window.start {
-                let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
-                tally.record(ended - began, answer);
+                let mut tally = lock(&self.tally);
+                if let Some(kind) = kind {
+                    tally.record_kind(kind, free - due, &answer);
+                }
+                tally.record(free - due, answer);
             }
-            began = ended;
-            if failed {
+            if failed && self.schedule.is_none() {
                 sleep(PAUSE_AFTER_FAILURE).await;
-                began = Instant::now();
+                free = Instant::now();
             }
+        }
+    }
+
+    async fn send(&mut self, call: Call) -> Answer {
+        let connection = &mut self.connection;
+        match call {
+            Call::Single(operation) => connection.single(operation).await,
+            Call::Batch(operations) => connection.batch(operations).await,
+            Call::Insert { number, put } => {
+                let answer = connection.single(put).await;
+                self.population.end_insert(number);
+                answer
+            }
+            Call::Scan { after, records } => connection.scan(after, records).await,
+            Call::ReadModifyWrite { key, value } => {
+                let read = connection.single(Operation::Get { key: key.clone() }).await;
+                if read.done == 0 {
+                    return read;
+                }
+                let written = connection.single(Operation::Put { key, value }).await;
+                Answer { missing: read.missing.min(written.done), ..written }
+            }
+            Call::Transfer { ledger, command } => connection.apply(ledger, command).await,
         }
     }
 }
 
-/// Writes every key once.
+/// Writes every key of the phase's data set once.
 ///
 /// # Errors
 /// If a part of them fails again and again.
-pub async fn load_keys(args: &Args, cluster: &Cluster) -> Result<(), CannotLoad> {
-    let mut operations = Workload::new(args, Phase::Put).of_caller(0);
-    let size = (LOAD_CALL_BYTES / args.value_size.max(1)).clamp(1, LOAD_CALL_OPERATIONS);
+pub async fn load_keys(args: &Args, phase: Phase, cluster: &Cluster) -> Result<(), CannotLoad> {
+    let keys = args.keys as u64;
+    let mut source = Workload::new(args, phase, &Population::new(keys)).of_caller(0);
+    let size = (LOAD_CALL_BYTES / args.value_size().max(1)).clamp(1, LOAD_CALL_OPERATIONS);
+    let bar = progress::counter("loading", keys);
     let calls = (0..args.keys).step_by(size).enumerate().map(|(call, first)| {
         let numbers = first..args.keys.min(first + size);
-        let puts: Vec<Operation> = numbers.map(|number| operations.put(number as u64)).collect();
+        let puts: Vec<Operation> = numbers.map(|number| source.put(number as u64)).collect();
+        bar.inc(puts.len() as u64);
         Ok(load_some(cluster.any_connection(call), puts))
     });
     stream::iter(calls).try_buffer_unordered(LOAD_CALLS).try_collect().await

@@ -1,17 +1,23 @@
 //! `raft-kv-benchmark`: how much a cluster serves, and how fast.
 //!
-//! A number of callers each send one call after the other (a closed loop), for a
-//! while; `args` says what can be asked for, `workload` chooses the operations,
-//! `cluster` sends them, `load` runs the callers, `tally` counts what becomes of
-//! them and `report` writes the figures. Figures go to stdout, everything else to
-//! stderr.
+//! A number of callers send calls for a while: each one after the other (a closed loop), or when
+//! a `schedule` says (an open loop). `args` says what can be asked for, `phase` defines the
+//! workloads, `workload` and `keys` choose the calls, `cluster` sends them, `load` runs the
+//! callers, `tally` counts the outcomes and `report` writes the figures. `ledger` prepares and
+//! audits the transfer workload. Figures go to stdout, everything else to stderr.
 //!
 //! Every call has a deadline, so that a run ends whatever the cluster does.
 
 mod args;
 mod cluster;
+mod cpu;
+mod keys;
+mod ledger;
 mod load;
+mod phase;
+mod progress;
 mod report;
+mod schedule;
 mod tally;
 mod workload;
 
@@ -25,6 +31,9 @@ use tokio::runtime::Builder;
 
 use args::{Args, Output};
 use cluster::{CannotLoad, Cluster, NoLeaders, Unreachable};
+use keys::Population;
+use ledger::{Audit, Ledger, LedgerError};
+use phase::DataSet;
 use report::{Figures, Setup};
 
 #[global_allocator]
@@ -34,6 +43,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const BAD_USAGE: u8 = 2;
 /// The exit code of a run without useful figures.
 const FAILED: u8 = 3;
+/// The exit code of a run whose transfers made or lost money.
+const NOT_CONSERVED: u8 = 4;
 
 /// Why there are no useful figures.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +55,10 @@ enum Failure {
     CannotLoad(#[from] CannotLoad),
     #[error(transparent)]
     NoLeaders(#[from] NoLeaders),
+    #[error(transparent)]
+    Ledger(#[from] LedgerError),
+    #[error("money is not conserved: the accounts hold {sum}, but {deposited} was deposited")]
+    NotConserved { sum: u64, deposited: u64 },
     #[error("every {0} failed: see the errors in the report")]
     NothingDone(&'static str),
     #[error("cannot start the runtime: {0}")]
@@ -61,7 +76,10 @@ impl Failure {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    if let Err(reason) = args.check() {
+    let checked = args
+        .check()
+        .and_then(|()| cpu::time_of(&args.server_pids).map_err(|error| error.to_string()));
+    if let Err(reason) = checked {
         say(&format!("error: {reason}"));
         return ExitCode::from(BAD_USAGE);
     }
@@ -70,7 +88,10 @@ fn main() -> ExitCode {
         Err(failure) if failure.is_broken_pipe() => ExitCode::SUCCESS,
         Err(failure) => {
             say(&format!("error: {failure}"));
-            ExitCode::from(FAILED)
+            match failure {
+                Failure::NotConserved { .. } => ExitCode::from(NOT_CONSERVED),
+                _ => ExitCode::from(FAILED),
+            }
         }
     }
 }
@@ -90,6 +111,11 @@ async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     for (endpoint, reason) in &cluster.unreachable {
         say(&format!("{endpoint} is left out: it does not answer ({reason})"));
     }
+    let ledger = match args.data_set() {
+        DataSet::Accounts => Some(Ledger::find(cluster::client(args).await?, args).await?),
+        DataSet::Keys | DataSet::Records => None,
+    };
+    let population = Population::new(args.keys as u64);
     let setup = Setup::new(args, &cluster);
     if args.output == Output::Text {
         out.write_all(report::heading(&setup).as_bytes())?;
@@ -99,11 +125,16 @@ async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     for (place, phase) in args.ops.iter().enumerate() {
         let loaded = args.ops[..place].iter().any(|earlier| earlier.reads());
         if phase.reads() && !loaded && !args.no_load {
-            say(&format!("loading {} keys", args.keys));
-            load::load_keys(args, &cluster).await?;
+            if let Some(ledger) = &ledger {
+                say(&format!("opening {} accounts", args.keys));
+                ledger.open_accounts().await?;
+            } else {
+                say(&format!("loading {} keys", args.keys));
+                load::load_keys(args, *phase, &cluster).await?;
+            }
         }
         cluster.begin_phase().await?;
-        let tally = load::run_phase(args, *phase, &cluster).await;
+        let tally = load::run_phase(args, *phase, &cluster, &population).await;
         let figures = Figures::new(*phase, args.duration, tally);
         if args.output == Output::Text {
             out.write_all(report::row(&figures).as_bytes())?;
@@ -111,9 +142,25 @@ async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
         }
         all.push(figures);
     }
-    if args.output == Output::Json {
-        writeln!(out, "{}", report::json(&setup, &all))?;
-        out.flush()?;
+    let audited = match &ledger {
+        Some(ledger) => ledger.audit().await.map(Some),
+        None => Ok(None),
+    };
+    // The figures are printed even if the audit could not be made.
+    let audit = audited.as_ref().ok().copied().flatten();
+    match (args.output, audit) {
+        (Output::Json, _) => writeln!(out, "{}", report::json(&setup, &all, audit))?,
+        (Output::Text, Some(audit)) => out.write_all(report::audit_line(audit).as_bytes())?,
+        (Output::Text, None) => {}
+    }
+    out.flush()?;
+    verdict(&all, audited?)
+}
+
+/// Whether a run that came to its end succeeded.
+fn verdict(all: &[Figures], audit: Option<Audit>) -> Result<(), Failure> {
+    if let Some(Audit { sum, deposited, .. }) = audit.filter(|audit| !audit.is_conserved()) {
+        return Err(Failure::NotConserved { sum, deposited });
     }
     match all.iter().find(|figures| figures.operations == 0) {
         Some(figures) => Err(Failure::NothingDone(figures.phase.name())),

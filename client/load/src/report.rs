@@ -2,12 +2,15 @@
 
 use std::{fmt::Write, time::Duration};
 
+use hdrhistogram::Histogram;
 use raft_kv_client::Endpoint;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    args::{Args, Phase, Route, Via},
+    args::{Args, Route, Via},
     cluster::Cluster,
+    ledger::Audit,
+    phase::{DataSet, Distribution, Phase},
     tally::Tally,
 };
 
@@ -15,7 +18,7 @@ use crate::{
 /// phases end.
 const COLUMNS: [&str; 10] =
     ["PHASE", "OPS", "OPS/S", "ERRORS", "MEAN", "P50", "P90", "P99", "P99.9", "MAX"];
-const WIDTHS: [usize; 10] = [5, 11, 10, 8, 9, 9, 9, 9, 9, 9];
+const WIDTHS: [usize; 10] = [8, 11, 10, 8, 9, 9, 9, 9, 9, 9];
 
 /// What was asked for, as far as it bears on the figures.
 #[derive(Debug)]
@@ -45,6 +48,8 @@ pub struct Figures {
     failed: u64,
     /// `None` if no call succeeded.
     latency: Option<Latency>,
+    /// How long the phase was measured.
+    time: Duration,
     tally: Tally,
 }
 
@@ -59,27 +64,50 @@ struct Latency {
     max: f64,
 }
 
-impl Figures {
-    /// The figures of what was counted in a phase that was measured for `time`.
-    pub fn new(phase: Phase, time: Duration, tally: Tally) -> Self {
-        let latencies = &tally.latencies;
+impl Latency {
+    /// `None` if there are no latencies.
+    fn of(latencies: &Histogram<u64>) -> Option<Self> {
         let at = |quantile| milliseconds(latencies.value_at_quantile(quantile) as f64);
-        let latency = (!latencies.is_empty()).then(|| Latency {
+        (!latencies.is_empty()).then(|| Self {
             mean: milliseconds(latencies.mean()),
             p50: at(0.5),
             p90: at(0.9),
             p99: at(0.99),
             p99_9: at(0.999),
             max: milliseconds(latencies.max() as f64),
-        });
+        })
+    }
+
+    fn json(&self) -> Value {
+        json!({
+            "mean": self.mean,
+            "p50": self.p50,
+            "p90": self.p90,
+            "p99": self.p99,
+            "p99_9": self.p99_9,
+            "max": self.max,
+        })
+    }
+}
+
+impl Figures {
+    /// The figures of what was counted in a phase that was measured for `time`.
+    pub fn new(phase: Phase, time: Duration, tally: Tally) -> Self {
         Self {
             phase,
             operations: tally.operations,
             operations_per_second: tally.operations as f64 / time.as_secs_f64(),
-            failed: tally.errors.values().map(|errors| errors.operations).sum(),
-            latency,
+            failed: tally.failed(),
+            latency: Latency::of(&tally.latencies).filter(|_| tally.operations > 0),
+            time,
             tally,
         }
+    }
+
+    /// The servers' CPU time per successful operation, in microseconds.
+    fn server_cpu_micros(&self) -> Option<f64> {
+        let cpu = self.tally.server_cpu.filter(|_| self.operations > 0)?;
+        Some(cpu.as_secs_f64() * 1e6 / self.operations as f64)
     }
 }
 
@@ -104,48 +132,98 @@ pub fn heading(setup: &Setup<'_>) -> String {
         None => "one operation a call".to_owned(),
         Some(size) => format!("{size} operations a call"),
     };
+    let pace = args.rate.map(|rate| format!("open loop at {rate} operations a second, "));
     format!(
-        "{}{} at {}\nconcurrency {}, connections {}, {call}, {} keys, values of {} bytes\n\
+        "{}{} at {}\nconcurrency {}, connections {}, {}{call}, {}\n\
          {:?} a phase after {:?} of warm-up; latencies of calls in milliseconds\n\n{}",
         args.target.name(),
         way(args),
         setup.endpoints.join(", "),
         args.concurrency,
         setup.connections,
-        args.keys,
-        args.value_size,
+        pace.unwrap_or_default(),
+        data(args),
         args.duration,
         args.warm_up(),
         line(COLUMNS.map(str::to_owned)),
     )
 }
 
-/// The figures of a phase as a row, and a line for each kind of error.
+/// The data set, and how the phases choose from it.
+fn data(args: &Args) -> String {
+    let mut names = Vec::new();
+    for phase in &args.ops {
+        let name = match args.distribution_of(*phase) {
+            Distribution::Uniform => Distribution::Uniform.name().to_owned(),
+            skewed => format!("{} {}", skewed.name(), args.zipf_exponent),
+        };
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    let (keys, chosen) = (args.keys, names.join(", "));
+    match args.data_set() {
+        DataSet::Accounts => format!("{keys} accounts ({chosen})"),
+        _ => format!("{keys} keys ({chosen}), values of {} bytes", args.value_size()),
+    }
+}
+
+/// The figures of a phase as a row. Rows for its kinds of operation and notes follow, indented.
 pub fn row(figures: &Figures) -> String {
-    let latency = |of: fn(&Latency) -> f64| match &figures.latency {
-        Some(latency) => format!("{:.3}", of(latency)),
-        None => "-".to_owned(),
+    let tally = &figures.tally;
+    let row_of = |name: String, operations: u64, failed: u64, latency: Option<&Latency>| {
+        let cell = |of: fn(&Latency) -> f64| match latency {
+            Some(latency) => format!("{:.3}", of(latency)),
+            None => "-".to_owned(),
+        };
+        line([
+            name,
+            operations.to_string(),
+            format!("{:.0}", operations as f64 / figures.time.as_secs_f64()),
+            failed.to_string(),
+            cell(|latency| latency.mean),
+            cell(|latency| latency.p50),
+            cell(|latency| latency.p90),
+            cell(|latency| latency.p99),
+            cell(|latency| latency.p99_9),
+            cell(|latency| latency.max),
+        ])
     };
-    let mut text = line([
-        figures.phase.name().to_owned(),
-        figures.operations.to_string(),
-        format!("{:.0}", figures.operations_per_second),
-        figures.failed.to_string(),
-        latency(|latency| latency.mean),
-        latency(|latency| latency.p50),
-        latency(|latency| latency.p90),
-        latency(|latency| latency.p99),
-        latency(|latency| latency.p99_9),
-        latency(|latency| latency.max),
-    ]);
+    let name = figures.phase.name().to_owned();
+    let mut text = row_of(name, figures.operations, figures.failed, figures.latency.as_ref());
+    for (kind, of_kind) in &tally.kinds {
+        let (name, latency) = (format!("  {}", kind.name()), Latency::of(&of_kind.latencies));
+        text.push_str(&row_of(name, of_kind.latencies.len(), of_kind.failed, latency.as_ref()));
+    }
     // Writing to a string cannot fail.
-    for (kind, errors) in &figures.tally.errors {
+    for (kind, errors) in &tally.errors {
         let _ = writeln!(text, "  {} x {kind}: {}", errors.operations, errors.message);
     }
-    if figures.tally.missing > 0 {
-        let _ = writeln!(text, "  {} gets found no key", figures.tally.missing);
+    if tally.missing > 0 {
+        let _ = writeln!(text, "  {} gets found no key", tally.missing);
+    }
+    if tally.unsent > 0 {
+        let unsent = tally.unsent;
+        let _ = writeln!(text, "  {unsent} calls were due but not sent: all callers were busy");
+    }
+    if let Some(micros) = figures.server_cpu_micros() {
+        let _ = writeln!(text, "  server CPU: {micros:.1} µs an operation");
     }
     text
+}
+
+/// The message of a phase's progress bar: the current rate, and the figures so far.
+pub fn live(rate: f64, tally: &Tally) -> String {
+    let latency = Latency::of(&tally.latencies)
+        .map(|Latency { p50, p99, .. }| format!("p50 {p50:.2} ms, p99 {p99:.2} ms, "));
+    format!("{rate:.0} ops/s, {}{} errors", latency.unwrap_or_default(), tally.failed())
+}
+
+/// The result of the audit, below the table.
+pub fn audit_line(audit: Audit) -> String {
+    let Audit { accounts, sum, deposited } = audit;
+    let verdict = if audit.is_conserved() { "conserved" } else { "NOT conserved" };
+    format!("\nmoney is {verdict}: {accounts} accounts hold {sum} of {deposited} deposited\n")
 }
 
 /// Cells in their columns: the first one on the left, the others on the right.
@@ -163,8 +241,21 @@ fn line(cells: [String; COLUMNS.len()]) -> String {
 }
 
 /// The whole run.
-pub fn json(setup: &Setup<'_>, phases: &[Figures]) -> Value {
+pub fn json(setup: &Setup<'_>, phases: &[Figures], audit: Option<Audit>) -> Value {
     let args = setup.args;
+    let phases = phases.iter().map(|figures| {
+        let mut phase = phase_json(figures);
+        phase["distribution"] = args.distribution_of(figures.phase).name().into();
+        phase
+    });
+    let audit = audit.map(|audit| {
+        json!({
+            "accounts": audit.accounts,
+            "sum": audit.sum,
+            "deposited": audit.deposited,
+            "conserved": audit.is_conserved(),
+        })
+    });
     json!({
         "target": args.target.name(),
         "via": args.via.name(),
@@ -174,12 +265,15 @@ pub fn json(setup: &Setup<'_>, phases: &[Figures]) -> Value {
         "connections": setup.connections,
         "batch": args.batch,
         "keys": args.keys,
-        "value_size": args.value_size,
+        "value_size": args.value_size(),
+        "rate": args.rate,
+        "zipf_exponent": args.zipf_exponent,
         "read_ratio": args.read_ratio,
         "seed": args.seed,
         "duration_seconds": args.duration.as_secs_f64(),
         "warm_up_seconds": args.warm_up().as_secs_f64(),
-        "phases": phases.iter().map(phase_json).collect::<Vec<_>>(),
+        "phases": phases.collect::<Vec<_>>(),
+        "audit": audit,
     })
 }
 
@@ -188,25 +282,26 @@ fn phase_json(figures: &Figures) -> Value {
         let value = json!({ "operations": errors.operations, "message": errors.message });
         (kind.clone(), value)
     });
-    let latency = figures.latency.as_ref().map(|latency| {
-        json!({
-            "mean": latency.mean,
-            "p50": latency.p50,
-            "p90": latency.p90,
-            "p99": latency.p99,
-            "p99_9": latency.p99_9,
-            "max": latency.max,
-        })
+    let kinds = figures.tally.kinds.iter().map(|(kind, of_kind)| {
+        let value = json!({
+            "operations": of_kind.latencies.len(),
+            "failed": of_kind.failed,
+            "latency_ms": Latency::of(&of_kind.latencies).as_ref().map(Latency::json),
+        });
+        (kind.name().to_owned(), value)
     });
     json!({
         "phase": figures.phase.name(),
         "operations": figures.operations,
         "operations_per_second": figures.operations_per_second,
-        "calls": figures.tally.latencies.len(),
+        "calls": figures.tally.latencies.len() - figures.tally.unsent,
+        "unsent": figures.tally.unsent,
         "missing": figures.tally.missing,
         "failed": figures.failed,
         "errors": errors.collect::<Map<_, _>>(),
-        "latency_ms": latency,
+        "latency_ms": figures.latency.as_ref().map(Latency::json),
+        "kinds": kinds.collect::<Map<_, _>>(),
+        "server_cpu_us": figures.server_cpu_micros(),
     })
 }
 
@@ -264,12 +359,37 @@ mod tests {
     }
 
     #[test]
+    fn unsent_calls_count_in_the_percentiles_and_not_as_calls() {
+        let mut tally = tally(10);
+        tally.record_unsent(Duration::from_secs(2), 90);
+        let figures = Figures::new(Phase::Put, Duration::from_secs(4), tally);
+        assert!(row(&figures).contains("90 calls were due but not sent"));
+        let json = phase_json(&figures);
+        assert_eq!((&json["calls"], &json["unsent"]), (&json!(10), &json!(90)));
+        assert!(near(json["latency_ms"]["p50"].as_f64().unwrap(), 2000.0), "{json}");
+    }
+
+    #[test]
+    fn server_cpu_is_divided_by_the_operations() {
+        let mut tally = tally(100);
+        tally.server_cpu = Some(Duration::from_millis(50));
+        let row = row(&Figures::new(Phase::Put, Duration::from_secs(1), tally));
+        assert!(row.ends_with("\n  server CPU: 50.0 µs an operation\n"), "{row}");
+    }
+
+    #[test]
+    fn progress_shows_the_rate_and_the_figures_so_far() {
+        assert_eq!(live(0.0, &Tally::new()), "0 ops/s, 0 errors");
+        assert_eq!(live(12.3, &tally(2)), "12 ops/s, p50 1.00 ms, p99 2.00 ms, 0 errors");
+    }
+
+    #[test]
     fn rows_stand_under_the_head() {
         let head = line(COLUMNS.map(str::to_owned));
         let row = row(&Figures::new(Phase::Mixed, Duration::from_millis(1), tally(1)));
         let expected = "\
-PHASE         OPS      OPS/S   ERRORS      MEAN       P50       P90       P99     P99.9       MAX
-mixed          10      10000        0     1.000     1.000     1.000     1.000     1.000     1.000
+PHASE            OPS      OPS/S   ERRORS      MEAN       P50       P90       P99     P99.9       MAX
+mixed             10      10000        0     1.000     1.000     1.000     1.000     1.000     1.000
 ";
         assert_eq!([head, row].concat(), expected);
     }

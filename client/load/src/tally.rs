@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use hdrhistogram::Histogram;
 
-use crate::cluster::Answer;
+use crate::{cluster::Answer, phase::Kind};
 
 /// Longer latencies count as this one, in microseconds.
 const LONGEST_MICROS: u64 = 3600 * 1_000_000;
@@ -14,14 +14,29 @@ const DIGITS: u8 = 3;
 /// The outcomes of calls so far.
 #[derive(Clone, Debug)]
 pub struct Tally {
-    /// Latencies, in microseconds, of the calls of which an operation succeeded.
+    /// Latencies, in microseconds, of the calls of which an operation succeeded, and the
+    /// waits of the unsent calls.
     pub latencies: Histogram<u64>,
+    /// Calls of an open loop that were due but not sent when the phase ended.
+    pub unsent: u64,
+    /// The outcomes of the sent calls by their kind, in a phase that has several.
+    pub kinds: BTreeMap<Kind, OfKind>,
+    /// The CPU time that the servers used meanwhile, if it was measured.
+    pub server_cpu: Option<Duration>,
     /// Operations that succeeded.
     pub operations: u64,
     /// Gets among them of keys that do not exist.
     pub missing: u64,
     /// Operations that failed, by the kind of failure.
     pub errors: BTreeMap<String, Errors>,
+}
+
+/// The outcomes of one kind of operation.
+#[derive(Clone, Debug)]
+pub struct OfKind {
+    /// Latencies, in microseconds, of those that succeeded.
+    pub latencies: Histogram<u64>,
+    pub failed: u64,
 }
 
 /// Failures of one kind.
@@ -36,16 +51,26 @@ pub struct Errors {
 impl Tally {
     /// Nothing yet.
     pub fn new() -> Self {
-        let latencies = Histogram::new_with_bounds(1, LONGEST_MICROS, DIGITS)
-            .expect("the bounds are in order and the digits are few");
-        Self { latencies, operations: 0, missing: 0, errors: BTreeMap::new() }
+        Self {
+            latencies: histogram(),
+            unsent: 0,
+            kinds: BTreeMap::new(),
+            server_cpu: None,
+            operations: 0,
+            missing: 0,
+            errors: BTreeMap::new(),
+        }
+    }
+
+    /// Operations that failed.
+    pub fn failed(&self) -> u64 {
+        self.errors.values().map(|errors| errors.operations).sum()
     }
 
     /// Counts a call.
     pub fn record(&mut self, latency: Duration, answer: Answer) {
         if answer.done > 0 {
-            let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-            self.latencies.saturating_record(micros);
+            self.latencies.saturating_record(micros(latency));
         }
         self.operations += answer.done;
         self.missing += answer.missing;
@@ -54,9 +79,31 @@ impl Tally {
         }
     }
 
-    /// Counts what another has counted.
+    /// Counts a call of one operation under its kind, in addition to [`Tally::record`].
+    pub fn record_kind(&mut self, kind: Kind, latency: Duration, answer: &Answer) {
+        let of_kind = self.of_kind(kind);
+        match answer.done {
+            0 => of_kind.failed += 1,
+            _ => of_kind.latencies.saturating_record(micros(latency)),
+        }
+    }
+
+    /// Counts calls that were never sent. Their wait so far is a lower bound of their latency;
+    /// without it, a stall at the end of a phase would not show in the percentiles.
+    pub fn record_unsent(&mut self, waited: Duration, calls: u64) {
+        self.latencies.saturating_record_n(micros(waited), calls);
+        self.unsent += calls;
+    }
+
+    /// Adds the calls that another has counted.
     pub fn merge(&mut self, other: Self) {
         self.latencies.add(other.latencies).expect("all histograms have the same bounds");
+        self.unsent += other.unsent;
+        for (kind, theirs) in other.kinds {
+            let ours = self.of_kind(kind);
+            ours.latencies.add(theirs.latencies).expect("all histograms have the same bounds");
+            ours.failed += theirs.failed;
+        }
         self.operations += other.operations;
         self.missing += other.missing;
         for (kind, errors) in other.errors {
@@ -64,10 +111,23 @@ impl Tally {
         }
     }
 
+    fn of_kind(&mut self, kind: Kind) -> &mut OfKind {
+        self.kinds.entry(kind).or_insert_with(|| OfKind { latencies: histogram(), failed: 0 })
+    }
+
     fn add_errors(&mut self, kind: String, operations: u64, message: String) {
         let errors = self.errors.entry(kind).or_insert(Errors { operations: 0, message });
         errors.operations += operations;
     }
+}
+
+fn histogram() -> Histogram<u64> {
+    Histogram::new_with_bounds(1, LONGEST_MICROS, DIGITS)
+        .expect("the bounds are in order and the digits are few")
+}
+
+fn micros(latency: Duration) -> u64 {
+    u64::try_from(latency.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -1,14 +1,25 @@
-//! Which operations a caller sends: keys uniformly at random, values of random
-//! bytes. The same seed gives the same operations.
+//! The calls that a caller sends. The same seed gives the same kinds of operation, keys and
+//! values, except where inserts of other callers bear on them.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::{Rng, RngCore, SeedableRng, rngs::SmallRng};
 
-use crate::args::{Args, Phase};
+use crate::{
+    args::Args,
+    keys::{self, Chooser, Population},
+    ledger::{self, Transfer},
+    phase::{DataSet, Kind, Mix, Phase},
+};
 
 /// Values are stretches of so many random bytes and one value's more: making
 /// them costs nothing, and they compress neither alone nor together.
 const POOL_BYTES: usize = 1 << 20;
+/// The longest scan of YCSB's workload E.
+const MAX_SCAN_RECORDS: u64 = 100;
+/// The largest amount of a transfer.
+const MAX_AMOUNT: u64 = 100;
 
 /// One operation on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,62 +28,164 @@ pub enum Operation {
     Get { key: Bytes },
 }
 
-/// What all callers have in common.
+/// The unit whose latency is measured.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Call {
+    Single(Operation),
+    Batch(Vec<Operation>),
+    /// The put of a new key, to be followed by [`Population::end_insert`].
+    Insert {
+        number: u64,
+        put: Operation,
+    },
+    /// Reads up to `records` records whose keys follow `after`.
+    Scan {
+        after: Bytes,
+        records: u64,
+    },
+    /// A get and then a put. As in YCSB, the pair is not atomic.
+    ReadModifyWrite {
+        key: Bytes,
+        value: Bytes,
+    },
+    /// A command for the ledger with this routing key.
+    Transfer {
+        ledger: Bytes,
+        command: Bytes,
+    },
+}
+
+impl Call {
+    /// Its kind; a batch has none.
+    pub fn kind(&self) -> Option<Kind> {
+        match self {
+            Self::Single(Operation::Get { .. }) => Some(Kind::Read),
+            Self::Single(Operation::Put { .. }) => Some(Kind::Update),
+            Self::Batch(_) => None,
+            Self::Insert { .. } => Some(Kind::Insert),
+            Self::Scan { .. } => Some(Kind::Scan),
+            Self::ReadModifyWrite { .. } => Some(Kind::ReadModifyWrite),
+            Self::Transfer { .. } => Some(Kind::Transfer),
+        }
+    }
+}
+
+/// What all callers of a phase have in common.
 #[derive(Clone, Debug)]
 pub struct Workload {
     seed: u64,
     keys: u64,
-    /// Share of gets.
-    reads: f64,
+    data_set: DataSet,
+    mix: Mix,
+    chooser: Chooser,
+    population: Arc<Population>,
+    batch: Option<usize>,
     value_size: usize,
     pool: Bytes,
+    ledger: Bytes,
 }
 
 impl Workload {
-    /// The operations of a phase.
-    pub fn new(args: &Args, phase: Phase) -> Self {
-        let mut pool = vec![0; POOL_BYTES + args.value_size];
+    /// The calls of a phase.
+    pub fn new(args: &Args, phase: Phase, population: &Arc<Population>) -> Self {
+        let mut pool = vec![0; POOL_BYTES + args.value_size()];
         SmallRng::seed_from_u64(args.seed).fill_bytes(&mut pool);
         Self {
             seed: args.seed,
             keys: args.keys as u64,
-            reads: match phase {
-                Phase::Put => 0.0,
-                Phase::Get => 1.0,
-                Phase::Mixed => args.read_ratio,
-            },
-            value_size: args.value_size,
+            data_set: phase.data_set(),
+            mix: phase.mix(args.read_ratio),
+            chooser: Chooser::new(args, phase, population),
+            population: Arc::clone(population),
+            batch: args.batch,
+            value_size: args.value_size(),
             pool: pool.into(),
+            ledger: ledger::name(args),
         }
     }
 
-    /// The operations of one caller.
-    pub fn of_caller(&self, caller: usize) -> Operations {
+    /// The calls of one caller.
+    pub fn of_caller(&self, caller: usize) -> Calls {
         let seed = self.seed.wrapping_add(1).wrapping_add(caller as u64);
-        Operations { workload: self.clone(), rng: SmallRng::seed_from_u64(seed) }
+        let rng = SmallRng::seed_from_u64(seed);
+        Calls { workload: self.clone(), rng, transfer_id: rand::random() }
+    }
+
+    fn key(&self, number: u64) -> Bytes {
+        match self.data_set {
+            DataSet::Records => keys::record(number),
+            DataSet::Keys | DataSet::Accounts => keys::key(number),
+        }
     }
 }
 
-/// The operations of one caller, without an end.
+/// The calls of one caller, without an end.
 #[derive(Debug)]
-pub struct Operations {
+pub struct Calls {
     workload: Workload,
     rng: SmallRng,
+    /// The id of the last transfer. It does not come from the seed: the ledger would take the
+    /// transfers of a second run for retries.
+    transfer_id: u64,
 }
 
-impl Operations {
-    /// The next operation.
-    pub fn next(&mut self) -> Operation {
-        let key = key(self.rng.random_range(0..self.workload.keys));
-        match self.rng.random_bool(self.workload.reads) {
-            true => Operation::Get { key },
-            false => Operation::Put { key, value: self.value() },
+impl Calls {
+    /// The next call.
+    pub fn next(&mut self) -> Call {
+        if let Some(size) = self.workload.batch {
+            return Call::Batch((0..size).map(|_| self.get_or_put()).collect());
+        }
+        let (number, kind) = self.choose();
+        match kind {
+            Kind::Read => Call::Single(Operation::Get { key: self.workload.key(number) }),
+            Kind::Update => Call::Single(self.put(number)),
+            Kind::Insert => {
+                let number = self.workload.population.begin_insert();
+                Call::Insert { number, put: self.put(number) }
+            }
+            Kind::Scan => Call::Scan {
+                after: keys::before_record(number),
+                records: self.rng.random_range(1..=MAX_SCAN_RECORDS),
+            },
+            Kind::ReadModifyWrite => {
+                Call::ReadModifyWrite { key: self.workload.key(number), value: self.value() }
+            }
+            Kind::Transfer => Call::Transfer {
+                ledger: self.workload.ledger.clone(),
+                command: self.transfer(number).command(),
+            },
         }
     }
 
     /// Sets the key of this number.
     pub fn put(&mut self, number: u64) -> Operation {
-        Operation::Put { key: key(number), value: self.value() }
+        Operation::Put { key: self.workload.key(number), value: self.value() }
+    }
+
+    /// The number of a key, and what to do with it.
+    fn choose(&mut self) -> (u64, Kind) {
+        let number = self.workload.chooser.choose(&mut self.rng);
+        let Mix { first, share, second } = self.workload.mix;
+        (number, if self.rng.random_bool(share) { first } else { second })
+    }
+
+    /// An operation of a batch; [`Args::check`] allows batches of reads and updates only.
+    fn get_or_put(&mut self) -> Operation {
+        match self.choose() {
+            (number, Kind::Read) => Operation::Get { key: self.workload.key(number) },
+            (number, _) => self.put(number),
+        }
+    }
+
+    fn transfer(&mut self, one: u64) -> Transfer {
+        let mut other = self.workload.chooser.choose(&mut self.rng);
+        if other == one {
+            other = (one + 1) % self.workload.keys;
+        }
+        // A random direction keeps the hottest account from draining into its neighbour.
+        let (from, to) = if self.rng.random_bool(0.5) { (one, other) } else { (other, one) };
+        self.transfer_id = self.transfer_id.wrapping_add(1);
+        Transfer { id: self.transfer_id, from, to, amount: self.rng.random_range(1..=MAX_AMOUNT) }
     }
 
     fn value(&mut self) -> Bytes {
@@ -81,60 +194,87 @@ impl Operations {
     }
 }
 
-/// The key of a number: `key-` and 16 hexadecimal digits.
-fn key(mut number: u64) -> Bytes {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut key = *b"key-0000000000000000";
-    for digit in key[4..].iter_mut().rev() {
-        *digit = DIGITS[(number & 15) as usize];
-        number >>= 4;
-    }
-    Bytes::copy_from_slice(&key)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use clap::Parser;
 
     use super::*;
 
-    fn operations(phase: Phase, caller: usize) -> Operations {
+    fn calls(phase: Phase, caller: usize) -> Calls {
         let args = ["", "--keys=5", "--value-size=9", "--read-ratio=0.25", "--seed=3"];
-        Workload::new(&Args::parse_from(args), phase).of_caller(caller)
-    }
-
-    #[test]
-    fn keys_are_in_hexadecimal() {
-        assert_eq!(key(0), "key-0000000000000000");
-        assert_eq!(key(0x0123_4567_89ab_cdef), "key-0123456789abcdef");
-        assert_eq!(key(u64::MAX), "key-ffffffffffffffff");
+        Workload::new(&Args::parse_from(args), phase, &Population::new(5)).of_caller(caller)
     }
 
     #[test]
     fn every_key_is_chosen_and_every_value_has_the_size() {
-        let mut puts = operations(Phase::Put, 0);
-        let mut seen = std::collections::BTreeSet::new();
+        let mut puts = calls(Phase::Put, 0);
+        let mut seen = BTreeSet::new();
         for _ in 0..100 {
-            let Operation::Put { key, value } = puts.next() else { panic!("a get") };
+            let Call::Single(Operation::Put { key, value }) = puts.next() else { panic!("no put") };
             assert_eq!(value.len(), 9);
             seen.insert(key);
         }
-        assert!(seen.into_iter().eq((0..5).map(key)));
+        assert!(seen.into_iter().eq((0..5).map(keys::key)));
     }
 
     #[test]
-    fn a_mixed_phase_has_its_share_of_gets() {
-        let mut mixed = operations(Phase::Mixed, 0);
-        let gets = (0..1000).filter(|_| matches!(mixed.next(), Operation::Get { .. })).count();
-        assert!((200..300).contains(&gets), "{gets}");
-        let mut gets = operations(Phase::Get, 0);
-        assert!((0..100).all(|_| matches!(gets.next(), Operation::Get { .. })));
+    fn each_workload_has_the_shares_of_its_definition() {
+        for (phase, first, percent, second) in [
+            (Phase::Get, Kind::Read, 100, Kind::Update),
+            (Phase::Mixed, Kind::Read, 25, Kind::Update),
+            (Phase::YcsbA, Kind::Read, 50, Kind::Update),
+            (Phase::YcsbB, Kind::Read, 95, Kind::Update),
+            (Phase::YcsbC, Kind::Read, 100, Kind::Update),
+            (Phase::YcsbD, Kind::Read, 95, Kind::Insert),
+            (Phase::YcsbE, Kind::Scan, 95, Kind::Insert),
+            (Phase::YcsbF, Kind::Read, 50, Kind::ReadModifyWrite),
+        ] {
+            let mut calls = calls(phase, 0);
+            let kinds: Vec<Kind> = (0..10_000).map(|_| calls.next().kind().unwrap()).collect();
+            let count = |wanted: Kind| kinds.iter().filter(|kind| **kind == wanted).count();
+            assert!(count(first).abs_diff(percent * 100) < 200, "{phase:?}: {}", count(first));
+            assert_eq!(count(first) + count(second), 10_000, "{phase:?}");
+        }
+    }
+
+    #[test]
+    fn scans_have_1_to_100_records_and_inserts_have_new_keys() {
+        let mut calls = calls(Phase::YcsbE, 0);
+        let (mut lengths, mut next) = (BTreeSet::new(), 5);
+        for _ in 0..5000 {
+            match calls.next() {
+                Call::Scan { records, .. } => {
+                    lengths.insert(records);
+                }
+                Call::Insert { number, put: Operation::Put { key, .. } } => {
+                    assert_eq!((number, key), (next, keys::record(next)));
+                    next += 1;
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        assert!(lengths.into_iter().eq(1..=100));
+    }
+
+    #[test]
+    fn a_transfer_has_two_accounts_and_an_id_that_no_other_run_uses() {
+        let mut ids = BTreeSet::new();
+        for _run in 0..2 {
+            let mut calls = calls(Phase::Transfer, 0);
+            for _ in 0..100 {
+                let Transfer { id, from, to, .. } = calls.transfer(4);
+                assert!(from != to && from < 5 && to < 5, "{from} to {to}");
+                assert!(ids.insert(id));
+            }
+        }
     }
 
     #[test]
     fn a_caller_repeats_itself_and_not_another() {
         let first = |caller| {
-            let mut puts = operations(Phase::Put, caller);
+            let mut puts = calls(Phase::Put, caller);
             (0..20).map(|_| puts.next()).collect::<Vec<_>>()
         };
         assert_eq!(first(0), first(0));

@@ -7,7 +7,7 @@ mod common;
 
 use std::{process::Output, time::Duration};
 
-use common::{Running, dead_endpoint, not_leader};
+use common::{Running, dead_endpoint, eventually, not_leader};
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, process::Command, time::timeout};
 use tonic::Status;
@@ -159,8 +159,87 @@ async fn a_node_that_never_answers_does_not_hold_the_run_up() {
 }
 
 #[tokio::test]
+async fn an_open_loop_sends_no_more_than_its_rate() {
+    let node = Running::start().await;
+    let ran = run(&node.endpoint(), "--ops put --rate 100 --output json").await;
+    let report = report(&ran, 0);
+    assert_eq!(report["rate"], 100);
+    // 99 calls are due in the 990 ms of warm-up and phase; rounding may add one.
+    let due = node.node.requests() as u64 + report["phases"][0]["unsent"].as_u64().unwrap();
+    assert!((99..=100).contains(&due), "{due}: {report}");
+}
+
+#[tokio::test]
+async fn a_stall_shows_in_the_median_of_an_open_loop() {
+    const KEY: &str = "key-0000000000000000";
+    let node = Running::start().await;
+    let endpoint = node.endpoint();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv-benchmark"));
+    let arguments = "--ops put --keys 1 --concurrency 1 --rate 100 --duration 2s --timeout 2s";
+    command.args(["--endpoints", &endpoint, "--output", "json"]).kill_on_drop(true);
+    // The 30th call is past the warm-up. From then on the only caller is stuck, and the calls
+    // behind it are most of the phase.
+    let stall = async {
+        eventually("30 calls have arrived", || node.node.requests() >= 30).await;
+        node.node.hold(KEY);
+    };
+    let ran = timeout(LONGEST_RUN, command.args(arguments.split_whitespace()).output());
+    let (ran, ()) = tokio::join!(ran, stall);
+    let phase = &report(&ran.unwrap().unwrap(), 0)["phases"][0];
+    assert!(phase["unsent"].as_u64().unwrap() > 100, "{phase}");
+    assert!(phase["latency_ms"]["p50"].as_f64().unwrap() > 100.0, "{phase}");
+}
+
+#[tokio::test]
+async fn ycsb_reads_only_records_that_exist_and_reports_each_kind() {
+    let node = Running::start().await;
+    for via in ["unary", "client"] {
+        let arguments = format!("--workload d,e,f --via {via} --value-size 10 --output json");
+        let report = report(&run(&node.endpoint(), &arguments).await, 0);
+        let expected = [
+            ("ycsb-d", "latest", ["read", "insert"]),
+            ("ycsb-e", "zipfian", ["scan", "insert"]),
+            ("ycsb-f", "zipfian", ["read", "rmw"]),
+        ];
+        for (place, (name, distribution, kinds)) in expected.into_iter().enumerate() {
+            let phase = &report["phases"][place];
+            assert_eq!(phase["phase"], name);
+            assert_eq!(phase["distribution"], distribution);
+            assert_eq!((&phase["failed"], &phase["missing"]), (&json!(0), &json!(0)), "{phase}");
+            let count = |kind: &str| phase["kinds"][kind]["operations"].as_u64().unwrap_or(0);
+            assert_eq!(phase["operations"], count(kinds[0]) + count(kinds[1]), "{phase}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn transfers_are_not_sent_to_another_plugin() {
+    let node = Running::start().await;
+    let ran = run(&node.endpoint(), "--workload transfer").await;
+    assert_eq!(ran.status.code(), Some(3), "{ran:?}");
+    assert!(stderr(&ran).contains("requires the ledger plugin"), "{ran:?}");
+    assert_eq!(node.node.store.effects(), 0);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_cpu_time_of_the_servers_is_reported_per_operation() {
+    let node = Running::start().await;
+    let arguments = format!("--ops put --server-pids {} --output json", std::process::id());
+    let phase = &report(&run(&node.endpoint(), &arguments).await, 0)["phases"][0];
+    assert!(phase["server_cpu_us"].as_f64().unwrap() > 0.0, "{phase}");
+}
+
+#[tokio::test]
 async fn bad_usage_is_exit_code_2() {
-    for arguments in ["--ops fly", "--batch 0", "--target etcd --via client", "--timeout 5y"] {
+    for arguments in [
+        "--ops fly",
+        "--batch 0",
+        "--target etcd --via client",
+        "--timeout 5y",
+        "--duration 1.5m",
+        "--server-pids 0",
+    ] {
         let ran = run("127.0.0.1:1", arguments).await;
         assert_eq!(ran.status.code(), Some(2), "{ran:?}");
     }

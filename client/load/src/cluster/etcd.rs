@@ -3,11 +3,12 @@
 
 use std::{error::Error as _, time::Duration};
 
-use etcd_client::{Client, ConnectOptions, Error, KvClient, Txn, TxnOp, TxnOpResponse};
+use bytes::Bytes;
+use etcd_client::{Client, ConnectOptions, Error, GetOptions, KvClient, Txn, TxnOp, TxnOpResponse};
 use raft_kv_client::Endpoint;
 
 use super::{Answer, Broken, channels::Unreachable, root, within};
-use crate::{args::Args, workload::Operation};
+use crate::{args::Args, keys::RECORD_PREFIX, workload::Operation};
 
 /// Operations in a transaction at most, unless etcd is configured otherwise
 /// (`--max-txn-ops`).
@@ -41,7 +42,10 @@ impl Etcd {
         let mut status = client.maintenance_client();
         let answer = tokio::time::timeout(args.timeout, status.status()).await;
         match answer {
-            Ok(Ok(_)) => Ok(Self { client: client.kv_client(), timeout: args.timeout }),
+            Ok(Ok(_)) => {
+                let client = client.kv_client().max_decoding_message_size(usize::MAX);
+                Ok(Self { client, timeout: args.timeout })
+            }
             Ok(Err(error)) => Err(unreachable(root(&error))),
             Err(_) => Err(unreachable(format!("no answer within {:?}", args.timeout))),
         }
@@ -62,6 +66,20 @@ impl Etcd {
                 }
             }
             Ok(answer)
+        };
+        within(self.timeout, 1, call).await
+    }
+
+    /// Reads up to `records` records whose keys follow `after`.
+    pub async fn scan(&mut self, after: Bytes, records: u64) -> Answer {
+        let mut first = after.to_vec();
+        first.push(0);
+        let mut end = RECORD_PREFIX.to_vec();
+        end.push(u8::MAX);
+        let options = GetOptions::new().with_range(end).with_limit(records as i64);
+        let call = async {
+            let response = self.client.get(first, Some(options)).await?;
+            Ok(Answer::scanned(response.kvs().len()))
         };
         within(self.timeout, 1, call).await
     }

@@ -126,9 +126,13 @@ impl ToLeaders {
     /// Carries out one operation with a call to the leader of its key.
     pub async fn single(&mut self, operation: Operation) -> Answer {
         let (Operation::Put { key, .. } | Operation::Get { key }) = &operation;
+        self.of_key(key).single(operation).await
+    }
+
+    /// The connection to the leader of a key.
+    pub fn of_key(&mut self, key: &[u8]) -> &mut Unary {
         let slot = slot_of(key, self.of_slots.len() as u32);
         let leader = &self.of_slots[slot as usize];
-        let node = self.nodes.get_mut(leader).expect("there are connections to all leaders");
-        node.single(operation).await
+        self.nodes.get_mut(leader).expect("there are connections to all leaders")
     }
 }

@@ -1,10 +1,26 @@
 //! RaftKV as a user of its client library has it: one client that all callers
 //! share, with its routing, coalescing, sessions and retries.
 
+use bytes::Bytes;
 use raft_kv_client::{Error, Operation as Call, Outcome, RaftKVClient};
 
 use super::{Answer, Broken, answer_of, channels::Unreachable};
-use crate::{args::Args, workload::Operation};
+use crate::{args::Args, keys::RECORD_PREFIX, workload::Operation};
+
+/// Connects a new client to the cluster.
+///
+/// # Errors
+/// If no endpoint answers within the timeout of a call.
+pub async fn client(args: &Args) -> Result<RaftKVClient, Unreachable> {
+    let endpoints: Vec<String> = args.endpoints.iter().map(ToString::to_string).collect();
+    RaftKVClient::builder()
+        .endpoints(endpoints)
+        .request_timeout(args.timeout)
+        .connect_timeout(args.timeout)
+        .connect()
+        .await
+        .map_err(|error| Unreachable::new(&args.endpoints, error.to_string()))
+}
 
 /// The client, which its clones share.
 #[derive(Clone, Debug)]
@@ -18,15 +34,7 @@ impl Library {
     /// # Errors
     /// If no endpoint answers within the timeout of a call.
     pub async fn connect(args: &Args) -> Result<Self, Unreachable> {
-        let endpoints: Vec<String> = args.endpoints.iter().map(ToString::to_string).collect();
-        let client = RaftKVClient::builder()
-            .endpoints(endpoints)
-            .request_timeout(args.timeout)
-            .connect_timeout(args.timeout)
-            .connect()
-            .await
-            .map_err(|error| Unreachable::new(&args.endpoints, error.to_string()))?;
-        Ok(Self { client })
+        Ok(Self { client: client(args).await? })
     }
 
     /// Carries out one operation.
@@ -41,6 +49,19 @@ impl Library {
             }
         };
         answer_of(1, result.map(|()| answer).map_err(Broken::from))
+    }
+
+    /// Reads up to `records` records whose keys follow `after`.
+    pub async fn scan(&mut self, after: Bytes, records: u64) -> Answer {
+        let scan = self.client.scan(Bytes::from_static(RECORD_PREFIX)).after(after).limit(records);
+        let result = scan.collect().await.map(|pairs| Answer::scanned(pairs.len()));
+        answer_of(1, result.map_err(Broken::from))
+    }
+
+    /// Runs a command of the cluster's plugin.
+    pub async fn apply(&mut self, key: Bytes, command: Bytes) -> Answer {
+        let result = self.client.apply(key, command).await.map(|_| Answer::applied());
+        answer_of(1, result.map_err(Broken::from))
     }
 
     /// Carries out many operations with one call.

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 
+use bytes::Bytes;
 use raft_kv_client::Endpoint;
 
 use super::{Answer, channels::Unreachable};
@@ -20,6 +21,10 @@ impl Etcd {
     }
 
     pub async fn single(&mut self, _: Operation) -> Answer {
+        match self.0 {}
+    }
+
+    pub async fn scan(&mut self, _: Bytes, _: u64) -> Answer {
         match self.0 {}
     }
 

@@ -3,32 +3,36 @@
 
 use std::{error::Error, time::Duration};
 
+use bytes::Bytes;
 use raft_kv_proto::{
     ClusterId, detail_of,
     v1::{
         self, error_detail::Detail, kv_client::KvClient, operation::Operation as WireOperation,
-        operation_result::Result as WireResult,
+        operation_result::Result as WireResult, state_machine_client::StateMachineClient,
     },
 };
 use tonic::{Code, Status, service::interceptor::InterceptedService, transport::Channel};
 
 use super::{Answer, Broken, root, within};
-use crate::workload::Operation;
+use crate::{keys::RECORD_PREFIX, workload::Operation};
 
 /// An HTTP/2 connection to a node, which its clones share.
 #[derive(Clone, Debug)]
 pub struct Unary {
     client: KvClient<InterceptedService<Channel, ClusterId>>,
+    machine: Box<StateMachineClient<InterceptedService<Channel, ClusterId>>>,
     timeout: Duration,
 }
 
 impl Unary {
     /// Calls over a connection to a node of `cluster`, each of which may take `timeout`.
     pub fn new(channel: Channel, timeout: Duration, cluster: ClusterId) -> Self {
+        let machine =
+            Box::new(StateMachineClient::with_interceptor(channel.clone(), cluster.clone()));
         let client = KvClient::with_interceptor(channel, cluster)
             .max_decoding_message_size(usize::MAX)
             .max_encoding_message_size(usize::MAX);
-        Self { client, timeout }
+        Self { client, machine, timeout }
     }
 
     /// Carries out one operation with a call of its own.
@@ -50,6 +54,38 @@ impl Unary {
         within(self.timeout, 1, call).await
     }
 
+    /// Reads up to `records` records whose keys follow `after`, with further calls if the node
+    /// ends one early.
+    pub async fn scan(&mut self, after: Bytes, records: u64) -> Answer {
+        let call = async {
+            let (mut cursor, mut read) = (after, 0_usize);
+            while !cursor.is_empty() && (read as u64) < records {
+                let request = v1::ScanRequest {
+                    prefix: Bytes::from_static(RECORD_PREFIX),
+                    limit: records - read as u64,
+                    cursor: std::mem::take(&mut cursor),
+                    ..Default::default()
+                };
+                let mut pages = self.client.scan(request).await?.into_inner();
+                while let Some(page) = pages.message().await? {
+                    read += page.pairs.len();
+                    cursor = page.cursor;
+                }
+            }
+            Ok(Answer::scanned(read))
+        };
+        within(self.timeout, 1, call).await
+    }
+
+    /// Runs a command of the cluster's plugin.
+    pub async fn apply(&mut self, key: Bytes, command: Bytes) -> Answer {
+        let call = async {
+            self.machine.apply(v1::ApplyRequest { key, command, ..Default::default() }).await?;
+            Ok(Answer::applied())
+        };
+        within(self.timeout, 1, call).await
+    }
+
     /// Carries out many operations with one call.
     pub async fn batch(&mut self, operations: Vec<Operation>) -> Answer {
         let count = operations.len();
@@ -62,11 +98,11 @@ impl Unary {
     }
 }
 
-fn put(key: bytes::Bytes, value: bytes::Bytes) -> v1::PutRequest {
+fn put(key: Bytes, value: Bytes) -> v1::PutRequest {
     v1::PutRequest { key, value, ..Default::default() }
 }
 
-fn get(key: bytes::Bytes) -> v1::GetRequest {
+fn get(key: Bytes) -> v1::GetRequest {
     v1::GetRequest { key, consistency: v1::Consistency::Linearizable.into() }
 }
 
