@@ -72,7 +72,7 @@ bench: ## Run the benchmarks; the table of what plugins cost goes into the READM
 	@scripts/install-deps.sh build
 	RAFTKV_TABLE='$(CURDIR)/README.md' $(CARGO) bench --workspace --exclude raft-lite-sim $(CARGO_FLAGS) --bench '*'
 
-compare: ## Measure a cluster of three nodes beside one of etcd, or with BASE=COMMIT beside that commit's build
+compare: ## Measure a cluster of three nodes beside etcd, Redis and PostgreSQL into docs/benchmarks.md, or with BASE=COMMIT beside that commit's build
 ifdef BASE
 	@scripts/install-deps.sh build
 	$(CARGO) build $(RELEASE) --bins
@@ -80,8 +80,10 @@ ifdef BASE
 	scripts/compare-base.sh '$(TARGET_DIR)/release' '$(TARGET_DIR)/base/bin'
 else
 	@scripts/install-deps.sh compare
+	@scripts/install-deps.sh plugins
 	$(CARGO) build $(RELEASE) --bins
-	scripts/compare.sh '$(TARGET_DIR)/release'
+	scripts/build-plugins.sh --out '$(TARGET_DIR)/release' ledger
+	scripts/compare.sh '$(TARGET_DIR)/release' docs/benchmarks.md
 endif
 
 plugins: ## Build the default plugin's WebAssembly module, plugins/dist/kv.wasm

@@ -1,94 +1,174 @@
 #!/usr/bin/env bash
-# Measures a cluster of three RaftKV nodes beside one of three etcd nodes, on this machine, one after
-# the other, with the same load generator, and prints one table.
+# Measures three RaftKV nodes beside the peers on the PATH: etcd, redis-server and PostgreSQL. All systems
+# run side by side and are measured in turn, round by round, so that a noisy machine disturbs all alike.
+# Prints a Markdown page with medians, ratios and server CPU per operation. Needs Linux.
 #
-# Usage: scripts/compare.sh FOLDER
+# Usage: scripts/compare.sh FOLDER [PAGE]
 #
-#   FOLDER              where the programs are: raft-kv and raft-kv-benchmark
-#   COMPARE_DURATION    of each measurement (default 5s)
-#   COMPARE_CALLERS     numbers of callers (default "1 10 100")
-#   COMPARE_VALUE_SIZE  bytes of a value (default 256)
-#   COMPARE_KEYS        keys to choose from (default 10000)
+#   FOLDER                    holds raft-kv and raft-kv-benchmark, and ledger.wasm if transfers are to be measured
+#   PAGE                      a file that the page is written to as well, if the run succeeds
+#   COMPARE_ROUNDS            rounds (default 5)
+#   COMPARE_DURATION          of each measurement, in whole seconds or minutes (default 5s)
+#   COMPARE_CALLERS           numbers of callers of puts and gets (default "1 10 100")
+#   COMPARE_VALUE_SIZE        bytes of a value (default 256)
+#   COMPARE_KEYS              keys to choose from (default 10000)
+#   COMPARE_TRANSFER_CALLERS  callers of transfers (default 64)
+#   COMPARE_ACCOUNTS          accounts to choose from (default 100000)
 #
-# The nodes' data is in a temporary folder beside the programs, so that both clusters write to the
-# same disk; it is removed at the end. Exit codes: 0 done, 2 bad usage, 3 a cluster does not come up.
+# All data is in a temporary folder beside the programs, so that all systems write to the same disk; it is
+# removed at the end. Exit codes: 0 done, 2 bad usage, 3 a system does not come up or a measurement failed.
 set -euo pipefail
+export LC_ALL=C
 
-programs=${1:-}
-if [[ ! -x $programs/raft-kv || ! -x $programs/raft-kv-benchmark ]]; then
-    echo "usage: scripts/compare.sh FOLDER, with the programs raft-kv and raft-kv-benchmark in it" >&2
-    exit 2
-fi
-duration=${COMPARE_DURATION:-5s}
+quit() { # quit CODE MESSAGE
+    echo "compare: $2" >&2
+    exit "$1"
+}
+has() { command -v "$1" >/dev/null; }
+
+programs=${1:-} page=${2:-}
+[[ -x $programs/raft-kv && -x $programs/raft-kv-benchmark ]] ||
+    quit 2 "usage: scripts/compare.sh FOLDER [PAGE], with the programs raft-kv and raft-kv-benchmark in FOLDER"
+[[ -r /proc/self/stat ]] || quit 2 "measuring CPU time requires Linux"
+programs=$(realpath "$programs")
+rounds=${COMPARE_ROUNDS:-5}
 callers=${COMPARE_CALLERS:-1 10 100}
 value_size=${COMPARE_VALUE_SIZE:-256}
 keys=${COMPARE_KEYS:-10000}
+transfer_callers=${COMPARE_TRANSFER_CALLERS:-64}
+accounts=${COMPARE_ACCOUNTS:-100000}
+[[ $rounds =~ ^[1-9][0-9]*$ ]] || quit 2 "COMPARE_ROUNDS has to be a number above 0"
+# pgbench runs for whole seconds only.
+[[ ${COMPARE_DURATION:-5s} =~ ^([1-9][0-9]*)(s|m|)$ ]] ||
+    quit 2 "COMPARE_DURATION has to be whole seconds or minutes, such as 5s"
+seconds=${BASH_REMATCH[1]}
+[[ ${BASH_REMATCH[2]} != m ]] || seconds=$((seconds * 60))
 
+scripts=$(dirname "$0")
 work=$(mktemp -d "$programs/compare.XXXXXX")
-. "$(dirname "$0")/clusters.sh"
+. "$scripts/clusters.sh"
+. "$scripts/compare/peers.sh"
 trap 'stop_nodes; rm -rf -- "$work"' EXIT
 trap 'exit 130' INT TERM
 
-port=27301
-start_etcd() {
-    local cluster= node
-    for node in 0 1 2; do cluster+=${cluster:+,}etcd$node=http://127.0.0.1:$((port + 10 + node)); done
-    for node in 0 1 2; do
-        local client=http://127.0.0.1:$((port + node)) peer=http://127.0.0.1:$((port + 10 + node))
-        etcd --name "etcd$node" --data-dir "$work/etcd$node" --log-level error \
-            --listen-client-urls "$client" --advertise-client-urls "$client" \
-            --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" \
-            --initial-cluster "$cluster" >"$work/etcd$node.log" 2>&1 &
-        nodes+=($!)
+# The first port and the process ids of each server that runs.
+declare -A ports=([etcd]=27301 [raftkv]=27321 [ledger]=27331 [redis]=27341 [postgres]=27351) pids=()
+# The page's lines about the systems.
+notes=()
+
+run() { # run COMMAND...: its stdout goes to $work/out; if it fails, its stderr is shown and the script ends
+    "$@" >"$work/out" 2>"$work/err" && return
+    tail -n 20 "$work/out" "$work/err" >&2
+    quit 3 "this failed: $*"
+}
+
+start_nodes() { # start_nodes SERVER [ARGUMENT...]: three nodes of RaftKV
+    start_raftkv "$1" "$programs" "${ports[$1]}" "${@:2}"
+    pids[$1]=${nodes[*]: -3}
+    wait_until "${ports[$1]}" /readyz 'HTTP/1.1 200'
+}
+
+# Each measurement prints: operations a second, p50, p99 and p99.9 in ms, server CPU in µs, errors.
+generate() { # generate SERVER WORKLOAD CALLERS [ARGUMENT...]
+    local server=$1 workload=$2 options=(--concurrency "$3" --duration "${seconds}s" "${@:4}")
+    case $workload in
+        put | get) options+=(--ops "$workload" --keys "$keys" --value-size "$value_size") ;;
+        uniform) options+=(--workload transfer --keys "$accounts") ;;
+        zipfian) options+=(--workload transfer --keys "$accounts" --distribution zipfian --zipf-exponent 1.5) ;;
+    esac
+    ((round == 1)) || options+=(--no-load)
+    run "$programs/raft-kv-benchmark" --endpoints "$(endpoints "${ports[$server]}")" \
+        --server-pids "${pids[$server]// /,}" "${options[@]}"
+    grep -Ev '^(loading|opening) ' "$work/err" >&2 || true
+    grep -E '^  [0-9]+ ' "$work/out" >&2 || true
+    # A row is: phase, operations, a second, errors, mean, p50, p90, p99, p99.9, max.
+    awk '/^(put|get|transfer) / { figures = $3 " " $6 " " $8 " " $9; errors = $4 }
+         /^  server CPU: / { print figures, $3, errors }' "$work/out"
+}
+
+measure() { # measure SYSTEM WORKLOAD CALLERS: adds a line to $work/rows
+    local server=raftkv
+    [[ $2 == put || $2 == get ]] || server=ledger
+    echo "compare: round $round of $rounds: $2, $3 callers, $1" >&2
+    case $1 in
+        etcd) generate etcd "$2" "$3" --target etcd ;;
+        redis) measure_redis "$2" "$3" ;;
+        postgres) measure_postgres "$2" "$3" ;;
+        unary) generate "$server" "$2" "$3" ;;
+        leader) generate "$server" "$2" "$3" --route leader ;;
+        client) generate "$server" "$2" "$3" --via client ;;
+    esac >"$work/figures"
+    (($(wc -w <"$work/figures") == 6)) || quit 3 "the measurement gave no figures: $(cat "$work/out")"
+    echo "$2 $3 $1 $(cat "$work/figures")" >>"$work/rows"
+}
+
+in_turn() { # in_turn WORKLOAD CALLERS SYSTEM...: each round begins with the next system
+    local systems=("${@:3}") turn
+    for ((turn = 0; turn < ${#systems[@]}; turn++)); do
+        measure "${systems[(turn + round - 1) % ${#systems[@]}]}" "$1" "$2"
     done
 }
 
-measure() { # measure NAME CALLERS ARGUMENT...: a line for each phase
-    local name=$1 count=$2
-    shift 2
-    echo "compare: $name, $count callers" >&2
-    # A row of the tool is: phase, operations, a second, errors, mean, p50, p90, p99, …
-    "$programs/raft-kv-benchmark" --endpoints "$(endpoints "$port")" --concurrency "$count" \
-        --duration "$duration" --value-size "$value_size" --keys "$keys" "$@" 2>/dev/null |
-        awk -v name="$name" -v count="$count" \
-            '$1 == "put" || $1 == "get" { print name, count, $1, $3, $6, $8, $4 }' >>"$work/rows"
+write_page() {
+    local model system
+    model=$(awk -F ': ' '/^model name/ { print $2; exit }' /proc/cpuinfo)
+    system=$(sed -n 's/^PRETTY_NAME="\(.*\)"$/\1/p' /etc/os-release 2>/dev/null || true)
+    cat <<PAGE
+# Benchmarks
+
+\`make compare\` wrote this page on $(date -u +%F). [The load generator](load-tool.md#comparing-systems) explains how to repeat it.
+
+Machine: $(nproc) cores of ${model:-$(uname -m)}, $(awk '/^MemTotal/ { printf "%.0f", $2 / 1048576 }' /proc/meminfo) GiB of memory, ${system:-Linux}, file system $(df --output=fstype "$work" | tail -n 1).
+The load programs and all servers share this machine and one disk.
+
+$(printf -- '- %s\n' "${notes[@]}")
+
+The systems were measured in turn, in closed loops of $seconds s; rounds: $rounds. Figures are medians over the
+rounds, and a ratio is the median of each round's ratio. CPU is the time of all server processes per operation.
+Latencies are in milliseconds.
+
+## Puts and gets
+
+$keys keys, chosen uniformly, and values of $value_size bytes.
+
+$(grep -E '^(put|get) ' "$work/rows" | awk -f "$scripts/compare/table.awk")
+PAGE
+    [[ -n ${pids[ledger]:-} ]] || return 0
+    cat <<PAGE
+
+## Transfers
+
+Each transfer moves money between two of $accounts accounts, checks for an overdraft, and is recorded under its
+id. Accounts are chosen uniformly, or by Zipf's law with exponent 1.5. The sum of all balances was checked
+after each measurement.
+
+$(grep -Ev '^(put|get) ' "$work/rows" | awk -f "$scripts/compare/table.awk")
+PAGE
 }
 
+stores=() ledgers=()
+start_nodes raftkv
+commit=$(git -C "$scripts" describe --always --dirty 2>/dev/null || true)
+notes+=("**RaftKV** $("$programs/raft-kv" --version | awk '{ print $2 }')${commit:+ ($commit)}: three nodes with default \
+settings, measured with \`raft-kv-benchmark\`. Writes are synced on a majority; gets are linearizable.")
 start_etcd
-wait_until "$port" /health '"health":"true"'
-for count in $callers; do measure etcd "$count" --target etcd; done
-stop_nodes
+start_redis
+if [[ -f $programs/ledger.wasm ]]; then
+    start_nodes ledger --plugin "$programs/ledger.wasm"
+    start_postgres
+else
+    left_out Transfers "the ledger plugin was not built"
+fi
 
-start_raftkv node "$programs" "$port"
-wait_until "$port" /readyz 'HTTP/1.1 200'
-for count in $callers; do
-    measure unary "$count"
-    measure leader "$count" --route leader --ops get
-    measure client "$count" --via client
+for ((round = 1; round <= rounds; round++)); do
+    for count in $callers; do
+        in_turn put "$count" "${stores[@]}" unary client
+        in_turn get "$count" "${stores[@]}" unary leader client
+    done
+    [[ -n ${pids[ledger]:-} ]] || continue
+    for workload in uniform zipfian; do in_turn "$workload" "$transfer_callers" "${ledgers[@]}" client; done
 done
-stop_nodes
 
-awk '
-    { rate[$1, $2, $3] = $4; p50[$1, $2, $3] = $5; p99[$1, $2, $3] = $6; errors += $7
-      if (!seen[$2]++) counts[++n] = $2 }
-    function row(way, title, count, op) {
-        if (!((way, count, op) in rate)) return
-        base = rate["etcd", count, op]
-        printf "%-7s %-4s %-28s %9d %7s %9.3f %7s %9.3f %7s\n", count, op, title,
-            rate[way, count, op], share(rate[way, count, op], base),
-            p50[way, count, op], share(p50[way, count, op], p50["etcd", count, op]),
-            p99[way, count, op], share(p99[way, count, op], p99["etcd", count, op])
-    }
-    function share(a, b) { return b > 0 ? sprintf("%.2f x", a / b) : "-" }
-    END {
-        printf "%-7s %-4s %-28s %9s %7s %9s %7s %9s %7s\n",
-            "CALLERS", "OP", "", "OPS/S", "", "P50 ms", "", "P99 ms", ""
-        for (i = 1; i <= n; i++) for (o = 1; o <= 2; o++) {
-            op = o == 1 ? "put" : "get"
-            row("etcd", "etcd", counts[i], op)
-            row("unary", "RaftKV, unary, any node", counts[i], op)
-            row("leader", "RaftKV, unary, at the leader", counts[i], op)
-            row("client", "RaftKV, client library", counts[i], op)
-        }
-        print "x: as a multiple of what etcd has in the same line; errors in all: " errors + 0
-    }' "$work/rows"
+write_page >"$work/page"
+cat "$work/page"
+[[ -z $page ]] || cp -- "$work/page" "$page"
