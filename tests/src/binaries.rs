@@ -44,6 +44,7 @@ fn build() -> PathBuf {
         .args(["build", "--quiet", "--workspace", "--exclude", "raft-lite-sim"])
         .args(["--profile", profile])
         .args(["--bin", "raft-kv", "--bin", "raft-kv-client", "--bin", "raft-kv-plugin"])
+        .args(["--bin", "raft-kv-benchmark"])
         .arg("--target-dir")
         .arg(target)
         .status()

@@ -1,0 +1,94 @@
+//! The load generator and `scripts/compare.sh` against real nodes. The ledger plugin needs a
+//! compiler for wasm32, and the terminal needs Python.
+
+use std::{
+    fs,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use raft_kv_tests::{Node, NodeOptions, binary, workspace};
+use serde_json::Value;
+
+/// The stdout of a command that has to succeed.
+fn stdout_of(command: &mut Command) -> String {
+    let ran = command.output().unwrap();
+    assert!(ran.status.success(), "{command:?}: {}", String::from_utf8_lossy(&ran.stderr));
+    String::from_utf8(ran.stdout).unwrap()
+}
+
+fn build_ledger(folder: &Path) -> PathBuf {
+    let script = workspace().join("scripts/build-plugins.sh");
+    stdout_of(Command::new(script).arg("--out").arg(folder).arg("ledger"));
+    folder.join("ledger.wasm")
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn transfers_conserve_money_over_several_runs() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = NodeOptions::new().plugin(build_ledger(folder.path())).start();
+    for way in ["--via=client", "--via=unary", "--route=leader"] {
+        let report = stdout_of(
+            Command::new(binary("raft-kv-benchmark"))
+                .args(["--endpoints", &node.endpoint(), way, "--workload=transfer", "--keys=50"])
+                .args(["--distribution=zipfian", "--duration=1s", "--output=json"]),
+        );
+        let report: Value = serde_json::from_str(&report).unwrap();
+        assert_eq!(report["phases"][0]["failed"], 0, "{report}");
+        assert_eq!(report["audit"]["accounts"], 50, "{report}");
+        assert_eq!(report["audit"]["sum"], 500_000_000_000_u64, "{report}");
+    }
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn a_terminal_shows_the_progress_of_a_phase() {
+    let node = Node::start();
+    let screen = stdout_of(
+        Command::new("python3")
+            .args(["-c", "import pty, sys; pty.spawn(sys.argv[1:])"])
+            .arg(binary("raft-kv-benchmark"))
+            .args(["--endpoints", &node.endpoint(), "--ops=put", "--duration=2s"])
+            .env("TERM", "xterm"),
+    );
+    assert!(screen.contains("warming up") && screen.contains(" ops/s, "), "{screen}");
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn the_comparison_writes_the_page_that_it_prints() {
+    let folder = tempfile::tempdir().unwrap();
+    for name in ["raft-kv", "raft-kv-benchmark"] {
+        symlink(binary(name).canonicalize().unwrap(), folder.path().join(name)).unwrap();
+    }
+    build_ledger(folder.path());
+    let page = folder.path().join("page.md");
+    let printed = stdout_of(
+        Command::new(workspace().join("scripts/compare.sh"))
+            .arg(folder.path())
+            .arg(&page)
+            .envs([("COMPARE_ROUNDS", "1"), ("COMPARE_DURATION", "1s"), ("COMPARE_CALLERS", "4")])
+            .envs([("COMPARE_KEYS", "100"), ("COMPARE_ACCOUNTS", "100")]),
+    );
+    assert_eq!(fs::read_to_string(page).unwrap(), printed);
+    // Two ways to put, three to get, and two distributions of transfers.
+    assert_eq!(printed.matches("| RaftKV, ").count(), 7, "{printed}");
+    assert!(printed.contains("\nMachine: "), "{printed}");
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn the_table_has_medians_and_the_median_of_each_rounds_ratio() {
+    let folder = tempfile::tempdir().unwrap();
+    let rows = folder.path().join("rows");
+    let rounds = [(100, 900), (200, 400), (1000, 3000)].map(|(etcd, client)| {
+        format!("put 1 etcd {etcd} 1 2 3 80 0\nput 1 client {client} 1 2 - 20 1\n")
+    });
+    fs::write(&rows, rounds.concat()).unwrap();
+    let script = workspace().join("scripts/compare/table.awk");
+    let table = stdout_of(Command::new("awk").arg("-f").arg(script).arg(rows));
+    let cells: Vec<&str> = table.lines().last().unwrap().split('|').map(str::trim).collect();
+    assert_eq!(cells[4..12], ["900", "1.00", "2.00", "-", "20.0", "3", "3.00", "0.25"], "{table}");
+}
