@@ -21,8 +21,14 @@ const IN_FLIGHT: usize = 256;
 const AUDIT_ATTEMPTS: usize = 3;
 
 /// The routing key of the run's ledger. Runs with other accounts get another ledger.
-pub fn name(args: &Args) -> Bytes {
-    format!("load-{}-{}", args.keys, args.seed).into()
+pub fn name(args: &Args) -> String {
+    format!("load-{}-{}", args.keys, args.seed)
+}
+
+/// The name of an account. It includes the ledger's name, because ledgers whose routing keys fall
+/// into one slot share their state.
+fn account_name(ledger: &str, account: u64) -> String {
+    format!("{ledger}/{account}")
 }
 
 /// A transfer between two numbered accounts.
@@ -36,8 +42,9 @@ pub struct Transfer {
 
 impl Transfer {
     /// The plugin's command.
-    pub fn command(&self) -> Bytes {
-        let Self { id, from, to, amount } = self;
+    pub fn command(&self, ledger: &str) -> Bytes {
+        let (id, amount) = (self.id, self.amount);
+        let (from, to) = (account_name(ledger, self.from), account_name(ledger, self.to));
         format!(
             r#"{{"op":"transfer","id":"{id:x}","from":"{from}","to":"{to}","amount":{amount}}}"#
         )
@@ -80,7 +87,7 @@ impl Audit {
 #[derive(Debug)]
 pub struct Ledger {
     client: RaftKVClient,
-    name: Bytes,
+    name: String,
     accounts: u64,
 }
 
@@ -118,7 +125,8 @@ impl Ledger {
     }
 
     async fn open(&self, account: u64) -> Result<(), LedgerError> {
-        let command = json!({ "op": "open", "account": account.to_string(), "deposit": DEPOSIT });
+        let name = account_name(&self.name, account);
+        let command = json!({ "op": "open", "account": name, "deposit": DEPOSIT });
         match self.client.apply(self.name.clone(), Bytes::from(command.to_string())).await {
             Ok(_)
             | Err(Error::Plugin { kind: PluginErrorKind::Failed, code: ACCOUNT_EXISTS, .. }) => {
@@ -139,7 +147,7 @@ impl Ledger {
 
     async fn balance(&self, account: u64) -> Result<u64, LedgerError> {
         let failed = |reason: String| LedgerError::Balance { account, reason };
-        let query = json!({ "op": "balance", "account": account.to_string() });
+        let query = json!({ "op": "balance", "account": account_name(&self.name, account) });
         let answer = self.client.query(self.name.clone(), Bytes::from(query.to_string())).await;
         let answer = answer.map_err(|error| failed(error.to_string()))?;
         let balance = field(&answer, "balance").and_then(|balance| balance.as_u64());
@@ -180,8 +188,9 @@ mod tests {
 
     #[test]
     fn a_transfer_is_the_plugins_json() {
-        let command = Transfer { id: 255, from: 1, to: 20, amount: 7 }.command();
-        let expected = json!({"op": "transfer", "id": "ff", "from": "1", "to": "20", "amount": 7});
+        let command = Transfer { id: 255, from: 1, to: 20, amount: 7 }.command("l");
+        let expected =
+            json!({"op": "transfer", "id": "ff", "from": "l/1", "to": "l/20", "amount": 7});
         assert_eq!(serde_json::from_slice::<Value>(&command).unwrap(), expected);
     }
 

@@ -82,7 +82,7 @@ pub struct Workload {
     batch: Option<usize>,
     value_size: usize,
     pool: Bytes,
-    ledger: Bytes,
+    ledger: String,
 }
 
 impl Workload {
@@ -151,8 +151,8 @@ impl Calls {
                 Call::ReadModifyWrite { key: self.workload.key(number), value: self.value() }
             }
             Kind::Transfer => Call::Transfer {
-                ledger: self.workload.ledger.clone(),
-                command: self.transfer(number).command(),
+                ledger: Bytes::from(self.workload.ledger.clone()),
+                command: self.transfer(number).command(&self.workload.ledger),
             },
         }
     }
