@@ -58,8 +58,8 @@ pub use message::{InvalidMessage, RaftMessage};
 #[doc(hidden)]
 pub use planted::planted;
 pub use proposal::{Proposal, ProposalReply, Proposer, ReadReply, RequestError};
-pub use runtime::{MultiRaft, Parts, StartError};
-pub use shared::{GroupStatus, Role};
+pub use runtime::{Activity, Fill, MultiRaft, Parts, StartError};
+pub use shared::{Elections, GroupStatus, Role};
 pub use snapshot::SnapshotMeta;
 pub use startup::ReplicaRecord;
 pub use state_machine::{

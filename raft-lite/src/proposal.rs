@@ -115,6 +115,10 @@ impl Budget {
         let permit = Permit { budget: Arc::clone(self), bytes };
         (before == 0 || before + bytes <= self.limit).then_some(permit)
     }
+
+    pub(crate) fn fill(&self) -> crate::Fill {
+        crate::Fill { used: self.used.load(Ordering::Relaxed), limit: self.limit }
+    }
 }
 
 /// A share of a [`Budget`], given back when dropped.

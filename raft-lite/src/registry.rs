@@ -2,14 +2,19 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
-use crate::{shared::GroupShared, types::GroupId};
+use crate::{
+    shared::{Elections, GroupShared},
+    types::GroupId,
+};
 
 /// Written only when a replica comes or goes.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     groups: RwLock<BTreeMap<GroupId, Arc<GroupShared>>>,
+    /// Of replicas that are gone. Locked while `groups` is, so that the sum never falls.
+    past_elections: Mutex<Elections>,
 }
 
 impl Registry {
@@ -28,11 +33,25 @@ impl Registry {
 
     /// Adds a replica, in the place of an earlier one of its group.
     pub(crate) fn insert(&self, shared: Arc<GroupShared>) {
-        self.groups.write().insert(shared.group, shared);
+        let mut groups = self.groups.write();
+        if let Some(earlier) = groups.insert(shared.group, shared) {
+            self.past_elections.lock().include(earlier.elections());
+        }
     }
 
     pub(crate) fn remove(&self, group: GroupId) {
-        self.groups.write().remove(&group);
+        let mut groups = self.groups.write();
+        if let Some(removed) = groups.remove(&group) {
+            self.past_elections.lock().include(removed.elections());
+        }
+    }
+
+    /// The elections of all replicas that this node has had since it started.
+    pub(crate) fn elections(&self) -> Elections {
+        let groups = self.groups.read();
+        let mut sum = *self.past_elections.lock();
+        groups.values().for_each(|shared| sum.include(shared.elections()));
+        sum
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<GroupShared>> {

@@ -1,5 +1,6 @@
 //! The threads of a node's groups, and the door to them.
 
+mod activity;
 mod deferred;
 mod slow_lane;
 mod threads;
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use crossbeam_channel::{Sender, TrySendError, bounded, unbounded};
 use parking_lot::Mutex;
 
+pub use activity::{Activity, Fill};
 use deferred::Deferred;
 use slow_lane::SlowLane;
 use threads::{run_applier, run_aside, run_reclaimer, run_slow_applier, run_worker, spawn};

@@ -61,6 +61,22 @@ pub struct GroupStatus {
     pub disputed: bool,
 }
 
+/// Counts of elections, as replicas on this node saw them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Elections {
+    /// Times that a follower began to campaign. Its retries are not counted.
+    pub campaigns: u64,
+    /// Times that a replica learned the leader of a new term.
+    pub leader_changes: u64,
+}
+
+impl Elections {
+    pub(crate) fn include(&mut self, other: Elections) {
+        self.campaigns += other.campaigns;
+        self.leader_changes += other.leader_changes;
+    }
+}
+
 /// A change of a group that took effect in the state machine.
 #[derive(Debug)]
 pub(crate) struct AppliedChange {
@@ -89,6 +105,10 @@ pub(crate) struct GroupShared {
     role: AtomicU8,
     leader: AtomicU64,
     term: AtomicU64,
+    /// The last term whose leader was known.
+    led_term: AtomicU64,
+    campaigns: AtomicU64,
+    leader_changes: AtomicU64,
     commit: AtomicU64,
     applied: AtomicU64,
     /// Replicated time of what is applied, milliseconds since 1970.
@@ -139,6 +159,9 @@ impl GroupShared {
             role: AtomicU8::new(Role::Follower as u8),
             leader: AtomicU64::new(0),
             term: AtomicU64::new(0),
+            led_term: AtomicU64::new(0),
+            campaigns: AtomicU64::new(0),
+            leader_changes: AtomicU64::new(0),
             commit: AtomicU64::new(0),
             applied: AtomicU64::new(applied.0),
             time_ms: AtomicU64::new(0),
@@ -162,10 +185,24 @@ impl GroupShared {
     }
 
     pub(crate) fn publish(&self, role: Role, leader: u64, term: u64, commit: u64) {
+        if role != Role::Follower && self.role() == Role::Follower {
+            self.campaigns.fetch_add(1, Ordering::Relaxed);
+        }
+        if leader != raft::INVALID_ID && term != self.led_term.load(Ordering::Relaxed) {
+            self.led_term.store(term, Ordering::Relaxed);
+            self.leader_changes.fetch_add(1, Ordering::Relaxed);
+        }
         self.role.store(role as u8, Ordering::Relaxed);
         self.leader.store(leader, Ordering::Relaxed);
         self.term.store(term, Ordering::Relaxed);
         self.commit.store(commit, Ordering::Release);
+    }
+
+    pub(crate) fn elections(&self) -> Elections {
+        Elections {
+            campaigns: self.campaigns.load(Ordering::Relaxed),
+            leader_changes: self.leader_changes.load(Ordering::Relaxed),
+        }
     }
 
     pub(crate) fn role(&self) -> Role {
@@ -391,6 +428,23 @@ impl GroupShared {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_campaign_and_a_leader_are_counted_once_however_often_they_are_published() {
+        let shared = GroupShared::new(GroupId(1), ReplicaId(1), Index(6), Membership::default(), 1);
+        let states = [
+            (Role::Follower, 2, 5),
+            (Role::Candidate, 0, 5),
+            (Role::Follower, 2, 5),
+            (Role::Candidate, 0, 6),
+            (Role::Leader, 1, 6),
+        ];
+        for (role, leader, term) in states {
+            shared.publish(role, leader, term, 6);
+            shared.publish(role, leader, term, 6);
+        }
+        assert_eq!(shared.elections(), Elections { campaigns: 2, leader_changes: 2 });
+    }
 
     /// Whoever takes a change up tells others that it was applied.
     #[test]

@@ -1,0 +1,40 @@
+//! How busy the runtime is, for monitoring.
+
+use super::MultiRaft;
+use crate::shared::Elections;
+
+/// How full a bounded queue is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Fill {
+    /// The amount in the queue.
+    pub used: usize,
+    /// The amount at which it refuses more.
+    pub limit: usize,
+}
+
+/// The runtime's queues, and the elections since it started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Activity {
+    /// Elections of all groups, including replicas that were removed since.
+    pub elections: Elections,
+    /// Bytes of proposals and reads that are not answered yet.
+    pub proposal_bytes: Fill,
+    /// Bytes of messages from other nodes that wait for a worker.
+    pub message_bytes: Fill,
+    /// Items in the fullest of the workers' inboxes.
+    pub inbox_items: Fill,
+}
+
+impl MultiRaft {
+    /// The runtime's queues and elections. Visits every group: not for a hot path.
+    pub fn activity(&self) -> Activity {
+        let inboxes = self.inboxes.iter();
+        let fills = inboxes.map(|one| Fill { used: one.len(), limit: one.capacity().unwrap_or(0) });
+        Activity {
+            elections: self.registry.elections(),
+            proposal_bytes: self.budget.fill(),
+            message_bytes: self.message_budget.fill(),
+            inbox_items: fills.max_by_key(|fill| fill.used).unwrap_or_default(),
+        }
+    }
+}
