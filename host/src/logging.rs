@@ -4,6 +4,8 @@
 //! that stands still, or is gone, holds up nothing and fails nothing: lines that find no room
 //! are dropped and counted. Only the end of the process waits for the queue, and not for long.
 
+mod format;
+
 use std::{
     borrow::Cow,
     io::{self, ErrorKind, Write},
@@ -15,6 +17,10 @@ use std::{
 
 use parking_lot::{Condvar, Mutex};
 use prometheus::{IntCounter, register_int_counter};
+use tracing::Level;
+
+use format::unfiltered_line;
+pub use format::{LogFormat, subscribe};
 
 /// Bytes of lines that may wait.
 const QUEUE_BYTES: usize = 1 << 20;
@@ -50,7 +56,7 @@ pub fn start() -> io::Result<()> {
 /// Says why the process ends, after all that was logged. Returns when that is written, or soon
 /// if stderr does not take it.
 pub fn last_words(line: &str) {
-    QUEUE.push_always(format!("{line}\n").as_bytes());
+    QUEUE.push_always(unfiltered_line(Level::ERROR, line).as_bytes());
     flush();
 }
 
@@ -193,8 +199,8 @@ impl State {
     fn tell_dropped(&mut self, lines: &mut Vec<u8>) {
         let dropped = std::mem::take(&mut self.dropped);
         if dropped > 0 {
-            let told = format!("raft-kv: {dropped} log lines were dropped here: stderr was full\n");
-            lines.extend_from_slice(told.as_bytes());
+            let told = format!("raft-kv: {dropped} log lines were dropped here: stderr was full");
+            lines.extend_from_slice(unfiltered_line(Level::WARN, &told).as_bytes());
         }
     }
 }

@@ -8,7 +8,6 @@ mod settings;
 mod stopping;
 
 use std::{
-    io::IsTerminal,
     panic::{AssertUnwindSafe, catch_unwind},
     process::ExitCode,
     time::Duration,
@@ -16,7 +15,7 @@ use std::{
 
 use clap::Parser;
 use raft_kv::{
-    logging::{self, LogWriter},
+    logging,
     machine::{COMPILE, compile_in_this_process},
     node::{Node, NodeError},
 };
@@ -66,11 +65,7 @@ fn run() -> ExitCode {
         Ok(filter) => filter,
         Err(error) => return complain(&format!("--log {}: {error}", settings.log), USAGE),
     };
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(|| LogWriter)
-        .with_ansi(std::io::stderr().is_terminal())
-        .init();
+    logging::subscribe(filter, settings.log_format);
     if let Err(error) = raft_kv::failpoint::set_up() {
         return complain(&error, USAGE);
     }

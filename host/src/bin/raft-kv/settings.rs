@@ -11,6 +11,7 @@ use std::{
 use clap::Parser;
 use raft_kv::{
     client::parse_ttl,
+    logging::LogFormat,
     machine::{CompileLimits, Compiler},
     node::{DEFAULT_SHARDS, DEFAULT_SLOTS, DEFAULT_SNAPSHOT_RATE, NodeConfig, ServerLimits},
     service::{BalancerConfig, RequestLimits},
@@ -83,6 +84,9 @@ pub struct Arguments {
     /// [default: info]
     #[arg(long, env = "RAFT_KV_LOG", value_name = "FILTER")]
     log: Option<String>,
+    /// Format of log lines [default: text]
+    #[arg(long, env = "RAFT_KV_LOG_FORMAT", value_name = "FORMAT")]
+    log_format: Option<LogFormat>,
 }
 
 /// The configuration file. Every setting can be left out.
@@ -102,6 +106,7 @@ struct File {
     #[serde(default)]
     peers: BTreeMap<String, String>,
     log: Option<String>,
+    log_format: Option<LogFormat>,
     #[serde(default)]
     server: Server,
     #[serde(default)]
@@ -201,6 +206,8 @@ pub struct Settings {
     pub node: NodeConfig,
     /// What to log.
     pub log: String,
+    /// The format of log lines.
+    pub log_format: LogFormat,
     /// Threads for connections and requests.
     pub server_threads: usize,
 }
@@ -256,7 +263,8 @@ impl Settings {
         };
         let log = arguments.log.or(file.log).unwrap_or_else(|| DEFAULT_LOG.to_owned());
         let server_threads = server_threads(&file.server, &node.raft)?;
-        Ok(Settings { node, log, server_threads })
+        let log_format = arguments.log_format.or(file.log_format).unwrap_or_default();
+        Ok(Settings { node, log, log_format, server_threads })
     }
 }
 

@@ -1,0 +1,144 @@
+//! The format of log lines: text for people, or one JSON object a line for log collectors.
+
+use std::{
+    fmt,
+    io::{self, IsTerminal},
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use tracing::{
+    Event, Level, Subscriber,
+    field::{Field, Visit},
+};
+use tracing_subscriber::{
+    EnvFilter,
+    fmt::{
+        FmtContext, FormatEvent, FormatFields,
+        format::Writer,
+        time::{FormatTime, SystemTime},
+    },
+    registry::LookupSpan,
+};
+
+use super::LogWriter;
+
+/// Whether lines that bypass `tracing` have to be JSON.
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// The format of log lines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// Text for people.
+    #[default]
+    Text,
+    /// One JSON object a line.
+    Json,
+}
+
+/// Sends the events that pass `filter` to stderr from now on.
+///
+/// # Panics
+/// If it is called a second time.
+pub fn subscribe(filter: EnvFilter, format: LogFormat) {
+    IS_JSON.store(format == LogFormat::Json, Relaxed);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter);
+    match format {
+        LogFormat::Text => builder.with_ansi(io::stderr().is_terminal()).init(),
+        LogFormat::Json => builder.event_format(JsonEvents).init(),
+    }
+}
+
+/// A whole line, in the chosen format, for a message that no filter may suppress.
+pub(super) fn unfiltered_line(level: Level, message: &str) -> String {
+    if !IS_JSON.load(Relaxed) {
+        return format!("{message}\n");
+    }
+    let mut line = JsonLine::new(level, "raft_kv");
+    message.clone_into(&mut line.message);
+    line.encode()
+}
+
+struct JsonEvents;
+
+impl<S, N> FormatEvent<S, N> for JsonEvents
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        _context: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let mut line = JsonLine::new(*event.metadata().level(), event.metadata().target());
+        event.record(&mut line);
+        writer.write_str(&line.encode())
+    }
+}
+
+#[derive(Serialize)]
+struct JsonLine {
+    timestamp: String,
+    level: &'static str,
+    target: String,
+    message: String,
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    fields: Map<String, Value>,
+}
+
+impl JsonLine {
+    fn new(level: Level, target: &str) -> Self {
+        let mut timestamp = String::new();
+        // Writing to a string cannot fail.
+        let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
+        let (level, target) = (level.as_str(), target.to_owned());
+        JsonLine { timestamp, level, target, message: String::new(), fields: Map::new() }
+    }
+
+    fn add(&mut self, field: &Field, value: Value) {
+        match (field.name(), value) {
+            ("message", Value::String(message)) => self.message = message,
+            // Libraries that use the crate `log` have their origin in fields.
+            ("log.target", Value::String(target)) => self.target = target,
+            (name, _) if name.starts_with("log.") => {}
+            (name, value) => {
+                self.fields.insert(name.to_owned(), value);
+            }
+        }
+    }
+
+    fn encode(&self) -> String {
+        serde_json::to_string(self).expect("all keys are strings") + "\n"
+    }
+}
+
+impl Visit for JsonLine {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.add(field, format!("{value:?}").into());
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.add(field, value.into());
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.add(field, value.into());
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.add(field, value.into());
+    }
+
+    fn record_f64(&mut self, field: &Field, value: f64) {
+        self.add(field, value.into());
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.add(field, value.into());
+    }
+}
