@@ -3,6 +3,7 @@
 //! Both translate to and from [`Service`] and add nothing to what it does. Other
 //! nodes come in by the same port; what they say goes to the [`Network`].
 
+mod audit;
 mod connections;
 mod grpc;
 mod http;

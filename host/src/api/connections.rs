@@ -27,6 +27,7 @@ use tower::util::MapResponse;
 
 use super::{
     Entrance,
+    audit::Audited,
     limits::{OpenConnection, ServerLimits},
     places::{Guest, Places},
     untaken::Untaken,
@@ -121,6 +122,8 @@ impl Server {
         if !has_spoken(&stream).await {
             return;
         }
+        let Ok(caller) = stream.peer_addr() else { return };
+        let guest = Audited::new(guest, caller);
         let silence = self.limits.silence;
         prepare(&stream, silence);
         let stream = TokioIo::new(Coalesced::new(stream));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::audit;
 use crate::service::{OperationRequest, OperationView, Plugin, Service, ServiceError};
 
 /// How long to wait for an operation's end unless said otherwise.
@@ -53,8 +54,10 @@ async fn ended(
     id: u64,
     within: Duration,
 ) -> Result<OperationView, ServiceError> {
+    audit::describe(&format!("operation {id}"));
+    let operation = service.await_operation(id, within).await.inspect(describe);
     // Whoever asked must learn that there is an operation.
-    service.await_operation(id, within).await.map_err(|error| ServiceError::OutcomeUnknown {
+    operation.map_err(|error| ServiceError::OutcomeUnknown {
         reason: format!("operation {id} has begun, and what it does now can not be told: {error}"),
     })
 }
@@ -65,6 +68,12 @@ pub(super) async fn cancel(
     id: u64,
     within: Duration,
 ) -> Result<OperationView, ServiceError> {
+    audit::describe(&format!("operation {id}"));
     service.cancel(id).await?;
-    service.await_operation(id, within).await
+    service.await_operation(id, within).await.inspect(describe)
+}
+
+fn describe(operation: &OperationView) {
+    let OperationView { id, description, state, .. } = operation;
+    audit::describe(&format!("operation {id}, {state}: {description}"));
 }

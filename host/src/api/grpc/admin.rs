@@ -12,7 +12,10 @@ use raft_kv_proto::v1::{
 use tonic::{Request, Response, Status, metadata::MetadataMap, service::Routes};
 
 use super::{
-    super::operation::{self, Asked, DEFAULT_WAIT, LONGEST_WAIT},
+    super::{
+        audit,
+        operation::{self, Asked, DEFAULT_WAIT, LONGEST_WAIT},
+    },
     options,
     status::status_of,
     until,
@@ -251,6 +254,7 @@ impl Admin for AdminApi {
         request: Request<v1::DeletePluginRequest>,
     ) -> Answer<v1::DeletePluginResponse> {
         let v1::DeletePluginRequest { name, version } = request.into_inner();
+        audit::describe(&format!("plugin {name} {version}"));
         self.service.delete_plugin(&name, &version).await.map_err(status_of)?;
         Ok(Response::new(v1::DeletePluginResponse {}))
     }
@@ -279,6 +283,7 @@ impl Admin for AdminApi {
         request: Request<v1::ReplicaRequest>,
     ) -> Answer<v1::ReplicaResponse> {
         let v1::ReplicaRequest { shard, node, .. } = request.into_inner();
+        audit::describe(&format!("shard {shard} to {node}"));
         let replica = self.service.transfer_leader(&shard, &node).await.map_err(status_of)?;
         Ok(Response::new(v1::ReplicaResponse { replica, operation: None }))
     }
@@ -288,6 +293,7 @@ impl Admin for AdminApi {
         request: Request<v1::SetShardTimeRequest>,
     ) -> Answer<v1::SetShardTimeResponse> {
         let v1::SetShardTimeRequest { shard, to_unix_ms, dry_run } = request.into_inner();
+        audit::describe(&format!("shard {shard} to {to_unix_ms}, dry run: {dry_run}"));
         let to_unix_ms = Some(to_unix_ms).filter(|time| *time != 0);
         let set = self.service.set_time(&shard, to_unix_ms, dry_run).await.map_err(status_of)?;
         let TimeChange { from_unix_ms, to_unix_ms } = set;
@@ -298,6 +304,7 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::SetBalancerRequest>,
     ) -> Answer<v1::SetBalancerResponse> {
+        audit::describe(&format!("enabled: {}", request.get_ref().enabled));
         self.service.set_balancer(request.get_ref().enabled).await.map_err(status_of)?;
         Ok(Response::new(v1::SetBalancerResponse {}))
     }

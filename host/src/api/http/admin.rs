@@ -198,6 +198,7 @@ async fn balancer(State(service): At) -> Answer {
 }
 
 async fn set_balancer(State(service): At, Sent(Balancer { enabled }): Sent<Balancer>) -> Answer {
+    crate::api::audit::describe(&format!("enabled: {enabled}"));
     service.set_balancer(enabled).await?;
     Ok(Json(json!({"enabled": enabled})).into_response())
 }

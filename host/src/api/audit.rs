@@ -1,0 +1,136 @@
+//! The audit log: one line for each admin call that may change the cluster, over HTTP or gRPC.
+//!
+//! The line is written when the call ends, also if it was refused or its caller left.
+
+use std::{
+    net::SocketAddr,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Instant,
+};
+
+use axum::response::Response;
+use futures::future::{BoxFuture, Either};
+use http::{Method, Request};
+use parking_lot::Mutex;
+use tonic::Code;
+use tower::Service;
+
+const GRPC_PREFIX: &str = "/raftkv.v1.Admin/";
+/// The methods of `Admin` that change nothing. Any other is audited, so a new one is by default.
+const GRPC_READS: [&str; 5] = ["Status", "Checksum", "Cluster", "ListPlugins", "Operation"];
+/// Text that a caller chose is cut after this many characters.
+const LONGEST_TEXT: usize = 256;
+
+tokio::task_local! {
+    static DETAIL: Arc<Mutex<String>>;
+}
+
+/// Adds to the line of the call that this task serves what its path does not say.
+pub(super) fn describe(detail: &str) {
+    // Calls that change nothing have no line.
+    let _ = DETAIL.try_with(|known| *known.lock() = cut(detail));
+}
+
+fn cut(text: &str) -> String {
+    text.chars().take(LONGEST_TEXT).collect()
+}
+
+/// Serves one connection, and logs its admin calls.
+#[derive(Clone, Debug)]
+pub(super) struct Audited<S> {
+    inner: S,
+    caller: SocketAddr,
+}
+
+impl<S> Audited<S> {
+    pub(super) fn new(inner: S, caller: SocketAddr) -> Self {
+        Audited { inner, caller }
+    }
+}
+
+impl<S, B> Service<Request<B>> for Audited<S>
+where
+    S: Service<Request<B>, Response = Response>,
+    S::Future: Send + 'static,
+{
+    type Response = Response;
+    type Error = S::Error;
+    type Future = Either<S::Future, BoxFuture<'static, Result<Response, S::Error>>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let Some(call) = changing_call(&request) else {
+            return Either::Left(self.inner.call(request));
+        };
+        let mut line = Line {
+            caller: self.caller,
+            call,
+            is_grpc: request.uri().path().starts_with(GRPC_PREFIX),
+            detail: Arc::default(),
+            status: "cancelled".to_owned(),
+            started: Instant::now(),
+        };
+        let answer = DETAIL.scope(Arc::clone(&line.detail), self.inner.call(request));
+        Either::Right(Box::pin(async move {
+            let answer = answer.await;
+            if let Ok(response) = &answer {
+                line.note(response);
+            }
+            answer
+        }))
+    }
+}
+
+/// The name of the call, if it is an admin call that may change something.
+fn changing_call<B>(request: &Request<B>) -> Option<String> {
+    let (method, uri) = (request.method(), request.uri());
+    let path = uri.path();
+    if let Some(name) = path.strip_prefix(GRPC_PREFIX) {
+        return (!GRPC_READS.contains(&name)).then(|| cut(&path[1..]));
+    }
+    if !path.starts_with("/admin/") || matches!(*method, Method::GET | Method::HEAD) {
+        return None;
+    }
+    let target = uri.path_and_query().map_or(path, |target| target.as_str());
+    Some(cut(&format!("{method} {target}")))
+}
+
+/// A line that is written when this is dropped.
+struct Line {
+    caller: SocketAddr,
+    call: String,
+    is_grpc: bool,
+    detail: Arc<Mutex<String>>,
+    status: String,
+    started: Instant,
+}
+
+impl Line {
+    fn note(&mut self, response: &Response) {
+        self.status = match response.headers().get("grpc-status") {
+            Some(code) => format!("{:?}", Code::from_bytes(code.as_bytes())),
+            // A call that fails has its status in the headers, and no body.
+            None if self.is_grpc && response.status().is_success() => format!("{:?}", Code::Ok),
+            None => response.status().as_u16().to_string(),
+        };
+    }
+}
+
+impl Drop for Line {
+    fn drop(&mut self) {
+        let detail = std::mem::take(&mut *self.detail.lock());
+        tracing::info!(
+            target: "audit",
+            caller = %self.caller,
+            call = self.call.as_str(),
+            detail = detail.as_str(),
+            status = self.status.as_str(),
+            duration_ms = self.started.elapsed().as_millis() as u64,
+            "admin call"
+        );
+    }
+}
