@@ -25,6 +25,10 @@ start_raftkv() { # start_raftkv NAME PROGRAMS PORT [ARGUMENT...]: adds the nodes
     done
 }
 
+wait_for_leaders() { # wait_for_leaders PORT: until all shards serve; older versions answer a plain "ok" then
+    wait_until "$1" '/readyz?verbose' '"ready":true,"unavailable_shards":\[\]\|^ok$'
+}
+
 wait_until() { # wait_until PORT PATH TEXT: until all three nodes answer with the text
     local node tries
     for node in 0 1 2; do

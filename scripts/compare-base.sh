@@ -62,8 +62,8 @@ measure() { # measure NAME PROGRAMS PORT SHARDS OP PID...: a row of what the loa
 for count in $shards; do
     start_raftkv "base-$count-" "$base" 27401 --shards "$count"
     start_raftkv "now-$count-" "$now" 27411 --shards "$count"
-    wait_until 27401 /readyz 'HTTP/1.1 200'
-    wait_until 27411 /readyz 'HTTP/1.1 200'
+    wait_for_leaders 27401
+    wait_for_leaders 27411
     for ((round = 1; round <= rounds; round++)); do
         echo "compare-base: $count shards, round $round of $rounds" >&2
         for op in put get; do

@@ -60,7 +60,7 @@ for count in $callers; do measure etcd "$count" --target etcd; done
 stop_nodes
 
 start_raftkv node "$programs" "$port"
-wait_until "$port" /readyz 'HTTP/1.1 200'
+wait_for_leaders "$port"
 for count in $callers; do
     measure unary "$count"
     measure leader "$count" --route leader --ops get

@@ -316,11 +316,17 @@ impl Node {
         http::Connection::open(self.address()).is_ok()
     }
 
-    /// Whether it serves.
+    /// Whether it is ready and each of its replicas has a leader, which `/readyz` alone does not say.
     pub fn is_ready(&self) -> bool {
         let answer =
-            http::Connection::open(self.address()).and_then(|mut node| node.get("/readyz"));
-        answer.is_ok_and(|answer| answer.status == 200)
+            http::Connection::open(self.address()).and_then(|mut node| node.get("/readyz?verbose"));
+        // Tests freeze shards on purpose, and stop the nodes of shards that have no replica here.
+        let is_expected =
+            |shard: &Value| shard["state"] == "frozen" || shard["state"] == "unreachable";
+        answer.is_ok_and(|answer| {
+            answer.status == 200
+                && answer.json()["unavailable_shards"].as_array().unwrap().iter().all(is_expected)
+        })
     }
 
     /// How the process ended; `None` while it runs.

@@ -458,6 +458,7 @@ fn shards() -> Vec<v1::ClusterShard> {
         }),
         operation: 7,
         failed: Vec::new(),
+        reason: String::new(),
     };
     let alone = v1::ClusterShard {
         shard_id: "shard_1".into(),

@@ -51,7 +51,7 @@ use crate::{
 pub(super) use status::status_of;
 
 /// The names that health is reported for; the empty one is the whole node.
-const HEALTH_NAMES: [&str; 3] = ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine"];
+const HEALTH_NAMES: [&str; 4] = ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine", "raftkv.v1.Admin"];
 /// The stream that clients keep open for requests to come.
 pub(super) const PIPELINE: &str = "/raftkv.v1.StateMachine/Pipeline";
 /// Bytes of a request for health or reflection, which holds only a name.

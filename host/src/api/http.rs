@@ -5,6 +5,7 @@ mod atomic;
 mod body;
 mod error;
 mod kv;
+mod readiness;
 
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ pub(super) fn router(service: Arc<Service>) -> Router {
         .route("/kv/{*key}", one)
         .route("/status", get(status))
         .route("/healthz", get(healthz))
-        .route("/readyz", get(readyz))
+        .route("/readyz", get(readiness::readyz))
         .route("/metrics", get(metrics))
         .merge(admin::router())
         .method_not_allowed_fallback(method_not_allowed)
@@ -113,11 +114,4 @@ async fn metrics(State(service): State<Arc<Service>>) -> Result<Response, ApiErr
 
 async fn healthz() -> &'static str {
     "ok\n"
-}
-
-async fn readyz(State(service): State<Arc<Service>>) -> Result<&'static str, ApiError> {
-    match service.readiness() {
-        Ok(()) => Ok("ok\n"),
-        Err(reason) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", reason)),
-    }
 }

@@ -14,6 +14,7 @@ use super::{
     Observed, Service, ServiceError, caller,
     control::Rebuilds,
     plugins::Activation,
+    readiness::{UnavailableShard, why_unavailable},
     status::{Plugin, Slots},
 };
 use crate::{
@@ -169,6 +170,7 @@ impl Service {
         let shard = |shard: &ShardRecord| {
             self.shard_view(&copy, shard, replicas.get(&shard.group).unwrap_or(&none))
         };
+        let shards: Vec<ShardView> = copy.user_shards().map(shard).collect();
         Ok(ClusterView {
             cluster_id: self.info.cluster_id.clone(),
             version: copy.version,
@@ -176,7 +178,8 @@ impl Service {
             unowned_slots: copy.unowned().iter().map(Slots::of).collect(),
             balancer: copy.balancer,
             nodes: copy.nodes.iter().map(node).collect(),
-            shards: copy.user_shards().map(shard).collect(),
+            unavailable_shards: shards.iter().filter_map(UnavailableShard::of).collect(),
+            shards,
             operations: copy.operations.values().map(operation_view).collect(),
         })
     }
@@ -211,6 +214,7 @@ impl Service {
                 (_, None) => "no_leader",
                 _ => "serving",
             },
+            reason: why_unavailable(shard, leader.is_some(), replicas),
             leader,
             replicas: shard.node_ids(&shard.membership.voters),
             learners: shard.node_ids(&shard.membership.learners),

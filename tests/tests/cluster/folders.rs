@@ -24,13 +24,13 @@ fn impatient() -> Cluster {
     ClusterOptions::new().node(NodeOptions::new().config(settings)).start()
 }
 
-/// Waits until a node says that it is not ready, with all of these words.
+/// Waits until a node says why it or its shards cannot serve, with all of these words.
 #[track_caller]
 fn wait_for_reason(node: &Node, words: &[&str]) {
     let mut last = String::new();
     let said = || {
         let answer =
-            http::Connection::open(node.address()).and_then(|mut node| node.get("/readyz"));
+            http::Connection::open(node.address()).and_then(|mut node| node.get("/readyz?verbose"));
         last = answer.map_or_else(|error| error.to_string(), |answer| answer.text());
         words.iter().all(|word| last.contains(word)).then_some(())
     };

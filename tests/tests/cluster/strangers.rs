@@ -83,8 +83,9 @@ async fn nonsense_from_a_peer_is_dropped_and_the_node_goes_on() {
     for n in 0..50 {
         client.put(format!("after {n}"), "v").await.unwrap();
     }
-    let ready = http::Connection::open(cluster.node(0).address()).unwrap().get("/readyz").unwrap();
-    assert_eq!(ready.status, 200, "{}", ready.text());
+    let ready =
+        http::Connection::open(cluster.node(0).address()).unwrap().get("/readyz?verbose").unwrap();
+    assert!(cluster.node(0).is_ready(), "{}", ready.text());
     cluster.assert_replicas_identical().await;
 }
 

@@ -130,7 +130,8 @@ fn a_node_whose_plugin_is_gone_or_damaged_names_its_file() {
         node.launch();
         // It starts: there might be other shards, and other nodes with the module.
         let reason = wait_for("the node to say what it lacks", Duration::from_secs(20), || {
-            let answer = http::Connection::open(node.address()).ok()?.get("/readyz").ok()?;
+            let answer =
+                http::Connection::open(node.address()).ok()?.get("/readyz?verbose").ok()?;
             answer.text().contains("quarantined").then(|| answer.text())
         });
         assert!(reason.contains(module.to_str().unwrap()), "{reason}");

@@ -29,7 +29,7 @@ fn a_rebuilt_group_is_announced_although_its_leader_does_not_do_it() {
     assert_eq!(put(b"kept"), 200);
     assert_ne!(put(b"broken"), 200);
     wait_for("the replica to halt", REBUILT_WITHIN, || {
-        node.http().get("/readyz").unwrap().text().contains("quarantined").then_some(())
+        node.http().get("/readyz?verbose").unwrap().text().contains("quarantined").then_some(())
     });
     let target = "/admin/shard/shard_0/rebuild?timeout=25";
     let rebuilt = node.http().request("POST", target, br#"{"from": "node1"}"#).unwrap();

@@ -21,7 +21,7 @@ async fn writes_that_wait_for_a_stuck_shard_hold_up_no_writes_of_their_client_el
     done(&cluster, 0, "DELETE", "/admin/shard/shard_0/replica/node2", "");
     cluster.kill(2);
     wait_for("shard_0 to lose its leader", OVER_WITHIN, || {
-        let answer = cluster.request(0, "GET", "/readyz", "");
+        let answer = cluster.request(0, "GET", "/readyz?verbose", "");
         answer.text().contains("shard_0 has no leader").then_some(())
     });
     let builder = RaftKVClient::builder().endpoints(cluster.node(0).endpoint());

@@ -2,7 +2,10 @@
 
 use serde::Serialize;
 
-use crate::service::status::{Plugin, Slots};
+use crate::service::{
+    UnavailableShard,
+    status::{Plugin, Slots},
+};
 
 /// A node of the cluster.
 #[derive(Clone, Debug, Serialize)]
@@ -51,6 +54,9 @@ pub struct ShardView {
     pub learners: Vec<String>,
     /// `serving`, `frozen` or `no_leader`.
     pub state: &'static str,
+    /// Why it cannot serve, if so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// Bytes that a replica takes up on disk, roughly.
     pub bytes: u64,
     /// The highest index applied.
@@ -120,6 +126,8 @@ pub struct ClusterView {
     pub nodes: Vec<NodeView>,
     /// Its shards, in the order of their groups.
     pub shards: Vec<ShardView>,
+    /// The shards that cannot serve, in the same order.
+    pub unavailable_shards: Vec<UnavailableShard>,
     /// Operations, in the order they began.
     pub operations: Vec<OperationView>,
 }

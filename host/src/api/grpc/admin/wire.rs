@@ -92,6 +92,7 @@ fn shard(shard: ShardView) -> v1::ClusterShard {
         replicas: shard.replicas,
         learners: shard.learners,
         state: shard.state.to_owned(),
+        reason: shard.reason.unwrap_or_default(),
         bytes: shard.bytes,
         applied_index: shard.applied_index,
         plugin: Some(plugin(shard.plugin)),

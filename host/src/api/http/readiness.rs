@@ -1,0 +1,77 @@
+//! `/readyz`: whether this node should get requests. `docs/health.md` explains it.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    extract::State,
+    response::{IntoResponse, Response},
+};
+use http::{StatusCode, Uri, header};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::ApiError;
+use crate::service::{Service, UnavailableShard};
+
+const NOT_READY: &str = "not_ready";
+
+/// The answer to `/readyz?verbose`.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Readiness {
+    /// Whether the node should get requests.
+    ready: bool,
+    /// The shards that cannot serve on this node. They do not make it unready.
+    unavailable_shards: Vec<UnavailableShard>,
+    /// Why the node is not ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<NotReady>,
+}
+
+/// Why a node is not ready, in the shape of all errors.
+#[derive(Serialize, ToSchema)]
+pub(super) struct NotReady {
+    code: &'static str,
+    message: String,
+}
+
+/// 200 if this node is ready to serve, otherwise 503.
+#[utoipa::path(
+    get, path = "/readyz", tag = "node",
+    params(("verbose" = Option<String>, Query, description = "Lists shards that cannot serve.")),
+    responses((
+        status = 200, description = "The node is ready.",
+        content((String = "text/plain"), (Readiness = "application/json"))
+    ))
+)]
+pub(super) async fn readyz(State(service): State<Arc<Service>>, uri: Uri) -> Response {
+    let Some(is_verbose) = is_verbose(uri.query().unwrap_or_default()) else {
+        let message = "unknown or repeated query parameter: the only known one is verbose";
+        return ApiError::bad_request(message).into_response();
+    };
+    let unavailable = StatusCode::SERVICE_UNAVAILABLE;
+    if !is_verbose {
+        return match service.readiness() {
+            Ok(()) => "ok\n".into_response(),
+            Err(reason) => ApiError::new(unavailable, NOT_READY, reason).into_response(),
+        };
+    }
+    // In this order: without a routing table the list is empty, and must not pass for all shards serving.
+    let error = service.readiness().err().map(|message| NotReady { code: NOT_READY, message });
+    let unavailable_shards = service.unavailable_shards();
+    let ready = error.is_none();
+    let body = Json(Readiness { ready, unavailable_shards, error });
+    match ready {
+        true => body.into_response(),
+        false => (unavailable, [(header::RETRY_AFTER, "1")], body).into_response(),
+    }
+}
+
+/// None if the query is not understood.
+fn is_verbose(query: &str) -> Option<bool> {
+    match query.split_once('=').unwrap_or((query, "")) {
+        ("", "") | ("verbose", "false" | "0") => Some(false),
+        ("verbose", value) if !value.contains('&') => Some(true),
+        _ => None,
+    }
+}
