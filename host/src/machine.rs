@@ -30,6 +30,7 @@ mod applying;
 mod checkpoints;
 mod cluster;
 mod compiler;
+mod counters;
 mod executors;
 mod meter;
 mod plugin_storage;
@@ -243,6 +244,7 @@ impl Machine {
         threads: Threads,
         fresh_from: GroupId,
     ) -> Result<Self, OpenError> {
+        counters::register();
         let pool = |max| ExecutorPool::new(plugins.engine().clone(), max);
         let machine = Machine {
             tombstones: RwLock::new(storage.tombstones()?),

@@ -253,8 +253,7 @@ impl Node {
         // Not before: a start that failed has not used the folder, and --folder-moved holds for one.
         origin::mark(&config.data_dir).map_err(|source| folder.error(source))?;
         network.start(Arc::clone(&raft));
-        let metrics = Metrics::new().map_err(|error| NodeError::Server(error.to_string()))?;
-        let metrics = Arc::new(metrics);
+        let metrics = Arc::new(Metrics::default());
         let disk_watch = disk::watch(disk, Arc::clone(&raft), Arc::clone(&metrics));
         let service = Arc::new(Service::new(ServiceParts {
             raft: Arc::clone(&raft),

@@ -12,6 +12,7 @@ mod caller;
 mod checksum;
 mod cluster;
 mod control;
+mod counting;
 mod error;
 mod follow;
 mod fuel_window;
@@ -26,8 +27,10 @@ mod pacing;
 mod plugins;
 mod propose;
 mod read;
+mod readiness;
 mod routing;
 mod scan;
+mod scrape;
 mod set_time;
 mod state_machine;
 mod status;
@@ -65,6 +68,7 @@ pub use cluster::{
 };
 pub use control::BalancerConfig;
 use control::Observed;
+use counting::SlowLog;
 pub use error::{FailureKind, ServiceError};
 pub use follow::COPY_FILE;
 pub use kv::{Expected, Number, PutTerms, Versioned};
@@ -72,6 +76,7 @@ use large_reads::LargeReads;
 pub use pacing::{Pacer, heavy_cpu_percent};
 use plugins::Uploads;
 pub use plugins::{Activation, ActiveShard, PluginView, ShardTrial, describe_plugin};
+pub use readiness::UnavailableShard;
 pub use routing::{LeaderRoute, RoutingTable};
 pub use scan::{Pair, ScanRequest, Scanner};
 pub use set_time::TimeChange;
@@ -212,6 +217,7 @@ pub struct Service {
     limits: RequestLimits,
     answers: Answers,
     metrics: Arc<Metrics>,
+    slow_log: SlowLog,
     info: NodeInfo,
     data_folder: PathBuf,
     started: Instant,
@@ -276,6 +282,7 @@ impl Service {
             ),
             limits: parts.limits,
             metrics: parts.metrics,
+            slow_log: SlowLog::new(parts.limits.timeout),
             info: parts.info,
             data_folder: parts.data_folder,
             started: Instant::now(),

@@ -21,6 +21,7 @@ use super::{
     admission::Batch,
     applying::scheduling_fuel,
     checkpoints::Checkpoints,
+    counters,
     sessions::{Admission, BatchRows, answer_again},
 };
 use crate::{
@@ -159,6 +160,7 @@ impl StateMachine for Machine {
         fetched: &Bytes,
     ) -> Result<GroupDescriptor, ApplyError> {
         let installed = self.install(group, replica, snapshot, fetched);
+        counters::snapshot_installed(installed.is_ok());
         self.forget_fetched(fetched);
         installed.map_err(|error| host_failure(group, &*error))
     }

@@ -17,7 +17,7 @@ use prost::Message;
 use raft_kv_topology::{Installed, gets_back, install, unowned};
 use raft_lite::{GroupDescriptor, GroupId, ReplicaId, SnapshotMeta, SnapshotReply};
 
-use super::{Machine, Shard, apply::host_failure, plugins::Readiness};
+use super::{Machine, Shard, apply::host_failure, counters, plugins::Readiness};
 use crate::{
     meta::{META_GROUP, MetaState},
     storage::{
@@ -82,6 +82,7 @@ impl Machine {
         };
         let job = move || {
             let made = catch_unwind(AssertUnwindSafe(make)).unwrap_or(Err("it panicked".into()));
+            counters::snapshot_created(made.is_ok());
             reply(made.map_err(|error| host_failure(group, &*error)));
         };
         // The thread lives as long as this.

@@ -6,7 +6,7 @@ use super::ServerLimits;
 use crate::{
     bounds::{self, Bound},
     machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES},
-    metrics::Metrics,
+    metrics::{Metrics, NodeFigures},
     service::{RequestLimits, heavy_cpu_percent},
     wasm::{
         Limits, MAX_ENTRY_COST, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES, MAX_RESPONSE_BYTES, MAX_WRITES,
@@ -75,9 +75,8 @@ fn the_table_of_bounds_is_that_of_the_code() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let page = fs::read_to_string(root.join("docs/bounds.md")).unwrap();
     let readme = fs::read_to_string(root.join("README.md")).unwrap();
-    let metrics = Metrics::new().unwrap();
     Bound::ALL.into_iter().for_each(Bound::reached);
-    let shown = metrics.text();
+    let shown = Metrics::default().text(&NodeFigures::default());
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
     let rows = rows.map(|row| row.split('|').map(str::trim).collect::<Vec<_>>());
     let mut documented = BTreeMap::new();

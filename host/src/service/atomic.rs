@@ -143,7 +143,8 @@ impl Service {
         options: WriteOptions,
     ) -> Result<AtomicReply, ServiceError> {
         let kinds = request.kinds();
-        let Request { key, payload, operation, .. } = self.atomic_request(&request)?;
+        let Request { key, payload, operation, .. } =
+            self.admitted(self.atomic_request(&request))?;
         let response = self.write(&key, payload, options, operation).await?;
         AtomicReply::read(&response, &kinds)
     }

@@ -149,7 +149,7 @@ impl Service {
         for wave in waves(operations) {
             if Instant::now() >= deadline {
                 let late = ServiceError::of_bound(Bound::RequestTimeout);
-                results.extend(wave.iter().map(|_| Err(late.clone())));
+                results.extend(wave.iter().map(|_| self.admitted(Err(late.clone()))));
                 continue;
             }
             let requests = wave.iter().map(|operation| self.request_of(operation)).collect();
@@ -161,7 +161,9 @@ impl Service {
                 match left.checked_sub(bytes) {
                     Some(rest) => left = rest,
                     // No client takes messages of any length.
-                    None => *reply = Err(ServiceError::of_bound(Bound::RequestBytes)),
+                    None => {
+                        *reply = self.admitted(Err(ServiceError::of_bound(Bound::RequestBytes)))
+                    }
                 }
             }
             let replies = wave.iter().zip(replies);

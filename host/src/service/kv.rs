@@ -65,7 +65,7 @@ impl Service {
         terms: PutTerms,
         options: WriteOptions,
     ) -> Result<u64, ServiceError> {
-        let command = self.put_command(key, value, terms)?;
+        let command = self.admitted(self.put_command(key, value, terms))?;
         read_put(&self.write(key, command, options, OperationKind::Put).await?)
     }
 
@@ -76,7 +76,7 @@ impl Service {
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Option<Versioned>, ServiceError> {
-        let request = self.get_request(key)?;
+        let request = self.admitted(self.get_request(key))?;
         let one = One { payload: request, kind: RequestKind::Query(consistency), once: None };
         read_get(self.run_one(key, one, options, OperationKind::Get).await?)
     }
@@ -88,7 +88,7 @@ impl Service {
         expected: Expected,
         options: WriteOptions,
     ) -> Result<bool, ServiceError> {
-        let command = self.delete_command(key, expected)?;
+        let command = self.admitted(self.delete_command(key, expected))?;
         read_delete(&self.write(key, command, options, OperationKind::Delete).await?)
     }
 
@@ -99,7 +99,7 @@ impl Service {
         delta: i64,
         options: WriteOptions,
     ) -> Result<Number, ServiceError> {
-        let command = self.increment_command(key, delta)?;
+        let command = self.admitted(self.increment_command(key, delta))?;
         read_increment(&self.write(key, command, options, OperationKind::Increment).await?)
     }
 

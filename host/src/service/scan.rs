@@ -29,12 +29,11 @@ use tokio::time::{timeout, timeout_at};
 use tonic::Streaming;
 
 use super::{
-    CallOptions, Consistency, Service, ServiceError, Share, pacing::timed, propose::Pauses,
-    routing::ShardRoute,
+    CallOptions, Consistency, Service, ServiceError, Share, counting::ScanCounting, pacing::timed,
+    propose::Pauses, routing::ShardRoute,
 };
 use crate::{
     bounds::Bound,
-    metrics::OperationKind,
     storage::{Slot, slot_of},
 };
 
@@ -100,6 +99,7 @@ pub struct Scanner {
     request: ScanRequest,
     parts: Vec<Part>,
     left: u64,
+    counting: ScanCounting,
 }
 
 /// Some slots' share of a scan.
@@ -234,11 +234,14 @@ impl Service {
     /// Opens a scan: takes a snapshot of each shard it runs over.
     pub async fn scan(&self, request: ScanRequest) -> Result<Scanner, ServiceError> {
         let limit = self.limits.key_bytes;
-        super::check_length("prefix", request.prefix.len(), limit, Bound::KeyBytes)?;
-        super::check_length("cursor", request.after.len(), limit, Bound::KeyBytes)?;
+        self.admitted(super::check_length("prefix", request.prefix.len(), limit, Bound::KeyBytes))?;
+        self.admitted(super::check_length("cursor", request.after.len(), limit, Bound::KeyBytes))?;
         let left = request.limit.unwrap_or(u64::MAX);
-        let parts = self.open_parts(&request).await?;
-        Ok(Scanner { request, parts, left })
+        let mut counting = ScanCounting::default();
+        counting.start_step();
+        let parts = self.open_parts(&request, &mut counting).await;
+        counting.end_step(self, parts.as_ref().err());
+        Ok(Scanner { request, parts: parts?, left, counting })
     }
 
     /// Runs the next page of a scan where it does not hold others up. An empty page either ends the
@@ -247,6 +250,16 @@ impl Service {
         &self,
         mut scanner: Scanner,
     ) -> Result<(Scanner, Vec<Pair>), ServiceError> {
+        scanner.counting.start_step();
+        let page = self.next_page(&mut scanner).await;
+        scanner.counting.end_step(self, page.as_ref().err());
+        if scanner.is_done() {
+            scanner.counting.finish(None);
+        }
+        Ok((scanner, page?))
+    }
+
+    async fn next_page(&self, scanner: &mut Scanner) -> Result<Vec<Pair>, ServiceError> {
         let deadline = Instant::now() + self.limits.timeout;
         loop {
             let awaited_until = self.deadline(scanner.request.options());
@@ -258,13 +271,13 @@ impl Service {
                 }
                 // They must not hold the room that the new ones wait for.
                 scanner.parts.clear();
-                scanner.parts = self.open_parts(&scanner.request).await?;
+                scanner.parts = self.open_parts(&scanner.request, &mut scanner.counting).await?;
                 continue;
             }
             let before = scanner.request.after.clone();
             let page = scanner.take_page(self.limits.key_bytes);
             if !page.is_empty() || scanner.is_done() || scanner.request.after != before {
-                return Ok((scanner, page));
+                return Ok(page);
             }
             if Instant::now() >= deadline {
                 return Err(ServiceError::of_bound(Bound::RequestTimeout));
@@ -274,12 +287,16 @@ impl Service {
 
     /// Snapshots of all shards that a scan runs over. Those that change meanwhile are looked
     /// for again.
-    async fn open_parts(&self, request: &ScanRequest) -> Result<Vec<Part>, ServiceError> {
+    async fn open_parts(
+        &self,
+        request: &ScanRequest,
+        counting: &mut ScanCounting,
+    ) -> Result<Vec<Part>, ServiceError> {
         let deadline = Instant::now() + self.limits.timeout;
         self.answers.room(deadline).await?;
         let mut pauses = Pauses::new();
         loop {
-            match self.try_open(request).await {
+            match self.try_open(request, counting).await {
                 Err(error) if error.is_passing() && Instant::now() < deadline => {
                     pauses.pause().await;
                 }
@@ -288,9 +305,13 @@ impl Service {
         }
     }
 
-    async fn try_open(&self, request: &ScanRequest) -> Result<Vec<Part>, ServiceError> {
-        let started = Instant::now();
+    async fn try_open(
+        &self,
+        request: &ScanRequest,
+        counting: &mut ScanCounting,
+    ) -> Result<Vec<Part>, ServiceError> {
         let routes = self.routes_of(request)?;
+        counting.set_shards(routes.iter().map(|(route, _)| route));
         let (here, elsewhere): (Vec<_>, Vec<_>) =
             routes.into_iter().partition(|(route, _)| !self.is_elsewhere(route));
         let opening = here.iter().map(|(route, slots)| self.local_part(route, slots, request));
@@ -298,9 +319,6 @@ impl Service {
         let opening =
             elsewhere.iter().map(|(route, slots)| self.remote_part(route, slots, request));
         let mut parts = try_join_all(opening).await?;
-        for (route, _) in here.iter().chain(&elsewhere) {
-            route.metrics.observe(OperationKind::Scan, 1, started.elapsed(), true);
-        }
         if !local.is_empty() {
             let scan = Box::new(LocalScan::new(request.clone(), local, &self.answers));
             parts.push(Part::new(Source::Here(Some(scan)), self));
@@ -409,7 +427,9 @@ impl Service {
         let local = self.local_part(route, &slots, &request).await?;
         let left = request.limit.unwrap_or(u64::MAX);
         let scan = Box::new(LocalScan::new(request.clone(), vec![local], &self.answers));
-        Ok(Scanner { request, parts: vec![Part::new(Source::Here(Some(scan)), self)], left })
+        let parts = vec![Part::new(Source::Here(Some(scan)), self)];
+        // The node that asked counts the scan.
+        Ok(Scanner { request, parts, left, counting: ScanCounting::default() })
     }
 
     /// The next page of [`Service::scan_here`]. What is lost is not looked for again here:

@@ -8,7 +8,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
     CallOptions, Consistency, Once, Service, ServiceError, WriteOptions, check_length,
-    propose::Pauses, routing::ShardRoute,
+    counting::Counting, propose::Pauses, routing::ShardRoute,
 };
 use crate::{bounds::Bound, metrics::OperationKind, storage::Slot};
 
@@ -77,8 +77,8 @@ const LONGEST_ONCE_MS: u64 = 3_600_000;
 impl Service {
     /// Runs a command in the slot of `key`.
     pub async fn apply(&self, key: &[u8], command: Bytes, options: WriteOptions) -> Reply {
-        self.check_key(key)?;
-        self.check_payload(RequestKind::Apply, &command)?;
+        self.admitted(self.check_key(key))?;
+        self.admitted(self.check_payload(RequestKind::Apply, &command))?;
         let one = One { payload: command, kind: RequestKind::Apply, once: options.once };
         self.run_one(key, one, options.call, OperationKind::Apply).await
     }
@@ -91,9 +91,9 @@ impl Service {
         consistency: Consistency,
         options: CallOptions,
     ) -> Reply {
-        self.check_key(key)?;
+        self.admitted(self.check_key(key))?;
         let kind = RequestKind::Query(consistency);
-        self.check_payload(kind, &request)?;
+        self.admitted(self.check_payload(kind, &request))?;
         let one = One { payload: request, kind, once: None };
         self.run_one(key, one, options, OperationKind::Query).await
     }
@@ -122,19 +122,20 @@ impl Service {
         options: CallOptions,
         operation: OperationKind,
     ) -> Reply {
-        let started = Instant::now();
         let (slot, route) = {
             let table = self.table();
-            let (slot, route) = table.route(key)?;
+            let (slot, route) = self.admitted(table.route(key))?;
             (slot, Arc::clone(route))
         };
-        self.check_once(one.once, &route)?;
+        self.admitted(self.check_once(one.once, &route))?;
+        let runs = [(operation, 1)];
+        let counting = Counting::start(self, &route, &runs);
         let item = Item { slot, payload: one.payload, once: one.once, operation };
         let replies = self.run_on_shard(one.kind, &route, vec![item], options).await;
         let reply = replies.and_then(|mut replies| {
             replies.pop().unwrap_or_else(|| Err(ServiceError::Internal("no reply".to_owned())))
         });
-        route.metrics.observe(operation, 1, started.elapsed(), reply.is_ok());
+        counting.finish(std::slice::from_ref(&reply));
         reply
     }
 
@@ -194,7 +195,7 @@ impl Service {
                 group.items.push(Item { slot, payload, once, operation });
                 Ok(())
             });
-            if let Err(error) = routed {
+            if let Err(error) = self.admitted(routed) {
                 refused.push((place, error));
             }
         }
@@ -207,16 +208,13 @@ impl Service {
         group: ShardRequests,
         options: CallOptions,
     ) -> impl Iterator<Item = (usize, Result<Bytes, ServiceError>)> + use<> {
-        let started = Instant::now();
         let ShardRequests { kind, route, places, items } = group;
         let runs = items.chunk_by(|one, next| one.operation == next.operation);
-        let counts: Vec<_> = runs.map(|run| (run[0].operation, run.len() as u64)).collect();
+        let counts: Vec<_> = runs.map(|run| (run[0].operation, run.len())).collect();
+        let counting = Counting::start(self, &route, &counts);
         let replies = self.run_on_shard(kind, &route, items, options).await;
-        let (took, succeeded) = (started.elapsed(), replies.is_ok());
-        for (operation, count) in counts {
-            route.metrics.observe(operation, count, took, succeeded);
-        }
         let replies = replies.unwrap_or_else(|error| vec![Err(error); places.len()]);
+        counting.finish(&replies);
         places.into_iter().zip(replies)
     }
 

@@ -6,7 +6,6 @@ use serde::Serialize;
 use super::{NodeInfo, Service};
 use crate::{
     machine::Shard,
-    meta::META_GROUP,
     storage::{SlotRange, folder_bytes},
     wasm::PluginModule,
 };
@@ -182,43 +181,6 @@ impl Service {
         self.network.stands_still()
     }
 
-    /// Whether every shard on this node can serve; if not, which and why.
-    pub fn readiness(&self) -> Result<(), String> {
-        if self.stands_still() {
-            return Err("its Raft threads stand still: its disk may not answer".to_owned());
-        }
-        let applying = self.machine.applying_for();
-        if applying > self.limits.timeout {
-            return Err(format!(
-                "an applier is stuck: one batch of log entries has taken {applying:.1?}, longer \
-                 than request-timeout-ms; check the disk and the plugins' fuel"
-            ));
-        }
-        if self.table().group(META_GROUP).is_none() {
-            return Err("the cluster's shards are not known here yet".to_owned());
-        }
-        for route in self.table().shards() {
-            if self.machine.shard(route.group).is_none() {
-                // Others have it.
-                continue;
-            }
-            let Some(status) = self.raft.status(route.group) else {
-                return Err(format!("shard {} has not started", route.name));
-            };
-            if let Some(reason) = status.halted {
-                return Err(format!("shard {} is quarantined: {reason}", route.name));
-            }
-            if status.leader.is_none() {
-                let missing = self.missing_votes(route.group);
-                return Err(format!("shard {} has no leader{missing}", route.name));
-            }
-            if status.role == Role::Leader && !self.raft.leads_settled(route.group) {
-                return Err(format!("shard {} is applying its log", route.name));
-            }
-        }
-        Ok(())
-    }
-
     /// Which members of a group are missing, and why, if that leaves no majority: `: node2
     /// (…), node3 (…)`.
     pub(super) fn missing_votes(&self, group: GroupId) -> String {
@@ -263,23 +225,5 @@ impl Service {
             time_ahead_ms: self.time_ahead_ms(shard),
             reason,
         }
-    }
-
-    /// Brings the gauges up to date and gives all metrics as Prometheus text.
-    pub fn metrics_text(&self) -> String {
-        for route in self.table().shards() {
-            let has_lease = self.raft.has_lease(route.group);
-            self.metrics.set_raft(&route.name, self.raft.status(route.group).as_ref(), has_lease);
-        }
-        for peer in self.network.peers() {
-            self.metrics.set_peer(&peer.node_id, peer.connected, peer.dropped_messages);
-        }
-        self.metrics.set_clock(self.raft.clock_status());
-        self.metrics.set_answers(self.answers.bytes());
-        let storage = self.machine.storage();
-        self.metrics.plugins().set(&self.plugin_figures());
-        self.metrics.set_footprint(self.raft.footprint());
-        self.metrics.set_storage(folder_bytes(&self.data_folder), storage.memory_bytes());
-        self.metrics.text()
     }
 }

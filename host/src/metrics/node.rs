@@ -1,0 +1,213 @@
+//! The metrics that describe the node's state at the time of a scrape.
+
+use std::sync::Arc;
+
+use raft_lite::{Activity, ClockStatus, Fill, Footprint, GroupStatus, Role};
+
+use super::{
+    page::{Family, Page},
+    plugin::{self, PluginFigures},
+};
+
+/// The state of a node.
+#[derive(Debug, Default)]
+pub struct NodeFigures {
+    /// The node's id.
+    pub node_id: String,
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// Whether `/readyz` succeeds.
+    pub is_ready: bool,
+    /// Shards of the cluster.
+    pub shards: usize,
+    /// Shards that cannot serve here, by their state.
+    pub unavailable_shards: Vec<(&'static str, usize)>,
+    /// Shards with fewer working voters than they should have.
+    pub under_replicated_shards: usize,
+    /// Cluster operations under way.
+    pub running_operations: usize,
+    /// The replicas of shards on this node.
+    pub replicas: Vec<ReplicaFigures>,
+    /// The replica of the cluster's own group, if it is on this node.
+    pub meta: Option<GroupStatus>,
+    /// The other nodes.
+    pub peers: Vec<PeerFigures>,
+    /// The plugins that ran here.
+    pub plugins: Vec<PluginFigures>,
+    /// The node's clocks, compared with the others'.
+    pub clock: ClockStatus,
+    /// The size of the Raft logs.
+    pub footprint: Footprint,
+    /// Raft's queues and elections.
+    pub activity: Activity,
+    /// Bytes of requests that are being worked on.
+    pub request_bytes: Fill,
+    /// Bytes of answers that wait to be sent.
+    pub answer_bytes: Fill,
+    /// Reads on threads of their own.
+    pub long_reads: Fill,
+    /// Bytes of the data folder.
+    pub disk_usage_bytes: u64,
+    /// Bytes of memtables and block cache.
+    pub storage_memory_bytes: u64,
+    /// Bytes of snapshots received since the start.
+    pub snapshot_received_bytes: u64,
+}
+
+/// A shard's replica on this node.
+#[derive(Debug)]
+pub struct ReplicaFigures {
+    /// The shard's name.
+    pub shard: Arc<str>,
+    /// Its Raft state.
+    pub status: GroupStatus,
+    /// Whether it answers reads without asking the others.
+    pub has_lease: bool,
+}
+
+/// Another node.
+#[derive(Debug)]
+pub struct PeerFigures {
+    /// Its id.
+    pub node_id: String,
+    /// Whether this node has a connection to it.
+    pub is_connected: bool,
+    /// Raft messages to it that were dropped.
+    pub dropped_messages: u64,
+}
+
+impl NodeFigures {
+    pub(super) fn write(&self, page: &mut Page) {
+        self.write_health(page);
+        self.write_replicas(page);
+        self.write_raft(page);
+        self.write_queues(page);
+        self.write_storage(page);
+        self.write_peers(page);
+        plugin::write(page, &self.plugins);
+    }
+
+    fn write_health(&self, page: &mut Page) {
+        let labels = [
+            ("cluster_id", self.cluster_id.as_str()),
+            ("node_id", self.node_id.as_str()),
+            ("version", env!("CARGO_PKG_VERSION")),
+        ];
+        let help = "Always 1; the labels name the node and the version of its program";
+        page.gauge("raftkv_build_info", help).sample(&labels, 1);
+        page.gauge("raftkv_ready", "1 if /readyz succeeds").set(u8::from(self.is_ready));
+        page.gauge("raftkv_shards", "Shards of the cluster").set(self.shards);
+        let help = "Shards that cannot serve on this node, as /readyz?verbose lists them";
+        let mut family = page.gauge("raftkv_shards_unavailable", help);
+        for &(state, count) in &self.unavailable_shards {
+            family.sample(&[("state", state)], count);
+        }
+        let help = "Shards with fewer reachable voters than they should have";
+        page.gauge("raftkv_shards_under_replicated", help).set(self.under_replicated_shards);
+        let groups = self.replicas.iter().map(|replica| &replica.status).chain(&self.meta);
+        let quarantined = groups.filter(|status| status.halted.is_some()).count();
+        let help = "Replicas on this node that are out of service";
+        page.gauge("raftkv_replicas_quarantined", help).set(quarantined);
+        let help = "Cluster operations under way, such as splits and migrations";
+        page.gauge("raftkv_operations_running", help).set(self.running_operations);
+    }
+
+    fn write_replicas(&self, page: &mut Page) {
+        let each = |mut family: Family<'_>, value: fn(&ReplicaFigures) -> u64| {
+            for replica in &self.replicas {
+                family.sample(&[("shard", &*replica.shard)], value(replica));
+            }
+        };
+        each(page.gauge("raftkv_raft_term", "Raft term of the shard"), |one| one.status.term.0);
+        let help = "Highest committed log index";
+        each(page.gauge("raftkv_raft_commit_index", help), |one| one.status.commit.0);
+        let help = "Highest applied log index";
+        each(page.gauge("raftkv_raft_applied_index", help), |one| one.status.applied.0);
+        let help = "1 if the replica on this node leads the shard";
+        each(page.gauge("raftkv_raft_leader", help), |one| leads(&one.status));
+        let help = "1 if the replica leads and answers reads without asking the others";
+        each(page.gauge("raftkv_raft_lease", help), |one| u64::from(one.has_lease));
+        let help = "1 if the replica is quiesced because the shard is idle";
+        each(page.gauge("raftkv_raft_asleep", help), |one| u64::from(one.status.asleep));
+    }
+
+    fn write_raft(&self, page: &mut Page) {
+        let of_meta = |family: Family<'_>, value: fn(&GroupStatus) -> u64| {
+            if let Some(status) = &self.meta {
+                family.set(value(status));
+            }
+        };
+        let help = "Raft term of the cluster's own group";
+        of_meta(page.gauge("raftkv_meta_term", help), |status| status.term.0);
+        let help = "Highest committed log index of the cluster's own group";
+        of_meta(page.gauge("raftkv_meta_commit_index", help), |status| status.commit.0);
+        let help = "1 if this node leads the cluster's own group and drives cluster operations";
+        of_meta(page.gauge("raftkv_meta_leader", help), leads);
+        let elections = self.activity.elections;
+        let help = "Times that a follower on this node began to campaign";
+        page.counter("raftkv_raft_elections_total", help).set(elections.campaigns);
+        let help = "Times that a replica on this node learned the leader of a new term";
+        page.counter("raftkv_raft_leader_changes_total", help).set(elections.leader_changes);
+        let help = "Bytes of all Raft logs, bounded by node-log-bytes";
+        page.gauge("raftkv_raft_log_bytes", help).set(self.footprint.log_bytes);
+        let help = "Bytes of Raft log entries in memory, bounded by node-cache-bytes";
+        page.gauge("raftkv_raft_cached_bytes", help).set(self.footprint.cached_bytes);
+        let help = "Bytes of committed Raft log entries that are not applied yet";
+        page.gauge("raftkv_raft_unapplied_bytes", help).set(self.footprint.unapplied_bytes);
+    }
+
+    fn write_queues(&self, page: &mut Page) {
+        let bytes = [
+            ("answers", self.answer_bytes),
+            ("proposals", self.activity.proposal_bytes),
+            ("raft_messages", self.activity.message_bytes),
+            ("requests", self.request_bytes),
+        ];
+        let items = [("long_reads", self.long_reads), ("raft_inbox", self.activity.inbox_items)];
+        let each = |mut family: Family<'_>, queues: &[(&str, Fill)], value: fn(Fill) -> usize| {
+            for &(queue, fill) in queues {
+                family.sample(&[("queue", queue)], value(fill));
+            }
+        };
+        each(page.gauge("raftkv_queue_bytes", "Bytes in a queue"), &bytes, |fill| fill.used);
+        let help = "Bytes at which a queue is full";
+        each(page.gauge("raftkv_queue_limit_bytes", help), &bytes, |fill| fill.limit);
+        each(page.gauge("raftkv_queue_items", "Items in a queue"), &items, |fill| fill.used);
+        let help = "Items at which a queue is full";
+        each(page.gauge("raftkv_queue_limit_items", help), &items, |fill| fill.limit);
+        let help = "Bytes of answers that wait to be sent, bounded by answer-bytes";
+        page.gauge("raftkv_answer_bytes", help).set(self.answer_bytes.used);
+    }
+
+    fn write_storage(&self, page: &mut Page) {
+        let help = "Bytes of the data folder";
+        page.gauge("raftkv_storage_disk_usage_bytes", help).set(self.disk_usage_bytes);
+        let help = "Bytes of memtables and block cache";
+        page.gauge("raftkv_storage_memory_bytes", help).set(self.storage_memory_bytes);
+        let help = "Bytes of snapshots received from other nodes";
+        page.counter("raftkv_snapshot_received_bytes_total", help)
+            .set(self.snapshot_received_bytes);
+    }
+
+    fn write_peers(&self, page: &mut Page) {
+        let each = |mut family: Family<'_>, value: fn(&PeerFigures) -> u64| {
+            for peer in &self.peers {
+                family.sample(&[("peer", peer.node_id.as_str())], value(peer));
+            }
+        };
+        let help = "1 if there is a connection to the node";
+        each(page.gauge("raftkv_peer_connected", help), |peer| u64::from(peer.is_connected));
+        let help = "Raft messages to the node that were dropped: no connection, or a full queue";
+        let dropped = page.counter("raftkv_peer_dropped_messages_total", help);
+        each(dropped, |peer| peer.dropped_messages);
+        let help = "How far the node's wall clock is ahead of the cluster's time";
+        page.gauge("raftkv_clock_offset_seconds", help).set(self.clock.ahead_ms as f64 / 1000.0);
+        let help = "1 if the node's time since boot fell behind the other nodes', so that a \
+                    quorum confirms each read";
+        page.gauge("raftkv_boot_clock_slow", help).set(u8::from(self.clock.is_slow));
+    }
+}
+
+fn leads(status: &GroupStatus) -> u64 {
+    u64::from(status.role == Role::Leader && status.halted.is_none())
+}
