@@ -54,7 +54,7 @@ async fn reflection_lists_the_services_and_their_files() {
 async fn the_health_service_says_that_the_node_serves() {
     let node = shared_node();
     let mut health = HealthClient::new(node.channel().await);
-    for service in ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine"] {
+    for service in ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine", "raftkv.v1.Admin"] {
         // The health service may be a little behind.
         eventually("the health service to say so", Duration::from_secs(5), async || {
             let request = HealthCheckRequest { service: service.to_owned() };
@@ -247,6 +247,5 @@ async fn keys_do_not_become_labels() {
         let answer = node.http().get(&http::path_of(format!("absent{n}").as_bytes()));
         assert_eq!(answer.unwrap().status, 404);
     }
-    // Each shard and operation may add its own histogram, no more.
     assert!(count() < before + 400, "{} lines after {before}", count());
 }

@@ -19,6 +19,8 @@ mod increments;
 mod introspection;
 mod keys_and_values;
 mod limits;
+mod logs;
+mod metrics;
 mod pipeline;
 mod scan;
 mod state_machine;

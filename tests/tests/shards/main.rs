@@ -9,6 +9,7 @@ mod forwarded;
 mod frozen;
 mod halted;
 mod healing;
+mod monitoring;
 mod nodes;
 mod points;
 mod refusals;

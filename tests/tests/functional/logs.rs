@@ -1,0 +1,85 @@
+//! The node's log: JSON lines, the audit log, slow requests.
+
+use std::time::Duration;
+
+use raft_kv_proto::v1::{ClusterRequest, DeletePluginRequest};
+use raft_kv_tests::{Node, NodeOptions, grpc, wait_for};
+use serde_json::Value;
+
+const LOGGED_WITHIN: Duration = Duration::from_secs(30);
+
+fn json_node() -> NodeOptions {
+    NodeOptions::new().shards(1).arg("--log-format").arg("json")
+}
+
+/// The lines that are complete. Each has to be JSON.
+fn lines(node: &Node) -> Vec<Value> {
+    let log = node.stderr();
+    let complete = log.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+    let parse = |line: &str| {
+        serde_json::from_str::<Value>(line).unwrap_or_else(|error| panic!("{error}: {line}"))
+    };
+    complete.map(parse).collect()
+}
+
+/// The fields of a target's lines, once there are at least `count`.
+fn fields_of(node: &Node, target: &str, count: usize) -> Vec<Value> {
+    wait_for(format!("{count} lines of {target}"), LOGGED_WITHIN, || {
+        let found = lines(node).into_iter().filter(|line| line["target"] == target);
+        let fields: Vec<Value> = found.map(|line| line["fields"].clone()).collect();
+        (fields.len() >= count).then_some(fields)
+    })
+}
+
+#[test]
+fn with_log_format_json_even_the_reason_for_not_starting_is_json() {
+    let mut node = json_node().arg("--node-id").arg("not an id").create();
+    node.launch();
+    assert_eq!(node.wait_until_ended(LOGGED_WITHIN).code(), Some(2));
+    let last = lines(&node).pop().unwrap();
+    assert_eq!(last["level"], "ERROR");
+    assert!(last["message"].as_str().unwrap().contains("--node-id"), "{last}");
+    assert!(last["timestamp"].as_str().unwrap().ends_with('Z'), "{last}");
+}
+
+#[tokio::test]
+async fn each_changing_admin_call_is_logged_with_its_caller_and_no_other_call() {
+    let node = json_node().start();
+    let mut admin = grpc::admin(node.channel().await);
+    admin.cluster(ClusterRequest {}).await.unwrap();
+    assert_eq!(node.http().get("/admin/shard").unwrap().status, 200);
+    assert_eq!(node.http().request("PUT", "/kv/k", b"v").unwrap().status, 200);
+    let body = br#"{"new_shards": ["shard_0", "half"]}"#;
+    let split = node.http().request("POST", "/admin/shard/shard_0/split", body).unwrap();
+    assert_eq!(split.status, 200, "{}", split.text());
+    let request = DeletePluginRequest { name: "absent".into(), version: "1.0.0".into() };
+    let refusal = admin.delete_plugin(request).await.unwrap_err();
+
+    let calls = fields_of(&node, "audit", 2);
+    let [http, grpc] = &calls[..] else { panic!("{calls:?}") };
+    assert_eq!(http["call"], "POST /admin/shard/shard_0/split");
+    assert_eq!(http["status"], "200");
+    assert!(http["detail"].as_str().unwrap().contains("done"), "{http}");
+    assert_eq!(grpc["call"], "raftkv.v1.Admin/DeletePlugin");
+    assert_eq!(grpc["status"], format!("{:?}", refusal.code()));
+    assert_eq!(grpc["detail"], "plugin absent 1.0.0");
+    for call in [http, grpc] {
+        let caller = call["caller"].as_str().unwrap();
+        assert!(caller.starts_with("127.0.0.1:") && caller != node.address().to_string(), "{call}");
+    }
+}
+
+#[test]
+fn a_slow_request_is_logged_without_its_key() {
+    let options = json_node().config("[limits]\nrequest-timeout-ms = 1000\n");
+    let mut node = options.env("RAFTKV_FAILPOINTS", "apply=sleep(3600000)").create();
+    node.launch();
+    wait_for("the node to serve", LOGGED_WITHIN, || {
+        node.stderr().contains("serves gRPC and HTTP").then_some(())
+    });
+    assert_ne!(node.http().request("PUT", "/kv/secret", b"v").unwrap().status, 200);
+    let slow = fields_of(&node, "slow", 1).remove(0);
+    assert_eq!((slow["op"].as_str(), slow["shard"].as_str()), (Some("put"), Some("shard_0")));
+    assert!(slow["duration_ms"].as_u64().unwrap() >= 100, "{slow}");
+    assert!(!node.stderr().contains("secret"));
+}

@@ -1,0 +1,81 @@
+//! The metrics of one node.
+
+use std::{collections::BTreeSet, fs, time::Duration};
+
+use raft_kv_client::Operation;
+use raft_kv_tests::{Metrics, Node, NodeOptions, wait_for, workspace};
+
+const OPERATIONS: &str = "raftkv_operations_total";
+const ERRORS: &str = "raftkv_operation_errors_total";
+
+#[tokio::test]
+async fn failures_count_as_failures_in_batches_in_pipelines_and_over_http() {
+    let node = Node::start();
+    let client = node.client().await;
+    let failing = (0..10).map(|n| Operation::compare_and_put(format!("k{n}"), 999, "v"));
+    let succeeding = (0..3).map(|n| Operation::put(format!("other{n}"), "v"));
+    let results = client.batch(failing.chain(succeeding)).await.unwrap();
+    assert_eq!(results.iter().filter(|result| result.is_err()).count(), 10);
+    client.compare_and_put("k", 999, "v").await.unwrap_err();
+    let put = |target: &str| node.http().request("PUT", target, b"v").unwrap().status;
+    assert_eq!(put("/kv/k?expected_version=999"), 412);
+    assert_eq!(put("/kv/"), 400);
+
+    let metrics = Metrics::of(&node);
+    let puts = |result: &str| metrics.sum(OPERATIONS, &[r#"op="put""#, result]);
+    assert_eq!((puts(r#"result="ok""#), puts(r#"result="error""#)), (3.0, 12.0));
+    assert_eq!(metrics.sum(ERRORS, &[r#"cause="plugin_refused""#]), 12.0);
+    assert_eq!(metrics.sum(ERRORS, &[r#"cause="invalid_argument""#]), 1.0);
+    assert_eq!(metrics.sum("raftkv_operation_duration_seconds_count", &[r#"op="put""#]), 15.0);
+    assert!(metrics.sum("raftkv_apply_duration_seconds_count", &[]) > 0.0);
+    assert!(metrics.sum("raftkv_raft_fsync_duration_seconds_count", &[]) > 0.0);
+    assert_eq!(metrics.sum("raftkv_raft_leader", &[]), 4.0);
+}
+
+#[test]
+fn a_node_with_a_thousand_shards_serves_under_30_000_lines() {
+    let node = NodeOptions::new().shards(1000).arg("--slots").arg("1024").start();
+    let metrics = Metrics::of(&node);
+    assert_eq!(metrics.sum("raftkv_raft_leader", &[]), 1000.0);
+    let lines = metrics.text().lines().count();
+    assert!(lines < 30_000, "{lines}");
+}
+
+#[test]
+fn the_page_on_metrics_lists_exactly_those_that_a_node_serves() {
+    // Two metrics appear only with their first event: a task's restart, and a bound that is reached.
+    let options = NodeOptions::new().shards(1).config("[limits]\nkey-bytes = 4\n");
+    let node = options.env("RAFTKV_FAILPOINTS", "task-disk=panic").start();
+    assert_ne!(node.http().get("/kv/too-long").unwrap().status, 404);
+    let metrics = wait_for("the task to restart", Duration::from_secs(30), || {
+        Some(Metrics::of(&node)).filter(|all| all.sum("raftkv_task_restarts_total", &[]) > 0.0)
+    });
+    let types = metrics.text().lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    let served: BTreeSet<(&str, &str)> = types.filter_map(|line| line.split_once(' ')).collect();
+
+    let page = fs::read_to_string(workspace().join("docs/metrics.md")).unwrap();
+    let rows =
+        page.lines().filter(|row| row.starts_with("| `raftkv_") || row.starts_with("| `process_"));
+    let rows: Vec<Vec<&str>> = rows
+        .map(|row| row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect())
+        .collect();
+    let listed: BTreeSet<(&str, &str)> = rows.iter().map(|row| (row[1], row[2])).collect();
+    assert_eq!(served, listed);
+
+    for row in &rows {
+        let prefix = if row[2] == "histogram" { "_sum{" } else { "{" };
+        let prefix = format!("{}{prefix}", row[1]);
+        let Some(sample) = metrics.text().lines().find_map(|line| line.strip_prefix(&prefix))
+        else {
+            continue;
+        };
+        let labels = sample.split(',').filter_map(|label| Some(label.split_once('=')?.0));
+        let documented = row[3].split(',').map(|label| label.trim_matches([' ', '`']));
+        assert_eq!(
+            labels.collect::<BTreeSet<_>>(),
+            documented.collect::<BTreeSet<_>>(),
+            "{}",
+            row[1]
+        );
+    }
+}

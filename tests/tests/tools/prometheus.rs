@@ -1,0 +1,129 @@
+//! Prometheus's own programs read a cluster's metrics.
+
+use std::{
+    fs::{self, File},
+    process::{Child, Command, Stdio},
+    time::Duration,
+};
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use raft_kv_tests::{Cluster, Metrics, ReservedPort, http, wait_for, workspace};
+use tempfile::TempDir;
+
+/// Prometheus looks for its targets every five seconds.
+const SCRAPED_WITHIN: Duration = Duration::from_secs(90);
+const PUTS: u32 = 20;
+
+/// Three nodes. The first has answered puts, a scan, and a request that exceeds a bound.
+fn used_cluster() -> Cluster {
+    let cluster = Cluster::start();
+    cluster.stop_balancer();
+    for n in 0..PUTS {
+        wait_for("a put to succeed", SCRAPED_WITHIN, || {
+            (cluster.request(0, "PUT", &format!("/kv/k{n}"), "v").status == 200).then_some(())
+        });
+    }
+    cluster.request(0, "GET", "/kv?prefix=k", "");
+    // The node may close the connection before it has read all of the value.
+    let _ = cluster.node(0).http().request("PUT", "/kv/long", &vec![0; 9 << 20]);
+    cluster
+}
+
+/// Runs `promtool` with this on its standard input, and fails if it has anything to report.
+fn promtool(arguments: &[&str], input: &str) {
+    let folder = TempDir::new().unwrap();
+    let file = folder.path().join("input");
+    fs::write(&file, input).unwrap();
+    let mut command = Command::new("promtool");
+    let output = command.args(arguments).stdin(File::open(file).unwrap()).output();
+    let output = output.expect("promtool is on the PATH");
+    let said = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn promtool_finds_nothing_wrong_with_the_metrics() {
+    let cluster = used_cluster();
+    for place in 0..cluster.size() {
+        promtool(&["check", "metrics"], Metrics::of(cluster.node(place)).text());
+    }
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn promtool_accepts_the_documented_alerts() {
+    let page = fs::read_to_string(workspace().join("docs/metrics.md")).unwrap();
+    let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
+    let rules = blocks.find(|block| block.starts_with("groups:")).unwrap();
+    promtool(&["check", "rules", "/dev/stdin"], rules);
+}
+
+/// A Prometheus server. Dropping it ends the process.
+struct Prometheus {
+    process: Child,
+    port: ReservedPort,
+    _folder: TempDir,
+}
+
+impl Prometheus {
+    fn scraping(cluster: &Cluster) -> Self {
+        let (folder, port) = (TempDir::new().unwrap(), ReservedPort::take());
+        let targets: Vec<String> =
+            (0..cluster.size()).map(|place| cluster.node(place).address().to_string()).collect();
+        let config = serde_json::json!({
+            "global": {"scrape_interval": "1s"},
+            "scrape_configs": [{"job_name": "raftkv", "static_configs": [{"targets": targets}]}],
+        });
+        // JSON is YAML.
+        fs::write(folder.path().join("prometheus.yml"), config.to_string()).unwrap();
+        let process = Command::new("prometheus")
+            .current_dir(folder.path())
+            .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--log.level=warn"])
+            .arg(format!("--web.listen-address={}", port.address()))
+            .stdin(Stdio::null())
+            .spawn()
+            .expect("prometheus is on the PATH");
+        Prometheus { process, port, _folder: folder }
+    }
+
+    /// The value of a query with one result, if there is one by now.
+    fn value(&self, query: &str) -> Option<f64> {
+        let target =
+            format!("/api/v1/query?query={}", utf8_percent_encode(query, NON_ALPHANUMERIC));
+        let answer = http::Connection::open(self.port.address()).ok()?.get(&target).ok()?;
+        let answer = (answer.status == 200).then(|| answer.json())?;
+        answer["data"]["result"][0]["value"][1].as_str()?.parse().ok()
+    }
+
+    fn wait_until(&self, query: &str, expected: f64) {
+        wait_for(format!("{query} to be {expected}"), SCRAPED_WITHIN, || {
+            (self.value(query)? == expected).then_some(())
+        });
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn prometheus_scrapes_a_cluster_and_sees_a_node_fail() {
+    let mut cluster = used_cluster();
+    let prometheus = Prometheus::scraping(&cluster);
+    prometheus.wait_until("sum(up)", 3.0);
+    prometheus.wait_until("count(raftkv_build_info)", 3.0);
+    prometheus.wait_until("count(process_resident_memory_bytes > 0)", 3.0);
+    prometheus.wait_until("sum(raftkv_raft_leader)", 4.0);
+    prometheus.wait_until(r#"sum(raftkv_operations_total{op="put",result="ok"})"#, PUTS.into());
+    let median = "histogram_quantile(0.5, sum by (le) (raftkv_operation_duration_seconds_bucket))";
+    prometheus.wait_until(&format!("count({median} > 0)"), 1.0);
+    cluster.kill(2);
+    prometheus.wait_until("sum(up)", 2.0);
+    prometheus.wait_until("min(raftkv_shards_under_replicated)", 4.0);
+}
