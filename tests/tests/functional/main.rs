@@ -21,6 +21,8 @@ mod introspection;
 mod keys_and_values;
 mod library;
 mod limits;
+mod logs;
+mod metrics;
 mod pipeline;
 mod scan;
 mod state_machine;
