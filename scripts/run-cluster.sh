@@ -33,17 +33,30 @@ stop() {
 }
 trap stop INT TERM
 
+# Copies its input to stderr, with a node's name before each line.
+label() {
+    trap '' INT TERM
+    while IFS= read -r line || [[ -n $line ]]; do printf '%s | %s\n' "$1" "$line" >&2; done
+}
+
+all_run() {
+    local node
+    for node in "${nodes[@]}"; do kill -0 "$node" 2>/dev/null || return 1; done
+}
+
+# Only bash 3.2 and POSIX tools from here on: macOS has no more. Job control gives each node a
+# process group of its own, so that Ctrl-C reaches it once, through this script.
+set -m
 for node in 1 2 3; do
-    # In a process group of its own, so that Ctrl-C reaches the nodes by this script
-    # alone. Its lines say whose they are.
-    setsid "$program" --node-id "node$node" --data-dir "$folder/node$node" \
-        --cluster "$cluster" 2> >(trap '' INT TERM; exec sed -u "s/^/node$node | /" >&2) &
+    "$program" --node-id "node$node" --data-dir "$folder/node$node" --cluster "$cluster" \
+        </dev/null 2> >(label "node$node") &
     nodes+=($!)
 done
+set +m
 echo "three nodes: http://127.0.0.1:$port to $((port + 2)); Ctrl-C stops them" >&2
 
 code=0
-wait -n "${nodes[@]}" || true
+while [[ -z $stopping ]] && all_run; do sleep 0.2 || true; done
 if [[ -z $stopping ]]; then
     echo "a node ended; stopping the others" >&2
     code=3
