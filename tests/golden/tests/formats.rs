@@ -165,8 +165,14 @@ fn description() -> PluginDescription {
 
 fn meta_commands() -> [(&'static str, Change); 11] {
     let (node, bytes) = (|| "node1".to_owned(), || Bytes::from_static(&[9]));
-    let put_node =
-        PutNode { node: node(), address: "a".into(), folder: 2, joins: true, was_known: true };
+    let put_node = PutNode {
+        node: node(),
+        address: "a".into(),
+        folder: 2,
+        joins: true,
+        was_known: true,
+        moved: false,
+    };
     let put_plugin = PutPlugin { description: description(), node: node(), folder: 2 };
     let have = HavePlugin { plugin: bytes(), node: node(), folder: 2, refusal: "a".into() };
     [
@@ -337,6 +343,7 @@ fn what_nodes_say_to_each_other_stays_as_it_is() {
         log,
         remembered: Some(Remembered { log, folder: 4, version: 5 }),
         since: 6,
+        ..Hello::default()
     };
     let request = ForwardRequest {
         id: 1,

@@ -179,6 +179,10 @@ pub struct PutNode {
     /// that came later.
     #[prost(bool, tag = "5")]
     pub was_known: bool,
+    /// The node runs at the address, so it gets it even if another node is recorded there: else
+    /// two nodes that swap addresses would each wait for the other.
+    #[prost(bool, tag = "6")]
+    pub moved: bool,
 }
 
 /// That the cluster has taken note of a node's data folder: what it answers to the

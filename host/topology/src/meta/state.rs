@@ -356,7 +356,7 @@ impl MetaState {
             .nodes
             .iter()
             .find(|(id, other)| **id != node.node && other.address == node.address);
-        if let Some((id, _)) = taken {
+        if let Some((id, _)) = taken.filter(|_| !node.moved) {
             let message = format!("node {id} has the address {}", node.address);
             return Err(MetaError::Conflict(message));
         }

@@ -267,6 +267,17 @@ fn a_node_that_comes_with_another_folder_has_lost_what_it_had() {
 }
 
 #[test]
+fn two_running_nodes_can_swap_their_addresses() {
+    let mut state = state();
+    for (node, folder, address) in [("node1", 1, "127.0.0.1:2"), ("node2", 2, "127.0.0.1:1")] {
+        let put =
+            PutNode { node: node.into(), address: address.into(), folder, ..PutNode::default() };
+        tell(&mut state, Change::PutNode(PutNode { was_known: true, moved: true, ..put })).unwrap();
+        assert_eq!(state.nodes[node].address, address);
+    }
+}
+
+#[test]
 fn a_folder_that_was_replaced_or_removed_does_not_come_back_by_itself() {
     let mut state = state();
     let put = |node: &str, folder| PutNode {
