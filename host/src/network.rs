@@ -12,14 +12,18 @@
 //!   the protocol, belongs to another cluster, is not who it was thought to be, or
 //!   measures elections differently, is refused with the reason.
 //! - A broken connection is made anew, with growing pauses.
+//! - A node that restarts at another address is followed there ([`moves`]).
 
+mod address;
 mod birth;
 mod coalesce;
 mod dial;
+mod directory;
 mod fetch;
 mod hello;
 mod inbound;
 mod memory;
+mod moves;
 mod orders;
 mod outbox;
 mod wire;
@@ -50,11 +54,14 @@ use tokio::{
 };
 use tonic::transport::Channel;
 
+pub use address::{Address, InvalidAddress, host_and_port, is_loopback};
 pub use birth::{BirthError, Born, Founding, Introduction, Member, find_cluster};
 pub use coalesce::Coalesced;
-pub(crate) use dial::describe as describe_status;
+pub(crate) use dial::{describe as describe_status, never_connected};
+use directory::Directory;
 pub use fetch::Chunks;
 use fetch::Pace;
+use hello::RefusalLog;
 pub use inbound::Answers;
 use memory::Memory;
 pub use orders::{MetaCopies, ScannedPages, join_cluster};
@@ -79,6 +86,8 @@ const STANDSTILL: u32 = 3;
 pub struct NetworkConfig {
     /// This node's id.
     pub node_id: String,
+    /// `host:port` that this node advertises.
+    pub address: String,
     /// The cluster's id.
     pub cluster_id: String,
     /// How long a replica waits for its leader: leases are safe only if it is the
@@ -96,6 +105,10 @@ pub struct NetworkConfig {
     pub data_folder: PathBuf,
     /// Where this node reaches others, if not at their addresses.
     pub detours: BTreeMap<String, String>,
+    /// Where other nodes may be if they have moved, by their ids.
+    pub hints: BTreeMap<String, String>,
+    /// Where some node of the cluster may be if all have moved.
+    pub seed: Option<String>,
 }
 
 /// Another node.
@@ -133,6 +146,8 @@ pub type Forwarded = Result<Vec<CommandOutcome>, RequestError>;
 pub struct Network {
     config: NetworkConfig,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
+    directory: Arc<Directory>,
+    refusals: RefusalLog,
     /// Where what comes in goes; set once the groups run.
     raft: OnceLock<Arc<MultiRaft>>,
     /// When that was last seen to be at work.
@@ -151,6 +166,8 @@ struct Peer {
     config: PeerConfig,
     outbox: Outbox,
     connected: AtomicBool,
+    /// The address in its hello on the last connection.
+    advertised: Mutex<String>,
     /// Why there was no connection when that was last tried.
     trouble: Mutex<String>,
     next_request: AtomicU64,
@@ -188,10 +205,15 @@ impl Network {
         let peer = |config: &PeerConfig| (config.number, Arc::new(Peer::new(config.clone())));
         let peers = RwLock::new(config.peers.iter().map(peer).collect());
         let snapshot_rate = config.snapshot_bytes_per_second;
+        let directory = Arc::new(Directory::default());
+        directory.record(config.peers.iter().map(|p| (p.node_id.as_str(), p.address.as_str())));
+        config.hints.iter().for_each(|(node, address)| directory.hint(node, address));
         Arc::new(Network {
             memory: Arc::new(Memory::load(&config, log)),
             config,
             peers,
+            directory,
+            refusals: RefusalLog::default(),
             raft: OnceLock::new(),
             at_work: Mutex::new(Instant::now()),
             hung_up: watch::Sender::new(false),
@@ -210,40 +232,16 @@ impl Network {
     }
 
     fn dial(&self, peer: &Arc<Peer>) {
-        let hello = self.hello(&peer.config.node_id);
+        let hello = self.hello_with_address(&peer.config.node_id);
         let (dialled, memory) = (Arc::clone(peer), Arc::clone(&self.memory));
-        let keep =
-            move || dial::keep_connected(Arc::clone(&dialled), hello.clone(), Arc::clone(&memory));
+        let directory = Arc::clone(&self.directory);
+        let keep = move || {
+            let (memory, directory) = (Arc::clone(&memory), Arc::clone(&directory));
+            dial::keep_connected(Arc::clone(&dialled), hello.clone(), memory, directory)
+        };
         let dialer = self.runtime.spawn(supervise("dial", keep));
         // Each is dialled once.
         let _ = peer.dialer.set(dialer.abort_handle());
-    }
-
-    /// Takes note of which other nodes there are, by their ids and addresses.
-    pub fn set_nodes<'a>(&self, nodes: impl Iterator<Item = (&'a str, &'a str)>) {
-        let mut peers = self.peers.write();
-        let mut gone = std::mem::take(&mut *peers);
-        for (node, address) in nodes.filter(|(node, _)| *node != self.config.node_id) {
-            let number = node_number(node);
-            let known = gone.remove(&number);
-            let peer = match known {
-                Some(peer) if peer.config.address == address => peer,
-                known => {
-                    gone.extend(known.map(|peer| (number, peer)));
-                    let dial = self.config.detours.get(node).map_or(address, String::as_str);
-                    let (node_id, dial) = (node.to_owned(), dial.to_owned());
-                    let config = PeerConfig { node_id, number, address: address.to_owned(), dial };
-                    let peer = Arc::new(Peer::new(config));
-                    if self.raft.get().is_some() {
-                        self.dial(&peer);
-                    }
-                    peer
-                }
-            };
-            peers.insert(number, peer);
-        }
-        drop(peers);
-        gone.values().for_each(|peer| peer.hang_up("it is not a node of the cluster any more"));
     }
 
     /// Remembers how far the other nodes' logs are, over this node's starts.
@@ -401,6 +399,7 @@ impl Peer {
             config,
             outbox: Outbox::new(),
             connected: AtomicBool::new(false),
+            advertised: Mutex::default(),
             trouble: Mutex::default(),
             next_request: AtomicU64::new(0),
             dialer: OnceLock::new(),
@@ -480,6 +479,7 @@ impl Network {
             log: Some(self.memory.own()),
             remembered: Some(self.memory.of(to)),
             since: self.config.folder_since,
+            ..v1::Hello::default()
         }
     }
 }

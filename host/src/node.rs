@@ -1,5 +1,6 @@
 //! A node: everything constructed and joined. Nothing else constructs.
 
+mod addresses;
 mod aside;
 mod disk;
 #[cfg(test)]
@@ -41,7 +42,10 @@ use crate::{
     },
 };
 
-pub use crate::api::ServerLimits;
+pub use crate::{
+    api::ServerLimits,
+    network::{Address, InvalidAddress, host_and_port},
+};
 use disk::Disk;
 use founding::PluginFile;
 pub use identity::IdentityError;
@@ -54,10 +58,15 @@ pub struct NodeConfig {
     pub node_id: String,
     /// Where its data is.
     pub data_dir: PathBuf,
-    /// Address to listen on.
+    /// Name or IP address to listen on, without brackets.
     pub host: String,
     /// Port to listen on, for gRPC and HTTP.
     pub port: u16,
+    /// The address published to peers and clients. Unless given: this node's entry in
+    /// `cluster`, else the listen address.
+    pub advertise: Option<Address>,
+    /// The operator accepts that the node listens beyond loopback without encryption.
+    pub insecure: bool,
     /// All nodes of a new cluster, this one among them, by their ids: `host:port`
     /// that each is reached at. A cluster of one node unless given.
     pub cluster: Option<BTreeMap<String, String>>,
@@ -119,12 +128,12 @@ pub enum NodeError {
     #[error(transparent)]
     Birth(#[from] BirthError),
     /// The address can not be listened on.
-    #[error(
-        "cannot listen on {address}: {source}; choose another with --port or stop what uses it"
-    )]
+    #[error("cannot listen on {address}: {source}; {advice}")]
     Listen {
         /// `host:port`.
         address: String,
+        /// What to do about it.
+        advice: &'static str,
         /// What the system said.
         source: io::Error,
     },
@@ -216,17 +225,16 @@ pub struct Node {
 impl Node {
     /// Starts a node from its data folder. A new folder makes a cluster of one
     /// node, or waits for the other nodes of the cluster it is told of.
-    pub async fn start(config: NodeConfig) -> Result<Node, NodeError> {
+    pub async fn start(mut config: NodeConfig) -> Result<Node, NodeError> {
         check(&config)?;
         let plugin = config.plugin.as_deref().map(PluginFile::read).transpose()?;
         // First of all, so that nothing is touched if the port is taken.
-        let listener = listen(&config).await?;
-        let address =
-            listener.local_addr().map_err(|error| NodeError::Server(error.to_string()))?;
+        let (listener, address) = addresses::listen(&mut config).await?;
         let disk =
             Disk { folder: config.data_dir.clone(), reserve_bytes: config.disk_reserve_bytes };
         disk.check_start()?;
         let mut folder = DataFolder::open(&config.data_dir, &config.node_id)?;
+        addresses::check_move(&config, &folder)?;
         origin::check(&config, &mut folder)?;
         founding::settle(&config, plugin.as_ref(), &mut folder, &listener).await?;
         let identity = folder.identity().cloned().expect("the folder was settled");
@@ -266,12 +274,13 @@ impl Node {
             balancer: config.balancer,
             limits: config.limits,
             metrics,
-            info: node_info(&config, &identity, address),
+            info: node_info(&config, &identity),
             data_folder: config.data_dir,
         }));
         let introduction = founding::introduction(&folder, &identity);
         let mut following = service.start_following();
         following.spawn(network.keep_memory());
+        following.spawn(network.keep_searching());
         Ok(Node {
             raft,
             network,
@@ -409,6 +418,7 @@ fn network_config(
     };
     NetworkConfig {
         node_id: identity.node_id.clone(),
+        address: config.advertised(),
         cluster_id: identity.cluster_id.clone(),
         election_timeout: config.raft.election_timeout(),
         snapshot_bytes_per_second: config.snapshot_bytes_per_second,
@@ -417,26 +427,18 @@ fn network_config(
         data_folder: config.data_dir.clone(),
         peers: others.map(peer).collect(),
         detours: config.peers.clone(),
+        hints: config.cluster.clone().unwrap_or_default(),
+        seed: config.join.clone(),
     }
 }
 
-fn node_info(config: &NodeConfig, identity: &Identity, address: SocketAddr) -> NodeInfo {
-    let own = identity.members.iter().find(|member| member.node_id == identity.node_id);
-    // A node alone is where it listens now; others know a member by its address.
-    let known = own.filter(|_| identity.members.len() > 1).map(|member| member.address.clone());
+fn node_info(config: &NodeConfig, identity: &Identity) -> NodeInfo {
     NodeInfo {
         node_id: config.node_id.clone(),
         number: node_number(&config.node_id),
         cluster_id: identity.cluster_id.clone(),
-        address: known.unwrap_or_else(|| address.to_string()),
+        address: config.advertised(),
     }
-}
-
-async fn listen(config: &NodeConfig) -> Result<TcpListener, NodeError> {
-    let address = format!("{}:{}", config.host, config.port);
-    TcpListener::bind((config.host.as_str(), config.port))
-        .await
-        .map_err(|source| NodeError::Listen { address, source })
 }
 
 /// Checks what can be checked without touching anything.

@@ -151,10 +151,12 @@ impl NodeOptions {
     /// If the system has no room for it.
     pub fn create(self) -> Node {
         let folder = TempDir::with_prefix("raft-kv-test-").expect("a temporary folder can be made");
+        let port = ReservedPort::take();
         Node {
             data_dir: self.data_dir.clone().unwrap_or_else(|| folder.path().join("data")),
             options: self,
-            port: ReservedPort::take(),
+            address: port.address(),
+            _port: port,
             folder,
             child: None,
         }
@@ -166,7 +168,9 @@ impl NodeOptions {
 pub struct Node {
     options: NodeOptions,
     data_dir: PathBuf,
-    port: ReservedPort,
+    address: SocketAddr,
+    /// The port that it was created with stays reserved when it moves.
+    _port: ReservedPort,
     /// Holds what the process writes, and its data unless that has another place.
     folder: TempDir,
     child: Option<Child>,
@@ -188,7 +192,12 @@ impl Node {
 
     /// Where it listens.
     pub fn address(&self) -> SocketAddr {
-        self.port.address()
+        self.address
+    }
+
+    /// Has it listen at another address from the next start on. The caller keeps the port reserved.
+    pub fn set_address(&mut self, address: SocketAddr) {
+        self.address = address;
     }
 
     /// Its data folder.
@@ -214,7 +223,7 @@ impl Node {
 
     /// Leaves out of the command line, from the next start on, what only the birth of a
     /// cluster can be told.
-    pub(crate) fn forget_birth(&mut self) {
+    pub fn forget_birth(&mut self) {
         self.options.plugin = None;
         let arguments = &mut self.options.arguments;
         while let Some(place) = arguments.iter().position(|a| a == "--shards" || a == "--slots") {
@@ -272,8 +281,8 @@ impl Node {
             }
         };
         command.arg("--data-dir").arg(&self.data_dir);
-        command.args(["--host", "127.0.0.1", "--port"]);
-        command.arg(self.port.number().to_string());
+        command.arg("--host").arg(self.address.ip().to_string());
+        command.arg("--port").arg(self.address.port().to_string());
         if let Some(plugin) = &self.options.plugin {
             command.arg("--plugin").arg(self.plugin_file(plugin));
         }

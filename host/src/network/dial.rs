@@ -15,12 +15,12 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tonic::{
-    Code, Status, Streaming,
+    Code, ConnectError, Status, Streaming,
     transport::{Channel, Endpoint},
 };
 use tower::service_fn;
 
-use super::{Coalesced, MAX_FRAME_BYTES, Peer, memory::Memory, wire};
+use super::{Coalesced, MAX_FRAME_BYTES, Peer, directory::Directory, memory::Memory, wire};
 
 /// Making a connection takes at most so long.
 pub(super) const CONNECT_WITHIN: Duration = Duration::from_secs(2);
@@ -34,7 +34,12 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(2000);
 const WINDOW_BYTES: u32 = 8 << 20;
 
 /// Connects to a node, again and again, until it is aborted.
-pub(super) async fn keep_connected(peer: Arc<Peer>, hello: Hello, memory: Arc<Memory>) {
+pub(super) async fn keep_connected(
+    peer: Arc<Peer>,
+    hello: Hello,
+    memory: Arc<Memory>,
+    directory: Arc<Directory>,
+) {
     let mut pause = SHORTEST_PAUSE;
     let mut last_said = String::new();
     let node = peer.config.node_id.clone();
@@ -43,7 +48,7 @@ pub(super) async fn keep_connected(peer: Arc<Peer>, hello: Hello, memory: Arc<Me
     loop {
         let hello =
             Hello { log: Some(memory.own()), remembered: Some(memory.of(&node)), ..hello.clone() };
-        let failure = match connect(&peer, hello, &memory).await {
+        let failure = match connect(&peer, hello, &memory, &directory).await {
             Ok(answers) => {
                 tracing::info!("connected to node {node} at {}", peer.config.dial);
                 pause = SHORTEST_PAUSE;
@@ -101,6 +106,7 @@ async fn connect(
     peer: &Arc<Peer>,
     hello: Hello,
     memory: &Arc<Memory>,
+    directory: &Directory,
 ) -> Result<Streaming<PeerFrame>, Status> {
     let unreachable = |error: tonic::transport::Error| Status::from_error(error.into());
     let endpoint = endpoint(&peer.config.dial).map_err(unreachable)?;
@@ -127,9 +133,28 @@ async fn connect(
     if !memory.check(&theirs.from, theirs.remembered) {
         return Err(Status::failed_precondition("this node's data folder is old"));
     }
+    theirs.others.iter().for_each(|other| directory.hint(&other.node_id, &other.address));
+    *peer.advertised.lock() = theirs.address;
     peer.outbox.open();
     peer.connected.store(true, Ordering::Relaxed);
     Ok(answers)
+}
+
+/// Makes a call that carries only the hellos. Returns the other node's, if it accepts the call.
+pub(super) async fn greet(address: &str, hello: Hello) -> Option<Hello> {
+    let endpoint = endpoint(address).ok()?;
+    let channel = endpoint.connect().await.ok()?;
+    let mut client = client(channel);
+    let first = PeerFrame { hello: Some(hello), ..PeerFrame::default() };
+    let mut answers = client.exchange(stream::iter([first])).await.ok()?.into_inner();
+    answers.message().await.ok()??.hello
+}
+
+/// Whether a call failed while it was connecting, so that nothing of it was sent.
+pub(crate) fn never_connected(status: &Status) -> bool {
+    let first = std::error::Error::source(status);
+    let mut causes = std::iter::successors(first, |cause| (*cause).source());
+    causes.any(|cause| cause.is::<ConnectError>())
 }
 
 /// Reads the answers until the call ends. Returns why it did.

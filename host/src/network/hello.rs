@@ -1,10 +1,48 @@
 //! Who may talk to whom.
 
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
 use raft_kv_proto::v1::Hello;
 use raft_lite::NodeId;
 use tonic::Status;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Network, PROTOCOL};
+
+/// A refusal is logged again after this time. The caller retries about once a second.
+const LOG_AGAIN_AFTER: Duration = Duration::from_secs(60);
+/// Different refusals that are logged within that time.
+const MAX_LOGGED: usize = 64;
+
+/// Logs refused calls without repeating itself.
+#[derive(Default)]
+pub(super) struct RefusalLog {
+    /// When each was logged, by the hash of its text.
+    logged: Mutex<BTreeMap<u64, Instant>>,
+}
+
+impl RefusalLog {
+    pub(super) fn log(&self, refused: &Refused) {
+        if self.is_due(&refused.to_string(), Instant::now()) {
+            tracing::warn!("refused a call: {refused}");
+        }
+    }
+
+    fn is_due(&self, text: &str, now: Instant) -> bool {
+        let hash = xxh3_64(text.as_bytes());
+        let mut logged = self.logged.lock();
+        logged.retain(|_, at| now < *at + LOG_AGAIN_AFTER);
+        let is_due = logged.len() < MAX_LOGGED && !logged.contains_key(&hash);
+        if is_due {
+            logged.insert(hash, now);
+        }
+        is_due
+    }
+}
 
 /// Why a node is not talked to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,6 +84,27 @@ pub(super) enum Refused {
         to: String,
         /// This node.
         me: String,
+    },
+    /// Another process runs with its id.
+    #[error(
+        "node {from} is already running at {running}: stop one of the two; a new node needs its \
+         own --node-id and an empty data folder"
+    )]
+    Duplicate {
+        /// The other node.
+        from: String,
+        /// The address of the process that is connected.
+        running: String,
+    },
+    /// It has moved to the address of a running node.
+    #[error("node {from} advertises {address}, but node {holder} runs there: correct --advertise")]
+    AddressTaken {
+        /// The other node.
+        from: String,
+        /// The address that it advertises.
+        address: String,
+        /// The node at that address.
+        holder: String,
     },
     /// It is not a node of the cluster any more.
     #[error("node {from} is not a node of this cluster any more")]
@@ -103,6 +162,7 @@ impl Network {
             let (found, mine) = (hello.election_timeout_ms, mine.election_timeout_ms);
             return Err(Refused::ElectionTimeout { from, me, found, mine });
         }
+        self.check_address(hello)?;
         if !self.memory.check(&from, hello.remembered) {
             return Err(Refused::Outdated { from, me });
         }
@@ -124,5 +184,18 @@ impl From<Refused> for Status {
             Refused::Removed { .. } => Status::not_found(refused.to_string()),
             _ => Status::failed_precondition(refused.to_string()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_refusal_is_logged_once_a_minute() {
+        let (log, now) = (RefusalLog::default(), Instant::now());
+        assert!(log.is_due("one", now) && log.is_due("other", now));
+        assert!(!log.is_due("one", now + LOG_AGAIN_AFTER / 2));
+        assert!(log.is_due("one", now + LOG_AGAIN_AFTER));
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use futures::{FutureExt, Stream, StreamExt, stream};
 use prost::Message;
-use raft_kv_proto::v1::{ForwardRequest, LogMark, PeerFrame};
+use raft_kv_proto::v1::{ForwardRequest, Hello, LogMark, PeerFrame};
 use raft_lite::{GroupId, MultiRaft, NodeId, Proposal, Proposer, RaftMessage, RequestError};
 use tokio::{sync::oneshot, time::timeout};
 use tonic::{Status, Streaming};
@@ -33,12 +33,13 @@ impl Network {
             return Err(Status::invalid_argument("the first frame has to hold the hello"));
         };
         let from = self.check_hello(&hello).map_err(|refused| {
-            tracing::warn!("refused a call: {refused}");
+            self.refusals.log(&refused);
             Status::from(refused)
         })?;
         let Some(raft) = self.raft.get().map(Arc::clone) else {
             return Err(Status::unavailable("the node is starting"));
         };
+        self.follow(&hello);
         let outbox = Arc::new(Outbox::new());
         let connection = outbox.begin();
         outbox.open();
@@ -54,7 +55,10 @@ impl Network {
             // The answers may have ended before.
             let _ = ended.send(());
         });
-        let mine = PeerFrame { hello: Some(self.hello(&hello.from)), ..PeerFrame::default() };
+        // After following: of two nodes that moved and call at once, one is told of the other.
+        let mine =
+            Hello { others: self.directory.members(), ..self.hello_with_address(&hello.from) };
+        let mine = PeerFrame { hello: Some(mine), ..PeerFrame::default() };
         let first = stream::iter([Ok(mine)]);
         let rest = stream::unfold(outbox, move |outbox| async move {
             let frame = outbox.next_frame(connection).await?;

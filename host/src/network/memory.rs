@@ -173,6 +173,7 @@ mod tests {
         let log = raft_lite::EngineLogStore::open(&log, Default::default()).unwrap();
         let config = NetworkConfig {
             node_id: "node1".into(),
+            address: "127.0.0.1:1".into(),
             cluster_id: "c".into(),
             election_timeout: Duration::from_secs(1),
             snapshot_bytes_per_second: 1,
@@ -181,6 +182,8 @@ mod tests {
             data_folder: data_folder.path().into(),
             peers: Vec::new(),
             detours: BTreeMap::new(),
+            hints: BTreeMap::new(),
+            seed: None,
         };
         let memory = Memory::load(&config, log.progress());
         let said = |folder, version| Some(Remembered { log: None, folder, version });

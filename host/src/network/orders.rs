@@ -145,8 +145,7 @@ fn failed(node: &str, status: &Status) -> RequestError {
         status.code(),
         Code::FailedPrecondition | Code::Unimplemented | Code::InvalidArgument | Code::NotFound
     );
-    let text = reason.to_lowercase();
-    match was_refused || text.contains("refused") || text.contains("tcp connect") {
+    match was_refused || dial::never_connected(status) {
         true => RequestError::Unavailable(reason),
         false => RequestError::OutcomeUnknown(reason),
     }
@@ -157,6 +156,24 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::{super::PeerConfig, *};
+
+    #[test]
+    fn words_in_an_error_do_not_prove_that_an_order_had_no_effect() {
+        let error = failed("refused", &Status::unavailable("tcp connect error: refused"));
+        assert!(matches!(error, RequestError::OutcomeUnknown(_)), "{error:?}");
+    }
+
+    #[tokio::test]
+    async fn an_order_to_a_closed_port_had_no_effect() {
+        // Bound, so that no other test gets the port, but not listening.
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = closed.local_addr().unwrap().to_string();
+        let (node_id, dial) = ("node2".to_owned(), address.clone());
+        let peer = Peer::new(PeerConfig { node_id, number: NodeId(2), address, dial });
+        let status = peer.client().unwrap().order(OrderRequest::default()).await.unwrap_err();
+        assert!(matches!(failed("node2", &status), RequestError::Unavailable(_)), "{status:?}");
+    }
 
     #[tokio::test]
     async fn scans_do_not_share_the_connection_of_orders() {

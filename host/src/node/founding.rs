@@ -96,7 +96,7 @@ fn members(config: &NodeConfig) -> Vec<Member> {
 
 pub(super) fn me(config: &NodeConfig, folder: u64) -> Member {
     let own = config.cluster.as_ref().and_then(|cluster| cluster.get(&config.node_id));
-    let address = own.cloned().unwrap_or_else(|| format!("{}:{}", config.host, config.port));
+    let address = own.cloned().unwrap_or_else(|| config.advertised());
     Member { node_id: config.node_id.clone(), address, folder }
 }
 
@@ -186,9 +186,8 @@ fn refuse_change(config: &NodeConfig, identity: &Identity) -> Result<(), NodeErr
     let Some(cluster) = &config.cluster else { return Ok(()) };
     let born: BTreeMap<String, String> =
         identity.members.iter().map(|m| (m.node_id.clone(), m.address.clone())).collect();
-    // A cluster of one node has the address it listens on.
-    let alone = born.len() == 1 && cluster.keys().eq(born.keys());
-    if *cluster == born || alone {
+    // Addresses may differ: nodes move.
+    if cluster.keys().eq(born.keys()) {
         return Ok(());
     }
     let list = |members: &BTreeMap<String, String>| {

@@ -13,7 +13,9 @@ use super::{
 use crate::{
     api,
     meta::FolderNoted,
-    network::{Introduction, PROTOCOL, describe_status, join_cluster},
+    network::{
+        Introduction, PROTOCOL, describe_status, is_loopback, join_cluster, never_connected,
+    },
     storage::MAX_SLOTS,
 };
 
@@ -44,11 +46,7 @@ async fn ask(
     folder: u64,
     introduction: &Introduction,
 ) -> Result<JoinResponse, NodeError> {
-    let me = v1::Member {
-        node_id: config.node_id.clone(),
-        address: format!("{}:{}", config.host, config.port),
-        folder,
-    };
+    let me = v1::Member { node_id: config.node_id.clone(), address: config.advertised(), folder };
     let request = JoinRequest {
         protocol: PROTOCOL,
         from: Some(me),
@@ -63,7 +61,11 @@ async fn ask(
         if matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument) {
             return Err(NodeError::Config(format!("--join {at}: {}", status.message())));
         }
-        introduction.set_missing(vec![format!("{at} ({})", describe_status(&status))]);
+        let advice = match never_connected(&status) && !is_loopback(at) {
+            true => "; a node that was started without --host listens only on 127.0.0.1",
+            false => "",
+        };
+        introduction.set_missing(vec![format!("{at} ({}{advice})", describe_status(&status))]);
         sleep(PAUSE).await;
     }
 }
@@ -80,7 +82,7 @@ fn identity(config: &NodeConfig, folder: u64, answer: JoinResponse) -> Result<Id
     let mut members: Vec<MemberRecord> = answer.members.into_iter().map(member).collect();
     if !members.iter().any(|member| member.node_id == config.node_id) {
         // The node that answered has not heard of it yet.
-        let address = format!("{}:{}", config.host, config.port);
+        let address = config.advertised();
         members.push(MemberRecord { node_id: config.node_id.clone(), address, folder });
     }
     Ok(Identity {

@@ -8,7 +8,10 @@
 //! takes no snapshot before it has that answer on disk. There is none without a majority
 //! of the members that still have their data; then the node says whom it waits for.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_proto::v1::{self, JoinRequest};
@@ -61,8 +64,17 @@ async fn ask(
     if let Some(copy) = stored_copy(&config.data_dir) {
         addresses.extend(copy.nodes.into_iter().map(|(id, node)| (id, node.address)));
     }
-    let own = addresses.remove(&identity.node_id).unwrap_or_default();
-    let from = v1::Member { node_id: identity.node_id.clone(), address: own, folder };
+    let mut addresses: BTreeSet<(String, String)> = addresses.into_iter().collect();
+    // The others may have moved since the folder was written.
+    addresses.extend(config.cluster.clone().unwrap_or_default());
+    addresses.retain(|(node, _)| *node != identity.node_id);
+    if let Some(at) = &config.join
+        && addresses.iter().all(|(_, known)| known != at)
+    {
+        addresses.insert(("the node of --join".to_owned(), at.clone()));
+    }
+    let from =
+        v1::Member { node_id: identity.node_id.clone(), address: config.advertised(), folder };
     let request = JoinRequest {
         protocol: PROTOCOL,
         from: Some(from),

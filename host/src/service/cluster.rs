@@ -288,13 +288,7 @@ impl Service {
         check_node_id(&node).map_err(|message| {
             ServiceError::invalid("node_id", "an id", &format!("node_id {message}"))
         })?;
-        if address
-            .rsplit_once(':')
-            .is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err())
-        {
-            let message = format!("{address:?} is no address: it has to be host:port");
-            return Err(ServiceError::invalid("address", "host:port", &message));
-        }
+        self.check_address(&node, &address)?;
         let known = self.copy.borrow().nodes.get(&node).cloned();
         if known.is_some_and(|known| known.address != address || known.folder != 0) {
             return Err(ServiceError::Conflict {

@@ -188,10 +188,11 @@ impl Service {
     /// Looks after this node's replicas, every little while and when something changes.
     async fn keep_shards(self: Arc<Self>) {
         let (mut copies, mut records) = (self.copy.subscribe(), self.machine.changes());
+        let mut last_error = String::new();
         loop {
             let copy = copies.borrow_and_update().clone();
             records.borrow_and_update();
-            self.introduce(&copy).await;
+            self.introduce(&copy, &mut last_error).await;
             self.announce(&copy).await;
             self.end_retired(&copy).await;
             self.remove_orphans(&copy);
@@ -208,17 +209,27 @@ impl Service {
     }
 
     /// Says where this node is, and which data folder it has, if that is news.
-    async fn introduce(&self, copy: &MetaState) {
+    async fn introduce(&self, copy: &MetaState, last_error: &mut String) {
         let (node, folder) = (&self.info.node_id, self.network.folder());
         let Some(known) = copy.nodes.get(node) else { return };
         if (known.folder, known.address.as_str()) == (folder, self.info.address.as_str()) {
             return;
         }
         let address = self.info.address.clone();
-        let put =
-            PutNode { node: node.clone(), address, folder, was_known: true, ..PutNode::default() };
+        let put = PutNode {
+            node: node.clone(),
+            address,
+            folder,
+            joins: false,
+            was_known: true,
+            moved: true,
+        };
         if let Err(error) = self.tell_meta(Change::PutNode(put)).await {
-            tracing::warn!("cannot say where this node is: {error}");
+            let error = error.to_string();
+            if error != *last_error {
+                tracing::warn!("the cluster has not recorded this node's address yet: {error}");
+                *last_error = error;
+            }
             sleep(INTERVAL).await;
         }
     }

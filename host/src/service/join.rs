@@ -5,10 +5,10 @@ use std::time::Duration;
 use raft_kv_proto::v1::{self, JoinRequest, JoinResponse};
 use tokio::time::timeout;
 
-use super::{Service, ServiceError};
+use super::{NodeInfo, Service, ServiceError};
 use crate::{
     meta::{Change, META_GROUP, META_NAME, PutNode, check_node_id},
-    network::PROTOCOL,
+    network::{Address, PROTOCOL, is_loopback},
     wasm::ModuleHash,
 };
 
@@ -16,6 +16,27 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(3);
 
 impl Service {
+    /// Checks that the other nodes can dial a node at an address, as far as its text shows.
+    pub(super) fn check_address(&self, node: &str, address: &str) -> Result<(), ServiceError> {
+        let invalid = |message: String| ServiceError::invalid("address", "host:port", &message);
+        let address = address.parse::<Address>().map_err(|error| invalid(error.to_string()))?;
+        let NodeInfo { node_id: me, address: mine, .. } = &self.info;
+        if address.is_loopback() && !is_loopback(mine) {
+            return Err(invalid(format!(
+                "node {node} cannot have the loopback address {address}, because node {me} is at \
+                 {mine}: it needs an address that other machines reach (--host or --advertise)"
+            )));
+        }
+        let copy = self.copy.borrow().clone();
+        for (id, other) in copy.nodes.iter().filter(|(id, _)| id.as_str() != node) {
+            if other.address.parse::<Address>().is_ok_and(|taken| taken.is_same(&address)) {
+                let message = format!("node {id} has the address {}", other.address);
+                return Err(ServiceError::Conflict { message });
+            }
+        }
+        Ok(())
+    }
+
     /// Makes a node one of the cluster's.
     ///
     /// # Errors
@@ -47,13 +68,16 @@ impl Service {
             return refuse(format!("node {node} belongs to cluster {theirs}, not to {mine}"));
         }
         let known = self.copy.borrow().nodes.get(&node).cloned();
+        if known.as_ref().is_none_or(|known| known.address != address) {
+            self.check_address(&node, &address)?;
+        }
         let is_other = known.is_some_and(|known| known.folder != 0 && known.folder != folder);
         if folder == 0 || (is_other && self.is_reachable(&node)) {
             return refuse(format!(
                 "there is a node {node} in the cluster, and it is up: choose another --node-id"
             ));
         }
-        let put = PutNode { node, address, folder, joins: !comes_back, was_known: false };
+        let put = PutNode { node, address, folder, joins: !comes_back, ..PutNode::default() };
         let Ok(answer) = timeout(PATIENCE, self.tell_meta(Change::PutNode(put))).await else {
             let (shard, missing) = (META_NAME.to_owned(), self.missing_votes(META_GROUP));
             let reason = format!("there is no answer from a majority of its members{missing}");

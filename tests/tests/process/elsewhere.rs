@@ -19,7 +19,9 @@ fn cluster_that_names(others: &[Node; 2]) -> [Node; 2] {
     });
     let list = format!("node1={},node2={}", others[0].address(), others[1].address());
     let addresses = [nodes[0].address(), nodes[1].address()];
-    for node in &mut nodes {
+    for (node, other) in nodes.iter_mut().zip(others) {
+        node.add_argument("--advertise");
+        node.add_argument(other.address().to_string());
         let file = node.folder().join("peers.toml");
         let peers =
             format!("[peers]\nnode1 = \"{}\"\nnode2 = \"{}\"\n", addresses[0], addresses[1]);
@@ -66,7 +68,7 @@ async fn a_port_forward_never_leads_into_the_cluster_at_the_same_addresses() {
     nodes.iter_mut().for_each(Node::kill);
     let [node, _] = &mut nodes;
     fs::remove_dir_all(node.data_dir()).unwrap();
-    node.remove_last_arguments(4);
+    node.remove_last_arguments(6);
     node.restart();
     let started = std::time::Instant::now();
     let error = client.put("lost", "v").await.unwrap_err();

@@ -1,0 +1,128 @@
+//! Where a node listens, and which address it advertises to peers and clients.
+
+use std::{io::ErrorKind, net::SocketAddr};
+
+use tokio::net::TcpListener;
+
+use super::{NodeConfig, NodeError, identity::DataFolder, stored_copy};
+use crate::network::{Address, host_and_port, is_loopback};
+
+/// How to get an address that other machines can reach.
+const BEYOND_LOOPBACK: &str =
+    "start it with --host and an address of this machine, or with --host 0.0.0.0 and --advertise";
+
+impl NodeConfig {
+    /// The address that peers and clients are told. [`listen`] settles it.
+    pub(super) fn advertised(&self) -> String {
+        let listening = || host_and_port(&self.host, self.port);
+        self.advertise.as_ref().map_or_else(listening, Address::to_string)
+    }
+}
+
+/// Binds the port, and fills in the advertised address if none was given.
+pub(super) async fn listen(
+    config: &mut NodeConfig,
+) -> Result<(TcpListener, SocketAddr), NodeError> {
+    let failed = |source: std::io::Error| NodeError::Listen {
+        address: host_and_port(&config.host, config.port),
+        advice: match source.kind() {
+            ErrorKind::AddrInUse => "choose another port with --port, or stop what uses it",
+            ErrorKind::PermissionDenied => "choose a port above 1023 with --port",
+            _ => "--host must be an address or a name of this machine",
+        },
+        source,
+    };
+    let listener = TcpListener::bind((config.host.as_str(), config.port)).await.map_err(failed)?;
+    let bound = listener.local_addr().map_err(failed)?;
+    let advertised = choose(config, bound).map_err(NodeError::Config)?;
+    check_join(config, &advertised)?;
+    let is_local = bound.ip().to_canonical().is_loopback();
+    if is_local && !advertised.is_loopback() {
+        tracing::warn!(
+            "this node advertises {advertised} but listens only on {bound}: set --host, unless a \
+             proxy on this machine forwards to it"
+        );
+    }
+    if !is_local && !config.insecure {
+        tracing::warn!(
+            "this node listens on {bound} without encryption or authentication: everyone who \
+             reaches it can read and change all data; confirm that with --insecure, which a later \
+             version will require"
+        );
+    }
+    config.advertise = Some(advertised);
+    Ok((listener, bound))
+}
+
+/// `--advertise`, else this node's entry in `--cluster`, else the listen address.
+fn choose(config: &NodeConfig, bound: SocketAddr) -> Result<Address, String> {
+    if let Some(advertise) = &config.advertise {
+        return Ok(advertise.clone());
+    }
+    let ip = bound.ip().to_canonical();
+    if let Some(listed) = config.cluster.as_ref().and_then(|list| list.get(&config.node_id)) {
+        let listed = listed.parse::<Address>().map_err(|error| format!("--cluster: {error}"))?;
+        let is_here = listed.port() == bound.port() && listed.ip().is_none_or(|own| own == ip);
+        if is_here || ip.is_unspecified() {
+            return Ok(listed);
+        }
+        return Err(format!(
+            "--cluster lists this node at {listed}, but it listens on {bound}: add --advertise \
+             {bound} if it has moved, or --advertise {listed} if that address is forwarded to it"
+        ));
+    }
+    if ip.is_unspecified() {
+        return Err(format!(
+            "--host {} cannot be published to other nodes and clients: add --advertise HOST:{} \
+             with the address at which they reach this machine",
+            config.host,
+            bound.port()
+        ));
+    }
+    // A name that resolves to loopback here means something else on other machines.
+    let host = if ip.is_loopback() { ip.to_string() } else { config.host.clone() };
+    let listening = host_and_port(&host, bound.port()).parse::<Address>();
+    listening.map_err(|error| format!("--host: {error}; add --advertise HOST:PORT"))
+}
+
+/// The node that is joined checks this too, and also if it is given by name.
+fn check_join(config: &NodeConfig, advertised: &Address) -> Result<(), NodeError> {
+    let Some(at) = config.join.as_ref().and_then(|at| at.parse::<Address>().ok()) else {
+        return Ok(());
+    };
+    if advertised.is_loopback() && at.ip().is_some_and(|ip| !ip.is_loopback()) {
+        return Err(NodeError::Config(format!(
+            "--join {at}: this node would advertise {advertised}, which other machines cannot \
+             reach: {BEYOND_LOOPBACK}"
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses a move to loopback while other nodes are not there: most likely `--host` was forgotten.
+pub(super) fn check_move(config: &NodeConfig, folder: &DataFolder) -> Result<(), NodeError> {
+    let Some(identity) = folder.identity() else { return Ok(()) };
+    let mut nodes: Vec<(String, String)> = match stored_copy(&config.data_dir) {
+        Some(copy) => copy.nodes.into_iter().map(|(id, node)| (id, node.address)).collect(),
+        None => identity.members.iter().map(|m| (m.node_id.clone(), m.address.clone())).collect(),
+    };
+    let Some(own) = nodes.iter().position(|(id, _)| *id == config.node_id) else { return Ok(()) };
+    let ((_, before), now) = (nodes.remove(own), config.advertised());
+    if before == now {
+        return Ok(());
+    }
+    let all_move_here = config.join.as_deref().is_some_and(is_loopback)
+        || config.cluster.as_ref().is_some_and(|list| list.values().all(|at| is_loopback(at)));
+    if is_loopback(&now)
+        && !is_loopback(&before)
+        && !all_move_here
+        && let Some((other, at)) = nodes.iter().find(|(_, at)| !is_loopback(at))
+    {
+        return Err(NodeError::Config(format!(
+            "this node was at {before} and would now advertise {now}, which node {other} at {at} \
+             cannot reach: {BEYOND_LOOPBACK}"
+        )));
+    }
+    tracing::info!("this node was at {before} and now advertises {now}");
+    Ok(())
+}
