@@ -74,7 +74,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
 fn the_table_of_bounds_is_that_of_the_code() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let page = fs::read_to_string(root.join("docs/bounds.md")).unwrap();
-    let readme = fs::read_to_string(root.join("README.md")).unwrap();
+    let settings = fs::read_to_string(root.join("docs/settings.md")).unwrap();
     let metrics = Metrics::new().unwrap();
     Bound::ALL.into_iter().for_each(Bound::reached);
     let shown = metrics.text();
@@ -93,7 +93,9 @@ fn the_table_of_bounds_is_that_of_the_code() {
             .iter()
             .any(|table| setting.starts_with(table))
         {
-            assert!(readme.contains(&format!("\n{name} = ")), "README has no setting {name}");
+            // A duration's key has no unit there, its value has.
+            let key = name.trim_end_matches("-ms").trim_end_matches("-seconds");
+            assert!(settings.contains(&format!("\n{key} = ")), "settings.md has no {key}");
         }
         for metric in metric.split('`').filter(|word| word.starts_with("raftkv_")) {
             // These are shown once there is something to count.

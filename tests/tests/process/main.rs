@@ -9,6 +9,7 @@ mod endings;
 mod full_disk;
 mod handles;
 mod program;
+mod settings;
 mod stderr;
 mod strangers;
 mod streams;

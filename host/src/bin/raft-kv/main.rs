@@ -8,7 +8,7 @@ mod settings;
 mod stopping;
 
 use std::{
-    io::IsTerminal,
+    io::{IsTerminal, Write},
     panic::{AssertUnwindSafe, catch_unwind},
     process::ExitCode,
     time::Duration,
@@ -66,6 +66,12 @@ fn run() -> ExitCode {
         Ok(filter) => filter,
         Err(error) => return complain(&format!("--log {}: {error}", settings.log), USAGE),
     };
+    if settings.print_config {
+        return match std::io::stdout().write_all(settings.report.as_bytes()) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => complain(&format!("cannot print the settings: {error}"), FAILED),
+        };
+    }
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(|| LogWriter)

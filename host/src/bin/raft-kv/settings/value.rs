@@ -1,0 +1,100 @@
+//! The types that settings can have: how each is read from text and written as TOML.
+
+use std::{path::PathBuf, time::Duration};
+
+use raft_kv::{
+    client::duration,
+    node::{Address, InvalidAddress},
+};
+use toml::Value;
+
+/// The type of a setting.
+pub trait Setting: Sized {
+    fn parse(text: &str) -> Result<Self, String>;
+    fn to_toml(&self) -> String;
+}
+
+macro_rules! whole_numbers {
+    ($($number:ty),*) => {$(
+        impl Setting for $number {
+            fn parse(text: &str) -> Result<Self, String> {
+                let wrong = |_| format!("{text:?} is not a whole number from 0 to {}", Self::MAX);
+                text.parse::<Self>().map_err(wrong)
+            }
+
+            fn to_toml(&self) -> String {
+                self.to_string()
+            }
+        }
+    )*};
+}
+
+whole_numbers!(u16, u32, u64, usize);
+
+impl Setting for bool {
+    fn parse(text: &str) -> Result<Self, String> {
+        match text.to_ascii_lowercase().as_str() {
+            "true" | "on" | "yes" | "1" => Ok(true),
+            "false" | "off" | "no" | "0" => Ok(false),
+            _ => Err(format!("{text:?} is neither true nor false")),
+        }
+    }
+
+    fn to_toml(&self) -> String {
+        self.to_string()
+    }
+}
+
+impl Setting for String {
+    fn parse(text: &str) -> Result<Self, String> {
+        Ok(text.to_owned())
+    }
+
+    fn to_toml(&self) -> String {
+        Value::String(self.clone()).to_string()
+    }
+}
+
+impl Setting for PathBuf {
+    fn parse(text: &str) -> Result<Self, String> {
+        Ok(text.into())
+    }
+
+    fn to_toml(&self) -> String {
+        self.display().to_string().to_toml()
+    }
+}
+
+impl Setting for Address {
+    fn parse(text: &str) -> Result<Self, String> {
+        text.parse().map_err(|error: InvalidAddress| error.to_string())
+    }
+
+    fn to_toml(&self) -> String {
+        self.to_string().to_toml()
+    }
+}
+
+impl Setting for Duration {
+    fn parse(text: &str) -> Result<Self, String> {
+        duration::parse(text).map_err(|error| error.to_string())
+    }
+
+    fn to_toml(&self) -> String {
+        duration::format(*self).to_toml()
+    }
+}
+
+/// A duration that may also be written as a bare number of seconds.
+#[derive(Clone, Copy, Debug)]
+pub struct OrSeconds(pub Duration);
+
+impl Setting for OrSeconds {
+    fn parse(text: &str) -> Result<Self, String> {
+        duration::parse_or_seconds(text).map(OrSeconds).map_err(|error| error.to_string())
+    }
+
+    fn to_toml(&self) -> String {
+        self.0.to_toml()
+    }
+}
