@@ -65,7 +65,7 @@ run() { # run COMMAND...: its stdout goes to $work/out; if it fails, its stderr 
 start_nodes() { # start_nodes SERVER [ARGUMENT...]: three nodes of RaftKV
     start_raftkv "$1" "$programs" "${ports[$1]}" "${@:2}"
     pids[$1]=${nodes[*]: -3}
-    wait_until "${ports[$1]}" /readyz 'HTTP/1.1 200'
+    wait_for_leaders "${ports[$1]}"
 }
 
 # Each measurement prints: operations a second, p50, p99 and p99.9 in ms, server CPU in µs, errors.

@@ -8,6 +8,7 @@ mod settings;
 mod stopping;
 
 use std::{
+    io::Write,
     panic::{AssertUnwindSafe, catch_unwind},
     process::ExitCode,
     time::Duration,
@@ -65,6 +66,12 @@ fn run() -> ExitCode {
         Ok(filter) => filter,
         Err(error) => return complain(&format!("--log {}: {error}", settings.log), USAGE),
     };
+    if settings.print_config {
+        return match std::io::stdout().write_all(settings.report.as_bytes()) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => complain(&format!("cannot print the settings: {error}"), FAILED),
+        };
+    }
     logging::subscribe(filter, settings.log_format);
     if let Err(error) = raft_kv::failpoint::set_up() {
         return complain(&error, USAGE);
