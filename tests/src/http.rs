@@ -106,8 +106,9 @@ impl Connection {
         body: &[u8],
     ) -> io::Result<Response> {
         let length = body.len();
-        let mut head =
-            format!("{method} {target} HTTP/1.1\r\nhost: node\r\ncontent-length: {length}\r\n");
+        let mut head = format!(
+            "{method} {target} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {length}\r\n"
+        );
         for (name, value) in headers {
             head += &format!("{name}: {value}\r\n");
         }
@@ -149,7 +150,7 @@ impl Connection {
     }
 
     fn body(&mut self, head: &Response) -> io::Result<Vec<u8>> {
-        if head.status < 200 || head.status == 204 {
+        if head.status < 200 || matches!(head.status, 204 | 304) {
             return Ok(Vec::new());
         }
         if head.header("transfer-encoding") == Some("chunked") {

@@ -175,7 +175,8 @@ fn a_value_out_of_bounds_that_comes_in_chunks_is_refused_too() {
     let node = shared_node();
     let mut connection = node.http();
     let path = http::path_of(b"limits/chunks");
-    let head = format!("PUT {path} HTTP/1.1\r\nhost: node\r\ntransfer-encoding: chunked\r\n\r\n");
+    let head =
+        format!("PUT {path} HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n");
     connection.send(head.as_bytes()).unwrap();
     let chunk = [b"100000\r\n".as_slice(), &vec![1; 1 << 20], b"\r\n"].concat();
     for _ in 0..9 {

@@ -147,7 +147,8 @@ async fn begun(target: &Target) {
 async fn begin(target: &Target) -> Option<TcpStream> {
     let mut connection = target.connect().await?;
     let length = 8 * MIB;
-    let head = format!("PUT /kv/begun HTTP/1.1\r\nhost: x\r\ncontent-length: {length}\r\n\r\n");
+    let head =
+        format!("PUT /kv/begun HTTP/1.1\r\nhost: localhost\r\ncontent-length: {length}\r\n\r\n");
     connection.write_all(head.as_bytes()).await.ok()?;
     let _ = timeout(Duration::from_secs(1), connection.write_all(&target.filler[..7 * MIB])).await;
     Some(connection)
@@ -214,7 +215,7 @@ async fn unread(target: &Target) {
 async fn ask(target: &Target) -> Option<TcpStream> {
     let mut connection = target.connect().await?;
     let path = http::path_of(target.large.as_bytes());
-    let requests = format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n").repeat(20);
+    let requests = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n").repeat(20);
     connection.write_all(requests.as_bytes()).await.ok()?;
     connection.read_u8().await.ok()?;
     Some(connection)
@@ -254,8 +255,9 @@ fn slow_module() -> Vec<u8> {
 async fn upload(target: &Target, module: &[u8], time: Duration) -> Option<u8> {
     let mut connection = target.connect().await?;
     let length = module.len();
-    let head =
-        format!("POST /admin/plugin HTTP/1.1\r\nhost: x\r\ncontent-length: {length}\r\n\r\n");
+    let head = format!(
+        "POST /admin/plugin HTTP/1.1\r\nhost: localhost\r\ncontent-length: {length}\r\n\r\n"
+    );
     connection.write_all(head.as_bytes()).await.ok()?;
     connection.write_all(module).await.ok()?;
     timeout(time, connection.read_u8()).await.ok()?.ok()

@@ -71,7 +71,7 @@ async fn no_admin_call_is_begun_after_its_deadline() {
     for method in methods.split_whitespace() {
         // In one piece, because the node does not wait for the body.
         let request = format!(
-            "POST /raftkv.v1.Admin/{method} HTTP/1.1\r\nhost: node\r\ngrpc-timeout: 0n\r\n\
+            "POST /raftkv.v1.Admin/{method} HTTP/1.1\r\nhost: localhost\r\ngrpc-timeout: 0n\r\n\
              content-type: application/grpc\r\ncontent-length: {}\r\n\r\n{message}",
             message.len()
         );

@@ -20,7 +20,7 @@ pub(crate) const MIB: usize = 1 << 20;
 fn begin_put(node: &Node, bytes: usize) -> http::Connection {
     let mut connection = node.http();
     let head =
-        format!("PUT /kv/begun HTTP/1.1\r\nhost: node\r\ncontent-length: {}\r\n\r\n", 8 * MIB);
+        format!("PUT /kv/begun HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", 8 * MIB);
     connection.send(head.as_bytes()).unwrap();
     connection.send(&vec![7; bytes]).unwrap();
     connection
@@ -29,7 +29,7 @@ fn begin_put(node: &Node, bytes: usize) -> http::Connection {
 /// Begins a put, and waits until it has a place: only then does the node ask for its body.
 fn take_place(node: &Node) -> http::Connection {
     let mut connection = node.http();
-    let head = "PUT /kv/begun HTTP/1.1\r\nhost: node\r\ncontent-length: 9\r\n\
+    let head = "PUT /kv/begun HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\
                 expect: 100-continue\r\n\r\n";
     connection.send(head.as_bytes()).unwrap();
     assert_eq!(connection.receive().unwrap().status, 100);
@@ -55,7 +55,8 @@ fn a_request_that_does_not_go_on_is_given_up() {
     let begin_call = |method: &str| {
         let mut connection = node.http();
         let head = format!(
-            "POST /raftkv.v1.{method} HTTP/1.1\r\nhost: node\r\ncontent-type: application/grpc\r\n\
+            "POST /raftkv.v1.{method} HTTP/1.1\r\nhost: localhost\r\n\
+             content-type: application/grpc\r\n\
              transfer-encoding: chunked\r\n\r\n6\r\n\0\0\0\0\u{9}\n\r\n"
         );
         connection.send(head.as_bytes()).unwrap();
@@ -192,7 +193,9 @@ fn a_client_that_takes_no_answers_is_cut_off() {
     await_open(1.0);
     let mut greedy = TcpStream::connect(node.address()).unwrap();
     // More than the system's buffers take.
-    greedy.write_all("GET /kv/whole HTTP/1.1\r\nhost: node\r\n\r\n".repeat(8).as_bytes()).unwrap();
+    greedy
+        .write_all("GET /kv/whole HTTP/1.1\r\nhost: localhost\r\n\r\n".repeat(8).as_bytes())
+        .unwrap();
     // The connection is counted once an answer begins. Peeking takes none of it.
     greedy.set_read_timeout(Some(SOON)).unwrap();
     assert_eq!(greedy.peek(&mut [0]).unwrap(), 1);
@@ -270,7 +273,7 @@ async fn unread_pages_of_a_scan_and_unread_json_are_counted() {
     let _pages = kv.scan(v1::ScanRequest::default()).await.unwrap();
     await_held(24e6);
     let body = r#"{"operations": [{"get": {"key": "a"}}]}"#;
-    let head = "POST /kv-atomic HTTP/1.1\r\nhost: node\r\ncontent-length";
+    let head = "POST /kv-atomic HTTP/1.1\r\nhost: localhost\r\ncontent-length";
     let mut connection = node.http();
     connection.send(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes()).unwrap();
     // Each byte of the value takes six in JSON.

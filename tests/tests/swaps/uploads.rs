@@ -19,8 +19,9 @@ fn stored(node: &Node) -> Vec<String> {
 
 fn post(module: &[u8]) -> Vec<u8> {
     let length = module.len();
-    let head =
-        format!("POST /admin/plugin HTTP/1.1\r\nhost: node\r\ncontent-length: {length}\r\n\r\n");
+    let head = format!(
+        "POST /admin/plugin HTTP/1.1\r\nhost: localhost\r\ncontent-length: {length}\r\n\r\n"
+    );
     [head.as_bytes(), module].concat()
 }
 
