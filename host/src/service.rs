@@ -15,6 +15,7 @@ mod control;
 mod error;
 mod follow;
 mod fuel_window;
+mod idempotency;
 mod idle_time;
 mod join;
 mod kv;
@@ -135,6 +136,11 @@ impl RequestLimits {
     /// by name, and only what exceeds this by its size alone.
     pub fn message_bytes(&self) -> usize {
         2 * self.request_bytes
+    }
+
+    /// Longest command or query: a key, a value, and what the plugin's format adds.
+    pub fn command_bytes(&self) -> usize {
+        self.key_bytes + self.value_bytes + 1024
     }
 }
 
@@ -316,6 +322,11 @@ impl Service {
     /// What clients may ask for.
     pub fn limits(&self) -> &RequestLimits {
         &self.limits
+    }
+
+    /// The `host:port` that this node publishes.
+    pub fn published_address(&self) -> &str {
+        &self.info.address
     }
 
     /// What is held of answers that are not sent yet.

@@ -3,8 +3,14 @@
 mod admin;
 mod atomic;
 mod body;
+mod condition;
 mod error;
+mod extract;
 mod kv;
+mod openapi;
+mod routes;
+mod scan;
+mod state_machine;
 
 use std::sync::Arc;
 
@@ -13,33 +19,45 @@ use axum::{
     body::Body,
     extract::{Request, State},
     response::{IntoResponse, Response},
-    routing::{any, get, post},
+    routing::{any, get},
 };
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 
 use tonic::Status;
+use utoipa::openapi::path::HttpMethod::Get;
 
-use crate::{network::Introduction, service::Service};
+use crate::{
+    network::Introduction,
+    service::{NodeStatus, Service},
+};
 pub(super) use error::ApiError;
+use routes::Routes;
 
 /// `grpc-status` of a method that is not served.
 const GRPC_UNIMPLEMENTED: &str = "12";
 
+type Answer = Result<Response, ApiError>;
+type At = State<Arc<Service>>;
+
+#[derive(utoipa::OpenApi)]
+#[openapi(paths(status, healthz, readyz, metrics))]
+struct Description;
+
 pub(super) fn router(service: Arc<Service>) -> Router {
-    let one = get(kv::get).put(kv::put).delete(kv::delete).post(kv::increment);
-    Router::new()
-        .route("/kv", get(kv::scan))
-        .route("/kv-atomic", post(atomic::atomic))
-        // An empty key gets the same error here as everywhere.
-        .route("/kv/", one.clone())
-        .route("/kv/{*key}", one)
-        .route("/status", get(status))
-        .route("/healthz", get(healthz))
-        .route("/readyz", get(readyz))
-        .route("/metrics", get(metrics))
-        .merge(admin::router())
-        .method_not_allowed_fallback(method_not_allowed)
-        .with_state(service)
+    routes().router.method_not_allowed_fallback(method_not_allowed).with_state(service)
+}
+
+/// All endpoints.
+fn routes() -> Routes {
+    let routes = openapi::routes()
+        .describe::<Description>()
+        .serve(Get, "/status", status)
+        .serve(Get, "/healthz", healthz)
+        .serve(Get, "/readyz", readyz)
+        .serve(Get, "/metrics", metrics);
+    let modules: [fn(Routes) -> Routes; 5] =
+        [kv::add_to, scan::add_to, atomic::add_to, state_machine::add_to, admin::add_to];
+    modules.into_iter().fold(routes, |routes, add_to| add_to(routes))
 }
 
 /// What is served before the cluster is born.
@@ -53,8 +71,15 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
         .route("/kv/{*key}", any(not_ready))
         .route("/kv", any(not_ready))
         .route("/kv-atomic", any(not_ready))
+        .route("/kv/", any(not_ready))
+        .route("/apply/", any(not_ready))
+        .route("/apply/{*key}", any(not_ready))
+        .route("/query/", any(not_ready))
+        .route("/query/{*key}", any(not_ready))
+        .route("/openapi.json", get(openapi::describe_api))
         .route("/status", get(not_ready))
         .route("/admin/{*path}", any(not_ready))
+        .method_not_allowed_fallback(method_not_allowed)
         .with_state(introduction)
 }
 
@@ -67,8 +92,8 @@ pub(super) async fn not_found(request: Request) -> Response {
         headers.insert("grpc-status", HeaderValue::from_static(GRPC_UNIMPLEMENTED));
         return response;
     }
-    let message = format!("there is nothing at {}", request.uri().path());
-    ApiError::new(StatusCode::NOT_FOUND, "not_found", message).into_response()
+    let message = format!("there is nothing at {}", extract::shortened(request.uri().path()));
+    ApiError::new(StatusCode::NOT_FOUND, "unknown_path", message).into_response()
 }
 
 /// For whatever is not served before the cluster is born.
@@ -101,20 +126,33 @@ async fn blocking<T: Send + 'static>(
     })
 }
 
+/// The state of this node and its replicas.
+#[utoipa::path(get, path = "/status", tag = "node", responses((status = 200, body = NodeStatus)))]
 async fn status(State(service): State<Arc<Service>>) -> Result<Response, ApiError> {
-    Ok(Json(blocking(service, Service::status).await?).into_response())
+    let status: NodeStatus = blocking(service, Service::status).await?;
+    Ok(Json(status).into_response())
 }
 
+/// This node's metrics, in Prometheus's text format.
+#[utoipa::path(get, path = "/metrics", tag = "node", responses((status = 200, body = String)))]
 async fn metrics(State(service): State<Arc<Service>>) -> Result<Response, ApiError> {
     let text = blocking(service, Service::metrics_text).await?;
     let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     Ok((content_type, text).into_response())
 }
 
+/// Answers as long as the process serves.
+#[utoipa::path(get, path = "/healthz", tag = "node", responses((status = 200, body = String)))]
 async fn healthz() -> &'static str {
     "ok\n"
 }
 
+/// 200 if this node is ready to serve, otherwise 503.
+#[utoipa::path(
+    get, path = "/readyz", tag = "node",
+    params(("verbose" = Option<String>, Query, description = "Lists shards that cannot serve.")),
+    responses((status = 200, body = String))
+)]
 async fn readyz(State(service): State<Arc<Service>>) -> Result<&'static str, ApiError> {
     match service.readiness() {
         Ok(()) => Ok("ok\n"),

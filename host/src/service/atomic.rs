@@ -60,7 +60,8 @@ pub enum AtomicReply {
 }
 
 impl AtomicRequest {
-    fn keys(&self) -> impl Iterator<Item = &Bytes> {
+    /// The keys of its conditions, and then those of its operations.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let compares = self.compares.iter().map(|compare| &compare.key);
         compares.chain(self.operations.iter().map(Operation::key))
     }

@@ -76,7 +76,7 @@ impl Activation {
 }
 
 /// What switching a shard would do.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct ShardTrial {
     /// The shard.
     pub shard_id: String,

@@ -16,7 +16,7 @@ const LAST_UNIX_MS: u64 = 32_503_679_999_999;
 const MOST_BEHIND_MS: u64 = 3_600_000;
 
 /// What a shard's time is set to.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
 pub struct TimeChange {
     /// The time of its last entry before, milliseconds since 1970.
     pub from_unix_ms: u64,

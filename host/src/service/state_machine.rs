@@ -109,8 +109,7 @@ impl Service {
             RequestKind::Apply => "command",
             RequestKind::Query(_) => "request",
         };
-        // A command carries at most a key and a value and what the plugin's format adds.
-        let limit = self.limits.key_bytes + self.limits.value_bytes + 1024;
+        let limit = self.limits.command_bytes();
         check_length(field, payload.len(), limit, Bound::ValueBytes)
     }
 

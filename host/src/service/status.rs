@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// A node's state.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct NodeStatus {
     /// The node's id.
     pub node_id: String,
@@ -37,7 +37,7 @@ pub struct NodeStatus {
 }
 
 /// A node's wall clock, compared with what most nodes' clocks show.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
 pub struct Clock {
     /// How far it is ahead, in milliseconds.
     pub ahead_ms: i64,
@@ -51,7 +51,7 @@ pub struct Clock {
 }
 
 /// A node of the cluster, as this one sees it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct MemberStatus {
     /// Its id.
     pub node_id: String,
@@ -62,7 +62,7 @@ pub struct MemberStatus {
 }
 
 /// The state of a shard's replica on this node.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct ShardStatus {
     /// The shard's name.
     pub name: String,
@@ -98,7 +98,7 @@ pub struct ShardStatus {
 }
 
 /// Slots `start <= slot < end`.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
 pub struct Slots {
     /// First slot.
     pub start: u32,
@@ -124,7 +124,7 @@ impl Plugin {
 }
 
 /// A plugin's name.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, utoipa::ToSchema)]
 pub struct Plugin {
     /// What it calls itself.
     pub name: String,

@@ -16,7 +16,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const REASON_CHARS: usize = 200;
 
 /// What rebuilding a shard from one of its replicas would start from, and what would be lost.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct RebuildPreview {
     /// The shard.
     pub shard_id: String,
@@ -29,7 +29,7 @@ pub struct RebuildPreview {
 }
 
 /// A replica of a shard, as its node describes it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct ReplicaView {
     /// Its node.
     pub node_id: String,

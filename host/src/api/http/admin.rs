@@ -3,72 +3,141 @@
 //! What changes something is answered when it is done, or with 202 when its time is up
 //! and it goes on.
 
+mod answer;
 mod plugin;
 mod request;
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use axum::{
-    Json, Router,
+    Json,
     extract::State,
     response::{IntoResponse, Response},
-    routing::{delete, get, post},
 };
-use http::StatusCode;
+use http::{StatusCode, Uri};
 use serde::Serialize;
-use serde_json::json;
+use tokio::{sync::Semaphore, time::timeout};
+use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
 
 use super::{
     super::operation::{self, Asked, DEFAULT_WAIT},
+    Answer, At,
     error::ApiError,
+    extract::parameters,
+    routes::Routes,
 };
-use crate::service::{OperationRequest, OperationView, Service, ServiceError};
+use crate::service::{
+    ClusterView, NodeView, OperationRequest, OperationView, Service, ServiceError, ShardView,
+    TimeChange,
+};
+use answer::{NodeList, OperationList, RebuildAnswer, ShardList, Transferred, Transferring};
 use request::{
     AddReplica, Balancer, CreateShard, Force, InPath, JoinNode, Merge, Migrate, Rebuild, Sent,
-    SetTime, Split, Transfer, Wait,
+    SetTime, Split, Terms, Transfer, Wait,
 };
 
-type Answer = Result<Response, ApiError>;
-type At = State<Arc<Service>>;
+/// Bounds the leader transfers that go on after their requests were answered. Beyond it a request
+/// waits for its transfer, which takes 8 seconds at most.
+static DETACHED_TRANSFERS: Semaphore = Semaphore::const_new(1024);
 
-pub(super) fn router() -> Router<Arc<Service>> {
-    Router::new()
-        .route("/admin/cluster", get(cluster))
-        .route("/admin/shard", get(shards).post(create_shard))
-        .route("/admin/shard/merge", post(merge_shards))
-        .route("/admin/shard/{shard}", get(shard).delete(delete_shard))
-        .route("/admin/shard/{shard}/migrate", post(migrate_shard))
-        .route("/admin/shard/{shard}/split", post(split_shard))
-        .route("/admin/shard/{shard}/rebuild", post(rebuild_shard))
-        .route("/admin/shard/{shard}/transfer-leader", post(transfer_leader))
-        .route("/admin/shard/{shard}/set-time", post(set_time))
-        .route("/admin/shard/{shard}/replica", post(add_replica))
-        .route("/admin/shard/{shard}/replica/{node}", delete(remove_replica))
-        .route("/admin/node", get(nodes).post(add_node))
-        .route("/admin/node/{node}", get(node).delete(remove_node))
-        .merge(plugin::router())
-        .route("/admin/operation", get(operations))
-        .route("/admin/operation/{id}", get(operation).delete(cancel_operation))
-        .route("/admin/balancer", get(balancer).put(set_balancer))
+#[derive(utoipa::OpenApi)]
+#[openapi(paths(
+    cluster,
+    shards,
+    create_shard,
+    merge_shards,
+    shard,
+    delete_shard,
+    migrate_shard,
+    split_shard,
+    rebuild_shard,
+    transfer_leader,
+    set_time,
+    add_replica,
+    remove_replica,
+    nodes,
+    add_node,
+    node,
+    remove_node,
+    operations,
+    operation,
+    cancel_operation,
+    balancer,
+    set_balancer,
+))]
+struct Description;
+
+pub(super) fn add_to(routes: Routes) -> Routes {
+    plugin::add_to(routes)
+        .describe::<Description>()
+        .serve(Get, "/admin/cluster", cluster)
+        .serve(Get, "/admin/shard", shards)
+        .serve(Post, "/admin/shard", create_shard)
+        .serve(Post, "/admin/shard/merge", merge_shards)
+        .serve(Get, "/admin/shard/{shard}", shard)
+        .serve(Delete, "/admin/shard/{shard}", delete_shard)
+        .serve(Post, "/admin/shard/{shard}/migrate", migrate_shard)
+        .serve(Post, "/admin/shard/{shard}/split", split_shard)
+        .serve(Post, "/admin/shard/{shard}/rebuild", rebuild_shard)
+        .serve(Post, "/admin/shard/{shard}/transfer-leader", transfer_leader)
+        .serve(Post, "/admin/shard/{shard}/set-time", set_time)
+        .serve(Post, "/admin/shard/{shard}/replica", add_replica)
+        .serve(Delete, "/admin/shard/{shard}/replica/{node}", remove_replica)
+        .serve(Get, "/admin/node", nodes)
+        .serve(Post, "/admin/node", add_node)
+        .serve(Get, "/admin/node/{node}", node)
+        .serve(Delete, "/admin/node/{node}", remove_node)
+        .serve(Get, "/admin/operation", operations)
+        .serve(Get, "/admin/operation/{id}", operation)
+        .serve(Delete, "/admin/operation/{id}", cancel_operation)
+        .serve(Get, "/admin/balancer", balancer)
+        .serve(Put, "/admin/balancer", set_balancer)
 }
 
+/// The cluster: its nodes, shards and operations.
+#[utoipa::path(
+    get, path = "/admin/cluster", tag = "admin",
+    responses((status = 200, body = ClusterView))
+)]
 async fn cluster(State(service): At) -> Answer {
     Ok(Json(service.cluster_view().await?).into_response())
 }
 
+/// Lists the shards.
+#[utoipa::path(
+    get, path = "/admin/shard", tag = "admin",
+    responses((status = 200, body = ShardList))
+)]
 async fn shards(State(service): At) -> Answer {
-    Ok(Json(json!({"shards": service.cluster_view().await?.shards})).into_response())
+    Ok(Json(ShardList { shards: service.cluster_view().await?.shards }).into_response())
 }
 
+/// Shows a shard.
+#[utoipa::path(
+    get, path = "/admin/shard/{shard}", tag = "admin",
+    params(("shard" = String, Path)),
+    responses((status = 200, body = ShardView))
+)]
 async fn shard(State(service): At, InPath(name): InPath<String>) -> Answer {
     let shards = service.cluster_view().await?.shards;
     one("shard", shards.into_iter().find(|shard| shard.shard_id == name), name)
 }
 
+/// Lists the nodes.
+#[utoipa::path(
+    get, path = "/admin/node", tag = "admin",
+    responses((status = 200, body = NodeList))
+)]
 async fn nodes(State(service): At) -> Answer {
-    Ok(Json(json!({"nodes": service.cluster_view().await?.nodes})).into_response())
+    Ok(Json(NodeList { nodes: service.cluster_view().await?.nodes }).into_response())
 }
 
+/// Shows a node.
+#[utoipa::path(
+    get, path = "/admin/node/{node}", tag = "admin",
+    params(("node" = String, Path)),
+    responses((status = 200, body = NodeView))
+)]
 async fn node(State(service): At, InPath(name): InPath<String>) -> Answer {
     let nodes = service.cluster_view().await?.nodes;
     one("node", nodes.into_iter().find(|node| node.node_id == name), name)
@@ -80,134 +149,290 @@ fn one<T: Serialize>(what: &str, found: Option<T>, name: String) -> Answer {
     Ok(Json(found.ok_or_else(missing)?).into_response())
 }
 
-async fn create_shard(State(service): At, wait: Wait, Sent(body): Sent<CreateShard>) -> Answer {
+/// Creates a shard.
+#[utoipa::path(
+    post, path = "/admin/shard", tag = "admin",
+    params(Terms),
+    request_body = CreateShard,
+    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+)]
+async fn create_shard(State(service): At, terms: Terms, Sent(body): Sent<CreateShard>) -> Answer {
     let CreateShard { shard_id, nodes } = body;
-    carry_out(&service, OperationRequest::CreateShard { shard: shard_id, nodes }, wait).await
+    carry_out(&service, OperationRequest::CreateShard { shard: shard_id, nodes }, terms).await
 }
 
+/// Deletes a shard.
+#[utoipa::path(
+    delete, path = "/admin/shard/{shard}", tag = "admin",
+    params(("shard" = String, Path), Force, Terms),
+    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+)]
 async fn delete_shard(
     State(service): At,
     InPath(shard): InPath<String>,
-    wait: Wait,
-    Force(force): Force,
+    terms: Terms,
+    uri: Uri,
 ) -> Answer {
-    carry_out(&service, OperationRequest::DeleteShard { shard, force }, wait).await
+    let Force { force } = parameters(&uri)?;
+    carry_out(&service, OperationRequest::DeleteShard { shard, force }, terms).await
 }
 
+/// Moves a replica to another node.
+#[utoipa::path(
+    post, path = "/admin/shard/{shard}/migrate", tag = "admin",
+    params(("shard" = String, Path), Terms),
+    request_body = Migrate,
+    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+)]
 async fn migrate_shard(
     State(service): At,
     InPath(shard): InPath<String>,
-    wait: Wait,
+    terms: Terms,
     Sent(body): Sent<Migrate>,
 ) -> Answer {
     let Migrate { from, to } = body;
-    carry_out(&service, OperationRequest::Migrate { shard, from, to }, wait).await
+    carry_out(&service, OperationRequest::Migrate { shard, from, to }, terms).await
 }
 
+/// Splits a shard in two.
+#[utoipa::path(
+    post, path = "/admin/shard/{shard}/split", tag = "admin",
+    params(("shard" = String, Path), Terms),
+    request_body = Split,
+    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+)]
 async fn split_shard(
     State(service): At,
     InPath(shard): InPath<String>,
-    wait: Wait,
+    terms: Terms,
     Sent(body): Sent<Split>,
 ) -> Answer {
     let Split { new_shards } = body;
-    carry_out(&service, OperationRequest::Split { shard, new_shards }, wait).await
+    carry_out(&service, OperationRequest::Split { shard, new_shards }, terms).await
 }
 
+/// Rebuilds a shard that cannot elect a leader from one of its replicas.
+#[utoipa::path(
+    post, path = "/admin/shard/{shard}/rebuild", tag = "admin",
+    params(("shard" = String, Path), Terms),
+    request_body = Rebuild,
+    responses((status = 200, body = RebuildAnswer), (status = 202, body = OperationView))
+)]
 async fn rebuild_shard(
     State(service): At,
     InPath(shard): InPath<String>,
-    wait: Wait,
+    terms: Terms,
     Sent(body): Sent<Rebuild>,
 ) -> Answer {
     let Rebuild { from, force, dry_run } = body;
     if dry_run {
-        return Ok(Json(service.try_rebuild(&shard, &from, force).await?).into_response());
+        let preview = service.try_rebuild(&shard, &from, force).await?;
+        return Ok(Json(RebuildAnswer::Preview(preview)).into_response());
     }
-    carry_out(&service, OperationRequest::RebuildShard { shard, from, force }, wait).await
+    let request = OperationRequest::RebuildShard { shard, from, force };
+    let (status, operation) = awaited(&service, request, terms).await?;
+    Ok((status, Json(RebuildAnswer::Operation(operation))).into_response())
 }
 
-async fn merge_shards(State(service): At, wait: Wait, Sent(body): Sent<Merge>) -> Answer {
+/// Merges shards into one of them.
+#[utoipa::path(
+    post, path = "/admin/shard/merge", tag = "admin",
+    params(Terms),
+    request_body = Merge,
+    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+)]
+async fn merge_shards(State(service): At, terms: Terms, Sent(body): Sent<Merge>) -> Answer {
     let Merge { sources, target } = body;
-    carry_out(&service, OperationRequest::Merge { sources, target }, wait).await
+    carry_out(&service, OperationRequest::Merge { sources, target }, terms).await
 }
 
+/// Transfers a shard's leadership. This is not recorded as an operation.
+#[utoipa::path(
+    post, path = "/admin/shard/{shard}/transfer-leader", tag = "admin",
+    params(("shard" = String, Path), Wait),
+    request_body = Transfer,
+    responses((status = 200, body = Transferred), (status = 202, body = Transferring))
+)]
 async fn transfer_leader(
     State(service): At,
     InPath(shard): InPath<String>,
+    Wait(within): Wait,
     Sent(Transfer { to }): Sent<Transfer>,
 ) -> Answer {
-    service.transfer_leader(&shard, &to).await?;
-    Ok(Json(json!({"shard_id": shard, "leader": to})).into_response())
+    let (shard_id, leader) = (shard.clone(), to.clone());
+    let mut transfer = Box::pin(async move { service.transfer_leader(&shard, &to).await });
+    // The transfer is polled before the time is checked, so wrong names are refused in any case.
+    let in_time = timeout(within.unwrap_or(DEFAULT_WAIT), &mut transfer).await;
+    if let Ok(outcome) = in_time {
+        outcome?;
+    } else if let Ok(place) = DETACHED_TRANSFERS.try_acquire() {
+        tokio::spawn(async move {
+            let _place = place;
+            if let Err(error) = transfer.await {
+                tracing::warn!("a leader transfer failed after its request was answered: {error}");
+            }
+        });
+        let transferring = Transferring { shard_id, to: leader };
+        return Ok((StatusCode::ACCEPTED, Json(transferring)).into_response());
+    } else {
+        transfer.await?;
+    }
+    Ok(Json(Transferred { shard_id, leader }).into_response())
 }
 
+/// Sets a shard's replicated time. This is one step, which `timeout` does not limit.
+#[utoipa::path(
+    post, path = "/admin/shard/{shard}/set-time", tag = "admin",
+    params(("shard" = String, Path), Wait),
+    request_body = SetTime,
+    responses((status = 200, body = TimeChange))
+)]
 async fn set_time(
     State(service): At,
     InPath(shard): InPath<String>,
+    _: Wait,
     Sent(SetTime { to_unix_ms, dry_run }): Sent<SetTime>,
 ) -> Answer {
     Ok(Json(service.set_time(&shard, to_unix_ms, dry_run).await?).into_response())
 }
 
+/// Adds a replica.
+#[utoipa::path(
+    post, path = "/admin/shard/{shard}/replica", tag = "admin",
+    params(("shard" = String, Path), Terms),
+    request_body = AddReplica,
+    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+)]
 async fn add_replica(
     State(service): At,
     InPath(shard): InPath<String>,
-    wait: Wait,
+    terms: Terms,
     Sent(AddReplica { node }): Sent<AddReplica>,
 ) -> Answer {
-    carry_out(&service, OperationRequest::AddReplica { shard, node }, wait).await
+    carry_out(&service, OperationRequest::AddReplica { shard, node }, terms).await
 }
 
+/// Removes a replica.
+#[utoipa::path(
+    delete, path = "/admin/shard/{shard}/replica/{node}", tag = "admin",
+    params(("shard" = String, Path), ("node" = String, Path), Terms),
+    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+)]
 async fn remove_replica(
     State(service): At,
     InPath((shard, node)): InPath<(String, String)>,
-    wait: Wait,
+    terms: Terms,
 ) -> Answer {
-    carry_out(&service, OperationRequest::RemoveReplica { shard, node }, wait).await
+    carry_out(&service, OperationRequest::RemoveReplica { shard, node }, terms).await
 }
 
-async fn add_node(State(service): At, wait: Wait, Sent(body): Sent<JoinNode>) -> Answer {
+/// Registers a node that is to join.
+#[utoipa::path(
+    post, path = "/admin/node", tag = "admin",
+    params(Terms),
+    request_body = JoinNode,
+    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+)]
+async fn add_node(State(service): At, terms: Terms, Sent(body): Sent<JoinNode>) -> Answer {
     let JoinNode { node_id, address } = body;
-    carry_out(&service, OperationRequest::AddNode { node: node_id, address }, wait).await
+    carry_out(&service, OperationRequest::AddNode { node: node_id, address }, terms).await
 }
 
-async fn remove_node(State(service): At, InPath(node): InPath<String>, wait: Wait) -> Answer {
-    carry_out(&service, OperationRequest::RemoveNode { node }, wait).await
+/// Moves all replicas off a node and removes it.
+#[utoipa::path(
+    delete, path = "/admin/node/{node}", tag = "admin",
+    params(("node" = String, Path), Terms),
+    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+)]
+async fn remove_node(State(service): At, InPath(node): InPath<String>, terms: Terms) -> Answer {
+    carry_out(&service, OperationRequest::RemoveNode { node }, terms).await
 }
 
+/// Lists running and recent operations.
+#[utoipa::path(
+    get, path = "/admin/operation", tag = "admin",
+    responses((status = 200, body = OperationList))
+)]
 async fn operations(State(service): At) -> Answer {
-    Ok(Json(json!({"operations": service.cluster_view().await?.operations})).into_response())
+    let operations = service.cluster_view().await?.operations;
+    Ok(Json(OperationList { operations }).into_response())
 }
 
+/// Shows an operation. With `timeout`, waits for its end first.
+#[utoipa::path(
+    get, path = "/admin/operation/{id}", tag = "admin",
+    params(("id" = u64, Path), Wait),
+    responses((status = 200, body = OperationView))
+)]
 async fn operation(State(service): At, InPath(id): InPath<u64>, Wait(within): Wait) -> Answer {
+    check_operation_id(id)?;
     let operation = service.await_operation(id, within.unwrap_or(Duration::ZERO)).await?;
     Ok(Json(operation).into_response())
 }
 
+/// Rolls an operation back, where that is safe.
+#[utoipa::path(
+    delete, path = "/admin/operation/{id}", tag = "admin",
+    params(("id" = u64, Path), Wait),
+    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+)]
 async fn cancel_operation(
     State(service): At,
     InPath(id): InPath<u64>,
     Wait(within): Wait,
 ) -> Answer {
+    check_operation_id(id)?;
     let operation = operation::cancel(&service, id, within.unwrap_or(DEFAULT_WAIT)).await?;
     Ok(with_status(operation))
 }
 
+/// Shows whether the balancer is on.
+#[utoipa::path(
+    get, path = "/admin/balancer", tag = "admin",
+    responses((status = 200, body = Balancer))
+)]
 async fn balancer(State(service): At) -> Answer {
-    Ok(Json(json!({"enabled": service.is_balancer_on()})).into_response())
+    Ok(Json(Balancer { enabled: service.is_balancer_on() }).into_response())
 }
 
-async fn set_balancer(State(service): At, Sent(Balancer { enabled }): Sent<Balancer>) -> Answer {
+/// Turns the balancer on or off. This is one step, which `timeout` does not limit.
+#[utoipa::path(
+    put, path = "/admin/balancer", tag = "admin",
+    params(Wait),
+    request_body = Balancer,
+    responses((status = 200, body = Balancer))
+)]
+async fn set_balancer(
+    State(service): At,
+    _: Wait,
+    Sent(Balancer { enabled }): Sent<Balancer>,
+) -> Answer {
     service.set_balancer(enabled).await?;
-    Ok(Json(json!({"enabled": enabled})).into_response())
+    Ok(Json(Balancer { enabled }).into_response())
 }
 
-/// Begins an operation and waits for it.
-async fn carry_out(service: &Service, request: OperationRequest, wait: Wait) -> Answer {
-    let within = wait.0.unwrap_or(DEFAULT_WAIT);
-    let operation = operation::carry_out(service, Asked { request, request_id: 0, within }).await?;
-    let (status, operation) = standing(operation)?;
+/// Id 0 is given to changes that are done at once and leave no record.
+fn check_operation_id(id: u64) -> Result<(), ServiceError> {
+    match id {
+        0 => Err(ServiceError::NotFound { what: "operation".to_owned(), name: id.to_string() }),
+        _ => Ok(()),
+    }
+}
+
+/// Begins an operation, waits for it, and answers with it.
+async fn carry_out(service: &Service, request: OperationRequest, terms: Terms) -> Answer {
+    let (status, operation) = awaited(service, request, terms).await?;
     Ok((status, Json(operation)).into_response())
+}
+
+async fn awaited(
+    service: &Service,
+    request: OperationRequest,
+    Terms { within, token }: Terms,
+) -> Result<(StatusCode, OperationView), ApiError> {
+    // A token that is used again for another request must not hide that request.
+    let request_id = token.request_id(format!("{request:?}").as_bytes());
+    standing(operation::carry_out(service, Asked { request, request_id, within }).await?)
 }
 
 /// An operation that is over or goes on, and the status that says so; one that was rolled back is

@@ -3,72 +3,75 @@
 //! A key or value that is no text is given as base64 under `key_base64` or
 //! `value_base64`, as it is in the answers of `/kv`. Versions are strings or numbers.
 
-use std::sync::Arc;
-
-use axum::{
-    body::Body,
-    extract::State,
-    response::{IntoResponse, Response},
-};
+use axum::{body::Body, extract::State, response::IntoResponse};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::header;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde::{Deserialize, Serialize};
+use utoipa::openapi::path::HttpMethod::Post;
 
 use super::{
-    body,
-    error::ApiError,
-    kv::{WRITE, insert_bytes, ttl_ms},
+    Answer, At, body, error::ApiError, extract::IdempotencyKey, kv::ttl_ms, routes::Routes,
+    scan::text_or_base64,
 };
 use crate::{
     bounds::Bound,
     service::{
         AtomicReply, AtomicRequest, Compare, Condition, Consistency, Expected, Operation,
-        OperationReply, PutTerms, Service, Versioned,
+        OperationReply, PutTerms, Versioned, WriteOptions,
     },
 };
 
 /// An operation or a condition has fewer JSON values than this.
 const VALUES_PER_OPERATION: usize = 8;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Asked {
-    #[serde(default)]
-    compares: Vec<AskedCompare>,
-    operations: Vec<AskedOperation>,
+#[derive(utoipa::OpenApi)]
+#[openapi(paths(atomic))]
+struct Description;
+
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes.describe::<Description>().serve(Post, "/kv-atomic", atomic)
 }
 
-#[derive(Deserialize)]
+/// Conditions and operations on keys that share a routing key. Bytes that are not UTF-8 go into
+/// `key_base64` and `value_base64`.
+#[derive(Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
-struct AskedCompare {
+struct AtomicBatch {
+    #[serde(default)]
+    compares: Vec<AtomicCompare>,
+    operations: Vec<AtomicOperation>,
+}
+
+#[derive(Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+struct AtomicCompare {
     key: Option<String>,
     key_base64: Option<String>,
-    version: Option<Version>,
+    version: Option<VersionNumber>,
     exists: Option<bool>,
 }
 
 /// A version: a number, or its text, for those whose numbers are not that long.
-#[derive(Deserialize)]
+#[derive(Deserialize, utoipa::ToSchema)]
 #[serde(untagged)]
-enum Version {
+enum VersionNumber {
     Number(u64),
     Text(String),
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
-enum AskedOperation {
-    Put(AskedPut),
-    Get(AskedKey),
-    Delete(AskedKey),
-    Increment(AskedIncrement),
+enum AtomicOperation {
+    Put(AtomicPut),
+    Get(AtomicKey),
+    Delete(AtomicKey),
+    Increment(AtomicIncrement),
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
-struct AskedPut {
+struct AtomicPut {
     key: Option<String>,
     key_base64: Option<String>,
     value: Option<String>,
@@ -76,25 +79,66 @@ struct AskedPut {
     ttl: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
-struct AskedKey {
+struct AtomicKey {
     key: Option<String>,
     key_base64: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
-struct AskedIncrement {
+struct AtomicIncrement {
     key: Option<String>,
     key_base64: Option<String>,
     by: Option<i64>,
 }
 
-pub(super) async fn atomic(
-    State(service): State<Arc<Service>>,
-    body: Body,
-) -> Result<Response, ApiError> {
+/// The answer to an atomic batch: `results` if all conditions held, otherwise `failed`.
+#[derive(Serialize, utoipa::ToSchema)]
+struct AtomicAnswer {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failed: Option<FailedCompare>,
+    held: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    results: Option<Vec<AtomicResult>>,
+}
+
+/// The first condition that did not hold.
+#[derive(Serialize, utoipa::ToSchema)]
+struct FailedCompare {
+    /// Its place, from 0.
+    compare: u32,
+    /// The version of its key; `0` if the key does not exist.
+    version: String,
+}
+
+/// The result of one operation. A put has `version`, a delete `existed`, an increment `value` and
+/// `version`, a get `found` and what it found.
+#[derive(Default, Serialize, utoipa::ToSchema)]
+struct AtomicResult {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    existed: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    found: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
+}
+
+/// Runs all operations if all conditions hold, and otherwise none.
+#[utoipa::path(
+    post, path = "/kv-atomic", tag = "kv",
+    params(IdempotencyKey),
+    request_body = AtomicBatch,
+    responses((status = 200, body = AtomicAnswer))
+)]
+async fn atomic(State(service): At, token: IdempotencyKey, body: Body) -> Answer {
     let limits = service.limits();
     // Base64 takes a third more, escapes within JSON up to six times as much.
     let limit = 6 * (limits.key_bytes + limits.value_bytes);
@@ -106,7 +150,7 @@ pub(super) async fn atomic(
         );
         return Err(ApiError::bad_request(Bound::BatchOperations.refusal(&message)));
     }
-    let asked: Asked = serde_json::from_slice(&body)
+    let asked: AtomicBatch = serde_json::from_slice(&body)
         .map_err(|error| ApiError::bad_request(format!("the request makes no sense: {error}")))?;
     let compares = asked.compares.into_iter().enumerate();
     let compares = compares.map(|(place, c)| compare(c).map_err(|e| e.at("compare", place)));
@@ -117,17 +161,23 @@ pub(super) async fn atomic(
         compares: compares.collect::<Result<_, _>>()?,
         operations: operations.collect::<Result<_, _>>()?,
     };
-    let answer = match service.atomic(request, WRITE).await? {
+    // The service refuses a batch without keys.
+    let options = match request.keys().next() {
+        Some(key) => token.options(&service, key)?,
+        None => WriteOptions::default(),
+    };
+    let answer = match service.atomic(request, options).await? {
         AtomicReply::Held(replies) => {
-            let results: Vec<Value> = replies.into_iter().map(result).collect();
-            json!({"held": true, "results": results})
+            let results = Some(replies.into_iter().map(result).collect());
+            AtomicAnswer { failed: None, held: true, results }
         }
         AtomicReply::Failed { compare, version } => {
-            let failed = json!({"compare": compare, "version": version.to_string()});
-            json!({"held": false, "failed": failed})
+            let failed = Some(FailedCompare { compare, version: version.to_string() });
+            AtomicAnswer { failed, held: false, results: None }
         }
     };
-    let text = service.answers().hold(Bytes::from(answer.to_string()));
+    let text = serde_json::to_vec(&answer).expect("strings and lists always serialize");
+    let text = service.answers().hold(Bytes::from(text));
     Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
 }
 
@@ -146,7 +196,7 @@ fn count_values(text: &[u8]) -> usize {
     count
 }
 
-fn compare(asked: AskedCompare) -> Result<Compare, ApiError> {
+fn compare(asked: AtomicCompare) -> Result<Compare, ApiError> {
     let key = bytes("key", asked.key, asked.key_base64)?;
     let condition = match (asked.version, asked.exists) {
         (Some(version), None) => Condition::Version(number(version)?),
@@ -157,10 +207,10 @@ fn compare(asked: AskedCompare) -> Result<Compare, ApiError> {
     Ok(Compare { key, condition })
 }
 
-fn operation(asked: AskedOperation) -> Result<Operation, ApiError> {
+fn operation(asked: AtomicOperation) -> Result<Operation, ApiError> {
     let once = None;
     Ok(match asked {
-        AskedOperation::Put(put) => {
+        AtomicOperation::Put(put) => {
             let ttl_ms = put.ttl.map(|ttl| ttl_ms(&ttl)).transpose()?;
             Operation::Put {
                 key: bytes("key", put.key, put.key_base64)?,
@@ -169,37 +219,35 @@ fn operation(asked: AskedOperation) -> Result<Operation, ApiError> {
                 once,
             }
         }
-        AskedOperation::Get(AskedKey { key, key_base64 }) => {
+        AtomicOperation::Get(AtomicKey { key, key_base64 }) => {
             let key = bytes("key", key, key_base64)?;
             Operation::Get { key, consistency: Consistency::Linearizable }
         }
-        AskedOperation::Delete(AskedKey { key, key_base64 }) => {
+        AtomicOperation::Delete(AtomicKey { key, key_base64 }) => {
             let key = bytes("key", key, key_base64)?;
             Operation::Delete { key, expected: Expected::Any, once }
         }
-        AskedOperation::Increment(AskedIncrement { key, key_base64, by }) => {
+        AtomicOperation::Increment(AtomicIncrement { key, key_base64, by }) => {
             let key = bytes("key", key, key_base64)?;
             Operation::Increment { key, delta: by.unwrap_or(1), once }
         }
     })
 }
 
-fn result(reply: OperationReply) -> Value {
+fn result(reply: OperationReply) -> AtomicResult {
+    let none = AtomicResult::default();
     match reply {
-        OperationReply::Put(version) => json!({"version": version.to_string()}),
-        OperationReply::Get(None) => json!({"found": false}),
+        OperationReply::Put(version) => AtomicResult { version: Some(version.to_string()), ..none },
+        OperationReply::Get(None) => AtomicResult { found: Some(false), ..none },
         OperationReply::Get(Some(Versioned { value, version, ttl_ms })) => {
-            let mut found = Map::from_iter([("found".to_owned(), true.into())]);
-            insert_bytes(&mut found, "value", &value);
-            found.insert("version".to_owned(), version.to_string().into());
-            if let Some(ttl_ms) = ttl_ms {
-                found.insert("ttl_ms".to_owned(), ttl_ms.into());
-            }
-            found.into()
+            let (value, value_base64) = text_or_base64(&value);
+            let version = Some(version.to_string());
+            AtomicResult { found: Some(true), ttl_ms, value, value_base64, version, ..none }
         }
-        OperationReply::Delete(existed) => json!({"existed": existed}),
+        OperationReply::Delete(existed) => AtomicResult { existed: Some(existed), ..none },
         OperationReply::Increment(number) => {
-            json!({"value": number.value.to_string(), "version": number.version.to_string()})
+            let (value, version) = (number.value.to_string(), number.version.to_string());
+            AtomicResult { value: Some(value), version: Some(version), ..none }
         }
     }
 }
@@ -218,10 +266,10 @@ fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Byt
     }
 }
 
-fn number(version: Version) -> Result<u64, ApiError> {
+fn number(version: VersionNumber) -> Result<u64, ApiError> {
     match version {
-        Version::Number(version) => Ok(version),
-        Version::Text(text) => {
+        VersionNumber::Number(version) => Ok(version),
+        VersionNumber::Text(text) => {
             text.parse().map_err(|_| ApiError::bad_request(format!("{text:?} is no version")))
         }
     }

@@ -4,11 +4,15 @@ use axum::{
     Json,
     response::{IntoResponse, Response},
 };
-use http::StatusCode;
+use bytes::Bytes;
+use http::{HeaderValue, StatusCode, header};
 use raft_kv_plugin_kv::protocol::failure;
-use serde_json::json;
+use serde::Serialize;
 
 use crate::service::{FailureKind, ServiceError};
+
+/// Seconds after which a request that met a busy or unavailable shard is worth repeating.
+const RETRY_AFTER: &str = "1";
 
 /// An error answer: `{"error": {"code", "message"}}`.
 #[derive(Debug)]
@@ -16,6 +20,24 @@ pub(in crate::api) struct ApiError {
     status: StatusCode,
     code: &'static str,
     message: String,
+    plugin_code: Option<u32>,
+}
+
+/// The body of every error.
+#[derive(Serialize, utoipa::ToSchema)]
+pub(super) struct ErrorBody {
+    error: ErrorFields,
+}
+
+#[derive(Serialize, utoipa::ToSchema)]
+struct ErrorFields {
+    /// Names the kind of error for programs, such as `not_found`.
+    code: &'static str,
+    /// Explains it for people. The wording can change.
+    message: String,
+    /// The plugin's own code, if the plugin refused the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    plugin_code: Option<u32>,
 }
 
 impl ApiError {
@@ -24,7 +46,33 @@ impl ApiError {
         code: &'static str,
         message: impl Into<String>,
     ) -> Self {
-        ApiError { status, code, message: message.into() }
+        ApiError { status, code, message: message.into(), plugin_code: None }
+    }
+
+    /// The error of a command or query whose plugin need not be the key-value store, so that the
+    /// plugin's codes have no known meaning.
+    pub(super) fn of_any_plugin(error: ServiceError) -> Self {
+        let error = ApiError::from(error);
+        match error.plugin_code {
+            Some(_) => ApiError { status: StatusCode::CONFLICT, code: "plugin_error", ..error },
+            None => error,
+        }
+    }
+
+    /// The bytes of the last answer on an HTTP/1 connection.
+    pub(in crate::api) fn into_last_http1_answer(self) -> Bytes {
+        let status = self.status;
+        let body = serde_json::to_string(&self.into_body()).expect("strings always serialize");
+        let length = body.len();
+        Bytes::from(format!(
+            "HTTP/1.1 {status}\r\ncontent-type: application/json\r\ncache-control: no-store\r\n\
+             content-length: {length}\r\nconnection: close\r\n\r\n{body}"
+        ))
+    }
+
+    fn into_body(self) -> ErrorBody {
+        let ApiError { code, message, plugin_code, .. } = self;
+        ErrorBody { error: ErrorFields { code, message, plugin_code } }
     }
 
     /// The same error, of one of several parts of a request.
@@ -45,9 +93,14 @@ impl From<ServiceError> for ApiError {
             ServiceError::InvalidArgument { field, .. } if field == "value" => {
                 (StatusCode::PAYLOAD_TOO_LARGE, "invalid_argument")
             }
-            ServiceError::InvalidArgument { .. } | ServiceError::NotOpen { .. } => {
-                (StatusCode::BAD_REQUEST, "invalid_argument")
+            // Over HTTP only `Idempotency-Key` makes sessions, and the node sets their times.
+            ServiceError::InvalidArgument { field, .. } if field == "sequence" => {
+                let message = "the Idempotency-Key was used for another write of this key";
+                let status = StatusCode::UNPROCESSABLE_ENTITY;
+                return ApiError::new(status, "idempotency_key_reused", message);
             }
+            ServiceError::NotOpen { .. } => (StatusCode::SERVICE_UNAVAILABLE, "shard_unavailable"),
+            ServiceError::InvalidArgument { .. } => (StatusCode::BAD_REQUEST, "invalid_argument"),
             ServiceError::NotLeader { .. } => (StatusCode::SERVICE_UNAVAILABLE, "not_leader"),
             ServiceError::ShardUnavailable { .. } | ServiceError::Frozen { .. } => {
                 (StatusCode::SERVICE_UNAVAILABLE, "shard_unavailable")
@@ -71,13 +124,23 @@ impl From<ServiceError> for ApiError {
             ServiceError::OutcomeUnknown { .. } => (StatusCode::GATEWAY_TIMEOUT, "outcome_unknown"),
             ServiceError::Internal(_) => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
         };
-        ApiError::new(status, code, error.to_string())
+        let plugin_code = match &error {
+            ServiceError::Plugin { kind: FailureKind::Failed, code, .. } => Some(*code),
+            _ => None,
+        };
+        ApiError { status, code, message: error.to_string(), plugin_code }
     }
 }
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let body = json!({"error": {"code": self.code, "message": self.message}});
-        (self.status, Json(body)).into_response()
+        let status = self.status;
+        let mut response = (status, Json(self.into_body())).into_response();
+        let headers = response.headers_mut();
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        if status == StatusCode::TOO_MANY_REQUESTS || status == StatusCode::SERVICE_UNAVAILABLE {
+            headers.insert(header::RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER));
+        }
+        response
     }
 }

@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::service::status::{Plugin, Slots};
 
 /// A node of the cluster.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct NodeView {
     /// Its id.
     pub node_id: String,
@@ -33,7 +33,7 @@ pub struct NodeView {
 }
 
 /// A shard.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct ShardView {
     /// Its name.
     pub shard_id: String,
@@ -66,7 +66,7 @@ pub struct ShardView {
 }
 
 /// A replica that does not work. It is rebuilt from the others, if they do.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct FailedReplica {
     /// Its node.
     pub node_id: String,
@@ -79,7 +79,7 @@ pub struct FailedReplica {
 }
 
 /// An operation, under way or ended.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct OperationView {
     /// Its number.
     pub id: u64,
@@ -104,7 +104,7 @@ pub struct OperationView {
 }
 
 /// The whole cluster.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct ClusterView {
     /// Its id.
     pub cluster_id: String,

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// A plugin, as the cluster knows it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct PluginView {
     /// What it calls itself.
     pub name: String,
@@ -41,7 +41,7 @@ pub struct PluginView {
 }
 
 /// A shard that runs a plugin.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct ActiveShard {
     /// Its name.
     pub shard_id: String,

@@ -1,38 +1,44 @@
 //! `/admin/plugin`: modules come in, shards are switched to them and back.
 
-use std::sync::Arc;
-
-use axum::{
-    Json, Router,
-    body::Body,
-    extract::State,
-    response::IntoResponse,
-    routing::{delete, get, post},
-};
+use axum::{Json, body::Body, extract::State, response::IntoResponse};
+use raft_kv_client::duration;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
+use utoipa::openapi::path::HttpMethod::{Delete, Get, Post};
 
 use super::{
-    Answer, At, DEFAULT_WAIT, carry_out,
-    request::{InPath, Sent, Wait},
+    answer::{ActivateAnswer, PluginDeleted, PluginList, PluginVersions, Trials, Uploaded},
+    awaited, carry_out,
+    request::{InPath, Sent, Terms, Wait},
     standing,
 };
 use crate::{
     api::{
-        http::{body, error::ApiError},
+        http::{
+            Answer, At,
+            body::{self, RawBytes},
+            error::ApiError,
+            routes::Routes,
+        },
         operation,
     },
     bounds::Bound,
-    service::{Activation, MAX_MODULE_BYTES, OperationRequest, Service, ServiceError},
+    service::{Activation, MAX_MODULE_BYTES, OperationRequest, OperationView, ServiceError},
 };
 
-pub(super) fn router() -> Router<Arc<Service>> {
-    Router::new()
-        .route("/admin/plugin", get(plugins).post(upload))
-        .route("/admin/plugin/{name}", get(plugin))
-        .route("/admin/plugin/{name}/activate", post(activate))
-        .route("/admin/plugin/{name}/rollback", post(roll_back))
-        .route("/admin/plugin/{name}/{version}", delete(forget))
+#[derive(utoipa::OpenApi)]
+#[openapi(paths(plugins, upload, plugin, activate, roll_back, delete_plugin))]
+struct Description;
+
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes
+        .describe::<Description>()
+        .serve(Get, "/admin/plugin", plugins)
+        .serve(Post, "/admin/plugin", upload)
+        .serve(Get, "/admin/plugin/{name}", plugin)
+        .serve(Post, "/admin/plugin/{name}/activate", activate)
+        .serve(Post, "/admin/plugin/{name}/rollback", roll_back)
+        .serve(Delete, "/admin/plugin/{name}/{version}", delete_plugin)
 }
 
 /// Which shards: `"all"`, or a list of names.
@@ -56,63 +62,124 @@ impl TryFrom<Value> for Shards {
     }
 }
 
-#[derive(Debug, Deserialize)]
+fn shards_schema() -> utoipa::openapi::schema::OneOfBuilder {
+    use utoipa::openapi::schema::{ArrayBuilder, ObjectBuilder, OneOfBuilder, Type};
+
+    let text = || ObjectBuilder::new().schema_type(Type::String);
+    OneOfBuilder::new()
+        .item(text().enum_values(Some(["all"])))
+        .item(ArrayBuilder::new().items(text()).min_items(Some(1)))
+        .description(Some("The shards; all of them by default."))
+}
+
+/// A number of seconds, or a duration such as `90s` or `5m`.
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
+#[serde(untagged, expecting = "a number of seconds, or a duration such as \"5m\", is expected")]
+enum Period {
+    Seconds(u64),
+    Text(String),
+}
+
+impl Period {
+    fn milliseconds(self) -> Result<u64, ApiError> {
+        match self {
+            Period::Seconds(seconds) => Ok(seconds.saturating_mul(1_000)),
+            Period::Text(text) => match duration::parse_or_seconds(&text) {
+                Ok(time) => Ok(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+                Err(error) => Err(ApiError::bad_request(format!("canary_seconds: {error}"))),
+            },
+        }
+    }
+}
+
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Activate {
     version: String,
+    #[serde(default)]
+    #[schema(schema_with = shards_schema)]
     shards: Shards,
+    /// Nothing changes: the answer says what would happen on each shard.
     #[serde(default)]
     dry_run: bool,
     /// The shard that is to run it first.
     #[serde(default)]
     canary: String,
-    #[serde(default)]
-    canary_seconds: u64,
+    /// How long the canary runs it alone.
+    canary_seconds: Option<Period>,
+    /// Fuel for each command; 0 for the default.
     #[serde(default)]
     fuel: u64,
+    /// Memory of an instance; 0 for the default.
     #[serde(default)]
     memory_bytes: u64,
     #[serde(default)]
     force: bool,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 struct RollBack {
     #[serde(default)]
+    #[schema(schema_with = shards_schema)]
     shards: Shards,
     #[serde(default)]
     force: bool,
 }
 
+/// Lists all versions of all plugins.
+#[utoipa::path(
+    get, path = "/admin/plugin", tag = "admin",
+    responses((status = 200, body = PluginList))
+)]
 async fn plugins(State(service): At) -> Answer {
-    Ok(Json(json!({"plugins": service.plugin_views()})).into_response())
+    Ok(Json(PluginList { plugins: service.plugin_views() }).into_response())
 }
 
+/// Lists the versions of a plugin.
+#[utoipa::path(
+    get, path = "/admin/plugin/{name}", tag = "admin",
+    params(("name" = String, Path)),
+    responses((status = 200, body = PluginVersions))
+)]
 async fn plugin(State(service): At, InPath(name): InPath<String>) -> Answer {
     let views = service.plugin_views().into_iter();
     let versions: Vec<_> = views.filter(|plugin| plugin.name == name).collect();
     match versions.is_empty() {
         true => Err(ServiceError::NotFound { what: "plugin".to_owned(), name }.into()),
-        false => Ok(Json(json!({"name": name, "versions": versions})).into_response()),
+        false => Ok(Json(PluginVersions { name, versions }).into_response()),
     }
 }
 
-async fn upload(State(service): At, Wait(within): Wait, module: Body) -> Answer {
+/// Uploads a WebAssembly module to all nodes.
+#[utoipa::path(
+    post, path = "/admin/plugin", tag = "admin",
+    params(Terms),
+    request_body(content = RawBytes, content_type = "application/octet-stream"),
+    responses((status = 200, body = Uploaded), (status = 202, body = Uploaded))
+)]
+async fn upload(State(service): At, terms: Terms, module: Body) -> Answer {
     let module = body::read(module, "module", MAX_MODULE_BYTES, Some(Bound::ModuleBytes)).await?;
     if module.is_empty() {
         return Err(ApiError::bad_request("the body is empty: send the module's bytes"));
     }
-    let within = within.unwrap_or(DEFAULT_WAIT);
-    let (operation, plugin) = operation::upload(&service, module, 0, within).await?;
+    let request_id = terms.token.request_id(&module);
+    let (operation, plugin) = operation::upload(&service, module, request_id, terms.within).await?;
     let (status, operation) = standing(operation)?;
-    Ok((status, Json(json!({"plugin": plugin, "operation": operation}))).into_response())
+    Ok((status, Json(Uploaded { plugin, operation })).into_response())
 }
 
+/// Switches shards to a version of a plugin.
+#[utoipa::path(
+    post, path = "/admin/plugin/{name}/activate", tag = "admin",
+    params(("name" = String, Path), Terms),
+    request_body = Activate,
+    responses((status = 200, body = ActivateAnswer), (status = 202, body = OperationView))
+)]
 async fn activate(
     State(service): At,
     InPath(name): InPath<String>,
-    wait: Wait,
+    terms: Terms,
     Sent(body): Sent<Activate>,
 ) -> Answer {
     let Shards(shards) = body.shards;
@@ -121,35 +188,62 @@ async fn activate(
         version: body.version,
         shards,
         canary: body.canary,
-        canary_ms: body.canary_seconds.saturating_mul(1_000),
+        canary_ms: body.canary_seconds.map_or(Ok(0), Period::milliseconds)?,
         fuel: body.fuel,
         memory_bytes: body.memory_bytes,
         force: body.force,
     };
     if body.dry_run {
         let trials = service.try_activation(activation).await?;
-        return Ok(Json(json!({"trials": trials})).into_response());
+        return Ok(Json(ActivateAnswer::DryRun(Trials { trials })).into_response());
     }
-    carry_out(&service, OperationRequest::ActivatePlugin(activation), wait).await
+    let request = OperationRequest::ActivatePlugin(activation);
+    let (status, operation) = awaited(&service, request, terms).await?;
+    Ok((status, Json(ActivateAnswer::Operation(operation))).into_response())
 }
 
+/// Switches shards back to the plugin that they ran before.
+#[utoipa::path(
+    post, path = "/admin/plugin/{name}/rollback", tag = "admin",
+    params(("name" = String, Path), Terms),
+    request_body = RollBack,
+    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+)]
 async fn roll_back(
     State(service): At,
     InPath(name): InPath<String>,
-    wait: Wait,
+    terms: Terms,
     Sent(RollBack { shards: Shards(shards), force }): Sent<RollBack>,
 ) -> Answer {
-    carry_out(&service, OperationRequest::RollBackPlugin { name, shards, force }, wait).await
+    carry_out(&service, OperationRequest::RollBackPlugin { name, shards, force }, terms).await
 }
 
-async fn forget(State(service): At, InPath((name, version)): InPath<(String, String)>) -> Answer {
+/// Deletes a version that no shard needs. This is one step, which `timeout` does not limit.
+#[utoipa::path(
+    delete, path = "/admin/plugin/{name}/{version}", tag = "admin",
+    params(("name" = String, Path), ("version" = String, Path), Wait),
+    responses((status = 200, body = PluginDeleted))
+)]
+async fn delete_plugin(
+    State(service): At,
+    InPath((name, version)): InPath<(String, String)>,
+    _: Wait,
+) -> Answer {
     service.delete_plugin(&name, &version).await?;
-    Ok(Json(json!({"name": name, "version": version, "deleted": true})).into_response())
+    Ok(Json(PluginDeleted { name, version, deleted: true }).into_response())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_canary_period_is_seconds_or_a_duration() {
+        let read = |text: &str| serde_json::from_str::<Period>(text).unwrap().milliseconds().ok();
+        assert_eq!(read("30"), Some(30_000));
+        assert_eq!(read("\"5m\""), Some(300_000));
+        assert_eq!(read("\"soon\""), None);
+    }
 
     #[test]
     fn shards_are_all_or_named() {

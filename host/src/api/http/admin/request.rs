@@ -4,17 +4,26 @@
 use std::time::Duration;
 
 use axum::{
-    extract::{FromRequest, FromRequestParts, Path, Query, Request},
+    extract::{FromRequest, FromRequestParts, Path, Request},
     http::request::Parts,
 };
-use serde::{Deserialize, de::DeserializeOwned};
+use raft_kv_client::duration;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use utoipa::openapi::path::{Parameter, ParameterIn};
 
-use super::super::{super::operation::LONGEST_WAIT, body, error::ApiError};
+use crate::api::{
+    http::{
+        body,
+        error::ApiError,
+        extract::{IdempotencyKey, parameters},
+    },
+    operation::{DEFAULT_WAIT, LONGEST_WAIT},
+};
 
 /// Longest body.
 const MAX_BODY_BYTES: usize = 1 << 20;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CreateShard {
     pub(super) shard_id: String,
@@ -23,14 +32,14 @@ pub(super) struct CreateShard {
     pub(super) nodes: Vec<String>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Migrate {
     pub(super) from: String,
     pub(super) to: String,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Rebuild {
     pub(super) from: String,
@@ -42,26 +51,26 @@ pub(super) struct Rebuild {
     pub(super) dry_run: bool,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Split {
     pub(super) new_shards: Vec<String>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Merge {
     pub(super) sources: Vec<String>,
     pub(super) target: String,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Transfer {
     pub(super) to: String,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SetTime {
     /// The cluster's time if there is none.
@@ -72,20 +81,20 @@ pub(super) struct SetTime {
     pub(super) dry_run: bool,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AddReplica {
     pub(super) node: String,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct JoinNode {
     pub(super) node_id: String,
     pub(super) address: String,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Balancer {
     pub(super) enabled: bool,
@@ -109,7 +118,7 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
         // A list of a struct's fields in order would pass for it.
         Some(b'[') => Err(ApiError::bad_request("the body is a JSON list: send an object")),
         Some(_) => serde_json::from_slice(bytes).map_err(|error| {
-            ApiError::bad_request(format!("the body is not the JSON object that is due: {error}"))
+            ApiError::bad_request(format!("the body is not the expected JSON object: {error}"))
         }),
         None => Err(ApiError::bad_request("the body is empty: send a JSON object")),
     }
@@ -128,6 +137,15 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for InPath<
     }
 }
 
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Timeout {
+    /// How long to wait for the end: seconds, or a whole number with `ms`, `s`, `m`, `h` or `d`.
+    /// At most 24 hours; by default 30 seconds, or none for a `GET`.
+    #[param(pattern = "^[0-9]+(ms|s|m|h|d)?$")]
+    timeout: Option<String>,
+}
+
 /// How long to wait for the end of an operation, if the request says so.
 pub(super) struct Wait(pub(super) Option<Duration>);
 
@@ -135,56 +153,56 @@ impl<S: Sync> FromRequestParts<S> for Wait {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        #[derive(Deserialize)]
-        struct Parameters {
-            timeout: Option<String>,
-        }
-        let Parameters { timeout } = parameters(parts)?;
+        let Timeout { timeout } = parameters(&parts.uri)?;
         timeout.map(|text| time(&text)).transpose().map(Wait)
     }
 }
 
-/// Whether a shard is to be deleted with what is in it.
-pub(super) struct Force(pub(super) bool);
-
-impl<S: Sync> FromRequestParts<S> for Force {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        #[derive(Deserialize)]
-        struct Parameters {
-            #[serde(default)]
-            force: bool,
-        }
-        let Parameters { force } = parameters(parts)?;
-        Ok(Force(force))
+impl utoipa::IntoParams for Wait {
+    fn into_params(place: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
+        <Timeout as utoipa::IntoParams>::into_params(place)
     }
 }
 
-fn parameters<T: DeserializeOwned>(parts: &Parts) -> Result<T, ApiError> {
-    let parameters = Query::try_from_uri(&parts.uri);
-    let Query(found) = parameters.map_err(|error| ApiError::bad_request(error.body_text()))?;
-    Ok(found)
+/// The terms of a request that begins an operation.
+pub(super) struct Terms {
+    pub(super) within: Duration,
+    pub(super) token: IdempotencyKey,
 }
 
-/// Reads a time: seconds, or a number and its unit.
+impl<S: Sync> FromRequestParts<S> for Terms {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        let Wait(within) = Wait::from_request_parts(parts, state).await?;
+        let token = IdempotencyKey::from_request_parts(parts, state).await?;
+        Ok(Terms { within: within.unwrap_or(DEFAULT_WAIT), token })
+    }
+}
+
+impl utoipa::IntoParams for Terms {
+    fn into_params(place: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
+        let mut all = <Wait as utoipa::IntoParams>::into_params(&place);
+        all.extend(<IdempotencyKey as utoipa::IntoParams>::into_params(place));
+        all
+    }
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Force {
+    /// Deletes the shard even if it has keys.
+    #[serde(default)]
+    pub(super) force: bool,
+}
+
+/// Reads a timeout: seconds, or a number and its unit.
 fn time(text: &str) -> Result<Duration, ApiError> {
-    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
-    let number = &text[..text.len() - unit.len()];
-    let milliseconds = match unit {
-        "ms" => Some(1),
-        "" | "s" => Some(1_000),
-        "m" => Some(60_000),
-        _ => None,
-    };
-    let time =
-        || Some(Duration::from_millis(number.parse::<u64>().ok()?.checked_mul(milliseconds?)?));
-    time().filter(|time| *time <= LONGEST_WAIT).ok_or_else(|| {
-        ApiError::bad_request(format!(
-            "timeout: {text:?} is not a time of at most 24 hours: give seconds, such as 30, or a \
-             number with its unit, such as 500ms, 2s or 1m"
-        ))
-    })
+    match duration::parse_or_seconds(text) {
+        Ok(time) if time <= LONGEST_WAIT => Ok(time),
+        Ok(_) => Err(ApiError::bad_request("timeout: the longest wait is 24 hours")),
+        Err(error) => Err(ApiError::bad_request(format!("timeout: {error}"))),
+    }
 }
 
 #[cfg(test)]
@@ -215,7 +233,8 @@ mod tests {
             ("500ms", 500),
             ("2s", 2_000),
             ("1m", 60_000),
-            ("1440m", 86_400_000),
+            ("1h", 3_600_000),
+            ("1d", 86_400_000),
         ] {
             assert_eq!(time(text).unwrap(), Duration::from_millis(milliseconds), "{text}");
         }
@@ -230,7 +249,7 @@ mod tests {
             "-1",
             "+1",
             "1.5",
-            "1h",
+            "2d",
             "1 s",
             "2S",
             "1441m",
@@ -248,13 +267,10 @@ mod tests {
         let mut parts = parts("/admin/shard/s?other=1&force=true&timeout=2s");
         let Wait(time) = Wait::from_request_parts(&mut parts, &()).await.unwrap();
         assert_eq!(time, Some(Duration::from_secs(2)));
-        assert!(Force::from_request_parts(&mut parts, &()).await.unwrap().0);
         let mut parts = self::parts("/admin/shard/s");
         assert_eq!(Wait::from_request_parts(&mut parts, &()).await.unwrap().0, None);
-        assert!(!Force::from_request_parts(&mut parts, &()).await.unwrap().0);
         let mut parts = self::parts("/admin/shard/s?force=perhaps&timeout=soon");
         assert!(Wait::from_request_parts(&mut parts, &()).await.is_err());
-        assert!(Force::from_request_parts(&mut parts, &()).await.is_err());
     }
 
     #[tokio::test]

@@ -1,0 +1,91 @@
+//! `/openapi.json`: the description that utoipa generates from the handlers and their types.
+
+use std::sync::LazyLock;
+
+use axum::response::{IntoResponse, Response};
+use http::header;
+use serde_json::{Value, json};
+use utoipa::openapi::path::HttpMethod::Get;
+
+use super::{error::ErrorBody, routes::Routes};
+
+#[derive(utoipa::OpenApi)]
+#[openapi(
+    info(
+        title = "RaftKV",
+        description = "The HTTP API of a RaftKV node. Any node serves any request."
+    ),
+    paths(describe_api),
+    components(schemas(ErrorBody))
+)]
+struct Description;
+
+static TEXT: LazyLock<String> = LazyLock::new(|| document().to_string());
+
+/// A table with only this endpoint.
+pub(super) fn routes() -> Routes {
+    let description = <Description as utoipa::OpenApi>::openapi();
+    Routes::new(description).serve(Get, "/openapi.json", describe_api)
+}
+
+/// This description, in OpenAPI 3.1.
+#[utoipa::path(get, path = "/openapi.json", tag = "node", responses((status = 200, body = Object)))]
+pub(super) async fn describe_api() -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], TEXT.as_str()).into_response()
+}
+
+/// The generated description, and in it what all endpoints have in common.
+fn document() -> Value {
+    let mut document = json!(super::routes().description);
+    for operation in members(&mut document["paths"]).flat_map(members) {
+        let responses = &mut operation["responses"];
+        for (status, meaning) in [("200", "Done."), ("202", "Not done in time; it goes on.")] {
+            if responses.get(status).is_some_and(|response| response["description"] == "") {
+                responses[status]["description"] = meaning.into();
+            }
+        }
+        responses["default"] = json!({
+            "description": "An error. 429 and 503 carry `Retry-After`.",
+            "content": {"application/json": {"schema": {"$ref": "#/components/schemas/ErrorBody"}}},
+        });
+    }
+    document
+}
+
+fn members(object: &mut Value) -> impl Iterator<Item = &mut Value> {
+    object.as_object_mut().into_iter().flat_map(|object| object.values_mut())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_route_is_described_and_every_described_route_is_served() {
+        let served = super::super::routes().served;
+        let name = |method| json!(method).as_str().unwrap().to_owned();
+        let served: BTreeSet<String> =
+            served.into_iter().map(|(method, path)| format!("{} {path}", name(method))).collect();
+        let document = document();
+        let mut described = BTreeSet::new();
+        let mut ids = BTreeSet::new();
+        for (path, item) in document["paths"].as_object().unwrap() {
+            for (method, operation) in item.as_object().unwrap() {
+                described.insert(format!("{method} {path}"));
+                assert!(ids.insert(operation["operationId"].to_string()), "{method} {path}");
+            }
+        }
+        assert_eq!(served, described);
+    }
+
+    #[test]
+    fn every_schema_that_is_referred_to_is_there() {
+        let schemas = &document()["components"]["schemas"];
+        for rest in TEXT.split("\"#/components/schemas/").skip(1) {
+            let (name, _) = rest.split_once('"').unwrap();
+            assert!(schemas.get(name).is_some(), "{name}");
+        }
+    }
+}

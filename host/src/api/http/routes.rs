@@ -1,0 +1,161 @@
+//! The table of endpoints, and the checks that all of them share.
+//!
+//! An endpoint accepts exactly the query parameters and conditions that its description names, so
+//! the description cannot fall behind.
+
+use std::sync::Arc;
+
+use axum::{
+    Router,
+    extract::{Request, State},
+    handler::Handler,
+    response::IntoResponse,
+    routing::{MethodFilter, on},
+};
+use http::{HeaderValue, Uri, header};
+use utoipa::openapi::{
+    OpenApi,
+    path::{HttpMethod, Operation, ParameterIn},
+};
+
+use super::{
+    body,
+    error::ApiError,
+    extract::{query_pairs, shortened},
+};
+use crate::service::Service;
+
+/// Endpoints and their description.
+pub(super) struct Routes {
+    pub(super) router: Router<Arc<Service>>,
+    pub(super) description: OpenApi,
+    /// Methods and paths, as the description writes them.
+    #[cfg(test)]
+    pub(super) served: Vec<(HttpMethod, &'static str)>,
+}
+
+/// What one endpoint takes.
+#[derive(Default)]
+struct Accepted {
+    parameters: Vec<String>,
+    /// Whether it writes and cannot honour `If-Match` and `If-None-Match`.
+    refuses_conditions: bool,
+}
+
+impl Routes {
+    pub(super) fn new(description: OpenApi) -> Self {
+        Routes {
+            router: Router::new(),
+            description,
+            #[cfg(test)]
+            served: Vec::new(),
+        }
+    }
+
+    /// Adds the description of the endpoints that are added next.
+    pub(super) fn describe<D: utoipa::OpenApi>(mut self) -> Self {
+        self.description.merge(D::openapi());
+        self
+    }
+
+    /// Adds an endpoint. `{key}` stands for the rest of the path, which may be empty.
+    pub(super) fn serve<H, T>(mut self, method: HttpMethod, path: &'static str, handler: H) -> Self
+    where
+        H: Handler<T, Arc<Service>>,
+        T: 'static,
+    {
+        #[cfg(test)]
+        self.served.push((method.clone(), path));
+        let filter = match method {
+            HttpMethod::Get => MethodFilter::GET,
+            HttpMethod::Put => MethodFilter::PUT,
+            HttpMethod::Post => MethodFilter::POST,
+            HttpMethod::Delete => MethodFilter::DELETE,
+            _ => unreachable!("no endpoint has another method"),
+        };
+        let is_read = filter == MethodFilter::GET;
+        let operation = self.description.paths.get_path_operation(path, method);
+        let accepted = operation.map(|operation| Accepted::of(operation, is_read));
+        let accepted = Arc::new(accepted.unwrap_or_default());
+        let checked = move |State(service): State<Arc<Service>>, request: Request| {
+            // The bodies of probes pass the intake unwatched, so they must not be waited for.
+            let request = if is_read { request } else { body::discarding_the_rest(request) };
+            let answer = accepted.check(&request).map(|()| handler.call(request, service));
+            async move {
+                let mut response = match answer {
+                    Ok(answer) => answer.await,
+                    Err(error) => error.into_response(),
+                };
+                let no_store = HeaderValue::from_static("no-store");
+                response.headers_mut().insert(header::CACHE_CONTROL, no_store);
+                response
+            }
+        };
+        let endpoint = on(filter, checked);
+        self.router = match path.split_once("{key}") {
+            None => self.router.route(path, endpoint),
+            Some((before, _)) => {
+                let with_key = format!("{before}{{*key}}");
+                self.router.route(before, endpoint.clone()).route(&with_key, endpoint)
+            }
+        };
+        self
+    }
+}
+
+impl Accepted {
+    fn of(operation: &Operation, is_read: bool) -> Self {
+        let all = || operation.parameters.iter().flatten();
+        let in_query = all().filter(|one| matches!(one.parameter_in, ParameterIn::Query));
+        Accepted {
+            parameters: in_query.map(|one| one.name.clone()).collect(),
+            refuses_conditions: !is_read && !all().any(|one| one.name == "If-Match"),
+        }
+    }
+
+    fn check(&self, request: &Request) -> Result<(), ApiError> {
+        check_segments(request.uri().path())?;
+        self.check_query(request.uri())?;
+        let has = |name| request.headers().contains_key(name);
+        if self.refuses_conditions && (has(header::IF_MATCH) || has(header::IF_NONE_MATCH)) {
+            return Err(ApiError::bad_request(
+                "If-Match and If-None-Match work only with GET, PUT and DELETE of /kv/{key}",
+            ));
+        }
+        Ok(())
+    }
+
+    fn check_query(&self, uri: &Uri) -> Result<(), ApiError> {
+        let mut seen = Vec::new();
+        for (name, _) in query_pairs(uri) {
+            let fault = match self.parameters.iter().position(|known| *known == *name) {
+                None => "is unknown",
+                Some(place) if seen.contains(&place) => "is repeated",
+                Some(place) => {
+                    seen.push(place);
+                    continue;
+                }
+            };
+            let known = match self.parameters.is_empty() {
+                true => "none".to_owned(),
+                false => self.parameters.join(", "),
+            };
+            let name = shortened(&name);
+            return Err(ApiError::bad_request(format!(
+                "the query parameter {name:?} {fault}: this endpoint takes {known}"
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Refuses paths that a proxy would resolve to something else than the node does.
+fn check_segments(path: &str) -> Result<(), ApiError> {
+    if path.split('/').any(|segment| matches!(segment, "." | "..")) {
+        return Err(ApiError::bad_request(
+            "the path has a segment \".\" or \"..\", which clients and proxies remove: write a \
+             key's slashes as %2F, or send the key in the header raftkv-key",
+        ));
+    }
+    Ok(())
+}

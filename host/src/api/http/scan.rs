@@ -1,0 +1,216 @@
+//! `GET /kv`: pages of pairs in key order.
+
+use std::time::Instant;
+
+use axum::{extract::State, response::IntoResponse};
+use base64::{
+    Engine,
+    prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
+};
+use bytes::Bytes;
+use http::{HeaderName, header, request::Parts};
+use serde::{Deserialize, Serialize};
+use utoipa::openapi::path::{HttpMethod::Get, Parameter, ParameterIn};
+
+use super::{
+    Answer, At, blocking,
+    error::ApiError,
+    extract::{Freshness, decode, parameters, query_pairs, single_header, text_parameter},
+    routes::Routes,
+};
+use crate::{
+    bounds::Bound,
+    service::{Pair, ScanRequest, Service},
+};
+
+const PREFIX_HEADER: HeaderName = HeaderName::from_static("raftkv-prefix");
+const CURSOR_HEADER: HeaderName = HeaderName::from_static("raftkv-cursor");
+/// The beginning of every cursor, so that a key which is sent as one is refused.
+const CURSOR_MARK: &str = "c1_";
+/// Pairs of a page unless said otherwise.
+const DEFAULT_LIMIT: u64 = 1000;
+/// Bytes of keys and values after which a page ends, with a cursor.
+const PAGE_BYTES: usize = 16 << 20;
+/// A page that takes more memory is turned into JSON off the threads that serve.
+const SMALL_PAGE_BYTES: usize = 64 << 10;
+
+#[derive(utoipa::OpenApi)]
+#[openapi(paths(scan))]
+struct Description;
+
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes.describe::<Description>().serve(Get, "/kv", scan)
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Limit {
+    /// Most pairs in the page; 1,000 by default. A page has at most 10,000, whatever is asked for.
+    #[param(minimum = 1)]
+    limit: Option<u64>,
+}
+
+/// The keys that a scan covers.
+struct KeyRange {
+    prefix: Bytes,
+    after: Bytes,
+}
+
+impl KeyRange {
+    fn of(head: &Parts) -> Result<Self, ApiError> {
+        let cursor = bytes_parameter(head, "cursor", CURSOR_HEADER)?;
+        let after = if cursor.is_empty() { cursor } else { key_of_cursor(&cursor)? };
+        Ok(KeyRange { prefix: bytes_parameter(head, "prefix", PREFIX_HEADER)?, after })
+    }
+}
+
+impl utoipa::IntoParams for KeyRange {
+    fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
+        vec![
+            text_parameter("prefix", ParameterIn::Query, "Only keys that begin with these bytes."),
+            text_parameter("cursor", ParameterIn::Query, "The cursor of the previous page."),
+            text_parameter("raftkv-prefix", ParameterIn::Header, "A long prefix, percent-encoded."),
+            text_parameter("raftkv-cursor", ParameterIn::Header, "The cursor, of any length."),
+        ]
+    }
+}
+
+/// A page of a scan. It can be short or empty and still have a cursor.
+#[derive(Serialize, utoipa::ToSchema)]
+struct Page {
+    /// Continues the scan; missing on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cursor: Option<String>,
+    pairs: Vec<PagePair>,
+}
+
+/// A key and its value. Each is given as text if it is UTF-8, and otherwise in base64.
+#[derive(Serialize, utoipa::ToSchema)]
+struct PagePair {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+    /// A 64-bit number, as a string.
+    version: String,
+}
+
+/// Reads a page of pairs in key order.
+#[utoipa::path(
+    get, path = "/kv", tag = "kv",
+    params(KeyRange, Limit, Freshness),
+    responses((status = 200, body = Page))
+)]
+async fn scan(State(service): At, head: Parts) -> Answer {
+    let KeyRange { prefix, after } = KeyRange::of(&head)?;
+    let Limit { limit } = parameters(&head.uri)?;
+    let limit = Some(page_pairs(limit, service.limits().scan_pairs)?);
+    let consistency = Freshness::of(&head.uri)?;
+    let request = ScanRequest { prefix, after, limit, consistency, deadline: None };
+    let deadline = Instant::now() + service.limits().timeout;
+    let mut scanner = service.scan(request).await?;
+    let mut pairs = Vec::new();
+    let mut bytes = 0;
+    let mut share = service.answers().share(0);
+    while !scanner.is_done() && bytes < PAGE_BYTES {
+        let (rest, page) = service.scan_page(scanner).await?;
+        scanner = rest;
+        bytes += page.iter().map(Pair::held_bytes).sum::<usize>();
+        pairs.extend(page);
+        share.set(bytes);
+        if Instant::now() >= deadline {
+            break;
+        }
+    }
+    let after = scanner.cursor();
+    drop(scanner);
+    let encode = move |service: &Service| {
+        let _share = share;
+        service.answers().hold(page_json(pairs, &after))
+    };
+    let text = if bytes <= SMALL_PAGE_BYTES {
+        encode(&service)
+    } else {
+        blocking(service, encode).await?
+    };
+    Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
+}
+
+fn page_pairs(asked: Option<u64>, most: u64) -> Result<u64, ApiError> {
+    match asked.unwrap_or(DEFAULT_LIMIT) {
+        0 => Err(ApiError::bad_request(format!("limit is 0: a page has 1 to {most} pairs"))),
+        limit if limit > most => {
+            Bound::ScanPairs.reached();
+            Ok(most)
+        }
+        limit => Ok(limit),
+    }
+}
+
+fn page_json(pairs: Vec<Pair>, after: &[u8]) -> Bytes {
+    let shown = |pair: Pair| {
+        let (key, key_base64) = text_or_base64(&pair.key);
+        let (value, value_base64) = text_or_base64(&pair.value);
+        PagePair { key, key_base64, value, value_base64, version: pair.version.to_string() }
+    };
+    let cursor = (!after.is_empty()).then(|| cursor_of(after));
+    let page = Page { cursor, pairs: pairs.into_iter().map(shown).collect() };
+    serde_json::to_vec(&page).expect("strings and lists always serialize").into()
+}
+
+/// Bytes as text if they are UTF-8, or else as base64.
+pub(super) fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => (Some(text.to_owned()), None),
+        Err(_) => (None, Some(BASE64_STANDARD.encode(bytes))),
+    }
+}
+
+/// A cursor has no character that URL encoding would change.
+fn cursor_of(key: &[u8]) -> String {
+    format!("{CURSOR_MARK}{}", BASE64_URL_SAFE_NO_PAD.encode(key))
+}
+
+fn key_of_cursor(cursor: &[u8]) -> Result<Bytes, ApiError> {
+    let encoded = cursor.strip_prefix(CURSOR_MARK.as_bytes());
+    let key = encoded.and_then(|encoded| BASE64_URL_SAFE_NO_PAD.decode(encoded).ok());
+    key.map(Bytes::from).ok_or_else(|| {
+        ApiError::bad_request("the cursor is invalid: send that of the previous page unchanged")
+    })
+}
+
+/// A parameter that may hold any bytes, from the query or from its header.
+fn bytes_parameter(head: &Parts, name: &str, header: HeaderName) -> Result<Bytes, ApiError> {
+    let in_query = query_pairs(&head.uri).find(|(found, _)| found == name);
+    match (in_query, single_header(&head.headers, header)?) {
+        (None, None) => Ok(Bytes::new()),
+        // As in forms, '+' stands for a space.
+        (Some((_, value)), None) => decode(&value.replace('+', " "), name),
+        (None, Some(value)) => decode(value, name),
+        (Some(_), Some(_)) => Err(ApiError::bad_request(format!(
+            "there is a {name} in the query and one in the header raftkv-{name}: send one of them"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::Request;
+
+    use super::*;
+
+    #[test]
+    fn a_prefix_and_a_cursor_hold_any_bytes() {
+        let key: Vec<u8> = (0..=255).collect();
+        let cursor = cursor_of(&key);
+        assert!(cursor.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)));
+        let request = Request::get(format!("/kv?limit=3&prefix=%ff%26+&cursor={cursor}"));
+        let range = KeyRange::of(&request.body(()).unwrap().into_parts().0).unwrap();
+        assert_eq!(range.prefix, &b"\xff& "[..]);
+        assert_eq!(range.after, key);
+    }
+}

@@ -1,0 +1,62 @@
+//! `/apply/{key}` and `/query/{key}`: commands and queries for any plugin, raw bytes in and out.
+
+use axum::{body::Body, extract::State, response::IntoResponse};
+use http::Uri;
+use utoipa::openapi::path::HttpMethod::Post;
+
+use super::{
+    Answer, At,
+    body::{self, RawBytes},
+    error::{ApiError, ErrorBody},
+    extract::{CALL, Freshness, IdempotencyKey, Key},
+    routes::Routes,
+};
+use crate::bounds::Bound;
+
+#[derive(utoipa::OpenApi)]
+#[openapi(paths(apply, query))]
+struct Description;
+
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes.describe::<Description>().serve(Post, "/apply/{key}", apply).serve(
+        Post,
+        "/query/{key}",
+        query,
+    )
+}
+
+/// Runs the body as a command of the plugin, on the shard that owns the key.
+#[utoipa::path(
+    post, path = "/apply/{key}", tag = "state machine",
+    params(Key, IdempotencyKey),
+    request_body(content = RawBytes, content_type = "application/octet-stream"),
+    responses(
+        (status = 200, body = RawBytes, content_type = "application/octet-stream"),
+        (status = 409, description = "The plugin refused the command.", body = ErrorBody),
+    )
+)]
+async fn apply(State(service): At, Key(key): Key, token: IdempotencyKey, body: Body) -> Answer {
+    let limit = service.limits().command_bytes();
+    let command = body::read(body, "command", limit, Some(Bound::ValueBytes)).await?;
+    let options = token.options(&service, &key)?;
+    let response = service.apply(&key, command, options).await;
+    Ok(RawBytes(response.map_err(ApiError::of_any_plugin)?).into_response())
+}
+
+/// Runs the body as a query of the plugin, on the shard that owns the key.
+#[utoipa::path(
+    post, path = "/query/{key}", tag = "state machine",
+    params(Key, Freshness),
+    request_body(content = RawBytes, content_type = "application/octet-stream"),
+    responses(
+        (status = 200, body = RawBytes, content_type = "application/octet-stream"),
+        (status = 409, description = "The plugin refused the query.", body = ErrorBody),
+    )
+)]
+async fn query(State(service): At, Key(key): Key, uri: Uri, body: Body) -> Answer {
+    let consistency = Freshness::of(&uri)?;
+    let limit = service.limits().command_bytes();
+    let request = body::read(body, "query", limit, Some(Bound::ValueBytes)).await?;
+    let response = service.query(&key, request, consistency, CALL).await;
+    Ok(RawBytes(response.map_err(ApiError::of_any_plugin)?).into_response())
+}
