@@ -3,6 +3,7 @@
 //! Both translate to and from [`Service`] and add nothing to what it does. Other
 //! nodes come in by the same port; what they say goes to the [`Network`].
 
+mod bare_errors;
 mod connections;
 mod grpc;
 mod http;
@@ -12,6 +13,7 @@ mod operation;
 mod paused;
 mod places;
 mod same_cluster;
+mod same_site;
 mod server;
 mod untaken;
 
@@ -27,10 +29,11 @@ use crate::{
 use intake::Intake;
 pub use limits::ServerLimits;
 use same_cluster::SameCluster;
+use same_site::SameSite;
 pub use server::{serve, serve_birth};
 
 /// What each connection comes to.
-type Entrance = SameCluster<Intake<Router>>;
+type Entrance = SameSite<SameCluster<Intake<Router>>>;
 
 /// What is behind the ways in.
 pub struct Doors {

@@ -27,6 +27,7 @@ use tower::util::MapResponse;
 
 use super::{
     Entrance,
+    bare_errors::Explained,
     limits::{OpenConnection, ServerLimits},
     places::{Guest, Places},
     untaken::Untaken,
@@ -123,8 +124,9 @@ impl Server {
         }
         let silence = self.limits.silence;
         prepare(&stream, silence);
-        let stream = TokioIo::new(Coalesced::new(stream));
         let untaken = Arc::new(Untaken::default());
+        let (stream, unanswered) = Explained::new(Coalesced::new(stream), Arc::clone(&untaken));
+        let stream = TokioIo::new(stream);
         let counted = Arc::clone(&untaken);
         let service = MapResponse::new(guest, move |answer: Response| counted.count(answer));
         let connection = self.builder.serve_connection(stream, TowerToHyperService::new(service));
@@ -134,6 +136,7 @@ impl Server {
         tokio::select! {
             ended = watcher.watch(connection) => if let Err(error) = ended {
                 tracing::debug!("a connection ended: {error}");
+                unanswered.explain(error).await;
             },
             () = untaken.stalls(silence, room_is_short) => {
                 Bound::Silence.reached();

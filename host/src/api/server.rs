@@ -17,6 +17,7 @@ use super::{
     limits::ServerLimits,
     paused::Paused,
     same_cluster::{Own, SameCluster},
+    same_site::SameSite,
 };
 use crate::{network::Introduction, service::Service, supervisor::supervise};
 
@@ -45,10 +46,13 @@ pub async fn serve(
         Own { cluster_id: service.cluster().0.to_owned(), node_id: service.node_id().to_owned() };
     let server = Server::new(limits, Some(service.answers().clone()));
     let pacer = service.pacer();
+    let is_on_loopback = listener.local_addr()?.ip().to_canonical().is_loopback();
+    let own_address = is_on_loopback.then(|| service.published_address().to_owned());
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let router = grpc::router(doors, health_service, Arc::clone(&paused))?;
     let router = router.merge(http::router(service)).fallback(http::not_found);
     let entrance = SameCluster::new(Intake::new(router, limits, paused, Some(pacer)), Some(own));
+    let entrance = SameSite::new(entrance, own_address.as_deref());
     let connections = accept(server, entrance, &listener, stop).await;
     drop(listener);
     health_task.abort();
@@ -74,6 +78,7 @@ pub async fn serve_birth<T>(
     let limits = ServerLimits::default();
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let entrance = SameCluster::new(Intake::new(router, limits, paused, None), None);
+    let entrance = SameSite::new(entrance, None);
     let serving = accept(Server::new(limits, None), entrance, listener, async {
         // Either way there is nothing more to wait for.
         let _ = finding.await;

@@ -49,6 +49,11 @@ impl Untaken {
         Bytes::from_owner(Piece { data, part, untaken: Arc::clone(self) })
     }
 
+    /// Whether all pieces of all answers are sent.
+    pub(super) fn is_empty(&self) -> bool {
+        self.pieces.iter().all(|pieces| pieces.load(Relaxed) == 0)
+    }
+
     /// Resolves when a piece has waited for so long, and `matters` says that this does.
     pub(super) async fn stalls(&self, silence: Duration, matters: impl Fn() -> bool) {
         loop {
