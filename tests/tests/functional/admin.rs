@@ -44,6 +44,7 @@ fn times_ids_and_methods_that_make_no_sense_are_refused() {
         ("DELETE", "/admin/shard/shard_0?force=perhaps", 400, "force"),
         ("DELETE", "/admin/shard/shard_0/replica/node1?timeout=-1", 400, "timeout: \"-1\""),
         ("DELETE", "/admin/node/node1?timeout=25h", 400, "24 hours"),
+        ("POST", "/admin/shard/shard_0/transfer-leader?timeout=soon", 400, "timeout: "),
         ("GET", "/admin/operation/first", 400, "first"),
         ("GET", "/admin/shard/%ff", 400, "UTF-8"),
         ("PUT", "/admin/shard", 405, "PUT is not a method"),

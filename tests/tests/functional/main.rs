@@ -15,6 +15,8 @@ mod compare_and_put;
 mod doors;
 mod expiry;
 mod http_api;
+mod http_refusals;
+mod http_writes;
 mod increments;
 mod introspection;
 mod keys_and_values;

@@ -239,7 +239,11 @@ async fn http_pages_through_by_the_cursor() {
         found.extend(page_pairs.iter().cloned());
         match &page["cursor"] {
             serde_json::Value::Null => break,
-            cursor => target = format!("{first}&cursor={}", cursor.as_str().unwrap()),
+            cursor => {
+                // As HTTP libraries send it.
+                let cursor = http::encoded(cursor.as_str().unwrap().as_bytes());
+                target = format!("{first}&cursor={cursor}");
+            }
         }
         assert!(found.len() <= pairs.len(), "the scan does not end");
     }
@@ -258,4 +262,22 @@ async fn http_pages_through_by_the_cursor() {
         let got = client.get_with_version(key).await.unwrap().unwrap();
         assert_eq!(version, got.version.to_string());
     }
+}
+
+#[tokio::test]
+async fn a_cursor_and_a_prefix_of_any_length_go_in_headers() {
+    let node = shared_node();
+    let client = node.client().await;
+    let prefix = [b"scan/long/".as_slice(), &[0x80; 60_000]].concat();
+    for (last, value) in [(b'a', "first"), (b'b', "second")] {
+        client.put([prefix.as_slice(), &[last]].concat(), value).await.unwrap();
+    }
+    let prefix = http::encoded(&prefix);
+    let page = |cursor: &str| {
+        let headers = [("raftkv-prefix", prefix.as_str()), ("raftkv-cursor", cursor)];
+        node.http().request_with_headers("GET", "/kv?limit=1", &headers, b"").unwrap().json()
+    };
+    let first = page("");
+    assert_eq!(first["pairs"][0]["value"], "first");
+    assert_eq!(page(first["cursor"].as_str().unwrap())["pairs"][0]["value"], "second");
 }

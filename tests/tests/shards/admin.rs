@@ -293,6 +293,20 @@ async fn a_shard_that_moved_is_found_through_nodes_that_led_it_before() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_transfer_goes_on_after_its_timeout() {
+    let cluster = four_nodes(1);
+    let next = usize::from(cluster.leader_of("shard_0").await == 0);
+    let body = format!(r#"{{"to": "{}"}}"#, id(next));
+    let answer =
+        cluster.request(0, "POST", "/admin/shard/shard_0/transfer-leader?timeout=0", &body);
+    assert!(matches!(answer.status, 200 | 202), "{}", answer.text());
+    eventually("the transfer to end", OVER_WITHIN, async || {
+        (cluster.leader_of("shard_0").await == next).then_some(())
+    })
+    .await;
+}
+
 /// Whether all replicas of shards on a node sleep.
 fn all_sleep(cluster: &Cluster, place: usize) -> bool {
     let metrics = cluster.request(place, "GET", "/metrics", "").text();

@@ -1,0 +1,33 @@
+//! Schemathesis sends requests that it derives from `/openapi.json`, and checks the answers by it.
+
+use std::process::Command;
+
+use raft_kv_tests::Node;
+
+/// No 5xx, and every answer as described. The other checks expect a request to be accepted if and
+/// only if it fits the schema, which cannot express what the cluster's state allows.
+const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,\
+                      response_headers_conformance,response_schema_conformance";
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn generated_requests_get_the_answers_that_the_description_promises() {
+    let node = Node::start();
+    let folder = tempfile::tempdir().unwrap();
+    let output = Command::new("schemathesis")
+        .args(["run", &format!("{}/openapi.json", node.endpoint())])
+        .args(["--checks", CHECKS, "--phases", "coverage,fuzzing"])
+        .args(["--seed", "1", "--max-examples", "20", "--generation-database", "none"])
+        // A made-up node would become a member that never answers.
+        .args(["--exclude-operation-id", "add_node"])
+        // Unknown operations take two seconds each to be reported.
+        .args(["--workers", "4", "--request-timeout", "60"])
+        .args(["--suppress-health-check", "all", "--no-color"])
+        .current_dir(folder.path())
+        .output()
+        .expect("schemathesis is on the PATH");
+    let (stdout, stderr) =
+        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{stdout}\n{stderr}");
+    assert!(node.is_ready());
+}
