@@ -16,6 +16,8 @@ mod doors;
 mod expiry;
 mod grpc_errors;
 mod http_api;
+mod http_refusals;
+mod http_writes;
 mod increments;
 mod introspection;
 mod keys_and_values;

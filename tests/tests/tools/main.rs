@@ -4,3 +4,8 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod grpc_clients;
+mod load;
+mod machines;
+mod openapi;
+mod prometheus;
+mod terminal;

@@ -106,7 +106,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
     /// Format of log lines [default: text]
-    #[arg(long, env = "RAFT_KV_LOG_FORMAT", value_name = "FORMAT")]
+    #[arg(long, value_name = "FORMAT")]
     log_format: Option<LogFormat>,
 }
 

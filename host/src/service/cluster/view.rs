@@ -8,7 +8,7 @@ use crate::service::{
 };
 
 /// A node of the cluster.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct NodeView {
     /// Its id.
     pub node_id: String,
@@ -36,7 +36,7 @@ pub struct NodeView {
 }
 
 /// A shard.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct ShardView {
     /// Its name.
     pub shard_id: String,
@@ -72,7 +72,7 @@ pub struct ShardView {
 }
 
 /// A replica that does not work. It is rebuilt from the others, if they do.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct FailedReplica {
     /// Its node.
     pub node_id: String,
@@ -85,7 +85,7 @@ pub struct FailedReplica {
 }
 
 /// An operation, under way or ended.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct OperationView {
     /// Its number.
     pub id: u64,
@@ -110,7 +110,7 @@ pub struct OperationView {
 }
 
 /// The whole cluster.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct ClusterView {
     /// Its id.
     pub cluster_id: String,

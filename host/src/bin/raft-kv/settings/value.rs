@@ -4,6 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use raft_kv::{
     client::duration,
+    logging::LogFormat,
     node::{Address, InvalidAddress},
 };
 use toml::Value;
@@ -62,6 +63,17 @@ impl Setting for PathBuf {
 
     fn to_toml(&self) -> String {
         self.display().to_string().to_toml()
+    }
+}
+
+impl Setting for LogFormat {
+    fn parse(text: &str) -> Result<Self, String> {
+        clap::ValueEnum::from_str(text, true)
+            .map_err(|_| format!("{text:?} is neither text nor json"))
+    }
+
+    fn to_toml(&self) -> String {
+        format!("{self:?}").to_lowercase().to_toml()
     }
 }
 
