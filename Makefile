@@ -47,6 +47,7 @@ test: build ## Run every test, those of the documentation included
 
 TOOLS := $(abspath $(TARGET_DIR))/tools
 test-tools: build ## Run the tests that need other tools: Python, Node.js, Prometheus, network namespaces
+	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	PATH='$(TOOLS)/bin:$(TOOLS)/venv/bin:$(TOOLS)/node_modules/.bin':"$$PATH":/usr/sbin \
 		NODE_PATH='$(TOOLS)/node_modules' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \

@@ -12,10 +12,10 @@ mod slots;
 
 /// Number of the format of a data folder. It rises when what is on disks already would be read
 /// wrongly, or not at all, and when commands of a log would come to something else than they did.
-pub const STORED_FORMAT: u32 = 7;
+pub const STORED_FORMAT: u32 = 8;
 
 /// Version of what nodes say to each other; only equals talk.
-pub const PROTOCOL: u32 = 7;
+pub const PROTOCOL: u32 = 8;
 
 /// What nodes tell each other. Generated from `proto/raftkv/peer.proto`; see there.
 #[allow(missing_docs, unused_qualifications, clippy::all, clippy::pedantic)]

@@ -171,7 +171,7 @@ fn meta_commands() -> [(&'static str, Change); 11] {
         folder: 2,
         joins: true,
         was_known: true,
-        moved: false,
+        moved: true,
     };
     let put_plugin = PutPlugin { description: description(), node: node(), folder: 2 };
     let have = HavePlugin { plugin: bytes(), node: node(), folder: 2, refusal: "a".into() };
@@ -195,7 +195,7 @@ fn meta_commands() -> [(&'static str, Change); 11] {
 
 fn orders() -> [(&'static str, Kind); 9] {
     let (group, bytes, text) = (1, || Bytes::from_static(&[9]), || "a".to_owned());
-    let queries = vec![peer::SlotQuery { slot: 2, request: bytes(), key: None }];
+    let queries = vec![peer::SlotQuery { slot: 2, request: bytes(), key: Some(bytes()) }];
     let query = peer::QueryOrder { group, queries, stale: true, timeout_ms: 3 };
     let switch =
         peer::TrySwitchOrder { group, plugin: bytes(), fuel: 2, memory_bytes: 3, force: true };
@@ -226,7 +226,7 @@ fn order_response() -> peer::OrderResponse {
         checkpoints: vec![peer::Checkpoint { index: 1, state_hash: 2 }],
         plugin_faults: 6,
         plugin_commands: 10,
-        plugin_first_fault: String::new(),
+        plugin_first_fault: "fault".to_owned(),
         plugin_regression: "b".into(),
         plugin_warning: "c".into(),
         commit_index: 7,
@@ -288,7 +288,7 @@ fn entry(kind: EntryKind) -> Payload {
         acked_below: 5,
         payload: Bytes::from_static(b"put"),
         fingerprint: 6,
-        key: None,
+        key: Some(bytes()),
     };
     let new = NewReplica { replica: 1, node: 2, context: Bytes::from_static(b"node2") };
     let membership = MembershipChange { add: vec![new], promote: vec![3], remove: vec![4] };

@@ -20,7 +20,7 @@ fn introduced(hello: Hello) -> PeerFrame {
 /// What node2 says to node1.
 async fn hello(cluster: &Cluster) -> Hello {
     Hello {
-        protocol: 7,
+        protocol: 8,
         cluster_id: cluster.status(0).await.cluster_id,
         from: "node2".into(),
         to: "node1".into(),
