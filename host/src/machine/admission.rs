@@ -2,6 +2,8 @@
 //! whether it has the key that its plugin asks for, and whether it was answered before.
 
 use raft_kv_topology::check_key;
+use std::cell::LazyCell;
+
 use raft_lite::{
     ApplyError, Command, CommandOutcome, CommittedEntry, EntryKind, GroupId, MembershipChange,
     Payload, Rejection,
@@ -33,7 +35,7 @@ pub(super) struct Batch {
     /// What became of each change of members.
     pub(super) changes: Vec<CommandOutcome>,
     /// The shard's record after them, if it is another one.
-    pub(super) record: Option<ShardRecord>,
+    pub(super) record: Option<Box<ShardRecord>>,
 }
 
 impl Shard {
@@ -91,7 +93,7 @@ impl Machine {
         payload: &Payload,
         batch: &mut Batch,
     ) -> Result<(), Box<dyn std::error::Error>> {
-        let (record, sessions) = (&shard.record, shard.sessions.lock());
+        let (record, sessions) = (&shard.record, LazyCell::new(|| shard.sessions.lock()));
         let before_ms = batch.state.time_ms;
         batch.state.time_ms = record.time_after(before_ms, payload.epoch, payload.time_ms);
         let now_ms = record.session_time(batch.state.time_ms);
@@ -117,7 +119,9 @@ impl Machine {
             }
             batch.admissions.push(admission);
         }
-        sessions.sweep_for_created(&mut batch.sessions, &self.storage, now_ms)?;
+        if !batch.sessions.is_empty() {
+            sessions.sweep_for_created(&mut batch.sessions, &self.storage, now_ms)?;
+        }
         if let Some(slot) = sessions_to_sweep(record, batch.state.applied.index.0) {
             sessions.sweep(&mut batch.sessions, &self.storage, slot, now_ms)?;
         }

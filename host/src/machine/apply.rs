@@ -2,7 +2,6 @@
 
 use std::{
     any::Any,
-    collections::BTreeSet,
     mem,
     sync::{Arc, atomic::Ordering},
     time::Instant,
@@ -197,7 +196,7 @@ pub(super) struct Progress {
     pub(super) shard: Arc<Shard>,
     pub(super) state: ApplyState,
     pub(super) sessions: BatchRows,
-    pub(super) record: Option<ShardRecord>,
+    pub(super) record: Option<Box<ShardRecord>>,
     /// The shard itself or its members changed.
     pub(super) is_structural: bool,
     /// A shard that a split made, if it has a replica here.
@@ -311,7 +310,8 @@ impl Machine {
             Admission::SameAs(place) => Some(*place),
             _ => None,
         };
-        let sent_twice: BTreeSet<usize> = admissions.iter().filter_map(sent_twice).collect();
+        let mut sent_twice: Vec<usize> = admissions.iter().filter_map(sent_twice).collect();
+        sent_twice.sort_unstable();
         let mut places = 0..ran.len();
         let mut admissions = admissions.into_iter();
         let is_structural =
@@ -340,7 +340,7 @@ impl Machine {
                         let is_applied = matches!(ran[place], CommandOutcome::Applied(_));
                         let written = if is_applied { written.next() } else { None };
                         let hash = fold(hash, written.unwrap_or(0), &ran[place]);
-                        let outcome = match sent_twice.contains(&place) {
+                        let outcome = match sent_twice.binary_search(&place).is_ok() {
                             true => ran[place].clone(),
                             false => mem::replace(&mut ran[place], nothing()),
                         };
@@ -373,8 +373,8 @@ impl Machine {
 }
 
 /// The record of a replica that applies entries, if it is not on record as one yet.
-pub(super) fn in_service(record: &ShardRecord) -> Option<ShardRecord> {
-    (!record.started || record.applied_by_snapshot).then(|| record.in_service())
+pub(super) fn in_service(record: &ShardRecord) -> Option<Box<ShardRecord>> {
+    (!record.started || record.applied_by_snapshot).then(|| Box::new(record.in_service()))
 }
 
 /// The entry, if it is one that changes the shard itself: such come alone.
@@ -397,14 +397,14 @@ fn structural_entry(
 
 /// Applies a change of members to a record under way; gives its outcome.
 pub(super) fn change_members(
-    record: &mut Option<ShardRecord>,
+    record: &mut Option<Box<ShardRecord>>,
     shard: &Shard,
     epoch: u64,
     change: &MembershipChange,
 ) -> CommandOutcome {
-    match record.as_ref().unwrap_or(&shard.record).with_members(epoch, change) {
+    match record.as_deref().unwrap_or(&shard.record).with_members(epoch, change) {
         Some(after) => {
-            *record = Some(after);
+            *record = Some(Box::new(after));
             CommandOutcome::Applied(Bytes::new())
         }
         None => CommandOutcome::Rejected(Rejection::StaleEpoch),

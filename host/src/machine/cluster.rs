@@ -62,7 +62,7 @@ impl Machine {
         let (outcome, changed) = if !shard.record.is_current(payload.epoch) {
             (CommandOutcome::Rejected(Rejection::StaleEpoch), None)
         } else {
-            let before = record.as_ref().unwrap_or(&shard.record);
+            let before = record.as_deref().unwrap_or(&shard.record);
             let fail = |message| ApplyError { group, message };
             let change = ShardChange::decode(&payload.structural).map_err(fail)?;
             let mut applied = change.applied_to(before, state, self).map_err(fail)?;
@@ -135,7 +135,7 @@ impl Machine {
             writes.bury(source, replica);
         }
         progress.absorbed = absorbed;
-        progress.record = Some(record);
+        progress.record = Some(Box::new(record));
         Ok(())
     }
 
@@ -209,7 +209,7 @@ impl Machine {
         }
         let moves_slots = record.slots != shard.record.slots;
         let mut after =
-            if moves_slots { shard.with_slots(record) } else { shard.with_record(record) };
+            if moves_slots { shard.with_slots(*record) } else { shard.with_record(*record) };
         if plugin.is_some() {
             after.plugin = plugin;
         } else if let Some(kept) = &mut after.plugin {

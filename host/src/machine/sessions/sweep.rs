@@ -51,9 +51,6 @@ impl Sessions {
         storage: &Storage,
         now_ms: u64,
     ) -> Result<(), StorageError> {
-        if batch.created.is_empty() {
-            return Ok(());
-        }
         let mut due = Vec::new();
         for (slot, created) in mem::take(&mut batch.created) {
             let cursor = self.cursor(batch, storage, slot)?;

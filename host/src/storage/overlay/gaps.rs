@@ -18,6 +18,12 @@ pub(super) struct Gaps {
 }
 
 impl Gaps {
+    pub(super) fn clear(&mut self) {
+        if !self.ends.is_empty() {
+            *self = Gaps::default();
+        }
+    }
+
     /// Moves a scan past the gap in which it stands, if there is one.
     pub(super) fn skip(&self, ahead: &mut ScanBounds) -> bool {
         if ahead.reverse {

@@ -45,8 +45,8 @@ impl Sealed {
 
     /// Empties the batch layer, so that it can be stored.
     pub(super) fn take_batch(&mut self) -> Layer {
-        self.stored_gaps = Gaps::default();
-        self.batch_gaps = Gaps::default();
+        self.stored_gaps.clear();
+        self.batch_gaps.clear();
         mem::take(&mut self.batch)
     }
 }
