@@ -54,6 +54,13 @@ pub(super) struct Item {
     pub(super) operation: OperationKind,
 }
 
+impl Item {
+    /// The memory that it takes, roughly.
+    fn bytes(&self) -> usize {
+        self.payload.len() + self.key.as_ref().map_or(0, Bytes::len) + ITEM_BYTES
+    }
+}
+
 /// Requests of one kind for one shard, with their places among all.
 pub struct ShardRequests {
     kind: RequestKind,
@@ -70,7 +77,7 @@ impl ShardRequests {
 
     /// The memory that they take, roughly.
     pub fn bytes(&self) -> usize {
-        self.items.iter().map(|item| item.payload.len() + ITEM_BYTES).sum()
+        self.items.iter().map(Item::bytes).sum()
     }
 }
 
@@ -373,8 +380,7 @@ impl Service {
 
 /// Room for requests, which may have to wait for a leader.
 fn room_for<'a>(items: &[Item], room: &'a Semaphore) -> Result<SemaphorePermit<'a>, ServiceError> {
-    let size = |item: &Item| item.payload.len() + item.key.as_ref().map_or(0, Bytes::len);
-    let bytes: usize = items.iter().map(|item| size(item) + ITEM_BYTES).sum();
+    let bytes: usize = items.iter().map(Item::bytes).sum();
     let room = room.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
     room.map_err(|_| ServiceError::of_bound(Bound::NodeRequestBytes))
 }
@@ -398,5 +404,12 @@ mod tests {
         assert!(refused.to_string().contains("(node-request-bytes)"), "{refused}");
         drop(first);
         assert!(room_for(&items, &room).is_ok());
+    }
+
+    #[test]
+    fn a_routing_key_counts_towards_the_size_of_its_request() {
+        let (key, operation) = (Some(Bytes::from(vec![0; 1000])), OperationKind::Apply);
+        let item = Item { slot: Slot(0), key, payload: "a".into(), once: None, operation };
+        assert_eq!(item.bytes(), 1001 + ITEM_BYTES);
     }
 }
