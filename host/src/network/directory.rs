@@ -89,8 +89,12 @@ impl Directory {
         entries.get(node).map(|entry| entry.hints.iter().cloned().collect()).unwrap_or_default()
     }
 
-    pub(super) fn forget_hints(&self, node: &str) {
-        if let Some(entry) = self.entries.lock().get_mut(node) {
+    /// Drops the hints of a node that is connected at `address`. If the node's entry has moved on
+    /// since, they are kept: that address is one of them, and may be the only right one.
+    pub(super) fn forget_hints(&self, node: &str, address: &str) {
+        if let Some(entry) = self.entries.lock().get_mut(node)
+            && entry.current == address
+        {
             entry.hints.clear();
         }
     }
@@ -124,6 +128,17 @@ mod tests {
         record(&directory, "b:1");
         assert_eq!(directory.members()[0].address, "b:1");
         assert_eq!(directory.hints("node2"), ["a:1", "c:1"]);
+    }
+
+    #[test]
+    fn a_connection_that_a_stale_record_is_about_to_end_leaves_its_address_as_a_hint() {
+        let directory = Directory::default();
+        record(&directory, "c:1");
+        record(&directory, "b:1");
+        directory.forget_hints("node2", "c:1");
+        assert_eq!(directory.hints("node2"), ["c:1"]);
+        directory.forget_hints("node2", "b:1");
+        assert!(directory.hints("node2").is_empty());
     }
 
     #[test]

@@ -123,7 +123,7 @@ impl Network {
         for peer in self.peers() {
             let node = peer.node_id;
             if peer.connected {
-                self.directory.forget_hints(&node);
+                self.directory.forget_hints(&node, &peer.address);
             } else if !self.config.detours.contains_key(&node) {
                 let hints = self.directory.hints(&node).into_iter().chain(seed.cloned());
                 let others = hints.filter(|hint| *hint != peer.address);
