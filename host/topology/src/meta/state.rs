@@ -356,7 +356,9 @@ impl MetaState {
             .nodes
             .iter()
             .find(|(id, other)| **id != node.node && other.address == node.address);
-        if let Some((id, _)) = taken.filter(|_| !node.moved) {
+        // A node keeps its address also while the node that was there before is still on record.
+        let stays = self.nodes.get(&node.node).is_some_and(|own| own.address == node.address);
+        if let Some((id, _)) = taken.filter(|_| !node.moved && !stays) {
             let message = format!("node {id} has the address {}", node.address);
             return Err(MetaError::Conflict(message));
         }

@@ -278,6 +278,19 @@ fn two_running_nodes_can_swap_their_addresses() {
 }
 
 #[test]
+fn a_node_that_took_the_address_of_a_dead_one_comes_back_there_with_a_new_folder() {
+    let mut state = state();
+    let put = |node: &str, folder, moved| {
+        let (node, address) = (node.into(), "127.0.0.1:2".into());
+        Change::PutNode(PutNode { node, address, folder, moved, ..PutNode::default() })
+    };
+    tell(&mut state, put("node1", 1, true)).unwrap();
+    tell(&mut state, put("node1", 9, false)).unwrap();
+    assert_eq!(state.nodes["node1"].folder, 9);
+    assert!(tell(&mut state, put("node3", 8, false)).is_err());
+}
+
+#[test]
 fn a_folder_that_was_replaced_or_removed_does_not_come_back_by_itself() {
     let mut state = state();
     let put = |node: &str, folder| PutNode {
