@@ -111,6 +111,7 @@ fn class_of(error: &Error) -> (Exit, &'static str) {
         Error::OtherCluster { .. } => (Exit::NotServed, "other_cluster"),
         Error::OtherPlugin { .. } => (Exit::NotServed, "other_plugin"),
         Error::AnswerNotKept { .. } => (Exit::NotServed, "answer_not_kept"),
+        Error::Unsupported { .. } => (Exit::NotServed, "unknown_path"),
         Error::Unavailable { .. } => (Exit::NotServed, "unavailable"),
         Error::ResourceExhausted { .. } => (Exit::NotServed, "resource_exhausted"),
         Error::Timeout { .. } => (Exit::NotServed, "timeout"),
@@ -131,5 +132,25 @@ mod tests {
         let crashed = failure(PluginErrorKind::Panic);
         assert_eq!(crashed.exit(), Exit::NotServed);
         assert_eq!(crashed.json()["error"].get("plugin_code"), None);
+    }
+
+    #[test]
+    fn codes_and_exit_codes_are_those_of_the_page_on_errors() {
+        let page = include_str!("../../../docs/errors.md");
+        let message = String::new;
+        for (error, code) in [
+            (Error::OtherPlugin { message: message() }, "other_plugin"),
+            (Error::AnswerNotKept { message: message() }, "answer_not_kept"),
+            (Error::Unsupported { message: message() }, "unknown_path"),
+            (Error::Internal { message: message() }, "internal"),
+            (Error::VersionMismatch { message: message() }, "version_mismatch"),
+            (Error::Conflict { message: message() }, "conflict"),
+            (Error::NotFound { message: message() }, "not_found"),
+        ] {
+            let (exit, given) = class_of(&error);
+            assert_eq!(given, code);
+            let row = page.lines().find(|line| line.starts_with(&format!("| `{code}` |"))).unwrap();
+            assert!(row.contains(&format!("| {} |", exit as u8)), "{row}");
+        }
     }
 }
