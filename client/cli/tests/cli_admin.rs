@@ -240,6 +240,15 @@ async fn lists_have_an_item_on_each_line() {
 }
 
 #[tokio::test]
+async fn a_shard_that_cannot_serve_says_why() {
+    let (_node, at) = node(Course::DONE).await;
+    let shown = run(&at, ["shard", "show", "shard_1"]).await.text();
+    assert!(shown.contains("reason    node3 is down\n"), "{shown}");
+    let shards = run(&at, "shard list --output json".split(' ')).await.json();
+    assert_eq!((shards[0].get("reason"), &shards[1]["reason"]), (None, &json!("node3 is down")));
+}
+
+#[tokio::test]
 async fn the_balancer_is_turned_on_and_off() {
     let (_node, at) = node(Course::DONE).await;
     assert_eq!(run(&at, ["balancer", "status"]).await.text(), "the balancer is off\n");

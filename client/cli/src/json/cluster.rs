@@ -55,6 +55,9 @@ pub fn shard(shard: &ClusterShard) -> Value {
         "applied_index": shard.applied_index,
         "plugin": shard.plugin.as_ref().map(plugin),
     });
+    if let Some(reason) = &shard.reason {
+        value["reason"] = reason.as_str().into();
+    }
     if let Some(operation) = shard.operation {
         value["operation"] = operation.into();
     }
