@@ -148,6 +148,16 @@ fn top_prints_one_frame_into_a_pipe() {
 }
 
 #[test]
+fn top_measures_a_node_on_loopback_under_another_name() {
+    let node = shared_node();
+    // The resolver reads this as 127.0.0.1; to the node it is a foreign name.
+    let endpoint = format!("127.1:{}", node.address().port());
+    let ran = cli::run(&endpoint, "top --interval 10ms --no-direct --timeout 30s".split(' '));
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert!(!ran.text().contains("warning"), "{}", ran.text());
+}
+
+#[test]
 fn top_measures_the_rate_and_latency_of_puts() {
     let node = shared_node();
     let (endpoint, mut connection) = (node.endpoint(), node.http());

@@ -92,13 +92,23 @@ async fn read_node(address: &str, cluster_id: &str) -> io::Result<(String, Readi
     Ok((id.to_owned(), Reading::parse(&metrics, at, uptime_seconds)))
 }
 
-/// The body of a successful GET. With HTTP/1.0 it is never chunked, and ends with the connection.
+/// The body of a successful GET.
 async fn get(address: &str, path: &str) -> io::Result<String> {
+    let mut response = exchange(address, address, path).await?;
+    // A node on loopback refuses the name of a tunnel as `Host`, to keep web pages out.
+    if response.split(' ').nth(1) == Some("403") {
+        response = exchange(address, "localhost", path).await?;
+    }
+    body_of(&response).map(str::to_owned).map_err(|why| io::Error::other(format!("{path} {why}")))
+}
+
+/// The response to a GET. With HTTP/1.0 it is never chunked, and ends with the connection.
+async fn exchange(address: &str, host: &str, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
     let mut response = String::new();
     stream.take(MAX_RESPONSE_BYTES).read_to_string(&mut response).await?;
-    body_of(&response).map(str::to_owned).map_err(|why| io::Error::other(format!("{path} {why}")))
+    Ok(response)
 }
 
 fn body_of(response: &str) -> Result<&str, String> {
