@@ -7,9 +7,11 @@
 //! - A node with a full disk refuses puts and runs deletes, and a repeated call might run the put
 //!   after all. So a put never shares a call with a later delete of its key.
 //! - Within a call, the node runs nothing behind a write of the same key that may be retried.
+//! - A write that ends with an unknown outcome may still take effect, so nothing behind it on its
+//!   key is sent any more.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -117,6 +119,9 @@ impl Batch<'_> {
                 }
             }
         }
+        if places.iter().any(|place| self.entries[*place].is_unsettled()) {
+            stop_successors(&mut self.entries);
+        }
         Ok(())
     }
 }
@@ -132,6 +137,13 @@ impl Entry {
             Some(Wire::Put(_) | Wire::Increment(_)) => Class::Put,
             Some(Wire::Get(_)) | None => Class::Read,
         }
+    }
+
+    /// Whether it is a write that is not sent again though its outcome is unknown.
+    fn is_unsettled(&self) -> bool {
+        self.is_doubtful
+            && self.is_final
+            && matches!(&self.result, Some(Err(error)) if error.may_have_taken_effect())
     }
 
     /// Notes a node's answer that it failed. A write that expired without effect gets a new number,
@@ -190,6 +202,19 @@ fn next_call(entries: &[Entry]) -> Vec<usize> {
     places
 }
 
+/// Ends the operations that follow an unsettled write of their key: it could take effect after them.
+fn stop_successors(entries: &mut [Entry]) {
+    let mut stopped_keys: HashSet<&[u8]> = HashSet::new();
+    for entry in entries {
+        let is_unsettled = entry.is_unsettled();
+        let key = parts(&entry.operation).0;
+        entry.is_final |= stopped_keys.contains(key);
+        if is_unsettled {
+            stopped_keys.insert(key);
+        }
+    }
+}
+
 /// The key of an operation, and what makes it take effect once, if it is a write.
 fn once_of(operation: &mut v1::Operation) -> Option<(&[u8], &mut v1::Once)> {
     let (key, once) = match operation.operation.as_mut()? {
@@ -210,8 +235,8 @@ fn read(result: OperationResult) -> Result<Outcome, Failure> {
 }
 
 fn not_sent() -> Result<Outcome> {
-    let message = "the operation was not sent: the batch ended while it waited for an earlier \
-                   operation on its key";
+    let message = "the operation was not sent: an earlier operation on its key did not end in \
+                   time, or has an unknown outcome";
     Err(Error::Unavailable { message: message.to_owned() })
 }
 

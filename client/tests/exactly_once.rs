@@ -197,3 +197,21 @@ async fn a_batch_that_fails_half_way_reports_what_took_effect() {
     let results = client.batch([Operation::put("a", "v"), Operation::put("b", "v")]).await.unwrap();
     assert!(matches!(results[..], [Ok(_), Err(Error::Unavailable { .. })]), "{results:?}");
 }
+
+#[tokio::test]
+async fn nothing_of_a_batch_is_sent_behind_a_write_of_its_key_that_may_still_take_effect() {
+    let (node, _proxy, client) = leader().await;
+    let (unknown, full) =
+        (Status::deadline_exceeded("unknown"), Status::resource_exhausted("full"));
+    node.node.fail_next_operations([Some(unknown), None, Some(full)]);
+    let operations = [
+        Operation::put("a", "v"),
+        Operation::delete("a"),
+        Operation::get("b"),
+        Operation::put("b", "v"),
+    ];
+    let results = client.batch(operations).await.unwrap();
+    assert!(results[0].as_ref().is_err_and(Error::may_have_taken_effect), "{results:?}");
+    assert!(matches!(results[1..], [Err(_), Ok(_), Ok(_)]), "{results:?}");
+    assert_eq!(node.node.requests(), 2);
+}
