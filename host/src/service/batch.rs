@@ -153,7 +153,9 @@ impl Service {
         for wave in waves(operations) {
             if Instant::now() >= deadline {
                 let late = ServiceError::of_bound(Bound::RequestTimeout);
-                results.extend(wave.iter().map(|_| self.admitted(Err(late.clone()))));
+                // A client sends an operation again together with the write that stopped it.
+                let checks = wave.iter().map(|operation| stopped_keys.check(operation));
+                results.extend(checks.map(|check| self.admitted(check.and(Err(late.clone())))));
                 continue;
             }
             let requests = wave.iter().map(|operation| {
