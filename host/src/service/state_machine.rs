@@ -70,7 +70,7 @@ impl ShardRequests {
 
     /// The memory that they take, roughly.
     pub fn bytes(&self) -> usize {
-        self.items.iter().map(|item| item.payload.len() + ITEM_BYTES).sum()
+        bytes_of(&self.items)
     }
 }
 
@@ -371,11 +371,15 @@ impl Service {
     }
 }
 
+/// The memory that requests take, roughly.
+fn bytes_of(items: &[Item]) -> usize {
+    let size = |item: &Item| item.payload.len() + item.key.as_ref().map_or(0, Bytes::len);
+    items.iter().map(|item| size(item) + ITEM_BYTES).sum()
+}
+
 /// Room for requests, which may have to wait for a leader.
 fn room_for<'a>(items: &[Item], room: &'a Semaphore) -> Result<SemaphorePermit<'a>, ServiceError> {
-    let size = |item: &Item| item.payload.len() + item.key.as_ref().map_or(0, Bytes::len);
-    let bytes: usize = items.iter().map(|item| size(item) + ITEM_BYTES).sum();
-    let room = room.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
+    let room = room.try_acquire_many(u32::try_from(bytes_of(items)).unwrap_or(u32::MAX));
     room.map_err(|_| ServiceError::of_bound(Bound::NodeRequestBytes))
 }
 
