@@ -1,6 +1,7 @@
 //! The counters on the hot path: clients' operations and their durations.
 //!
-//! Counting any number of operations that end together takes three atomic additions and no lock.
+//! Counting any number of operations that end together takes three atomic additions
+//! if they succeed, and no lock.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -144,6 +145,8 @@ struct Stripe {
 pub struct ShardMetrics {
     ok: [AtomicU64; KINDS.len()],
     failed: [AtomicU64; KINDS.len()],
+    /// The failures that the plugin caused.
+    failed_in_plugin: AtomicU64,
     stripe: Arc<Stripe>,
     plugin: String,
 }
@@ -155,14 +158,18 @@ impl ShardMetrics {
         if let Some(cause) = cause {
             self.failed[kind as usize].fetch_add(count, Relaxed);
             self.stripe.errors[cause as usize].fetch_add(count, Relaxed);
+            if matches!(cause, Cause::PluginRefused | Cause::PluginFault) {
+                self.failed_in_plugin.fetch_add(count, Relaxed);
+            }
         } else {
             self.ok[kind as usize].fetch_add(count, Relaxed);
         }
     }
 
-    /// Operations that succeeded so far.
+    /// Operations that the plugin ran so far: the shard's load. A refused compare-and-set costs a
+    /// log entry like a successful one.
     pub fn answered(&self) -> u64 {
-        self.ok.iter().map(|count| count.load(Relaxed)).sum()
+        self.ok.iter().chain([&self.failed_in_plugin]).map(|count| count.load(Relaxed)).sum()
     }
 }
 
@@ -184,6 +191,7 @@ impl Operations {
         let shard = Arc::new(ShardMetrics {
             ok: Default::default(),
             failed: Default::default(),
+            failed_in_plugin: AtomicU64::new(0),
             stripe: Arc::clone(stripe),
             plugin: plugin.to_owned(),
         });

@@ -56,6 +56,16 @@ fn each_operation_is_counted_and_timed() {
 }
 
 #[test]
+fn a_shards_load_includes_the_failures_of_its_plugin_and_no_others() {
+    let shard = Metrics::default().shard("a", "kv");
+    shard.observe(OperationKind::Put, 1, MILLISECOND, None);
+    shard.observe(OperationKind::Put, 10, MILLISECOND, Some(Cause::PluginRefused));
+    shard.observe(OperationKind::Apply, 100, MILLISECOND, Some(Cause::PluginFault));
+    shard.observe(OperationKind::Put, 1000, MILLISECOND, Some(Cause::NotLeader));
+    assert_eq!(shard.answered(), 111);
+}
+
+#[test]
 fn series_disappear_with_their_shard_or_plugin_and_the_histogram_does_not_fall() {
     let metrics = Metrics::default();
     let text = || metrics.text(&NodeFigures::default());
