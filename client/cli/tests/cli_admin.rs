@@ -217,6 +217,10 @@ async fn the_status_of_the_cluster_is_one_json_object() {
     assert_eq!(status["unowned_slots"], json!([{ "start": 200, "end": 256 }]));
     assert_eq!(status["nodes"][2]["state"], "down");
     assert_eq!(status["shards"][1]["leader"], Value::Null);
+    assert_eq!(status["shards"][1]["reason"], "node3 is down");
+    let unavailable =
+        json!({"shard_id": "shard_1", "state": "no_leader", "reason": "node3 is down"});
+    assert_eq!(status["unavailable_shards"], json!([unavailable]));
     assert_eq!(status["shards"][0]["operation"], 7);
     assert_eq!(status["shards"][1].get("operation"), None);
     assert_eq!(status["operations"][0]["description"], "split a into a,b");
@@ -237,6 +241,8 @@ async fn lists_have_an_item_on_each_line() {
     assert_eq!(one[..], shards[1..]);
     let one = run(&at, ["shard", "show", "shard_0"]).await.text();
     assert!(one.contains("learners  node3\n"), "{one}");
+    let leaderless = run(&at, ["shard", "show", "shard_1"]).await.text();
+    assert!(leaderless.contains("node3 is down"), "{leaderless}");
 }
 
 #[tokio::test]

@@ -80,6 +80,8 @@ pub struct ClusterShard {
     pub learners: Vec<String>,
     /// `serving`, `frozen` or `no_leader`.
     pub state: String,
+    /// Why it cannot serve, if so.
+    pub reason: Option<String>,
     /// Bytes of its data.
     pub bytes: u64,
     /// The highest index applied.
@@ -224,6 +226,7 @@ impl From<v1::ClusterShard> for ClusterShard {
             replicas: shard.replicas,
             learners: shard.learners,
             state: shard.state,
+            reason: Some(shard.reason).filter(|reason| !reason.is_empty()),
             bytes: shard.bytes,
             applied_index: shard.applied_index,
             plugin: shard.plugin,

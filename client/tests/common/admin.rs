@@ -466,6 +466,7 @@ fn shards() -> Vec<v1::ClusterShard> {
         slots: vec![v1::SlotRange { start: 151, end: 200 }],
         replicas: vec!["node3".into()],
         state: "no_leader".into(),
+        reason: "node3 is down".into(),
         ..Default::default()
     };
     vec![serving, alone]

@@ -19,6 +19,7 @@ pub fn state(cluster: &ClusterState) -> Value {
         "balancer": cluster.balancer,
         "nodes": cluster.nodes.iter().map(node).collect::<Vec<_>>(),
         "shards": cluster.shards.iter().map(shard).collect::<Vec<_>>(),
+        "unavailable_shards": cluster.shards.iter().filter_map(unavailable).collect::<Vec<_>>(),
         "operations": cluster.operations.iter().map(operation).collect::<Vec<_>>(),
     })
 }
@@ -55,6 +56,9 @@ pub fn shard(shard: &ClusterShard) -> Value {
         "applied_index": shard.applied_index,
         "plugin": shard.plugin.as_ref().map(plugin),
     });
+    if let Some(reason) = &shard.reason {
+        value["reason"] = reason.as_str().into();
+    }
     if let Some(operation) = shard.operation {
         value["operation"] = operation.into();
     }
@@ -62,6 +66,11 @@ pub fn shard(shard: &ClusterShard) -> Value {
         value["failed"] = shard.failed.iter().map(failed).collect::<Vec<_>>().into();
     }
     value
+}
+
+fn unavailable(shard: &ClusterShard) -> Option<Value> {
+    let reason = shard.reason.as_ref()?;
+    Some(json!({"shard_id": shard.shard_id, "state": shard.state, "reason": reason}))
 }
 
 /// What a shard would be rebuilt from.

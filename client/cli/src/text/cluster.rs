@@ -170,6 +170,7 @@ pub fn shard(shard: &ClusterShard) -> String {
         ["applied".to_owned(), shard.applied_index.to_string()],
         ["plugin".to_owned(), or_dash(plugin.unwrap_or_default())],
     ];
+    rows.extend(shard.reason.clone().map(|reason| ["reason".to_owned(), reason]));
     rows.extend(shard.failed.iter().map(failed));
     fields(&rows)
 }
