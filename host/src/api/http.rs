@@ -68,6 +68,7 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
     Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(not_ready))
+        .route("/metrics", get(not_ready))
         .route("/kv/{*key}", any(not_ready))
         .route("/kv", any(not_ready))
         .route("/kv-atomic", any(not_ready))

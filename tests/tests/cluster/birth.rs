@@ -60,7 +60,7 @@ fn a_node_that_waits_for_others_says_for_whom() {
         assert!(reason.contains("not born yet"), "{reason}");
         let healthy = cluster.node(place).http().get("/healthz").unwrap();
         assert_eq!(healthy.status, 200);
-        for path in ["/kv/k", "/apply/k", "/admin/shard", "/admin/operation/1"] {
+        for path in ["/kv/k", "/apply/k", "/admin/shard", "/admin/operation/1", "/metrics"] {
             let answer = cluster.node(place).http().get(path).unwrap();
             assert_eq!((answer.status, &answer.error().0[..]), (503, "not_ready"), "{path}");
             assert_eq!(answer.header("retry-after"), Some("1"), "{path}");
