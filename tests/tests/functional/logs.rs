@@ -70,6 +70,20 @@ async fn each_changing_admin_call_is_logged_with_its_caller_and_no_other_call() 
 }
 
 #[test]
+fn the_audit_log_has_the_arguments_of_calls_that_begin_no_operation() {
+    let node = json_node().start();
+    let calls = [
+        ("set-time", r#"{"to_unix_ms": 5, "dry_run": true}"#, "shard shard_0 to 5, dry run: true"),
+        ("transfer-leader", r#"{"to": "absent"}"#, "shard shard_0 to absent"),
+    ];
+    for (place, (call, body, detail)) in calls.into_iter().enumerate() {
+        let target = format!("/admin/shard/shard_0/{call}");
+        node.http().request("POST", &target, body.as_bytes()).unwrap();
+        assert_eq!(fields_of(&node, "audit", place + 1)[place]["detail"], detail);
+    }
+}
+
+#[test]
 fn a_slow_request_is_logged_without_its_key() {
     let options = json_node().config("[limits]\nrequest-timeout-ms = 1000\n");
     let mut node = options.env("RAFTKV_FAILPOINTS", "apply=sleep(3600000)").create();

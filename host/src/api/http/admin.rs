@@ -259,6 +259,7 @@ async fn transfer_leader(
     Wait(within): Wait,
     Sent(Transfer { to }): Sent<Transfer>,
 ) -> Answer {
+    crate::api::audit::describe(&format!("shard {shard} to {to}"));
     let (shard_id, leader) = (shard.clone(), to.clone());
     let mut transfer = Box::pin(async move { service.transfer_leader(&shard, &to).await });
     // The transfer is polled before the time is checked, so wrong names are refused in any case.
@@ -293,6 +294,8 @@ async fn set_time(
     _: Wait,
     Sent(SetTime { to_unix_ms, dry_run }): Sent<SetTime>,
 ) -> Answer {
+    let to = to_unix_ms.unwrap_or(0);
+    crate::api::audit::describe(&format!("shard {shard} to {to}, dry run: {dry_run}"));
     Ok(Json(service.set_time(&shard, to_unix_ms, dry_run).await?).into_response())
 }
 
