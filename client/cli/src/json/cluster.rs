@@ -19,6 +19,7 @@ pub fn state(cluster: &ClusterState) -> Value {
         "balancer": cluster.balancer,
         "nodes": cluster.nodes.iter().map(node).collect::<Vec<_>>(),
         "shards": cluster.shards.iter().map(shard).collect::<Vec<_>>(),
+        "unavailable_shards": cluster.shards.iter().filter_map(unavailable).collect::<Vec<_>>(),
         "operations": cluster.operations.iter().map(operation).collect::<Vec<_>>(),
     })
 }
@@ -65,6 +66,11 @@ pub fn shard(shard: &ClusterShard) -> Value {
         value["failed"] = shard.failed.iter().map(failed).collect::<Vec<_>>().into();
     }
     value
+}
+
+fn unavailable(shard: &ClusterShard) -> Option<Value> {
+    let reason = shard.reason.as_ref()?;
+    Some(json!({"shard_id": shard.shard_id, "state": shard.state, "reason": reason}))
 }
 
 /// What a shard would be rebuilt from.
