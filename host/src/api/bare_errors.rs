@@ -27,6 +27,8 @@ use super::{http::ApiError, untaken::Untaken};
 
 /// hyper's error when a head does not come in time. Its type is not within this crate's reach.
 const HEAD_TIMEOUT: &str = "read header from client timeout";
+/// hyper's own errors are shorter: a status line and three headers.
+const MAX_BARE_BYTES: usize = 256;
 /// Time that a client has to take the 408.
 const TAKEN_WITHIN: Duration = Duration::from_secs(1);
 
@@ -101,6 +103,10 @@ fn bare_error(head: &[u8]) -> Option<ApiError> {
         ),
         _ => return None,
     };
+    // A long value that begins like an error must not be read through at every write.
+    if head.len() > MAX_BARE_BYTES {
+        return None;
+    }
     let head = std::str::from_utf8(head).ok()?;
     let is_bare = head.ends_with("\r\n\r\n") && !head.contains("\r\ncontent-type:");
     is_bare.then(|| ApiError::new(status, code, message))
