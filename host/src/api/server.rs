@@ -47,8 +47,7 @@ pub async fn serve(
         Own { cluster_id: service.cluster().0.to_owned(), node_id: service.node_id().to_owned() };
     let server = Server::new(limits, Some(service.answers().clone()));
     let pacer = service.pacer();
-    let is_on_loopback = listener.local_addr()?.ip().to_canonical().is_loopback();
-    let own_address = is_on_loopback.then(|| service.published_address().to_owned());
+    let own_address = is_on_loopback(&listener)?.then(|| service.published_address().to_owned());
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let router = grpc::router(doors, health_service, Arc::clone(&paused))?;
     let router = router.merge(http::router(service)).fallback(http::not_found);
@@ -81,7 +80,8 @@ pub async fn serve_birth<T>(
     let limits = ServerLimits::default();
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let entrance = SameCluster::new(Intake::new(router, limits, paused, None), None);
-    let entrance = SameSite::new(entrance, None);
+    let own_address = is_on_loopback(listener)?.then(|| introduction.published_address());
+    let entrance = SameSite::new(entrance, own_address.as_deref());
     let serving = accept(Server::new(limits, None), entrance, listener, closing);
     let waiting = async {
         let outcome = waiting.await;
@@ -92,6 +92,10 @@ pub async fn serve_birth<T>(
     // Whoever is cut off asks again.
     let _ = timeout(BIRTH_DRAIN_TIME, connections.shutdown()).await;
     Ok(outcome)
+}
+
+fn is_on_loopback(listener: &TcpListener) -> io::Result<bool> {
+    Ok(listener.local_addr()?.ip().to_canonical().is_loopback())
 }
 
 /// Keeps `grpc.health.v1` at what `/readyz` says.

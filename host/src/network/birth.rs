@@ -220,6 +220,11 @@ impl Introduction {
         self.state.lock().hindrance.clone()
     }
 
+    /// The address that this node publishes.
+    pub fn published_address(&self) -> String {
+        self.state.lock().me.address.clone()
+    }
+
     /// Something else than the cluster's birth is waited for.
     pub fn set_hindrance(&self, hindrance: String) {
         self.state.lock().hindrance = hindrance;

@@ -65,6 +65,9 @@ fn a_node_that_waits_for_others_says_for_whom() {
             assert_eq!((answer.status, &answer.error().0[..]), (503, "not_ready"), "{path}");
             assert_eq!(answer.header("retry-after"), Some("1"), "{path}");
         }
+        let mut rebound = cluster.node(place).http();
+        rebound.send(b"GET /readyz HTTP/1.1\r\nhost: evil.example\r\n\r\n").unwrap();
+        assert_eq!(rebound.receive().unwrap().status, 403);
     }
     cluster.launch(2);
     cluster.wait_until_ready();
