@@ -94,11 +94,20 @@ async fn read_node(address: &str, cluster_id: &str) -> io::Result<(String, Readi
 
 /// The body of a successful GET. With HTTP/1.0 it is never chunked, and ends with the connection.
 async fn get(address: &str, path: &str) -> io::Result<String> {
+    let mut response = exchange(address, address, path).await?;
+    // A node on loopback refuses the host name of a tunnel that leads to it.
+    if response.split(' ').nth(1) == Some("403") {
+        response = exchange(address, "localhost", path).await?;
+    }
+    body_of(&response).map(str::to_owned).map_err(|why| io::Error::other(format!("{path} {why}")))
+}
+
+async fn exchange(address: &str, host: &str, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
     let mut response = String::new();
     stream.take(MAX_RESPONSE_BYTES).read_to_string(&mut response).await?;
-    body_of(&response).map(str::to_owned).map_err(|why| io::Error::other(format!("{path} {why}")))
+    Ok(response)
 }
 
 fn body_of(response: &str) -> Result<&str, String> {
@@ -122,7 +131,26 @@ fn body_of(response: &str) -> Result<&str, String> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_node_that_refuses_the_host_of_a_tunnel_is_asked_as_localhost() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let mut head = String::new();
+                while !head.ends_with("\r\n\r\n") {
+                    head.push(char::from(stream.read_u8().await.unwrap()));
+                }
+                let status = if head.contains("Host: localhost") { 200 } else { 403 };
+                stream.write_all(format!("HTTP/1.0 {status} \r\n\r\nab").as_bytes()).await.unwrap();
+            }
+        });
+        assert_eq!(get(&address, "/status").await.unwrap(), "ab");
+    }
 
     #[test]
     fn only_a_complete_and_successful_response_has_a_body() {
