@@ -99,7 +99,13 @@ impl From<ServiceError> for ApiError {
                 let status = StatusCode::UNPROCESSABLE_ENTITY;
                 return ApiError::new(status, "idempotency_key_reused", message);
             }
-            ServiceError::NotOpen { .. } => (StatusCode::SERVICE_UNAVAILABLE, "shard_unavailable"),
+            ServiceError::NotOpen { .. } => {
+                let message = "the Idempotency-Key cannot be recorded, because the shard's time is \
+                               far from this node's: if that lasts, check the clocks, and set the \
+                               shard's time with POST /admin/shard/{id}/set-time";
+                let status = StatusCode::SERVICE_UNAVAILABLE;
+                return ApiError::new(status, "shard_unavailable", message);
+            }
             ServiceError::InvalidArgument { .. } => (StatusCode::BAD_REQUEST, "invalid_argument"),
             ServiceError::NotLeader { .. } => (StatusCode::SERVICE_UNAVAILABLE, "not_leader"),
             ServiceError::ShardUnavailable { .. } | ServiceError::Frozen { .. } => {
