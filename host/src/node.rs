@@ -227,7 +227,8 @@ impl Node {
     /// node, or waits for the other nodes of the cluster it is told of.
     pub async fn start(mut config: NodeConfig) -> Result<Node, NodeError> {
         check(&config)?;
-        let plugin = config.plugin.as_deref().map(PluginFile::read).transpose()?;
+        let plugin_path = config.plugin.clone();
+        let plugin = plugin_path.as_deref().map(PluginFile::read).transpose()?;
         // First of all, so that nothing is touched if the port is taken.
         let (listener, address) = addresses::listen(&mut config).await?;
         let disk =

@@ -21,9 +21,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{any, get},
 };
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-
-use tonic::Status;
+use http::{HeaderMap, Method, StatusCode, header};
 use utoipa::openapi::path::HttpMethod::Get;
 
 use crate::{

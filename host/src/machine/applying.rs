@@ -90,7 +90,6 @@ impl Applying {
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        super::counters::batch_applied(self.started.elapsed());
         let mut batches = self.applying.starts.lock();
         if let Some(place) = batches.iter().position(|started| *started == self.started) {
             batches.swap_remove(place);

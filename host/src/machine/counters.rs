@@ -1,15 +1,20 @@
 //! The machine's metrics. They are in the process's default registry.
 
-use std::{sync::LazyLock, time::Duration};
+use std::{cell::Cell, sync::LazyLock};
 
-use prometheus::{Histogram, IntCounterVec, register_histogram, register_int_counter_vec};
+use prometheus::{
+    Histogram, HistogramTimer, IntCounterVec, register_histogram, register_int_counter_vec,
+};
 
 /// Upper bounds of the histogram, in seconds.
 const APPLY_BUCKETS: [f64; 12] =
     [0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.01, 0.025, 0.1, 0.25, 1.0, 10.0];
 
+/// Reading the clock is a measurable part of a small batch.
+const TIMED_EVERY: u32 = 8;
+
 static APPLY: LazyLock<Histogram> = LazyLock::new(|| {
-    let help = "Time to apply one batch of committed log entries";
+    let help = "Time to apply one batch of committed log entries; every eighth is timed";
     register_histogram!("raftkv_apply_duration_seconds", help, APPLY_BUCKETS.to_vec())
         .expect("the name is valid and used once")
 });
@@ -30,8 +35,11 @@ pub(super) fn register() {
     }
 }
 
-pub(super) fn batch_applied(took: Duration) {
-    APPLY.observe(took.as_secs_f64());
+/// Times one batch in [`TIMED_EVERY`] until the result is dropped.
+pub(super) fn time_batch() -> Option<HistogramTimer> {
+    thread_local!(static BATCHES: Cell<u32> = const { Cell::new(0) });
+    let batches = BATCHES.replace(BATCHES.get().wrapping_add(1));
+    batches.is_multiple_of(TIMED_EVERY).then(|| APPLY.start_timer())
 }
 
 pub(super) fn snapshot_created(succeeded: bool) {

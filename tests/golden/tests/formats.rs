@@ -288,7 +288,7 @@ fn entry(kind: EntryKind) -> Payload {
         acked_below: 5,
         payload: Bytes::from_static(b"put"),
         fingerprint: 6,
-        key: Some(bytes()),
+        key: Some(Bytes::from_static(b"k")),
     };
     let new = NewReplica { replica: 1, node: 2, context: Bytes::from_static(b"node2") };
     let membership = MembershipChange { add: vec![new], promote: vec![3], remove: vec![4] };
@@ -345,7 +345,8 @@ fn what_nodes_say_to_each_other_stays_as_it_is() {
         log,
         remembered: Some(Remembered { log, folder: 4, version: 5 }),
         since: 6,
-        ..Hello::default()
+        address: "host:1".to_owned(),
+        others: vec![peer::Member { node_id: "node3".to_owned(), ..peer::Member::default() }],
     };
     let request = ForwardRequest {
         id: 1,
