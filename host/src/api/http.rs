@@ -31,9 +31,6 @@ use crate::{
 pub(super) use error::ApiError;
 use routes::Routes;
 
-/// `grpc-status` of a method that is not served.
-const GRPC_UNIMPLEMENTED: &str = "12";
-
 type Answer = Result<Response, ApiError>;
 type At = State<Arc<Service>>;
 

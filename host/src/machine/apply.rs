@@ -33,7 +33,7 @@ use crate::{
 impl StateMachine for Machine {
     fn apply(&self, batch: &[GroupEntries], effects: &mut Effects) -> Result<(), ApplyError> {
         let _running = self.applying.begin();
-        let _timer = super::counters::time_batch();
+        let _timer = counters::time_batch();
         failpoint::hit_here("apply");
         let mut writes = WriteSet::new();
         let mut progress = Vec::with_capacity(batch.len());
