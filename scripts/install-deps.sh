@@ -9,8 +9,8 @@
 #   lint     that, and cargo-deny
 #   plugins  a compiler for wasm32-unknown-unknown
 #   compare  what building needs, and etcd's server
-#   tools    what `make test-tools` needs: Python, Node.js and ip from the system; and, in the folder
-#            tools/ of cargo's target directory, Prometheus and the packages pinned in scripts/tools/
+#   tools    what `make test-tools` needs: Python, Node.js, curl and ip from the system; and, in the
+#            folder tools/ of cargo's target directory, Prometheus and the packages pinned in scripts/tools/
 #
 # It calls apt-get, with sudo unless run by root, `cargo install`, pip and npm. It never touches the Rust
 # toolchain. Exit codes: 0 all there, 2 bad usage, 3 something is missing that it cannot install.
@@ -84,6 +84,7 @@ check_tools() {
     python3 -c 'import ensurepip, venv' 2>/dev/null || need "some test clients are in Python" python3-venv
     has node || need "a test client is in TypeScript" nodejs
     has npm || need "its packages are installed by npm" npm
+    has curl || need "the documentation's examples use it" curl
     has ip || [ -x /usr/sbin/ip ] || need "tests create network namespaces" iproute2
 }
 
@@ -160,15 +161,23 @@ install_prometheus() {
         if has "$program" || [ -x "$tools/bin/$program" ]; then continue; fi
         has apt-get || give_up "this system has no apt-get: put prometheus and promtool on the PATH"
         say "unpacking $program into $tools/bin"
-        unpack "$program" || { as_root apt-get update -qq && unpack "$program"; } ||
+        unpack "$program" 2>/dev/null || unpack "$program" update ||
             give_up "apt-get could not download $program"
     done
 }
 
 # Unpacks a package's programs. Before Debian 13, promtool is a part of the package prometheus.
-unpack() (
-    rm -rf "$tools/package" && mkdir -p "$tools/package" "$tools/bin" && cd "$tools/package" &&
-        apt-get -qq -o APT::Sandbox::User="$(id -un)" download "$1" && dpkg-deb -x ./*.deb . &&
+# With `update` it first fetches package lists of its own, which requires no root.
+unpack() ( # unpack PACKAGE [update]
+    package=$1 update=${2:-}
+    rm -rf "$tools/package" && mkdir -p "$tools/package/lists/partial" "$tools/bin" &&
+        cd "$tools/package" || exit 1
+    set -- -qq -o APT::Sandbox::User="$(id -un)"
+    if [ -n "$update" ]; then
+        set -- "$@" -o Dir::State::Lists="$PWD/lists" -o Dir::Cache="$PWD"
+        apt-get "$@" update || say "apt-get update failed; going on with the lists that it fetched"
+    fi
+    apt-get "$@" download "$package" && dpkg-deb -x ./*.deb . &&
         mv usr/bin/* ../bin/ && cd .. && rm -rf package
 )
 
