@@ -51,8 +51,8 @@ work=$(mktemp -d "$programs/compare.XXXXXX")
 trap 'stop_nodes; rm -rf -- "$work"' EXIT
 trap 'exit 130' INT TERM
 
-# The first port and the process ids of each server that runs.
-declare -A ports=([etcd]=27301 [raftkv]=27321 [ledger]=27331 [redis]=27341 [postgres]=27351) pids=()
+# The first port and the process ids of each server that runs. The tests take their ports from 21000 on.
+declare -A ports=([etcd]=20301 [raftkv]=20321 [ledger]=20331 [redis]=20341 [postgres]=20351) pids=()
 # The page's lines about the systems.
 notes=()
 
