@@ -8,9 +8,13 @@ mod common;
 use std::{process::Output, time::Duration};
 
 use common::{Running, dead_endpoint, eventually, not_leader};
+use raft_kv_proto::{
+    status_with_detail,
+    v1::{OutcomeUnknown, error_detail::Detail},
+};
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, process::Command, time::timeout};
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// However the cluster behaves, a run of the tests here is over by then.
 const LONGEST_RUN: Duration = Duration::from_secs(30);
@@ -115,6 +119,15 @@ async fn errors_are_counted_by_kind() {
     let count = |kind: &str| phase["errors"][kind]["operations"].as_u64().unwrap();
     assert_eq!(phase["failed"], count("NotLeader") + count("Internal"));
     assert_eq!(phase["errors"]["Internal"]["message"], "the disk is gone");
+}
+
+#[tokio::test]
+async fn an_unknown_outcome_is_not_counted_as_a_plain_refusal() {
+    let node = Running::start().await;
+    let detail = Detail::OutcomeUnknown(OutcomeUnknown::default());
+    node.node.fail_next(vec![status_with_detail(Code::Unavailable, "cut off", detail); 10_000]);
+    let ran = run(&node.endpoint(), "--ops put --output json").await;
+    assert_eq!(report(&ran, 3)["phases"][0]["errors"]["OutcomeUnknown"]["message"], "cut off");
 }
 
 #[tokio::test]

@@ -159,6 +159,9 @@ fn kind(code: Code, detail: Option<&Detail>) -> String {
         Some(Detail::NotFound(_)) => "NotFound".to_owned(),
         Some(Detail::Conflict(_)) => "Conflict".to_owned(),
         Some(Detail::OtherCluster(_)) => "OtherCluster".to_owned(),
+        Some(Detail::OtherPlugin(_)) => "OtherPlugin".to_owned(),
+        Some(Detail::OutcomeUnknown(_)) => "OutcomeUnknown".to_owned(),
+        Some(Detail::NodeUnavailable(_)) => "NodeUnavailable".to_owned(),
         _ => format!("{code:?}"),
     }
 }
