@@ -144,8 +144,9 @@ fn replicated(at_once: u64, commands: u64) -> Row {
         seconds(|| replicas.propose_each(puts, at_once))
     };
     let (mut one, mut other) = (PutLog::new(KEYS, VALUE_BYTES), PutLog::new(KEYS, VALUE_BYTES));
+    let callers = if at_once == 1 { "caller" } else { "callers" };
     compare(
-        &format!("put on three nodes, {at_once} callers"),
+        &format!("put on three nodes, {at_once} {callers}"),
         (FEW_ROUNDS, commands as usize),
         || run(&plugin, &mut one),
         || run(&native, &mut other),

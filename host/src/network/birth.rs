@@ -237,8 +237,8 @@ impl Introduction {
                 "{hindrance}: what it held before may be lost, so the node has no vote until a \
                  majority of the nodes that keep the cluster's own state, with their data, has \
                  taken note of that; start those that still have their data (if too few do, as with one \
-                 node of two, keep their folders and see \"A lost majority\" in the README); waiting \
-                 for {missing}"
+                 node of two, keep their folders and see \"A lost majority\" in docs/operations.md); \
+                 waiting for {missing}"
             ),
         }
     }
