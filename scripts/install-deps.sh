@@ -5,7 +5,7 @@
 #
 #   build    what `make run` and `make test` need: a C++ compiler and make for RocksDB, libclang for
 #            the bindings to it, and ccache along with them, so that RocksDB is compiled once a machine;
-#            protoc for etcd's client, which the load generator has
+#            protoc for etcd's client, which the load generator has; curl for the documentation's examples
 #   lint     that, and cargo-deny
 #   plugins  a compiler for wasm32-unknown-unknown
 #   compare  what building needs, and etcd's server
@@ -74,6 +74,7 @@ check_build() {
     # The compiler's own messages, which it finds beside itself, are in a package of their own.
     has_protoc || need "the load generator's client of etcd is made by protoc" \
         protobuf-compiler libprotobuf-dev
+    has curl || need "the documentation's examples, which the tests run, use curl" curl
 }
 
 check_compare() {

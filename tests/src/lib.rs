@@ -6,7 +6,8 @@
 //! client library. [`Cluster`] is several nodes, perhaps with a [`Proxy`] in each
 //! link between two of them. A [`WallClock`] makes a node's time wrong. [`Load`] writes without
 //! pause and knows afterwards what must be there; [`History`] knows whether what clients saw is
-//! linearizable, and [`Registers`] are clients that see much.
+//! linearizable, and [`Registers`] are clients that see much. [`docs`] runs the examples of the
+//! documentation.
 //!
 //! The programs are built once for each test process, with the profile of the
 //! running test. Environment:
@@ -22,6 +23,7 @@
 mod binaries;
 pub mod cli;
 mod cluster;
+pub mod docs;
 pub mod files;
 pub mod grpc;
 mod history;

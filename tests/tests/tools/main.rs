@@ -8,4 +8,5 @@ mod load;
 mod machines;
 mod openapi;
 mod prometheus;
+mod readme;
 mod terminal;
