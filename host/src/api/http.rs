@@ -21,9 +21,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{any, get},
 };
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-
-use tonic::Status;
+use http::{HeaderMap, Method, StatusCode, header};
 use utoipa::openapi::path::HttpMethod::Get;
 
 use crate::{
@@ -68,6 +66,7 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
     Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(not_ready))
+        .route("/metrics", get(not_ready))
         .route("/kv/{*key}", any(not_ready))
         .route("/kv", any(not_ready))
         .route("/kv-atomic", any(not_ready))
