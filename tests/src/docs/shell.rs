@@ -20,6 +20,13 @@ use crate::{ReservedPort, binary, wait_for};
 const NODE_PORT: usize = 5001;
 /// How many ports after it a page may use.
 const OTHER_PORTS: usize = 8;
+/// Kills the shell's process group when the shell exits, or when its stdin is closed because the
+/// test was killed. Ctrl-C does not reach that group.
+const PROLOGUE: &str = "trap 'kill -KILL 0' EXIT
+exec 3<&0 </dev/null
+( { read -r <&3; kill -KILL 0; } & )
+exec 3<&-
+";
 
 /// A bash with the programs first on its PATH, whose clients go to `node` by default.
 ///
@@ -83,8 +90,7 @@ fn expects_failure(step: &Step) -> bool {
 
 /// A script that records the output and exit code of each step, and ends at an unexpected failure.
 fn script(steps: &[Step], ports: &[u16]) -> String {
-    // The shell kills its own process group, so background jobs end even if the test was killed.
-    let mut script = "trap 'kill -KILL 0' EXIT\n".to_owned();
+    let mut script = PROLOGUE.to_owned();
     for (number, step) in steps.iter().enumerate() {
         let (command, result) =
             (with_ports(&step.command, ports), format!("$STEP_RESULTS/{number}"));
@@ -99,7 +105,8 @@ fn script(steps: &[Step], ports: &[u16]) -> String {
 
 /// Runs the shell in its own process group. Returns false if the group had to be killed.
 fn run_within(shell: &mut Command, limit: Duration) -> bool {
-    let mut child = shell.process_group(0).spawn().expect("bash is installed");
+    let mut child =
+        shell.stdin(Stdio::piped()).process_group(0).spawn().expect("bash is installed");
     let deadline = Instant::now() + limit;
     let ended = wait_for("the shell or its deadline", limit + Duration::from_secs(60), || {
         let ended = child.try_wait().expect("a child can be waited for").is_some();
@@ -149,6 +156,16 @@ mod tests {
     fn only_an_ellipsis_matches_other_text() {
         assert!(fits("a…b…c", "a1b\n2c") && fits("…", "") && fits("a", "a"));
         assert!(!fits("a", "ab") && !fits("", "a") && !fits("a…a", "a") && !fits("a…b…c", "ac"));
+    }
+
+    #[test]
+    fn a_command_that_hangs_ends_with_its_test() {
+        let mut shell = Command::new("bash");
+        shell.arg("-c").arg(format!("{PROLOGUE}tail -f /dev/null"));
+        let mut child = shell.stdin(Stdio::piped()).process_group(0).spawn().unwrap();
+        drop(child.stdin.take());
+        wait_for("the shell to end", Duration::from_secs(60), || child.try_wait().unwrap());
+        child.wait().unwrap();
     }
 
     #[test]
