@@ -251,7 +251,10 @@ fn over_http_what_makes_no_sense_is_refused_with_its_place() {
         (json!({"operations": [get, {"get": {"key": "k", "keys": 1}}]}), "keys"),
         (json!({"operations": [get, {"get": {}}]}), "operation 1: it has either a `key`"),
         (json!({"operations": [{"get": {"key_base64": "%"}}]}), "operation 0: `key_base64`"),
-        (json!({"operations": [{"put": {"key": "k", "value": "v", "ttl": "5"}}]}), "time to live"),
+        (
+            json!({"operations": [{"put": {"key": "k", "value": "v", "ttl": "5"}}]}),
+            "not a duration",
+        ),
         (json!({"operations": [get], "compares": [{"key": "k"}]}), "compare 0: it has either"),
         (json!({"operations": [get], "compares": [{"key": "k", "version": "x"}]}), "no version"),
         (json!({"operations": [get, {"get": {"key": "l"}}]}), "{tag}"),
