@@ -322,9 +322,21 @@ impl Service {
         // When the time is up it is shown as it is.
         let _ = tokio::time::timeout(caller::in_time(within), copy.wait_for(is_over)).await;
         let copy = copy.borrow().clone();
-        let not_found =
-            || ServiceError::NotFound { what: "operation".to_owned(), name: id.to_string() };
-        copy.operations.get(&id).map(operation_view).ok_or_else(not_found)
+        copy.operations.get(&id).map(operation_view).ok_or_else(|| no_operation(id))
+    }
+
+    /// [`Self::await_operation`] for a number that a caller gave: an unknown one is not waited for,
+    /// unless this node does not hear of changes first-hand, and so may lag.
+    pub async fn find_operation(
+        &self,
+        id: u64,
+        within: Duration,
+    ) -> Result<OperationView, ServiceError> {
+        self.wait_for_operation(id).await;
+        if id != 0 && !self.copy.borrow().operations.contains_key(&id) && self.hears_of_changes() {
+            return Err(no_operation(id));
+        }
+        self.await_operation(id, within).await
     }
 
     /// Waits until this node's copy of the cluster's state is new enough to have an
@@ -379,6 +391,10 @@ impl Service {
             },
         }
     }
+}
+
+fn no_operation(id: u64) -> ServiceError {
+    ServiceError::NotFound { what: "operation".to_owned(), name: id.to_string() }
 }
 
 fn task_of(request: OperationRequest) -> Result<Task, ServiceError> {

@@ -280,7 +280,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::OperationResponse> {
         let v1::OperationRequest { id, timeout_ms } = request.into_inner();
         let within = Duration::from_millis(timeout_ms).min(LONGEST_WAIT);
-        let operation = self.service.await_operation(id, within).await;
+        let operation = self.service.find_operation(id, within).await;
         operation.map(wire::operation).map(answer).map_err(status_of)
     }
 

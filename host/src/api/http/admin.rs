@@ -369,7 +369,7 @@ async fn operations(State(service): At) -> Answer {
 )]
 async fn operation(State(service): At, InPath(id): InPath<u64>, Wait(within): Wait) -> Answer {
     check_operation_id(id)?;
-    let operation = service.await_operation(id, within.unwrap_or(Duration::ZERO)).await?;
+    let operation = service.find_operation(id, within.unwrap_or(Duration::ZERO)).await?;
     Ok(Json(operation).into_response())
 }
 
