@@ -1,6 +1,6 @@
 //! Schemathesis sends requests that it derives from `/openapi.json`, and checks the answers by it.
 
-use std::process::Command;
+use std::{fs, process::Command};
 
 use raft_kv_tests::Node;
 
@@ -9,19 +9,27 @@ use raft_kv_tests::Node;
 const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,\
                       response_headers_conformance,response_schema_conformance";
 
+/// An unknown operation takes two seconds to be reported, since another node may just have begun it.
+const CONFIG: &str = r#"
+[[operations]]
+include-path = "/admin/operation/{id}"
+parameters = { "path.id" = 1 }
+"#;
+
 #[test]
 #[ignore = "needs other tools: make test-tools"]
 fn generated_requests_get_the_answers_that_the_description_promises() {
     let node = Node::start();
     let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("schemathesis.toml"), CONFIG).unwrap();
     let output = Command::new("schemathesis")
         .args(["run", &format!("{}/openapi.json", node.endpoint())])
         .args(["--checks", CHECKS, "--phases", "coverage,fuzzing"])
         .args(["--seed", "1", "--max-examples", "20", "--generation-database", "none"])
         // A made-up node would become a member that never answers.
         .args(["--exclude-operation-id", "add_node"])
-        // Unknown operations take two seconds each to be reported.
-        .args(["--workers", "4", "--request-timeout", "60"])
+        // Python 3.11 fails when several threads parse source code at once.
+        .args(["--workers", "1", "--request-timeout", "60", "--max-failures", "1"])
         .args(["--suppress-health-check", "all", "--no-color"])
         .current_dir(folder.path())
         .output()
