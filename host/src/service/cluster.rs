@@ -333,7 +333,9 @@ impl Service {
         within: Duration,
     ) -> Result<OperationView, ServiceError> {
         self.wait_for_operation(id).await;
-        if id != 0 && !self.copy.borrow().operations.contains_key(&id) && self.hears_of_changes() {
+        let copy = self.copy.borrow().clone();
+        let may_come = id >= copy.next_operation && !within.is_zero() && !self.hears_of_changes();
+        if id != 0 && !copy.operations.contains_key(&id) && !may_come {
             return Err(no_operation(id));
         }
         self.await_operation(id, within).await
