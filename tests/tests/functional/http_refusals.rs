@@ -65,8 +65,9 @@ fn doubtful_parameters_and_paths_are_refused_and_the_connection_goes_on() {
 
 #[test]
 fn the_end_of_an_unknown_operation_is_not_waited_for() {
+    let node = shared_node();
     let asked = std::time::Instant::now();
-    let answer = shared_node().http().get("/admin/operation/999999?timeout=20s").unwrap();
+    let answer = node.http().get("/admin/operation/999999?timeout=20s").unwrap();
     assert_error(&answer, 404, "not_found");
     assert!(asked.elapsed().as_secs() < 15, "{:?}", asked.elapsed());
 }

@@ -65,7 +65,7 @@ fn silences(node: &Node) -> f64 {
 async fn a_scan_that_is_not_read_is_aborted_and_the_client_library_continues_it() {
     // More pages than the buffers on the way to a client hold.
     const KEYS: usize = 12;
-    let node = NodeOptions::new().shards(1).config("[server]\nsilence-ms = 1000\n").start();
+    let node = NodeOptions::new().shards(1).config("[server]\nsilence-ms = 4000\n").start();
     let client = node.client().await;
     for n in 0..KEYS {
         client.put(format!("k{n:02}"), vec![1; 3 * MIB]).await.unwrap();

@@ -33,7 +33,7 @@ fn transfers_conserve_money_over_several_runs() {
         let report = stdout_of(
             Command::new(binary("raft-kv-benchmark"))
                 .args(["--endpoints", &node.endpoint(), way, "--workload=transfer", "--keys=50"])
-                .args(["--distribution=zipfian", "--duration=1s", "--output=json"]),
+                .args(["--distribution=zipfian", "--duration=3s", "--output=json"]),
         );
         let report: Value = serde_json::from_str(&report).unwrap();
         assert_eq!(report["phases"][0]["failed"], 0, "{report}");

@@ -9,8 +9,13 @@ use raft_kv_tests::Node;
 const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,\
                       response_headers_conformance,response_schema_conformance";
 
-/// An unknown operation takes two seconds to be reported, since another node may just have begun it.
+/// Requests do not depend on earlier answers, so that each run sends the same ones. An unknown operation
+/// takes two seconds to be reported, since another node may just have begun it.
 const CONFIG: &str = r#"
+[phases.coverage.extra-data-sources]
+responses = false
+[phases.fuzzing.extra-data-sources]
+responses = false
 [[operations]]
 include-path = "/admin/operation/{id}"
 parameters = { "path.id" = 1 }
@@ -20,6 +25,10 @@ parameters = { "path.id" = 1 }
 #[ignore = "needs other tools: make test-tools"]
 fn generated_requests_get_the_answers_that_the_description_promises() {
     let node = Node::start();
+    let split = br#"{"new_shards": ["shard_0", "new"]}"#;
+    let answer = node.http().request("POST", "/admin/shard/shard_0/split", split).unwrap();
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    assert_eq!(node.http().get("/admin/operation/1").unwrap().status, 200);
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("schemathesis.toml"), CONFIG).unwrap();
     let output = Command::new("schemathesis")

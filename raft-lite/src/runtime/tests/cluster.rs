@@ -95,7 +95,12 @@ fn a_leader_that_can_not_apply_hands_its_leadership_over() {
     // The change took effect elsewhere, and what comes after it does.
     let answer = cluster.0[&next].propose(GROUP.0, &[b"x"]).recv_timeout(PATIENCE).unwrap();
     assert_eq!(answer, echo(&[b"x"]));
-    assert_eq!(cluster.0[&next].raft.status(GROUP).unwrap().epoch, 2);
+    // The worker publishes the epoch in its next round, which may come after the answer.
+    let began = Instant::now();
+    while cluster.0[&next].raft.status(GROUP).unwrap().epoch != 2 {
+        assert!(began.elapsed() < PATIENCE, "the change is not taken up");
+        thread::yield_now();
+    }
     machine.lacking.lock().clear();
 }
 
