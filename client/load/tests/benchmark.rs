@@ -257,3 +257,9 @@ async fn bad_usage_is_exit_code_2() {
         assert_eq!(ran.status.code(), Some(2), "{ran:?}");
     }
 }
+
+#[tokio::test]
+async fn the_version_names_the_program_and_not_its_package() {
+    let ran = run("http://127.0.0.1:1", "--version").await;
+    assert!(ran.stdout.starts_with(b"raft-kv-benchmark "), "{ran:?}");
+}
