@@ -10,7 +10,7 @@ use raft_kv_proto::{
     detail_of,
     v1::{OperationError, error_detail::Detail, plugin_error::Kind},
 };
-use tonic::{Code, ConnectError, Status};
+use tonic::{Code, Status};
 
 use crate::{admin::ClusterOperation, endpoint::Endpoint};
 
@@ -199,7 +199,7 @@ impl Error {
 
     /// What the status of a call to `endpoint` means.
     pub(crate) fn from_call(status: Status, endpoint: &Endpoint) -> Self {
-        if is_connect(&status) {
+        if raft_kv_proto::never_connected(&status) {
             return Self::Connect { endpoint: endpoint.to_string(), source: Arc::new(status) };
         }
         if let Some(source) = status.source() {
@@ -290,23 +290,6 @@ pub(crate) fn check_size(bytes: usize) -> Result<()> {
     let message =
         format!("its keys and values have {bytes} bytes, the limit is {MAX_REQUEST_BYTES}");
     Err(Error::InvalidArgument { field: "request".to_owned(), message })
-}
-
-/// Whether no connection could be made, so that nothing was sent.
-pub(crate) fn is_connect(status: &Status) -> bool {
-    in_chain::<ConnectError>(status)
-}
-
-/// Whether the error or one of its sources is an `E`.
-fn in_chain<E: StdError + 'static>(error: &(dyn StdError + 'static)) -> bool {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        if error.is::<E>() {
-            return true;
-        }
-        next = error.source();
-    }
-    false
 }
 
 /// The first cause of an error.

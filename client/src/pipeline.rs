@@ -42,7 +42,6 @@ use tonic::{Code, Status};
 use crate::{
     channel::{Connection, Node, is_there},
     client::{machine, set_direct},
-    error::is_connect,
     failure::is_of_other_cluster,
     health::Health,
 };
@@ -203,7 +202,10 @@ async fn exchange(
     let mut answers = match client.pipeline(request).await {
         Ok(answers) => answers.into_inner(),
         // A node that has no place for a connection looked at nothing that came on it.
-        Err(status) if is_connect(&status) || status.code() == Code::ResourceExhausted => {
+        Err(status)
+            if raft_kv_proto::never_connected(&status)
+                || status.code() == Code::ResourceExhausted =>
+        {
             health.unreachable(Instant::now());
             return Lost::Unreachable(Arc::new(status));
         }

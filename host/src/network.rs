@@ -57,7 +57,7 @@ use tonic::transport::Channel;
 pub use address::{Address, InvalidAddress, host_and_port, is_loopback};
 pub use birth::{BirthError, Born, Founding, Introduction, Member, find_cluster};
 pub use coalesce::Coalesced;
-pub(crate) use dial::{describe as describe_status, never_connected};
+pub(crate) use dial::describe as describe_status;
 use directory::Directory;
 pub use fetch::Chunks;
 use fetch::Pace;

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use prost::Message;
 use prost_types::Any;
-use tonic::{Code, Status};
+use tonic::{Code, ConnectError, Status};
 
 use crate::v1::{ErrorDetail, error_detail::Detail};
 
@@ -84,6 +84,13 @@ fn texts_of(detail: &mut Detail) -> Vec<&mut String> {
         Detail::OtherPlugin(it) => vec![&mut it.shard, &mut it.plugin],
         _ => Vec::new(),
     }
+}
+
+/// Whether a call failed while it was connecting, so that nothing of it was sent.
+pub fn never_connected(status: &Status) -> bool {
+    let first = std::error::Error::source(status);
+    let mut causes = std::iter::successors(first, |cause| (*cause).source());
+    causes.any(|cause| cause.is::<ConnectError>())
 }
 
 /// The detail that a status carries; `None` if it has none or one of another kind.

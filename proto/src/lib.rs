@@ -20,7 +20,7 @@ pub mod v1 {
 
 pub use cluster::{CLUSTER_METADATA, ClusterId};
 pub use codec::{MAX_MESSAGE_ITEMS, decode_message, encode_message};
-pub use detail::{detail_of, status_with_detail};
+pub use detail::{detail_of, never_connected, status_with_detail};
 pub use raft_kv_formats::{routing_key, slot_of};
 
 /// Metadata of a call that is not to be forwarded to the shard's leader: a node

@@ -96,7 +96,7 @@ fn each_failure_that_a_node_reports_has_a_variant_and_a_known_effect() {
 
 #[test]
 fn a_connection_never_made_differs_from_one_that_broke() {
-    let refused = Status::from_error(Box::new(ConnectError("refused".into())));
+    let refused = Status::from_error(Box::new(tonic::ConnectError("refused".into())));
     let error = Error::from_call(refused, &endpoint());
     assert!(matches!(error, Error::Connect { .. }), "{error:?}");
     assert_eq!(error.to_string(), "no node answers at 127.0.0.1:5001: is it running?");

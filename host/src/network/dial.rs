@@ -15,7 +15,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tonic::{
-    Code, ConnectError, Status, Streaming,
+    Code, Status, Streaming,
     transport::{Channel, Endpoint},
 };
 use tower::service_fn;
@@ -148,13 +148,6 @@ pub(super) async fn greet(address: &str, hello: Hello) -> Option<Hello> {
     let first = PeerFrame { hello: Some(hello), ..PeerFrame::default() };
     let mut answers = client.exchange(stream::iter([first])).await.ok()?.into_inner();
     answers.message().await.ok()??.hello
-}
-
-/// Whether a call failed while it was connecting, so that nothing of it was sent.
-pub(crate) fn never_connected(status: &Status) -> bool {
-    let first = std::error::Error::source(status);
-    let mut causes = std::iter::successors(first, |cause| (*cause).source());
-    causes.any(|cause| cause.is::<ConnectError>())
 }
 
 /// Reads the answers until the call ends. Returns why it did.

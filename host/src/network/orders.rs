@@ -145,7 +145,7 @@ fn failed(node: &str, status: &Status) -> RequestError {
         status.code(),
         Code::FailedPrecondition | Code::Unimplemented | Code::InvalidArgument | Code::NotFound
     );
-    match was_refused || dial::never_connected(status) {
+    match was_refused || raft_kv_proto::never_connected(status) {
         true => RequestError::Unavailable(reason),
         false => RequestError::OutcomeUnknown(reason),
     }

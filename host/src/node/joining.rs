@@ -13,9 +13,7 @@ use super::{
 use crate::{
     api,
     meta::FolderNoted,
-    network::{
-        Introduction, PROTOCOL, describe_status, is_loopback, join_cluster, never_connected,
-    },
+    network::{Introduction, PROTOCOL, describe_status, is_loopback, join_cluster},
     storage::MAX_SLOTS,
 };
 
@@ -61,7 +59,7 @@ async fn ask(
         if matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument) {
             return Err(NodeError::Config(format!("--join {at}: {}", status.message())));
         }
-        let advice = match never_connected(&status) && !is_loopback(at) {
+        let advice = match raft_kv_proto::never_connected(&status) && !is_loopback(at) {
             true => "; a node that was started without --host listens only on 127.0.0.1",
             false => "",
         };
