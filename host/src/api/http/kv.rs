@@ -3,11 +3,11 @@
 use axum::{
     Json,
     body::Body,
-    extract::State,
+    extract::{Request, State},
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header, request::Parts};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use raft_kv_client::duration;
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
@@ -111,7 +111,8 @@ pub(super) fn ttl_ms(text: &str) -> Result<u64, ApiError> {
         (status = 404, description = "The key does not exist.", body = ErrorBody),
     )
 )]
-async fn get_key(State(service): At, Key(key): Key, head: Parts) -> Answer {
+async fn get_key(State(service): At, Key(key): Key, request: Request) -> Answer {
+    let (head, _) = request.into_parts();
     let consistency = Freshness::of(&head.uri)?;
     let Some(found) = service.get(&key, consistency, CALL).await? else {
         return Err(ApiError::new(StatusCode::NOT_FOUND, "not_found", "the key does not exist"));
@@ -201,7 +202,8 @@ async fn delete_key(
     params(Key, Step, IdempotencyKey),
     responses((status = 200, body = Incremented))
 )]
-async fn increment(State(service): At, token: IdempotencyKey, head: Parts) -> Answer {
+async fn increment(State(service): At, token: IdempotencyKey, request: Request) -> Answer {
+    let (head, _) = request.into_parts();
     let Some(path) = incremented_path(head.uri.path(), &head.headers) else {
         let message = "POST works only with /kv/{key}/increment, or with /kv/increment and the \
                        header raftkv-key: PUT sets a key";

@@ -2,7 +2,10 @@
 
 use std::time::Instant;
 
-use axum::{extract::State, response::IntoResponse};
+use axum::{
+    extract::{Request, State},
+    response::IntoResponse,
+};
 use base64::{
     Engine,
     prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
@@ -105,7 +108,8 @@ struct PagePair {
     params(KeyRange, Limit, Freshness),
     responses((status = 200, body = Page))
 )]
-async fn scan(State(service): At, head: Parts) -> Answer {
+async fn scan(State(service): At, request: Request) -> Answer {
+    let (head, _) = request.into_parts();
     let KeyRange { prefix, after } = KeyRange::of(&head)?;
     let Limit { limit } = parameters(&head.uri)?;
     let limit = Some(page_pairs(limit, service.limits().scan_pairs)?);
