@@ -449,11 +449,6 @@ impl Machine {
         &self.plugins
     }
 
-    /// What a module calls itself; empty if it is not stored here.
-    pub fn plugin_name(&self, id: &PluginId) -> String {
-        self.plugin(id).map(|module| module.info().manifest.name.clone()).unwrap_or_default()
-    }
-
     /// A group's shard.
     pub fn shard(&self, group: GroupId) -> Option<Arc<Shard>> {
         self.shards.read().get(&group).cloned()

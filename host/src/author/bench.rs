@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::commands::Command;
+use super::commands::{Command, START_MS};
 use crate::{
     storage::{Overlay, ReadView, Storage, StorageError, StorageOptions, WriteSet},
     wasm::{
@@ -24,8 +24,6 @@ use crate::{
     },
 };
 
-/// Replicated time of the first command, in milliseconds.
-const FIRST_TIME_MS: u64 = 1_700_000_000_000;
 /// Commands whose fuel is found out: it takes some thirty runs each.
 const MAX_WEIGHED: usize = 1_000;
 
@@ -195,7 +193,7 @@ impl<'a> Bench<'a> {
         Call {
             slot: 0,
             index: self.index,
-            time_ms: FIRST_TIME_MS + self.index,
+            time_ms: START_MS + self.index,
             position: 0,
             seed: Seed::At { group: 0, index: self.index, position: 0 },
             payload: command.payload.clone(),

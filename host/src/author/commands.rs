@@ -12,7 +12,7 @@ const FIRST_KEY: &[u8] = b"key";
 /// The time between two commands until a file sets another, in milliseconds.
 const FIRST_STEP_MS: u64 = 1_000;
 /// Replicated time before the first command, in milliseconds since 1970.
-const START_MS: u64 = 1_700_000_000_000;
+pub(super) const START_MS: u64 = 1_700_000_000_000;
 
 /// One command of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! What is looked at before a command runs: whose slot it is, whether its time has passed,
 //! whether it has the key that its plugin asks for, and whether it was answered before.
 
-use raft_kv_topology::check_key;
 use std::cell::LazyCell;
 
+use raft_kv_topology::check_key;
 use raft_lite::{
     ApplyError, Command, CommandOutcome, CommittedEntry, EntryKind, GroupId, MembershipChange,
     Payload, Rejection,

@@ -120,9 +120,10 @@ impl Service {
         let before = self.table();
         let route = |record: &ShardRecord| {
             let known = before.group(record.group);
-            let plugin: Arc<str> = self.machine.plugin_name(&record.plugin).into();
             let module = self.machine.plugin(&record.plugin);
-            let takes_key = module.is_some_and(|module| module.info().takes_key);
+            let info = module.as_ref().map(|module| module.info());
+            let plugin: Arc<str> = info.map_or("", |info| info.manifest.name.as_str()).into();
+            let takes_key = info.is_some_and(|info| info.takes_key);
             let name = record.name.as_str();
             Arc::new(ShardRoute {
                 group: record.group,
