@@ -18,6 +18,18 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tonic::Status;
 
+/// Puts the key `k`; it must succeed.
+async fn put_from_stdin(at: &str, value: &[u8]) {
+    let mut put = command(at)
+        .args(["put", "k", "-"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    put.stdin.take().unwrap().write_all(value).await.unwrap();
+    assert!(put.wait().await.unwrap().success());
+}
+
 #[tokio::test]
 async fn a_key_is_put_read_and_deleted() {
     let node = Running::start().await;
@@ -46,14 +58,7 @@ async fn a_value_is_read_from_stdin_and_printed_as_it_is() {
     let node = Running::start().await;
     let at = node.endpoint();
     let value = [&[0xff, 0, b'\n'][..], &[7; 100_000]].concat();
-    let mut put = command(&at)
-        .args(["put", "k", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
-    put.stdin.take().unwrap().write_all(&value).await.unwrap();
-    assert!(put.wait().await.unwrap().success());
+    put_from_stdin(&at, &value).await;
 
     let printed = run(&at, ["get", "k"]).await.stdout;
     assert_eq!(printed, [&value[..], b"\n"].concat());
@@ -255,15 +260,8 @@ async fn errors_are_json_with_json_output() {
 async fn a_reader_that_has_seen_enough_ends_the_program_quietly() {
     let node = Running::start().await;
     let at = node.endpoint();
-    let mut put = command(&at)
-        .args(["put", "k", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
     // More than a pipe holds, so that the writer notices.
-    put.stdin.take().unwrap().write_all(&[b'x'; 1 << 20]).await.unwrap();
-    assert!(put.wait().await.unwrap().success());
+    put_from_stdin(&at, &[b'x'; 1 << 20]).await;
 
     let mut scan = command(&at)
         .args(["scan", "k"])

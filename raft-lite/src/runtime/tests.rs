@@ -263,6 +263,14 @@ impl Fixture {
     }
 }
 
+fn wait_until(what: &str, holds: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < PATIENCE, "still not so: {what}");
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
 fn echo(payloads: &[&'static [u8]]) -> Answer {
     Ok(payloads.iter().map(|p| CommandOutcome::Applied(Bytes::from_static(p))).collect())
 }
@@ -514,11 +522,7 @@ fn what_is_born_elects_at_once_and_what_is_absorbed_is_gone_with_its_log() {
     fixture.change(1, 2, 3).unwrap();
     fixture.await_led(3, false);
     // The log is cleaned by the worker's next write, after the replica has left the registry.
-    let began = Instant::now();
-    while fixture.log.groups() != [GroupId(1), GroupId(2)] {
-        assert!(began.elapsed() < PATIENCE, "{:?}", fixture.log.groups());
-        thread::yield_now();
-    }
+    wait_until("the log is cleaned", || fixture.log.groups() == [GroupId(1), GroupId(2)]);
     // It was here: nothing brings it back.
     fixture.raft.add_replica(descriptor(3, false));
     assert!(fixture.read(1).is_ok());

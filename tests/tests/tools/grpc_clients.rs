@@ -5,6 +5,8 @@ use std::{fs, path::Path, process::Command};
 use raft_kv_tests::{Node, workspace};
 use serde_json::Value;
 
+use crate::stdout_of;
+
 const SCENARIO: &str = "tests/clients/scenario.json";
 /// The definitions that clients need.
 const PROTO_FILES: [&str; 3] =
@@ -17,19 +19,10 @@ fn program(name: &str) -> Command {
     command
 }
 
-/// The output of a command that has to succeed.
-fn run(command: &mut Command) -> String {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {}\n{stdout}{stderr}", output.status);
-    stdout
-}
-
 /// Runs a client against a new node, and checks that it passed every step.
 fn assert_passes(client: &mut Command) {
     let node = Node::start();
-    let output = run(client.arg(node.address().to_string()).arg(SCENARIO));
+    let output = stdout_of(client.arg(node.address().to_string()).arg(SCENARIO));
     let scenario = fs::read_to_string(workspace().join(SCENARIO)).unwrap();
     let steps: Vec<Value> = serde_json::from_str(&scenario).unwrap();
     let passed = output.lines().filter(|line| line.starts_with("ok ")).count();
@@ -47,10 +40,12 @@ fn a_python_client_made_from_reflection_passes_the_scenario() {
 fn a_python_client_generated_by_protoc_passes_the_scenario() {
     let generated = tempfile::tempdir().unwrap();
     let folder = generated.path().display();
-    run(program("python3")
-        .args(["-m", "grpc_tools.protoc", "-Iproto/proto"])
-        .args([format!("--python_out={folder}"), format!("--grpc_python_out={folder}")])
-        .args(PROTO_FILES));
+    stdout_of(
+        program("python3")
+            .args(["-m", "grpc_tools.protoc", "-Iproto/proto"])
+            .args([format!("--python_out={folder}"), format!("--grpc_python_out={folder}")])
+            .args(PROTO_FILES),
+    );
     let mut client = program("python3");
     assert_passes(client.env("PYTHONPATH", generated.path()).arg("tests/clients/generated.py"));
 }
@@ -64,6 +59,6 @@ fn a_typescript_client_passes_the_scenario() {
     std::os::unix::fs::symlink(Path::new(&modules), folder.path().join("node_modules")).unwrap();
     fs::copy(workspace().join("tests/clients/client.ts"), folder.path().join("client.ts")).unwrap();
     let options = "--strict --skipLibCheck --target es2022 --module node16 client.ts";
-    run(program("tsc").current_dir(folder.path()).args(options.split(' ')));
+    stdout_of(program("tsc").current_dir(folder.path()).args(options.split(' ')));
     assert_passes(program("node").arg(folder.path().join("client.js")));
 }

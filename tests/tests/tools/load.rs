@@ -11,12 +11,7 @@ use std::{
 use raft_kv_tests::{Node, NodeOptions, binary, workspace};
 use serde_json::Value;
 
-/// The stdout of a command that has to succeed.
-fn stdout_of(command: &mut Command) -> String {
-    let ran = command.output().unwrap();
-    assert!(ran.status.success(), "{command:?}: {}", String::from_utf8_lossy(&ran.stderr));
-    String::from_utf8(ran.stdout).unwrap()
-}
+use crate::stdout_of;
 
 fn build_ledger(folder: &Path) -> PathBuf {
     let script = workspace().join("scripts/build-plugins.sh");

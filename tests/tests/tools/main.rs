@@ -10,3 +10,14 @@ mod openapi;
 mod prometheus;
 mod readme;
 mod terminal;
+
+use std::process::Command;
+
+/// The stdout of a command that has to succeed.
+fn stdout_of(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {}\n{stdout}{stderr}", output.status);
+    stdout
+}

@@ -4,6 +4,8 @@ use std::{fs, process::Command};
 
 use raft_kv_tests::Node;
 
+use crate::stdout_of;
+
 /// No 5xx, and every answer as described. The other checks expect a request to be accepted if and
 /// only if it fits the schema, which cannot express what the cluster's state allows.
 const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,\
@@ -31,20 +33,17 @@ fn generated_requests_get_the_answers_that_the_description_promises() {
     assert_eq!(node.http().get("/admin/operation/1").unwrap().status, 200);
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("schemathesis.toml"), CONFIG).unwrap();
-    let output = Command::new("schemathesis")
-        .args(["run", &format!("{}/openapi.json", node.endpoint())])
-        .args(["--checks", CHECKS, "--phases", "coverage,fuzzing"])
-        .args(["--seed", "1", "--max-examples", "20", "--generation-database", "none"])
-        // A made-up node would become a member that never answers.
-        .args(["--exclude-operation-id", "add_node"])
-        // Python 3.11 fails when several threads parse source code at once.
-        .args(["--workers", "1", "--request-timeout", "60", "--max-failures", "1"])
-        .args(["--suppress-health-check", "all", "--no-color"])
-        .current_dir(folder.path())
-        .output()
-        .expect("schemathesis is on the PATH");
-    let (stdout, stderr) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{stdout}\n{stderr}");
+    stdout_of(
+        Command::new("schemathesis")
+            .args(["run", &format!("{}/openapi.json", node.endpoint())])
+            .args(["--checks", CHECKS, "--phases", "coverage,fuzzing"])
+            .args(["--seed", "1", "--max-examples", "20", "--generation-database", "none"])
+            // A made-up node would become a member that never answers.
+            .args(["--exclude-operation-id", "add_node"])
+            // Python 3.11 fails when several threads parse source code at once.
+            .args(["--workers", "1", "--request-timeout", "60", "--max-failures", "1"])
+            .args(["--suppress-health-check", "all", "--no-color"])
+            .current_dir(folder.path()),
+    );
     assert!(node.is_ready());
 }

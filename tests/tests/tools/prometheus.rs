@@ -6,9 +6,10 @@ use std::{
     time::Duration,
 };
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use raft_kv_tests::{Cluster, Metrics, ReservedPort, http, wait_for, workspace};
 use tempfile::TempDir;
+
+use crate::stdout_of;
 
 /// Prometheus looks for its targets every five seconds.
 const SCRAPED_WITHIN: Duration = Duration::from_secs(90);
@@ -34,11 +35,7 @@ fn promtool(arguments: &[&str], input: &str) {
     let folder = TempDir::new().unwrap();
     let file = folder.path().join("input");
     fs::write(&file, input).unwrap();
-    let mut command = Command::new("promtool");
-    let output = command.args(arguments).stdin(File::open(file).unwrap()).output();
-    let output = output.expect("promtool is on the PATH");
-    let said = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
+    stdout_of(Command::new("promtool").args(arguments).stdin(File::open(file).unwrap()));
 }
 
 #[test]
@@ -89,8 +86,7 @@ impl Prometheus {
 
     /// The value of a query with one result, if there is one by now.
     fn value(&self, query: &str) -> Option<f64> {
-        let target =
-            format!("/api/v1/query?query={}", utf8_percent_encode(query, NON_ALPHANUMERIC));
+        let target = format!("/api/v1/query?query={}", http::encoded(query.as_bytes()));
         let answer = http::Connection::open(self.port.address()).ok()?.get(&target).ok()?;
         let answer = (answer.status == 200).then(|| answer.json())?;
         answer["data"]["result"][0]["value"][1].as_str()?.parse().ok()

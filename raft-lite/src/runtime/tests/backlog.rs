@@ -5,14 +5,6 @@ use super::*;
 /// Far below a group's own bound.
 const PAYLOAD: &[u8] = &[7; 4096];
 
-fn wait_until(what: &str, holds: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < PATIENCE, "still not so: {what}");
-        thread::sleep(Duration::from_millis(1));
-    }
-}
-
 #[test]
 fn entries_beyond_the_nodes_apply_backlog_wait_in_the_log_and_are_applied_later() {
     let groups = [1, 2, 3, 4];
