@@ -247,7 +247,7 @@ impl Pool {
         self.node(endpoint).ok()
     }
 
-    /// Until the cluster's id is known, nobody can tell whether an address leads to another cluster.
+    /// Addresses are followed only once the cluster's id is known: they could lead to another cluster.
     fn follows_addresses(&self) -> bool {
         self.is_direct && self.cluster.is_known()
     }

@@ -13,8 +13,8 @@ use crate::{
     phase::{DataSet, Kind, Mix, Phase},
 };
 
-/// Values are stretches of so many random bytes and one value's more: making
-/// them costs nothing, and they compress neither alone nor together.
+/// Values are slices of a pool of random bytes, which is this long plus one value. They cost
+/// nothing to make, and do not compress.
 const POOL_BYTES: usize = 1 << 20;
 /// The longest scan of YCSB's workload E.
 const MAX_SCAN_RECORDS: u64 = 100;

@@ -24,7 +24,7 @@ pub struct Series {
 enum Counts {
     Successes,
     Errors,
-    /// Operations that took at most so many microseconds.
+    /// Operations that took at most this time, in microseconds.
     Within(u64),
 }
 
