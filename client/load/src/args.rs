@@ -93,7 +93,7 @@ pub struct Args {
     #[arg(long, value_name = "N", value_parser = count)]
     pub batch: Option<usize>,
 
-    /// HTTP/2 connections to each endpoint, never more than callers. Fewer cost less
+    /// Connections to each endpoint, never more than callers. Fewer cost less
     /// processor time a call; a machine with many cores may need more.
     #[arg(long, value_name = "N", default_value = "1", value_parser = count)]
     pub connections: usize,
@@ -138,6 +138,9 @@ pub struct Args {
 impl Args {
     /// Why these arguments make no sense together, if so.
     pub fn check(&self) -> Result<(), String> {
+        if self.target == Target::Nats {
+            self.check_nats()?;
+        }
         let etcd = self.target == Target::Etcd;
         if etcd && cfg!(not(feature = "etcd")) {
             return Err(
@@ -162,6 +165,22 @@ impl Args {
             )),
             _ => self.check_workload(),
         }
+    }
+
+    fn check_nats(&self) -> Result<(), String> {
+        let reason = if self.via == Via::Client || self.route == Route::Leader {
+            "--via and --route are for RaftKV: leave them out for NATS"
+        } else if self.batch.is_some() {
+            "--batch requires RaftKV or etcd: a NATS bucket has no batches"
+        } else if self.ops.iter().any(|phase| matches!(phase, Phase::YcsbE | Phase::Transfer)) {
+            "NATS cannot run the workloads ycsb-e and transfer: it has no scans and no plugins"
+        } else if cfg!(not(feature = "nats")) {
+            "--target nats requires a build with the feature `nats`: \
+             cargo build --release -p raft-kv-load --features nats"
+        } else {
+            return Ok(());
+        };
+        Err(reason.to_owned())
     }
 
     fn check_workload(&self) -> Result<(), String> {
@@ -224,6 +243,8 @@ pub enum Target {
     Raftkv,
     /// An etcd cluster.
     Etcd,
+    /// A key-value bucket on three or more NATS servers with JetStream.
+    Nats,
 }
 
 impl Target {
@@ -232,6 +253,7 @@ impl Target {
         match self {
             Self::Raftkv => "raftkv",
             Self::Etcd => "etcd",
+            Self::Nats => "nats",
         }
     }
 }
@@ -411,7 +433,7 @@ mod tests {
             ("--duration=0s", "above zero"),
             ("--ops=put,fly", "possible values: put, get, mixed"),
             ("--endpoints=https://localhost:1", "only http"),
-            ("--target=mystore", "possible values: raftkv, etcd"),
+            ("--target=mystore", "possible values: raftkv, etcd, nats"),
             ("--via=post", "possible values: unary, client"),
         ] {
             let message = parse([argument]).unwrap_err();
@@ -425,6 +447,11 @@ mod tests {
             (["--target=etcd", "--via=client"], "leave it out for etcd"),
             (["--target=etcd", "--route=leader"], "has one leader"),
             (["--target=etcd", "--batch=129"], "at most 128"),
+            (["--target=nats", "--via=client"], "leave them out for NATS"),
+            (["--target=nats", "--route=leader"], "leave them out for NATS"),
+            (["--target=nats", "--batch=2"], "no batches"),
+            (["--target=nats", "--workload=a,e"], "no scans"),
+            (["--target=nats", "--workload=transfer"], "no plugins"),
             (["--route=leader", "--via=client"], "leave out --route"),
             (["--route=leader", "--batch=2"], "many leaders"),
             (["--workload=a,transfer", "--keys=9"], "run them separately"),
@@ -437,6 +464,13 @@ mod tests {
             assert!(message.contains(reason), "{arguments:?}: {message}");
         }
         assert_eq!(parse(["--target=etcd", "--batch=128"]).unwrap().check(), Ok(()));
+    }
+
+    #[test]
+    fn the_target_nats_requires_its_feature_and_says_how_to_build_it() {
+        let checked = parse(["--target=nats"]).unwrap().check();
+        assert_eq!(checked.is_ok(), cfg!(feature = "nats"));
+        assert!(checked.err().is_none_or(|message| message.contains("--features nats")));
     }
 
     #[test]

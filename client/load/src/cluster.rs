@@ -1,9 +1,10 @@
-//! What is under load: connections to a cluster of RaftKV or etcd, and calls over
+//! What is under load: connections to a cluster of RaftKV, etcd or NATS, and calls over
 //! them.
 //!
 //! Calls go out as those of any gRPC client (`unary` to any node of RaftKV,
 //! `leaders` to the one that leads the key's shard, both over connections that
-//! `channels` makes; `etcd`), or through RaftKV's own client library (`library`). Whatever the kind, an [`Answer`] says what became of a call.
+//! `channels` makes; `etcd`), through RaftKV's own client library (`library`), or through the
+//! client of NATS (`nats`). Whatever the kind, an [`Answer`] says what became of a call.
 
 mod channels;
 #[cfg(feature = "etcd")]
@@ -13,6 +14,11 @@ mod etcd;
 mod etcd;
 mod leaders;
 mod library;
+#[cfg(feature = "nats")]
+mod nats;
+#[cfg(not(feature = "nats"))]
+#[path = "cluster/no_nats.rs"]
+mod nats;
 mod unary;
 
 use std::{error::Error, time::Duration};
@@ -35,6 +41,7 @@ use etcd::Etcd;
 pub use etcd::MAX_TXN_OPERATIONS;
 use leaders::{Leaders, ToLeaders};
 use library::Library;
+use nats::Nats;
 use unary::Unary;
 
 /// The keys to be read could not be written.
@@ -70,8 +77,8 @@ impl Cluster {
                 leaders: None,
             });
         }
-        if args.target == Target::Etcd {
-            return Self::connect_to_etcd(args).await;
+        if args.target != Target::Raftkv {
+            return Self::connect_to_peer(args).await;
         }
         let Channels { channels, answering, unreachable } = Channels::connect(args).await?;
         let leaders = (args.route == Route::Leader).then(|| Leaders::new(&channels, args));
@@ -81,12 +88,16 @@ impl Cluster {
         Ok(Self { endpoints: answering, unreachable, connections, leaders })
     }
 
-    /// As many connections to each endpoint, the endpoints taking turns.
-    async fn connect_to_etcd(args: &Args) -> Result<Self, Unreachable> {
+    /// Connects to etcd or NATS: as many connections to each endpoint, the endpoints taking turns.
+    async fn connect_to_peer(args: &Args) -> Result<Self, Unreachable> {
         let wanted = args.concurrency.min(args.endpoints.len() * args.connections);
         let mut connections = Vec::new();
         for endpoint in args.endpoints.iter().cycle().take(wanted) {
-            connections.push(Connection::Etcd(Box::new(Etcd::connect(endpoint, args).await?)));
+            connections.push(if args.target == Target::Nats {
+                Connection::Nats(Nats::connect(endpoint, args).await?)
+            } else {
+                Connection::Etcd(Box::new(Etcd::connect(endpoint, args).await?))
+            });
         }
         let endpoints = args.endpoints.clone();
         Ok(Self { endpoints, unreachable: Vec::new(), connections, leaders: None })
@@ -129,6 +140,7 @@ pub enum Connection {
     ToLeaders(ToLeaders),
     Library(Library),
     Etcd(Box<Etcd>),
+    Nats(Nats),
 }
 
 impl Connection {
@@ -139,6 +151,7 @@ impl Connection {
             Self::ToLeaders(leaders) => leaders.single(operation).await,
             Self::Library(library) => library.single(operation).await,
             Self::Etcd(etcd) => etcd.single(operation).await,
+            Self::Nats(nats) => nats.single(operation).await,
         }
     }
 
@@ -149,6 +162,7 @@ impl Connection {
             Self::ToLeaders(_) => unreachable!("a batch has no single leader: Args::check"),
             Self::Library(library) => library.batch(operations).await,
             Self::Etcd(etcd) => etcd.batch(operations).await,
+            Self::Nats(nats) => nats.batch(operations).await,
         }
     }
 
@@ -160,6 +174,7 @@ impl Connection {
             Self::ToLeaders(leaders) => leaders.of_key(&after).scan(after, records).await,
             Self::Library(library) => library.scan(after, records).await,
             Self::Etcd(etcd) => etcd.scan(after, records).await,
+            Self::Nats(_) => unreachable!("NATS has no scans: Args::check"),
         }
     }
 
@@ -169,7 +184,7 @@ impl Connection {
             Self::Unary(unary) => unary.apply(key, command).await,
             Self::ToLeaders(leaders) => leaders.of_key(&key).apply(key, command).await,
             Self::Library(library) => library.apply(key, command).await,
-            Self::Etcd(_) => unreachable!("etcd has no plugins: Args::check"),
+            Self::Etcd(_) | Self::Nats(_) => unreachable!("only RaftKV has plugins: Args::check"),
         }
     }
 }
