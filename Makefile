@@ -80,7 +80,7 @@ bench: ## Run the benchmarks; the table of what plugins cost goes into the READM
 	@scripts/install-deps.sh build
 	RAFTKV_TABLE='$(CURDIR)/README.md' $(CARGO) bench --workspace --exclude raft-lite-sim $(CARGO_FLAGS) --bench '*'
 
-compare: ## Measure a cluster of three nodes beside etcd, Redis and PostgreSQL into docs/benchmarks.md, or with BASE=COMMIT beside that commit's build
+compare: ## Measure a cluster of three nodes beside etcd, NATS, Redis and PostgreSQL into docs/benchmarks.md, or with BASE=COMMIT beside that commit's build
 ifdef BASE
 	@scripts/install-deps.sh build
 	$(CARGO) build $(RELEASE) --bins
@@ -89,6 +89,12 @@ ifdef BASE
 else
 	@scripts/install-deps.sh compare
 	@scripts/install-deps.sh plugins
+# The load generator for NATS is built alone, or its features would rebuild RocksDB and wasmtime. It is copied
+# to its own name, and the next build puts the ordinary one back from cargo's cache.
+	if command -v nats-server >/dev/null; then \
+		$(CARGO) build --release -p raft-kv-load --no-default-features --features nats $(CARGO_FLAGS) && \
+		cp -f '$(TARGET_DIR)/release/raft-kv-benchmark' '$(TARGET_DIR)/release/raft-kv-benchmark-nats'; \
+	fi
 	$(CARGO) build $(RELEASE) --bins
 	scripts/build-plugins.sh --out '$(TARGET_DIR)/release' ledger
 	scripts/compare.sh '$(TARGET_DIR)/release' docs/benchmarks.md

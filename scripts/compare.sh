@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Measures three RaftKV nodes beside the peers on the PATH: etcd, redis-server and PostgreSQL. All systems
-# run side by side and are measured in turn, round by round, so that a noisy machine disturbs all alike.
+# Measures three RaftKV nodes beside the peers on the PATH: etcd, nats-server, redis-server and PostgreSQL. All
+# systems run side by side and are measured in turn, round by round, so that a noisy machine disturbs all alike.
 # Prints a Markdown page with medians, ratios and server CPU per operation. Needs Linux.
 #
 # Usage: scripts/compare.sh FOLDER [PAGE]
 #
-#   FOLDER                    holds raft-kv and raft-kv-benchmark, and ledger.wasm if transfers are to be measured
+#   FOLDER                    holds raft-kv and raft-kv-benchmark, ledger.wasm for transfers, and for NATS
+#                             raft-kv-benchmark-nats, the load generator built with the feature `nats`
 #   PAGE                      a file that the page is written to as well, if the run succeeds
 #   COMPARE_ROUNDS            rounds (default 5)
 #   COMPARE_DURATION          of each measurement, in whole seconds or minutes (default 5s)
@@ -14,8 +15,9 @@
 #   COMPARE_KEYS              keys to choose from (default 10000)
 #   COMPARE_TRANSFER_CALLERS  callers of transfers (default 64)
 #   COMPARE_ACCOUNTS          accounts to choose from (default 100000)
+#   COMPARE_DIR               an existing folder for the data (default FOLDER)
 #
-# All data is in a temporary folder beside the programs, so that all systems write to the same disk; it is
+# All data is in a temporary folder in COMPARE_DIR, so that all systems write to the same disk; it is
 # removed at the end. Exit codes: 0 done, 2 bad usage, 3 a system does not come up or a measurement failed.
 set -euo pipefail
 export LC_ALL=C
@@ -37,6 +39,8 @@ value_size=${COMPARE_VALUE_SIZE:-256}
 keys=${COMPARE_KEYS:-10000}
 transfer_callers=${COMPARE_TRANSFER_CALLERS:-64}
 accounts=${COMPARE_ACCOUNTS:-100000}
+data=${COMPARE_DIR:-$programs}
+[[ -d $data ]] || quit 2 "COMPARE_DIR has to be an existing folder"
 [[ $rounds =~ ^[1-9][0-9]*$ ]] || quit 2 "COMPARE_ROUNDS has to be a number above 0"
 # pgbench runs for whole seconds only.
 [[ ${COMPARE_DURATION:-5s} =~ ^([1-9][0-9]*)(s|m|)$ ]] ||
@@ -45,14 +49,14 @@ seconds=${BASH_REMATCH[1]}
 [[ ${BASH_REMATCH[2]} != m ]] || seconds=$((seconds * 60))
 
 scripts=$(dirname "$0")
-work=$(mktemp -d "$programs/compare.XXXXXX")
+work=$(mktemp -d "$(realpath "$data")/compare.XXXXXX")
 . "$scripts/clusters.sh"
 . "$scripts/compare/peers.sh"
 trap 'stop_nodes; rm -rf -- "$work"' EXIT
 trap 'exit 130' INT TERM
 
 # The first port and the process ids of each server that runs. The tests take their ports from 21000 on.
-declare -A ports=([etcd]=20301 [raftkv]=20321 [ledger]=20331 [redis]=20341 [postgres]=20351) pids=()
+declare -A ports=([etcd]=20301 [raftkv]=20321 [ledger]=20331 [redis]=20341 [postgres]=20351 [nats]=20361) pids=()
 # The page's lines about the systems.
 notes=()
 
@@ -77,7 +81,9 @@ generate() { # generate SERVER WORKLOAD CALLERS [ARGUMENT...]
         zipfian) options+=(--workload transfer --keys "$accounts" --distribution zipfian --zipf-exponent 1.5) ;;
     esac
     ((round == 1)) || options+=(--no-load)
-    run "$programs/raft-kv-benchmark" --endpoints "$(endpoints "${ports[$server]}")" \
+    local generator=$programs/raft-kv-benchmark
+    [[ $server != nats ]] || generator+=-nats
+    run "$generator" --endpoints "$(endpoints "${ports[$server]}")" \
         --server-pids "${pids[$server]// /,}" "${options[@]}"
     grep -Ev '^(loading|opening) ' "$work/err" >&2 || true
     grep -E '^  [0-9]+ ' "$work/out" >&2 || true
@@ -91,7 +97,7 @@ measure() { # measure SYSTEM WORKLOAD CALLERS: adds a line to $work/rows
     [[ $2 == put || $2 == get ]] || server=ledger
     echo "compare: round $round of $rounds: $2, $3 callers, $1" >&2
     case $1 in
-        etcd) generate etcd "$2" "$3" --target etcd ;;
+        etcd | nats) generate "$1" "$2" "$3" --target "$1" ;;
         redis) measure_redis "$2" "$3" ;;
         postgres) measure_postgres "$2" "$3" ;;
         unary) generate "$server" "$2" "$3" ;;
@@ -99,7 +105,8 @@ measure() { # measure SYSTEM WORKLOAD CALLERS: adds a line to $work/rows
         client) generate "$server" "$2" "$3" --via client ;;
     esac >"$work/figures"
     (($(wc -w <"$work/figures") == 6)) || quit 3 "the measurement gave no figures: $(cat "$work/out")"
-    echo "$2 $3 $1 $(cat "$work/figures")" >>"$work/rows"
+    # The line is shown as well, so that a run that fails later does not lose it.
+    echo "$2 $3 $1 $(cat "$work/figures")" | tee -a "$work/rows" >&2
 }
 
 in_turn() { # in_turn WORKLOAD CALLERS SYSTEM...: each round begins with the next system
@@ -152,6 +159,7 @@ commit=$(git -C "$scripts" describe --always --dirty 2>/dev/null || true)
 notes+=("**RaftKV** $("$programs/raft-kv" --version | awk '{ print $2 }')${commit:+ ($commit)}: three nodes with default \
 settings, measured with \`raft-kv-benchmark\`. Writes are synced on a majority; gets are linearizable.")
 start_etcd
+start_nats
 start_redis
 if [[ -f $programs/ledger.wasm ]]; then
     start_nodes ledger --plugin "$programs/ledger.wasm"

@@ -57,6 +57,56 @@ start_etcd() {
 \`raft-kv-benchmark --target etcd\`. Writes are synced on a majority; gets are linearizable.")
 }
 
+nats_config() { # nats_config NODE [JETSTREAM_SETTING]
+    local port=${ports[nats]}
+    cat <<CONFIG
+server_name: "nats$1"
+listen: "127.0.0.1:$((port + $1))"
+http: "127.0.0.1:$((port + 20 + $1))"
+pid_file: "$work/nats$1.pid"
+jetstream {
+    store_dir: "$work/nats$1"
+    ${2:-}
+}
+cluster {
+    name: "compare"
+    listen: "127.0.0.1:$((port + 10 + $1))"
+    routes: ["nats://127.0.0.1:$((port + 10 + ($1 + 1) % 3))", "nats://127.0.0.1:$((port + 10 + ($1 + 2) % 3))"]
+}
+CONFIG
+}
+
+start_nats() {
+    has nats-server || { left_out NATS "nats-server was not on the PATH"; return; }
+    [[ -x $programs/raft-kv-benchmark-nats ]] || { left_out NATS "its load generator was not built"; return; }
+    local port=${ports[nats]} version node servers=()
+    version=$(nats-server --version | sed 's/.* v//')
+    local sync='sync_interval: "always"'
+    local writes="Each write is synced (\`sync_interval: always\`, which is not the default)."
+    if ! printf '%s\n' 2.10 "$version" | sort -C -V; then
+        sync=
+        writes="**Writes are acknowledged before they are synced**: \`sync_interval: always\` requires version 2.10."
+    fi
+    for node in 0 1 2; do
+        nats_config "$node" "$sync" >"$work/nats$node.conf"
+        nats-server --config "$work/nats$node.conf" >"$work/nats$node.log" 2>&1 &
+        nodes+=($!)
+    done
+    # A server is healthy once it is in contact with JetStream's meta leader.
+    wait_until $((port + 20)) /healthz '"status": *"ok"'
+    # The program on the PATH may be a wrapper, whose CPU time is not the server's.
+    for node in 0 1 2; do servers+=("$(<"$work/nats$node.pid")"); done
+    nodes+=("${servers[@]}") pids[nats]=${servers[*]}
+    # The first run creates the bucket and waits for its leader.
+    run "$programs/raft-kv-benchmark-nats" --target nats --endpoints "$(endpoints "$port")" \
+        --ops get --keys 1 --value-size "$value_size" --concurrency 3 --duration 1s --timeout 60s
+    stores+=(nats)
+    notes+=("**NATS** $version: three servers with a JetStream key-value bucket (file storage, three replicas, history 1), \
+measured with \`raft-kv-benchmark --target nats\`. $writes Gets are answered by the stream's leader, which does not \
+confirm its leadership, so they are **not linearizable**. The client's default, direct gets from any replica, is \
+cheaper but may return stale values, and was not measured.")
+}
+
 redis_load() { # redis_load TEST CALLERS REQUESTS [ARGUMENT...]
     run redis-benchmark -p "${ports[redis]}" -t "$1" -c "$2" -n "$3" -d "$value_size" -r "$keys" --csv "${@:4}"
 }
@@ -106,7 +156,7 @@ start_postgres() {
         chmod 711 "$work"
         chown nobody "$folder"
         "${user[@]}" test -w "$folder" ||
-            { left_out PostgreSQL "it does not run as root, and no other user could reach the data folder"; return; }
+            { left_out PostgreSQL "it does not run as root, and the user nobody could not reach COMPARE_DIR"; return; }
     fi
     run "${user[@]}" initdb --pgdata "$folder" --username compare --auth trust --no-sync
     "${user[@]}" postgres -D "$folder" -h 127.0.0.1 -p "${ports[postgres]}" -k '' \

@@ -5,8 +5,9 @@
 
 BEGIN {
     RATE = 4; P50 = 5; P99 = 6; P999 = 7; CPU = 8; ERRORS = 9
-    systems = split("etcd redis postgres unary leader client", order, " ")
+    systems = split("etcd nats redis postgres unary leader client", order, " ")
     peer["etcd"] = title["etcd"] = "etcd"
+    peer["nats"] = title["nats"] = "NATS"
     peer["redis"] = title["redis"] = "Redis"
     peer["postgres"] = title["postgres"] = "PostgreSQL"
     title["unary"] = "RaftKV, unary, any node"
