@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     bounds::Bound,
+    failpoint,
     metrics::OperationKind,
     network::{Forward, Forwarded},
     wasm::{MAX_ENTRY_COST, MAX_OUTPUT_BYTES},
@@ -428,6 +429,10 @@ impl Service {
         match target.filter(|node| *node != self.info.number && !options.direct) {
             Some(node) => self.network.forward(node, forward).outcome().await,
             None => {
+                let payloads = forward.commands.iter().map(|command| &command.payload[..]);
+                if failpoint::refuses("disk-full", payloads) {
+                    return Err(RequestError::DiskFull { node: self.info.number });
+                }
                 let (sender, receiver) = oneshot::channel();
                 self.raft.propose(Proposal {
                     group: forward.group,

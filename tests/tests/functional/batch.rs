@@ -1,9 +1,12 @@
 //! Many operations in one call.
 
 use raft_kv_client::{Error, Operation, Outcome, Version};
-use raft_kv_proto::v1::{self, BatchRequest, operation_result};
-use raft_kv_tests::{grpc, shared_node};
+use raft_kv_proto::v1::{self, BatchRequest, operation::Operation as Wire, operation_result};
+use raft_kv_tests::{Node, NodeOptions, grpc, shared_node};
 use tonic::Code;
+
+/// Two values of this size do not fit into one log entry.
+const LARGE_BYTES: usize = 600 << 10;
 
 fn value_of(outcome: &Result<Outcome, Error>) -> Option<&[u8]> {
     match outcome {
@@ -123,7 +126,6 @@ async fn an_operation_that_asks_for_nothing_is_refused() {
 
 #[tokio::test]
 async fn no_operation_overtakes_a_write_of_its_key_that_may_be_sent_again() {
-    use v1::operation::Operation as Wire;
     let node = shared_node();
     let (key, other) = ("batch/overtaken", "batch/not overtaken");
     let put = |key: &'static str, once| {
@@ -142,4 +144,65 @@ async fn no_operation_overtakes_a_write_of_its_key_that_may_be_sent_again() {
     let failed: Vec<bool> = results.iter().map(has_failed).collect();
     assert_eq!(failed, [true, true, true, false], "{results:?}");
     assert_eq!(node.client().await.get(key).await.unwrap(), None);
+}
+
+/// A node that refuses the entries which contain `no room`, as if its disk were full just then.
+fn node_with_a_briefly_full_disk() -> Node {
+    NodeOptions::new().shards(1).env("RAFTKV_FAILPOINTS", "disk-full=refuse(no room)").start()
+}
+
+/// Whether each operation was refused for lack of room. Any other error fails the test.
+fn refusals(results: Vec<Result<Outcome, Error>>) -> Vec<bool> {
+    let is_refused = |result: Result<Outcome, Error>| match result {
+        Ok(_) => false,
+        Err(Error::ResourceExhausted { .. }) => true,
+        Err(error) => panic!("{error}"),
+    };
+    results.into_iter().map(is_refused).collect()
+}
+
+// Otherwise a batch that is sent again would run the first put after the second.
+#[tokio::test]
+async fn no_put_in_a_later_entry_overtakes_one_that_a_full_disk_refused() {
+    let node = node_with_a_briefly_full_disk();
+    let client = node.client().await;
+    let results = client.batch([
+        Operation::delete("before"),
+        Operation::put("k", "no room"),
+        Operation::put("padding", vec![0; LARGE_BYTES]),
+        Operation::put("k", vec![0; LARGE_BYTES]),
+        Operation::delete("after"),
+    ]);
+    assert_eq!(refusals(results.await.unwrap()), [false, true, true, true, false]);
+    assert_eq!(client.get("k").await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn no_put_behind_a_read_overtakes_one_that_a_full_disk_refused() {
+    let node = node_with_a_briefly_full_disk();
+    let client = node.client().await;
+    let results = client.batch([
+        Operation::put("k", "no room"),
+        Operation::put("other", "v"),
+        Operation::get("other"),
+        Operation::put("k", "second"),
+        Operation::get("k"),
+    ]);
+    assert_eq!(refusals(results.await.unwrap()), [true, true, false, true, false]);
+    assert_eq!(client.get("k").await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn no_put_in_a_later_entry_overtakes_an_expired_one() {
+    let node = shared_node();
+    let key = "batch/large and overtaken";
+    let put = |once| {
+        let value = vec![0; LARGE_BYTES].into();
+        let put = v1::PutRequest { key: key.into(), value, once, ..Default::default() };
+        v1::Operation { operation: Some(Wire::Put(put)) }
+    };
+    let expired = v1::Once { session: 7015, sequence: 1, not_after_ms: 1, acked_below: 1 };
+    let request = BatchRequest { operations: vec![put(Some(expired)), put(None)] };
+    grpc::kv(node.channel().await).batch(request).await.unwrap();
+    assert!(node.client().await.get(key).await.unwrap().is_none());
 }
