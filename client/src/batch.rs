@@ -6,7 +6,7 @@
 //!   run again. So a read never shares a call with a later write of its key.
 //! - A node with a full disk refuses puts and runs deletes, and a repeated call might run the put
 //!   after all. So a put never shares a call with a later delete of its key.
-//! - Within a call, the node runs nothing behind a write of the same key that may be retried.
+//! - Within a call, the node runs nothing else behind a write of the same key that may be retried.
 //! - A write that ends with an unknown outcome may still take effect, so nothing behind it on its
 //!   key is sent any more.
 

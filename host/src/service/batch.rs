@@ -6,7 +6,8 @@
 //! log keeps their order.
 //!
 //! A write that fails with a retryable error may be sent again, or may still take effect. So
-//! the later waves do not run the operations on its key: they would overtake it.
+//! the later waves do not run the operations on its key: they would overtake it. On a full
+//! disk that holds for puts and increments only: reads and deletes must go on.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -215,7 +216,12 @@ struct StoppedKeys(BTreeMap<Bytes, ServiceError>);
 
 impl StoppedKeys {
     fn check(&self, operation: &Operation) -> Result<(), ServiceError> {
-        self.0.get(operation.key()).cloned().map_or(Ok(()), Err)
+        match (self.0.get(operation.key()), operation.kind()) {
+            (None, _) | (Some(ServiceError::DiskFull { .. }), KvKind::Get | KvKind::Delete) => {
+                Ok(())
+            }
+            (Some(error), _) => Err(error.clone()),
+        }
     }
 
     /// Stops the keys of the writes that failed with a retryable error.
@@ -225,14 +231,17 @@ impl StoppedKeys {
                 && !operation.is_read()
                 && let Some(error) = error_of_successors(error)
             {
-                self.0.entry(operation.key().clone()).or_insert(error);
+                let stop = self.0.entry(operation.key().clone()).or_insert_with(|| error.clone());
+                // Any other error stops more operations.
+                if matches!(stop, ServiceError::DiskFull { .. }) {
+                    *stop = error;
+                }
             }
         }
     }
 }
 
-/// The error of the operations that follow a failed write of their key; `None` if they run. They
-/// run on a full disk, too, where reads and deletes must go on.
+/// The error of the operations that follow a failed write of their key; `None` if they run.
 fn error_of_successors(error: &ServiceError) -> Option<ServiceError> {
     match error {
         // Their own outcome is known: they had no effect.
@@ -247,6 +256,7 @@ fn error_of_successors(error: &ServiceError) -> Option<ServiceError> {
         | ServiceError::StaleRouting { .. }
         | ServiceError::Frozen { .. }
         | ServiceError::NotOpen { .. }
+        | ServiceError::DiskFull { .. }
         | ServiceError::ResourceExhausted { .. } => Some(error.clone()),
         _ => None,
     }
@@ -297,6 +307,19 @@ mod tests {
         let not_run = stopped.check(&get("a"));
         assert!(matches!(not_run, Err(ServiceError::ShardUnavailable { .. })), "{not_run:?}");
         assert!(stopped.check(&put("b")).is_ok() && stopped.check(&put("c")).is_ok());
+    }
+
+    #[test]
+    fn a_full_disk_stops_only_puts_until_a_delete_has_an_unknown_outcome() {
+        let delete =
+            || Operation::Delete { key: "a".into(), expected: Expected::default(), once: None };
+        let full = ServiceError::DiskFull { shard: String::new(), node: String::new() };
+        let mut stopped = StoppedKeys::default();
+        stopped.note(&[put("a")], &[Err(full)]);
+        assert!(stopped.check(&put("a")).is_err());
+        assert!(stopped.check(&get("a")).is_ok() && stopped.check(&delete()).is_ok());
+        stopped.note(&[delete()], &[Err(ServiceError::OutcomeUnknown { reason: String::new() })]);
+        assert!(stopped.check(&get("a")).is_err());
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! effect.
 
 use std::{
+    cell::LazyCell,
     collections::BTreeSet,
     sync::atomic::Ordering,
     time::{Duration, Instant},
@@ -159,9 +160,8 @@ impl Pauses {
 }
 
 impl Service {
-    /// Proposes commands of one shard, in order, and waits until they are applied.
-    /// Many or large ones go as several proposals, one after the other, so that no
-    /// log entry gets too large. Once one is to be carried out again, so are all after it.
+    /// Proposes commands of one shard, in order, and waits until they are applied. Once a full disk
+    /// has refused one, only deletes follow it, even if space is freed meanwhile.
     pub(super) async fn propose(
         &self,
         route: &ShardRoute,
@@ -175,6 +175,44 @@ impl Service {
         let commands: Vec<Command> =
             items.into_iter().map(|item| command(item, takes_key)).collect();
         let all = Asked { commands: &commands, operations: &operations };
+        let mut replies = self.propose_in_parts(route, all, options).await;
+        if replies.last().is_some_and(is_disk_full) && !operations.iter().all(removes) {
+            Box::pin(self.propose_deletes(route, all, &mut replies, options)).await;
+        }
+        Ok(replies)
+    }
+
+    /// Proposes the deletes that a full disk refused along with other commands.
+    async fn propose_deletes(
+        &self,
+        route: &ShardRoute,
+        all: Asked<'_>,
+        replies: &mut [Reply],
+        options: CallOptions,
+    ) {
+        let places: Vec<usize> = (0..replies.len())
+            .filter(|place| removes(&all.operations[*place]) && is_disk_full(&replies[*place]))
+            .collect();
+        let commands: Vec<Command> =
+            places.iter().map(|place| all.commands[*place].clone()).collect();
+        let operations = vec![OperationKind::Delete; commands.len()];
+        let deletes = Asked { commands: &commands, operations: &operations };
+        let deleted = self.propose_in_parts(route, deletes, options).await;
+        for (place, reply) in places.into_iter().zip(deleted) {
+            replies[place] = reply;
+        }
+    }
+
+    /// Many or large commands go as several proposals, one after the other, so that no log entry gets
+    /// too large. Once one is to be carried out again, so are all after it.
+    async fn propose_in_parts(
+        &self,
+        route: &ShardRoute,
+        all: Asked<'_>,
+        options: CallOptions,
+    ) -> Vec<Reply> {
+        let Asked { commands, operations } = all;
+        let deadline = self.deadline(options);
         let mut replies: Vec<Reply> = Vec::with_capacity(commands.len());
         let mut pauses = Pauses::new();
         let is_weighed = operations.iter().copied().any(is_open_ended);
@@ -193,7 +231,9 @@ impl Service {
             let asking = self.propose_part(route, part, Weight { output_bytes, fuel }, options);
             let Answered { replies: answered, end } = asking.await;
             let is_stuck = answered.is_empty();
-            let mut end = end.or_else(|| first_passing(&answered));
+            let mut end = end
+                .or_else(|| first_passing(&answered))
+                .or_else(|| first_overtaken(&commands[replies.len()..], &answered));
             let rest = operations.iter().skip(replies.len() + answered.len());
             let bytes = || answered.iter().flatten().map(Bytes::len).sum();
             // Every replica computes the answers.
@@ -214,7 +254,7 @@ impl Service {
                 }
             }
         }
-        Ok(replies)
+        replies
     }
 
     /// Proposes commands that are no more than one entry should hold, and whose answers are expected to
@@ -245,24 +285,6 @@ impl Service {
                 note_answers(route, operations, &outcomes[..taken]);
                 let replies = outcomes.into_iter().take(taken).map(|o| self.reply(o, route));
                 Answered { replies: replies.collect(), end: None }
-            }
-            Err(error @ ServiceError::DiskFull { .. }) if operations.iter().any(removes) => {
-                // None took effect. Those that make room need not wait for the others.
-                let which = commands.iter().zip(operations).filter(|(_, kind)| removes(kind));
-                let which: Vec<Command> = which.map(|(command, _)| command.clone()).collect();
-                let forward = Forward { commands: &which, makes_room: true, ..forward };
-                let removed = self.propose_one(route, forward, options).await;
-                let end = removed.as_ref().err().cloned();
-                let mut outcomes = removed.unwrap_or_default().into_iter();
-                let reply = |kind: &OperationKind| {
-                    let outcome = if removes(kind) { outcomes.next() } else { None };
-                    match (outcome, &end) {
-                        (Some(outcome), _) => self.reply(outcome, route),
-                        (None, Some(failed)) if removes(kind) => Err(failed.clone()),
-                        (None, _) => Err(error.clone()),
-                    }
-                };
-                Answered { replies: operations.iter().map(reply).collect(), end }
             }
             // What comes after it must not take effect before it.
             Err(error) => Answered { replies: Vec::new(), end: Some(error) },
@@ -483,6 +505,23 @@ impl Proposer for Caller {
 fn first_passing(replies: &[Reply]) -> Option<ServiceError> {
     let mut errors = replies.iter().filter_map(|reply| reply.as_ref().err());
     errors.find(|error| error.is_passing()).cloned()
+}
+
+/// The error of a refused command that may take effect if it is sent again, and that a later command
+/// of its slot would overtake. `replies` are those of the first of `commands`.
+fn first_overtaken(commands: &[Command], replies: &[Reply]) -> Option<ServiceError> {
+    let later = commands.get(replies.len()..).filter(|later| !later.is_empty())?;
+    let slots = LazyCell::new(|| later.iter().map(|command| command.slot).collect::<BTreeSet<_>>());
+    commands.iter().zip(replies).find_map(|(command, reply)| match reply {
+        Err(error @ (ServiceError::NotOpen { .. } | ServiceError::ResourceExhausted { .. })) => {
+            slots.contains(&command.slot).then(|| error.clone())
+        }
+        _ => None,
+    })
+}
+
+fn is_disk_full(reply: &Reply) -> bool {
+    matches!(reply, Err(ServiceError::DiskFull { .. }))
 }
 
 /// Remembers how long answers are that can have any length, for the proposals to come.
