@@ -312,3 +312,40 @@ async fn a_node_that_was_removed_while_it_was_down_is_told_and_ends() {
     assert_eq!(status.code(), Some(0), "{stderr}");
     assert!(stderr.contains("was removed from the cluster"), "{stderr}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_id_was_taken_over_while_it_was_down_takes_no_part_with_its_old_folder() {
+    let mut cluster = impatient();
+    cluster.stop_balancer();
+    cluster.kill(2);
+    cluster.wait_for_connections();
+    let seed = cluster.node(0).address().to_string();
+    let options = NodeOptions::new().default_plugin().arg("--node-id").arg("node3");
+    let mut successor = options.arg("--join").arg(seed).start();
+    for place in [0, 1] {
+        wait_for("the others to connect to the successor", NOTICED_WITHIN, || {
+            let status = cluster.node(place).status();
+            status["nodes"].as_array()?.iter().all(|node| node["connected"] == true).then_some(())
+        });
+    }
+    put_all(&cluster.client().await).await;
+
+    cluster.restart(2);
+    let refusal = format!("node node3 is already running at {}", successor.address());
+    wait_for("the original to be refused", NOTICED_WITHIN, || {
+        cluster.node(2).stderr().contains(&refusal).then_some(())
+    });
+    assert_nothing_is_served(&cluster, &[2]);
+
+    // The old folder is refused even when the id is free again.
+    successor.kill();
+    let status = cluster.node_mut(2).wait_until_ended(NOTICED_WITHIN);
+    let stderr = cluster.node(2).stderr();
+    assert_eq!(status.code(), Some(3), "{stderr}");
+    assert!(stderr.contains("another process has joined with this node's id"), "{stderr}");
+    cluster.wait_for_connections();
+    cluster.restart(2);
+    cluster.wait_until_ready();
+    assert!(has_set_aside(cluster.node(2)));
+    assert_all_found(&cluster);
+}
