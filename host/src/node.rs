@@ -160,9 +160,10 @@ pub enum NodeError {
     },
     /// The data folder went back in time.
     #[error(
-        "the data folder {folder} {reason}: it was brought back from a backup or an image; started \
-         again, the node begins anew and gets its data from the others (if it is to be used as it \
-         is, because nothing newer exists, start the node once with --folder-moved)"
+        "the data folder {folder} {reason}: it was brought back from a backup or an image, or \
+         another process has joined with this node's id; started again, the node begins anew and \
+         gets its data from the others (if it is to be used as it is, because nothing newer \
+         exists, start the node once with --folder-moved)"
     )]
     Outdated {
         /// The folder.
