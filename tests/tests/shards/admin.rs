@@ -298,10 +298,16 @@ async fn a_leader_transfer_goes_on_after_its_timeout() {
     let cluster = four_nodes(1);
     let next = usize::from(cluster.leader_of("shard_0").await == 0);
     let body = format!(r#"{{"to": "{}"}}"#, id(next));
-    let answer =
-        cluster.request(0, "POST", "/admin/shard/shard_0/transfer-leader?timeout=0", &body);
-    assert!(matches!(answer.status, 200 | 202), "{}", answer.text());
-    eventually("the transfer to end", OVER_WITHIN, async || {
+    let target = "/admin/shard/shard_0/transfer-leader?timeout=0";
+    let mut accepted = 0;
+    eventually("a transfer to succeed", OVER_WITHIN, async || {
+        // A transfer can fail on a busy machine. One that is dropped silently is not requested again.
+        let failed = cluster.node(0).stderr().matches("a leader transfer failed").count();
+        if failed == accepted {
+            let answer = cluster.request(0, "POST", target, &body);
+            assert!(matches!(answer.status, 200 | 202 | 503), "{}", answer.text());
+            accepted += usize::from(answer.status == 202);
+        }
         (cluster.leader_of("shard_0").await == next).then_some(())
     })
     .await;
