@@ -1,11 +1,13 @@
-//! The README's plugin, which needs a compiler for wasm32.
+//! The README's examples that need other tools: its plugin, and its Python and TypeScript.
 
-use std::time::Duration;
+use std::{fs, process::Command, time::Duration};
 
 use raft_kv_tests::{
-    Cluster,
+    Cluster, Node,
     docs::{PLUGIN_SECTION, Page, run},
 };
+
+use crate::stdout_of;
 
 /// Debian's compiler builds the standard library first.
 const WITHIN: Duration = Duration::from_secs(480);
@@ -17,4 +19,33 @@ fn the_plugin_of_the_readme_is_built_activated_and_called_on_three_nodes() {
     steps.retain(|step| step.section == PLUGIN_SECTION);
     let cluster = Cluster::start();
     run(&steps, cluster.node(0).address(), WITHIN);
+}
+
+/// The README's only block in a language, with the node's address in the place of the default one.
+fn example(language: &str, node: &Node) -> String {
+    let mut blocks = Page::read("README.md").blocks;
+    blocks.retain(|block| block.language == language);
+    assert_eq!(blocks.len(), 1, "the README has one block of {language}");
+    blocks[0].lines.join("\n").replace("127.0.0.1:5001", &node.address().to_string())
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn the_python_of_the_readme_reads_what_it_wrote() {
+    let node = Node::start();
+    let mut python = Command::new("python3");
+    python.env("no_proxy", "127.0.0.1").arg("-c").arg(example("python", &node));
+    assert_eq!(stdout_of(&mut python), "Ada\n");
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn the_typescript_of_the_readme_compiles_and_reads_what_it_wrote() {
+    let node = Node::start();
+    let folder = tempfile::tempdir().unwrap();
+    // Only a module may use `await` at its top level.
+    fs::write(folder.path().join("example.mts"), example("typescript", &node)).unwrap();
+    let options = "--strict --skipLibCheck --target es2022 --module node16 example.mts";
+    stdout_of(Command::new("tsc").current_dir(folder.path()).args(options.split(' ')));
+    assert_eq!(stdout_of(Command::new("node").arg(folder.path().join("example.mjs"))), "Ada\n");
 }
