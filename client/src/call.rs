@@ -124,7 +124,7 @@ impl Cluster {
     pub fn ticket_at(&self, key: &[u8], unix_ms: u64) -> Ticket {
         let validity = (self.request_timeout.min(LONGEST_VALIDITY) + VALIDITY_SLACK).as_millis();
         let validity = u64::try_from(validity).unwrap_or(u64::MAX);
-        self.sessions.begin(key, unix_ms.saturating_add(validity))
+        self.sessions.begin(key, self.routing.slots(), unix_ms.saturating_add(validity))
     }
 
     /// Takes note of where all nodes are.

@@ -10,9 +10,10 @@
 //! - A table of an older version never replaces a newer one, and one of another cluster none.
 
 use std::{
+    num::NonZeroU32,
     sync::{
         Arc, PoisonError, RwLock,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     time::{Duration, Instant, SystemTime},
 };
@@ -46,6 +47,8 @@ const MAX_SLOTS: u32 = 1 << 16;
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
     table: RwLock<Table>,
+    /// The table's number of slots, which writes read without its lock; 0 without a table.
+    slots: AtomicU32,
     /// Held by the one who refreshes.
     turn: tokio::sync::Mutex<()>,
     refreshes: AtomicU64,
@@ -95,6 +98,11 @@ impl Routing {
             is_known: !table.shards_of_slots.is_empty(),
             is_old: table.is_old(now),
         }
+    }
+
+    /// The cluster's number of slots, if known.
+    pub fn slots(&self) -> Option<NonZeroU32> {
+        NonZeroU32::new(self.slots.load(Ordering::Relaxed))
     }
 
     /// The cluster's clock, milliseconds since 1970: as far as known, else this
@@ -187,6 +195,7 @@ impl Routing {
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, answer)) = answer {
             table.learn(answer, now, |address| pool.at(address));
+            self.slots.store(table.slots(), Ordering::Relaxed);
         }
         table.asked_at = Some(now);
         drop(table);
@@ -223,9 +232,13 @@ impl Table {
         self.shard_of(key).map_or(0, |index| self.shards[index].session_ahead_ms)
     }
 
+    fn slots(&self) -> u32 {
+        u32::try_from(self.shards_of_slots.len()).expect("there are few slots")
+    }
+
     /// Index of the shard that a key lives in.
     fn shard_of(&self, key: &[u8]) -> Option<usize> {
-        let slots = u32::try_from(self.shards_of_slots.len()).expect("there are few slots");
+        let slots = self.slots();
         if slots == 0 {
             return None;
         }

@@ -3,7 +3,8 @@
 //!
 //! The cluster keeps the results of a session from its oldest outstanding write on.
 //! So that a write which is stuck, because its shard has no leader, holds up no others,
-//! keys have a session together only if their hashes are alike: those of a slot.
+//! each slot has its own session. Beyond 256 slots, neighbouring slots share one, as they
+//! mostly share a shard.
 //!
 //! Invariants:
 //! - A number of a session is given to one write only.
@@ -15,6 +16,7 @@
 use std::{
     array,
     collections::VecDeque,
+    num::NonZeroU32,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -64,9 +66,10 @@ impl Sessions {
     }
 
     /// A number for a write of `key`, valid until `not_after_ms` by the cluster's
-    /// clock, in milliseconds since 1970.
-    pub fn begin(&self, key: &[u8], not_after_ms: u64) -> Ticket {
-        let session = &self.0[slot_of(key, SESSIONS as u32) as usize];
+    /// clock, in milliseconds since 1970. `slots` is the cluster's number of slots, if known.
+    pub fn begin(&self, key: &[u8], slots: Option<NonZeroU32>, not_after_ms: u64) -> Ticket {
+        let slots = slots.map_or(SESSIONS as u32, NonZeroU32::get);
+        let session = &self.0[slot_of(key, slots) as usize * SESSIONS / slots as usize];
         Session::begin(session, not_after_ms)
     }
 }
@@ -116,6 +119,8 @@ impl Window {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashMap;
+
     use super::*;
 
     fn session() -> Arc<Session> {
@@ -139,12 +144,29 @@ mod tests {
     #[test]
     fn keys_of_one_slot_share_a_session_and_others_do_not() {
         let sessions = Sessions::new();
-        let once = |key: &str| sessions.begin(key.as_bytes(), 7).once();
-        let stuck = sessions.begin(b"{a}1", 7);
+        let once = |key: &str| sessions.begin(key.as_bytes(), None, 7).once();
+        let stuck = sessions.begin(b"{a}1", None, 7);
         assert_eq!(once("{a}2").session, stuck.once().session);
         assert_eq!(once("{a}2").acked_below, 1, "the first is outstanding");
         assert_ne!(once("b").session, stuck.once().session);
         assert_eq!(once("b").acked_below, 2, "it has nothing to do with that");
+    }
+
+    #[test]
+    fn only_neighbouring_slots_share_a_session_whatever_the_number_of_slots() {
+        for slots in [7_u32, 100, 256, 1000, 16_384] {
+            let sessions = Sessions::new();
+            let mut first_slots = HashMap::new();
+            for key in (0..2000_u32).map(u32::to_be_bytes) {
+                let session = sessions.begin(&key, NonZeroU32::new(slots), 7).once().session;
+                let slot = slot_of(&key, slots);
+                let first = *first_slots.entry(session).or_insert(slot);
+                assert!(
+                    slot.abs_diff(first) < slots.div_ceil(256),
+                    "{slot} and {first} of {slots}"
+                );
+            }
+        }
     }
 
     #[test]
