@@ -19,9 +19,11 @@
 
 mod begin;
 mod command;
+mod node;
 mod operation;
 mod plugin;
 mod state;
+mod stored;
 #[cfg(test)]
 mod tests;
 
@@ -32,9 +34,10 @@ pub use command::{
     Begin, Change, EndShard, FolderNoted, HavePlugin, MetaCommand, MetaError, MetaReply, Observe,
     PutNode, PutPlugin, Step,
 };
+pub use node::NodeEntry;
 pub use operation::{Operation, OperationStep, Outcome, Switch, Task, TaskKind};
 pub use plugin::{PluginDescription, PluginEntry};
-pub use state::{EPOCHS_SKIPPED, MetaState, NodeEntry};
+pub use state::{EPOCHS_SKIPPED, MetaState};
 
 /// The group that keeps this.
 pub const META_GROUP: GroupId = GroupId(0);

@@ -8,7 +8,8 @@ use raft_lite::{GroupId, NodeId, ReplicaId, planted};
 
 use super::{
     META_GROUP,
-    command::{Change, EndShard, MetaCommand, MetaError, MetaReply, Observe, PutNode, Step},
+    command::{Change, EndShard, MetaCommand, MetaError, MetaReply, Observe, Step},
+    node::NodeEntry,
     operation::{Operation, OperationStep, Outcome, TaskKind},
     plugin::PluginEntry,
 };
@@ -24,30 +25,6 @@ const ENDED_OPERATIONS_KEPT: usize = 100;
 /// By how much an epoch goes beyond the last known one of a group that ended without a leader:
 /// replicas that are out of reach may have gone on.
 pub const EPOCHS_SKIPPED: u64 = 1 << 16;
-
-/// A node.
-#[derive(Clone, PartialEq, Message)]
-pub struct NodeEntry {
-    /// `host:port` that it is reached at.
-    #[prost(string, tag = "1")]
-    pub address: String,
-    /// The number of its data folder; 0 until it has said so.
-    #[prost(uint64, tag = "2")]
-    pub folder: u64,
-    /// It is to get no replicas any more, and loses those it has.
-    #[prost(bool, tag = "3")]
-    pub draining: bool,
-    /// Groups below this may have had replicas in an earlier data folder of the node.
-    #[prost(uint64, tag = "4")]
-    pub fresh_from: u64,
-}
-
-impl NodeEntry {
-    /// Whether the node may have had a replica of a group in a data folder that it has no more.
-    pub fn may_have_lost(&self, group: GroupId) -> bool {
-        group.0 < self.fresh_from
-    }
-}
 
 /// Everything the cluster knows of itself.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -351,57 +328,6 @@ impl MetaState {
         }
     }
 
-    fn put_node(&mut self, node: PutNode) -> Result<bool, MetaError> {
-        let taken = self
-            .nodes
-            .iter()
-            .find(|(id, other)| **id != node.node && other.address == node.address);
-        // A node keeps its address also while the node that was there before is still on record.
-        let stays = self.nodes.get(&node.node).is_some_and(|own| own.address == node.address);
-        if let Some((id, _)) = taken.filter(|_| !node.moved && !stays) {
-            let message = format!("node {id} has the address {}", node.address);
-            return Err(MetaError::Conflict(message));
-        }
-        let known = self.nodes.get(&node.node);
-        if known.is_none() && !node.joins {
-            return Err(MetaError::NotFound { what: "node", name: node.node });
-        }
-        let has_another = |known: &NodeEntry| known.folder != 0 && known.folder != node.folder;
-        if node.was_known && known.is_some_and(has_another) {
-            let message = format!("node {} has another data folder by now", node.node);
-            return Err(MetaError::Conflict(message));
-        }
-        let next_group = self.next_group;
-        let mut is_news = false;
-        let entry = self.nodes.entry(node.node).or_insert_with(|| {
-            is_news = true;
-            NodeEntry { fresh_from: next_group, ..NodeEntry::default() }
-        });
-        if entry.address != node.address {
-            entry.address = node.address;
-            is_news = true;
-        }
-        if node.folder != 0 && entry.folder != node.folder {
-            if entry.folder != 0 {
-                // What its replicas had in the other folder is lost.
-                entry.fresh_from = next_group;
-            }
-            entry.folder = node.folder;
-            is_news = true;
-        }
-        Ok(is_news)
-    }
-
-    fn drop_node(&mut self, node: &str) -> Result<bool, MetaError> {
-        if let Some(shard) = self.shards_on(node).next() {
-            let message = format!("node {node} has a replica of {}", shard.name);
-            return Err(MetaError::Conflict(message));
-        }
-        // What it could run counts no more.
-        self.plugins.values_mut().for_each(|plugin| plugin.forget_node(node));
-        Ok(self.nodes.remove(node).is_some())
-    }
-
     /// The shards that have a replica on a node, meta among them.
     pub fn shards_on<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a ShardRecord> {
         self.shards.values().filter(move |shard| shard.nodes.values().any(|on| on == node))
@@ -459,90 +385,5 @@ impl MetaState {
         }
         groups.remove(&META_GROUP.0);
         groups.len()
-    }
-}
-
-/// [`MetaState`] as it is stored and sent.
-#[derive(Clone, PartialEq, Message)]
-struct StoredState {
-    #[prost(uint64, tag = "1")]
-    version: u64,
-    #[prost(uint32, tag = "2")]
-    slots: u32,
-    #[prost(uint64, tag = "3")]
-    next_group: u64,
-    #[prost(uint64, tag = "4")]
-    next_operation: u64,
-    #[prost(bool, tag = "5")]
-    balancer_off: bool,
-    #[prost(btree_map = "string, message", tag = "6")]
-    nodes: BTreeMap<String, NodeEntry>,
-    #[prost(bytes = "vec", repeated, tag = "7")]
-    shards: Vec<Vec<u8>>,
-    #[prost(uint64, repeated, tag = "8")]
-    unborn: Vec<u64>,
-    #[prost(uint64, tag = "9")]
-    last_index: u64,
-    #[prost(message, repeated, tag = "10")]
-    operations: Vec<Operation>,
-    #[prost(message, repeated, tag = "11")]
-    plugins: Vec<PluginEntry>,
-    #[prost(btree_map = "uint64, uint64", tag = "12")]
-    split_off: BTreeMap<u64, u64>,
-    #[prost(uint64, tag = "13")]
-    last_epoch: u64,
-}
-
-impl MetaState {
-    /// The state as it is stored and sent.
-    pub fn encode(&self) -> Vec<u8> {
-        StoredState {
-            version: self.version,
-            slots: self.slots,
-            next_group: self.next_group,
-            next_operation: self.next_operation,
-            balancer_off: !self.balancer,
-            nodes: self.nodes.clone(),
-            shards: self.shards.values().map(ShardRecord::encode).collect(),
-            operations: self.operations.values().cloned().collect(),
-            plugins: self.plugins.values().cloned().collect(),
-            unborn: self.unborn.iter().map(|group| group.0).collect(),
-            last_index: self.last_index,
-            last_epoch: self.last_epoch,
-            split_off: self.split_off.iter().map(|(child, of)| (child.0, of.0)).collect(),
-        }
-        .encode_to_vec()
-    }
-
-    /// Reads [`MetaState::encode`].
-    ///
-    /// # Errors
-    /// If the bytes are none.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let stored = StoredState::decode(bytes).map_err(|error| error.to_string())?;
-        let mut shards = BTreeMap::new();
-        for shard in stored.shards {
-            let record = ShardRecord::decode(&shard)?;
-            shards.insert(record.group, record);
-        }
-        Ok(MetaState {
-            version: stored.version,
-            slots: stored.slots,
-            next_group: stored.next_group,
-            next_operation: stored.next_operation,
-            balancer: !stored.balancer_off,
-            nodes: stored.nodes,
-            shards,
-            unborn: stored.unborn.into_iter().map(GroupId).collect(),
-            last_index: stored.last_index,
-            last_epoch: stored.last_epoch,
-            operations: stored.operations.into_iter().map(|o| (o.id, o)).collect(),
-            plugins: stored.plugins.into_iter().map(|plugin| (plugin.id(), plugin)).collect(),
-            split_off: stored
-                .split_off
-                .into_iter()
-                .map(|(child, of)| (GroupId(child), GroupId(of)))
-                .collect(),
-        })
     }
 }

@@ -1,0 +1,94 @@
+//! The state's encoding.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+use raft_lite::GroupId;
+
+use super::{node::NodeEntry, operation::Operation, plugin::PluginEntry, state::MetaState};
+use crate::ShardRecord;
+
+/// [`MetaState`] as it is stored and sent.
+#[derive(Clone, PartialEq, Message)]
+struct StoredState {
+    #[prost(uint64, tag = "1")]
+    version: u64,
+    #[prost(uint32, tag = "2")]
+    slots: u32,
+    #[prost(uint64, tag = "3")]
+    next_group: u64,
+    #[prost(uint64, tag = "4")]
+    next_operation: u64,
+    #[prost(bool, tag = "5")]
+    balancer_off: bool,
+    #[prost(btree_map = "string, message", tag = "6")]
+    nodes: BTreeMap<String, NodeEntry>,
+    #[prost(bytes = "vec", repeated, tag = "7")]
+    shards: Vec<Vec<u8>>,
+    #[prost(uint64, repeated, tag = "8")]
+    unborn: Vec<u64>,
+    #[prost(uint64, tag = "9")]
+    last_index: u64,
+    #[prost(message, repeated, tag = "10")]
+    operations: Vec<Operation>,
+    #[prost(message, repeated, tag = "11")]
+    plugins: Vec<PluginEntry>,
+    #[prost(btree_map = "uint64, uint64", tag = "12")]
+    split_off: BTreeMap<u64, u64>,
+    #[prost(uint64, tag = "13")]
+    last_epoch: u64,
+}
+
+impl MetaState {
+    /// The state as it is stored and sent.
+    pub fn encode(&self) -> Vec<u8> {
+        StoredState {
+            version: self.version,
+            slots: self.slots,
+            next_group: self.next_group,
+            next_operation: self.next_operation,
+            balancer_off: !self.balancer,
+            nodes: self.nodes.clone(),
+            shards: self.shards.values().map(ShardRecord::encode).collect(),
+            operations: self.operations.values().cloned().collect(),
+            plugins: self.plugins.values().cloned().collect(),
+            unborn: self.unborn.iter().map(|group| group.0).collect(),
+            last_index: self.last_index,
+            last_epoch: self.last_epoch,
+            split_off: self.split_off.iter().map(|(child, of)| (child.0, of.0)).collect(),
+        }
+        .encode_to_vec()
+    }
+
+    /// Reads [`MetaState::encode`].
+    ///
+    /// # Errors
+    /// If the bytes are none.
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let stored = StoredState::decode(bytes).map_err(|error| error.to_string())?;
+        let mut shards = BTreeMap::new();
+        for shard in stored.shards {
+            let record = ShardRecord::decode(&shard)?;
+            shards.insert(record.group, record);
+        }
+        Ok(MetaState {
+            version: stored.version,
+            slots: stored.slots,
+            next_group: stored.next_group,
+            next_operation: stored.next_operation,
+            balancer: !stored.balancer_off,
+            nodes: stored.nodes,
+            shards,
+            unborn: stored.unborn.into_iter().map(GroupId).collect(),
+            last_index: stored.last_index,
+            last_epoch: stored.last_epoch,
+            operations: stored.operations.into_iter().map(|o| (o.id, o)).collect(),
+            plugins: stored.plugins.into_iter().map(|plugin| (plugin.id(), plugin)).collect(),
+            split_off: stored
+                .split_off
+                .into_iter()
+                .map(|(child, of)| (GroupId(child), GroupId(of)))
+                .collect(),
+        })
+    }
+}
