@@ -5,6 +5,8 @@
 //! new one is waited for. A proposal is made again only if it certainly had no
 //! effect.
 
+mod parts;
+
 use std::{
     cell::LazyCell,
     collections::BTreeSet,
@@ -23,8 +25,7 @@ use tokio::{
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
-    Answers, CallOptions, Service, ServiceError, caller,
-    fuel_window::EXPENSIVE_FUEL,
+    CallOptions, Service, ServiceError, caller,
     routing::ShardRoute,
     state_machine::{Item, Reply},
 };
@@ -33,81 +34,15 @@ use crate::{
     failpoint,
     metrics::OperationKind,
     network::{Forward, Forwarded},
-    wasm::{MAX_ENTRY_COST, MAX_OUTPUT_BYTES},
 };
+use parts::{Asked, is_open_ended};
 
-/// Bytes of commands that are proposed as one.
-const PROPOSAL_BYTES: usize = 1 << 20;
-/// The most that writes of the key-value store are answered with.
-const SHORT_ANSWER_BYTES: usize = 64;
 /// Pauses while there is no leader.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 
 /// How fingerprints of commands are made, see [`Command`]. Another way needs another number.
 const FINGERPRINT: u32 = 2 << 24;
-
-/// Commands of one shard, in order, and the kind of each.
-#[derive(Clone, Copy)]
-struct Asked<'a> {
-    commands: &'a [Command],
-    operations: &'a [OperationKind],
-}
-
-impl<'a> Asked<'a> {
-    /// Those to be proposed next, so that neither they nor their answers come to too much, and what
-    /// these are expected to come to. A large one goes alone; none goes whose answer finds no room.
-    fn next_part(self, usual_bytes: usize, answers: &Answers) -> (Asked<'a>, usize) {
-        let (mut count, mut asked, mut answered) = (0, 0, 0);
-        for (command, operation) in self.commands.iter().zip(self.operations) {
-            let answer_bytes = expected_bytes(*operation, usual_bytes);
-            asked += command.size();
-            let fits = asked <= PROPOSAL_BYTES && answered + answer_bytes <= MAX_OUTPUT_BYTES;
-            let is_refused = is_open_ended(*operation) && !answers.admit(usual_bytes);
-            if is_refused || (count > 0 && !fits) {
-                break;
-            }
-            answered += answer_bytes;
-            count += 1;
-        }
-        let (commands, operations) = (&self.commands[..count], &self.operations[..count]);
-        (Asked { commands, operations }, answered)
-    }
-
-    /// The first commands that fit into the fuel window, at least one, and their expected fuel. Only
-    /// open-ended commands can cost much more than their size.
-    fn affordable(self, usual_fuel: u64) -> (Asked<'a>, u64) {
-        if usual_fuel < EXPENSIVE_FUEL {
-            return (self, 0);
-        }
-        let (mut count, mut fuel) = (0, 0);
-        for operation in self.operations {
-            if is_open_ended(*operation) {
-                if fuel > 0 && fuel + usual_fuel > MAX_ENTRY_COST {
-                    break;
-                }
-                fuel += usual_fuel;
-            }
-            count += 1;
-        }
-        (Asked { commands: &self.commands[..count], operations: &self.operations[..count] }, fuel)
-    }
-
-    /// Those behind the first `count`.
-    fn after(self, count: usize) -> Asked<'a> {
-        Asked { commands: &self.commands[count..], operations: &self.operations[count..] }
-    }
-}
-
-/// Whether the answer to a command can have any length.
-fn is_open_ended(operation: OperationKind) -> bool {
-    matches!(operation, OperationKind::Apply | OperationKind::Atomic)
-}
-
-/// How long the answer to a command is taken to be, where the open-ended ones are usually this long.
-fn expected_bytes(operation: OperationKind, usual_bytes: usize) -> usize {
-    if is_open_ended(operation) { usual_bytes } else { SHORT_ANSWER_BYTES }
-}
 
 /// Whether a command only removes, so that it is taken even while a disk is nearly full.
 fn removes(operation: &OperationKind) -> bool {
@@ -546,24 +481,6 @@ mod tests {
     use crate::service::Once;
 
     #[test]
-    fn a_proposal_is_bounded_by_what_it_asks_and_by_what_it_is_answered() {
-        let answers = Answers::new(1 << 20);
-        let small = vec![Command::default(); 30_000];
-        let fitting = |commands: &[Command], operation: OperationKind, usual_bytes: usize| {
-            let operations = vec![operation; commands.len()];
-            let asked = Asked { commands, operations: &operations };
-            asked.next_part(usual_bytes, &answers).0.commands.len()
-        };
-        let count = fitting(&small, OperationKind::Atomic, 8);
-        assert!((10_000..20_000).contains(&count), "{count}");
-        assert_eq!(fitting(&small, OperationKind::Atomic, 4 << 20), 4);
-        assert_eq!(fitting(&small, OperationKind::Atomic, 1 << 30), 1);
-        assert_eq!(fitting(&small, OperationKind::Put, 1 << 30), count);
-        let large = Command { payload: vec![0; 2 << 20].into(), ..Command::default() };
-        assert_eq!(fitting(&[large.clone(), large], OperationKind::Put, 8), 1);
-    }
-
-    #[test]
     fn a_key_enters_the_log_only_for_a_plugin_that_asks_and_a_retry_keeps_its_fingerprint() {
         let item = |key: &'static str| Item {
             slot: crate::storage::Slot(0),
@@ -576,16 +493,5 @@ mod tests {
         assert_eq!(without.key, None);
         assert_eq!(with, Command { key: Some("a".into()), ..without });
         assert_ne!(with.fingerprint, command(item("b"), true).fingerprint);
-    }
-
-    #[test]
-    fn writes_go_on_while_long_answers_find_no_room() {
-        let answers = Answers::new(1 << 20);
-        let _unread = answers.share(1 << 20);
-        let commands = [(); 3].map(|()| Command::default());
-        let operations = [OperationKind::Put, OperationKind::Atomic, OperationKind::Put];
-        let all = Asked { commands: &commands, operations: &operations };
-        let next = |done| all.after(done).next_part(8 << 20, &answers).0.commands.len();
-        assert_eq!([next(0), next(1), next(2)], [1, 0, 1]);
     }
 }
