@@ -5,7 +5,10 @@
 //! new one is waited for. A proposal is made again only if it certainly had no
 //! effect.
 
+mod parts;
+
 use std::{
+    cell::LazyCell,
     collections::BTreeSet,
     sync::atomic::Ordering,
     time::{Duration, Instant},
@@ -22,90 +25,24 @@ use tokio::{
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
-    Answers, CallOptions, Service, ServiceError, caller,
-    fuel_window::EXPENSIVE_FUEL,
+    CallOptions, Service, ServiceError, caller,
     routing::ShardRoute,
     state_machine::{Item, Reply},
 };
 use crate::{
     bounds::Bound,
+    failpoint,
     metrics::OperationKind,
     network::{Forward, Forwarded},
-    wasm::{MAX_ENTRY_COST, MAX_OUTPUT_BYTES},
 };
+use parts::{Asked, is_open_ended};
 
-/// Bytes of commands that are proposed as one.
-const PROPOSAL_BYTES: usize = 1 << 20;
-/// The most that writes of the key-value store are answered with.
-const SHORT_ANSWER_BYTES: usize = 64;
 /// Pauses while there is no leader.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 
 /// How fingerprints of commands are made, see [`Command`]. Another way needs another number.
 const FINGERPRINT: u32 = 2 << 24;
-
-/// Commands of one shard, in order, and the kind of each.
-#[derive(Clone, Copy)]
-struct Asked<'a> {
-    commands: &'a [Command],
-    operations: &'a [OperationKind],
-}
-
-impl<'a> Asked<'a> {
-    /// Those to be proposed next, so that neither they nor their answers come to too much, and what
-    /// these are expected to come to. A large one goes alone; none goes whose answer finds no room.
-    fn next_part(self, usual_bytes: usize, answers: &Answers) -> (Asked<'a>, usize) {
-        let (mut count, mut asked, mut answered) = (0, 0, 0);
-        for (command, operation) in self.commands.iter().zip(self.operations) {
-            let answer_bytes = expected_bytes(*operation, usual_bytes);
-            asked += command.size();
-            let fits = asked <= PROPOSAL_BYTES && answered + answer_bytes <= MAX_OUTPUT_BYTES;
-            let is_refused = is_open_ended(*operation) && !answers.admit(usual_bytes);
-            if is_refused || (count > 0 && !fits) {
-                break;
-            }
-            answered += answer_bytes;
-            count += 1;
-        }
-        let (commands, operations) = (&self.commands[..count], &self.operations[..count]);
-        (Asked { commands, operations }, answered)
-    }
-
-    /// The first commands that fit into the fuel window, at least one, and their expected fuel. Only
-    /// open-ended commands can cost much more than their size.
-    fn affordable(self, usual_fuel: u64) -> (Asked<'a>, u64) {
-        if usual_fuel < EXPENSIVE_FUEL {
-            return (self, 0);
-        }
-        let (mut count, mut fuel) = (0, 0);
-        for operation in self.operations {
-            if is_open_ended(*operation) {
-                if fuel > 0 && fuel + usual_fuel > MAX_ENTRY_COST {
-                    break;
-                }
-                fuel += usual_fuel;
-            }
-            count += 1;
-        }
-        (Asked { commands: &self.commands[..count], operations: &self.operations[..count] }, fuel)
-    }
-
-    /// Those behind the first `count`.
-    fn after(self, count: usize) -> Asked<'a> {
-        Asked { commands: &self.commands[count..], operations: &self.operations[count..] }
-    }
-}
-
-/// Whether the answer to a command can have any length.
-fn is_open_ended(operation: OperationKind) -> bool {
-    matches!(operation, OperationKind::Apply | OperationKind::Atomic)
-}
-
-/// How long the answer to a command is taken to be, where the open-ended ones are usually this long.
-fn expected_bytes(operation: OperationKind, usual_bytes: usize) -> usize {
-    if is_open_ended(operation) { usual_bytes } else { SHORT_ANSWER_BYTES }
-}
 
 /// Whether a command only removes, so that it is taken even while a disk is nearly full.
 fn removes(operation: &OperationKind) -> bool {
@@ -158,9 +95,8 @@ impl Pauses {
 }
 
 impl Service {
-    /// Proposes commands of one shard, in order, and waits until they are applied.
-    /// Many or large ones go as several proposals, one after the other, so that no
-    /// log entry gets too large. Once one is to be carried out again, so are all after it.
+    /// Proposes commands of one shard, in order, and waits until they are applied. Once a full disk
+    /// has refused one, only deletes follow it, even if space is freed meanwhile.
     pub(super) async fn propose(
         &self,
         route: &ShardRoute,
@@ -174,6 +110,44 @@ impl Service {
         let commands: Vec<Command> =
             items.into_iter().map(|item| command(item, takes_key)).collect();
         let all = Asked { commands: &commands, operations: &operations };
+        let mut replies = self.propose_in_parts(route, all, options).await;
+        if replies.last().is_some_and(is_disk_full) && !operations.iter().all(removes) {
+            Box::pin(self.propose_deletes(route, all, &mut replies, options)).await;
+        }
+        Ok(replies)
+    }
+
+    /// Proposes the deletes that a full disk refused along with other commands.
+    async fn propose_deletes(
+        &self,
+        route: &ShardRoute,
+        all: Asked<'_>,
+        replies: &mut [Reply],
+        options: CallOptions,
+    ) {
+        let places: Vec<usize> = (0..replies.len())
+            .filter(|place| removes(&all.operations[*place]) && is_disk_full(&replies[*place]))
+            .collect();
+        let commands: Vec<Command> =
+            places.iter().map(|place| all.commands[*place].clone()).collect();
+        let operations = vec![OperationKind::Delete; commands.len()];
+        let deletes = Asked { commands: &commands, operations: &operations };
+        let deleted = self.propose_in_parts(route, deletes, options).await;
+        for (place, reply) in places.into_iter().zip(deleted) {
+            replies[place] = reply;
+        }
+    }
+
+    /// Many or large commands go as several proposals, one after the other, so that no log entry gets
+    /// too large. Once one is to be carried out again, so are all after it.
+    async fn propose_in_parts(
+        &self,
+        route: &ShardRoute,
+        all: Asked<'_>,
+        options: CallOptions,
+    ) -> Vec<Reply> {
+        let Asked { commands, operations } = all;
+        let deadline = self.deadline(options);
         let mut replies: Vec<Reply> = Vec::with_capacity(commands.len());
         let mut pauses = Pauses::new();
         let is_weighed = operations.iter().copied().any(is_open_ended);
@@ -192,7 +166,9 @@ impl Service {
             let asking = self.propose_part(route, part, Weight { output_bytes, fuel }, options);
             let Answered { replies: answered, end } = asking.await;
             let is_stuck = answered.is_empty();
-            let mut end = end.or_else(|| first_passing(&answered));
+            let mut end = end
+                .or_else(|| first_passing(&answered))
+                .or_else(|| first_overtaken(&commands[replies.len()..], &answered));
             let rest = operations.iter().skip(replies.len() + answered.len());
             let bytes = || answered.iter().flatten().map(Bytes::len).sum();
             // Every replica computes the answers.
@@ -213,7 +189,7 @@ impl Service {
                 }
             }
         }
-        Ok(replies)
+        replies
     }
 
     /// Proposes commands that are no more than one entry should hold, and whose answers are expected to
@@ -244,24 +220,6 @@ impl Service {
                 note_answers(route, operations, &outcomes[..taken]);
                 let replies = outcomes.into_iter().take(taken).map(|o| self.reply(o, route));
                 Answered { replies: replies.collect(), end: None }
-            }
-            Err(error @ ServiceError::DiskFull { .. }) if operations.iter().any(removes) => {
-                // None took effect. Those that make room need not wait for the others.
-                let which = commands.iter().zip(operations).filter(|(_, kind)| removes(kind));
-                let which: Vec<Command> = which.map(|(command, _)| command.clone()).collect();
-                let forward = Forward { commands: &which, makes_room: true, ..forward };
-                let removed = self.propose_one(route, forward, options).await;
-                let end = removed.as_ref().err().cloned();
-                let mut outcomes = removed.unwrap_or_default().into_iter();
-                let reply = |kind: &OperationKind| {
-                    let outcome = if removes(kind) { outcomes.next() } else { None };
-                    match (outcome, &end) {
-                        (Some(outcome), _) => self.reply(outcome, route),
-                        (None, Some(failed)) if removes(kind) => Err(failed.clone()),
-                        (None, _) => Err(error.clone()),
-                    }
-                };
-                Answered { replies: operations.iter().map(reply).collect(), end }
             }
             // What comes after it must not take effect before it.
             Err(error) => Answered { replies: Vec::new(), end: Some(error) },
@@ -428,6 +386,10 @@ impl Service {
         match target.filter(|node| *node != self.info.number && !options.direct) {
             Some(node) => self.network.forward(node, forward).outcome().await,
             None => {
+                let payloads = forward.commands.iter().map(|command| &command.payload[..]);
+                if failpoint::refuses("disk-full", payloads) {
+                    return Err(RequestError::DiskFull { node: self.info.number });
+                }
                 let (sender, receiver) = oneshot::channel();
                 self.raft.propose(Proposal {
                     group: forward.group,
@@ -480,6 +442,23 @@ fn first_passing(replies: &[Reply]) -> Option<ServiceError> {
     errors.find(|error| error.is_passing()).cloned()
 }
 
+/// The error of a refused command that may take effect if it is sent again, and that a later command
+/// of its slot would overtake. `replies` are those of the first of `commands`.
+fn first_overtaken(commands: &[Command], replies: &[Reply]) -> Option<ServiceError> {
+    let later = commands.get(replies.len()..).filter(|later| !later.is_empty())?;
+    let slots = LazyCell::new(|| later.iter().map(|command| command.slot).collect::<BTreeSet<_>>());
+    commands.iter().zip(replies).find_map(|(command, reply)| match reply {
+        Err(error @ (ServiceError::NotOpen { .. } | ServiceError::ResourceExhausted { .. })) => {
+            slots.contains(&command.slot).then(|| error.clone())
+        }
+        _ => None,
+    })
+}
+
+fn is_disk_full(reply: &Reply) -> bool {
+    matches!(reply, Err(ServiceError::DiskFull { .. }))
+}
+
 /// Remembers how long answers are that can have any length, for the proposals to come.
 fn note_answers(route: &ShardRoute, operations: &[OperationKind], outcomes: &[CommandOutcome]) {
     let bytes_of = |outcome: &CommandOutcome| match outcome {
@@ -502,24 +481,6 @@ mod tests {
     use crate::service::Once;
 
     #[test]
-    fn a_proposal_is_bounded_by_what_it_asks_and_by_what_it_is_answered() {
-        let answers = Answers::new(1 << 20);
-        let small = vec![Command::default(); 30_000];
-        let fitting = |commands: &[Command], operation: OperationKind, usual_bytes: usize| {
-            let operations = vec![operation; commands.len()];
-            let asked = Asked { commands, operations: &operations };
-            asked.next_part(usual_bytes, &answers).0.commands.len()
-        };
-        let count = fitting(&small, OperationKind::Atomic, 8);
-        assert!((10_000..20_000).contains(&count), "{count}");
-        assert_eq!(fitting(&small, OperationKind::Atomic, 4 << 20), 4);
-        assert_eq!(fitting(&small, OperationKind::Atomic, 1 << 30), 1);
-        assert_eq!(fitting(&small, OperationKind::Put, 1 << 30), count);
-        let large = Command { payload: vec![0; 2 << 20].into(), ..Command::default() };
-        assert_eq!(fitting(&[large.clone(), large], OperationKind::Put, 8), 1);
-    }
-
-    #[test]
     fn a_key_enters_the_log_only_for_a_plugin_that_asks_and_a_retry_keeps_its_fingerprint() {
         let item = |key: &'static str| Item {
             slot: crate::storage::Slot(0),
@@ -532,16 +493,5 @@ mod tests {
         assert_eq!(without.key, None);
         assert_eq!(with, Command { key: Some("a".into()), ..without });
         assert_ne!(with.fingerprint, command(item("b"), true).fingerprint);
-    }
-
-    #[test]
-    fn writes_go_on_while_long_answers_find_no_room() {
-        let answers = Answers::new(1 << 20);
-        let _unread = answers.share(1 << 20);
-        let commands = [(); 3].map(|()| Command::default());
-        let operations = [OperationKind::Put, OperationKind::Atomic, OperationKind::Put];
-        let all = Asked { commands: &commands, operations: &operations };
-        let next = |done| all.after(done).next_part(8 << 20, &answers).0.commands.len();
-        assert_eq!([next(0), next(1), next(2)], [1, 0, 1]);
     }
 }
