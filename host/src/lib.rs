@@ -1,27 +1,28 @@
 //! RaftKV: a distributed key-value store whose state machine is a WebAssembly
 //! plugin.
 //!
-//! The node's parts, and who may use whom: `api` → `service` → `machine` →
-//! `storage` and `wasm`, which do not know each other; `network` is the way to the
-//! other nodes; only `node` constructs. `author` tries plugins without a node.
-//! The consensus itself is the crate `raft-lite`. The way of a write through all
-//! of them is told in `ARCHITECTURE.md`.
+//! This crate is the node: `api` → `service` → the crates below, which have short
+//! names here; only `node` constructs. The consensus itself is the crate
+//! `raft-lite`. `ARCHITECTURE.md` follows a write through all of them.
+//!
+//! *Architecture invariant:* this crate reaches RocksDB only through [`storage`],
+//! and wasmtime only through [`wasm`].
 
 #![deny(unsafe_code)]
 
 mod api;
-pub mod author;
-pub mod bounds;
-pub mod failpoint;
 pub mod logging;
-pub mod machine;
 mod metrics;
-mod network;
 pub mod node;
 pub mod service;
-pub mod storage;
-mod supervisor;
-pub mod wasm;
+
+use raft_kv_common::supervisor;
+pub use raft_kv_common::{bounds, failpoint};
+pub use raft_kv_engine as machine;
+use raft_kv_peer as network;
+pub use raft_kv_plugin_tool as author;
+pub use raft_kv_sandbox as wasm;
+pub use raft_kv_storage as storage;
 
 /// The client library.
 pub use raft_kv_client as client;

@@ -11,7 +11,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
+use raft_kv_common::clock::thread_cpu_time;
 use tokio::time::sleep;
 
 use super::ServiceError;
@@ -188,9 +188,8 @@ fn half_way_to(deadline: Instant) -> Duration {
 
 /// Runs `work`, and measures the processor time that this thread spends on it.
 pub(super) fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
-    let now = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
-    let before = now();
-    (work(), now().saturating_sub(before))
+    let before = thread_cpu_time();
+    (work(), thread_cpu_time().saturating_sub(before))
 }
 
 #[cfg(test)]

@@ -73,7 +73,7 @@ fn run() -> ExitCode {
         };
     }
     logging::subscribe(filter, settings.log_format);
-    if let Err(error) = raft_kv::failpoint::set_up() {
+    if let Err(error) = raft_kv::failpoint::set_up(logging::flush) {
         return complain(&error, USAGE);
     }
     let stop = match Stop::listen() {

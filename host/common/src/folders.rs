@@ -1,0 +1,266 @@
+//! Where the files of snapshots are, those made for others and those fetched from
+//! others.
+//!
+//! Each snapshot has a folder of its own below `snapshots`, which is emptied when
+//! the node starts: what was not taken in by then is made again.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::PathBuf,
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+/// A snapshot that is made for another node leaves so much of the disk free, or half of what is to stay free
+/// otherwise: a node that is nearly full can be relieved in no other way. It is what the database's memtables
+/// come to, and as much again for the compaction that follows.
+const LEFT_BY_OWN_BYTES: u64 = 256 << 20;
+
+/// The folders of snapshots that come and go.
+#[derive(Debug)]
+pub struct SnapshotFolders {
+    path: PathBuf,
+    next: Mutex<u64>,
+    /// Bytes of the disk that have to stay free.
+    reserve_bytes: u64,
+    /// Bytes that are still to come, by the folders they go to.
+    arriving: Mutex<BTreeMap<u64, u64>>,
+    /// The snapshots that were made here, by their folders.
+    own: Mutex<BTreeMap<u64, Staged>>,
+    /// Bytes that were fetched since the node started.
+    received: AtomicU64,
+}
+
+/// A snapshot that was made here, or is being made.
+#[derive(Debug)]
+struct Staged {
+    group: u64,
+    /// As estimated before it was made.
+    bytes: u64,
+    /// Bytes of the disk that it has to leave free.
+    floor_bytes: u64,
+}
+
+impl SnapshotFolders {
+    /// Below `path`, which is emptied.
+    pub fn open(path: PathBuf) -> io::Result<Self> {
+        match fs::remove_dir_all(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        fs::create_dir_all(&path)?;
+        // Others may still ask for those that were made before the node started.
+        let next = Mutex::new(rand::random_range(1..u64::MAX / 2));
+        let (arriving, received) = (Mutex::default(), AtomicU64::new(0));
+        Ok(SnapshotFolders {
+            path,
+            next,
+            reserve_bytes: 0,
+            arriving,
+            own: Mutex::default(),
+            received,
+        })
+    }
+
+    /// Leaves so many bytes of the disk free when snapshots are fetched.
+    pub fn leaving_free(self, reserve_bytes: u64) -> Self {
+        SnapshotFolders { reserve_bytes, ..self }
+    }
+
+    /// A new folder for so many bytes that are to be fetched.
+    ///
+    /// # Errors
+    /// If the disk has no room for them, beside what else is on its way.
+    pub fn create_for_fetched(&self, bytes: u64) -> io::Result<(u64, PathBuf)> {
+        self.create_for(bytes, self.reserve_bytes)
+    }
+
+    /// A new folder for so many bytes that are to be written here, for others.
+    ///
+    /// # Errors
+    /// If the disk has no room for them, beside what else is on its way.
+    pub fn create_for_own(&self, group: u64, bytes: u64) -> io::Result<(u64, PathBuf)> {
+        let floor_bytes = self.floor_of_own(group)?;
+        let (id, folder) = self.create_for(bytes, floor_bytes)?;
+        self.own.lock().insert(id, Staged { group, bytes, floor_bytes });
+        Ok((id, folder))
+    }
+
+    /// Checks that a snapshot which is being written here, for others, may go on: it may have become larger
+    /// than it was taken for, or the disk fuller.
+    ///
+    /// # Errors
+    /// If it may not.
+    pub fn check_own(&self, id: u64) -> io::Result<()> {
+        let left = self.own.lock().get(&id).map_or(self.reserve_bytes, |own| own.floor_bytes);
+        match self.free()? {
+            free if free < left => Err(io::Error::other(format!(
+                "the disk has {} MiB free by now, of which {} MiB have to stay free: make room on \
+                 this node's disk",
+                free >> 20,
+                left >> 20
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Bytes that a new snapshot of a group has to leave free. Only one group at a time may use the reserve,
+    /// unless the node would be nearly full without its snapshots too. The successor of a snapshot may
+    /// always use it: the older one is released only when the new one is made.
+    fn floor_of_own(&self, group: u64) -> io::Result<u64> {
+        let free = self.free()?;
+        let own = self.own.lock();
+        let is_successor = own.values().any(|other| other.group == group);
+        let is_alone = own.values().all(|other| other.bytes == 0);
+        let without = own.values().fold(free, |sum, staged| sum.saturating_add(staged.bytes));
+        Ok(match is_alone || is_successor || without < self.reserve_bytes {
+            true => (self.reserve_bytes / 2).min(LEFT_BY_OWN_BYTES),
+            false => self.reserve_bytes,
+        })
+    }
+
+    /// Bytes of the disk that are free.
+    fn free(&self) -> io::Result<u64> {
+        let disk = rustix::fs::statvfs(&self.path)?;
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
+    fn create_for(&self, bytes: u64, reserve_bytes: u64) -> io::Result<(u64, PathBuf)> {
+        let mut arriving = self.arriving.lock();
+        let free = self.free()?;
+        let others = arriving.values().fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
+        let taken = others.saturating_add(reserve_bytes);
+        if bytes > free.saturating_sub(taken) {
+            return Err(io::Error::other(format!(
+                "it has {} MiB, and the disk has {} MiB free, of which {} MiB have to stay free \
+                 and {} MiB are for other snapshots on their way: make room on this node's disk",
+                bytes >> 20,
+                free >> 20,
+                reserve_bytes >> 20,
+                others >> 20
+            )));
+        }
+        let (id, folder) = self.create()?;
+        arriving.insert(id, bytes);
+        Ok((id, folder))
+    }
+
+    /// Counts bytes that were fetched.
+    pub fn count_received(&self, bytes: u64) {
+        self.received.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Bytes that were fetched since the node started.
+    pub fn received(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
+    }
+
+    /// So many of the bytes that a folder was made for are there.
+    pub fn note_arrived(&self, id: u64, bytes: u64) {
+        if let Some(left) = self.arriving.lock().get_mut(&id) {
+            *left = left.saturating_sub(bytes);
+        }
+    }
+
+    /// A new, empty folder and its number.
+    pub fn create(&self) -> io::Result<(u64, PathBuf)> {
+        let mut next = self.next.lock();
+        *next += 1;
+        let folder = self.folder(*next);
+        fs::create_dir(&folder)?;
+        Ok((*next, folder))
+    }
+
+    /// The folder of a snapshot.
+    pub fn folder(&self, id: u64) -> PathBuf {
+        self.path.join(format!("{id:016x}"))
+    }
+
+    /// Where a file of a snapshot is; `None` if the name is not that of one.
+    pub fn file(&self, id: u64, name: &str) -> Option<PathBuf> {
+        let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '.');
+        (is_plain && !name.starts_with('.')).then(|| self.folder(id).join(name))
+    }
+
+    /// Removes a snapshot.
+    pub fn remove(&self, id: u64) {
+        self.arriving.lock().remove(&id);
+        self.own.lock().remove(&id);
+        if let Err(error) = fs::remove_dir_all(self.folder(id)) {
+            tracing::warn!("cannot remove a snapshot: {error}");
+        }
+    }
+}
+
+/// What names fetched data to the machine: the number of its folder.
+pub fn fetched(id: u64) -> Bytes {
+    Bytes::copy_from_slice(&id.to_le_bytes())
+}
+
+/// The folder that fetched data is in, if it names one.
+pub fn folder_of(fetched: &[u8]) -> Option<u64> {
+    fetched.try_into().ok().map(u64::from_le_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_on_its_way_has_to_fit_on_the_disk_together_and_leave_the_reserve() {
+        let parent = tempfile::tempdir().unwrap();
+        let disk = rustix::fs::statvfs(parent.path()).unwrap();
+        let free = disk.f_bavail * disk.f_frsize;
+        // Others use the disk meanwhile: all is measured in eighths of it.
+        let folders = SnapshotFolders::open(parent.path().join("snapshots")).unwrap();
+        let folders = folders.leaving_free(free / 2);
+        let refused = folders.create_for_fetched(free / 8 * 5).unwrap_err().to_string();
+        assert!(refused.contains("make room"), "{refused}");
+        let (first, folder) = folders.create_for_fetched(free / 4).unwrap();
+        assert!(folder.is_dir());
+        folders.create_for_fetched(free / 8 * 3).unwrap_err();
+        folders.note_arrived(first, free / 4);
+        let (second, _) = folders.create_for_fetched(free / 8 * 3).unwrap();
+        folders.create_for_fetched(free / 4).unwrap_err();
+        folders.remove(second);
+        folders.create_for_fetched(free / 4).unwrap();
+        folders.create_for_fetched(u64::MAX).unwrap_err();
+    }
+
+    #[test]
+    fn a_node_that_is_nearly_full_can_give_its_data_to_others() {
+        let parent = tempfile::tempdir().unwrap();
+        let folders = SnapshotFolders::open(parent.path().join("snapshots")).unwrap();
+        let folders = folders.leaving_free(u64::MAX);
+        folders.create_for_fetched(1).unwrap_err();
+        folders.create_for_own(1, u64::MAX).unwrap_err();
+        for group in [1, 2] {
+            let (id, _) = folders.create_for_own(group, 1).unwrap();
+            folders.check_own(id).unwrap();
+        }
+    }
+
+    #[test]
+    fn only_one_shard_at_a_time_may_use_the_reserve_of_a_healthy_node() {
+        let parent = tempfile::tempdir().unwrap();
+        let folders = SnapshotFolders::open(parent.path().join("snapshots")).unwrap();
+        let eighth = folders.free().unwrap() / 8;
+        let folders = folders.leaving_free(4 * eighth);
+        let stage = |group: u64| -> io::Result<u64> {
+            let (id, _) = folders.create_for_own(group, 5 * eighth)?;
+            folders.note_arrived(id, 5 * eighth);
+            Ok(id)
+        };
+        let (first, successor) = (stage(1).unwrap(), stage(1).unwrap());
+        stage(2).unwrap_err();
+        folders.remove(first);
+        folders.remove(successor);
+        stage(2).unwrap();
+        folders.create_for_own(3, eighth).unwrap();
+        // Two outdated snapshots do not block each other's successors.
+        stage(2).unwrap();
+    }
+}

@@ -1,0 +1,73 @@
+//! Tasks that a node can not do without.
+//!
+//! A panic in a task ends that task alone, and a node without one of these would be half alive:
+//! it would answer, but never dial a peer again, or never hear of a change. So such a task
+//! begins anew. Threads of `raft-lite` end the process instead.
+
+use std::{
+    panic::AssertUnwindSafe,
+    sync::LazyLock,
+    time::{Duration, Instant},
+};
+
+use futures::FutureExt;
+use prometheus::{IntCounterVec, register_int_counter_vec};
+use tokio::time::sleep;
+
+use crate::failpoint;
+
+/// Pauses before a task begins anew grow from one to the other.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// A task that went on for so long is in order again.
+const IN_ORDER_AFTER: Duration = Duration::from_secs(60);
+
+static RESTARTS: LazyLock<IntCounterVec> = LazyLock::new(|| {
+    let help = "Background tasks that panicked and began anew";
+    register_int_counter_vec!("raftkv_task_restarts_total", help, &["task"])
+        .expect("the name is valid and used once")
+});
+
+/// Runs the task that `begin` begins until it ends by itself, and anew each time it panics. Its
+/// state is lost then, so it has to find all it needs when it begins.
+pub async fn supervise<F>(name: &'static str, mut begin: impl FnMut() -> F)
+where
+    F: Future<Output = ()>,
+{
+    let mut pause = SHORTEST_PAUSE;
+    loop {
+        let began = Instant::now();
+        let run = async {
+            failpoint::hit(&format!("task-{name}")).await;
+            begin().await;
+        };
+        if AssertUnwindSafe(run).catch_unwind().await.is_ok() {
+            return;
+        }
+        RESTARTS.with_label_values(&[name]).inc();
+        if began.elapsed() >= IN_ORDER_AFTER {
+            pause = SHORTEST_PAUSE;
+        }
+        tracing::error!("the task {name} panicked; it begins anew in {pause:?}");
+        sleep(pause).await;
+        pause = (pause * 2).min(LONGEST_PAUSE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_task_that_panics_begins_anew_until_it_ends_by_itself() {
+        let mut begun = 0;
+        supervise("unit-test", || {
+            begun += 1;
+            let fails = begun < 4;
+            async move { assert!(!fails, "on purpose") }
+        })
+        .await;
+        assert_eq!(begun, 4);
+        assert_eq!(RESTARTS.with_label_values(&["unit-test"]).get(), 3);
+    }
+}

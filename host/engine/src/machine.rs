@@ -1,0 +1,499 @@
+//! The replicated state machine of all shards on this node: storage and plugins
+//! joined.
+//!
+//! Applying a batch of log entries: each command is checked (does the shard own
+//! its slot, is it frozen, has the command expired), the rest run in the shard's
+//! plugin over the overlay, and data and applied position go to RocksDB in one
+//! write. Nothing is visible or acknowledged before that write.
+//!
+//! What each kind of entry is checked for, and where:
+//!
+//! | entry | when proposed | when applied |
+//! |---|---|---|
+//! | commands | slot routed to this shard | each: slot owned, shard not frozen, `not_after` not passed, not answered before |
+//! | change of members | the rules of `Membership::after`, promoted learners caught up, exact epoch | those rules, exact epoch, shard neither prepared nor frozen nor retired |
+//! | leaving a joint configuration | the group is joint | exact epoch |
+//! | split | leader, exact epoch, not joint, no other change under way | exact epoch, serving, all replicas voters, a newer group than any its slots had, slots owned, some left |
+//! | prepare, freeze | the same | exact epoch, serving, all replicas voters, on just the nodes named, a merge that is not over here |
+//! | absorb | the same | exact epoch, prepared for this merge; the replica of the other shard here is frozen for it, by the entry named |
+//! | cancel | the same | exact epoch, prepared for this merge, or serving: it is over either way |
+//! | unfreeze | the same | exact epoch, frozen for this merge, or serving: it is over either way |
+//! | activate | the same, and the module compiled on every node with a replica | exact epoch, serving, the state carried over within the limits; waits for the module |
+//! | set the time | the same | exact epoch, serving |
+//! | retire | the same | exact epoch, serving, all replicas voters, empty unless forced |
+//! | meta's commands | none | each by its own rule (`meta`) |
+
+mod activation;
+mod admission;
+mod apply;
+mod applying;
+mod checkpoints;
+mod cluster;
+mod compiler;
+mod counters;
+mod executors;
+mod meter;
+mod plugin_storage;
+mod plugins;
+mod query;
+mod query_storage;
+mod sessions;
+mod snapshots;
+mod tally;
+
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+        mpsc::Sender,
+    },
+    time::Duration,
+};
+
+use parking_lot::{Mutex, RwLock};
+use raft_kv_topology::unowned;
+use raft_lite::{GroupDescriptor, GroupId, ReplicaId};
+use tokio::sync::watch;
+
+use crate::{
+    meta::{META_GROUP, MetaState},
+    storage::{
+        Allowance, ApplyState, MAX_SLOTS, PluginId, ShardRecord, Slot, SlotRange, SnapshotFolders,
+        Storage, StorageError, WriteSet,
+    },
+    wasm::{Limits, PluginModule},
+};
+
+pub use activation::{CarriedOver, NotCarriedOver};
+use applying::Applying;
+pub use applying::HEAVY_BYTES;
+use checkpoints::Checkpoints;
+pub use compiler::{COMPILE, CompileError, CompileLimits, Compiler, compile_in_this_process};
+use executors::ExecutorPool;
+pub use meter::{PluginCounts, PluginMeter};
+pub use plugin_storage::OverlayStorage;
+pub use plugins::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id};
+pub use query::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader};
+pub use query_storage::MAX_SCAN_TIME;
+pub use raft_kv_topology::{Refusal, ShardChange};
+use sessions::Sessions;
+pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES};
+pub use tally::Tally;
+
+/// A shard's replica on this node.
+pub struct Shard {
+    record: ShardRecord,
+    /// None for the cluster's own group, and if it can not be loaded.
+    plugin: Option<ShardPlugin>,
+    /// Why its plugin can not be loaded, if so: the replica does not start then.
+    lacks_plugin: Option<String>,
+    /// How far it got; changed only by the thread that applies its entries.
+    applied: Arc<Mutex<ApplyState>>,
+    /// What clients were answered lately; for the same thread. Begun anew whenever the slots change.
+    sessions: Arc<Mutex<Sessions>>,
+    /// What is stored is about to be another plugin's; set before it is written.
+    switching: AtomicBool,
+    /// The state hash at some indexes, to be compared with the other replicas'.
+    checkpoints: Arc<Mutex<Checkpoints>>,
+}
+
+/// What gives a shard's commands their meaning.
+#[derive(Clone)]
+struct ShardPlugin {
+    module: PluginModule,
+    limits: Limits,
+    meter: Arc<PluginMeter>,
+    /// Of this shard alone, whereas the meter is shared by all shards that run the module.
+    tally: Arc<Mutex<Tally>>,
+}
+
+impl Shard {
+    fn new(record: ShardRecord, plugin: Option<ShardPlugin>, state: ApplyState) -> Self {
+        Shard {
+            record,
+            plugin,
+            lacks_plugin: None,
+            applied: Arc::new(Mutex::new(state)),
+            sessions: Arc::default(),
+            switching: AtomicBool::new(false),
+            checkpoints: Arc::default(),
+        }
+    }
+
+    /// What the shard is.
+    pub fn record(&self) -> &ShardRecord {
+        &self.record
+    }
+
+    /// The plugin it runs; the cluster's own group has none.
+    pub fn module(&self) -> Option<&PluginModule> {
+        self.plugin.as_ref().map(|plugin| &plugin.module)
+    }
+
+    /// How far the replica got.
+    pub fn applied(&self) -> ApplyState {
+        *self.applied.lock()
+    }
+
+    /// The state hash at some indexes, the newest last.
+    pub fn checkpoints(&self) -> Vec<(u64, u64)> {
+        let applied = self.applied();
+        let mut checkpoints = self.checkpoints.lock().to_vec();
+        let newest = (applied.applied.index.0, applied.state_hash);
+        if checkpoints.last() != Some(&newest) {
+            checkpoints.push(newest);
+        }
+        checkpoints
+    }
+
+    /// The results of its commands here since the last activation.
+    pub fn tally(&self) -> Tally {
+        self.plugin.as_ref().map(|plugin| plugin.tally.lock().clone()).unwrap_or_default()
+    }
+
+    /// The fuel that one of its commands has recently used here. Replicas differ in this.
+    pub fn usual_fuel(&self) -> u64 {
+        self.plugin.as_ref().map_or(0, |plugin| plugin.tally.lock().usual_fuel())
+    }
+
+    /// The same replica with another record.
+    fn with_record(&self, record: ShardRecord) -> Shard {
+        Shard {
+            record,
+            plugin: self.plugin.clone(),
+            lacks_plugin: self.lacks_plugin.clone(),
+            // Shared: an applier may be at work with the shard as it was.
+            applied: Arc::clone(&self.applied),
+            sessions: Arc::clone(&self.sessions),
+            switching: AtomicBool::new(false),
+            checkpoints: Arc::clone(&self.checkpoints),
+        }
+    }
+
+    /// The same replica with other slots. What was known of the clients of those that it
+    /// had, or has got, is known no more.
+    fn with_slots(&self, record: ShardRecord) -> Shard {
+        Shard { sessions: Arc::default(), ..self.with_record(record) }
+    }
+
+    /// Whether it is the replica that it was, and has had its slots all along.
+    fn kept_slots(&self, before: &Shard) -> bool {
+        Arc::ptr_eq(&self.sessions, &before.sessions)
+    }
+
+    /// Whether what is stored may be another plugin's than the one that is known here.
+    fn is_switching(&self) -> bool {
+        self.switching.load(Ordering::Acquire)
+    }
+}
+
+/// All shards on this node.
+pub struct Machine {
+    storage: Arc<Storage>,
+    plugins: Arc<PluginStore>,
+    snapshots: Arc<SnapshotFolders>,
+    /// The newest replica of each group that was removed from this node.
+    tombstones: RwLock<BTreeMap<GroupId, ReplicaId>>,
+    /// Held while what is on record changes, and with it `shards`.
+    changing: Mutex<()>,
+    /// Shared by those who write what entries do, so that no slot comes to another group meanwhile;
+    /// taken after `changing`.
+    writing: RwLock<()>,
+    snapshot_maker: Sender<snapshots::Job>,
+    shards: Arc<RwLock<BTreeMap<GroupId, Arc<Shard>>>>,
+    /// The state of the cluster's own group, if this node has a replica of it.
+    meta: watch::Sender<Option<Arc<MetaState>>>,
+    /// Counts the changes of records, for those who go by them.
+    changes: watch::Sender<u64>,
+    /// Groups below this may have had replicas here that were lost.
+    fresh_from: GroupId,
+    /// For the threads that apply entries.
+    appliers: ExecutorPool,
+    applying: Applying,
+    /// For queries on the threads that receive them.
+    inline_readers: ExecutorPool,
+    /// For queries that take long, on threads of their own.
+    long_readers: ExecutorPool,
+    /// Time in scans after which such a query may open no further one.
+    scan_time: Duration,
+}
+
+/// How many threads of each kind use the machine at once.
+#[derive(Clone, Copy, Debug)]
+pub struct Threads {
+    /// Threads that apply entries, besides the one for what takes long.
+    pub appliers: usize,
+    /// Threads that serve requests.
+    pub servers: usize,
+}
+
+impl Threads {
+    /// Plugin executors that so many threads need.
+    pub fn executors(&self) -> usize {
+        2 * self.appliers + 1 + 2 * self.servers
+    }
+}
+
+impl Machine {
+    /// The shards on record in `storage`, with their plugins from `plugins`.
+    pub fn open(
+        storage: Arc<Storage>,
+        plugins: Arc<PluginStore>,
+        snapshots: Arc<SnapshotFolders>,
+        threads: Threads,
+        fresh_from: GroupId,
+    ) -> Result<Self, OpenError> {
+        counters::register();
+        let pool = |max| ExecutorPool::new(plugins.engine().clone(), max);
+        let machine = Machine {
+            tombstones: RwLock::new(storage.tombstones()?),
+            changing: Mutex::default(),
+            writing: RwLock::default(),
+            snapshot_maker: snapshots::start_maker().map_err(OpenError::Thread)?,
+            snapshots,
+            storage,
+            shards: Arc::default(),
+            meta: watch::Sender::default(),
+            changes: watch::Sender::default(),
+            fresh_from,
+            appliers: pool(2 * threads.appliers + 1),
+            applying: Applying::default(),
+            inline_readers: pool(threads.servers),
+            long_readers: pool(threads.servers),
+            scan_time: MAX_SCAN_TIME,
+            plugins,
+        };
+        for record in machine.storage.records()? {
+            machine.add_found(record)?;
+        }
+        if let Some(state) = machine.storage.meta()? {
+            let damaged = |reason| StorageError::Damaged { group: META_GROUP, reason };
+            let state = MetaState::decode(&state).map_err(damaged)?;
+            machine.meta.send_replace(Some(Arc::new(state)));
+        }
+        if !machine.tombstones.read().is_empty() {
+            // The node may have stopped before it was through with a removal.
+            machine.storage.wipe(&machine.unowned())?;
+        }
+        Ok(machine)
+    }
+
+    /// Sets the time that a query may spend in scans.
+    #[must_use]
+    pub fn with_scan_time(mut self, scan_time: Duration) -> Self {
+        self.scan_time = scan_time;
+        self
+    }
+
+    /// Whether the cluster's first shards were put on record here, those that are
+    /// gone by now included.
+    pub fn is_founded(&self) -> Result<bool, StorageError> {
+        Ok(!self.shards.read().is_empty() || self.storage.is_founded()?)
+    }
+
+    /// Puts the first shards on record, durably, before anything else knows of them; with
+    /// them the state of the cluster's own group, if this node has a replica of it.
+    pub fn create(
+        &self,
+        records: Vec<ShardRecord>,
+        meta: Option<MetaState>,
+    ) -> Result<(), OpenError> {
+        let mut writes = WriteSet::new();
+        writes.put_founded();
+        if let Some(meta) = meta {
+            writes.put_meta(&meta.encode());
+            self.meta.send_replace(Some(Arc::new(meta)));
+        }
+        for record in &records {
+            writes.put_record(record);
+            writes.put_apply_state(record.group, &ApplyState::INITIAL);
+        }
+        self.storage.write(writes)?;
+        self.storage.flush()?;
+        for record in records {
+            self.add(record)?;
+        }
+        Ok(())
+    }
+
+    /// Adds a replica that was on record. One whose plugin can not be loaded keeps no other from
+    /// starting: it is out of service until it is rebuilt, or the node starts with the file back.
+    fn add_found(&self, record: ShardRecord) -> Result<(), StorageError> {
+        let state = self.storage.apply_state(record.group)?;
+        let shard = self.shard_of(record.clone(), state).unwrap_or_else(|error| {
+            tracing::error!("shard {} does not start: {error}", record.name);
+            let advice = "if the shard has no leader, restart this node once the file is back";
+            let reason = format!("its plugin can not be loaded: {error}; {advice}");
+            Shard { lacks_plugin: Some(reason), ..Shard::new(record, None, state) }
+        });
+        self.replace(shard);
+        Ok(())
+    }
+
+    fn add(&self, record: ShardRecord) -> Result<(), OpenError> {
+        let state = self.storage.apply_state(record.group)?;
+        let shard = self.shard_of(record, state)?;
+        self.replace(shard);
+        Ok(())
+    }
+
+    /// A replica that got so far.
+    fn shard_of(&self, record: ShardRecord, state: ApplyState) -> Result<Shard, PluginFileError> {
+        let plugin = match record.group {
+            META_GROUP => None,
+            _ => Some(self.shard_plugin(self.plugins.module(&record.plugin)?, record.allowance)),
+        };
+        Ok(Shard::new(record, plugin, state))
+    }
+
+    fn shard_plugin(&self, module: PluginModule, allowance: Allowance) -> ShardPlugin {
+        let meter = self.plugins.meter(&module.hash().0);
+        ShardPlugin { module, limits: limits_of(allowance), meter, tally: Arc::default() }
+    }
+
+    /// The slots that no shard on this node owns.
+    fn unowned(&self) -> Vec<SlotRange> {
+        let all = SlotRange { start: Slot(0), end: Slot(MAX_SLOTS) };
+        unowned([all], self.shards.read().values().map(|shard| &shard.record))
+    }
+
+    /// Notes that the shards' Raft logs exist from now on: if one is missing
+    /// later, it was lost.
+    pub fn note_started(&self) -> Result<(), StorageError> {
+        let _turn = self.changing.lock();
+        let fresh: Vec<Arc<Shard>> =
+            self.replicas().into_iter().filter(|shard| !shard.record.started).collect();
+        if fresh.is_empty() {
+            return Ok(());
+        }
+        let mut writes = WriteSet::new();
+        for shard in fresh {
+            let record = ShardRecord { started: true, ..shard.record.clone() };
+            writes.put_record(&record);
+            self.replace(shard.with_record(record));
+        }
+        self.storage.write(writes)?;
+        self.storage.flush()
+    }
+
+    fn replace(&self, shard: Shard) {
+        self.shards.write().insert(shard.record.group, Arc::new(shard));
+        self.note_change();
+    }
+
+    /// Tells those who go by the shards' records that some changed.
+    fn note_change(&self) {
+        self.changes.send_modify(|changes| *changes += 1);
+    }
+
+    /// Follows the changes of records.
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
+    }
+
+    /// Follows the state of the cluster's own group, as long as this node has a replica
+    /// of it.
+    pub fn meta(&self) -> watch::Receiver<Option<Arc<MetaState>>> {
+        self.meta.subscribe()
+    }
+
+    /// What raft-lite has to know of the replicas on record.
+    pub fn descriptors(&self) -> Result<Vec<GroupDescriptor>, StorageError> {
+        let descriptor = |shard: &Arc<Shard>| {
+            let descriptor = shard.record.descriptor(shard.applied().applied);
+            let fence = self.storage.fence(descriptor.group, descriptor.replica)?;
+            let halted = fence.or_else(|| shard.lacks_plugin.clone());
+            Ok(GroupDescriptor { halted, ..descriptor })
+        };
+        self.replicas().iter().map(descriptor).collect()
+    }
+
+    /// Puts on record that a replica was taken out of service for good: it stays so when the
+    /// node starts again.
+    pub fn fence(
+        &self,
+        group: GroupId,
+        replica: ReplicaId,
+        reason: &str,
+    ) -> Result<(), StorageError> {
+        let _turn = self.changing.lock();
+        let is_here = self.shard(group).is_some_and(|shard| shard.record.replica == replica);
+        if !is_here || self.storage.fence(group, replica)?.is_some() {
+            return Ok(());
+        }
+        let mut writes = WriteSet::new();
+        writes.put_fence(group, replica, reason);
+        self.storage.write(writes)?;
+        self.storage.flush()
+    }
+
+    /// All replicas, in the order of their groups.
+    pub fn replicas(&self) -> Vec<Arc<Shard>> {
+        self.shards.read().values().cloned().collect()
+    }
+
+    /// All shards, in the order of their groups: the cluster's own group is none.
+    pub fn shards(&self) -> Vec<Arc<Shard>> {
+        let shards = self.shards.read();
+        shards.values().filter(|shard| shard.record.group != META_GROUP).cloned().collect()
+    }
+
+    /// A module that is compiled here, by its hash.
+    pub fn plugin(&self, id: &PluginId) -> Option<PluginModule> {
+        self.plugins.loaded(id)
+    }
+
+    /// The plugin modules of this node.
+    pub fn plugins(&self) -> &Arc<PluginStore> {
+        &self.plugins
+    }
+
+    /// A group's shard.
+    pub fn shard(&self, group: GroupId) -> Option<Arc<Shard>> {
+        self.shards.read().get(&group).cloned()
+    }
+
+    /// For how long the oldest unfinished batch has been applied; zero if there is none.
+    pub fn applying_for(&self) -> Duration {
+        self.applying.longest()
+    }
+
+    /// The number of batches of commands and queries since the node started that were cheap.
+    pub fn light_batches(&self) -> u64 {
+        self.applying.light()
+    }
+
+    /// The database below.
+    pub fn storage(&self) -> &Arc<Storage> {
+        &self.storage
+    }
+}
+
+/// What a shard's commands may use.
+pub fn limits_of(Allowance { fuel, memory_bytes, fresh_instances }: Allowance) -> Limits {
+    let default = Limits::default();
+    Limits {
+        fuel_per_command: if fuel == 0 { default.fuel_per_command } else { fuel },
+        memory_bytes: if memory_bytes == 0 { default.memory_bytes } else { memory_bytes as usize },
+        fresh_instances,
+    }
+}
+
+/// Why the shards on record can not be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The database failed.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// A shard's plugin is missing or damaged.
+    #[error(transparent)]
+    Plugin(#[from] PluginFileError),
+    /// A thread can not be started.
+    #[error("cannot start a thread: {0}")]
+    Thread(io::Error),
+}
+
+#[cfg(test)]
+mod tests;

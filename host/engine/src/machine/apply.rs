@@ -1,0 +1,454 @@
+//! Applying committed entries.
+
+use std::{
+    any::Any,
+    mem,
+    sync::{Arc, atomic::Ordering},
+    time::Instant,
+};
+
+use bytes::Bytes;
+use raft_lite::{
+    ApplyError, Command, CommandFailure, CommandOutcome, CommittedEntry, Effects, EntryKind,
+    GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange, Payload, Rejection, ReplicaId,
+    SnapshotMeta, SnapshotReply, StateMachine, Stopped,
+};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{
+    Machine, OverlayStorage, Shard, ShardPlugin,
+    admission::Batch,
+    applying::scheduling_fuel,
+    checkpoints::Checkpoints,
+    counters,
+    sessions::{Admission, BatchRows, answer_again},
+};
+use crate::{
+    failpoint,
+    meta::{META_GROUP, MetaState},
+    storage::{ApplyState, Overlay, ReadView, ShardRecord, SlotRange, StorageError, WriteSet},
+    wasm::{BatchOutcome, MAX_OUTPUT_BYTES, PluginResult},
+};
+
+impl StateMachine for Machine {
+    fn apply(&self, batch: &[GroupEntries], effects: &mut Effects) -> Result<(), ApplyError> {
+        let _running = self.applying.begin();
+        let _timer = counters::time_batch();
+        failpoint::hit_here("apply");
+        let mut writes = WriteSet::new();
+        let mut progress = Vec::with_capacity(batch.len());
+        let outcomes = &mut effects.outcomes;
+        let mut held = 0;
+        for (place, group) in batch.iter().enumerate() {
+            let shard = self.shard(group.group).ok_or_else(|| ApplyError {
+                group: group.group,
+                message: "this node has no record of it".to_owned(),
+            })?;
+            progress.push(match structural_entry(group)? {
+                Some((entry, payload)) => {
+                    self.apply_change(shard, (entry, payload), &mut writes, outcomes)?
+                }
+                None if group.group == META_GROUP => {
+                    self.apply_meta(shard, group, &mut writes, outcomes)?
+                }
+                None => {
+                    let part = self.apply_group(shard, group, &mut writes, outcomes)?;
+                    held += part.bytes;
+                    if part.entries < group.entries.len() || held >= MAX_OUTPUT_BYTES {
+                        effects.stopped = Some(Stopped { group: place, entries: part.entries });
+                    }
+                    part.progress
+                }
+            });
+            if effects.stopped.is_some() {
+                break;
+            }
+        }
+        let first = batch.first().map_or(GroupId(0), |group| group.group);
+        let fail = |error: StorageError| host_failure(first, &error);
+        let changes_records = progress.iter().any(|progress| progress.record.is_some());
+        let turn = changes_records.then(|| self.changing.lock());
+        let _writing = self.writing.read();
+        if let Some(progress) = progress.iter().find(|progress| self.has_lost_slots(progress)) {
+            let message = "its slots were given to another group meanwhile".to_owned();
+            return Err(ApplyError { group: progress.shard.record.group, message });
+        }
+        if turn.is_some() {
+            // Its record would bring back a replica that went with another shard's change meanwhile.
+            progress.iter().try_for_each(|progress| self.check_is_here(&progress.shard))?;
+        }
+        for progress in progress.iter().filter(|progress| progress.plugin.is_some()) {
+            progress.shard.switching.store(true, Ordering::Release);
+        }
+        self.storage.write(writes).map_err(fail)?;
+        if progress.iter().any(|progress| progress.is_structural) {
+            // What it changes may be relied on as soon as this returns.
+            self.storage.flush().map_err(fail)?;
+        }
+        for progress in progress {
+            self.publish(progress, effects).map_err(|error| host_failure(first, &*error))?;
+        }
+        Ok(())
+    }
+
+    fn admits_snapshot(&self, group: GroupId, replica: ReplicaId, snapshot: &SnapshotMeta) -> bool {
+        match self.check_snapshot(replica, snapshot) {
+            Ok(()) => true,
+            Err(reason) => {
+                tracing::debug!(group = group.0, "a snapshot is not taken in now: {reason}");
+                false
+            }
+        }
+    }
+
+    fn never_lost(&self, group: GroupId) -> bool {
+        group >= self.fresh_from
+    }
+
+    fn time_ms(&self, group: GroupId) -> u64 {
+        self.shard(group).map_or(0, |shard| shard.applied().time_ms)
+    }
+
+    fn is_watched(&self, group: GroupId) -> bool {
+        group == META_GROUP
+    }
+
+    fn expensive_groups(&self) -> Vec<GroupId> {
+        self.applying.expensive_groups()
+    }
+
+    fn change_lacks(&self, group: GroupId, change: &Payload) -> Option<String> {
+        self.lacks_for_change(group, change)
+    }
+
+    fn snapshot_lacks(
+        &self,
+        group: GroupId,
+        snapshot: &SnapshotMeta,
+        fetched: &Bytes,
+    ) -> Option<String> {
+        self.lacks_for_snapshot(group, snapshot, fetched)
+    }
+
+    fn request_flush(&self) {
+        if let Err(error) = self.storage.start_flush() {
+            // The next write meets the same trouble, and stops the replica.
+            tracing::warn!("cannot flush the database: {error}");
+        }
+    }
+
+    fn persisted_index(&self, group: GroupId) -> Result<Index, ApplyError> {
+        match self.storage.persisted_apply_state(group) {
+            Ok(state) => Ok(state.applied.index),
+            Err(error) => Err(host_failure(group, &error)),
+        }
+    }
+
+    fn make_snapshot(&self, group: GroupId, reply: SnapshotReply) {
+        self.start_snapshot(group, reply);
+    }
+
+    fn release_snapshot(&self, _group: GroupId, snapshot: &SnapshotMeta) {
+        self.forget_snapshot(snapshot);
+    }
+
+    fn install_snapshot(
+        &self,
+        group: GroupId,
+        replica: ReplicaId,
+        snapshot: &SnapshotMeta,
+        fetched: &Bytes,
+    ) -> Result<GroupDescriptor, ApplyError> {
+        let installed = self.install(group, replica, snapshot, fetched);
+        counters::snapshot_installed(installed.is_ok());
+        self.forget_fetched(fetched);
+        installed.map_err(|error| host_failure(group, &*error))
+    }
+
+    fn discard_fetched(&self, fetched: &Bytes) {
+        self.forget_fetched(fetched);
+    }
+
+    fn destroy_replica(&self, group: GroupId, replica: ReplicaId) -> Result<(), ApplyError> {
+        self.destroy(group, replica).map_err(|error| host_failure(group, &*error))
+    }
+
+    fn last_destroyed(&self, group: GroupId) -> Option<ReplicaId> {
+        self.tombstone(group)
+    }
+}
+
+pub(super) fn host_failure(group: GroupId, error: &dyn std::error::Error) -> ApplyError {
+    ApplyError { group, message: error.to_string() }
+}
+
+/// What came of some of a group's entries.
+struct Part {
+    progress: Progress,
+    /// How many they are.
+    entries: usize,
+    /// What is held of them until they are stored and answered.
+    bytes: usize,
+}
+
+/// What is to be published once a group's batch is stored. Every batch moves it several times, so its
+/// large and rare parts are boxed.
+pub(super) struct Progress {
+    pub(super) shard: Arc<Shard>,
+    pub(super) state: ApplyState,
+    pub(super) sessions: BatchRows,
+    pub(super) record: Option<Box<ShardRecord>>,
+    /// The shard itself or its members changed.
+    pub(super) is_structural: bool,
+    /// A shard that a split made, if it has a replica here.
+    pub(super) child: Option<Box<Shard>>,
+    /// The plugin from now on, if it is another one, or may use more or less.
+    pub(super) plugin: Option<ShardPlugin>,
+    /// The replica of a shard that was taken in.
+    pub(super) absorbed: Option<(GroupId, ReplicaId)>,
+    /// The slots that changed hands without a replica here that has them.
+    pub(super) lost: Vec<SlotRange>,
+    /// The new state of the cluster's own group.
+    pub(super) meta: Option<Box<MetaState>>,
+    /// Indexes, and the state hash after each, that are to be compared with other replicas'.
+    pub(super) checkpoints: Vec<(u64, u64)>,
+}
+
+impl Progress {
+    pub(super) fn new(shard: Arc<Shard>, state: ApplyState) -> Self {
+        Progress {
+            shard,
+            state,
+            sessions: BatchRows::default(),
+            record: None,
+            is_structural: false,
+            child: None,
+            plugin: None,
+            absorbed: None,
+            lost: Vec::new(),
+            meta: None,
+            checkpoints: Vec::new(),
+        }
+    }
+}
+
+impl Machine {
+    /// Whether the slots of a shard changed hands since its entries were begun: it was taken out of
+    /// service, and another group founded from it. An entry can take long, and must not write
+    /// into what that group has by then.
+    fn has_lost_slots(&self, progress: &Progress) -> bool {
+        let before = &progress.shard.record;
+        let differs = |now: &Arc<Shard>| {
+            !Arc::ptr_eq(now, &progress.shard) && now.record.slots != before.slots
+        };
+        self.shards.read().get(&before.group).is_some_and(differs)
+    }
+
+    fn check_is_here(&self, shard: &Shard) -> Result<(), ApplyError> {
+        let ShardRecord { group, replica, .. } = shard.record;
+        match self.shard(group).is_some_and(|here| here.record.replica == replica) {
+            true => Ok(()),
+            false => Err(ApplyError { group, message: "its replica here was removed".to_owned() }),
+        }
+    }
+
+    /// Applies one group's entries over an overlay of its own and adds what they
+    /// wrote to `writes`; only the first ones, if those come to much.
+    fn apply_group(
+        &self,
+        shard: Arc<Shard>,
+        group: &GroupEntries,
+        writes: &mut WriteSet,
+        outcomes: &mut Vec<CommandOutcome>,
+    ) -> Result<Part, ApplyError> {
+        let fail = |error: &dyn std::error::Error| host_failure(group.group, error);
+        let admit = |entries: &[CommittedEntry]| {
+            self.admit(&shard, group.group, entries).map_err(|error| fail(&*error))
+        };
+        let mut batch = admit(&group.entries)?;
+        let calls = mem::take(&mut batch.calls);
+        if failpoint::refuses("command", calls.iter().map(|call| &call.payload[..])) {
+            let message = "a test keeps its command from being carried out".to_owned();
+            return Err(ApplyError { group: group.group, message });
+        }
+        let asked = calls.len();
+        let no_plugin = || ApplyError { group: group.group, message: "it has no plugin".into() };
+        let ShardPlugin { module, limits, meter, tally } =
+            shard.plugin.as_ref().ok_or_else(no_plugin)?;
+        let view = ReadView::Latest(Arc::clone(&self.storage));
+        let overlay = Box::new(OverlayStorage(Overlay::new(view)));
+        let started = Instant::now();
+        let outcome = self
+            .appliers
+            .run(|executor| executor.apply(module, limits, calls, overlay))
+            .map_err(|error| fail(&error))?;
+        let BatchOutcome { results, output_bytes, storage, fuel, memory_bytes } = outcome;
+        meter.count_commands(&results, fuel, started.elapsed());
+        let storage: Box<dyn Any> = storage;
+        let OverlayStorage(mut overlay) = *storage
+            .downcast::<OverlayStorage>()
+            .expect("the executor gives back what it was given");
+        let fuel = scheduling_fuel(fuel, overlay.busy_scan_time());
+        let mut tally = tally.lock();
+        tally.count(&results);
+        tally.note_fuel(fuel, results.len());
+        drop(tally);
+        self.applying.note_fuel(shard.record.group, fuel, results.len());
+        if asked > 0 {
+            self.applying.note_output(output_bytes);
+        }
+        meter.note_memory(memory_bytes);
+        let mut written = overlay.take_write_hashes().into_iter();
+        let mut ran: Vec<CommandOutcome> = results.into_iter().map(outcome_of).collect();
+        if ran.len() < asked {
+            // What is left of the last one's entry is rejected, the entries behind it have to wait.
+            let last = batch.calls_after.partition_point(|calls| *calls < ran.len());
+            batch = admit(&group.entries[..=last])?;
+            ran.resize(batch.calls.len(), CommandOutcome::Rejected(Rejection::EntryFull));
+        }
+        let Batch { mut state, admissions, calls_after, mut sessions, changes, record, .. } = batch;
+        sessions.finish(&ran, writes);
+        let bytes = output_bytes + sessions.bytes();
+        let sent_twice = |admission: &Admission| match admission {
+            Admission::SameAs(place) => Some(*place),
+            _ => None,
+        };
+        let mut sent_twice: Vec<usize> = admissions.iter().filter_map(sent_twice).collect();
+        sent_twice.sort_unstable();
+        let mut places = 0..ran.len();
+        let mut admissions = admissions.into_iter();
+        let is_structural =
+            changes.iter().any(|outcome| matches!(outcome, CommandOutcome::Applied(_)));
+        let mut changes = changes.into_iter();
+        let mut checkpoints = Vec::new();
+        let nothing = || CommandOutcome::Applied(Bytes::new());
+        outcomes.reserve(admissions.len());
+        let entries = calls_after.len();
+        for entry in &group.entries[..entries] {
+            let index = entry.position.index.0.to_le_bytes();
+            state.state_hash = xxh3_64_with_seed(&index, state.state_hash);
+            if entry.payload.as_ref().is_some_and(is_membership) {
+                let outcome = changes.next().expect("each change has an outcome");
+                let is_applied = matches!(outcome, CommandOutcome::Applied(_));
+                state.state_hash = xxh3_64_with_seed(&[u8::from(is_applied)], !state.state_hash);
+                outcomes.push(outcome);
+            }
+            for command in entry.payload.iter().flat_map(|payload| &payload.commands) {
+                let hash = state.state_hash;
+                let admission = admissions.next().expect("each command has an admission");
+                let (hash, outcome) = match admission {
+                    Admission::Run => {
+                        let place = places.next().expect("each call has an outcome");
+                        // Only what was applied has written anything.
+                        let is_applied = matches!(ran[place], CommandOutcome::Applied(_));
+                        let written = if is_applied { written.next() } else { None };
+                        let hash = fold(hash, written.unwrap_or(0), &ran[place]);
+                        let outcome = match sent_twice.binary_search(&place).is_ok() {
+                            true => ran[place].clone(),
+                            false => mem::replace(&mut ran[place], nothing()),
+                        };
+                        (hash, outcome)
+                    }
+                    Admission::Known(outcome) => (fold_answered(hash, command), outcome),
+                    Admission::SameAs(place) => {
+                        (fold_answered(hash, command), answer_again(&ran[place]))
+                    }
+                    Admission::Rejected(rejection) => {
+                        (fold_rejected(hash, rejection), CommandOutcome::Rejected(rejection))
+                    }
+                };
+                state.state_hash = hash;
+                outcomes.push(outcome);
+            }
+            if Checkpoints::is_one(entry.position.index) {
+                checkpoints.push((entry.position.index.0, state.state_hash));
+            }
+        }
+        overlay.drain_into(writes);
+        writes.put_apply_state(group.group, &state);
+        if let Some(record) = &record {
+            writes.put_record(record);
+        }
+        let progress = Progress::new(shard, state);
+        let progress = Progress { sessions, record, is_structural, checkpoints, ..progress };
+        Ok(Part { progress, entries, bytes })
+    }
+}
+
+/// The record of a replica that applies entries, if it is not on record as one yet.
+pub(super) fn in_service(record: &ShardRecord) -> Option<Box<ShardRecord>> {
+    (!record.started || record.applied_by_snapshot).then(|| Box::new(record.in_service()))
+}
+
+/// The entry, if it is one that changes the shard itself: such come alone.
+fn structural_entry(
+    group: &GroupEntries,
+) -> Result<Option<(&CommittedEntry, &Payload)>, ApplyError> {
+    let is_structural = |payload: &&Payload| payload.kind == EntryKind::Structural as i32;
+    let mut found = group
+        .entries
+        .iter()
+        .filter_map(|entry| Some((entry, entry.payload.as_ref().filter(is_structural)?)));
+    match (found.next(), group.entries.len()) {
+        (Some(_), 2..) => {
+            let message = "a change of the shard does not come alone".to_owned();
+            Err(ApplyError { group: group.group, message })
+        }
+        (found, _) => Ok(found),
+    }
+}
+
+/// Applies a change of members to a record under way; gives its outcome.
+pub(super) fn change_members(
+    record: &mut Option<Box<ShardRecord>>,
+    shard: &Shard,
+    epoch: u64,
+    change: &MembershipChange,
+) -> CommandOutcome {
+    match record.as_deref().unwrap_or(&shard.record).with_members(epoch, change) {
+        Some(after) => {
+            *record = Some(Box::new(after));
+            CommandOutcome::Applied(Bytes::new())
+        }
+        None => CommandOutcome::Rejected(Rejection::StaleEpoch),
+    }
+}
+
+pub(super) fn is_membership(payload: &Payload) -> bool {
+    payload.kind == EntryKind::Membership as i32
+}
+
+/// The rolling state hash after one more command that ran.
+fn fold(hash: u64, written: u64, outcome: &CommandOutcome) -> u64 {
+    let hash = xxh3_64_with_seed(&written.to_le_bytes(), hash);
+    match outcome {
+        CommandOutcome::Applied(response) => xxh3_64_with_seed(response, hash),
+        CommandOutcome::Failed(failure) => {
+            let hash = xxh3_64_with_seed(&failure.kind.to_le_bytes(), !hash);
+            let hash = xxh3_64_with_seed(&failure.code.to_le_bytes(), hash);
+            xxh3_64_with_seed(failure.message.as_bytes(), hash)
+        }
+        CommandOutcome::Rejected(rejection) => fold_rejected(hash, *rejection),
+    }
+}
+
+fn fold_rejected(hash: u64, rejection: Rejection) -> u64 {
+    xxh3_64_with_seed(&[rejection.number() as u8], hash)
+}
+
+/// The rolling state hash after one more command that had been answered before.
+fn fold_answered(hash: u64, command: &Command) -> u64 {
+    let hash = xxh3_64_with_seed(&command.session.to_le_bytes(), hash ^ 0xfe);
+    xxh3_64_with_seed(&command.sequence.to_le_bytes(), hash)
+}
+
+fn outcome_of(result: PluginResult) -> CommandOutcome {
+    match result {
+        Ok(response) => CommandOutcome::Applied(response),
+        Err(failure) => CommandOutcome::Failed(CommandFailure {
+            kind: failure.kind as u32,
+            code: failure.code,
+            message: failure.message,
+        }),
+    }
+}

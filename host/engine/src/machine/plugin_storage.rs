@@ -1,0 +1,49 @@
+//! The overlay as the sandbox wants it.
+
+use crate::{
+    storage::{Overlay, Slot},
+    wasm::{PluginStorage, RowFn, ScanId, ScanRange, StorageError},
+};
+
+/// An [`Overlay`] as the storage of a plugin.
+pub struct OverlayStorage(pub Overlay);
+
+impl PluginStorage for OverlayStorage {
+    fn begin(&mut self, slot: u32) {
+        self.0.begin(Slot(slot));
+    }
+
+    fn seal(&mut self) {
+        self.0.seal();
+    }
+
+    fn discard(&mut self) {
+        self.0.discard();
+    }
+
+    fn get(&mut self, key: &[u8], read: &mut dyn FnMut(Option<&[u8]>)) -> Result<(), StorageError> {
+        self.0.get(key, read).map_err(StorageError::new)
+    }
+
+    fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StorageError> {
+        self.0.put(key, value);
+        Ok(())
+    }
+
+    fn delete(&mut self, key: &[u8]) -> Result<(), StorageError> {
+        self.0.delete(key);
+        Ok(())
+    }
+
+    fn scan_open(&mut self, scan: ScanId, range: ScanRange<'_>) -> Result<usize, StorageError> {
+        Ok(self.0.scan_open(scan.0, range.start, range.end, range.reverse))
+    }
+
+    fn scan_next(&mut self, scan: ScanId, row: &mut RowFn<'_>) -> Result<(), StorageError> {
+        self.0.scan_next(scan.0, row).map_err(StorageError::new)
+    }
+
+    fn scan_close(&mut self, scan: ScanId) {
+        self.0.scan_close(scan.0);
+    }
+}

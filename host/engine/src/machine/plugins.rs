@@ -1,0 +1,441 @@
+//! The plugin modules a node holds: files named by their SHA-256, compiled once.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    thread,
+    time::{Duration, Instant},
+};
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::{
+    compiler::{CompileError, Compiler, Job},
+    meter::PluginMeter,
+};
+use crate::{
+    storage::{PluginId, draft_of, write_durably},
+    wasm::{HostError, ModuleError, ModuleHash, PluginEngine, PluginModule, check_wanted},
+};
+
+/// A module that could not be loaded is tried again after so long, or after so many times as
+/// long as it took.
+const TRY_AGAIN_AFTER: Duration = Duration::from_millis(500);
+const TRY_AGAIN_TIMES: u32 = 10;
+
+/// The key-value store, the plugin of every cluster that names no other.
+pub const DEFAULT_PLUGIN: &[u8] = include_bytes!("../../../../plugins/dist/kv.wasm");
+
+/// Why a plugin can not be used.
+#[derive(Debug, thiserror::Error)]
+pub enum PluginFileError {
+    /// The file can not be read or written.
+    #[error("cannot access the plugin file {path}: {source}")]
+    Io {
+        /// The file.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// The module is none that can be run.
+    #[error("the plugin in {path} cannot be used: {source}")]
+    Module {
+        /// The file, or what the module is called.
+        path: PathBuf,
+        /// What is the matter with it.
+        source: ModuleError,
+    },
+    /// The module passed the checks, and was not compiled.
+    #[error("the plugin in {path} cannot be used: {source}")]
+    Compile {
+        /// The file, or what the module is called.
+        path: PathBuf,
+        /// Why.
+        source: Box<CompileError>,
+    },
+    /// The file's content changed since it was stored.
+    #[error(
+        "the plugin file {path} is damaged: its SHA-256 is not its name; put the module back with the same content"
+    )]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+    },
+    /// The sandbox can not be set up.
+    #[error(transparent)]
+    Engine(#[from] HostError),
+}
+
+/// The folder of plugin modules, what was compiled of them, and what was counted of each.
+pub struct PluginStore {
+    folder: PathBuf,
+    engine: PluginEngine,
+    compiler: Compiler,
+    /// Held while a module is added, compiled or removed: one at a time.
+    compiling: Mutex<()>,
+    loaded: Mutex<Loaded>,
+}
+
+#[derive(Default)]
+struct Loaded {
+    modules: BTreeMap<PluginId, PluginModule>,
+    meters: BTreeMap<PluginId, Arc<PluginMeter>>,
+    /// Modules that are not loaded, and whose files were found to be whole.
+    whole: BTreeSet<PluginId>,
+    /// Modules that are loaded, and whose files were last found damaged or unreadable.
+    damaged: BTreeSet<PluginId>,
+    /// Modules that something waits for.
+    awaited: BTreeMap<PluginId, Attempt>,
+}
+
+/// What came of loading a module that something waits for.
+enum Attempt {
+    UnderWay,
+    Failed { reason: String, try_again: Instant },
+}
+
+/// Whether a module can be run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Readiness {
+    /// At once.
+    Ready,
+    /// It is being loaded, or compiled.
+    UnderWay,
+    /// It could not be loaded, and why. That is tried again.
+    Failed(String),
+}
+
+impl PluginStore {
+    /// The plugins in `folder`, which is made if there is none, to be run by at
+    /// most so many executors at once.
+    pub fn open(
+        folder: PathBuf,
+        max_executors: usize,
+        compiler: Compiler,
+    ) -> Result<Self, PluginFileError> {
+        fs::create_dir_all(&folder)
+            .map_err(|source| PluginFileError::Io { path: folder.clone(), source })?;
+        Ok(PluginStore {
+            folder,
+            engine: PluginEngine::new(max_executors)?,
+            compiler,
+            compiling: Mutex::default(),
+            loaded: Mutex::default(),
+        })
+    }
+
+    /// Sets the lines that a module may log each second, for modules that are loaded afterwards.
+    #[must_use]
+    pub fn with_log_lines(mut self, per_second: u32) -> Self {
+        self.engine.log_lines_per_second = per_second;
+        self
+    }
+
+    pub(super) fn engine(&self) -> &PluginEngine {
+        &self.engine
+    }
+
+    /// Checks, stores and compiles a module, durably. One that is refused is not kept.
+    pub fn add(&self, bytes: &[u8], origin: &Path) -> Result<PluginId, PluginFileError> {
+        self.add_wanted(bytes, origin, &|| true)
+    }
+
+    /// [`PluginStore::add`], given up as soon as nobody wants it any more.
+    pub fn add_wanted(
+        &self,
+        bytes: &[u8],
+        origin: &Path,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<PluginId, PluginFileError> {
+        check_wanted(bytes, is_wanted)
+            .map_err(|source| PluginFileError::Module { path: origin.to_owned(), source })?;
+        let ModuleHash(id) = ModuleHash::of(bytes);
+        if self.loaded(&id).is_some() && self.bytes(&id).is_ok() {
+            return Ok(id);
+        }
+        // Until it is here or gone again: somebody else may add the same one.
+        let turn = self.compiling.lock();
+        let path = self.path(&id);
+        let error = |source| PluginFileError::Io { path: path.clone(), source };
+        let was_here = fs::read(&path).is_ok_and(|stored| stored == bytes);
+        if !was_here {
+            self.write(&id, bytes).map_err(error)?;
+        }
+        match self.get_in_turn(&turn, &id, is_wanted) {
+            Ok(_) => Ok(id),
+            Err(refusal) => {
+                if !was_here {
+                    self.remove_files(&id);
+                }
+                Err(match refusal {
+                    PluginFileError::Compile { source, .. } => {
+                        PluginFileError::Compile { path: origin.to_owned(), source }
+                    }
+                    other => other,
+                })
+            }
+        }
+    }
+
+    /// A stored module, compiled.
+    pub fn module(&self, id: &PluginId) -> Result<PluginModule, PluginFileError> {
+        match self.loaded(id) {
+            Some(module) => Ok(module),
+            None => self.get_in_turn(&self.compiling.lock(), id, &|| true),
+        }
+    }
+
+    /// [`PluginStore::module`], but a loaded module's file has to be whole too.
+    pub fn module_with_file(&self, id: &PluginId) -> Result<PluginModule, PluginFileError> {
+        let module = self.module(id)?;
+        if let Err(error) = self.bytes(id) {
+            let _turn = self.compiling.lock();
+            self.put_back(id).ok_or(error)?;
+        }
+        Ok(module)
+    }
+
+    fn write(&self, id: &PluginId, bytes: &[u8]) -> io::Result<()> {
+        write_durably(&self.path(id), bytes)?;
+        self.loaded.lock().damaged.remove(id);
+        Ok(())
+    }
+
+    fn get_in_turn(
+        &self,
+        _turn: &MutexGuard<'_, ()>,
+        id: &PluginId,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<PluginModule, PluginFileError> {
+        if let Some(module) = self.loaded(id) {
+            return Ok(module);
+        }
+        let bytes = self.bytes(id).or_else(|error| self.put_back(id).ok_or(error))?;
+        let module = match self.load(id, &bytes) {
+            Some(module) => module,
+            None => self.compile(id, &bytes, is_wanted)?,
+        };
+        self.loaded.lock().modules.insert(*id, module.clone());
+        Ok(module)
+    }
+
+    /// The embedded module, if it is meant: its file is gone or damaged.
+    fn put_back(&self, id: &PluginId) -> Option<Vec<u8>> {
+        let path = self.path(id);
+        if ModuleHash::of(DEFAULT_PLUGIN).0 != *id {
+            return None;
+        }
+        tracing::warn!("the plugin file {} was gone or damaged, and is put back", path.display());
+        self.write(id, DEFAULT_PLUGIN).ok()?;
+        Some(DEFAULT_PLUGIN.to_vec())
+    }
+
+    /// A module that was compiled earlier, if it still fits.
+    fn load(&self, id: &PluginId, bytes: &[u8]) -> Option<PluginModule> {
+        let path = self.artifact_path(id);
+        let artifact = fs::read(&path).ok()?;
+        match PluginModule::load(&self.engine, bytes, &artifact) {
+            Ok(module) => Some(module),
+            Err(error) => {
+                tracing::info!("{} is not used: {error}; compiling anew", path.display());
+                None
+            }
+        }
+    }
+
+    fn compile(
+        &self,
+        id: &PluginId,
+        bytes: &[u8],
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<PluginModule, PluginFileError> {
+        let (path, artifact_path) = (self.path(id), self.artifact_path(id));
+        let started = Instant::now();
+        let refused = |error: CompileError| PluginFileError::Compile {
+            path: path.clone(),
+            source: Box::new(error),
+        };
+        let job = Job { module: &path, artifact: &artifact_path, is_wanted };
+        self.compiler.compile(&self.engine, &job).map_err(refused)?;
+        let artifact = fs::read(&artifact_path)
+            .map_err(|source| PluginFileError::Io { path: artifact_path, source })?;
+        let module = PluginModule::load(&self.engine, bytes, &artifact);
+        let module = module.map_err(|error| refused(CompileError::Process(error.to_string())))?;
+        let milliseconds = started.elapsed().as_millis();
+        tracing::info!("compiled plugin {module} in {milliseconds} ms");
+        Ok(module)
+    }
+
+    /// A module that is compiled already.
+    pub fn loaded(&self, id: &PluginId) -> Option<PluginModule> {
+        self.loaded.lock().modules.get(id).cloned()
+    }
+
+    /// Whether a module can be run that something waits for. If not, it is loaded on a thread
+    /// of its own, from `spare` if it is not stored here; whoever waits asks again.
+    pub(super) fn prepare(self: &Arc<Self>, id: &PluginId, spare: Option<PathBuf>) -> Readiness {
+        let mut loaded = self.loaded.lock();
+        if loaded.modules.contains_key(id) {
+            loaded.awaited.remove(id);
+            return Readiness::Ready;
+        }
+        match loaded.awaited.get(id) {
+            Some(Attempt::UnderWay) => return Readiness::UnderWay,
+            Some(Attempt::Failed { reason, try_again }) if Instant::now() < *try_again => {
+                return Readiness::Failed(reason.clone());
+            }
+            _ => {}
+        }
+        loaded.awaited.insert(*id, Attempt::UnderWay);
+        drop(loaded);
+        let (store, wanted) = (Arc::clone(self), *id);
+        let load = move || store.load_awaited(&wanted, spare);
+        if let Err(error) = thread::Builder::new().name("plugin".to_owned()).spawn(load) {
+            self.note_failure(id, &error, Duration::ZERO);
+        }
+        Readiness::UnderWay
+    }
+
+    fn load_awaited(&self, id: &PluginId, spare: Option<PathBuf>) {
+        let started = Instant::now();
+        let from_spare = |path: PathBuf| {
+            let bytes = fs::read(&path).map_err(|source| PluginFileError::Io { path, source })?;
+            self.add(&bytes, Path::new("a snapshot"))
+        };
+        let mut outcome = self.module(id);
+        if outcome.is_err()
+            && let Some(path) = spare
+        {
+            outcome = from_spare(path).and_then(|_| self.module(id));
+        }
+        match outcome {
+            Ok(_) => drop(self.loaded.lock().awaited.remove(id)),
+            Err(error) => self.note_failure(id, &error, started.elapsed()),
+        }
+    }
+
+    fn note_failure(&self, id: &PluginId, error: &dyn std::error::Error, took: Duration) {
+        let try_again = Instant::now() + TRY_AGAIN_AFTER.max(took * TRY_AGAIN_TIMES);
+        let attempt = Attempt::Failed { reason: error.to_string(), try_again };
+        let mut loaded = self.loaded.lock();
+        loaded.awaited.insert(*id, attempt);
+        // Its file may have been damaged since it was looked at.
+        loaded.whole.remove(id);
+    }
+
+    /// Whether a module is stored here, whole, and compiled by this engine.
+    pub fn has(&self, id: &PluginId) -> bool {
+        {
+            let loaded = self.loaded.lock();
+            if loaded.modules.contains_key(id) || loaded.whole.contains(id) {
+                return !loaded.damaged.contains(id);
+            }
+        }
+        let fits =
+            |file: fs::File| PluginModule::artifact_fits(&self.engine, ModuleHash(*id), file);
+        let is_whole =
+            fs::File::open(self.artifact_path(id)).is_ok_and(fits) && self.bytes(id).is_ok();
+        if is_whole {
+            self.loaded.lock().whole.insert(*id);
+        }
+        is_whole
+    }
+
+    /// A stored module as it was added. After a failure [`PluginStore::has`] is false, so that the
+    /// module is fetched again.
+    pub fn bytes(&self, id: &PluginId) -> Result<Vec<u8>, PluginFileError> {
+        let bytes = self.read(id);
+        let mut loaded = self.loaded.lock();
+        if bytes.is_ok() {
+            loaded.damaged.remove(id);
+        } else {
+            loaded.whole.remove(id);
+            if loaded.modules.contains_key(id) {
+                loaded.damaged.insert(*id);
+            }
+        }
+        bytes
+    }
+
+    fn read(&self, id: &PluginId) -> Result<Vec<u8>, PluginFileError> {
+        let path = self.path(id);
+        let bytes =
+            fs::read(&path).map_err(|source| PluginFileError::Io { path: path.clone(), source })?;
+        match ModuleHash::of(&bytes).0 == *id {
+            true => Ok(bytes),
+            false => Err(PluginFileError::Damaged { path }),
+        }
+    }
+
+    /// Forgets a module and removes its files.
+    pub fn remove(&self, id: &PluginId) {
+        let _turn = self.compiling.lock();
+        let mut loaded = self.loaded.lock();
+        loaded.modules.remove(id);
+        loaded.meters.remove(id);
+        loaded.whole.remove(id);
+        loaded.damaged.remove(id);
+        loaded.awaited.remove(id);
+        drop(loaded);
+        self.remove_files(id);
+    }
+
+    /// Removes a module's files, and what is left of one that was not whole.
+    fn remove_files(&self, id: &PluginId) {
+        let artifact = self.artifact_path(id);
+        for path in [draft_of(&artifact), artifact, self.path(id)] {
+            if let Err(error) = fs::remove_file(&path)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                tracing::warn!("cannot remove {}: {error}", path.display());
+            }
+        }
+    }
+
+    /// The plugins that are stored here.
+    pub fn stored(&self) -> Vec<PluginId> {
+        let Ok(entries) = fs::read_dir(&self.folder) else { return Vec::new() };
+        let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        let ids = names.filter_map(|name| {
+            let hash = name.strip_suffix(".wasm")?;
+            (hash.len() == 64).then(|| plugin_id(hash))
+        });
+        ids.collect()
+    }
+
+    /// Where a plugin is counted.
+    pub(super) fn meter(&self, id: &PluginId) -> Arc<PluginMeter> {
+        Arc::clone(self.loaded.lock().meters.entry(*id).or_default())
+    }
+
+    /// What was counted of each plugin that ran here.
+    pub fn meters(&self) -> Vec<(PluginModule, Arc<PluginMeter>)> {
+        let loaded = self.loaded.lock();
+        let counted = loaded
+            .meters
+            .iter()
+            .filter_map(|(id, meter)| Some((loaded.modules.get(id)?.clone(), Arc::clone(meter))));
+        counted.collect()
+    }
+
+    fn path(&self, id: &PluginId) -> PathBuf {
+        self.folder.join(format!("{}.wasm", ModuleHash(*id)))
+    }
+
+    fn artifact_path(&self, id: &PluginId) -> PathBuf {
+        self.folder.join(format!("{}.compiled", ModuleHash(*id)))
+    }
+}
+
+/// The hash that a module is named by, from hex.
+pub fn plugin_id(sha256: &str) -> PluginId {
+    let mut id = PluginId::default();
+    let (digits, _) = sha256.as_bytes().as_chunks::<2>();
+    for (byte, digits) in id.iter_mut().zip(digits) {
+        let text = std::str::from_utf8(digits).unwrap_or_default();
+        *byte = u8::from_str_radix(text, 16).unwrap_or_default();
+    }
+    id
+}

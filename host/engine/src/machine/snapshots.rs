@@ -1,0 +1,272 @@
+//! Snapshots of shards: made into files for others, and taken in from others.
+
+use std::{
+    fs, io,
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::Path,
+    sync::{
+        Arc,
+        atomic::Ordering,
+        mpsc::{Sender, channel},
+    },
+    thread,
+};
+
+use bytes::Bytes;
+use prost::Message;
+use raft_kv_topology::{Installed, gets_back, install, unowned};
+use raft_lite::{GroupDescriptor, GroupId, ReplicaId, SnapshotMeta, SnapshotReply};
+
+use super::{Machine, Shard, apply::host_failure, counters, plugins::Readiness};
+use crate::{
+    meta::{META_GROUP, MetaState},
+    storage::{
+        ApplyState, Arrival, ExportedFile, OwnedSnapshot, ShardRecord, SlotRange, SnapshotData,
+        SnapshotFile, SnapshotFolders, StorageError, WriteSet, folder_of,
+    },
+};
+
+/// The plugin's module travels along: the node may not have it.
+const PLUGIN_FILE: &str = "plugin.wasm";
+
+type AnyError = Box<dyn std::error::Error>;
+pub(super) type Job = Box<dyn FnOnce() + Send>;
+
+/// Starts the thread that makes snapshots, one after the other; it ends when nobody can
+/// ask any more.
+pub(super) fn start_maker() -> io::Result<Sender<Job>> {
+    let (sender, jobs) = channel::<Job>();
+    let run = move || {
+        for job in jobs {
+            // One that panics has said so, and must not end those that come after it.
+            let _ = catch_unwind(AssertUnwindSafe(job));
+        }
+    };
+    thread::Builder::new().name("snapshot".to_owned()).spawn(run)?;
+    Ok(sender)
+}
+
+impl Machine {
+    /// Has a snapshot made on the thread for that.
+    pub(super) fn start_snapshot(&self, group: GroupId, reply: SnapshotReply) {
+        let storage = Arc::clone(&self.storage);
+        let (folders, plugins) = (Arc::clone(&self.snapshots), Arc::clone(&self.plugins));
+        let shards = Arc::clone(&self.shards);
+        let present = move || shards.read().get(&group).cloned();
+        let make = move || -> Result<SnapshotMeta, AnyError> {
+            let before = present().ok_or("this node has no replica of it")?;
+            // It is a copy, which must not fill the disk that the shard itself is on.
+            let bytes = storage.approximate_bytes(&before.record.slots);
+            let (id, folder) = folders.create_for_own(group.0, bytes)?;
+            let snapshot = Arc::new(OwnedSnapshot::new(storage));
+            let made = make(snapshot, group, id, &folders, &|record| {
+                if record.group == META_GROUP {
+                    return Ok(None);
+                }
+                let module = plugins.bytes(&record.plugin)?;
+                fs::write(folder.join(PLUGIN_FILE), &module)?;
+                Ok(Some(module.len() as u64))
+            });
+            folders.note_arrived(id, bytes);
+            // Files are deleted under the snapshot that is being read when a replica is removed or
+            // loses slots, which it may have got back since.
+            let made =
+                made.and_then(|made| match present().is_some_and(|now| now.kept_slots(&before)) {
+                    true => Ok(made),
+                    false => Err("the replica was removed, or has other slots, meanwhile".into()),
+                });
+            if made.is_err() {
+                folders.remove(id);
+            }
+            made
+        };
+        let job = move || {
+            let made = catch_unwind(AssertUnwindSafe(make)).unwrap_or(Err("it panicked".into()));
+            counters::snapshot_created(made.is_ok());
+            reply(made.map_err(|error| host_failure(group, &*error)));
+        };
+        // The thread lives as long as this.
+        let _ = self.snapshot_maker.send(Box::new(job));
+    }
+
+    /// Removes a snapshot that was made.
+    pub(super) fn forget_snapshot(&self, snapshot: &SnapshotMeta) {
+        if let Ok(data) = SnapshotData::decode(snapshot.data.clone()) {
+            self.snapshots.remove(data.id);
+        }
+    }
+
+    /// Removes fetched data.
+    pub(super) fn forget_fetched(&self, fetched: &[u8]) {
+        if let Some(id) = folder_of(fetched) {
+            self.snapshots.remove(id);
+        }
+    }
+
+    /// What a snapshot lacks to be installed: the shard's plugin, which came with it. If that
+    /// can not be used, the installation fails.
+    pub(super) fn lacks_for_snapshot(
+        &self,
+        group: GroupId,
+        snapshot: &SnapshotMeta,
+        fetched: &[u8],
+    ) -> Option<String> {
+        let data = SnapshotData::decode(snapshot.data.clone()).ok().filter(|_| group != META_GROUP);
+        let plugin = ShardRecord::decode(&data?.record).ok()?.plugin;
+        let spare = folder_of(fetched).map(|id| self.snapshots.folder(id).join(PLUGIN_FILE));
+        match self.plugins.prepare(&plugin, spare) {
+            Readiness::UnderWay => Some("the plugin that came with a snapshot is compiled".into()),
+            Readiness::Ready | Readiness::Failed(_) => None,
+        }
+    }
+
+    /// See [`raft_lite::StateMachine::install_snapshot`].
+    pub(super) fn install(
+        &self,
+        group: GroupId,
+        replica: ReplicaId,
+        snapshot: &SnapshotMeta,
+        fetched: &Bytes,
+    ) -> Result<GroupDescriptor, AnyError> {
+        let data = SnapshotData::decode(snapshot.data.clone())?;
+        let source = ShardRecord::decode(&data.record)?;
+        let state = ApplyState::decode(&data.state).ok_or("its state makes no sense")?;
+        if source.group != group
+            || state.applied != snapshot.position
+            || source.membership != snapshot.membership
+        {
+            return Err("its description contradicts itself".into());
+        }
+        let folder = folder_of(fetched).map(|id| self.snapshots.folder(id));
+        let folder = folder.ok_or("there is no such data")?;
+        if self.plugins.module(&source.plugin).is_err() && group != META_GROUP {
+            let module = fs::read(folder.join(PLUGIN_FILE))?;
+            let stored = self.plugins.add(&module, Path::new("a snapshot"))?;
+            if stored != source.plugin {
+                return Err("the plugin that came with it is another".into());
+            }
+        }
+        let meta = data.meta.as_deref().map(MetaState::decode).transpose()?;
+        let names = data.files.into_iter().map(|file| file.name);
+        let files: Vec<String> = names.filter(|name| name != PLUGIN_FILE).collect();
+        let _turn = self.changing.lock();
+        let Installed { record, buried, before } = self.installed(source, replica)?;
+        let arrival =
+            Arrival { record: &record, state: &state, meta: data.meta.as_deref(), buried: &buried };
+        if let Some(present) = self.shard(group) {
+            present.switching.store(true, Ordering::Release);
+        }
+        self.storage.ingest(&folder, &files, &arrival)?;
+        let shard = self.shard_of(record, state)?;
+        let descriptor = shard.record.descriptor(state.applied);
+        {
+            let mut shards = self.shards.write();
+            shards.insert(group, Arc::new(shard));
+            buried.iter().for_each(|(source, _)| drop(shards.remove(source)));
+        }
+        self.tombstones.write().extend(buried);
+        if let Some(meta) = meta {
+            self.meta.send_replace(Some(Arc::new(meta)));
+        }
+        self.note_change();
+        // What it does not cover of them belongs to others now, here or elsewhere.
+        self.wipe_unowned(&before)?;
+        Ok(descriptor)
+    }
+
+    /// Whether a snapshot can be taken in now.
+    ///
+    /// # Errors
+    /// If not; the error says why.
+    pub(super) fn check_snapshot(
+        &self,
+        replica: ReplicaId,
+        snapshot: &SnapshotMeta,
+    ) -> Result<(), AnyError> {
+        let data = SnapshotData::decode(snapshot.data.clone())?;
+        self.installed(ShardRecord::decode(&data.record)?, replica).map(drop)
+    }
+
+    /// What a snapshot, whose record this is, makes of the replicas here.
+    fn installed(&self, source: ShardRecord, replica: ReplicaId) -> Result<Installed, AnyError> {
+        let replicas = self.replicas();
+        install(source, replica, replicas.iter().map(|shard| &shard.record))
+            .map_err(|other| format!("group {other} owns some of its slots here").into())
+    }
+
+    /// Removes what is stored in those of these slots that no replica here owns.
+    pub(super) fn wipe_unowned(&self, slots: &[SlotRange]) -> Result<(), StorageError> {
+        let replicas = self.replicas();
+        let records = replicas.iter().map(|shard| &shard.record);
+        let lost = unowned(slots.iter().copied(), records);
+        if lost.is_empty() { Ok(()) } else { self.storage.wipe(&lost) }
+    }
+
+    /// See [`raft_lite::StateMachine::destroy_replica`].
+    pub(super) fn destroy(&self, group: GroupId, replica: ReplicaId) -> Result<(), AnyError> {
+        let shard = self.shard(group).filter(|shard| shard.record.replica == replica);
+        let Some(shard) = shard else { return Ok(()) };
+        let _turn = self.changing.lock();
+        let mut writes = WriteSet::new();
+        writes.bury(group, replica);
+        let heir = self.heir(&shard.record);
+        {
+            let mut shards = self.shards.write();
+            shards.remove(&group);
+            if let Some(heir) = heir {
+                writes.put_record(&heir.record);
+                shards.insert(heir.record.group, Arc::new(heir));
+            }
+        }
+        self.tombstones.write().insert(group, replica);
+        if group == META_GROUP {
+            writes.delete_meta();
+            self.meta.send_replace(None);
+        }
+        self.note_change();
+        self.storage.write(writes)?;
+        self.storage.flush()?;
+        Ok(self.wipe_unowned(&shard.record.slots)?)
+    }
+
+    /// The replica that the slots of one which goes return to, if there is such.
+    fn heir(&self, going: &ShardRecord) -> Option<Shard> {
+        let old = self.shard(going.rebuilt_from?)?;
+        Some(old.with_slots(gets_back(going, [&old.record])?))
+    }
+
+    /// The newest replica of each group that was removed from this node.
+    pub(super) fn tombstone(&self, group: GroupId) -> Option<ReplicaId> {
+        self.tombstones.read().get(&group).copied()
+    }
+}
+
+/// Writes a group's state into the files of a snapshot.
+fn make(
+    snapshot: Arc<OwnedSnapshot>,
+    group: GroupId,
+    id: u64,
+    folders: &SnapshotFolders,
+    add_plugin: &dyn Fn(&ShardRecord) -> Result<Option<u64>, AnyError>,
+) -> Result<SnapshotMeta, AnyError> {
+    let state = snapshot.apply_state(group)?;
+    let record = snapshot.record(group)?.ok_or("this node has no replica of it")?;
+    let meta = match group {
+        META_GROUP => Some(snapshot.meta()?.ok_or("this node has no state of it")?),
+        _ => None,
+    };
+    let folder = folders.folder(id);
+    let exported = snapshot.export(&record.slots, &folder, &|| folders.check_own(id))?;
+    let file = |ExportedFile { name, bytes }| SnapshotFile { name, bytes };
+    let mut files: Vec<SnapshotFile> = exported.into_iter().map(file).collect();
+    if let Some(bytes) = add_plugin(&record)? {
+        files.push(SnapshotFile { name: PLUGIN_FILE.to_owned(), bytes });
+    }
+    let (stored, state_bytes) = (record.encode(), state.encode().to_vec());
+    let data = SnapshotData { id, files, record: stored, state: state_bytes, meta };
+    Ok(SnapshotMeta {
+        position: state.applied,
+        membership: record.membership,
+        data: data.encode_to_vec().into(),
+    })
+}

@@ -1,0 +1,482 @@
+//! The nodes' network: one gRPC call from each node to each other one, over which
+//! everything between the two goes.
+//!
+//! On its own call a node sends its Raft messages, of all groups in batches, and
+//! the commands it forwards; the answers to those come back on the same call. The
+//! other node's Raft messages come on the call that the other node made.
+//!
+//! - What waits for a node is bounded by its bytes ([`outbox`]). Raft messages
+//!   that find no room, or no connection, are dropped: Raft sends them again.
+//! - Small messages leave before the large appends that wait.
+//! - Each call begins with a hello of both sides. Who speaks another version of
+//!   the protocol, belongs to another cluster, is not who it was thought to be, or
+//!   measures elections differently, is refused with the reason.
+//! - A broken connection is made anew, with growing pauses.
+//! - A node that restarts at another address is followed there ([`moves`]).
+
+mod address;
+mod birth;
+mod coalesce;
+mod dial;
+mod directory;
+mod fetch;
+mod hello;
+mod inbound;
+mod memory;
+mod moves;
+mod orders;
+mod outbox;
+mod wire;
+
+use std::{
+    collections::BTreeMap,
+    panic::AssertUnwindSafe,
+    path::PathBuf,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use parking_lot::{Mutex, RwLock};
+use raft_kv_common::{folders::SnapshotFolders, supervisor::supervise};
+use raft_kv_proto::v1;
+use raft_kv_topology::node_number;
+use raft_lite::{
+    Command, CommandOutcome, FetchReply, GroupId, LogProgress, MultiRaft, NodeId, RaftMessage,
+    RequestError, Transport,
+};
+use tokio::{
+    runtime::Handle,
+    sync::{oneshot, watch},
+    task::AbortHandle,
+};
+use tonic::transport::Channel;
+
+pub use address::{Address, InvalidAddress, host_and_port, is_loopback};
+pub use birth::{BirthError, Born, Founding, Introduction, Member, find_cluster};
+pub use coalesce::Coalesced;
+pub use dial::describe as describe_status;
+use directory::Directory;
+pub use fetch::Chunks;
+use fetch::Pace;
+use hello::RefusalLog;
+pub use inbound::Answers;
+use memory::Memory;
+pub use orders::{MetaCopies, ScannedPages, join_cluster};
+use outbox::Outbox;
+pub use raft_kv_formats::PROTOCOL;
+pub use wire::{error_to_wire, outcome_from_wire, outcome_to_wire};
+
+/// Above the largest frame: a log entry may be as large as a request.
+pub const MAX_FRAME_BYTES: usize = 256 << 20;
+
+/// The node's own Raft threads look at who the others are several times in one election timeout. After so
+/// many without that, others lead.
+const STANDSTILL: u32 = 3;
+
+/// What is known of this node's cluster.
+#[derive(Clone, Debug)]
+pub struct NetworkConfig {
+    /// This node's id.
+    pub node_id: String,
+    /// `host:port` that this node advertises.
+    pub address: String,
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// How long a replica waits for its leader: leases are safe only if it is the
+    /// same on all nodes.
+    pub election_timeout: Duration,
+    /// Bytes of snapshots that this node sends in a second, to all others together.
+    pub snapshot_bytes_per_second: u64,
+    /// The number of this node's data folder.
+    pub folder: u64,
+    /// The version of the cluster's state from which on that is known.
+    pub folder_since: u64,
+    /// All other nodes, as far as known.
+    pub peers: Vec<PeerConfig>,
+    /// Where it is.
+    pub data_folder: PathBuf,
+    /// Where this node reaches others, if not at their addresses.
+    pub detours: BTreeMap<String, String>,
+    /// Where other nodes may be if they have moved, by their ids.
+    pub hints: BTreeMap<String, String>,
+    /// Where some node of the cluster may be if all have moved.
+    pub seed: Option<String>,
+}
+
+/// Another node.
+#[derive(Clone, Debug)]
+pub struct PeerConfig {
+    /// Its id.
+    pub node_id: String,
+    /// The number that raft-lite knows it by.
+    pub number: NodeId,
+    /// `host:port` that clients reach it at.
+    pub address: String,
+    /// `host:port` that this node reaches it at.
+    pub dial: String,
+}
+
+/// Commands for a group that another node leads.
+#[derive(Clone, Copy, Debug)]
+pub struct Forward<'a> {
+    /// The group.
+    pub group: GroupId,
+    /// The commands.
+    pub commands: &'a [Command],
+    /// Whether they only remove.
+    pub makes_room: bool,
+    /// Bytes that their outcomes are expected to come to.
+    pub output_bytes: usize,
+    /// Nobody waits for their outcomes any longer.
+    pub until: Instant,
+}
+
+/// Outcomes of a forwarded proposal, one for each command.
+pub type Forwarded = Result<Vec<CommandOutcome>, RequestError>;
+
+/// This node's connections to all others.
+pub struct Network {
+    config: NetworkConfig,
+    peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
+    directory: Arc<Directory>,
+    refusals: RefusalLog,
+    /// Where what comes in goes; set once the groups run.
+    raft: OnceLock<Arc<MultiRaft>>,
+    /// When that was last seen to be at work.
+    at_work: Mutex<Instant>,
+    /// Whether the others' calls are to end.
+    hung_up: watch::Sender<bool>,
+    memory: Arc<Memory>,
+    /// Where snapshots are, and how fast they are sent.
+    snapshots: Arc<SnapshotFolders>,
+    pace: Pace,
+    runtime: Handle,
+}
+
+/// The way to one other node.
+struct Peer {
+    config: PeerConfig,
+    outbox: Outbox,
+    connected: AtomicBool,
+    /// The address in its hello on the last connection.
+    advertised: Mutex<String>,
+    /// Why there was no connection when that was last tried.
+    trouble: Mutex<String>,
+    next_request: AtomicU64,
+    /// Keeps the connection.
+    dialer: OnceLock<AbortHandle>,
+    /// For orders; connects when it is used.
+    channel: OnceLock<Channel>,
+    /// For scans: unread ones can take all streams of a connection, or get it closed.
+    scan_channel: OnceLock<Channel>,
+    /// Forwarded proposals that were not answered yet.
+    waiting: Mutex<BTreeMap<u64, oneshot::Sender<Forwarded>>>,
+}
+
+/// What an operator may want to know of the way to another node.
+#[derive(Clone, Debug)]
+pub struct PeerStatus {
+    /// The node's id.
+    pub node_id: String,
+    /// `host:port` that clients reach it at.
+    pub address: String,
+    /// Whether there is a connection to it.
+    pub connected: bool,
+    /// Raft messages dropped because there was no room or no connection.
+    pub dropped_messages: u64,
+}
+
+impl Network {
+    /// The network of a node, not connected to anyone yet. `log` is its Raft log. To be
+    /// called within tokio's runtime.
+    pub fn new(
+        config: NetworkConfig,
+        snapshots: Arc<SnapshotFolders>,
+        log: Arc<LogProgress>,
+    ) -> Arc<Self> {
+        let peer = |config: &PeerConfig| (config.number, Arc::new(Peer::new(config.clone())));
+        let peers = RwLock::new(config.peers.iter().map(peer).collect());
+        let snapshot_rate = config.snapshot_bytes_per_second;
+        let directory = Arc::new(Directory::default());
+        directory.record(config.peers.iter().map(|p| (p.node_id.as_str(), p.address.as_str())));
+        config.hints.iter().for_each(|(node, address)| directory.hint(node, address));
+        Arc::new(Network {
+            memory: Arc::new(Memory::load(&config, log)),
+            config,
+            peers,
+            directory,
+            refusals: RefusalLog::default(),
+            raft: OnceLock::new(),
+            at_work: Mutex::new(Instant::now()),
+            hung_up: watch::Sender::new(false),
+            snapshots,
+            pace: Pace::new(snapshot_rate),
+            runtime: Handle::current(),
+        })
+    }
+
+    /// Begins to connect to the others, and to hand what they send to `raft`.
+    pub fn start(self: &Arc<Self>, raft: Arc<MultiRaft>) {
+        if self.raft.set(raft).is_err() {
+            return;
+        }
+        self.peers.read().values().for_each(|peer| self.dial(peer));
+    }
+
+    fn dial(&self, peer: &Arc<Peer>) {
+        let hello = self.hello_with_address(&peer.config.node_id);
+        let (dialled, memory) = (Arc::clone(peer), Arc::clone(&self.memory));
+        let directory = Arc::clone(&self.directory);
+        let keep = move || {
+            let (memory, directory) = (Arc::clone(&memory), Arc::clone(&directory));
+            dial::keep_connected(Arc::clone(&dialled), hello.clone(), memory, directory)
+        };
+        let dialer = self.runtime.spawn(supervise("dial", keep));
+        // Each is dialled once.
+        let _ = peer.dialer.set(dialer.abort_handle());
+    }
+
+    /// Remembers how far the other nodes' logs are, over this node's starts.
+    pub fn keep_memory(&self) -> impl Future<Output = ()> + Send + 'static {
+        Arc::clone(&self.memory).keep()
+    }
+
+    /// Resolves if the data folder turns out to be old; with what shows it.
+    pub fn outdated(&self) -> impl Future<Output = String> + Send + 'static {
+        let memory = Arc::clone(&self.memory);
+        async move { memory.outdated().await }
+    }
+
+    /// Takes note of which data folders the nodes have, at a version of the cluster's state:
+    /// this node's own may have been replaced by another.
+    pub fn set_folders(&self, version: u64, folders: BTreeMap<String, u64>) {
+        self.memory.set_folders(version, folders);
+        let node = &self.config.node_id;
+        self.memory.check(node, Some(self.memory.of(node)));
+    }
+
+    /// Resolves if another node says that this one was removed from the cluster.
+    pub fn removed(&self) -> impl Future<Output = ()> + Send + 'static {
+        let memory = Arc::clone(&self.memory);
+        async move { memory.removed().await }
+    }
+
+    /// Ends the calls of other nodes.
+    pub fn hang_up(&self) {
+        self.hung_up.send_replace(true);
+    }
+
+    /// Closes all connections. What waits for an answer is told so.
+    pub fn stop(&self) {
+        for peer in self.peers.read().values() {
+            peer.hang_up("the node is stopping");
+        }
+    }
+
+    /// Sends commands to the node that leads their group. The answer is an error if the
+    /// node does not lead it, or can not be reached.
+    pub fn forward(&self, to: NodeId, forward: &Forward<'_>) -> Forwarding {
+        let (sender, receiver) = oneshot::channel();
+        let Some(peer) = self.peers.read().get(&to).cloned() else {
+            let reason = "its leader is not a node of the cluster".to_owned();
+            let _ = sender.send(Err(RequestError::Unavailable(reason)));
+            return Forwarding { receiver, place: None };
+        };
+        let id = peer.next_request.fetch_add(1, Ordering::Relaxed);
+        let request = wire::forward_request(id, forward);
+        peer.waiting.lock().insert(id, sender);
+        if let Err(error) = peer.outbox.push_request(request, forward.until) {
+            peer.answer(id, Err(error.of_request(&peer.config.node_id)));
+        }
+        Forwarding { receiver, place: Some((peer, id)) }
+    }
+
+    /// All other nodes.
+    pub fn peers(&self) -> Vec<PeerStatus> {
+        let status = |peer: &Arc<Peer>| PeerStatus {
+            node_id: peer.config.node_id.clone(),
+            address: peer.config.address.clone(),
+            connected: peer.connected.load(Ordering::Relaxed),
+            dropped_messages: peer.outbox.dropped(),
+        };
+        self.peers.read().values().map(status).collect()
+    }
+
+    /// Whether this node's Raft threads stand still, its disk most likely, and others can lead.
+    pub fn stands_still(&self) -> bool {
+        let patience = STANDSTILL * self.config.election_timeout;
+        self.at_work.lock().elapsed() > patience && !self.peers.read().is_empty()
+    }
+
+    /// One of these nodes that there is a connection to.
+    pub fn any_of(&self, nodes: impl Iterator<Item = NodeId>) -> Option<NodeId> {
+        let peers = self.peers.read();
+        let is_connected = |node: &NodeId| {
+            peers.get(node).is_some_and(|peer| peer.connected.load(Ordering::Relaxed))
+        };
+        let nodes: Vec<NodeId> = nodes.filter(is_connected).collect();
+        (!nodes.is_empty()).then(|| nodes[rand::random_range(0..nodes.len())])
+    }
+
+    /// Some node that there is a connection to.
+    pub fn any_peer(&self) -> Option<NodeId> {
+        let nodes: Vec<NodeId> = self.peers.read().keys().copied().collect();
+        self.any_of(nodes.into_iter())
+    }
+
+    /// Id and address of another node.
+    pub fn peer(&self, number: NodeId) -> Option<PeerConfig> {
+        self.peers.read().get(&number).map(|peer| peer.config.clone())
+    }
+
+    /// Why there is no connection to a node; `None` if there is one.
+    pub fn trouble_with(&self, node: &str) -> Option<String> {
+        let peer = self.peers.read().get(&node_number(node)).cloned();
+        let Some(peer) = peer else { return Some("not a node of the cluster".to_owned()) };
+        let is_connected = peer.connected.load(Ordering::Relaxed);
+        (!is_connected).then(|| peer.trouble.lock().clone())
+    }
+
+    /// How long a replica waits for its leader, in milliseconds.
+    pub fn election_timeout_ms(&self) -> u64 {
+        self.config.election_timeout.as_millis() as u64
+    }
+
+    /// The number of this node's data folder.
+    pub fn folder(&self) -> u64 {
+        self.config.folder
+    }
+
+    /// Bytes of snapshots that came since the node started.
+    pub fn received_bytes(&self) -> u64 {
+        self.snapshots.received()
+    }
+}
+
+impl Transport for Network {
+    fn send(&self, to: NodeId, messages: Vec<RaftMessage>) {
+        if let Some(peer) = self.peers.read().get(&to) {
+            peer.outbox.push_messages(messages);
+        }
+    }
+
+    fn peers(&self) -> Vec<NodeId> {
+        *self.at_work.lock() = Instant::now();
+        self.peers.read().keys().copied().collect()
+    }
+
+    fn fetch_snapshot(&self, from: NodeId, group: GroupId, data: Bytes, reply: FetchReply) {
+        let Some(peer) = self.peers.read().get(&from).cloned() else {
+            // Not on this thread: it is the one that waits for the reply.
+            let failed = Err("it comes from a node that is not of the cluster".to_owned());
+            drop(self.runtime.spawn_blocking(move || reply(failed)));
+            return;
+        };
+        let hello = self.hello(&peer.config.node_id);
+        let folders = Arc::clone(&self.snapshots);
+        self.runtime.spawn(async move {
+            let fetching = fetch::fetch(&peer.config, hello, &folders, group, data);
+            // The replica waits for an answer, whatever happens here.
+            let fetched = AssertUnwindSafe(fetching).catch_unwind().await;
+            let fetched = fetched.unwrap_or_else(|_| Err("fetching it panicked".to_owned()));
+            // It may have to wait for room.
+            drop(tokio::task::spawn_blocking(move || reply(fetched)).await);
+        });
+    }
+}
+
+impl Peer {
+    fn new(config: PeerConfig) -> Self {
+        Peer {
+            config,
+            outbox: Outbox::new(),
+            connected: AtomicBool::new(false),
+            advertised: Mutex::default(),
+            trouble: Mutex::default(),
+            next_request: AtomicU64::new(0),
+            dialer: OnceLock::new(),
+            channel: OnceLock::new(),
+            scan_channel: OnceLock::new(),
+            waiting: Mutex::default(),
+        }
+    }
+
+    /// Ends the connection for good.
+    fn hang_up(&self, reason: &str) {
+        if let Some(dialer) = self.dialer.get() {
+            dialer.abort();
+        }
+        self.disconnect(reason);
+    }
+
+    fn answer(&self, id: u64, result: Forwarded) {
+        if let Some(waiting) = self.waiting.lock().remove(&id) {
+            // The caller may have given up.
+            let _ = waiting.send(result);
+        }
+    }
+
+    /// Whether somebody waits for the answer to a request.
+    fn is_awaited(&self, id: u64) -> bool {
+        self.waiting.lock().contains_key(&id)
+    }
+
+    /// Drops what waits to be sent, and answers what waits for answers.
+    fn disconnect(&self, reason: &str) {
+        self.connected.store(false, Ordering::Relaxed);
+        let node = &self.config.node_id;
+        for request in self.outbox.close() {
+            // It never left.
+            let reason = format!("there is no connection to its leader {node}: {reason}");
+            self.answer(request.id, Err(RequestError::Unavailable(reason)));
+        }
+        let waiting = std::mem::take(&mut *self.waiting.lock());
+        for sender in waiting.into_values() {
+            let reason = format!("the connection to the leader {node} broke: {reason}");
+            // The caller may have given up.
+            let _ = sender.send(Err(RequestError::OutcomeUnknown(reason)));
+        }
+    }
+}
+
+/// The answer to come of a forwarded proposal. Dropping it forgets the answer.
+pub struct Forwarding {
+    receiver: oneshot::Receiver<Forwarded>,
+    place: Option<(Arc<Peer>, u64)>,
+}
+
+impl Forwarding {
+    /// Waits for the answer.
+    pub async fn outcome(mut self) -> Forwarded {
+        (&mut self.receiver).await.unwrap_or(Err(RequestError::Stopping))
+    }
+}
+
+impl Drop for Forwarding {
+    fn drop(&mut self) {
+        if let Some((peer, id)) = &self.place {
+            peer.waiting.lock().remove(id);
+        }
+    }
+}
+
+impl Network {
+    fn hello(&self, to: &str) -> v1::Hello {
+        v1::Hello {
+            protocol: PROTOCOL,
+            cluster_id: self.config.cluster_id.clone(),
+            from: self.config.node_id.clone(),
+            to: to.to_owned(),
+            election_timeout_ms: self.config.election_timeout.as_millis() as u64,
+            log: Some(self.memory.own()),
+            remembered: Some(self.memory.of(to)),
+            since: self.config.folder_since,
+            ..v1::Hello::default()
+        }
+    }
+}

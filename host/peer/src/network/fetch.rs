@@ -1,0 +1,296 @@
+//! Snapshots on their way from node to node: on a connection of their own, in
+//! checksummed chunks, no faster than a given rate. What broke off goes on where it
+//! was.
+
+use std::{io::SeekFrom, path::Path, pin::Pin, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{Stream, stream};
+use parking_lot::Mutex;
+use prost::Message;
+use raft_kv_common::{
+    failpoint,
+    folders::{SnapshotFolders, fetched},
+};
+use raft_kv_formats::stored::{SnapshotData, SnapshotFile};
+use raft_kv_proto::v1::{
+    FetchPluginRequest, FetchSnapshotRequest, Hello, SnapshotChunk, raft_client::RaftClient,
+};
+use raft_lite::{GroupId, NodeId};
+use tokio::{
+    fs::File,
+    io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt},
+    time::{Instant, error::Elapsed, sleep, sleep_until, timeout},
+};
+use tonic::{Status, Streaming, transport::Channel};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Network, PeerConfig, dial};
+
+/// Bytes in a chunk.
+const CHUNK_BYTES: usize = 256 << 10;
+/// Without a chunk for so long a transfer has broken off.
+const CHUNK_WITHIN: Duration = Duration::from_secs(10);
+/// So often in a row a transfer may break off without getting any further.
+const ATTEMPTS: usize = 5;
+const PAUSE: Duration = Duration::from_millis(300);
+/// No module of a plugin is larger.
+const MAX_MODULE_BYTES: usize = 64 << 20;
+
+/// Chunks of a file.
+pub type Chunks = Pin<Box<dyn Stream<Item = Result<SnapshotChunk, Status>> + Send>>;
+
+/// Keeps what is sent to a rate.
+pub(super) struct Pace {
+    bytes_per_second: f64,
+    free_at: Mutex<Instant>,
+}
+
+impl Pace {
+    /// Bytes a second, in all.
+    pub(super) fn new(bytes_per_second: u64) -> Self {
+        let bytes_per_second = bytes_per_second.max(1) as f64;
+        Pace { bytes_per_second, free_at: Mutex::new(Instant::now()) }
+    }
+
+    /// Waits until so many bytes may be sent.
+    async fn wait(&self, bytes: usize) {
+        let at = {
+            let mut free_at = self.free_at.lock();
+            let at = (*free_at).max(Instant::now());
+            *free_at = at + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
+            at
+        };
+        sleep_until(at).await;
+    }
+}
+
+impl Network {
+    /// Sends a file of a snapshot to another node.
+    pub async fn send_snapshot(
+        self: Arc<Self>,
+        request: FetchSnapshotRequest,
+    ) -> Result<Chunks, Status> {
+        let hello = request.hello.unwrap_or_default();
+        let refused = |error: super::hello::Refused| Status::failed_precondition(error.to_string());
+        self.check_hello(&hello).map_err(refused)?;
+        failpoint::hit("snapshot-send").await;
+        let path = self.snapshots.file(request.snapshot, &request.file);
+        let gone = || Status::not_found("the snapshot is gone");
+        let mut file = File::open(path.ok_or_else(gone)?).await.map_err(|_| gone())?;
+        file.seek(SeekFrom::Start(request.offset)).await?;
+        let chunks = stream::unfold((self, file), |(network, mut file)| async move {
+            let mut data = vec![0; CHUNK_BYTES];
+            let mut filled = 0;
+            while filled < data.len() {
+                match file.read(&mut data[filled..]).await {
+                    Ok(0) => break,
+                    Ok(read) => filled += read,
+                    Err(error) => return Some((Err(error.into()), (network, file))),
+                }
+            }
+            data.truncate(filled);
+            if data.is_empty() {
+                return None;
+            }
+            network.pace.wait(filled).await;
+            let checksum = xxh3_64(&data);
+            Some((Ok(SnapshotChunk { data: data.into(), checksum }), (network, file)))
+        });
+        Ok(Box::pin(chunks))
+    }
+}
+
+impl Network {
+    /// Sends a plugin's module to another node.
+    pub fn send_module(self: Arc<Self>, module: Bytes) -> Chunks {
+        let chunks = stream::unfold((self, module), |(network, mut module)| async move {
+            if module.is_empty() {
+                return None;
+            }
+            let data = module.split_to(module.len().min(CHUNK_BYTES));
+            network.pace.wait(data.len()).await;
+            let checksum = xxh3_64(&data);
+            Some((Ok(SnapshotChunk { data, checksum }), (network, module)))
+        });
+        Box::pin(chunks)
+    }
+
+    /// Fetches a plugin's module from another node.
+    ///
+    /// # Errors
+    /// Why it did not come, for people.
+    pub async fn fetch_plugin(&self, from: NodeId, plugin: &[u8]) -> Result<Vec<u8>, String> {
+        let peer = self.peer(from).ok_or("it is not a node of the cluster")?;
+        let hello = Some(self.hello(&peer.node_id));
+        let request = FetchPluginRequest { hello, plugin: Bytes::copy_from_slice(plugin) };
+        let fetched = receive_module(&peer, request).await;
+        fetched.map_err(|status| format!("node {}: {}", peer.node_id, dial::describe(&status)))
+    }
+}
+
+async fn receive_module(peer: &PeerConfig, request: FetchPluginRequest) -> Result<Vec<u8>, Status> {
+    let mut client = connect(peer).await?;
+    let answer = timeout(CHUNK_WITHIN, client.fetch_plugin(request)).await.map_err(late)??;
+    let mut chunks = answer.into_inner();
+    let mut module = Vec::new();
+    while let Some(data) = next_chunk(&mut chunks, MAX_MODULE_BYTES - module.len()).await? {
+        module.extend_from_slice(&data);
+    }
+    Ok(module)
+}
+
+/// Fetches all files of a snapshot. Returns what names them to the machine.
+pub(super) async fn fetch(
+    peer: &PeerConfig,
+    hello: Hello,
+    folders: &SnapshotFolders,
+    group: GroupId,
+    description: Bytes,
+) -> Result<Bytes, String> {
+    failpoint::hit("snapshot-fetch").await;
+    let data = SnapshotData::decode(description).map_err(|error| error.to_string())?;
+    let announced = data.files.iter().fold(0, |sum: u64, file| sum.saturating_add(file.bytes));
+    let (id, _) = folders.create_for_fetched(announced).map_err(|error| error.to_string())?;
+    let started = Instant::now();
+    let mut bytes = 0;
+    for file in &data.files {
+        let fetched = match folders.file(id, &file.name) {
+            Some(target) => {
+                let source = Source { peer, hello: &hello, snapshot: data.id, file };
+                fetch_file(&source, folders, &target).await
+            }
+            None => Err(format!("a file of it is called {:?}", file.name)),
+        };
+        if let Err(reason) = fetched {
+            folders.remove(id);
+            return Err(format!("from node {}: {reason}", peer.node_id));
+        }
+        folders.note_arrived(id, file.bytes);
+        bytes += file.bytes;
+    }
+    let seconds = started.elapsed().as_secs_f64();
+    tracing::info!(
+        group = group.0,
+        "fetched a snapshot of {bytes} bytes from node {} in {seconds:.2} s",
+        peer.node_id
+    );
+    Ok(fetched(id))
+}
+
+/// Where a file of a snapshot is.
+struct Source<'a> {
+    peer: &'a PeerConfig,
+    hello: &'a Hello,
+    snapshot: u64,
+    file: &'a SnapshotFile,
+}
+
+async fn fetch_file(
+    source: &Source<'_>,
+    folders: &SnapshotFolders,
+    target: &Path,
+) -> Result<(), String> {
+    let Source { peer, hello, snapshot, file } = *source;
+    let target = File::create(target).await.map_err(|error| error.to_string())?;
+    let mut incoming = Incoming { target, offset: 0, bytes: file.bytes, folders };
+    let mut attempts = 0;
+    loop {
+        let before = incoming.offset;
+        let request = FetchSnapshotRequest {
+            hello: Some(hello.clone()),
+            snapshot,
+            file: file.name.clone(),
+            offset: before,
+        };
+        let failure = match receive(peer, request, &mut incoming).await {
+            Ok(()) => break,
+            Err(status) => status,
+        };
+        attempts = if incoming.offset > before { 0 } else { attempts + 1 };
+        if attempts >= ATTEMPTS || failure.code() == tonic::Code::NotFound {
+            return Err(dial::describe(&failure));
+        }
+        sleep(PAUSE).await;
+    }
+    incoming.target.sync_all().await.map_err(|error| error.to_string())
+}
+
+/// A file on its way, and how much of it is here.
+struct Incoming<'a> {
+    target: File,
+    offset: u64,
+    bytes: u64,
+    folders: &'a SnapshotFolders,
+}
+
+/// Receives chunks until the file is whole, or the transfer breaks off.
+async fn receive(
+    peer: &PeerConfig,
+    request: FetchSnapshotRequest,
+    file: &mut Incoming<'_>,
+) -> Result<(), Status> {
+    let mut client = connect(peer).await?;
+    let answer = timeout(CHUNK_WITHIN, client.fetch_snapshot(request)).await.map_err(late)??;
+    let mut chunks = answer.into_inner();
+    while file.offset < file.bytes {
+        let room = usize::try_from(file.bytes - file.offset).unwrap_or(usize::MAX);
+        let data = next_chunk(&mut chunks, room).await?;
+        let data = data.ok_or_else(|| Status::data_loss("the file is shorter than was said"))?;
+        file.target.write_all(&data).await?;
+        file.offset += data.len() as u64;
+        file.folders.count_received(data.len() as u64);
+    }
+    Ok(())
+}
+
+/// A connection of its own to another node.
+async fn connect(peer: &PeerConfig) -> Result<RaftClient<Channel>, Status> {
+    let unreachable = |error: tonic::transport::Error| Status::from_error(error.into());
+    let endpoint = dial::endpoint(&peer.dial).map_err(unreachable)?;
+    Ok(dial::client(endpoint.connect().await.map_err(unreachable)?))
+}
+
+/// The next chunk, if there is one, of at most so many bytes.
+async fn next_chunk(
+    chunks: &mut Streaming<SnapshotChunk>,
+    room: usize,
+) -> Result<Option<Bytes>, Status> {
+    let chunk = timeout(CHUNK_WITHIN, chunks.message()).await.map_err(late)??;
+    let Some(SnapshotChunk { data, checksum }) = chunk else { return Ok(None) };
+    match xxh3_64(&data) == checksum && data.len() <= room {
+        true => Ok(Some(data)),
+        false => Err(Status::data_loss("a chunk was damaged on its way")),
+    }
+}
+
+/// The error for a silent sender. Keep-alives do not detect it: a node whose disk hangs still answers them.
+fn late(_: Elapsed) -> Status {
+    Status::deadline_exceeded("no data came for a while")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_snapshot_that_does_not_fit_on_the_disk_is_not_fetched() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("snapshots");
+        let folders = SnapshotFolders::open(path.clone()).unwrap();
+        let peer = PeerConfig {
+            node_id: "node2".to_owned(),
+            number: NodeId(2),
+            address: "127.0.0.1:1".to_owned(),
+            dial: "127.0.0.1:1".to_owned(),
+        };
+        // A sum that wraps around would be 0.
+        let file = |name: &str| SnapshotFile { name: name.to_owned(), bytes: 1 << 63 };
+        let data = SnapshotData { files: vec![file("0.sst"), file("1.sst")], ..Default::default() };
+        let description = Bytes::from(data.encode_to_vec());
+        let fetching = fetch(&peer, Hello::default(), &folders, GroupId(1), description);
+        let refused = fetching.await.unwrap_err();
+        assert!(refused.contains("make room"), "{refused}");
+        assert_eq!(std::fs::read_dir(path).unwrap().count(), 0);
+    }
+}

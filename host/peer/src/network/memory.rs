@@ -1,0 +1,196 @@
+//! What nodes remember of each other, so that a data folder which went back in time is
+//! noticed before its node votes.
+//!
+//! Each frame that a node sends says how far its Raft log is on the disk. The others
+//! remember that, also over their own starts, and tell the node when a call between the two
+//! begins: before any other message of theirs is taken. If its log lacks writes that it had
+//! told of before it was started, they are lost, and with them votes and entries that others
+//! rely on. A crash loses none of them, since they were on the disk.
+//!
+//! They also tell which data folder the node has according to the cluster's own state. One
+//! that was replaced since the cluster took note of it is older than the other.
+
+use std::{collections::BTreeMap, fs, io, path::PathBuf, sync::Arc, time::Duration};
+
+use parking_lot::{Mutex, RwLock};
+use raft_kv_common::files::write_durably;
+use raft_kv_proto::v1::{LogMark, Remembered};
+use raft_lite::LogProgress;
+use tokio::{sync::watch, time::sleep};
+
+use super::NetworkConfig;
+
+/// Where it is kept in the data folder.
+const FILE: &str = "peers.json";
+/// Between two times that it is put there, if it has changed.
+const SAVE_EVERY: Duration = Duration::from_secs(5);
+
+/// The data folders of all nodes.
+#[derive(Default)]
+struct Folders {
+    /// The version of the cluster's state that says so.
+    version: u64,
+    /// Their numbers, by the nodes' ids.
+    numbers: BTreeMap<String, u64>,
+}
+
+/// What this node remembers of the others, and they of it.
+pub(super) struct Memory {
+    file: PathBuf,
+    log: Arc<LogProgress>,
+    /// The number of this node's data folder, and the version of the cluster's state from
+    /// which on that is known.
+    folder: (u64, u64),
+    folders: RwLock<Folders>,
+    /// By the ids of the nodes: log, start, and the newest write that it told of.
+    heard: Mutex<BTreeMap<String, (u64, u64, u64)>>,
+    /// What shows that this node's folder is old.
+    outdated: watch::Sender<Option<String>>,
+    /// Whether this node was removed from the cluster.
+    removed: watch::Sender<bool>,
+}
+
+impl Memory {
+    /// What was put into the data folder; nothing if that can not be read.
+    pub(super) fn load(config: &NetworkConfig, log: Arc<LogProgress>) -> Self {
+        let file = config.data_folder.join(FILE);
+        let stored = fs::read(&file).ok();
+        let heard = stored.and_then(|stored| serde_json::from_slice(&stored).ok());
+        Memory {
+            file,
+            log,
+            folder: (config.folder, config.folder_since),
+            folders: RwLock::default(),
+            heard: Mutex::new(heard.unwrap_or_default()),
+            outdated: watch::Sender::default(),
+            removed: watch::Sender::default(),
+        }
+    }
+
+    /// How far this node's log is on the disk.
+    pub(super) fn own(&self) -> LogMark {
+        LogMark { log: self.log.log(), start: self.log.start(), write: self.log.newest() }
+    }
+
+    /// What is remembered of another node.
+    pub(super) fn of(&self, node: &str) -> Remembered {
+        let heard = self.heard.lock().get(node).copied();
+        let folders = self.folders.read();
+        Remembered {
+            log: heard.map(|(log, start, write)| LogMark { log, start, write }),
+            folder: folders.numbers.get(node).copied().unwrap_or(0),
+            version: folders.version,
+        }
+    }
+
+    /// Takes note of the nodes' data folders at a version of the cluster's state.
+    pub(super) fn set_folders(&self, version: u64, numbers: BTreeMap<String, u64>) {
+        if version > 0 {
+            self.heard.lock().retain(|node, _| numbers.contains_key(node));
+        }
+        *self.folders.write() = Folders { version, numbers };
+    }
+
+    /// Another node tells how far its log is.
+    pub(super) fn note(&self, node: &str, mark: LogMark) {
+        let heard = (mark.log, mark.start, mark.write);
+        let mut known = self.heard.lock();
+        match known.get_mut(node) {
+            Some(known) => *known = heard,
+            None => drop(known.insert(node.to_owned(), heard)),
+        }
+    }
+
+    /// Whether this node's folder is as new as another node remembers.
+    pub(super) fn check(&self, node: &str, remembered: Option<Remembered>) -> bool {
+        let Remembered { log, folder, version } = remembered.unwrap_or_default();
+        let lost = log.filter(|mark| self.log.has_lost(mark.log, mark.start, mark.write));
+        let reason = if let Some(mark) = lost {
+            format!("is older than node {node} remembers: its Raft log had write {}", mark.write)
+        } else if self.is_replaced(folder, version) {
+            format!("is older than another one that the node had since, says node {node}")
+        } else {
+            return true;
+        };
+        self.outdated.send_replace(Some(reason));
+        false
+    }
+
+    /// Whether this node has another data folder by a version of the cluster's state that
+    /// knows this one.
+    fn is_replaced(&self, folder: u64, version: u64) -> bool {
+        let (own, since) = self.folder;
+        folder != 0 && folder != own && version >= since
+    }
+
+    /// Resolves once another node remembers more than this one's log holds; with the reason.
+    pub(super) async fn outdated(&self) -> String {
+        let mut outdated = self.outdated.subscribe();
+        let found = outdated.wait_for(Option::is_some).await;
+        found.ok().and_then(|found| found.clone()).unwrap_or_default()
+    }
+
+    /// Another node says that this one was removed from the cluster.
+    pub(super) fn note_removed(&self) {
+        self.removed.send_replace(true);
+    }
+
+    /// Resolves once one has.
+    pub(super) async fn removed(&self) {
+        let mut removed = self.removed.subscribe();
+        // The sender is there as long as this is.
+        let _ = removed.wait_for(|removed| *removed).await;
+    }
+
+    /// Puts what is remembered into the data folder, now and then.
+    pub(super) async fn keep(self: Arc<Self>) {
+        let mut saved = self.heard.lock().clone();
+        loop {
+            sleep(SAVE_EVERY).await;
+            let heard = self.heard.lock().clone();
+            if heard == saved {
+                continue;
+            }
+            let (file, content) = (self.file.clone(), serde_json::to_vec(&heard));
+            let save = move || write_durably(&file, &content.map_err(io::Error::from)?);
+            match tokio::task::spawn_blocking(save).await {
+                Ok(Ok(())) => saved = heard,
+                Ok(Err(error)) => tracing::warn!("cannot write {}: {error}", self.file.display()),
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_is_old_if_another_came_after_it() {
+        let data_folder = tempfile::tempdir().unwrap();
+        let log = data_folder.path().join("raft");
+        let log = raft_lite::EngineLogStore::open(&log, Default::default()).unwrap();
+        let config = NetworkConfig {
+            node_id: "node1".into(),
+            address: "127.0.0.1:1".into(),
+            cluster_id: "c".into(),
+            election_timeout: Duration::from_secs(1),
+            snapshot_bytes_per_second: 1,
+            folder: 7,
+            folder_since: 5,
+            data_folder: data_folder.path().into(),
+            peers: Vec::new(),
+            detours: BTreeMap::new(),
+            hints: BTreeMap::new(),
+            seed: None,
+        };
+        let memory = Memory::load(&config, log.progress());
+        let said = |folder, version| Some(Remembered { log: None, folder, version });
+        for (folder, version) in [(0, 9), (7, 9), (8, 4)] {
+            assert!(memory.check("node2", said(folder, version)), "{folder} at {version}");
+        }
+        assert!(!memory.check("node2", said(8, 5)));
+        assert!(memory.outdated.borrow().as_ref().unwrap().contains("node2"));
+    }
+}

@@ -1,0 +1,421 @@
+//! What the host keeps beside an instance while it runs: the batch, the command that runs, limits.
+//!
+//! Invariants:
+//! - `job.results.len()` is the position in the batch of the command that runs, or else of the one
+//!   that comes next. Results are pushed once and never touched again.
+//! - While the phase is `Running`, the storage has a command layer open; else it has none, and no
+//!   scan is open.
+//! - In the phase `Over` nothing that the plugin does can reach a result any more.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft_kv_common::bounds::Bound;
+use wasmtime::{Memory, ResourceLimiter};
+
+use super::abi;
+use super::error::{FailureKind, HostError, PluginFailure, PluginResult, Stop};
+use super::limits::{
+    Limits, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, MAX_TABLE_ELEMENTS, MAX_WRITES, MAX_WRITTEN_BYTES,
+    WRITE_OVERHEAD_BYTES,
+};
+use super::log::PluginLog;
+use super::read_cost::ReadCost;
+use super::seed::Seed;
+use super::storage::{Detached, PluginStorage, ScanId};
+
+/// One command or query, as the plugin gets it.
+#[derive(Clone, Debug)]
+pub struct Call {
+    /// The slot it runs in.
+    pub slot: u32,
+    /// The log index of its entry; for a query the applied index of the state that it reads.
+    pub index: u64,
+    /// Replicated time in milliseconds since 1970-01-01 UTC.
+    pub time_ms: u64,
+    /// Its position in its entry.
+    pub position: u32,
+    /// The random seed.
+    pub seed: Seed,
+    /// What the client sent.
+    pub payload: Bytes,
+    /// The routing key. A migration and a scan have none, and other calls only need it if the module
+    /// asks for it.
+    pub key: Option<Bytes>,
+}
+
+impl Call {
+    /// The 64 bytes that `context` writes.
+    pub(super) fn context(&self) -> [u8; abi::CONTEXT_BYTES] {
+        let mut out = [0; abi::CONTEXT_BYTES];
+        out[..abi::PLACE_BYTES].copy_from_slice(&self.place());
+        out[32..].copy_from_slice(&self.seed.bytes());
+        out
+    }
+
+    /// The first of them, which say where it stands in the log.
+    pub(super) fn place(&self) -> [u8; abi::PLACE_BYTES] {
+        let mut out = [0; abi::PLACE_BYTES];
+        out[0..8].copy_from_slice(&self.index.to_le_bytes());
+        out[8..16].copy_from_slice(&self.time_ms.to_le_bytes());
+        out[16..20].copy_from_slice(&self.slot.to_le_bytes());
+        out[20..24].copy_from_slice(&self.position.to_le_bytes());
+        out
+    }
+}
+
+/// Which export runs, and so what it may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Entry {
+    /// Commands: may write.
+    Apply,
+    /// Reads: may not write.
+    Query,
+    /// Slots to be carried over from another version: may write.
+    Migrate,
+}
+
+/// A batch on its way through instances. Moves into an instance to run and out again.
+pub(super) struct Job {
+    pub(super) entry: Entry,
+    pub(super) calls: Vec<Call>,
+    /// Calls from here on are left for another job: `calls.len()`, or less once those before have
+    /// given as much as one job may hold.
+    end: usize,
+    /// Calls from here on are not offered yet: `end`, or less while one runs alone.
+    until: usize,
+    pub(super) results: Vec<PluginResult>,
+    /// A call asked for its context, so that its result may depend on the time.
+    pub(super) asked_context: bool,
+    pub(super) storage: Box<dyn PluginStorage>,
+    /// Fuel that the calls with results have used, on the runs that count and on those that do not.
+    pub(super) fuel: u64,
+    /// Bytes that the calls have answered and written.
+    pub(super) output_bytes: usize,
+    /// Of these what is due to the log entry of the last one.
+    entry_bytes: usize,
+    /// The cost of that entry so far, the same on every replica: see [`MAX_ENTRY_COST`].
+    entry_cost: u64,
+}
+
+impl Job {
+    pub(super) fn new(entry: Entry, calls: Vec<Call>, storage: Box<dyn PluginStorage>) -> Job {
+        Job {
+            entry,
+            end: calls.len(),
+            until: calls.len(),
+            results: Vec::with_capacity(calls.len()),
+            calls,
+            asked_context: false,
+            storage,
+            fuel: 0,
+            output_bytes: 0,
+            entry_bytes: 0,
+            entry_cost: 0,
+        }
+    }
+
+    /// What an instance holds between batches. Allocates nothing.
+    pub(super) fn none() -> Job {
+        Job::new(Entry::Query, Vec::new(), Box::new(Detached))
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.results.len() >= self.end
+    }
+
+    /// Offers one more call and no other.
+    pub(super) fn offer_one(&mut self) {
+        self.until = self.results.len() + 1;
+    }
+
+    /// Leaves out the calls that have no result yet.
+    pub(super) fn end_here(&mut self) {
+        self.end = self.results.len();
+        self.until = self.until.min(self.end);
+    }
+
+    /// Offers all calls that are left.
+    pub(super) fn offer_all(&mut self) {
+        self.until = self.end;
+    }
+
+    /// Adds to the cost of the next call's entry, before that call's result is pushed.
+    pub(super) fn charge_entry(&mut self, cost: u64) {
+        self.entry_cost = self.entry_cost.saturating_add(cost);
+    }
+
+    /// Notes what the next call came to, and how many bytes it wrote.
+    ///
+    /// The job ends with the call whose entry has reached the limit by itself, so that the same
+    /// calls of an entry run however entries were batched; or else between two entries.
+    #[inline]
+    pub(super) fn push(&mut self, result: PluginResult, written_bytes: usize) {
+        let answered = result.as_ref().map_or_else(|failure| failure.message.len(), Bytes::len);
+        self.results.push(result);
+        self.output_bytes += answered + written_bytes;
+        self.entry_bytes += answered + written_bytes;
+        let done = self.results.len();
+        let Some(next) = self.calls.get(done) else { return };
+        let is_same_entry = next.index == self.calls[done - 1].index;
+        let bytes = if is_same_entry { self.entry_bytes } else { self.output_bytes };
+        // Fuel differs between replicas: it may end a job only where that rejects no command.
+        let rejects = is_same_entry && self.entry != Entry::Query;
+        let cost = if rejects { self.entry_cost } else { self.fuel };
+        if rejects && cost >= MAX_ENTRY_COST {
+            Bound::EntryCost.reached();
+        }
+        if bytes >= MAX_OUTPUT_BYTES || cost >= MAX_ENTRY_COST {
+            self.end_here();
+        }
+        if self.entry == Entry::Query && self.storage.is_out_of_time() {
+            self.end_here();
+        }
+        if !is_same_entry {
+            self.entry_bytes = 0;
+            self.entry_cost = 0;
+        }
+    }
+}
+
+/// Where the plugin is between two pulls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// Before a command: the next one has not begun.
+    Idle,
+    /// In a command.
+    Running,
+    /// It was told that the batch is over.
+    Over,
+}
+
+/// The data of a wasmtime store.
+pub(super) struct GuestState {
+    /// Set once, right after instantiation; looking it up by name costs a hash on every call.
+    pub(super) memory: Option<Memory>,
+    /// Where the plugin's lines go.
+    pub(super) log: Arc<PluginLog>,
+    pub(super) job: Job,
+    pub(super) phase: Phase,
+    pub(super) fuel_per_command: u64,
+    pub(super) limiter: MemoryLimiter,
+    pub(super) scratch: Vec<u8>,
+    response: Bytes,
+    failure: Option<PluginFailure>,
+    open_scans: u16,
+    /// Bytes of keys and values that the running command has written.
+    written_bytes: usize,
+    /// Its puts and deletes.
+    writes: usize,
+    pub(super) reads: ReadCost,
+}
+
+impl GuestState {
+    pub(super) fn new(log: Arc<PluginLog>, limits: Limits) -> GuestState {
+        GuestState {
+            memory: None,
+            log,
+            job: Job::none(),
+            phase: Phase::Over,
+            fuel_per_command: limits.fuel_per_command,
+            limiter: MemoryLimiter { memory_bytes: limits.memory_bytes },
+            scratch: Vec::new(),
+            response: Bytes::new(),
+            failure: None,
+            open_scans: 0,
+            written_bytes: 0,
+            writes: 0,
+            reads: ReadCost::default(),
+        }
+    }
+
+    /// The call that runs, or comes next.
+    pub(super) fn call(&self) -> Option<&Call> {
+        let position = self.job.results.len();
+        if position < self.job.until { self.job.calls.get(position) } else { None }
+    }
+
+    /// The running command, or the reason why there is none to speak of.
+    pub(super) fn running(&self, what: &str) -> wasmtime::Result<()> {
+        if self.phase == Phase::Running {
+            return Ok(());
+        }
+        Err(Stop::bad_call(format!("`{what}` was called while no command was running")))
+    }
+
+    /// Like [`running`](Self::running), and the command may write.
+    pub(super) fn writing(&self, what: &str) -> wasmtime::Result<()> {
+        if self.job.entry == Entry::Query {
+            return Err(Stop::bad_call(format!(
+                "`{what}` was called in a query, which only reads"
+            )));
+        }
+        self.running(what)
+    }
+
+    /// The next command starts.
+    pub(super) fn begin(&mut self) {
+        let Some(slot) = self.call().map(|call| call.slot) else { return };
+        self.job.storage.begin(slot);
+        self.written_bytes = 0;
+        self.writes = 0;
+        self.reads.reset();
+        self.phase = Phase::Running;
+    }
+
+    /// Counts a write of the running command. The keys and values of all its writes
+    /// are held in memory until it ends.
+    #[inline]
+    pub(super) fn write(&mut self, bytes: usize) -> wasmtime::Result<()> {
+        self.written_bytes += bytes;
+        self.writes += 1;
+        if self.written_bytes > MAX_WRITTEN_BYTES || self.writes > MAX_WRITES {
+            return Err(self.wrote_too_much());
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn wrote_too_much(&self) -> wasmtime::Error {
+        let message = if self.written_bytes > MAX_WRITTEN_BYTES {
+            format!("the command writes more than {MAX_WRITTEN_BYTES} bytes")
+        } else {
+            format!("the command makes more than {MAX_WRITES} puts and deletes (command-writes)")
+        };
+        Stop::plugin(FailureKind::MemoryLimit, message)
+    }
+
+    /// The running command is over: keeps its writes if it did not `fail`, and its result.
+    pub(super) fn end(&mut self) {
+        let response = std::mem::take(&mut self.response);
+        self.end_with(response);
+    }
+
+    /// The same, with this response and not the one it gave before.
+    pub(super) fn end_with(&mut self, response: Bytes) {
+        if !self.response.is_empty() {
+            self.response = Bytes::new();
+        }
+        self.close_scans();
+        let result = match self.failure.take() {
+            Some(failure) => Err(failure),
+            None => Ok(response),
+        };
+        let is_kept = result.is_ok() && self.job.entry != Entry::Query;
+        if is_kept {
+            self.job.storage.seal();
+        } else {
+            self.job.storage.discard();
+        }
+        self.job.charge_entry(self.reads.total());
+        let held_bytes = self.written_bytes + self.writes * WRITE_OVERHEAD_BYTES;
+        self.job.push(result, if is_kept { held_bytes } else { 0 });
+        self.phase = Phase::Idle;
+    }
+
+    /// The running command, if any, never was.
+    pub(super) fn abandon(&mut self) {
+        self.close_scans();
+        self.response = Bytes::new();
+        self.failure = None;
+        if self.phase == Phase::Running {
+            self.job.storage.discard();
+            self.phase = Phase::Idle;
+        }
+    }
+
+    pub(super) fn set_response(&mut self, response: Bytes) {
+        self.response = response;
+    }
+
+    pub(super) fn set_failure(&mut self, code: u32, message: String) {
+        self.failure = Some(PluginFailure { kind: FailureKind::Failed, code, message });
+    }
+
+    /// The lowest free scan id, which is the handle that the plugin gets.
+    pub(super) fn free_scan(&self) -> Option<ScanId> {
+        let free = self.open_scans.trailing_ones() as u8;
+        (usize::from(free) < abi::MAX_OPEN_SCANS).then_some(ScanId(free))
+    }
+
+    pub(super) fn scan_opened(&mut self, scan: ScanId) {
+        self.open_scans |= 1 << scan.0;
+    }
+
+    /// The open scan behind a plugin's handle.
+    pub(super) fn scan(&self, handle: u32) -> wasmtime::Result<ScanId> {
+        let open = (handle as usize) < abi::MAX_OPEN_SCANS && self.open_scans & (1 << handle) != 0;
+        if !open {
+            return Err(Stop::bad_call(format!("no scan is open under the handle {handle}")));
+        }
+        Ok(ScanId(handle as u8))
+    }
+
+    pub(super) fn close_scan(&mut self, scan: ScanId) {
+        self.open_scans &= !(1 << scan.0);
+        self.job.storage.scan_close(scan);
+    }
+
+    fn close_scans(&mut self) {
+        while self.open_scans != 0 {
+            self.close_scan(ScanId(self.open_scans.trailing_zeros() as u8));
+        }
+    }
+}
+
+/// Ends a command that grows memory or a table beyond the limit.
+///
+/// Growth never fails softly with −1: a plugin that leaks would see it or not depending on what its
+/// instance did before, and could answer accordingly.
+pub(super) struct MemoryLimiter {
+    pub(super) memory_bytes: usize,
+}
+
+impl MemoryLimiter {
+    fn check(
+        what: &str,
+        desired: usize,
+        limit: usize,
+        maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        let limit = maximum.map_or(limit, |maximum| maximum.min(limit));
+        if desired <= limit {
+            return Ok(true);
+        }
+        let message = format!("{what} was to grow to {desired}, its limit is {limit}");
+        Err(Stop::plugin(FailureKind::MemoryLimit, message))
+    }
+
+    fn refused(what: &'static str, source: wasmtime::Error) -> wasmtime::Error {
+        wasmtime::Error::new(Stop::Host(HostError::OutOfMemory { what, source }))
+    }
+}
+
+impl ResourceLimiter for MemoryLimiter {
+    fn memory_growing(
+        &mut self,
+        _current: usize,
+        desired: usize,
+        maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        MemoryLimiter::check("memory (in bytes)", desired, self.memory_bytes, maximum)
+    }
+
+    // Only asked after `memory_growing` allowed it, so the plugin is not to blame.
+    fn memory_grow_failed(&mut self, error: wasmtime::Error) -> wasmtime::Result<()> {
+        Err(MemoryLimiter::refused("memory", error))
+    }
+
+    fn table_growing(
+        &mut self,
+        _current: usize,
+        desired: usize,
+        maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        MemoryLimiter::check("a table (in elements)", desired, MAX_TABLE_ELEMENTS, maximum)
+    }
+
+    fn table_grow_failed(&mut self, error: wasmtime::Error) -> wasmtime::Result<()> {
+        Err(MemoryLimiter::refused("table", error))
+    }
+}

@@ -1,0 +1,33 @@
+//! The state of all shards on this node, in one RocksDB column family.
+//!
+//! Data, group records and applied positions are written together, without a
+//! write-ahead log: the Raft log is the write-ahead log. What survives a crash
+//! is therefore the state after some prefix of each group's log, and replaying
+//! the log from the applied position brings the rest back.
+//!
+//! *Architecture invariant:* only this crate uses RocksDB. It never knows plugins,
+//! requests or other nodes; `raft-kv-engine` joins it with the sandbox.
+
+#![deny(unsafe_code)]
+
+mod db;
+mod keys;
+mod overlay;
+mod transfer;
+mod view;
+
+pub use db::{Storage, StorageError, StorageOptions, WriteSet};
+pub use keys::{SessionKey, data_key};
+pub use overlay::{Overlay, RowSink, ScanBounds};
+pub use raft_kv_common::{
+    files::{draft_of, folder_bytes, write_durably},
+    folders::{SnapshotFolders, fetched, folder_of},
+};
+pub use raft_kv_formats::stored::{SnapshotData, SnapshotFile};
+pub use raft_kv_topology::{
+    Allowance, ApplyState, Frozen, MAX_SLOTS, MergeId, Phase, PluginId, ShardRecord, Slot,
+    SlotRange, count, first_replica, flattened, node_number, normalized, overlap, slot_of,
+    split_at, without,
+};
+pub use transfer::{Arrival, ExportedFile};
+pub use view::{OwnedIterator, OwnedSnapshot, ReadView};
