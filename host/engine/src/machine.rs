@@ -123,16 +123,19 @@ impl Shard {
     }
 
     /// What the shard is.
+    #[inline]
     pub fn record(&self) -> &ShardRecord {
         &self.record
     }
 
     /// The plugin it runs; the cluster's own group has none.
+    #[inline]
     pub fn module(&self) -> Option<&PluginModule> {
         self.plugin.as_ref().map(|plugin| &plugin.module)
     }
 
     /// How far the replica got.
+    #[inline]
     pub fn applied(&self) -> ApplyState {
         *self.applied.lock()
     }
@@ -154,6 +157,7 @@ impl Shard {
     }
 
     /// The fuel that one of its commands has recently used here. Replicas differ in this.
+    #[inline]
     pub fn usual_fuel(&self) -> u64 {
         self.plugin.as_ref().map_or(0, |plugin| plugin.tally.lock().usual_fuel())
     }
@@ -451,6 +455,7 @@ impl Machine {
     }
 
     /// A group's shard.
+    #[inline]
     pub fn shard(&self, group: GroupId) -> Option<Arc<Shard>> {
         self.shards.read().get(&group).cloned()
     }

@@ -81,11 +81,13 @@ impl PluginModule {
     }
 
     /// The module's name.
+    #[inline]
     pub fn hash(&self) -> ModuleHash {
         self.inner.hash
     }
 
     /// What the checks found out about it.
+    #[inline]
     pub fn info(&self) -> &ModuleInfo {
         &self.inner.info
     }

@@ -38,6 +38,7 @@ pub fn data_key(slot: Slot, key: &[u8]) -> Vec<u8> {
 }
 
 /// What all stored keys of a slot's plugin data begin with.
+#[inline]
 pub(super) fn data_prefix(slot: Slot) -> [u8; DATA_PREFIX_LEN] {
     let [high, low] = (slot.0 as u16).to_be_bytes();
     [high, low, DATA_SPACE]
@@ -53,6 +54,7 @@ pub(super) fn slot_bounds(slot: Slot) -> [[u8; 2]; 2] {
 pub type SessionKey = (Slot, u64);
 
 /// Where a client's session in a slot is.
+#[inline]
 pub(super) fn session_key((slot, session): SessionKey) -> [u8; 11] {
     let mut key = [0; 11];
     key[..2].copy_from_slice(&(slot.0 as u16).to_be_bytes());

@@ -138,6 +138,7 @@ impl Overlay {
     }
 
     /// A command begins in `slot`.
+    #[inline]
     pub fn begin(&mut self, slot: Slot) {
         self.command.clear();
         self.scans.clear();
@@ -155,11 +156,13 @@ impl Overlay {
     }
 
     /// The running command's writes are dropped. It leaves an empty write set.
+    #[inline]
     pub fn discard(&mut self) {
         self.command.clear();
     }
 
     /// Hashes of the write sets sealed since this was last called.
+    #[inline]
     pub fn take_write_hashes(&mut self) -> Vec<u64> {
         mem::take(&mut self.write_hashes)
     }
@@ -183,11 +186,13 @@ impl Overlay {
     }
 
     /// Sets a key of the running command's slot.
+    #[inline]
     pub fn put(&mut self, key: &[u8], value: &[u8]) {
         self.write(key, Some(value.into()));
     }
 
     /// Removes a key of the running command's slot.
+    #[inline]
     pub fn delete(&mut self, key: &[u8]) {
         self.write(key, None);
     }
@@ -198,6 +203,7 @@ impl Overlay {
     }
 
     /// Makes `self.key` the stored key of a key of the running command's slot.
+    #[inline]
     fn locate(&mut self, key: &[u8]) {
         self.key.clear();
         self.key.extend_from_slice(&keys::data_prefix(self.slot));
@@ -232,12 +238,14 @@ impl Overlay {
     }
 
     /// The time that all scans have taken so far.
+    #[inline]
     pub fn scan_time(&self) -> Duration {
         self.clock.elapsed()
     }
 
     /// The same, limited to the processor time since the first scan, so that waiting for a core
     /// counts little. The calling thread must be the one that scanned.
+    #[inline]
     pub fn busy_scan_time(&self) -> Duration {
         self.clock.busy()
     }

@@ -42,6 +42,7 @@ pub(super) fn result(response: ForwardResponse) -> Forwarded {
 }
 
 /// A command's outcome, for another node.
+#[inline]
 pub fn outcome_to_wire(outcome: CommandOutcome) -> v1::CommandOutcome {
     let outcome = match outcome {
         CommandOutcome::Applied(response) => Outcome::Applied(response),
@@ -54,6 +55,7 @@ pub fn outcome_to_wire(outcome: CommandOutcome) -> v1::CommandOutcome {
 }
 
 /// Reads [`outcome_to_wire`]; `None` if it makes no sense.
+#[inline]
 pub fn outcome_from_wire(outcome: v1::CommandOutcome) -> Option<CommandOutcome> {
     Some(match outcome.outcome? {
         Outcome::Applied(response) => CommandOutcome::Applied(response),

@@ -21,6 +21,7 @@ impl ScanClock {
         self.elapsed += started.elapsed();
     }
 
+    #[inline]
     pub(super) fn elapsed(&self) -> Duration {
         self.elapsed
     }

@@ -31,6 +31,7 @@ impl Sealed {
         Sealed { view, batch: Layer::new(), stored_gaps, batch_gaps }
     }
 
+    #[inline]
     pub(super) fn batch(&self) -> &Layer {
         &self.batch
     }
