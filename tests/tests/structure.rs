@@ -14,7 +14,7 @@ use toml::{Table, Value};
 
 /// The crates, their folders, and which of ours they may depend on, directly or not; tests and
 /// benchmarks may depend on all.
-const CRATES: [(&str, &str, &[&str]); 14] = [
+const CRATES: &[(&str, &str, &[&str])] = &[
     ("raft-kv-sdk", "sdk", &[]),
     ("raft-kv-formats", "proto/formats", &[]),
     ("raft-kv-proto", "proto", &["raft-kv-formats"]),
@@ -24,6 +24,45 @@ const CRATES: [(&str, &str, &[&str]); 14] = [
     ("raft-kv-client", "client", &["raft-kv-formats", "raft-kv-proto"]),
     ("raft-kv-cli", "client/cli", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),
     ("raft-kv-load", "client/load", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),
+    ("raft-kv-common", "host/common", &[]),
+    ("raft-kv-sandbox", "host/sandbox", &["raft-kv-common"]),
+    (
+        "raft-kv-storage",
+        "host/storage",
+        &["raft-kv-common", "raft-kv-formats", "raft-kv-topology", "raft-lite"],
+    ),
+    (
+        "raft-kv-engine",
+        "host/engine",
+        &[
+            "raft-kv-common",
+            "raft-kv-formats",
+            "raft-kv-sandbox",
+            "raft-kv-storage",
+            "raft-kv-topology",
+            "raft-lite",
+        ],
+    ),
+    (
+        "raft-kv-peer",
+        "host/peer",
+        &["raft-kv-common", "raft-kv-formats", "raft-kv-proto", "raft-kv-topology", "raft-lite"],
+    ),
+    (
+        "raft-kv-plugin-tool",
+        "host/plugin-tool",
+        &[
+            "raft-kv-client",
+            "raft-kv-common",
+            "raft-kv-engine",
+            "raft-kv-formats",
+            "raft-kv-proto",
+            "raft-kv-sandbox",
+            "raft-kv-storage",
+            "raft-kv-topology",
+            "raft-lite",
+        ],
+    ),
     ("raft-kv-plugin-kv", "plugins/kv", &["raft-kv-sdk"]),
     ("raft-kv-plugin-counter", "plugins/counter", &["raft-kv-sdk"]),
     ("raft-kv-plugin-ledger", "plugins/ledger", &["raft-kv-sdk"]),
@@ -31,26 +70,20 @@ const CRATES: [(&str, &str, &[&str]); 14] = [
     ("raft-kv-plugin-queue", "plugins/queue", &["raft-kv-sdk"]),
 ];
 
-/// The rooms of the host, from the socket to the disk, and which others each may
-/// import from.
-const ROOMS: [(&str, &[&str]); 13] = [
+/// The modules of `host/src`, and which others each may import from.
+const ROOMS: [(&str, &[&str]); 4] = [
     ("api", &["bounds", "service", "network", "supervisor"]),
-    ("bounds", &[]),
-    ("admin", &["service"]),
     (
         "service",
         &["bounds", "machine", "storage", "wasm", "metrics", "network", "failpoint", "supervisor"],
     ),
-    ("machine", &["bounds", "storage", "wasm", "failpoint"]),
-    ("failpoint", &["logging"]),
-    ("supervisor", &["failpoint"]),
     ("logging", &[]),
-    ("storage", &[]),
-    ("wasm", &["bounds"]),
-    ("author", &["storage", "wasm"]),
     ("metrics", &[]),
-    ("network", &["storage", "failpoint", "supervisor"]),
 ];
+
+/// The names that `host/src/lib.rs` gives to the crates below it, or to their modules.
+const ALIASES: [&str; 8] =
+    ["author", "bounds", "failpoint", "machine", "network", "storage", "supervisor", "wasm"];
 
 fn manifest(folder: &str) -> Table {
     let file = workspace().join(folder).join("Cargo.toml");
@@ -85,7 +118,7 @@ fn ours() -> BTreeSet<String> {
 #[test]
 fn crates_depend_only_on_those_they_may() {
     let ours = ours();
-    for (name, folder, allowed) in CRATES {
+    for &(name, folder, allowed) in CRATES {
         let manifest = manifest(folder);
         assert_eq!(manifest["package"]["name"].as_str(), Some(name));
         let tree = cargo_tree(&["-p", name, "-e", "no-dev", "--prefix", "none"]);
@@ -99,6 +132,20 @@ fn crates_depend_only_on_those_they_may() {
     }
     for name in ["tonic", "tokio", "rocksdb", "wasmtime"] {
         assert!(!dependencies(&manifest("raft-lite")).contains(name), "raft-lite and {name}");
+    }
+}
+
+#[test]
+fn rocksdb_and_wasmtime_each_belong_to_one_crate() {
+    let (ours, packages) = (ours(), locked());
+    for (library, owner) in [
+        ("rocksdb", "raft-kv-storage"),
+        ("wasmtime", "raft-kv-sandbox"),
+        ("wasmparser", "raft-kv-sandbox"),
+        ("wasm-encoder", "raft-kv-sandbox"),
+    ] {
+        let users = ours.iter().filter(|name| packages[name.as_str()].1.contains(library));
+        assert_eq!(users.collect::<Vec<_>>(), [owner], "{library}");
     }
 }
 
@@ -158,7 +205,8 @@ fn rooms_of_the_host_import_only_from_those_they_may() {
     let files = files_below(&source).into_iter();
     let files: Vec<PathBuf> =
         files.filter(|file| file.extension() == Some("rs".as_ref())).collect();
-    let rooms: BTreeSet<String> = files.iter().map(|file| room_of(file)).collect();
+    let mut rooms: BTreeSet<String> = files.iter().map(|file| room_of(file)).collect();
+    rooms.extend(ALIASES.map(str::to_owned));
     let mut wrong = Vec::new();
     for file in &files {
         let room = room_of(file);
@@ -283,6 +331,11 @@ fn light_crates_link_no_heavy_ones() {
         ("raft-kv-proto", &["rocksdb", "wasmtime", "raft"]),
         ("raft-kv-formats", &["rocksdb", "wasmtime", "tokio", "tonic", "raft"]),
         ("raft-kv-topology", &["rocksdb", "librocksdb-sys", "wasmtime", "tokio", "tonic"]),
+        ("raft-kv-common", &["rocksdb", "wasmtime", "tonic", "raft"]),
+        ("raft-kv-sandbox", &["rocksdb", "tonic", "raft"]),
+        ("raft-kv-storage", &["wasmtime", "tonic"]),
+        ("raft-kv-engine", &["tonic", "axum"]),
+        ("raft-kv-peer", &["rocksdb", "wasmtime"]),
         ("raft-kv-sdk", &["rocksdb", "wasmtime", "tokio", "tonic"]),
         ("raft-lite", &["rocksdb", "librocksdb-sys", "wasmtime", "tonic", "tokio", "axum"]),
         ("raft-lite-sim", &["rocksdb", "librocksdb-sys", "wasmtime", "tonic", "tokio", "axum"]),
