@@ -58,6 +58,8 @@ lint: ## Check format, lints, documentation, and the crates depended on
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --release -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
 	$(CARGO) clippy $(RELEASE) --all-targets -- -D warnings
+	@# Not an attribute in the SDK: the committed plugin carries the hash of the SDK's sources.
+	$(CARGO) clippy --release -p raft-kv-sdk --features json,prost $(CARGO_FLAGS) -- -D missing_docs
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(RELEASE) --no-deps
 	@scripts/check-dependencies.sh
 

@@ -52,6 +52,7 @@
 //! followed by another, elsewhere if the node is silent. [`Error::may_have_taken_effect`]
 //! says after which errors the outcome of a write is unknown.
 
+#![warn(missing_docs)]
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "a test may panic"))]
 
 mod admin;

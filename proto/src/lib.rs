@@ -2,6 +2,8 @@
 //! travels with its machine-readable detail, and how keys find their slots. What nodes
 //! tell each other, and the slots, come from `raft-kv-formats`.
 
+#![warn(missing_docs)]
+
 mod cluster;
 mod codec;
 mod detail;

@@ -10,6 +10,7 @@
 //! answers each exactly once.
 
 #![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 mod applier;
 mod aside;

@@ -18,13 +18,13 @@ pub const STORED_FORMAT: u32 = 8;
 pub const PROTOCOL: u32 = 8;
 
 /// What nodes tell each other. Generated from `proto/raftkv/peer.proto`; see there.
-#[allow(missing_docs, unused_qualifications, clippy::all, clippy::pedantic)]
+#[allow(unused_qualifications, clippy::all, clippy::pedantic)]
 pub mod peer {
     include!(concat!(env!("OUT_DIR"), "/raftkv.peer.rs"));
 }
 
 /// What nodes keep on disk. Generated from `proto/raftkv/stored.proto`; see there.
-#[allow(missing_docs, unused_qualifications, clippy::all, clippy::pedantic)]
+#[allow(unused_qualifications, clippy::all, clippy::pedantic)]
 pub mod stored {
     include!(concat!(env!("OUT_DIR"), "/raftkv.stored.rs"));
 }
