@@ -22,7 +22,7 @@ PORT ?= 5001
 export PATH := /usr/lib/ccache:$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster build test test-tools lint sim hostile fmt bench compare plugins clean-data
+.PHONY: help run cluster build check test test-tools lint sim hostile fmt bench compare plugins clean-data
 
 help: ## List these commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -40,6 +40,18 @@ cluster: ## Build and start three nodes on ports 5001 to 5003, their data in ./d
 build: ## Build all libraries and programs
 	@scripts/install-deps.sh build
 	$(CARGO) build $(RELEASE)
+
+# The crates that need no RocksDB. They get other features than in a whole build, and so other files in
+# the target folder. No program and no plugin's library is built with them: those have only one file each.
+WITH_ROCKSDB := raft-kv raft-kv-storage raft-kv-engine raft-kv-plugin-tool raft-kv-tests raft-kv-benches
+LIGHT := $(RELEASE) $(addprefix --exclude ,$(WITH_ROCKSDB))
+check: ## Check quickly, without RocksDB: format, lints, unit tests, 100 seeds of the simulator
+	@scripts/install-deps.sh build
+	$(CARGO) fmt --all --check
+	$(CARGO) clippy $(LIGHT) --all-targets -- -D warnings
+	$(CARGO) clippy --release -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
+	$(CARGO) test $(LIGHT) --lib --bins
+	@$(MAKE) --no-print-directory sim SIM_SEEDS=100
 
 test: build ## Run every test, those of the documentation included
 	@scripts/run-tests.sh '$(TARGET_DIR)/release' $(RELEASE)
