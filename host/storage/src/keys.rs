@@ -1,0 +1,184 @@
+//! What the stored keys look like.
+//!
+//! ```text
+//! slot (2 bytes, big endian, below 0x4000) | space (1 byte) | the plugin's key
+//! 0xFFFF | kind (1 byte) | group (8 bytes, big endian)
+//! ```
+//! A slot's keys are contiguous, so that a shard's are a few contiguous ranges.
+//! Space 0 holds the plugin's data; the others are for what the host keeps for a
+//! slot and what travels with it.
+
+use raft_kv_topology::{Slot, SlotRange};
+use raft_lite::GroupId;
+
+/// The space of the plugin's own keys.
+const DATA_SPACE: u8 = 0;
+/// The space of the clients' sessions.
+const SESSION_SPACE: u8 = 1;
+/// The space of what sessions were answered, where that is too long for their rows.
+const OUTCOME_SPACE: u8 = 2;
+/// Above every slot: what belongs to groups.
+const GROUP_PREFIX: [u8; 2] = [0xff, 0xff];
+const RECORD_KIND: u8 = b'r';
+const APPLIED_KIND: u8 = b'a';
+const TOMBSTONE_KIND: u8 = b't';
+const FOUNDED_KIND: u8 = b'f';
+const META_KIND: u8 = b'm';
+const FENCE_KIND: u8 = b'h';
+
+/// Bytes in front of the plugin's key.
+pub(super) const DATA_PREFIX_LEN: usize = 3;
+
+/// The stored key of a plugin's key.
+pub fn data_key(slot: Slot, key: &[u8]) -> Vec<u8> {
+    let mut stored = Vec::with_capacity(DATA_PREFIX_LEN + key.len());
+    stored.extend_from_slice(&data_prefix(slot));
+    stored.extend_from_slice(key);
+    stored
+}
+
+/// What all stored keys of a slot's plugin data begin with.
+#[inline]
+pub(super) fn data_prefix(slot: Slot) -> [u8; DATA_PREFIX_LEN] {
+    let [high, low] = (slot.0 as u16).to_be_bytes();
+    [high, low, DATA_SPACE]
+}
+
+/// The bounds of everything that is stored in a slot.
+pub(super) fn slot_bounds(slot: Slot) -> [[u8; 2]; 2] {
+    let number = slot.0 as u16;
+    [number.to_be_bytes(), (number + 1).to_be_bytes()]
+}
+
+/// A client's session in a slot.
+pub type SessionKey = (Slot, u64);
+
+/// Where a client's session in a slot is.
+#[inline]
+pub(super) fn session_key((slot, session): SessionKey) -> [u8; 11] {
+    let mut key = [0; 11];
+    key[..2].copy_from_slice(&(slot.0 as u16).to_be_bytes());
+    key[2] = SESSION_SPACE;
+    key[3..].copy_from_slice(&session.to_be_bytes());
+    key
+}
+
+/// The first stored key after all sessions in a slot.
+pub(super) fn sessions_end(slot: Slot) -> [u8; 3] {
+    let [high, low] = (slot.0 as u16).to_be_bytes();
+    [high, low, SESSION_SPACE + 1]
+}
+
+/// Where the outcome of a session's command is that is stored by itself.
+pub(super) fn outcome_key(session: SessionKey, sequence: u64) -> [u8; 19] {
+    let mut key = [0; 19];
+    key[..11].copy_from_slice(&session_key(session));
+    key[2] = OUTCOME_SPACE;
+    key[11..].copy_from_slice(&sequence.to_be_bytes());
+    key
+}
+
+/// The first stored key after a slot's plugin data.
+pub(super) fn data_end(slot: Slot) -> [u8; DATA_PREFIX_LEN] {
+    let [high, low, space] = data_prefix(slot);
+    [high, low, space + 1]
+}
+
+fn group_key(kind: u8, group: GroupId) -> [u8; 11] {
+    let mut key = [0; 11];
+    key[..2].copy_from_slice(&GROUP_PREFIX);
+    key[2] = kind;
+    key[3..].copy_from_slice(&group.0.to_be_bytes());
+    key
+}
+
+/// Where a group's record is.
+pub(super) fn record_key(group: GroupId) -> [u8; 11] {
+    group_key(RECORD_KIND, group)
+}
+
+/// Where a group's apply state is.
+pub(super) fn applied_key(group: GroupId) -> [u8; 11] {
+    group_key(APPLIED_KIND, group)
+}
+
+/// Where it is noted which of a group's replicas were removed from this node.
+pub(super) fn tombstone_key(group: GroupId) -> [u8; 11] {
+    group_key(TOMBSTONE_KIND, group)
+}
+
+/// Where it is noted that a group's replica was taken out of service for good.
+pub(super) fn fence_key(group: GroupId) -> [u8; 11] {
+    group_key(FENCE_KIND, group)
+}
+
+/// Where it is noted that the cluster's first shards were put on record.
+pub(super) fn founded_key() -> [u8; 11] {
+    group_key(FOUNDED_KIND, GroupId(0))
+}
+
+/// Where the state of the cluster's own group is.
+pub(super) fn meta_key() -> [u8; 11] {
+    group_key(META_KIND, GroupId(0))
+}
+
+/// The bounds of all groups' records.
+pub(super) fn record_bounds() -> [[u8; 3]; 2] {
+    kind_bounds(RECORD_KIND)
+}
+
+/// The bounds of all groups' tombstones.
+pub(super) fn tombstone_bounds() -> [[u8; 3]; 2] {
+    kind_bounds(TOMBSTONE_KIND)
+}
+
+fn kind_bounds(kind: u8) -> [[u8; 3]; 2] {
+    let [high, low] = GROUP_PREFIX;
+    [[high, low, kind], [high, low, kind + 1]]
+}
+
+/// The group that a key belongs to.
+pub(super) fn group_of(key: &[u8]) -> Option<GroupId> {
+    let group = key.get(3..)?.try_into().ok()?;
+    Some(GroupId(u64::from_be_bytes(group)))
+}
+
+/// The bounds of everything that is stored in a range of slots.
+pub(super) fn range_bounds(range: SlotRange) -> [[u8; 2]; 2] {
+    [range.start, range.end].map(|slot| (slot.0 as u16).to_be_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_kv_topology::MAX_SLOTS;
+
+    use super::*;
+
+    #[test]
+    fn a_slots_keys_are_contiguous_and_below_the_records() {
+        let last = Slot(MAX_SLOTS - 1);
+        assert!(data_key(Slot(1), b"\xff\xff") < data_end(Slot(1)).to_vec());
+        assert!(data_end(Slot(1)).to_vec() < data_key(Slot(2), b""));
+        assert!(data_key(last, &[0xff; 100]) < record_key(GroupId(0)).to_vec());
+        let [low, high] = record_bounds();
+        let key = record_key(GroupId(u64::MAX));
+        assert!(low.as_slice() < key.as_slice() && key.as_slice() < high.as_slice());
+    }
+
+    #[test]
+    fn the_bytes_of_keys_stay_as_they_are() {
+        let (slot, group) = (Slot(258), GroupId(3));
+        let samples = [
+            ("data", data_key(slot, b"k")),
+            ("session", session_key((slot, 4)).to_vec()),
+            ("outcome", outcome_key((slot, 4), 5).to_vec()),
+            ("record", record_key(group).to_vec()),
+            ("apply state", applied_key(group).to_vec()),
+            ("tombstone", tombstone_key(group).to_vec()),
+            ("fence", fence_key(group).to_vec()),
+            ("founded", founded_key().to_vec()),
+            ("meta", meta_key().to_vec()),
+        ];
+        raft_kv_golden::check_stored("keys", &samples.into());
+    }
+}

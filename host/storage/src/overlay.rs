@@ -1,0 +1,329 @@
+//! The writes of a batch that is being applied, over what is stored.
+//!
+//! Two ordered layers: the batch layer holds what sealed commands wrote, the
+//! command layer what the running command wrote so far. A command reads its own
+//! layer first, then the batch layer, then the database. When it is sealed its
+//! layer is merged into the batch layer; when it is discarded it leaves no trace.
+
+mod clock;
+mod gaps;
+mod sealed;
+
+use std::{
+    collections::BTreeMap,
+    iter::Peekable,
+    mem,
+    ops::{Bound, ControlFlow},
+    sync::Arc,
+    time::Duration,
+    vec,
+};
+
+use raft_kv_topology::{Slot, SlotRange};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use self::{
+    clock::ScanClock,
+    sealed::{Sealed, SealedScan},
+};
+use super::{
+    db::{StorageError, WriteSet},
+    keys::{self, DATA_PREFIX_LEN},
+    view::ReadView,
+};
+
+/// Takes the next row, or breaks to leave it. Keys are stored keys in
+/// [`ReadView::scan`], the plugin's in [`Overlay::scan_next`].
+pub type RowSink<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
+
+/// A key or a value. Shared, so that a command's many scans of its many writes hold them once.
+type Shared = Arc<[u8]>;
+/// A value that was set, or the mark of one that was removed.
+type Write = Option<Shared>;
+type Layer = BTreeMap<Shared, Write>;
+
+/// Stored keys `start <= key < end`, and the direction.
+#[derive(Clone, Debug)]
+pub struct ScanBounds {
+    pub(super) start: Vec<u8>,
+    pub(super) end: Vec<u8>,
+    pub(super) reverse: bool,
+}
+
+impl ScanBounds {
+    /// The part of a slot's plugin keys from `start` on, up to `end` if given.
+    pub fn new(slot: Slot, start: &[u8], end: Option<&[u8]>, reverse: bool) -> Self {
+        let start = keys::data_key(slot, start);
+        let end = match end {
+            Some(end) => keys::data_key(slot, end).max(start.clone()),
+            None => keys::data_end(slot).to_vec(),
+        };
+        ScanBounds { start, end, reverse }
+    }
+
+    /// Everything that is stored in a range of slots.
+    pub(super) fn whole_range(range: SlotRange) -> Self {
+        let [start, end] = keys::range_bounds(range);
+        ScanBounds { start: start.to_vec(), end: end.to_vec(), reverse: false }
+    }
+
+    /// Everything that is stored in a slot, what the host keeps there included.
+    pub fn whole_slot(slot: Slot) -> Self {
+        let [start, end] = keys::slot_bounds(slot);
+        ScanBounds { start: start.to_vec(), end: end.to_vec(), reverse: false }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.start >= self.end
+    }
+
+    /// Whether the scan comes to `key` before `other`.
+    fn precedes(&self, key: &[u8], other: &[u8]) -> bool {
+        if self.reverse { key > other } else { key < other }
+    }
+
+    /// Leaves out the keys that the scan comes to before `key`.
+    fn move_to(&mut self, key: &[u8]) {
+        self.set_front(key, self.reverse);
+    }
+
+    /// Leaves out `key` as well.
+    fn move_past(&mut self, key: &[u8]) {
+        self.set_front(key, !self.reverse);
+    }
+
+    /// Sets the bound at which the scan begins to `key`, or to the least key above it.
+    fn set_front(&mut self, key: &[u8], is_above: bool) {
+        let front = if self.reverse { &mut self.end } else { &mut self.start };
+        front.clear();
+        front.extend_from_slice(key);
+        if is_above {
+            front.push(0);
+        }
+    }
+}
+
+/// Layers of writes over a view of the database.
+pub struct Overlay {
+    sealed: Sealed,
+    command: Layer,
+    slot: Slot,
+    /// The stored key last looked up, kept for its allocation.
+    key: Vec<u8>,
+    scans: BTreeMap<u8, OverlayScan>,
+    clock: ScanClock,
+    /// Hash of each sealed command's writes, in the order sealed.
+    write_hashes: Vec<u64>,
+}
+
+/// A scan in progress: the sealed rows, which do not change while a command runs,
+/// and the command layer's as they were at its opening.
+struct OverlayScan {
+    sealed: SealedScan,
+    command: Peekable<vec::IntoIter<(Shared, Write)>>,
+}
+
+impl Overlay {
+    /// No writes over `view`.
+    pub fn new(view: ReadView) -> Self {
+        Overlay {
+            sealed: Sealed::new(view),
+            command: Layer::new(),
+            slot: Slot(0),
+            key: Vec::new(),
+            scans: BTreeMap::new(),
+            clock: ScanClock::default(),
+            write_hashes: Vec::new(),
+        }
+    }
+
+    /// A command begins in `slot`.
+    #[inline]
+    pub fn begin(&mut self, slot: Slot) {
+        self.command.clear();
+        self.scans.clear();
+        self.slot = slot;
+    }
+
+    /// The running command's writes count. Its scans end.
+    pub fn seal(&mut self) {
+        self.write_hashes.push(hash_layer(&self.command));
+        self.scans.clear();
+        // Not `append`: that walks the whole batch layer for each command.
+        while let Some((key, write)) = self.command.pop_first() {
+            self.sealed.insert(key, write);
+        }
+    }
+
+    /// The running command's writes are dropped. It leaves an empty write set.
+    #[inline]
+    pub fn discard(&mut self) {
+        self.command.clear();
+    }
+
+    /// Hashes of the write sets sealed since this was last called.
+    #[inline]
+    pub fn take_write_hashes(&mut self) -> Vec<u64> {
+        mem::take(&mut self.write_hashes)
+    }
+
+    /// Calls `read` with the value of a key of the running command's slot.
+    pub fn get<R>(
+        &mut self,
+        key: &[u8],
+        read: impl FnOnce(Option<&[u8]>) -> R,
+    ) -> Result<R, StorageError> {
+        self.locate(key);
+        let key = self.key.as_slice();
+        for layer in [&self.command, self.sealed.batch()] {
+            if !layer.is_empty()
+                && let Some(write) = layer.get(key)
+            {
+                return Ok(read(write.as_deref()));
+            }
+        }
+        self.sealed.view.get(key, read)
+    }
+
+    /// Sets a key of the running command's slot.
+    #[inline]
+    pub fn put(&mut self, key: &[u8], value: &[u8]) {
+        self.write(key, Some(value.into()));
+    }
+
+    /// Removes a key of the running command's slot.
+    #[inline]
+    pub fn delete(&mut self, key: &[u8]) {
+        self.write(key, None);
+    }
+
+    fn write(&mut self, key: &[u8], write: Write) {
+        self.locate(key);
+        self.command.insert(self.key.as_slice().into(), write);
+    }
+
+    /// Makes `self.key` the stored key of a key of the running command's slot.
+    #[inline]
+    fn locate(&mut self, key: &[u8]) {
+        self.key.clear();
+        self.key.extend_from_slice(&keys::data_prefix(self.slot));
+        self.key.extend_from_slice(key);
+    }
+
+    /// Opens a scan of the running command's slot. It does not see later writes.
+    /// Returns how many rows of the command's own writes were copied for that.
+    pub fn scan_open(&mut self, id: u8, start: &[u8], end: Option<&[u8]>, reverse: bool) -> usize {
+        let started = self.clock.start();
+        let bounds = ScanBounds::new(self.slot, start, end, reverse);
+        let rows = layer_range(&self.command, &bounds.start, &bounds.end);
+        let mut command: Vec<_> = rows.map(|(k, w)| (k.clone(), w.clone())).collect();
+        if reverse {
+            command.reverse();
+        }
+        let copied = command.len();
+        let command = command.into_iter().peekable();
+        self.scans.insert(id, OverlayScan { sealed: SealedScan::new(bounds), command });
+        self.clock.stop(started);
+        copied
+    }
+
+    /// Offers rows of a scan in order until `row` breaks; the row at which it
+    /// broke comes first the next time. A scan that is not open has no rows.
+    pub fn scan_next(&mut self, id: u8, row: &mut RowSink<'_>) -> Result<(), StorageError> {
+        let Some(scan) = self.scans.get_mut(&id) else { return Ok(()) };
+        let started = self.clock.start();
+        let result = scan.next(&mut self.sealed, row);
+        self.clock.stop(started);
+        result
+    }
+
+    /// The time that all scans have taken so far.
+    #[inline]
+    pub fn scan_time(&self) -> Duration {
+        self.clock.elapsed()
+    }
+
+    /// The same, limited to the processor time since the first scan, so that waiting for a core
+    /// counts little. The calling thread must be the one that scanned.
+    #[inline]
+    pub fn busy_scan_time(&self) -> Duration {
+        self.clock.busy()
+    }
+
+    /// Closes a scan.
+    pub fn scan_close(&mut self, id: u8) {
+        self.scans.remove(&id);
+    }
+
+    /// How many rows of a slot the sealed commands have written, and their bytes.
+    pub fn written(&self, slot: Slot) -> (u64, u64) {
+        let [start, end] = keys::slot_bounds(slot);
+        let rows = layer_range(self.sealed.batch(), &start, &end);
+        rows.fold((0, 0), |(rows, bytes), (key, write)| {
+            let value = write.as_ref().map_or(0, |value| value.len());
+            (rows + 1, bytes + (key.len() + value) as u64)
+        })
+    }
+
+    /// Adds the sealed commands' writes to `writes`.
+    pub fn drain_into(&mut self, writes: &mut WriteSet) {
+        for (key, write) in self.sealed.take_batch() {
+            match write {
+                Some(value) => writes.put(&key, &value),
+                None => writes.delete(&key),
+            }
+        }
+    }
+}
+
+impl OverlayScan {
+    /// Merges the two sources; of rows with the same key the command layer's counts.
+    fn next(&mut self, sealed: &mut Sealed, row: &mut RowSink<'_>) -> Result<(), StorageError> {
+        loop {
+            self.sealed.settle(sealed)?;
+            let below = self.sealed.row()?;
+            let own = self.command.peek().map(|(key, write)| (&**key, write.as_deref()));
+            let own = own.filter(|(key, _)| {
+                below.is_none_or(|(other, _)| !self.sealed.ahead.precedes(other, key))
+            });
+            let first = own.or(below.map(|(key, value)| (key, Some(value))));
+            let Some((key, value)) = first else { return Ok(()) };
+            if let Some(value) = value
+                && row(&key[DATA_PREFIX_LEN..], value).is_break()
+            {
+                return Ok(());
+            }
+            let is_own = own.is_some();
+            if !is_own || below.is_some_and(|(other, _)| other == key) {
+                self.sealed.advance();
+            }
+            if is_own {
+                self.command.next();
+            }
+        }
+    }
+}
+
+/// A layer's rows with `start <= key < end`; none if `end` lies before `start`.
+fn layer_range<'a>(
+    layer: &'a Layer,
+    start: &[u8],
+    end: &[u8],
+) -> impl DoubleEndedIterator<Item = (&'a Shared, &'a Write)> + use<'a> {
+    let bounds = (Bound::Included(start), Bound::Excluded(end));
+    (start < end).then(|| layer.range::<[u8], _>(bounds)).into_iter().flatten()
+}
+
+/// Hash of a write set, in key order.
+fn hash_layer(layer: &Layer) -> u64 {
+    layer.iter().fold(0, |hash, (key, write)| {
+        let hash = xxh3_64_with_seed(key, hash);
+        match write {
+            Some(value) => xxh3_64_with_seed(value, hash),
+            None => !hash,
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests;
