@@ -18,7 +18,7 @@ use hyper_util::{
 };
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     net::{TcpListener, TcpStream},
     time::{sleep, timeout},
@@ -40,6 +40,10 @@ const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// Bytes that the kernel takes beyond those it can send. A client that reads nothing would cost megabytes otherwise.
 const UNSENT_BYTES: u32 = 128 << 10;
+/// The kernel probes a connection that is idle for this long, and then at this interval. It closes the
+/// connection once the client's machine has not answered for the time `silence`.
+const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Bytes of a request's headers: room for the longest key, percent-encoded.
 const MAX_HEADER_BYTES: u32 = 256 << 10;
 /// One connection can have one in so many of the places for requests,
@@ -174,12 +178,15 @@ async fn has_spoken(stream: &TcpStream) -> bool {
 }
 
 fn prepare(stream: &TcpStream, silence: Duration) {
+    let keep_alive =
+        TcpKeepalive::new().with_time(KEEP_ALIVE_AFTER).with_interval(KEEP_ALIVE_INTERVAL);
     // Without the first small answers wait for the client's acknowledgement; without the second large
     // ones wait for ever for a client that takes nothing.
     let prepared = stream
         .set_nodelay(true)
         .and_then(|()| SockRef::from(stream).set_tcp_user_timeout(Some(silence)))
-        .and_then(|()| SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES));
+        .and_then(|()| SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES))
+        .and_then(|()| SockRef::from(stream).set_tcp_keepalive(&keep_alive));
     if let Err(error) = prepared {
         tracing::debug!("cannot set a connection up: {error}");
     }
