@@ -66,6 +66,31 @@ fn a_node_that_listens_everywhere_needs_advertise_and_warns_without_insecure() {
 }
 
 #[test]
+fn beyond_loopback_a_foreign_host_is_refused_for_pages_and_with_allowed_hosts_for_all() {
+    let mut node = NodeOptions::new().arg("--advertise").arg("kv.example:5001").create();
+    let local = node.address();
+    for (allowed, status_of_program) in [("", 200), ("lb.example,other.example", 403)] {
+        node.add_env("RAFT_KV_ALLOWED_HOSTS", allowed);
+        node.set_address(SocketAddr::from((Ipv4Addr::UNSPECIFIED, local.port())));
+        node.launch();
+        node.set_address(local);
+        node.wait_until_ready();
+        let status = |host: &str, is_page: bool| {
+            let origin = if is_page { format!("origin: http://{host}\r\n") } else { String::new() };
+            let head = format!("GET /status HTTP/1.1\r\nhost: {host}\r\n{origin}\r\n");
+            let mut connection = node.http();
+            connection.send(head.as_bytes()).unwrap();
+            connection.receive().unwrap().status
+        };
+        assert_eq!(status("evil.example:5001", true), 403);
+        assert_eq!(status("evil.example:5001", false), status_of_program);
+        assert_eq!(status("kv.example:5001", true), 200);
+        assert_eq!(status("lb.example", false), 200);
+        node.kill();
+    }
+}
+
+#[test]
 fn a_node_on_loopback_cannot_join_a_node_that_is_not() {
     let mut far = NodeOptions::new().arg("--join").arg("192.0.2.1:5001").create();
     assert_refused(&mut far, "other machines cannot reach");
