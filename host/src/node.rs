@@ -83,6 +83,8 @@ pub struct NodeConfig {
     /// State machine of all shards, at the birth of a cluster; the key-value
     /// store unless given.
     pub plugin: Option<PathBuf>,
+    /// Further names under which HTTP is served. If there are any, no other name is.
+    pub allowed_hosts: Vec<String>,
     /// What clients may ask for.
     pub limits: RequestLimits,
     /// What may come in at once.
@@ -220,6 +222,7 @@ pub struct Node {
     address: SocketAddr,
     folder: DataFolder,
     limits: ServerLimits,
+    allowed_hosts: Vec<String>,
 }
 
 impl Node {
@@ -293,6 +296,7 @@ impl Node {
             address,
             folder,
             limits: config.server,
+            allowed_hosts: config.allowed_hosts,
         })
     }
 
@@ -333,7 +337,7 @@ impl Node {
         let (peers, limits) = (Arc::clone(&network), self.limits);
         let doors = api::Doors { service, network: peers, introduction, limits };
         tokio::select! {
-            served = api::serve(doors, listener, stop) => {
+            served = api::serve(doors, listener, &self.allowed_hosts, stop) => {
                 served.map_err(|error| NodeError::Server(error.to_string()))?;
             }
             reason = network.outdated() => {

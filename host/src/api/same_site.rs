@@ -3,6 +3,10 @@
 //! A browser sends a `POST` of plain text without asking first, to gRPC's paths too, so the check
 //! comes before all routing. With DNS rebinding a page even counts as the same site; its `Host`
 //! then gives it away.
+//!
+//! Beyond loopback, programs reach a node under names that it cannot know. There `Host` is checked
+//! only if the request has an `Origin`, as every write of a page has, or if the operator has listed
+//! the names. A page's `GET` cannot be told from a program's, so only the list stops reads.
 
 use std::{
     future::{Ready, ready},
@@ -20,17 +24,40 @@ use super::http::{ApiError, is_grpc};
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
+/// The names under which a node is served, beside IP addresses and `localhost`.
+#[derive(Debug)]
+pub(super) struct Hosts {
+    names: Vec<String>,
+    /// Whether requests without an `Origin` are checked too.
+    checks_all: bool,
+}
+
+impl Hosts {
+    pub(super) fn new(published_address: &str, allowed: &[String], is_on_loopback: bool) -> Self {
+        let mut names = allowed.to_vec();
+        names.push(name_of(published_address).to_owned());
+        Hosts { names, checks_all: is_on_loopback || !allowed.is_empty() }
+    }
+
+    /// Whether no stranger's name server can have led a browser here under this name.
+    fn includes(&self, name: &str) -> bool {
+        let last_label = name.rsplit_once('.').map_or(name, |(_, label)| label);
+        self.names.iter().any(|own| name.eq_ignore_ascii_case(own))
+            || last_label.eq_ignore_ascii_case("localhost")
+            || name.parse::<IpAddr>().is_ok()
+    }
+}
+
 /// Serves programs, and pages that come from this node.
 #[derive(Clone, Debug)]
 pub(super) struct SameSite<S> {
     inner: S,
-    /// The node's published address if it listens on loopback only. None if any `Host` is served.
-    own_address: Option<Arc<str>>,
+    hosts: Arc<Hosts>,
 }
 
 impl<S> SameSite<S> {
-    pub(super) fn new(inner: S, own_address: Option<&str>) -> Self {
-        SameSite { inner, own_address: own_address.map(Arc::from) }
+    pub(super) fn new(inner: S, hosts: Hosts) -> Self {
+        SameSite { inner, hosts: Arc::new(hosts) }
     }
 }
 
@@ -47,7 +74,7 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        match objection(&request, self.own_address.as_deref()) {
+        match objection(&request, &self.hosts) {
             None => Either::Right(self.inner.call(request)),
             Some(message) => {
                 let error = ApiError::new(StatusCode::FORBIDDEN, "cross_site", message);
@@ -58,7 +85,7 @@ where
 }
 
 /// Why a request is refused, if it is.
-fn objection<B>(request: &Request<B>, own_address: Option<&str>) -> Option<&'static str> {
+fn objection<B>(request: &Request<B>, hosts: &Hosts) -> Option<&'static str> {
     let headers = request.headers();
     // Browsers speak HTTP/2 only with TLS, and ask before they send this type to another site.
     if request.version() == Version::HTTP_2 && is_grpc(headers) {
@@ -68,7 +95,8 @@ fn objection<B>(request: &Request<B>, own_address: Option<&str>) -> Option<&'sta
         Some(host) => Some(text(host)),
         None => request.uri().authority().map(|authority| authority.as_str()),
     };
-    let is_foreign_origin = headers.get(header::ORIGIN).is_some_and(|origin| {
+    let origin = headers.get(header::ORIGIN);
+    let is_foreign_origin = origin.is_some_and(|origin| {
         let origin = text(origin).split_once("://").map(|(_, authority)| authority);
         !origin.zip(host).is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host))
     });
@@ -77,9 +105,10 @@ fn objection<B>(request: &Request<B>, own_address: Option<&str>) -> Option<&'sta
     if is_foreign_origin || is_foreign_site {
         return Some("requests from web pages of other sites are refused (Origin, Sec-Fetch-Site)");
     }
-    (!is_own_host(name_of(host?), name_of(own_address?))).then_some(
-        "the node listens on loopback, so the header Host has to be an IP address, localhost or \
-         the name in --advertise",
+    let is_checked = hosts.checks_all || origin.is_some();
+    (is_checked && !hosts.includes(name_of(host?))).then_some(
+        "the header Host has to be an IP address, localhost, or a name in --advertise or \
+         --allowed-hosts",
     )
 }
 
@@ -95,32 +124,24 @@ fn name_of(address: &str) -> &str {
     }
 }
 
-/// Whether no stranger's name server can have led a browser here under this name.
-fn is_own_host(name: &str, own_name: &str) -> bool {
-    let last_label = name.rsplit_once('.').map_or(name, |(_, label)| label);
-    name.eq_ignore_ascii_case(own_name)
-        || last_label.eq_ignore_ascii_case("localhost")
-        || name.parse::<IpAddr>().is_ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn is_served(host: &str, own_address: Option<&str>) -> bool {
+    fn is_served(host: &str, hosts: &Hosts) -> bool {
         let request = Request::get("/status").header(header::HOST, host).body(()).unwrap();
-        objection(&request, own_address).is_none()
+        objection(&request, hosts).is_none()
     }
 
     #[test]
     fn on_loopback_only_names_that_cannot_be_rebound_are_served() {
-        let own = Some("db.example:5001");
+        let [on_loopback, beyond] = [true, false].map(|is| Hosts::new("db.example:5001", &[], is));
         for host in ["127.0.0.1:6001", "[::1]:5001", "LOCALHOST", "a.localhost:1", "db.example"] {
-            assert!(is_served(host, own), "{host}");
+            assert!(is_served(host, &on_loopback), "{host}");
         }
         for host in ["evil.example:5001", "localhost.evil.example", "127.0.0.1.evil.example", ""] {
-            assert!(!is_served(host, own), "{host}");
-            assert!(is_served(host, None), "{host}");
+            assert!(!is_served(host, &on_loopback), "{host}");
+            assert!(is_served(host, &beyond), "{host}");
         }
     }
 }

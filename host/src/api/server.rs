@@ -18,7 +18,7 @@ use super::{
     limits::ServerLimits,
     paused::Paused,
     same_cluster::{Own, SameCluster},
-    same_site::SameSite,
+    same_site::{Hosts, SameSite},
 };
 use crate::{network::Introduction, service::Service, supervisor::supervise};
 
@@ -33,6 +33,7 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(200);
 pub async fn serve(
     doors: Doors,
     listener: TcpListener,
+    allowed_hosts: &[String],
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
     let (service, limits) = (Arc::clone(&doors.service), doors.limits);
@@ -47,12 +48,12 @@ pub async fn serve(
         Own { cluster_id: service.cluster().0.to_owned(), node_id: service.node_id().to_owned() };
     let server = Server::new(limits, Some(service.answers().clone()));
     let pacer = service.pacer();
-    let own_address = is_on_loopback(&listener)?.then(|| service.published_address().to_owned());
+    let hosts = Hosts::new(service.published_address(), allowed_hosts, is_on_loopback(&listener)?);
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let router = grpc::router(doors, health_service, Arc::clone(&paused))?;
     let router = router.merge(http::router(service)).fallback(http::not_found);
     let entrance = SameCluster::new(Intake::new(router, limits, paused, Some(pacer)), Some(own));
-    let entrance = SameSite::new(entrance, own_address.as_deref());
+    let entrance = SameSite::new(entrance, hosts);
     let connections = accept(server, entrance, &listener, stop).await;
     drop(listener);
     health_task.abort();
@@ -68,6 +69,7 @@ pub async fn serve(
 pub async fn serve_birth<T>(
     introduction: &Introduction,
     listener: &TcpListener,
+    allowed_hosts: &[String],
     waiting: impl Future<Output = T>,
 ) -> io::Result<T> {
     let (found, finding) = oneshot::channel::<()>();
@@ -80,8 +82,9 @@ pub async fn serve_birth<T>(
     let limits = ServerLimits::default();
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let entrance = SameCluster::new(Intake::new(router, limits, paused, None), None);
-    let own_address = is_on_loopback(listener)?.then(|| introduction.published_address());
-    let entrance = SameSite::new(entrance, own_address.as_deref());
+    let hosts =
+        Hosts::new(&introduction.published_address(), allowed_hosts, is_on_loopback(listener)?);
+    let entrance = SameSite::new(entrance, hosts);
     let serving = accept(Server::new(limits, None), entrance, listener, closing);
     let waiting = async {
         let outcome = waiting.await;

@@ -68,6 +68,10 @@ pub struct Arguments {
     /// Confirm that the node listens beyond loopback without encryption or authentication
     #[arg(long)]
     insecure: bool,
+    /// Serve HTTP only under these names, the advertised one, localhost and IP addresses. This stops
+    /// DNS rebinding
+    #[arg(long, value_name = "NAME,...")]
+    allowed_hosts: Option<String>,
     /// All nodes of a new cluster, the same on each: node1=127.0.0.1:5001,node2=...
     #[arg(long, value_name = "NODES")]
     cluster: Option<String>,
@@ -163,6 +167,7 @@ impl Settings {
             join,
             peers,
             insecure: sources.option("insecure", arguments.insecure.then_some(true), false)?,
+            allowed_hosts: allowed_hosts(&mut sources, arguments.allowed_hosts)?,
             data_dir: sources.option("data-dir", arguments.data_dir, usual_folder)?,
             folder_moved: folder_moved.unwrap_or(false),
             shards: sources.optional("shards", arguments.shards, &DEFAULT_SHARDS.to_string())?,
@@ -218,6 +223,17 @@ fn addresses(
         Address::parse(address).map_err(|error| format!("peers.{node}: {error}"))?;
     }
     Ok(Addresses { host, port, advertise, cluster, join, peers })
+}
+
+fn allowed_hosts(sources: &mut Sources, flag: Option<String>) -> Result<Vec<String>, String> {
+    let list = sources.optional("allowed-hosts", flag, "none")?.unwrap_or_default();
+    let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
+    let is_of_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    let checked = |name: &str| match name.bytes().all(is_of_name) {
+        true => Ok(name.to_owned()),
+        false => Err(format!("--allowed-hosts {name:?}: write a name, without scheme, port or *")),
+    };
+    names.map(checked).collect()
 }
 
 /// The host to listen on. IPv6 may be in brackets.

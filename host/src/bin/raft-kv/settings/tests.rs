@@ -78,6 +78,7 @@ fn a_wrong_setting_is_refused_by_name() {
         ("", "[peers]\nnode2 = \"nowhere\"", "node2"),
         ("", "host = \"\"", "--host"),
         ("--host 10.0.0.1:5001", "", "--host"),
+        ("--allowed-hosts a.example,http://b.example", "", "--allowed-hosts \"http"),
         ("--advertise 0.0.0.0:1", "", "--advertise"),
         ("--join ::1:5001", "", "in brackets"),
         ("--cluster node1=::1:5001", "", "in brackets"),
