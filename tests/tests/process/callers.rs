@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use raft_kv_proto::v1::{ClusterRequest, GetRequest, PutRequest, SplitShardRequest};
-use raft_kv_tests::{Cluster, Node, NodeOptions, Signal, grpc};
+use raft_kv_tests::{Cluster, Node, NodeOptions, Signal, grpc, wait_for};
 use tokio::{task::JoinSet, time::timeout};
 
 /// As long as a node works on a request unless it is told otherwise.
@@ -100,4 +100,19 @@ async fn a_wait_ends_with_the_running_operation_before_the_deadline() {
     request.set_timeout(Duration::from_secs(4));
     let operation = admin.split_shard(request).await.unwrap().into_inner().operation.unwrap();
     assert_eq!(operation.state, "running", "{operation:?}");
+}
+
+#[test]
+fn a_deadline_does_not_extend_the_nodes_request_timeout() {
+    let options = NodeOptions::new().shards(1).config("[limits]\nrequest-timeout = \"1s\"\n");
+    let mut node = options.env("RAFTKV_FAILPOINTS", "apply=sleep(3600000)").create();
+    node.launch();
+    wait_for("the node to serve", Duration::from_secs(30), || {
+        node.stderr().contains("serves gRPC and HTTP").then_some(())
+    });
+    let headers = [("content-type", "application/grpc"), ("grpc-timeout", "1H")];
+    let (put, asked) = (b"\0\0\0\0\x06\x0a\x01k\x12\x01v", Instant::now());
+    let answer = node.http().request_with_headers("POST", "/raftkv.v1.Kv/Put", &headers, put);
+    assert!(answer.unwrap().header("grpc-status").is_some_and(|code| code != "0"));
+    assert!(asked.elapsed() < REQUEST_TIMEOUT, "{:?}", asked.elapsed());
 }
