@@ -32,6 +32,15 @@ async fn failures_count_as_failures_in_batches_in_pipelines_and_over_http() {
     assert_eq!(metrics.sum("raftkv_raft_leader", &[]), 4.0);
 }
 
+#[tokio::test]
+async fn the_sessions_of_clients_are_counted() {
+    let node = NodeOptions::new().shards(1).start();
+    let items = || Metrics::of(&node).sum("raftkv_session_cache_items", &[]);
+    let before = items();
+    node.client().await.put("k", "v").await.unwrap();
+    wait_for("the session", Duration::from_secs(30), || (items() > before).then_some(()));
+}
+
 #[test]
 fn a_node_with_a_thousand_shards_serves_under_30_000_lines() {
     let node = NodeOptions::new().shards(1000).arg("--slots").arg("1024").start();
