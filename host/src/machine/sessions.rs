@@ -46,6 +46,11 @@ pub(super) const MAX_ENTRY_BYTES: usize = 16 << 20;
 /// What all shards of the process keep in memory.
 static IN_MEMORY: AtomicUsize = AtomicUsize::new(0);
 
+/// The rows and outcomes that all shards of the process keep in memory.
+pub fn session_cache_items() -> usize {
+    IN_MEMORY.load(Relaxed)
+}
+
 /// What is to be done with a command.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Admission {

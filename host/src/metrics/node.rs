@@ -50,6 +50,8 @@ pub struct NodeFigures {
     pub disk_usage_bytes: u64,
     /// Bytes of memtables and block cache.
     pub storage_memory_bytes: u64,
+    /// Sessions and their results in memory.
+    pub session_cache_items: usize,
     /// Bytes of snapshots received since the start.
     pub snapshot_received_bytes: u64,
 }
@@ -184,6 +186,8 @@ impl NodeFigures {
         page.gauge("raftkv_storage_disk_usage_bytes", help).set(self.disk_usage_bytes);
         let help = "Bytes of memtables and block cache";
         page.gauge("raftkv_storage_memory_bytes", help).set(self.storage_memory_bytes);
+        let help = "Sessions of clients, and results kept for their retries, in memory";
+        page.gauge("raftkv_session_cache_items", help).set(self.session_cache_items);
         let help = "Bytes of snapshots received from other nodes";
         page.counter("raftkv_snapshot_received_bytes_total", help)
             .set(self.snapshot_received_bytes);

@@ -7,6 +7,7 @@ use tokio::sync::Semaphore;
 
 use super::{Service, readiness::STATES};
 use crate::{
+    machine::session_cache_items,
     meta::{META_GROUP, MetaState, REPLICAS},
     metrics::{NodeFigures, PeerFigures, ReplicaFigures},
     storage::{ShardRecord, folder_bytes, node_number},
@@ -50,6 +51,7 @@ impl Service {
             long_reads: fill_of(&self.long_reads, self.limits.long_reads),
             disk_usage_bytes: folder_bytes(&self.data_folder),
             storage_memory_bytes: self.machine.storage().memory_bytes(),
+            session_cache_items: session_cache_items(),
             snapshot_received_bytes: self.network.received_bytes(),
         };
         self.metrics.text(&figures)
