@@ -78,7 +78,7 @@ fn a_new_project_builds_and_its_module_passes() {
     let (code, _, error) = run(&project, &["test", module, "--compare", "--machine", "Other"]);
     assert_eq!(code, 2, "{error}");
     assert!(error.contains("but of my_counter::Counter"), "{error}");
-    let bench = ["bench", module, "--seconds", "1"];
+    let bench = ["bench", module, "--duration", "1s"];
     let (code, said, error) = run(&project, &bench);
     assert_eq!(code, 0, "{error}");
     assert!(said.contains("commands 64 at a time"), "{said}");

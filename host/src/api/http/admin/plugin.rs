@@ -246,6 +246,15 @@ mod tests {
     }
 
     #[test]
+    fn the_canary_time_has_its_older_name_too() {
+        for name in ["canary_time", "canary_seconds"] {
+            let body = format!(r#"{{"version": "1.0.0", "{name}": "2m"}}"#);
+            let period = serde_json::from_str::<Activate>(&body).unwrap().canary_seconds.unwrap();
+            assert_eq!(period.milliseconds().unwrap(), 120_000);
+        }
+    }
+
+    #[test]
     fn shards_are_all_or_named() {
         let read = |text: &str| serde_json::from_str::<Shards>(text).map(|Shards(names)| names);
         assert_eq!(read("\"all\"").unwrap(), Vec::<String>::new());
