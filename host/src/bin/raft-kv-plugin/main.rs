@@ -21,6 +21,7 @@ use raft_kv::{
         project::{self, ProjectError},
         toolchain::{self, BuildError},
     },
+    client::duration::parse_or_seconds,
     wasm::{
         HostError, Limits, ModuleError, ModuleHash, PluginEngine, PluginModule, interface_faults,
     },
@@ -109,6 +110,14 @@ struct Try {
     machine: Option<String>,
 }
 
+fn measuring_time(text: &str) -> Result<Duration, String> {
+    let time = parse_or_seconds(text).map_err(|error| error.to_string())?;
+    match (Duration::from_millis(100)..=Duration::from_secs(600)).contains(&time) {
+        true => Ok(time),
+        false => Err("it has to be between 100ms and 10m".to_owned()),
+    }
+}
+
 #[derive(Debug, Args)]
 struct Measure {
     /// The module
@@ -119,9 +128,9 @@ struct Measure {
     /// Queries in such a file; the commands unless given
     #[arg(long)]
     queries: Option<PathBuf>,
-    /// How long each of the measurements takes
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=600))]
-    seconds: u64,
+    /// How long each of the measurements takes, such as 500ms; a number alone is seconds
+    #[arg(long, visible_alias = "seconds", default_value = "2s", value_parser = measuring_time)]
+    duration: Duration,
     /// Commands of a large batch
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(2..=4096))]
     batch: u16,
@@ -343,7 +352,7 @@ fn measured(measure: &Measure) -> Result<(), Failure> {
         commands: &commands,
         queries: queries.as_deref().unwrap_or(&commands),
         batch: measure.batch.into(),
-        time: Duration::from_secs(measure.seconds),
+        time: measure.duration,
     };
     let report = bench::run(&engine, &plan).map_err(|error| Failure::Here(error.to_string()))?;
     say(&match measure.output {

@@ -86,7 +86,7 @@ impl Period {
             Period::Seconds(seconds) => Ok(seconds.saturating_mul(1_000)),
             Period::Text(text) => match duration::parse_or_seconds(&text) {
                 Ok(time) => Ok(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-                Err(error) => Err(ApiError::bad_request(format!("canary_seconds: {error}"))),
+                Err(error) => Err(ApiError::bad_request(format!("canary_time: {error}"))),
             },
         }
     }
@@ -105,8 +105,9 @@ struct Activate {
     /// The shard that is to run it first.
     #[serde(default)]
     canary: String,
-    /// How long the canary runs it alone.
-    canary_seconds: Option<Period>,
+    /// How long the canary runs it alone. Also accepted as `canary_seconds`.
+    #[serde(alias = "canary_seconds")]
+    canary_time: Option<Period>,
     /// Fuel for each command; 0 for the default.
     #[serde(default)]
     fuel: u64,
@@ -188,7 +189,7 @@ async fn activate(
         version: body.version,
         shards,
         canary: body.canary,
-        canary_ms: body.canary_seconds.map_or(Ok(0), Period::milliseconds)?,
+        canary_ms: body.canary_time.map_or(Ok(0), Period::milliseconds)?,
         fuel: body.fuel,
         memory_bytes: body.memory_bytes,
         force: body.force,
@@ -249,7 +250,7 @@ mod tests {
     fn the_canary_time_has_its_older_name_too() {
         for name in ["canary_time", "canary_seconds"] {
             let body = format!(r#"{{"version": "1.0.0", "{name}": "2m"}}"#);
-            let period = serde_json::from_str::<Activate>(&body).unwrap().canary_seconds.unwrap();
+            let period = serde_json::from_str::<Activate>(&body).unwrap().canary_time.unwrap();
             assert_eq!(period.milliseconds().unwrap(), 120_000);
         }
     }
