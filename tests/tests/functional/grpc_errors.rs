@@ -60,3 +60,11 @@ fn errors_from_before_a_handler_runs_have_a_message_and_a_detail() {
         assert!(answer.header("grpc-status-details-bin").is_some(), "{path}");
     }
 }
+
+#[tokio::test]
+async fn there_is_no_operation_0() {
+    let node = shared_node();
+    let request = raft_kv_proto::v1::OperationRequest { id: 0, timeout_ms: 0 };
+    let status = grpc::admin(node.channel().await).operation(request).await.unwrap_err();
+    assert_eq!(status.code(), Code::NotFound);
+}

@@ -1,5 +1,7 @@
 //! The administrator's requests, as an administrator types them.
 
+use std::time::Instant;
+
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually};
 use serde_json::Value;
 
@@ -196,7 +198,9 @@ async fn nodes_are_listed_added_and_removed() {
     let taken = format!(r#"{{"node_id": "node4", "address": "{address}"}}"#);
     assert_eq!(cluster.request(0, "POST", "/admin/node", &taken).status, 409);
     let announced = r#"{"node_id": "spare", "address": "127.0.0.1:9"}"#;
-    done(&cluster, 0, "POST", "/admin/node", announced);
+    let added = done(&cluster, 0, "POST", "/admin/node", announced);
+    assert_eq!(added.get("id"), None, "a single step leaves no record to ask for");
+    assert_eq!(added["description"], "add spare");
     assert_eq!(known(&cluster, "spare").unwrap()["state"], "down");
     done(&cluster, 0, "DELETE", "/admin/node/spare", "");
     assert_eq!(known(&cluster, "spare"), None);
@@ -365,4 +369,13 @@ async fn meta_knows_of_a_move_when_it_is_done_although_no_leader_announces_it() 
     // Meta checks a request against its own record of the shard.
     let again = cluster.request(0, "DELETE", "/admin/shard/shard_0/replica/node3", "");
     assert!(matches!(again.status, 400 | 404 | 409), "{}", again.text());
+}
+
+#[test]
+fn an_unknown_operation_is_not_waited_for_on_a_node_without_a_meta_replica() {
+    let cluster = four_nodes(1);
+    assert_eq!(cluster.request(3, "GET", "/admin/node/node4", "").json()["meta"], false);
+    let asked = Instant::now();
+    assert_eq!(cluster.request(3, "GET", "/admin/operation/999999?timeout=20s", "").status, 404);
+    assert!(asked.elapsed().as_secs() < 15, "{:?}", asked.elapsed());
 }
