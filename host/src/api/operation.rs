@@ -26,6 +26,10 @@ pub(super) async fn carry_out(
     asked: Asked,
 ) -> Result<OperationView, ServiceError> {
     let Asked { request, request_id, within } = asked;
+    if let OperationRequest::AddNode { node, address } = request {
+        audit::describe(&format!("node {node} at {address}"));
+        return service.add_node(node, address).await;
+    }
     let id = service.begin(request, known_by(request_id)).await?;
     ended(service, id, within).await
 }

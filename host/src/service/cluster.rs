@@ -248,12 +248,7 @@ impl Service {
         request: OperationRequest,
         request_id: u64,
     ) -> Result<u64, ServiceError> {
-        let mut task = match request {
-            OperationRequest::AddNode { node, address } => {
-                return self.add_node(node, address).await;
-            }
-            request => task_of(request)?,
-        };
+        let mut task = task_of(request)?;
         if task.shard == META_NAME {
             let message =
                 format!("{META_NAME} keeps the cluster itself, and is looked after by it");
@@ -288,7 +283,12 @@ impl Service {
         }
     }
 
-    async fn add_node(&self, node: String, address: String) -> Result<u64, ServiceError> {
+    /// Registers a node that is to join. This is one step and leaves no record, so the view has no id.
+    pub async fn add_node(
+        &self,
+        node: String,
+        address: String,
+    ) -> Result<OperationView, ServiceError> {
         check_node_id(&node).map_err(|message| {
             ServiceError::invalid("node_id", "an id", &format!("node_id {message}"))
         })?;
@@ -299,21 +299,19 @@ impl Service {
                 message: format!("there is a node {node} already"),
             });
         }
+        let done = node_added(&node);
         let put = PutNode { node, address, joins: true, ..PutNode::default() };
         self.tell_meta(Change::PutNode(put)).await?;
-        Ok(0)
+        Ok(done)
     }
 
     /// The operation once it is finished, or as it is when the time is up or the caller's deadline
-    /// is near. Number 0 stands for what was done at once.
+    /// is near.
     pub async fn await_operation(
         &self,
         id: u64,
         within: Duration,
     ) -> Result<OperationView, ServiceError> {
-        if id == 0 {
-            return Ok(done_at_once());
-        }
         self.wait_for_operation(id).await;
         let mut copy = self.copy.subscribe();
         let is_over = |copy: &std::sync::Arc<MetaState>| {
@@ -325,17 +323,15 @@ impl Service {
         copy.operations.get(&id).map(operation_view).ok_or_else(|| no_operation(id))
     }
 
-    /// [`Self::await_operation`] for a number that a caller gave: an unknown one is not waited for,
-    /// unless this node does not hear of changes first-hand, and so may lag.
+    /// [`Self::await_operation`] for a number that a caller gave: an unknown one is not found as
+    /// soon as this node should have heard of it, whatever `within` is.
     pub async fn find_operation(
         &self,
         id: u64,
         within: Duration,
     ) -> Result<OperationView, ServiceError> {
         self.wait_for_operation(id).await;
-        let copy = self.copy.borrow().clone();
-        let may_come = id >= copy.next_operation && !within.is_zero() && !self.hears_of_changes();
-        if id != 0 && !copy.operations.contains_key(&id) && !may_come {
+        if !self.copy.borrow().operations.contains_key(&id) {
             return Err(no_operation(id));
         }
         self.await_operation(id, within).await
@@ -480,12 +476,11 @@ fn operation_view(operation: &Operation) -> OperationView {
     }
 }
 
-/// What was done at once has no record.
-fn done_at_once() -> OperationView {
+fn node_added(node: &str) -> OperationView {
     OperationView {
         id: 0,
         kind: TaskKind::AddNode.name().to_owned(),
-        description: "add a node".to_owned(),
+        description: format!("add {node}"),
         state: "done".to_owned(),
         step: String::new(),
         message: String::new(),

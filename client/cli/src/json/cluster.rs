@@ -120,8 +120,7 @@ fn failed(replica: &FailedReplica) -> Value {
 
 /// An operation.
 pub fn operation(operation: &ClusterOperation) -> Value {
-    json!({
-        "id": operation.id,
+    let mut value = json!({
         "kind": operation.kind,
         "description": operation.description,
         "state": operation.state.name(),
@@ -130,7 +129,12 @@ pub fn operation(operation: &ClusterOperation) -> Value {
         "reason": operation.reason,
         "started_unix_ms": operation.started_unix_ms,
         "ended_unix_ms": operation.ended_unix_ms,
-    })
+    });
+    // Adding a node leaves no record, and has no id.
+    if operation.id != 0 {
+        value["id"] = operation.id.into();
+    }
+    value
 }
 
 /// Whether the balancer is on.

@@ -334,7 +334,7 @@ async fn remove_replica(
     post, path = "/admin/node", tag = "admin",
     params(Terms),
     request_body = JoinNode,
-    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
+    responses((status = 200, body = OperationView))
 )]
 async fn add_node(State(service): At, terms: Terms, Sent(body): Sent<JoinNode>) -> Answer {
     let JoinNode { node_id, address } = body;
@@ -368,7 +368,6 @@ async fn operations(State(service): At) -> Answer {
     responses((status = 200, body = OperationView))
 )]
 async fn operation(State(service): At, InPath(id): InPath<u64>, Wait(within): Wait) -> Answer {
-    check_operation_id(id)?;
     let operation = service.find_operation(id, within.unwrap_or(Duration::ZERO)).await?;
     Ok(Json(operation).into_response())
 }
@@ -384,7 +383,6 @@ async fn cancel_operation(
     InPath(id): InPath<u64>,
     Wait(within): Wait,
 ) -> Answer {
-    check_operation_id(id)?;
     let operation = operation::cancel(&service, id, within.unwrap_or(DEFAULT_WAIT)).await?;
     Ok(with_status(operation))
 }
@@ -413,14 +411,6 @@ async fn set_balancer(
     crate::api::audit::describe(&format!("enabled: {enabled}"));
     service.set_balancer(enabled).await?;
     Ok(Json(Balancer { enabled }).into_response())
-}
-
-/// Id 0 is given to changes that are done at once and leave no record.
-fn check_operation_id(id: u64) -> Result<(), ServiceError> {
-    match id {
-        0 => Err(ServiceError::NotFound { what: "operation".to_owned(), name: id.to_string() }),
-        _ => Ok(()),
-    }
 }
 
 /// Begins an operation, waits for it, and answers with it.

@@ -87,7 +87,8 @@ pub struct FailedReplica {
 /// An operation, under way or ended.
 #[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct OperationView {
-    /// Its number.
+    /// Its number. Adding a node leaves no record, and has none.
+    #[serde(skip_serializing_if = "is_zero")]
     pub id: u64,
     /// `create`, `split`, `migrate`, `merge`, `delete`, `add_replica`, `remove_replica`,
     /// `remove_node`, `add_node`, `add_plugin`, `activate_plugin`, `roll_back_plugin`, `rebuild` (a
@@ -107,6 +108,10 @@ pub struct OperationView {
     pub started_unix_ms: u64,
     /// When it ended, milliseconds since 1970.
     pub ended_unix_ms: Option<u64>,
+}
+
+fn is_zero(id: &u64) -> bool {
+    *id == 0
 }
 
 /// The whole cluster.
