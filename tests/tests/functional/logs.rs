@@ -97,3 +97,13 @@ fn a_slow_request_is_logged_without_its_key() {
     assert!(slow["duration_ms"].as_u64().unwrap() >= 100, "{slow}");
     assert!(!node.stderr().contains("secret"));
 }
+
+#[test]
+fn the_audit_log_has_the_callers_request_id() {
+    let node = json_node().start();
+    let (with_id, body) = ([("x-request-id", "deploy-7")], br#"{"enabled": false}"#);
+    node.http().request_with_headers("PUT", "/admin/balancer", &with_id, body).unwrap();
+    assert_eq!(fields_of(&node, "audit", 1)[0]["request_id"], "deploy-7");
+    node.http().request("PUT", "/admin/balancer", body).unwrap();
+    assert_eq!(fields_of(&node, "audit", 2)[1].get("request_id"), None);
+}
