@@ -19,6 +19,8 @@ use tower::Service;
 const GRPC_PREFIX: &str = "/raftkv.v1.Admin/";
 /// The methods of `Admin` that change nothing. Any other is audited, so a new one is by default.
 const GRPC_READS: [&str; 5] = ["Status", "Checksum", "Cluster", "ListPlugins", "Operation"];
+/// Callers and proxies name their requests in this header, or gRPC metadata.
+const REQUEST_ID: &str = "x-request-id";
 /// Text that a caller chose is cut after this many characters.
 const LONGEST_TEXT: usize = 256;
 
@@ -69,6 +71,7 @@ where
         let mut line = Line {
             caller: self.caller,
             call,
+            request_id: request.headers().get(REQUEST_ID).and_then(|id| id.to_str().ok()).map(cut),
             is_grpc: request.uri().path().starts_with(GRPC_PREFIX),
             detail: Arc::default(),
             status: "cancelled".to_owned(),
@@ -103,6 +106,7 @@ fn changing_call<B>(request: &Request<B>) -> Option<String> {
 struct Line {
     caller: SocketAddr,
     call: String,
+    request_id: Option<String>,
     is_grpc: bool,
     detail: Arc<Mutex<String>>,
     status: String,
@@ -127,6 +131,7 @@ impl Drop for Line {
             target: "audit",
             caller = %self.caller,
             call = self.call.as_str(),
+            request_id = self.request_id.as_deref(),
             detail = detail.as_str(),
             status = self.status.as_str(),
             duration_ms = self.started.elapsed().as_millis() as u64,
