@@ -135,6 +135,12 @@ mod tests {
     }
 
     #[test]
+    fn a_version_mismatch_has_the_plugins_code_as_over_http() {
+        let failure = Failure::from(Error::VersionMismatch { message: "no".into() });
+        assert_eq!(failure.json()["error"]["plugin_code"], 1);
+    }
+
+    #[test]
     fn codes_and_exit_codes_are_those_of_the_page_on_errors() {
         let page = include_str!("../../../docs/errors.md");
         let message = String::new;
