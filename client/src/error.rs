@@ -181,6 +181,15 @@ pub enum Error {
 }
 
 impl Error {
+    /// The plugin's own code, if the plugin refused the request.
+    pub fn plugin_code(&self) -> Option<u32> {
+        match self {
+            Self::Plugin { kind: Kind::Failed, code, .. } => Some(*code),
+            Self::VersionMismatch { .. } => Some(VERSION_MISMATCH),
+            _ => None,
+        }
+    }
+
     /// Whether a write that failed with this error may have taken effect, or may still do so for
     /// as long as it is valid: the request timeout (at most 50 minutes) and 30 s from its
     /// beginning. Otherwise none of its attempts changed anything.

@@ -86,8 +86,10 @@ impl Failure {
     /// The failure in the shape of HTTP's errors.
     pub fn json(&self) -> Value {
         let mut error = json!({ "code": self.class().1, "message": self.message() });
-        if let Self::Client(Error::Plugin { kind: PluginErrorKind::Failed, code, .. }) = self {
-            error["plugin_code"] = (*code).into();
+        if let Self::Client(cause) = self
+            && let Some(code) = cause.plugin_code()
+        {
+            error["plugin_code"] = code.into();
         }
         json!({ "error": error })
     }
