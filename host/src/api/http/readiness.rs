@@ -11,7 +11,7 @@ use http::{StatusCode, Uri, header};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::ApiError;
+use super::{ApiError, extract::query_pairs};
 use crate::service::{Service, UnavailableShard};
 
 const NOT_READY: &str = "not_ready";
@@ -45,10 +45,8 @@ pub(super) struct NotReady {
     ))
 )]
 pub(super) async fn readyz(State(service): State<Arc<Service>>, uri: Uri) -> Response {
-    let Some(is_verbose) = is_verbose(uri.query().unwrap_or_default()) else {
-        let message = "unknown or repeated query parameter: the only known one is verbose";
-        return ApiError::bad_request(message).into_response();
-    };
+    // The routes have refused every parameter but `verbose`.
+    let is_verbose = query_pairs(&uri).any(|(_, value)| !matches!(value, "false" | "0"));
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     if !is_verbose {
         return match service.readiness() {
@@ -64,14 +62,5 @@ pub(super) async fn readyz(State(service): State<Arc<Service>>, uri: Uri) -> Res
     match ready {
         true => body.into_response(),
         false => (unavailable, [(header::RETRY_AFTER, "1")], body).into_response(),
-    }
-}
-
-/// None if the query is not understood.
-fn is_verbose(query: &str) -> Option<bool> {
-    match query.split_once('=').unwrap_or((query, "")) {
-        ("", "") | ("verbose", "false" | "0") => Some(false),
-        ("verbose", value) if !value.contains('&') => Some(true),
-        _ => None,
     }
 }
