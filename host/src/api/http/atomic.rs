@@ -11,8 +11,12 @@ use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::Post;
 
 use super::{
-    Answer, At, body, error::ApiError, extract::IdempotencyKey, kv::ttl_ms, routes::Routes,
-    scan::text_or_base64,
+    Answer, At, body,
+    error::ApiError,
+    extract::IdempotencyKey,
+    kv::ttl_ms,
+    routes::Routes,
+    scan::{Text, text_or_base64},
 };
 use crate::{
     bounds::Bound,
@@ -124,7 +128,8 @@ struct AtomicResult {
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<String>,
+    #[schema(value_type = Option<String>)]
+    value: Option<Text>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -240,14 +245,14 @@ fn result(reply: OperationReply) -> AtomicResult {
         OperationReply::Put(version) => AtomicResult { version: Some(version.to_string()), ..none },
         OperationReply::Get(None) => AtomicResult { found: Some(false), ..none },
         OperationReply::Get(Some(Versioned { value, version, ttl_ms })) => {
-            let (value, value_base64) = text_or_base64(&value);
+            let (value, value_base64) = text_or_base64(value);
             let version = Some(version.to_string());
             AtomicResult { found: Some(true), ttl_ms, value, value_base64, version, ..none }
         }
         OperationReply::Delete(existed) => AtomicResult { existed: Some(existed), ..none },
         OperationReply::Increment(number) => {
             let (value, version) = (number.value.to_string(), number.version.to_string());
-            AtomicResult { value: Some(value), version: Some(version), ..none }
+            AtomicResult { value: Some(value.into()), version: Some(version), ..none }
         }
     }
 }

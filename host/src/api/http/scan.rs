@@ -12,7 +12,7 @@ use base64::{
 };
 use bytes::Bytes;
 use http::{HeaderName, header, request::Parts};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
 use utoipa::openapi::path::{HttpMethod::Get, Parameter, ParameterIn};
 
 use super::{
@@ -91,11 +91,13 @@ struct Page {
 #[derive(Serialize, utoipa::ToSchema)]
 struct PagePair {
     #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<String>,
+    #[schema(value_type = Option<String>)]
+    key: Option<Text>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<String>,
+    #[schema(value_type = Option<String>)]
+    value: Option<Text>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     /// A 64-bit number, as a string.
@@ -157,8 +159,8 @@ fn page_pairs(asked: Option<u64>, most: u64) -> Result<u64, ApiError> {
 
 fn page_json(pairs: Vec<Pair>, after: &[u8]) -> Bytes {
     let shown = |pair: Pair| {
-        let (key, key_base64) = text_or_base64(&pair.key);
-        let (value, value_base64) = text_or_base64(&pair.value);
+        let (key, key_base64) = text_or_base64(pair.key);
+        let (value, value_base64) = text_or_base64(pair.value);
         PagePair { key, key_base64, value, value_base64, version: pair.version.to_string() }
     };
     let cursor = (!after.is_empty()).then(|| cursor_of(after));
@@ -166,11 +168,26 @@ fn page_json(pairs: Vec<Pair>, after: &[u8]) -> Bytes {
     serde_json::to_vec(&page).expect("strings and lists always serialize").into()
 }
 
+/// UTF-8 that is written into JSON without a copy before.
+pub(super) struct Text(Bytes);
+
+impl From<String> for Text {
+    fn from(text: String) -> Self {
+        Text(text.into())
+    }
+}
+
+impl Serialize for Text {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(std::str::from_utf8(&self.0).map_err(S::Error::custom)?)
+    }
+}
+
 /// Bytes as text if they are UTF-8, or else as base64.
-pub(super) fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => (Some(text.to_owned()), None),
-        Err(_) => (None, Some(BASE64_STANDARD.encode(bytes))),
+pub(super) fn text_or_base64(bytes: Bytes) -> (Option<Text>, Option<String>) {
+    match std::str::from_utf8(&bytes).is_ok() {
+        true => (Some(Text(bytes)), None),
+        false => (None, Some(BASE64_STANDARD.encode(bytes))),
     }
 }
 
