@@ -46,6 +46,7 @@ use crate::{
     network::{Introduction, MAX_FRAME_BYTES},
     service::{Answers, CallOptions},
 };
+pub(super) use framing::{PREFIX_BYTES, message_length};
 pub(super) use status::{node_unavailable, status_of, unknown_method};
 
 /// The names that health is reported for; the empty one is the whole node.

@@ -29,7 +29,7 @@ use tonic::Status;
 use tower::Service;
 
 use super::{
-    grpc::{HEALTH_WATCH, PIPELINE, status_of},
+    grpc::{HEALTH_WATCH, PIPELINE, PREFIX_BYTES, message_length, status_of},
     http::is_grpc,
     limits::{ServerLimits, refuse},
     paused::Paused,
@@ -363,10 +363,10 @@ impl Drop for Arriving {
     }
 }
 
-/// Finds where gRPC's messages end: before each stand five bytes, the last four of which are its length.
+/// Finds where gRPC's messages end, without keeping them.
 #[derive(Default)]
 struct Messages {
-    prefix: [u8; 5],
+    prefix: [u8; PREFIX_BYTES],
     /// Bytes of the prefix that are here.
     filled: usize,
     /// Bytes of the message that are not.
@@ -390,8 +390,7 @@ impl Messages {
                 self.prefix[self.filled..][..taken.len()].copy_from_slice(taken);
                 self.filled += taken.len();
                 data = rest;
-                let [_, length @ ..] = self.prefix;
-                self.missing = u32::from_be_bytes(length) as usize;
+                self.missing = message_length(self.prefix);
             } else {
                 let (taken, rest) = data.split_at(data.len().min(self.missing));
                 self.missing -= taken.len();

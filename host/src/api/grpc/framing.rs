@@ -28,13 +28,18 @@ use tonic::Status;
 use super::status::{complete, oversized_message};
 
 /// A compression flag and a length, big endian, precede each message.
-const PREFIX_BYTES: usize = 5;
+pub(in crate::api) const PREFIX_BYTES: usize = 5;
 /// The factor by which the buffer of a message grows. A length that is only announced takes no memory.
 const GROWTH: usize = 8;
 /// A frame takes no further message once it has this length.
 const FRAME_BYTES: usize = 16 << 10;
 /// The capacity that a frame begins with.
 const USUAL_FRAME_BYTES: usize = 1 << 10;
+
+/// The length of the message that follows a prefix.
+pub(in crate::api) fn message_length([_, length @ ..]: [u8; PREFIX_BYTES]) -> usize {
+    u32::from_be_bytes(length) as usize
+}
 
 /// The decoded messages of a request's body. It must not be polled after an error.
 pub(super) struct Messages<U> {
@@ -56,11 +61,11 @@ impl<U> Messages<U> {
 
     /// The length of the message that `bytes` begin with, prefix included. None until the prefix is whole.
     fn length_of(&self, bytes: &[u8]) -> Result<Option<usize>, Status> {
-        let Some(&[is_compressed, length @ ..]) = bytes.first_chunk::<PREFIX_BYTES>() else {
+        let Some(&prefix) = bytes.first_chunk::<PREFIX_BYTES>() else {
             return Ok(None);
         };
-        match u32::from_be_bytes(length) as usize {
-            _ if is_compressed != 0 => Err(Status::unimplemented("send messages uncompressed")),
+        match message_length(prefix) {
+            _ if prefix[0] != 0 => Err(Status::unimplemented("send messages uncompressed")),
             length if length > self.limit => Err(oversized_message(self.limit)),
             length => Ok(Some(PREFIX_BYTES + length)),
         }
