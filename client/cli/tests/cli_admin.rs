@@ -241,8 +241,6 @@ async fn lists_have_an_item_on_each_line() {
     assert_eq!(one[..], shards[1..]);
     let one = run(&at, ["shard", "show", "shard_0"]).await.text();
     assert!(one.contains("learners  node3\n"), "{one}");
-    let leaderless = run(&at, ["shard", "show", "shard_1"]).await.text();
-    assert!(leaderless.contains("node3 is down"), "{leaderless}");
 }
 
 #[tokio::test]

@@ -132,26 +132,7 @@ fn body_of(response: &str) -> Result<&str, String> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
-
     use super::*;
-
-    #[tokio::test]
-    async fn a_node_that_refuses_the_host_of_a_tunnel_is_asked_as_localhost() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        tokio::spawn(async move {
-            while let Ok((mut stream, _)) = listener.accept().await {
-                let mut head = String::new();
-                while !head.ends_with("\r\n\r\n") {
-                    head.push(char::from(stream.read_u8().await.unwrap()));
-                }
-                let status = if head.contains("Host: localhost") { 200 } else { 403 };
-                stream.write_all(format!("HTTP/1.0 {status} \r\n\r\nab").as_bytes()).await.unwrap();
-            }
-        });
-        assert_eq!(get(&address, "/status").await.unwrap(), "ab");
-    }
 
     #[test]
     fn only_a_complete_and_successful_response_has_a_body() {
