@@ -374,7 +374,7 @@ async fn meta_knows_of_a_move_when_it_is_done_although_no_leader_announces_it() 
 #[test]
 fn an_unknown_operation_is_not_waited_for_on_a_node_without_a_meta_replica() {
     let cluster = four_nodes(1);
-    assert_eq!(cluster.request(3, "GET", "/admin/node/node4", "").json()["meta"], false);
+    assert_eq!(cluster.request(0, "GET", "/admin/node/node4", "").json()["meta"], false);
     let asked = Instant::now();
     assert_eq!(cluster.request(3, "GET", "/admin/operation/999999?timeout=20s", "").status, 404);
     assert!(asked.elapsed().as_secs() < 15, "{:?}", asked.elapsed());
