@@ -85,17 +85,17 @@ pub struct Arguments {
     /// Replace the replicas of a node that is down for this long, such as 90s [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = OrSeconds::parse)]
     replace_after: Option<OrSeconds>,
-    /// Number of shards, at the birth of a cluster
+    /// Number of shards, for a new cluster
     #[arg(long, value_name = "N", help = format!(
-        "Number of shards, at the birth of a cluster [default: {DEFAULT_SHARDS}]"
+        "Number of shards, for a new cluster [default: {DEFAULT_SHARDS}]"
     ))]
     shards: Option<u32>,
-    /// Number of slots the key space is cut into, at the birth of a cluster
+    /// Number of slots the key space is cut into, for a new cluster
     #[arg(long, value_name = "N", help = format!(
-        "Number of slots the keys fall into, at the birth of a cluster [default: {DEFAULT_SLOTS}]"
+        "Number of slots the keys fall into, for a new cluster [default: {DEFAULT_SLOTS}]"
     ))]
     slots: Option<u32>,
-    /// State machine of all shards, at the birth of a cluster [default: the
+    /// State machine of all shards, for a new cluster [default: the
     /// key-value store]
     #[arg(long, value_name = "FILE.wasm")]
     plugin: Option<PathBuf>,
