@@ -86,8 +86,10 @@ impl Failure {
     /// The failure in the shape of HTTP's errors.
     pub fn json(&self) -> Value {
         let mut error = json!({ "code": self.class().1, "message": self.message() });
-        if let Self::Client(Error::Plugin { kind: PluginErrorKind::Failed, code, .. }) = self {
-            error["plugin_code"] = (*code).into();
+        if let Self::Client(cause) = self
+            && let Some(code) = cause.plugin_code()
+        {
+            error["plugin_code"] = code.into();
         }
         json!({ "error": error })
     }
@@ -132,6 +134,12 @@ mod tests {
         let crashed = failure(PluginErrorKind::Panic);
         assert_eq!(crashed.exit(), Exit::NotServed);
         assert_eq!(crashed.json()["error"].get("plugin_code"), None);
+    }
+
+    #[test]
+    fn a_version_mismatch_has_the_plugins_code_as_over_http() {
+        let failure = Failure::from(Error::VersionMismatch { message: "no".into() });
+        assert_eq!(failure.json()["error"]["plugin_code"], 1);
     }
 
     #[test]
