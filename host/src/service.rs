@@ -11,7 +11,6 @@ mod begin;
 mod caller;
 mod checksum;
 mod cluster;
-mod control;
 mod counting;
 mod error;
 mod follow;
@@ -26,6 +25,7 @@ mod older_plugin;
 mod orders;
 mod pacing;
 mod plugins;
+mod port;
 mod propose;
 mod read;
 mod readiness;
@@ -67,8 +67,6 @@ pub use checksum::Checksum;
 pub use cluster::{
     ClusterView, FailedReplica, NodeView, OperationRequest, OperationView, ShardView,
 };
-pub use control::BalancerConfig;
-use control::Observed;
 use counting::SlowLog;
 pub use error::{FailureKind, ServiceError};
 pub use follow::COPY_FILE;
@@ -77,6 +75,7 @@ use large_reads::LargeReads;
 pub use pacing::{Pacer, heavy_cpu_percent};
 use plugins::Uploads;
 pub use plugins::{Activation, ActiveShard, PluginView, ShardTrial, describe_plugin};
+pub use raft_kv_controller::BalancerConfig;
 pub use readiness::UnavailableShard;
 pub use routing::{LeaderRoute, RoutingTable};
 pub use scan::{Pair, ScanRequest, Scanner};
@@ -218,8 +217,6 @@ pub struct Service {
     was_told: AtomicBool,
     default_plugin: PluginId,
     balancer: BalancerConfig,
-    /// What this node has seen of the others while it drives the operations.
-    observed: RwLock<Observed>,
     limits: RequestLimits,
     answers: Answers,
     metrics: Arc<Metrics>,
@@ -280,7 +277,6 @@ impl Service {
             was_told: AtomicBool::new(false),
             default_plugin: parts.default_plugin,
             balancer: parts.balancer,
-            observed: RwLock::new(Observed::new(Instant::now())),
             answers: Answers::new(parts.limits.answer_bytes),
             uploads: Uploads::new(parts.limits.uploads),
             request_room: Semaphore::new(

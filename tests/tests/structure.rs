@@ -14,12 +14,17 @@ use toml::{Table, Value};
 
 /// The crates, their folders, and which of ours they may depend on, directly or not; tests and
 /// benchmarks may depend on all.
-const CRATES: [(&str, &str, &[&str]); 14] = [
+const CRATES: [(&str, &str, &[&str]); 15] = [
     ("raft-kv-sdk", "sdk", &[]),
     ("raft-kv-formats", "proto/formats", &[]),
     ("raft-kv-proto", "proto", &["raft-kv-formats"]),
     ("raft-lite", "raft-lite", &[]),
     ("raft-kv-topology", "host/topology", &["raft-kv-formats", "raft-lite"]),
+    (
+        "raft-kv-controller",
+        "host/controller",
+        &["raft-kv-formats", "raft-kv-topology", "raft-lite"],
+    ),
     ("raft-lite-sim", "raft-lite/sim", &["raft-kv-formats", "raft-kv-topology", "raft-lite"]),
     ("raft-kv-client", "client", &["raft-kv-formats", "raft-kv-proto"]),
     ("raft-kv-cli", "client/cli", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),
@@ -190,6 +195,30 @@ fn the_rules_of_shards_have_no_clock_and_no_input_or_output() {
     }
 }
 
+#[test]
+fn the_controller_reads_no_clock_and_has_no_input_or_output_of_its_own() {
+    let source = workspace().join("host/controller/src");
+    // Tests need one instant to count from.
+    let is_test = |file: &PathBuf| file.starts_with("tests") || file.ends_with("tests.rs");
+    for file in files_below(&source).into_iter().filter(|file| !is_test(file)) {
+        let code = code_of(&source.join(&file));
+        let code = code.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        for word in [
+            "Instant::now",
+            "elapsed",
+            "SystemTime",
+            "fs::",
+            "net::",
+            "thread",
+            "rand::",
+            "HashMap",
+            "HashSet",
+        ] {
+            assert!(!code.contains(word), "{}: {word}", file.display());
+        }
+    }
+}
+
 /// The top module that a file belongs to.
 fn room_of(file: &Path) -> String {
     let first = file.components().next().unwrap().as_os_str();
@@ -283,6 +312,7 @@ fn light_crates_link_no_heavy_ones() {
         ("raft-kv-proto", &["rocksdb", "wasmtime", "raft"]),
         ("raft-kv-formats", &["rocksdb", "wasmtime", "tokio", "tonic", "raft"]),
         ("raft-kv-topology", &["rocksdb", "librocksdb-sys", "wasmtime", "tokio", "tonic"]),
+        ("raft-kv-controller", &["rocksdb", "librocksdb-sys", "wasmtime", "tokio", "tonic"]),
         ("raft-kv-sdk", &["rocksdb", "wasmtime", "tokio", "tonic"]),
         ("raft-lite", &["rocksdb", "librocksdb-sys", "wasmtime", "tonic", "tokio", "axum"]),
         ("raft-lite-sim", &["rocksdb", "librocksdb-sys", "wasmtime", "tonic", "tokio", "axum"]),

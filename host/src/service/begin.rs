@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use raft_kv_controller::{Observed, reports_within};
 use tokio::time::{sleep, timeout_at};
 
-use super::{Observed, Service, ServiceError, caller};
+use super::{Service, ServiceError, caller, port::Tokio};
 use crate::meta::{Begin, Change, Task};
 
 /// Between two attempts.
@@ -27,7 +28,7 @@ impl Service {
             return Ok(());
         }
         let now = Instant::now();
-        let reports = self.reports_within(REPORT_WITHIN).await;
+        let reports = reports_within(self, &Tokio, REPORT_WITHIN).await;
         let mut observed = Observed::new(now);
         observed.note_reports(&reports, now);
         match targets.into_iter().find_map(|node| observed.why_no_room(&copy, node, shard, now)) {

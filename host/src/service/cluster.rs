@@ -7,13 +7,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raft_kv_controller::{Observed, Rebuilds, why_lost};
 use raft_kv_proto::v1::{ReplicaReport, TransferOrder, order::Kind};
 use raft_lite::{GroupId, NodeId};
 
 use super::{
-    Observed, Service, ServiceError, caller,
-    control::Rebuilds,
+    Service, ServiceError, caller,
     plugins::Activation,
+    port::Tokio,
     readiness::{UnavailableShard, why_unavailable},
     status::{Plugin, Slots},
 };
@@ -387,7 +388,7 @@ impl Service {
         let kind = Kind::Transfer(TransferOrder { group: route.group.0, to: node.to_owned() });
         match self.order_leader(route.group, kind, HAND_OVER_WITHIN).await {
             Ok(_) => Ok(replica.0),
-            Err(error) => match self.why_lost(&copy, route.group).await {
+            Err(error) => match why_lost(self, &Tokio, &copy, route.group).await {
                 Some(message) => Err(ServiceError::Conflict { message }),
                 None => Err(self.request_error(error, route)),
             },

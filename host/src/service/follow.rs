@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raft_kv_controller::{ChangeOutcome, MERGE_WITHIN, change_now};
 use raft_kv_proto::v1::MetaCopy;
 use raft_lite::{GroupId, NodeId};
 use tokio::{
@@ -15,7 +16,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Service, control::MERGE_WITHIN, orders::ChangeOutcome};
+use super::Service;
 use crate::{
     machine::{Refusal, ShardChange},
     meta::{Change, EndShard, META_GROUP, MetaState, Observe, PutNode},
@@ -355,7 +356,7 @@ impl Service {
             }
             Phase::Frozen(Frozen { merge, .. }) if record.is_closed() => {
                 if copy.is_left_closed(record) {
-                    self.change_now(group, &ShardChange::Unfreeze { merge }).await;
+                    change_now(self, group, &ShardChange::Unfreeze { merge }).await;
                 }
                 return;
             }
@@ -374,7 +375,7 @@ impl Service {
                 group = group.0,
                 "the shard has been frozen for too long: its merge into group {target} is cancelled",
             );
-            match self.change_now(target, &ShardChange::Cancel { merge, source: group }).await {
+            match change_now(self, target, &ShardChange::Cancel { merge, source: group }).await {
                 // It takes part in something else: then this merge is over there.
                 Some(ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Busy, _)) => {}
                 outcome => {
@@ -383,17 +384,7 @@ impl Service {
                 }
             }
         }
-        self.change_now(group, &ShardChange::Unfreeze { merge }).await;
-    }
-
-    /// Changes a shard as it is now.
-    pub(super) async fn change_now(
-        &self,
-        group: GroupId,
-        change: &ShardChange,
-    ) -> Option<ChangeOutcome> {
-        let look = self.look(group, PATIENCE).await.ok()?;
-        self.change_shard(group, look.record.epoch, change, PATIENCE).await.ok()
+        change_now(self, group, &ShardChange::Unfreeze { merge }).await;
     }
 }
 

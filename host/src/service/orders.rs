@@ -5,16 +5,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
+use raft_kv_controller::{ChangeOutcome, Look, Move};
 use raft_kv_proto::v1::{
-    self, ChangeOrder, Checkpoint, FenceOrder, FoundOrder, LookOrder, MemberReport, MoveAnswer,
+    ChangeOrder, Checkpoint, FenceOrder, FoundOrder, LookOrder, MemberReport, MoveAnswer,
     MoveOrder, NodeReport, Order, OrderResponse, ReplicaReport, TransferOrder, order::Kind,
 };
-use raft_lite::{CommandOutcome, GroupId, Index, NodeId, Rejection, ReplicaId, RequestError, Role};
+use raft_lite::{CommandOutcome, GroupId, NodeId, Rejection, ReplicaId, RequestError, Role};
 use tokio::{sync::oneshot, task, time::sleep};
 
-use super::{Service, ServiceError, moves::Move, routing::ShardRoute};
+use super::{Service, ServiceError, routing::ShardRoute};
 use crate::{
     failpoint,
     machine::{Refusal, Shard, ShardChange},
@@ -25,38 +25,6 @@ use crate::{
 
 /// Between two attempts to find who leads.
 const PAUSE: Duration = Duration::from_millis(20);
-
-/// How a shard is, as its leader says.
-#[derive(Clone, Debug)]
-pub(super) struct Look {
-    pub(super) record: ShardRecord,
-    /// The highest index that its plugin was shown.
-    pub(super) last_index: u64,
-    /// Whether every member is heard of and has all but a few entries.
-    pub(super) all_caught_up: bool,
-    /// Commands that failed there by the plugin's fault since the last activation, and all that ran.
-    pub(super) plugin_faults: u64,
-    pub(super) plugin_commands: u64,
-    /// The kind and message of the first of those faults.
-    pub(super) plugin_first_fault: String,
-    /// Describes a failure code that is much more frequent than before; empty if none is.
-    pub(super) plugin_regression: String,
-    /// Describes failures that too few commands ran to judge; empty if there are none.
-    pub(super) plugin_warning: String,
-    /// Its time after the last entry applied, milliseconds since 1970.
-    pub(super) time_ms: u64,
-}
-
-/// What became of a change of a shard.
-#[derive(Clone, Debug)]
-pub(super) enum ChangeOutcome {
-    /// It took effect: the record after it.
-    Applied(Box<ShardRecord>),
-    /// It has no effect, for good: which reason, and in words.
-    Refused(Refusal, String),
-    /// The shard changed meanwhile.
-    StaleEpoch,
-}
 
 impl Service {
     /// Does what another node, or this one, orders.
@@ -177,21 +145,7 @@ impl Service {
         let kind = Kind::Look(LookOrder { group: group.0, anywhere: false });
         let response = self.order_leader(group, kind, within).await?;
         let strange = || RequestError::Unavailable("its leader's answer makes no sense".to_owned());
-        let report = response.replica.ok_or_else(strange)?;
-        let record = ShardRecord::decode(&report.record).map_err(|_| strange())?;
-        let all_caught_up = report.members.iter().all(|member| member.is_caught_up);
-        let last_index = record.shown_index(Index(report.applied_index));
-        Ok(Look {
-            record,
-            last_index,
-            all_caught_up,
-            plugin_faults: report.plugin_faults,
-            plugin_commands: report.plugin_commands,
-            plugin_first_fault: report.plugin_first_fault,
-            plugin_regression: report.plugin_regression,
-            plugin_warning: report.plugin_warning,
-            time_ms: report.time_ms,
-        })
+        response.replica.and_then(Look::of).ok_or_else(strange)
     }
 
     /// Changes a shard that was at `epoch`. An outcome that is unknown is an error.
@@ -405,25 +359,4 @@ async fn off_thread<E: ToString>(
 
 fn checkpoint((index, state_hash): (u64, u64)) -> Checkpoint {
     Checkpoint { index, state_hash }
-}
-
-/// The order to tell how a replica is.
-pub(super) fn look_at(group: GroupId) -> Order {
-    Order { kind: Some(Kind::Look(LookOrder { group: group.0, anywhere: true })) }
-}
-
-/// The order to flush.
-pub(super) fn flush() -> Order {
-    Order { kind: Some(Kind::Flush(v1::FlushOrder {})) }
-}
-
-/// The order to report.
-pub(super) fn report() -> Order {
-    Order { kind: Some(Kind::Report(v1::ReportOrder {})) }
-}
-
-/// The order to make the first replica of a shard.
-pub(super) fn found(record: &ShardRecord, folder: u64) -> Order {
-    let record = Bytes::from(record.encode());
-    Order { kind: Some(Kind::Found(FoundOrder { record, folder })) }
 }

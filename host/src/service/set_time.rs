@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use raft_kv_controller::ChangeOutcome;
 use serde::Serialize;
 
-use super::{CallOptions, Service, ServiceError, orders::ChangeOutcome};
+use super::{CallOptions, Service, ServiceError};
 use crate::machine::ShardChange;
 
 /// How long the shard's leader is looked for.

@@ -1,19 +1,9 @@
-//! How the replicas of a shard are, asked one by one. That is for shards without a leader: whether one
-//! can come, what a replica holds that the shard may be rebuilt from, and what would be lost.
+//! The preview of rebuilding a shard that has no leader from one of its replicas.
 
-use std::{collections::BTreeMap, time::Duration};
-
-use raft_kv_proto::v1::ReplicaReport;
-use raft_lite::{GroupId, NodeId, ReplicaId};
+use raft_kv_controller::{Found, Replica, Survey, survey};
 use serde::Serialize;
 
-use super::{Service, ServiceError, orders::look_at};
-use crate::{meta::MetaState, storage::ShardRecord};
-
-/// Within this a node answers, or is not reached.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// Characters of a reason that are shown of each replica.
-const REASON_CHARS: usize = 200;
+use super::{Service, ServiceError, port::Tokio};
 
 /// What rebuilding a shard from one of its replicas would start from, and what would be lost.
 #[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
@@ -48,82 +38,7 @@ pub struct ReplicaView {
     pub state_hash: String,
 }
 
-/// The replicas of a shard.
-#[derive(Debug)]
-pub(super) struct Survey {
-    /// The shard, as the newest of its replicas or the cluster knows it.
-    pub(super) shard: ShardRecord,
-    replicas: BTreeMap<String, Found>,
-}
-
-/// A node's replica.
-#[derive(Debug)]
-enum Found {
-    /// The node can not be reached.
-    Unreachable,
-    /// The node has none. It may be about to get it, unless it lost it.
-    Missing { is_lost: bool },
-    /// It is there.
-    Here(Box<Replica>),
-}
-
-/// A replica that was found.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Replica {
-    pub(super) record: ShardRecord,
-    /// Why it is out of service; empty if it is not.
-    pub(super) halted: String,
-    applied: u64,
-    commit: u64,
-    last: u64,
-    state_hash: u64,
-}
-
-impl Replica {
-    fn of(report: ReplicaReport) -> Option<Self> {
-        let newest = report.checkpoints.last();
-        Some(Replica {
-            record: ShardRecord::decode(&report.record).ok()?,
-            halted: report.halted,
-            applied: report.applied_index,
-            commit: report.commit_index.max(report.applied_index),
-            last: report.last_index,
-            state_hash: newest.map_or(0, |checkpoint| checkpoint.state_hash),
-        })
-    }
-
-    /// Beyond every index that its plugin can have been shown.
-    pub(super) fn end_of_indexes(&self) -> u64 {
-        self.record.index_base + self.commit.max(self.last)
-    }
-}
-
 impl Service {
-    /// Asks all nodes with a replica of a shard how it is.
-    pub(super) async fn survey(&self, copy: &MetaState, group: GroupId) -> Option<Survey> {
-        let shard = copy.shards.get(&group)?;
-        let asked = shard.nodes.iter().map(|(number, node)| async {
-            let is_lost = copy.nodes.get(node).is_none_or(|entry| entry.may_have_lost(group));
-            let asked = self.order(*number, look_at(group));
-            let found = match tokio::time::timeout(ANSWER_WITHIN, asked).await {
-                Ok(Ok(answer)) => match answer.replica.and_then(Replica::of) {
-                    Some(replica) => Found::Here(Box::new(replica)),
-                    None => Found::Missing { is_lost },
-                },
-                _ => Found::Unreachable,
-            };
-            (node.clone(), found)
-        });
-        let replicas = futures::future::join_all(asked).await.into_iter().collect();
-        Some(Survey::new(shard, replicas))
-    }
-
-    /// Why a shard can have no leader any more, if so, and the ways out.
-    pub(super) async fn why_lost(&self, copy: &MetaState, group: GroupId) -> Option<String> {
-        let survey = self.survey(copy, group).await?;
-        survey.is_lost(false).then(|| survey.why())
-    }
-
     /// What rebuilding a shard from a node's replica would start from, and what would be lost.
     /// Nothing changes.
     ///
@@ -139,261 +54,39 @@ impl Service {
         let group = copy.shard_named(shard)?.group;
         copy.node_named(from)?;
         let gone = || ServiceError::NotFound { what: "shard".to_owned(), name: shard.to_owned() };
-        let survey = self.survey(&copy, group).await.ok_or_else(gone)?;
+        let survey = survey(self, &Tokio, &copy, group).await.ok_or_else(gone)?;
         let refused = survey.check(from, force);
         refused.map_err(|message| ServiceError::Conflict { message })?;
-        Ok(survey.preview(from))
+        Ok(preview(&survey, from))
     }
 }
 
-impl Survey {
-    fn new(known: &ShardRecord, replicas: BTreeMap<String, Found>) -> Self {
-        let records = replicas.values().filter_map(|found| match found {
-            Found::Here(replica) => Some(&replica.record),
-            _ => None,
-        });
-        let newest = records.max_by_key(|record| record.epoch);
-        let shard = newest.filter(|record| record.epoch > known.epoch).unwrap_or(known).clone();
-        Survey { shard, replicas }
-    }
-
-    /// The replicas that were found, by their nodes.
-    pub(super) fn found(&self) -> impl Iterator<Item = (&String, &Replica)> {
-        self.replicas.iter().filter_map(|(node, found)| match found {
-            Found::Here(replica) => Some((node, &**replica)),
-            _ => None,
-        })
-    }
-
-    /// The nodes that did not answer.
-    pub(super) fn unreachable(&self) -> impl Iterator<Item = &String> {
-        let silent = self.replicas.iter().filter(|(_, found)| matches!(found, Found::Unreachable));
-        silent.map(|(node, _)| node)
-    }
-
-    /// A node's replica.
-    pub(super) fn on(&self, node: &str) -> Option<&Replica> {
-        self.found().find(|(on, _)| *on == node).map(|(_, replica)| replica)
-    }
-
-    /// Whether no leader can come: too few voters work. `gone_if_unreachable` says what to make of
-    /// nodes that can not be reached.
-    pub(super) fn is_lost(&self, gone_if_unreachable: bool) -> bool {
-        let is_able = |node: &&NodeId| {
-            let found = self.shard.nodes.get(node).and_then(|id| self.replicas.get(id));
-            match found {
-                None | Some(Found::Unreachable) => !gone_if_unreachable,
-                Some(Found::Missing { is_lost }) => !is_lost,
-                Some(Found::Here(replica)) => replica.halted.is_empty(),
-            }
+fn preview(survey: &Survey, from: &str) -> RebuildPreview {
+    let view = |(node, found): (&String, &Found)| {
+        let replica = match found {
+            Found::Here(replica) => (**replica).clone(),
+            _ => Replica::default(),
         };
-        let no_majority = |voters: &BTreeMap<ReplicaId, NodeId>| {
-            2 * voters.values().filter(is_able).count() <= voters.len() && !voters.is_empty()
+        let state = match found {
+            Found::Unreachable => "unreachable",
+            Found::Missing { .. } => "missing",
+            Found::Here(replica) if replica.halted.is_empty() => "working",
+            Found::Here(_) => "halted",
         };
-        no_majority(&self.shard.membership.voters) || no_majority(&self.shard.membership.outgoing)
-    }
-
-    /// Why the shard has no leader, and the ways out.
-    pub(super) fn why(&self) -> String {
-        let mut by_reason: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-        for (node, found) in &self.replicas {
-            let reason = match found {
-                Found::Here(replica) if replica.halted.is_empty() => continue,
-                Found::Here(replica) => replica.halted.chars().take(REASON_CHARS).collect(),
-                Found::Missing { .. } => "it has lost its replica".to_owned(),
-                Found::Unreachable => "it can not be reached".to_owned(),
-            };
-            by_reason.entry(reason).or_default().push(node);
+        ReplicaView {
+            node_id: node.clone(),
+            state,
+            reason: Some(replica.halted).filter(|reason| !reason.is_empty()),
+            applied_index: replica.applied,
+            commit_index: replica.commit,
+            last_index: replica.last,
+            state_hash: format!("{:016x}", replica.state_hash),
         }
-        let reasons: Vec<String> =
-            by_reason.iter().map(|(why, nodes)| format!("{}: {why}", nodes.join(", "))).collect();
-        let name = &self.shard.name;
-        format!(
-            "shard {name} has no leader and can get none, because too few of its replicas work ({}); \
-             rebuild it from one of them (raft-kv-client shard rebuild {name} --from NODE), or give \
-             up its data (raft-kv-client shard delete {name} --force)",
-            reasons.join("; ")
-        )
-    }
-
-    /// Whether the shard may be rebuilt from a node's replica.
-    ///
-    /// # Errors
-    /// Why not.
-    pub(super) fn check(&self, from: &str, force: bool) -> Result<(), String> {
-        let name = &self.shard.name;
-        if !self.is_lost(force) {
-            return Err(match self.is_lost(true) {
-                true => format!(
-                    "shard {name} may still get a leader: too few of its nodes can be reached to \
-                     rule that out; use force if those that can not be reached are gone for good"
-                ),
-                false => format!("enough replicas of shard {name} work: it needs no rebuilding"),
-            });
-        }
-        let source = self.on(from).ok_or_else(|| {
-            format!("node {from} has no replica of shard {name}, or can not be reached")
-        })?;
-        let lacks = crate::storage::without(&self.shard.slots, &source.record.slots);
-        match lacks.is_empty() {
-            true => Ok(()),
-            false => Err(format!(
-                "the replica of shard {name} on node {from} is from before a merge that others have \
-                 applied: rebuild it from one of those"
-            )),
-        }
-    }
-
-    fn preview(&self, from: &str) -> RebuildPreview {
-        let view = |(node, found): (&String, &Found)| {
-            let replica = match found {
-                Found::Here(replica) => (**replica).clone(),
-                _ => Replica::default(),
-            };
-            let state = match found {
-                Found::Unreachable => "unreachable",
-                Found::Missing { .. } => "missing",
-                Found::Here(replica) if replica.halted.is_empty() => "working",
-                Found::Here(_) => "halted",
-            };
-            ReplicaView {
-                node_id: node.clone(),
-                state,
-                reason: Some(replica.halted).filter(|reason| !reason.is_empty()),
-                applied_index: replica.applied,
-                commit_index: replica.commit,
-                last_index: replica.last,
-                state_hash: format!("{:016x}", replica.state_hash),
-            }
-        };
-        RebuildPreview {
-            shard_id: self.shard.name.clone(),
-            from: from.to_owned(),
-            replicas: self.replicas.iter().map(view).collect(),
-            may_be_lost: self.may_be_lost(from),
-        }
-    }
-
-    /// What may be lost if the shard is rebuilt from a node's replica, in sentences.
-    pub(super) fn may_be_lost(&self, from: &str) -> Vec<String> {
-        let Some(source) = self.on(from) else { return Vec::new() };
-        let mut lost = Vec::new();
-        let committed = self.found().map(|(_, replica)| replica.commit).max().unwrap_or(0);
-        let last = self.found().map(|(_, replica)| replica.last).max().unwrap_or(0);
-        let entries = |first: u64, last: u64| match first == last {
-            true => format!("entry {last}"),
-            false => format!("entries {first} to {last}"),
-        };
-        if committed > source.applied {
-            let missing = entries(source.applied + 1, committed);
-            lost.push(format!(
-                "{missing}: committed, and not in the state of {from}; their writes may have been \
-                 acknowledged"
-            ));
-            if !source.halted.is_empty() {
-                let (next, why) = (source.applied + 1, &source.halted);
-                lost.push(format!("{from} went out of service before entry {next}: {why}"));
-            }
-        }
-        if last > committed {
-            let open = entries(committed + 1, last);
-            lost.push(format!("{open}: in a log, and perhaps committed"));
-        }
-        for (node, found) in &self.replicas {
-            match found {
-                Found::Unreachable => lost.push(format!(
-                    "{node} can not be reached: it may know of more entries that were committed"
-                )),
-                Found::Here(other)
-                    if other.applied == source.applied && other.state_hash != source.state_hash =>
-                {
-                    lost.push(format!(
-                        "the state of {node} at index {} is another one than that of {from}",
-                        source.applied
-                    ));
-                }
-                _ => {}
-            }
-        }
-        lost
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use raft_lite::Membership;
-
-    use super::*;
-    use crate::storage::{Slot, SlotRange, node_number};
-
-    fn shard(epoch: u64, slots: u32) -> ShardRecord {
-        let nodes = ["node1", "node2", "node3"].map(|node| (node_number(node), node.to_owned()));
-        let voters = (1..).map(ReplicaId).zip(nodes.iter().map(|(number, _)| *number));
-        ShardRecord {
-            name: "shard_0".to_owned(),
-            epoch,
-            slots: vec![SlotRange { start: Slot(0), end: Slot(slots) }],
-            membership: Membership::of_voters(voters.collect()),
-            nodes: nodes.into(),
-            ..ShardRecord::default()
-        }
-    }
-
-    fn replica(halted: &str, [applied, commit, last]: [u64; 3], state_hash: u64) -> Found {
-        let (record, halted) = (shard(1, 8), halted.to_owned());
-        Found::Here(Box::new(Replica { record, halted, applied, commit, last, state_hash }))
-    }
-
-    fn survey(replicas: [Found; 3]) -> Survey {
-        let nodes = ["node1", "node2", "node3"].map(str::to_owned);
-        Survey::new(&shard(1, 8), nodes.into_iter().zip(replicas).collect())
-    }
-
-    #[test]
-    fn a_shard_is_lost_when_too_few_replicas_are_left_to_elect_a_leader() {
-        let works = || replica("", [5, 5, 5], 1);
-        let halted = || replica("its disk broke", [5, 5, 5], 1);
-        assert!(!survey([works(), works(), halted()]).is_lost(true));
-        assert!(survey([works(), halted(), halted()]).is_lost(false));
-        assert!(survey([works(), halted(), Found::Missing { is_lost: true }]).is_lost(false));
-        // One that a split is about to make will come.
-        assert!(!survey([works(), halted(), Found::Missing { is_lost: false }]).is_lost(true));
-        // Who can not be reached may lead; whoever knows better says so.
-        let away = survey([works(), Found::Unreachable, Found::Unreachable]);
-        assert!(!away.is_lost(false) && away.is_lost(true));
-        assert!(away.check("node1", false).unwrap_err().contains("force"));
-        assert_eq!(away.check("node1", true), Ok(()));
-        assert!(away.check("node2", true).unwrap_err().contains("can not be reached"));
-    }
-
-    #[test]
-    fn a_replica_that_lacks_slots_of_the_shard_is_no_source() {
-        let halted = || replica("its disk broke", [5, 5, 5], 1);
-        let mut survey = survey([halted(), halted(), halted()]);
-        assert_eq!(survey.check("node1", false), Ok(()));
-        survey.shard = shard(2, 9);
-        assert!(survey.check("node1", false).unwrap_err().contains("merge"));
-    }
-
-    #[test]
-    fn what_may_be_lost_is_named() {
-        let torn = survey([
-            replica("entry 6 can not be applied", [5, 7, 8], 1),
-            replica("it differs", [5, 6, 6], 2),
-            Found::Unreachable,
-        ]);
-        let lost = torn.may_be_lost("node1");
-        assert_eq!(lost.len(), 5, "{lost:#?}");
-        assert!(lost[0].starts_with("entries 6 to 7: committed"), "{}", lost[0]);
-        assert!(lost[1].contains("before entry 6: entry 6 can not be applied"), "{}", lost[1]);
-        assert!(lost[2].starts_with("entry 8: in a log"), "{}", lost[2]);
-        assert!(lost[3].starts_with("the state of node2 at index 5"), "{}", lost[3]);
-        assert!(lost[4].starts_with("node3 can not be reached"), "{}", lost[4]);
-        let whole = survey([
-            replica("a", [5, 5, 5], 1),
-            replica("b", [5, 5, 5], 1),
-            replica("c", [4, 4, 4], 3),
-        ]);
-        assert_eq!(whole.may_be_lost("node1"), Vec::<String>::new());
+    };
+    RebuildPreview {
+        shard_id: survey.shard.name.clone(),
+        from: from.to_owned(),
+        replicas: survey.replicas.iter().map(view).collect(),
+        may_be_lost: survey.may_be_lost(from),
     }
 }

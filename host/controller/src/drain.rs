@@ -2,12 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Attempt, balance::task, observed::Observed};
-use crate::{
-    failpoint,
+use raft_kv_topology::{
+    ShardRecord,
     meta::{Begin, Change, MetaState, Operation, OperationStep, Outcome, Task, TaskKind},
-    service::{Service, ServiceError, orders},
-    storage::{ShardRecord, node_number},
+    node_number,
+};
+
+use crate::{
+    balance::task, context::Context, error::ControlError, observed::Observed, orders,
+    steps::Attempt,
 };
 
 /// Operations that empty a node at once.
@@ -15,65 +18,59 @@ const AT_ONCE: usize = 2;
 /// Before one that was undone is begun again.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-impl Service {
-    /// Has a node's replicas moved away.
-    pub(super) async fn drain(
-        &self,
-        copy: &MetaState,
-        operation: &Operation,
-    ) -> Result<Attempt, ServiceError> {
-        let node = &operation.task.from;
-        if operation.cancelled {
-            return Attempt::undone("it was cancelled");
-        }
-        let left = copy.shards_on(node).count();
-        if left == 0 {
-            failpoint::hit("drain-leave").await;
-            // Once it is forgotten nobody tells it that its replicas are to go.
-            if let Ok(answer) = self.order(node_number(node), orders::report()).await
-                && answer.report.is_some_and(|report| !report.replicas.is_empty())
-            {
-                return Attempt::wait(format!("node {node} is removing its replicas"));
-            }
-            return Ok(Attempt::Next(OperationStep::Leave));
-        }
-        let (tasks, obstacle) = self.observed.read().next_drains(
-            copy,
-            operation,
-            self.balancer.patience().silence,
-            Instant::now(),
-        );
-        let reason = format!("node {node} is to be removed");
-        for task in tasks {
-            if let Some(failure) = undone_lately(copy, &task.shard, &reason, self.unix_ms()) {
-                return Attempt::wait(failure);
-            }
-            let begin = Begin { task, request_id: 0, reason: reason.clone() };
-            self.tell_meta(Change::Begin(begin)).await?;
-        }
-        let obstacle = obstacle.map(|obstacle| format!(": {obstacle}")).unwrap_or_default();
-        Attempt::wait(format!("{left} replicas are left on node {node}{obstacle}"))
+/// Has a node's replicas moved away.
+pub(crate) async fn drain(
+    cx: &Context,
+    copy: &MetaState,
+    operation: &Operation,
+) -> Result<Attempt, ControlError> {
+    let node = &operation.task.from;
+    if operation.cancelled {
+        return Attempt::undone("it was cancelled");
     }
+    let left = copy.shards_on(node).count();
+    if left == 0 {
+        cx.cluster.failpoint("drain-leave").await;
+        // Once it is forgotten nobody tells it that its replicas are to go.
+        if let Ok(answer) = cx.cluster.order(node_number(node), orders::report()).await
+            && answer.report.is_some_and(|report| !report.replicas.is_empty())
+        {
+            return Attempt::wait(format!("node {node} is removing its replicas"));
+        }
+        return Ok(Attempt::Next(OperationStep::Leave));
+    }
+    let (tasks, obstacle) =
+        cx.observed.read().next_drains(copy, operation, cx.balancer.patience().silence, cx.now());
+    let reason = format!("node {node} is to be removed");
+    for task in tasks {
+        if let Some(failure) = undone_lately(copy, &task.shard, &reason, cx.cluster.unix_ms()) {
+            return Attempt::wait(failure);
+        }
+        let begin = Begin { task, request_id: 0, reason: reason.clone() };
+        cx.cluster.tell_meta(Change::Begin(begin)).await?;
+    }
+    let obstacle = obstacle.map(|obstacle| format!(": {obstacle}")).unwrap_or_default();
+    Attempt::wait(format!("{left} replicas are left on node {node}{obstacle}"))
+}
 
-    /// Has a node without replicas forgotten.
-    pub(super) async fn leave(
-        &self,
-        copy: &MetaState,
-        operation: &Operation,
-    ) -> Result<Attempt, ServiceError> {
-        let node = &operation.task.from;
-        if !copy.nodes.contains_key(node) {
-            return Attempt::done();
-        }
-        if operation.cancelled {
-            return Attempt::undone("it was cancelled");
-        }
-        match self.tell_meta(Change::DropNode(node.clone())).await {
-            Ok(_) => Attempt::done(),
-            // An operation begun before gave it a replica meanwhile.
-            Err(ServiceError::Conflict { .. }) => Ok(Attempt::Next(OperationStep::Drain)),
-            Err(error) => Err(error),
-        }
+/// Has a node without replicas forgotten.
+pub(crate) async fn leave(
+    cx: &Context,
+    copy: &MetaState,
+    operation: &Operation,
+) -> Result<Attempt, ControlError> {
+    let node = &operation.task.from;
+    if !copy.nodes.contains_key(node) {
+        return Attempt::done();
+    }
+    if operation.cancelled {
+        return Attempt::undone("it was cancelled");
+    }
+    match cx.cluster.tell_meta(Change::DropNode(node.clone())).await {
+        Ok(()) => Attempt::done(),
+        // An operation begun before gave it a replica meanwhile.
+        Err(ControlError::Conflict(_)) => Ok(Attempt::Next(OperationStep::Drain)),
+        Err(error) => Err(error),
     }
 }
 
@@ -92,7 +89,7 @@ fn undone_lately(copy: &MetaState, shard: &str, reason: &str, now_ms: u64) -> Op
 impl Observed {
     /// What is to be begun now to empty a node, and what keeps the other replicas there, if
     /// anything does. An operation of which nothing has come for so long takes up no other's place.
-    pub(super) fn next_drains(
+    pub(crate) fn next_drains(
         &self,
         copy: &MetaState,
         removal: &Operation,

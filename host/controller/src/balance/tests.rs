@@ -1,11 +1,12 @@
-use raft_kv_proto::v1::{NodeReport, ReplicaReport};
+use raft_kv_formats::peer::{NodeReport, ReplicaReport};
+use raft_kv_topology::{
+    Slot, SlotRange,
+    meta::{META_GROUP, META_NAME, NodeEntry, OperationStep, Outcome},
+    node_number, without,
+};
 use raft_lite::{Membership, ReplicaId};
 
 use super::*;
-use crate::{
-    meta::{META_GROUP, META_NAME, NodeEntry, OperationStep, Outcome},
-    storage::{Slot, SlotRange, node_number},
-};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Every node reports so often.
@@ -185,7 +186,7 @@ impl Scene {
         operation.set_outcome(Outcome::Done);
         let before = self.copy.shards.get_mut(&GroupId(parent)).unwrap();
         before.epoch += 1;
-        before.slots = crate::storage::without(&before.slots, &slots);
+        before.slots = without(&before.slots, &slots);
         let (name, group) = (task.new_shard, GroupId(child));
         let after = ShardRecord { group, name, slots, ..before.clone() };
         self.leaders.insert(child, leader_of(&after));

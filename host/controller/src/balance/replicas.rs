@@ -3,12 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Balancer, Decision, View, task};
-use crate::{
+use raft_kv_topology::{
+    ShardRecord,
     meta::{META_GROUP, META_NAME, META_REPLICAS, REPLICAS, TaskKind},
-    service::control::observed::failures,
-    storage::{ShardRecord, node_number},
+    node_number,
 };
+
+use super::{Balancer, Decision, View, task};
+use crate::observed::failures;
 
 impl Balancer {
     /// The cluster's own group has an odd number of replicas, up to five.

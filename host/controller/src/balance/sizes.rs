@@ -5,12 +5,13 @@
 
 use std::{collections::BTreeSet, time::Instant};
 
-use super::{Balancer, Decision, View, task};
-use crate::{
+use raft_kv_topology::{
+    ShardRecord, count,
     meta::{MetaState, Task, TaskKind},
-    service::control::observed::Observed,
-    storage::{ShardRecord, count},
 };
+
+use super::{Balancer, Decision, View, task};
+use crate::observed::Observed;
 
 /// A load must last for so many looks.
 const LOADED_LOOKS: u32 = 5;

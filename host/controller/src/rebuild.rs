@@ -3,12 +3,15 @@
 
 use std::time::{Duration, Instant};
 
+use raft_kv_topology::meta::{MetaState, Operation, OperationStep};
 use raft_lite::GroupId;
 
-use super::Attempt;
 use crate::{
-    meta::{MetaState, Operation, OperationStep},
-    service::{Service, ServiceError, moves::Move},
+    context::Context,
+    error::ControlError,
+    migrate::{move_once, undo_move},
+    moves::Move,
+    steps::Attempt,
 };
 
 /// A node that can not be reached so long after the operation was taken up gets no new replica: the
@@ -49,46 +52,45 @@ fn next(copy: &MetaState, operation: &Operation, is_out_of_reach: bool) -> Next 
     }
 }
 
-impl Service {
-    /// One attempt of the next step.
-    pub(super) async fn rebuild(
-        &self,
-        copy: &MetaState,
-        operation: &Operation,
-        started: Instant,
-    ) -> Result<Attempt, ServiceError> {
-        let (group, node) = (GroupId(operation.group), &operation.task.from);
-        let is_out_of_reach = started.elapsed() >= GIVE_UP_AFTER && !self.is_reachable(node);
-        let why = |reason| if operation.is_undone() { operation.why_undone() } else { reason };
-        let (wanted, then) = match next(copy, operation, is_out_of_reach) {
-            Next::Undone(reason) => return Attempt::undone(why(reason)),
-            Next::TakeBack(reason) => {
-                let Some(shard) = copy.shards.get(&group) else {
-                    return Attempt::undone("the shard is gone");
-                };
-                let wanted = Move { from: None, to: Some(node.clone()) };
-                return self.undo_move(copy, shard, wanted, why(reason)).await;
-            }
-            Next::Expel => {
-                let wanted = Move { from: Some(node.clone()), to: None };
-                (wanted, Ok(Attempt::Next(OperationStep::Readmit)))
-            }
-            Next::Readmit => (Move { from: None, to: Some(node.clone()) }, Attempt::done()),
-        };
-        match self.move_once(group, &wanted).await? {
-            Some(message) => Attempt::wait(message),
-            None => {
-                crate::failpoint::hit("rebuild").await;
-                then
-            }
+/// One attempt of the next step.
+pub(crate) async fn rebuild(
+    cx: &Context,
+    copy: &MetaState,
+    operation: &Operation,
+    started: Instant,
+) -> Result<Attempt, ControlError> {
+    let (group, node) = (GroupId(operation.group), &operation.task.from);
+    let is_out_of_reach = cx.since(started) >= GIVE_UP_AFTER && !cx.cluster.is_reachable(node);
+    let why = |reason| if operation.is_undone() { operation.why_undone() } else { reason };
+    let (wanted, then) = match next(copy, operation, is_out_of_reach) {
+        Next::Undone(reason) => return Attempt::undone(why(reason)),
+        Next::TakeBack(reason) => {
+            let Some(shard) = copy.shards.get(&group) else {
+                return Attempt::undone("the shard is gone");
+            };
+            let wanted = Move { from: None, to: Some(node.clone()) };
+            return undo_move(cx, copy, shard, wanted, why(reason)).await;
+        }
+        Next::Expel => {
+            let wanted = Move { from: Some(node.clone()), to: None };
+            (wanted, Ok(Attempt::Next(OperationStep::Readmit)))
+        }
+        Next::Readmit => (Move { from: None, to: Some(node.clone()) }, Attempt::done()),
+    };
+    match move_once(cx, group, &wanted).await? {
+        Some(message) => Attempt::wait(message),
+        None => {
+            cx.cluster.failpoint("rebuild").await;
+            then
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use raft_kv_topology::{ShardRecord, meta::NodeEntry};
+
     use super::*;
-    use crate::{meta::NodeEntry, storage::ShardRecord};
 
     fn state(draining: bool) -> MetaState {
         let shard = ShardRecord { group: GroupId(1), ..ShardRecord::default() };

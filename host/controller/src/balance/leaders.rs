@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raft_kv_topology::{ShardRecord, node_number};
+
 use super::{Balancer, Decision, View};
-use crate::storage::{ShardRecord, node_number};
 
 impl Balancer {
     /// A node that leads many shards hands one over to a node that leads few. Those that are

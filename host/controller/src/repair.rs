@@ -10,15 +10,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use raft_kv_proto::v1::ReplicaReport;
+use raft_kv_formats::peer::ReplicaReport;
+use raft_kv_topology::{
+    ShardRecord,
+    meta::{Begin, Change, MetaState, Operation, Task, TaskKind},
+};
 use raft_lite::{GroupId, ReplicaId};
 
-use super::{guard::DIFFERS, reports::Seen};
-use crate::{
-    meta::{Begin, Change, MetaState, Operation, Task, TaskKind},
-    service::Service,
-    storage::ShardRecord,
-};
+use crate::{context::Context, guard::DIFFERS, reports::Seen};
 
 /// Replicas that are rebuilt at the same time.
 const AT_ONCE: usize = 4;
@@ -29,16 +28,16 @@ const LONGEST_DELAY: Duration = Duration::from_secs(3600);
 
 /// How often a replica was rebuilt lately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::service) struct Rebuilds {
+pub struct Rebuilds {
     /// How often.
-    pub(in crate::service) times: u32,
+    pub times: u32,
     /// It is not rebuilt again before this, in milliseconds since 1970.
-    pub(in crate::service) not_before_ms: u64,
+    pub not_before_ms: u64,
 }
 
 impl Rebuilds {
     /// Of a node's replica of a shard.
-    pub(in crate::service) fn of(copy: &MetaState, shard: &str, node: &str, now_ms: u64) -> Self {
+    pub fn of(copy: &MetaState, shard: &str, node: &str, now_ms: u64) -> Self {
         let longest = LONGEST_DELAY.as_millis() as u64;
         let is_meant = |operation: &&Operation| {
             operation.task.kind() == TaskKind::Rebuild
@@ -64,37 +63,35 @@ struct Broken {
     reason: String,
 }
 
-impl Service {
-    /// Has replicas rebuilt that do not work.
-    pub(super) async fn repair(&self, copy: &MetaState, seen: &Seen) {
-        for Broken { shard, node, reason } in to_rebuild(copy, seen, self.unix_ms()) {
-            self.begin_rebuild(&shard, &node, &reason).await;
-        }
+/// Has replicas rebuilt that do not work.
+pub(crate) async fn repair(cx: &Context, copy: &MetaState, seen: &Seen) {
+    for Broken { shard, node, reason } in to_rebuild(copy, seen, cx.cluster.unix_ms()) {
+        begin_rebuild(cx, &shard, &node, &reason).await;
     }
+}
 
-    /// Whether a replica of a shard was rebuilt within the hour because its state differed. One that is
-    /// being rebuilt may be the one that differs.
-    pub(super) fn differed_lately(copy: &MetaState, shard: &str, now_ms: u64) -> bool {
-        let hour = LONGEST_DELAY.as_millis() as u64;
-        copy.operations.values().any(|operation| {
-            operation.task.kind() == TaskKind::Rebuild
-                && operation.task.shard == shard
-                && operation.reason.starts_with(&format!("guard: {DIFFERS}"))
-                && !operation.is_running()
-                && operation.ended_ms + hour > now_ms
-        })
-    }
+/// Whether a replica of a shard was rebuilt within the hour because its state differed. One that is
+/// being rebuilt may be the one that differs.
+pub(crate) fn differed_lately(copy: &MetaState, shard: &str, now_ms: u64) -> bool {
+    let hour = LONGEST_DELAY.as_millis() as u64;
+    copy.operations.values().any(|operation| {
+        operation.task.kind() == TaskKind::Rebuild
+            && operation.task.shard == shard
+            && operation.reason.starts_with(&format!("guard: {DIFFERS}"))
+            && !operation.is_running()
+            && operation.ended_ms + hour > now_ms
+    })
+}
 
-    /// Has a replica rebuilt from the others.
-    pub(super) async fn begin_rebuild(&self, shard: &str, node: &str, reason: &str) {
-        tracing::info!("guard: the replica of {shard} on {node} is rebuilt: {reason}");
-        let (shard, from) = (shard.to_owned(), node.to_owned());
-        let mut task = Task { shard, from, ..Task::default() };
-        task.set_kind(TaskKind::Rebuild);
-        let begin = Begin { task, request_id: 0, reason: format!("guard: {reason}") };
-        if let Err(error) = self.tell_meta(Change::Begin(begin)).await {
-            tracing::warn!("guard: the replica is not rebuilt now: {error}");
-        }
+/// Has a replica rebuilt from the others.
+pub(crate) async fn begin_rebuild(cx: &Context, shard: &str, node: &str, reason: &str) {
+    tracing::info!("guard: the replica of {shard} on {node} is rebuilt: {reason}");
+    let (shard, from) = (shard.to_owned(), node.to_owned());
+    let mut task = Task { shard, from, ..Task::default() };
+    task.set_kind(TaskKind::Rebuild);
+    let begin = Begin { task, request_id: 0, reason: format!("guard: {reason}") };
+    if let Err(error) = cx.cluster.tell_meta(Change::Begin(begin)).await {
+        tracing::warn!("guard: the replica is not rebuilt now: {error}");
     }
 }
 
@@ -144,14 +141,14 @@ fn to_rebuild(copy: &MetaState, seen: &Seen, now_ms: u64) -> Vec<Broken> {
 mod tests {
     use std::time::Instant;
 
-    use raft_kv_proto::v1::NodeReport;
+    use raft_kv_formats::peer::NodeReport;
+    use raft_kv_topology::{
+        meta::{NodeEntry, Outcome},
+        node_number,
+    };
     use raft_lite::Membership;
 
     use super::*;
-    use crate::{
-        meta::{NodeEntry, Outcome},
-        storage::node_number,
-    };
 
     const NODES: [&str; 3] = ["node1", "node2", "node3"];
 
@@ -263,7 +260,7 @@ mod tests {
         let (id, mut operation) = rebuilt(1, 0);
         operation.reason = format!("guard: {DIFFERS} 64 is not that of the other replicas");
         copy.operations.insert(id, operation);
-        let differed = |copy: &MetaState, at| Service::differed_lately(copy, "shard_1", at);
+        let differed = |copy: &MetaState, at| differed_lately(copy, "shard_1", at);
         assert!(!differed(&copy, 1000), "it is the same one still");
         let operation = copy.operations.get_mut(&id).unwrap();
         operation.ended_ms = 1000;

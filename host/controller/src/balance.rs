@@ -14,18 +14,20 @@ mod tests;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    task::Poll,
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::v1::{TransferOrder, order::Kind};
-use raft_lite::GroupId;
-use tokio::task::JoinSet;
-
-use super::{FIND_WITHIN, observed::Observed, patience::Patience};
-use crate::{
+use raft_kv_formats::peer::{TransferOrder, order::Kind};
+use raft_kv_topology::{
+    ShardRecord,
     meta::{Begin, Change, MetaState, Operation, Task, TaskKind},
-    service::Service,
-    storage::ShardRecord,
+};
+use raft_lite::GroupId;
+
+use crate::{
+    context::Context, observed::Observed, orders::FIND_WITHIN, patience::Patience, port::Event,
+    runtime::Spawned,
 };
 
 use sizes::Load;
@@ -71,13 +73,13 @@ impl Default for BalancerConfig {
 
 impl BalancerConfig {
     /// How long operations may wait.
-    pub(super) fn patience(&self) -> Patience {
+    pub(crate) fn patience(&self) -> Patience {
         Patience { silence: (self.settle * SILENCES).max(LEAST_SILENCE), idle: IDLE_FOR }
     }
 }
 
 /// See the module.
-pub(super) struct Balancer {
+pub(crate) struct Balancer {
     config: BalancerConfig,
     decided: Option<Instant>,
     /// Something was seen since a leader was last asked to hand over.
@@ -88,7 +90,7 @@ pub(super) struct Balancer {
     refused: BTreeMap<String, Instant>,
     loads: BTreeMap<GroupId, Load>,
     /// What was decided and is being begun.
-    acting: JoinSet<Result<(), String>>,
+    acting: Option<Spawned<Result<(), String>>>,
 }
 
 /// What a decision goes by.
@@ -111,7 +113,7 @@ enum Decision {
 }
 
 impl Balancer {
-    pub(super) fn new(config: BalancerConfig) -> Self {
+    pub(crate) fn new(config: BalancerConfig) -> Self {
         Balancer {
             config,
             decided: None,
@@ -119,32 +121,34 @@ impl Balancer {
             since: BTreeMap::new(),
             refused: BTreeMap::new(),
             loads: BTreeMap::new(),
-            acting: JoinSet::new(),
+            acting: None,
         }
     }
 
     /// The nodes have reported.
-    pub(super) fn note(&mut self, observed: &Observed, copy: &MetaState, now: Instant) {
+    pub(crate) fn note(&mut self, observed: &Observed, copy: &MetaState, now: Instant) {
         self.note_loads(observed, copy, now);
         self.may_transfer = true;
     }
 
     /// Has what is most urgent begun, unless it is still at that.
-    pub(super) fn look_after(&mut self, service: &Arc<Service>, copy: &MetaState) {
-        let now = Instant::now();
-        while let Some(acted) = self.acting.try_join_next() {
-            if let Ok(Err(what)) = acted {
+    pub(crate) fn look_after(&mut self, cx: &Arc<Context>, copy: &MetaState) {
+        let now = cx.now();
+        if let Some(Poll::Ready(acted)) = self.acting.as_mut().map(Spawned::take_result) {
+            self.acting = None;
+            if let Some(Err(what)) = acted {
                 self.refused.insert(what, now);
             }
         }
         if !copy.balancer {
             self.since.clear();
-        } else if self.acting.is_empty() && self.decided.is_none_or(|at| now >= at + DECIDE_EVERY) {
+        } else if self.acting.is_none() && self.decided.is_none_or(|at| now >= at + DECIDE_EVERY) {
             self.decided = Some(now);
-            let decision = self.decide(&service.observed.read(), copy, now);
+            let decision = self.decide(&cx.observed.read(), copy, now);
             if let Some(decision) = decision {
-                let service = Arc::clone(service);
-                self.acting.spawn(async move { service.carry_out_decision(decision).await });
+                let own = Arc::clone(cx);
+                let act = async move { carry_out_decision(&own, decision).await };
+                self.acting = Some(Spawned::new(&*cx.runtime, act));
             }
         }
     }
@@ -202,29 +206,27 @@ impl Balancer {
     }
 }
 
-impl Service {
-    /// Begins what the balancer decided; if that is refused, says what it was.
-    async fn carry_out_decision(&self, decision: Decision) -> Result<(), String> {
-        match decision {
-            Decision::Begin(task, reason, why) => {
-                let (kind, what) = (task.kind().name(), description(&task));
-                tracing::info!("balancer: {what}, because {why}");
-                self.metrics.count_decision(kind, reason);
-                let begin = Begin { task, request_id: 0, reason: format!("balancer: {why}") };
-                self.tell_meta(Change::Begin(begin)).await.map(drop).map_err(|error| {
-                    tracing::warn!("balancer: it does not begin: {error}");
-                    what
-                })
+/// Begins what the balancer decided; if that is refused, says what it was.
+async fn carry_out_decision(cx: &Context, decision: Decision) -> Result<(), String> {
+    match decision {
+        Decision::Begin(task, reason, why) => {
+            let (kind, what) = (task.kind().name(), description(&task));
+            tracing::info!("balancer: {what}, because {why}");
+            cx.cluster.record(Event::Decision { kind, reason });
+            let begin = Begin { task, request_id: 0, reason: format!("balancer: {why}") };
+            cx.cluster.tell_meta(Change::Begin(begin)).await.map_err(|error| {
+                tracing::warn!("balancer: it does not begin: {error}");
+                what
+            })
+        }
+        Decision::Transfer { group, shard, to } => {
+            tracing::info!("balancer: {to} takes over {shard}, because it leads the fewest");
+            cx.cluster.record(Event::Decision { kind: "transfer_leader", reason: "leaders" });
+            let kind = Kind::Transfer(TransferOrder { group: group.0, to });
+            if let Err(error) = cx.cluster.order_leader(group, kind, FIND_WITHIN).await {
+                tracing::info!("balancer: {shard} is not handed over: {error}");
             }
-            Decision::Transfer { group, shard, to } => {
-                tracing::info!("balancer: {to} takes over {shard}, because it leads the fewest");
-                self.metrics.count_decision("transfer_leader", "leaders");
-                let kind = Kind::Transfer(TransferOrder { group: group.0, to });
-                if let Err(error) = self.order_leader(group, kind, FIND_WITHIN).await {
-                    tracing::info!("balancer: {shard} is not handed over: {error}");
-                }
-                Ok(())
-            }
+            Ok(())
         }
     }
 }
@@ -234,7 +236,7 @@ fn description(task: &Task) -> String {
 }
 
 /// Something to do with a shard's replicas.
-pub(super) fn task(kind: TaskKind, shard: &str, from: &str, to: &str) -> Task {
+pub(crate) fn task(kind: TaskKind, shard: &str, from: &str, to: &str) -> Task {
     let (shard, from, to) = (shard.to_owned(), from.to_owned(), to.to_owned());
     let mut task = Task { shard, from, to, ..Task::default() };
     task.set_kind(kind);

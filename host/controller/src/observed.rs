@@ -7,25 +7,26 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::v1::{NodeReport, ReplicaReport};
+use raft_kv_formats::peer::{NodeReport, ReplicaReport};
+use raft_kv_topology::{
+    ShardRecord,
+    meta::{META_GROUP, MetaState, Outcome},
+    node_number,
+};
 use raft_lite::{GroupId, NodeId, ReplicaId};
 
-use super::patience::Waits;
-use crate::{
-    meta::{META_GROUP, MetaState, Outcome},
-    storage::{ShardRecord, node_number},
-};
+use crate::patience::Waits;
 
 /// A node that has not reported for so long is down: two rounds of reports, and some.
-pub(super) const DOWN_AFTER: Duration = Duration::from_secs(12);
+pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(12);
 
-/// See the module.
-pub(in crate::service) struct Observed {
+/// The nodes' latest reports, and which nodes can be reached.
+pub struct Observed {
     /// Since when it is looked.
     began: Instant,
     nodes: BTreeMap<String, NodeSeen>,
     /// Operations that wait, and for how long nothing has come of them.
-    pub(super) waits: Waits,
+    pub(crate) waits: Waits,
 }
 
 /// What was seen of a node.
@@ -49,18 +50,18 @@ struct Report {
 }
 
 /// What a node said of a replica.
-pub(super) struct ReplicaSeen {
-    pub(super) replica: ReplicaId,
+pub(crate) struct ReplicaSeen {
+    pub(crate) replica: ReplicaId,
     /// The shard's epoch there, to which everything else here belongs.
     epoch: u64,
-    pub(super) leads: bool,
+    pub(crate) leads: bool,
     bytes: u64,
     applied: u64,
     operations: u64,
     /// Operations answered a second between the last two reports.
     rate: f64,
     /// Why it does not work; empty if it does.
-    pub(super) halted: String,
+    pub(crate) halted: String,
 }
 
 impl Report {
@@ -101,16 +102,12 @@ impl Report {
 
 impl Observed {
     /// Nothing was seen yet.
-    pub(in crate::service) fn new(now: Instant) -> Self {
+    pub fn new(now: Instant) -> Self {
         Observed { began: now, nodes: BTreeMap::new(), waits: Waits::default() }
     }
 
     /// Takes note of what the nodes said when they were asked at `at`.
-    pub(in crate::service) fn note_reports(
-        &mut self,
-        reports: &BTreeMap<String, NodeReport>,
-        at: Instant,
-    ) {
+    pub fn note_reports(&mut self, reports: &BTreeMap<String, NodeReport>, at: Instant) {
         for (node, report) in reports {
             let seen = self.nodes.entry(node.clone()).or_insert_with(|| NodeSeen::new(at));
             seen.report = Some(Report::of(report, at, seen.report.as_ref()));
@@ -118,7 +115,7 @@ impl Observed {
     }
 
     /// Takes note of which of the cluster's nodes there is a connection to.
-    pub(in crate::service) fn note_links(
+    pub(crate) fn note_links(
         &mut self,
         copy: &MetaState,
         is_connected: impl Fn(&str) -> bool,
@@ -144,40 +141,40 @@ impl Observed {
     }
 
     /// Whether a node that can be reached was never heard.
-    pub(super) fn lacks_reports(&self) -> bool {
+    pub(crate) fn lacks_reports(&self) -> bool {
         self.nodes.values().any(|seen| seen.is_connected && seen.report.is_none())
     }
 
     /// Whether a node has reported lately.
-    pub(super) fn is_up(&self, node: &str, now: Instant) -> bool {
+    pub(crate) fn is_up(&self, node: &str, now: Instant) -> bool {
         self.report(node, now).is_some()
     }
 
     /// Whether a node is down for certain: whoever has just begun to look has not heard of anybody yet.
-    pub(super) fn is_down(&self, node: &str, now: Instant) -> bool {
+    pub(crate) fn is_down(&self, node: &str, now: Instant) -> bool {
         let since = self.nodes.get(node).map_or(self.began, |seen| seen.first);
         !self.is_up(node, now) && now >= since + DOWN_AFTER
     }
 
     /// For how long a node has been out of reach, or silent.
-    pub(super) fn silence(&self, node: &str, now: Instant) -> Duration {
+    pub(crate) fn silence(&self, node: &str, now: Instant) -> Duration {
         let well = self.nodes.get(node).map_or(self.began, |seen| seen.well);
         now.saturating_duration_since(well)
     }
 
     /// Nodes that are to have replicas, and are up.
-    pub(super) fn usable<'a>(&self, copy: &'a MetaState, now: Instant) -> Vec<&'a str> {
+    pub(crate) fn usable<'a>(&self, copy: &'a MetaState, now: Instant) -> Vec<&'a str> {
         let nodes = copy.nodes.iter().filter(|(id, node)| !node.draining && self.is_up(id, now));
         nodes.map(|(id, _)| id.as_str()).collect()
     }
 
     /// When a node reported last, if it is up.
-    pub(super) fn reported(&self, node: &str, now: Instant) -> Option<Instant> {
+    pub(crate) fn reported(&self, node: &str, now: Instant) -> Option<Instant> {
         self.report(node, now).map(|report| report.at)
     }
 
     /// What a node that is up said of its replica of a group.
-    pub(super) fn replica(&self, node: &str, group: GroupId, now: Instant) -> Option<&ReplicaSeen> {
+    pub(crate) fn replica(&self, node: &str, group: GroupId, now: Instant) -> Option<&ReplicaSeen> {
         self.report(node, now)?.replicas.get(&group)
     }
 
@@ -193,17 +190,17 @@ impl Observed {
     }
 
     /// Bytes that a replica of a shard takes up, if a node said so since the shard changed.
-    pub(super) fn bytes_of(&self, shard: &ShardRecord, now: Instant) -> Option<u64> {
+    pub(crate) fn bytes_of(&self, shard: &ShardRecord, now: Instant) -> Option<u64> {
         self.replicas(shard, now).map(|replica| replica.bytes).max()
     }
 
     /// Operations that a shard answers a second, if that is known since it changed.
-    pub(super) fn rate_of(&self, shard: &ShardRecord, now: Instant) -> Option<f64> {
+    pub(crate) fn rate_of(&self, shard: &ShardRecord, now: Instant) -> Option<f64> {
         self.replicas(shard, now).map(|replica| replica.rate).reduce(|sum, rate| sum + rate)
     }
 
     /// Whether a shard has a leader. Nothing can be done to one that has none.
-    pub(super) fn is_led(&self, shard: &ShardRecord, now: Instant) -> bool {
+    pub(crate) fn is_led(&self, shard: &ShardRecord, now: Instant) -> bool {
         let leads = |node: &String| {
             self.replica(node, shard.group, now).is_some_and(|replica| replica.leads)
         };
@@ -211,26 +208,26 @@ impl Observed {
     }
 
     /// What grows as a node gets a replica of a group: what it has received, and applied.
-    pub(super) fn progress(&self, node: &str, group: GroupId) -> (u64, u64) {
+    pub(crate) fn progress(&self, node: &str, group: GroupId) -> (u64, u64) {
         let report = self.nodes.get(node).and_then(|seen| seen.report.as_ref());
         let applied = report.and_then(|report| report.replicas.get(&group));
         (report.map_or(0, |r| r.received_bytes), applied.map_or(0, |replica| replica.applied))
     }
 
     /// Whether a node's disk is nearly full.
-    pub(super) fn is_full(&self, node: &str) -> bool {
+    pub(crate) fn is_full(&self, node: &str) -> bool {
         let report = self.nodes.get(node).and_then(|seen| seen.report.as_ref());
         report.is_some_and(|report| report.disk_full)
     }
 
     /// Whether there is a connection to a node.
-    pub(super) fn is_connected(&self, node: &str) -> bool {
+    pub(crate) fn is_connected(&self, node: &str) -> bool {
         self.nodes.get(node).is_some_and(|seen| seen.is_connected)
     }
 
     /// Whether a node could be given a replica of a shard: it is up, can be reached, and would still
     /// take writes then.
-    pub(super) fn could_take(
+    pub(crate) fn could_take(
         &self,
         copy: &MetaState,
         node: &str,
@@ -255,7 +252,7 @@ impl Observed {
     }
 
     /// Why a node has no room for a replica of a shard, or of a new one. `None` if it has, or is silent.
-    pub(in crate::service) fn why_no_room(
+    pub fn why_no_room(
         &self,
         copy: &MetaState,
         node: &str,
@@ -277,7 +274,7 @@ impl Observed {
 
     /// The node that should get a replica of a shard: one that could take it, with the fewest.
     /// One that could not be given this shard before comes last.
-    pub(super) fn best_node(
+    pub(crate) fn best_node(
         &self,
         copy: &MetaState,
         shard: &ShardRecord,
@@ -296,7 +293,7 @@ impl Observed {
     }
 
     /// Whether a node that could not take a replica of a shard now may do so later.
-    pub(super) fn may_take_later(
+    pub(crate) fn may_take_later(
         &self,
         copy: &MetaState,
         shard: &ShardRecord,
@@ -308,12 +305,7 @@ impl Observed {
     }
 
     /// The nodes that should get a new shard, with the fewest replicas, at most so many.
-    pub(in crate::service) fn nodes_of_new(
-        &self,
-        copy: &MetaState,
-        most: usize,
-        now: Instant,
-    ) -> Vec<String> {
+    pub fn nodes_of_new(&self, copy: &MetaState, most: usize, now: Instant) -> Vec<String> {
         let mut nodes = self.usable(copy, now);
         nodes.retain(|node| self.has_room(copy, node, 0, now));
         nodes.sort_by_key(|node| copy.replicas_on(node));
@@ -321,7 +313,7 @@ impl Observed {
     }
 
     /// The number of the node that leads each shard, as far as nodes that are up said.
-    pub(super) fn leaders(&self, copy: &MetaState, now: Instant) -> BTreeMap<GroupId, NodeId> {
+    pub(crate) fn leaders(&self, copy: &MetaState, now: Instant) -> BTreeMap<GroupId, NodeId> {
         let led = |shard: &ShardRecord| {
             let leads = |node: &&String| {
                 self.replica(node, shard.group, now).is_some_and(|replica| replica.leads)
@@ -344,7 +336,7 @@ impl NodeSeen {
 }
 
 /// How often a shard's replica could not be brought to a node lately.
-pub(super) fn failures(copy: &MetaState, shard: &ShardRecord, node: &str) -> usize {
+pub(crate) fn failures(copy: &MetaState, shard: &ShardRecord, node: &str) -> usize {
     let to_node = copy.operations.values().filter(|o| o.task.to == node);
     to_node.filter(|o| o.group == shard.group.0 && o.outcome() == Outcome::RolledBack).count()
 }

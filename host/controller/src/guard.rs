@@ -11,19 +11,20 @@ use std::{
     time::Duration,
 };
 
-use raft_kv_proto::v1::{FenceOrder, Order, order::Kind};
+use raft_kv_formats::peer::{FenceOrder, Order, order::Kind};
+use raft_kv_topology::{Allowance, ShardChange, ShardRecord, meta::MetaState, node_number};
 use raft_lite::{GroupId, Index, ReplicaId};
 
-use super::{repair::Rebuilds, reports::Seen};
 use crate::{
-    machine::ShardChange,
-    meta::MetaState,
-    service::{Service, orders::ChangeOutcome},
-    storage::{Allowance, ShardRecord, node_number},
+    context::Context,
+    orders::ChangeOutcome,
+    port::Event,
+    repair::{Rebuilds, begin_rebuild, differed_lately},
+    reports::Seen,
 };
 
 /// How the reason begins that a differing replica is taken out of service for.
-pub(super) const DIFFERS: &str = "its state at index";
+pub(crate) const DIFFERS: &str = "its state at index";
 /// Within this a shard is changed.
 const CHANGED_WITHIN: Duration = Duration::from_secs(5);
 
@@ -46,88 +47,79 @@ struct Divergence {
     is_minority: bool,
 }
 
-impl Service {
-    /// Compares the replicas that reported, and acts on what differs.
-    pub(super) async fn compare_replicas(&self, copy: &MetaState, seen: &Seen) {
-        let mut said: BTreeMap<GroupId, Vec<Said>> = BTreeMap::new();
-        for (node, report) in &seen.nodes {
-            for replica in report.replicas.iter().filter(|replica| replica.halted.is_empty()) {
-                let Ok(record) = ShardRecord::decode(&replica.record) else { continue };
-                let hashes = replica.checkpoints.iter().map(|c| (c.index, c.state_hash)).collect();
-                let one = Said { node: node.clone(), replica: record.replica, hashes };
-                said.entry(record.group).or_default().push(one);
-            }
-        }
-        for shard in copy.user_shards() {
-            let Some(said) = said.get(&shard.group) else { continue };
-            if let Some(divergence) = compare(said, shard.membership.voters.len()) {
-                self.act_on(copy, shard, divergence).await;
-            }
+/// Compares the replicas that reported, and acts on what differs.
+pub(crate) async fn compare_replicas(cx: &Context, copy: &MetaState, seen: &Seen) {
+    let mut said: BTreeMap<GroupId, Vec<Said>> = BTreeMap::new();
+    for (node, report) in &seen.nodes {
+        for replica in report.replicas.iter().filter(|replica| replica.halted.is_empty()) {
+            let Ok(record) = ShardRecord::decode(&replica.record) else { continue };
+            let hashes = replica.checkpoints.iter().map(|c| (c.index, c.state_hash)).collect();
+            let one = Said { node: node.clone(), replica: record.replica, hashes };
+            said.entry(record.group).or_default().push(one);
         }
     }
-
-    async fn act_on(&self, copy: &MetaState, shard: &ShardRecord, divergence: Divergence) {
-        let Divergence { index, differ, is_minority } = divergence;
-        let (name, plugin) = (&shard.name, plugin_of(copy, shard));
-        if is_minority
-            && !shard.allowance.fresh_instances
-            && Service::differed_lately(copy, name, self.unix_ms())
-        {
-            self.stop_reusing(shard, &plugin).await;
-        }
-        for (node, replica) in differ {
-            let reason = match is_minority {
-                true => format!("{DIFFERS} {index} is not that of the other replicas"),
-                false => format!(
-                    "the replicas' states at index {index} differ, and none is that of a majority: \
-                     {plugin} may not be deterministic. Find out which replica is right, and rebuild \
-                     the shard from it"
-                ),
-            };
-            tracing::error!("guard: shard {name} on node {node} is taken out of service: {reason}");
-            self.metrics.count_fenced(name);
-            let order =
-                FenceOrder { group: shard.group.0, replica: replica.0, reason: reason.clone() };
-            let order = Order { kind: Some(Kind::Fence(order)) };
-            if let Err(error) = self.order(node_number(&node), order).await {
-                tracing::warn!("guard: node {node} does not answer: {error}");
-            }
-            // If something else is under way, or it was rebuilt lately, that is done later (`repair`).
-            let may_begin = copy.operation_on(shard.group).is_none()
-                && Rebuilds::of(copy, name, &node, self.unix_ms()).times == 0;
-            if is_minority && may_begin {
-                self.begin_rebuild(name, &node, &reason).await;
-            }
+    for shard in copy.user_shards() {
+        let Some(said) = said.get(&shard.group) else { continue };
+        if let Some(divergence) = compare(said, shard.membership.voters.len()) {
+            act_on(cx, copy, shard, divergence).await;
         }
     }
 }
 
-impl Service {
-    /// Has each command of a shard run on an instance of its own, from one index on: what its plugin
-    /// remembers from one command to the next can then make no difference.
-    async fn stop_reusing(&self, shard: &ShardRecord, plugin: &str) {
-        let name = &shard.name;
-        tracing::error!(
-            "guard: replicas of shard {name} differed twice within an hour: {plugin} is not \
-             deterministic. Each command gets an instance of its own from now on, which is slower. \
-             Does the plugin keep anything in a static? `raft-kv-plugin test --determinism` finds it"
-        );
-        let changed = async {
-            let now = self.look(shard.group, CHANGED_WITHIN).await?.record;
-            let allowance = Allowance { fresh_instances: true, ..now.allowance };
-            let change = ShardChange::Activate {
-                plugin: now.plugin,
-                allowance,
-                force: true,
-                restores: None,
-            };
-            self.change_shard(shard.group, now.epoch, &change, CHANGED_WITHIN).await
+async fn act_on(cx: &Context, copy: &MetaState, shard: &ShardRecord, divergence: Divergence) {
+    let Divergence { index, differ, is_minority } = divergence;
+    let (name, plugin) = (&shard.name, plugin_of(copy, shard));
+    if is_minority
+        && !shard.allowance.fresh_instances
+        && differed_lately(copy, name, cx.cluster.unix_ms())
+    {
+        stop_reusing(cx, shard, &plugin).await;
+    }
+    for (node, replica) in differ {
+        let reason = match is_minority {
+            true => format!("{DIFFERS} {index} is not that of the other replicas"),
+            false => format!(
+                "the replicas' states at index {index} differ, and none is that of a majority: \
+                 {plugin} may not be deterministic. Find out which replica is right, and rebuild \
+                 the shard from it"
+            ),
         };
-        match changed.await {
-            Ok(ChangeOutcome::Applied(_)) => {}
-            Ok(_) => tracing::warn!("guard: shard {name} is busy; its plugin goes on as it is"),
-            Err(error) => tracing::warn!("guard: shard {name} does not answer: {error}"),
+        tracing::error!("guard: shard {name} on node {node} is taken out of service: {reason}");
+        cx.cluster.record(Event::Fenced { shard: name });
+        let order = FenceOrder { group: shard.group.0, replica: replica.0, reason: reason.clone() };
+        let order = Order { kind: Some(Kind::Fence(order)) };
+        if let Err(error) = cx.cluster.order(node_number(&node), order).await {
+            tracing::warn!("guard: node {node} does not answer: {error}");
         }
+        // If something else is under way, or it was rebuilt lately, that is done later (`repair`).
+        let may_begin = copy.operation_on(shard.group).is_none()
+            && Rebuilds::of(copy, name, &node, cx.cluster.unix_ms()).times == 0;
+        if is_minority && may_begin {
+            begin_rebuild(cx, name, &node, &reason).await;
+        }
+    }
+}
+
+/// Has each command of a shard run on an instance of its own, from one index on: what its plugin
+/// remembers from one command to the next can then make no difference.
+async fn stop_reusing(cx: &Context, shard: &ShardRecord, plugin: &str) {
+    let name = &shard.name;
+    tracing::error!(
+        "guard: replicas of shard {name} differed twice within an hour: {plugin} is not \
+         deterministic. Each command gets an instance of its own from now on, which is slower. \
+         Does the plugin keep anything in a static? `raft-kv-plugin test --determinism` finds it"
+    );
+    let changed = async {
+        let now = cx.cluster.look(shard.group, CHANGED_WITHIN).await?.record;
+        let allowance = Allowance { fresh_instances: true, ..now.allowance };
+        let change =
+            ShardChange::Activate { plugin: now.plugin, allowance, force: true, restores: None };
+        cx.cluster.change_shard(shard.group, now.epoch, &change, CHANGED_WITHIN).await
+    };
+    match changed.await {
+        Ok(ChangeOutcome::Applied(_)) => {}
+        Ok(_) => tracing::warn!("guard: shard {name} is busy; its plugin goes on as it is"),
+        Err(error) => tracing::warn!("guard: shard {name} does not answer: {error}"),
     }
 }
 
@@ -140,7 +132,7 @@ fn plugin_of(copy: &MetaState, shard: &ShardRecord) -> String {
 }
 
 /// The index in the reason that a differing replica was fenced or rebuilt for.
-pub(super) fn differs_at(reason: &str) -> Option<Index> {
+pub(crate) fn differs_at(reason: &str) -> Option<Index> {
     let (_, rest) = reason.split_once(DIFFERS)?;
     rest.split_whitespace().next()?.parse().ok().map(Index)
 }

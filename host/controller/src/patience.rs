@@ -6,21 +6,21 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raft_kv_topology::{
+    meta::{MetaState, Operation, OperationStep, TaskKind},
+    node_number,
+};
 use raft_lite::{GroupId, ReplicaId};
 
-use super::{observed::Observed, steps::next_spread};
-use crate::{
-    meta::{MetaState, Operation, OperationStep, TaskKind},
-    storage::node_number,
-};
+use crate::{migrate::next_spread, observed::Observed};
 
 /// How long an operation may wait.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Patience {
+pub(crate) struct Patience {
     /// For a node that is out of reach.
-    pub(super) silence: Duration,
+    pub(crate) silence: Duration,
     /// For any progress at all. Data that comes, however slowly, is progress.
-    pub(super) idle: Duration,
+    pub(crate) idle: Duration,
 }
 
 /// How an operation stands: it gets on as long as this changes.
@@ -35,23 +35,23 @@ struct Mark {
 
 /// Since when each operation under way has stood where it stands.
 #[derive(Debug, Default)]
-pub(in crate::service) struct Waits(BTreeMap<u64, (Mark, Instant)>);
+pub(crate) struct Waits(BTreeMap<u64, (Mark, Instant)>);
 
 impl Waits {
     /// For how long nothing has come of an operation.
-    pub(super) fn idle(&self, operation: u64, now: Instant) -> Duration {
+    pub(crate) fn idle(&self, operation: u64, now: Instant) -> Duration {
         self.0.get(&operation).map_or(Duration::ZERO, |(_, at)| now.saturating_duration_since(*at))
     }
 
     /// Operations of which nothing has come for so long.
-    pub(super) fn stuck(&self, least: Duration, now: Instant) -> usize {
+    pub(crate) fn stuck(&self, least: Duration, now: Instant) -> usize {
         self.0.keys().filter(|operation| self.idle(**operation, now) >= least).count()
     }
 }
 
 impl Observed {
     /// Takes note of how the operations under way stand.
-    pub(super) fn note_operations(&mut self, copy: &MetaState, now: Instant) {
+    pub(crate) fn note_operations(&mut self, copy: &MetaState, now: Instant) {
         let running = copy.operations.values().filter(|operation| operation.is_running());
         let before = std::mem::take(&mut self.waits.0);
         let waits = running.filter(|o| o.step() != OperationStep::Watch).map(|operation| {
@@ -77,7 +77,7 @@ impl Observed {
     }
 
     /// Why nothing will come of an operation, if so, and it can be undone.
-    pub(super) fn hopeless(
+    pub(crate) fn hopeless(
         &self,
         copy: &MetaState,
         operation: &Operation,
