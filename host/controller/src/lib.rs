@@ -35,6 +35,8 @@ mod runtime;
 mod split;
 mod steps;
 mod survey;
+#[cfg(test)]
+mod tests;
 
 pub use balance::BalancerConfig;
 pub use control::control;

@@ -1,0 +1,376 @@
+//! A cluster in memory. Meta and the shards change by the rules that serve: `MetaState::apply`,
+//! `ShardChange::applied_to`, `ShardRecord::with_members`, `refound` and `next_move`.
+//!
+//! Raft is left out. A group has one record, which all its replicas share; it has a leader whenever a
+//! majority of its voters works. Every node's copy of meta is up to date. Lagging replicas and
+//! snapshots are the simulator's subject.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use raft_kv_formats::peer::{
+    MemberReport, MoveAnswer, MoveOrder, NodeReport, OrderResponse, ReplicaReport, SwitchTrial,
+    order::Kind,
+};
+use raft_kv_topology::{
+    ApplyState, PluginId, ShardChange, ShardRecord, Slot, SlotRange, Surroundings, first_replica,
+    meta::{
+        Change, HavePlugin, META_GROUP, META_NAME, MetaError, MetaReply, MetaState, NodeEntry,
+        PluginDescription, PutPlugin, REPLICAS,
+    },
+    node_number, refound,
+};
+use raft_lite::{GroupId, MemberProgress, Membership, ReplicaId, RequestError};
+
+use crate::{ChangeOutcome, Move, NextMove, next_move};
+
+/// The plugin that all shards run at first: `kv`, version `1`.
+pub(super) const FIRST_PLUGIN: PluginId = [1; 32];
+/// The slots of each shard at first.
+pub(super) const SHARD_SLOTS: u32 = 8;
+
+/// A test may change any field between two ticks.
+#[derive(Default)]
+pub(super) struct Cluster {
+    pub(super) meta: MetaState,
+    /// The groups as their own logs have them, meta's among them. Meta may not know yet.
+    pub(super) groups: BTreeMap<GroupId, Group>,
+    /// Nodes that do not answer.
+    pub(super) dead: BTreeSet<String>,
+    /// Nodes that answer, but whose replicas do not count as caught up.
+    pub(super) behind: BTreeSet<String>,
+    /// Nodes that report a full disk.
+    pub(super) full: BTreeSet<String>,
+    /// The cluster's time.
+    pub(super) now_ms: u64,
+}
+
+pub(super) struct Group {
+    pub(super) record: ShardRecord,
+    pub(super) state: ApplyState,
+    /// The node that leads if it can. Otherwise the first voter that works does.
+    pub(super) preferred: String,
+    /// Replicas that are out of service, and why.
+    pub(super) halted: BTreeMap<ReplicaId, String>,
+    /// A shard with data is deleted by force only.
+    pub(super) has_data: bool,
+    /// The rest of each replica's report: its size, its load, its plugin's faults.
+    pub(super) figures: ReplicaReport,
+    /// The answer to a trial of another plugin.
+    pub(super) trial: SwitchTrial,
+}
+
+impl Group {
+    fn new(record: ShardRecord, state: ApplyState) -> Self {
+        Group {
+            record,
+            state,
+            preferred: String::new(),
+            halted: BTreeMap::new(),
+            has_data: false,
+            figures: ReplicaReport::default(),
+            trial: SwitchTrial::default(),
+        }
+    }
+
+    /// The nodes of its voters, sorted.
+    pub(super) fn voters(&self) -> Vec<String> {
+        let mut nodes = self.record.node_ids(&self.record.membership.voters);
+        nodes.sort();
+        nodes
+    }
+
+    fn replica_on(&self, node: &str) -> Option<ReplicaId> {
+        self.record.membership.replica_on(node_number(node))
+    }
+
+    /// The record as a node's replica has it.
+    fn record_on(&self, node: &str) -> Option<ShardRecord> {
+        Some(ShardRecord { replica: self.replica_on(node)?, ..self.record.clone() })
+    }
+}
+
+impl Cluster {
+    /// Nodes `node1`, `node2`, … and shards `shard_0`, `shard_1`, … with the groups 1, 2, …. Meta and all
+    /// shards are on the first three nodes. The balancer is off.
+    pub(super) fn new(nodes: u64, shards: u32) -> Self {
+        let entry = |n: u64| {
+            let address = format!("host{n}:1");
+            (format!("node{n}"), NodeEntry { address, folder: n, ..NodeEntry::default() })
+        };
+        let meta = MetaState {
+            version: 1,
+            slots: shards * SHARD_SLOTS,
+            next_group: u64::from(shards) + 1,
+            next_operation: 1,
+            nodes: (1..=nodes).map(entry).collect(),
+            ..MetaState::default()
+        };
+        let mut cluster = Cluster { meta, now_ms: 1_700_000_000_000, ..Cluster::default() };
+        cluster.add_group(META_GROUP, META_NAME.to_owned(), Vec::new());
+        for n in 0..shards {
+            let slots =
+                SlotRange { start: Slot(n * SHARD_SLOTS), end: Slot((n + 1) * SHARD_SLOTS) };
+            cluster.add_group(GroupId(u64::from(n) + 1), format!("shard_{n}"), vec![slots]);
+        }
+        cluster.add_plugin(FIRST_PLUGIN, "1");
+        cluster
+    }
+
+    fn add_group(&mut self, group: GroupId, name: String, slots: Vec<SlotRange>) {
+        let nodes: Vec<&String> = self.meta.nodes.keys().take(REPLICAS).collect();
+        let replicas = (first_replica(group).0..).map(ReplicaId);
+        let voters = replicas.zip(nodes.iter().map(|node| node_number(node))).collect();
+        let record = ShardRecord {
+            group,
+            name,
+            epoch: 1,
+            slots,
+            membership: Membership::of_voters(voters),
+            nodes: nodes.into_iter().map(|node| (node_number(node), node.clone())).collect(),
+            plugin: FIRST_PLUGIN,
+            ..ShardRecord::default()
+        };
+        self.meta.shards.insert(group, record.clone());
+        self.groups.insert(group, Group::new(record, ApplyState::INITIAL));
+    }
+
+    /// Gives all nodes a version of the plugin `kv`.
+    pub(super) fn add_plugin(&mut self, id: PluginId, version: &str) {
+        let plugin = Bytes::copy_from_slice(&id);
+        let description = PluginDescription {
+            plugin: plugin.clone(),
+            name: "kv".to_owned(),
+            version: version.to_owned(),
+            ..PluginDescription::default()
+        };
+        self.tell_meta(Change::PutPlugin(PutPlugin {
+            description,
+            node: "node1".to_owned(),
+            folder: 1,
+        }))
+        .unwrap();
+        for (node, NodeEntry { folder, .. }) in self.meta.nodes.clone() {
+            let have = HavePlugin { plugin: plugin.clone(), node, folder, refusal: String::new() };
+            self.tell_meta(Change::HavePlugin(have)).unwrap();
+        }
+    }
+
+    /// The group that meta knows by a name.
+    pub(super) fn named(&self, name: &str) -> &Group {
+        &self.groups[&self.meta.shard_named(name).unwrap().group]
+    }
+
+    pub(super) fn group_mut(&mut self, group: GroupId) -> &mut Group {
+        self.groups.get_mut(&group).unwrap()
+    }
+
+    /// Takes a node's replica of a shard out of service.
+    pub(super) fn halt(&mut self, shard: &str, node: &str, reason: &str) {
+        let group = self.named(shard).record.group;
+        let group = self.group_mut(group);
+        let replica = group.replica_on(node).unwrap();
+        group.halted.insert(replica, reason.to_owned());
+    }
+
+    /// Applies a command to meta, whether or not meta has a leader.
+    pub(super) fn tell_meta(&mut self, change: Change) -> Result<MetaReply, MetaError> {
+        self.meta.apply(&change.to_bytes(), self.now_ms).checked()
+    }
+
+    fn works(&self, group: &Group, node: &str) -> bool {
+        let is_sound = |replica: ReplicaId| !group.halted.contains_key(&replica);
+        !self.dead.contains(node) && group.replica_on(node).is_some_and(is_sound)
+    }
+
+    /// The node that leads a group.
+    pub(super) fn leader(&self, group: GroupId) -> Result<String, RequestError> {
+        let gone = || RequestError::Refused(format!("there is no group {group}"));
+        let group = self.groups.get(&group).ok_or_else(gone)?;
+        let mut able = group.voters();
+        able.retain(|node| self.works(group, node));
+        if 2 * able.len() <= group.record.membership.voters.len() {
+            return Err(RequestError::NotLeader { leader: None });
+        }
+        Ok(if able.contains(&group.preferred) { group.preferred.clone() } else { able.remove(0) })
+    }
+
+    /// Has the next voter that works lead a group, if there is one.
+    pub(super) fn move_leader(&mut self, group: GroupId) {
+        let Ok(leader) = self.leader(group) else { return };
+        let known = &self.groups[&group];
+        let next =
+            known.voters().into_iter().find(|node| *node != leader && self.works(known, node));
+        self.group_mut(group).preferred = next.unwrap_or(leader);
+    }
+
+    /// Applies an empty entry to a group; gives its leader.
+    pub(super) fn append(&mut self, group: GroupId) -> Result<String, RequestError> {
+        let (leader, now_ms) = (self.leader(group)?, self.now_ms);
+        let state = &mut self.group_mut(group).state;
+        state.applied.index.0 += 1;
+        state.time_ms = state.time_ms.max(now_ms);
+        Ok(leader)
+    }
+
+    /// Applies a change that was proposed at `epoch`. Panics if it would halt a real replica.
+    pub(super) fn change(
+        &mut self,
+        group: GroupId,
+        epoch: u64,
+        change: &ShardChange,
+    ) -> Result<ChangeOutcome, RequestError> {
+        let leader = self.append(group)?;
+        let known = &self.groups[&group];
+        if !known.record.is_current(epoch) {
+            return Ok(ChangeOutcome::StaleEpoch);
+        }
+        let (record, has_data) = (known.record_on(&leader).unwrap(), known.has_data);
+        let changed =
+            match change.applied_to(&record, known.state, &*self).expect("no replica halts") {
+                Ok(changed) => changed,
+                Err(refusal) => return Ok(ChangeOutcome::Refused(refusal, refusal.to_string())),
+            };
+        if let Some((child, state)) = changed.child {
+            self.groups.insert(child.group, Group { has_data, ..Group::new(child, state) });
+        }
+        let source = changed.absorbed.and_then(|(source, _)| self.groups.remove(&source));
+        let known = self.group_mut(group);
+        known.has_data |= source.is_some_and(|source| source.has_data);
+        (known.record, known.state) = (changed.record.clone(), changed.state);
+        Ok(ChangeOutcome::Applied(Box::new(changed.record)))
+    }
+
+    /// Carries out an order at a node. An order for a group's leader reaches it from any node.
+    pub(super) fn order(&mut self, node: &str, kind: Kind) -> Result<OrderResponse, RequestError> {
+        if self.dead.contains(node) {
+            return Err(RequestError::Unavailable(format!("node {node} is out of reach")));
+        }
+        let mut response = OrderResponse::default();
+        match kind {
+            Kind::Report(_) => response.report = Some(self.node_report(node)),
+            Kind::Look(look) => response.replica = self.report(GroupId(look.group), node),
+            Kind::Change(order) => {
+                let change = ShardChange::decode(&order.change).unwrap();
+                self.change(GroupId(order.group), order.epoch, &change)?;
+            }
+            Kind::Move(order) => response.r#move = Some(self.move_step(order)?),
+            Kind::Found(order) => self.found(ShardRecord::decode(&order.record).unwrap()),
+            Kind::Transfer(order) => self.group_mut(GroupId(order.group)).preferred = order.to,
+            Kind::TrySwitch(order) => {
+                response.trial = Some(self.groups[&GroupId(order.group)].trial.clone());
+            }
+            Kind::Fence(order) => {
+                if let Some(group) = self.groups.get_mut(&GroupId(order.group)) {
+                    group.halted.insert(ReplicaId(order.replica), order.reason);
+                }
+            }
+            Kind::Flush(_) => {}
+            Kind::Query(_) => panic!("the controller reads no data"),
+        }
+        Ok(response)
+    }
+
+    fn found(&mut self, record: ShardRecord) {
+        let group = record.group;
+        if self.groups.contains_key(&group) || self.meta.has_ended(group) {
+            return;
+        }
+        let founded = match record.rebuilt_from {
+            None => Group::new(record, ApplyState { time_ms: self.now_ms, ..ApplyState::INITIAL }),
+            Some(old) => {
+                let old = &self.groups[&old];
+                let is_fenced = record.nodes.values().all(|node| !self.works(old, node));
+                assert!(is_fenced, "a shard is rebuilt from a replica that is in service");
+                let new = refound(record, &old.record, &old.state).expect("it owns the slots");
+                Group { has_data: old.has_data, ..Group::new(new.record, new.state) }
+            }
+        };
+        self.groups.insert(group, founded);
+    }
+
+    fn move_step(&mut self, order: MoveOrder) -> Result<MoveAnswer, RequestError> {
+        let named = |node: String| Some(node).filter(|node| !node.is_empty());
+        let wanted = Move { from: named(order.from), to: named(order.to) };
+        let group = GroupId(order.group);
+        let leader = self.leader(group)?;
+        let progress = self.progress(&self.groups[&group]);
+        let known = self.group_mut(group);
+        let own = known.replica_on(&leader).unwrap();
+        let message = match next_move(&known.record.membership, &progress, own, &wanted) {
+            NextMove::Done => return Ok(MoveAnswer { done: true, message: String::new() }),
+            NextMove::Wait(reason) => reason,
+            NextMove::HandOver(to) => {
+                known.preferred = known.record.node_of(to).unwrap().to_owned();
+                "the leader changes".to_owned()
+            }
+            NextMove::Change(change) => {
+                let after = known.record.with_members(known.record.epoch, &change);
+                known.record =
+                    after.ok_or_else(|| RequestError::Unavailable("it is busy".into()))?;
+                "the replicas change".to_owned()
+            }
+        };
+        Ok(MoveAnswer { done: false, message })
+    }
+
+    fn progress(&self, group: &Group) -> Vec<MemberProgress> {
+        let members = group.record.membership.members().into_iter();
+        let progress = members.map(|(replica, node)| {
+            let id = &group.record.nodes[&node];
+            MemberProgress {
+                replica,
+                node,
+                is_voter: group.record.membership.voters.contains_key(&replica),
+                matched: group.state.applied.index,
+                is_caught_up: self.works(group, id) && !self.behind.contains(id),
+                gets_snapshot: false,
+            }
+        });
+        progress.collect()
+    }
+
+    /// A node's report of its replica of a group, if it has one.
+    pub(super) fn report(&self, group: GroupId, node: &str) -> Option<ReplicaReport> {
+        let known = self.groups.get(&group)?;
+        let record = known.record_on(node)?;
+        let member = |p: MemberProgress| MemberReport {
+            replica: p.replica.0,
+            node: p.node.0,
+            is_voter: p.is_voter,
+            is_caught_up: p.is_caught_up,
+        };
+        Some(ReplicaReport {
+            record: record.encode().into(),
+            leads: self.leader(group).is_ok_and(|leader| leader == node),
+            applied_index: known.state.applied.index.0,
+            halted: known.halted.get(&record.replica).cloned().unwrap_or_default(),
+            members: self.progress(known).into_iter().map(member).collect(),
+            time_ms: known.state.time_ms,
+            ..known.figures.clone()
+        })
+    }
+
+    fn node_report(&self, node: &str) -> NodeReport {
+        NodeReport {
+            replicas: self.groups.keys().filter_map(|group| self.report(*group, node)).collect(),
+            disk_full: self.full.contains(node),
+            disk_room_bytes: 1 << 40,
+            ..NodeReport::default()
+        }
+    }
+}
+
+impl Surroundings for Cluster {
+    fn shard(&self, group: GroupId) -> Option<ShardRecord> {
+        self.groups.get(&group).map(|group| group.record.clone())
+    }
+
+    fn last_removed(&self, _: GroupId) -> Option<ReplicaId> {
+        None
+    }
+
+    fn is_empty(&self, record: &ShardRecord) -> Result<bool, String> {
+        Ok(!self.groups[&record.group].has_data)
+    }
+}

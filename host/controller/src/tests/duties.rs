@@ -1,0 +1,105 @@
+//! What the leaders of groups do without the controller, as in `host/src/service/follow.rs`, and what
+//! must hold of the cluster.
+
+use raft_kv_topology::{
+    Phase, Refusal, ShardChange, ShardRecord,
+    meta::{Change, EndShard, META_GROUP, Observe},
+    overlap,
+};
+use raft_lite::{GroupId, MembershipChange};
+
+use super::cluster::Cluster;
+use crate::{ChangeOutcome, MERGE_WITHIN};
+
+impl Cluster {
+    /// One round: leaders finish changes of members, release shards that a merge holds up, and tell
+    /// meta what their logs decided. Groups that have ended go.
+    pub(super) fn do_duties(&mut self) {
+        self.groups.retain(|group, _| !self.meta.has_ended(*group));
+        for record in self.led() {
+            // Refused unless the group is in a joint configuration.
+            match record.with_members(record.epoch, &MembershipChange::leave_joint()) {
+                Some(after) => self.group_mut(record.group).record = after,
+                None => self.release(&record),
+            }
+        }
+        if self.leader(META_GROUP).is_err() {
+            return;
+        }
+        let led = self.led();
+        let records = led.iter().map(|record| record.encode().into()).collect();
+        self.tell_meta(Change::Observe(Observe { records })).unwrap();
+        for record in led.iter().filter(|record| record.phase == Phase::Retired) {
+            if self.meta.operation_on(record.group).is_none() {
+                let last_index = record.shown_index(self.groups[&record.group].state.applied.index);
+                let end = EndShard { group: record.group.0, last_index, deletion: None };
+                self.tell_meta(Change::EndShard(end)).unwrap();
+            }
+        }
+    }
+
+    /// The records of the groups that have a leader.
+    fn led(&self) -> Vec<ShardRecord> {
+        let led = self.groups.values().filter(|group| self.leader(group.record.group).is_ok());
+        led.map(|group| group.record.clone()).collect()
+    }
+
+    fn release(&mut self, record: &ShardRecord) {
+        let group = record.group;
+        match record.phase {
+            Phase::Prepared { merge } if self.meta.is_over(merge) => {
+                self.change_now(group, &ShardChange::Cancel { merge, source: group });
+            }
+            Phase::Frozen(frozen) => {
+                let (merge, target) = (frozen.merge, frozen.target);
+                let is_late = self.now_ms >= frozen.time_ms + MERGE_WITHIN.as_millis() as u64;
+                let is_free = if record.is_closed() {
+                    self.meta.is_left_closed(record)
+                } else {
+                    let cancel = ShardChange::Cancel { merge, source: group };
+                    is_late && (self.meta.has_ended(target) || self.cancels(target, &cancel))
+                };
+                if is_free {
+                    self.change_now(group, &ShardChange::Unfreeze { merge });
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether the merge is over at its target after this cancellation.
+    fn cancels(&mut self, target: GroupId, cancel: &ShardChange) -> bool {
+        let outcome = self.change_now(target, cancel);
+        matches!(
+            outcome,
+            Some(ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Busy, _))
+        )
+    }
+
+    fn change_now(&mut self, group: GroupId, change: &ShardChange) -> Option<ChangeOutcome> {
+        let epoch = self.groups.get(&group)?.record.epoch;
+        self.change(group, epoch, change).ok()
+    }
+
+    /// Panics if two groups would take writes for one slot.
+    pub(super) fn check_ownership(&self) {
+        let mut serving = self.led();
+        serving.retain(|record| !record.is_frozen());
+        while let Some(one) = serving.pop() {
+            let other = serving.iter().find(|other| overlap(&one.slots, &other.slots));
+            assert!(other.is_none(), "two groups serve one slot: {one:?} and {other:?}");
+        }
+    }
+
+    /// Whether no operation runs, and all groups with a leader serve with voters only, as meta has them.
+    pub(super) fn is_settled(&self) -> bool {
+        let is_settled = |record: &ShardRecord| {
+            let known = self.meta.shards.get(&record.group);
+            record.phase == Phase::Serving
+                && record.settled_nodes().is_some()
+                && known.is_some_and(|known| known.epoch == record.epoch)
+        };
+        self.meta.operations.values().all(|operation| !operation.is_running())
+            && self.led().iter().all(is_settled)
+    }
+}

@@ -1,0 +1,164 @@
+//! A cluster with a running controller, and the sweep of an operation over all faults.
+
+use std::{mem::take, sync::Arc, time::Duration};
+
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use raft_kv_topology::meta::{Begin, Change, Operation, Task, TaskKind};
+
+use super::{
+    cluster::{Cluster, FIRST_PLUGIN},
+    executor::{Executor, TICK},
+    port::{Fault, Port, World},
+};
+use crate::{BalancerConfig, Runtime, control};
+
+/// A test fails if what it waits for takes more virtual time than this.
+const DEADLINE: Duration = Duration::from_secs(900);
+/// Between two rounds of the nodes' own duties.
+const DUTIES_EVERY_MS: u64 = 20;
+
+/// Virtual time passes in `run_until`, `finish` and `settle` only.
+pub(super) struct Harness {
+    world: Arc<Mutex<World>>,
+    executor: Arc<Executor>,
+    /// The number of the controller that was started last.
+    started: Option<u64>,
+}
+
+impl Harness {
+    /// The cluster of [`Cluster::new`]. Its controller starts with the first tick.
+    pub(super) fn new(nodes: u64, shards: u32) -> Self {
+        let world = World { cluster: Cluster::new(nodes, shards), ..World::default() };
+        Harness {
+            world: Arc::new(Mutex::new(world)),
+            executor: Arc::new(Executor::new()),
+            started: None,
+        }
+    }
+
+    /// The cluster, to look at or to change. The exclusive borrow keeps a test from locking it twice.
+    pub(super) fn cluster(&mut self) -> MappedMutexGuard<'_, Cluster> {
+        MutexGuard::map(self.world.lock(), |world| &mut world.cluster)
+    }
+
+    /// Begins an operation as a user does; gives its id.
+    pub(super) fn begin(&mut self, kind: TaskKind, mut task: Task) -> u64 {
+        task.set_kind(kind);
+        let begin = Begin { task, request_id: 0, reason: "user".to_owned() };
+        self.cluster().tell_meta(Change::Begin(begin)).unwrap().operation
+    }
+
+    /// Has a call meet a fault: the next one if `skipped` is 0. The periodic reports count as calls.
+    pub(super) fn inject(&mut self, skipped: usize, fault: Fault) {
+        let mut world = self.world.lock();
+        let place = world.calls.len() + skipped;
+        world.faults.insert(place, fault);
+    }
+
+    /// All calls so far, in words.
+    pub(super) fn calls(&self) -> Vec<String> {
+        self.world.lock().calls.clone()
+    }
+
+    /// Lets time pass until the condition holds.
+    pub(super) fn run_until(&mut self, what: &str, condition: impl Fn(&Cluster) -> bool) {
+        self.run(what, |world| condition(&world.cluster));
+    }
+
+    /// Lets time pass until an operation has ended; gives its record.
+    pub(super) fn finish(&mut self, id: u64) -> Operation {
+        self.run_until("the operation's end", |cluster| !cluster.meta.operations[&id].is_running());
+        self.cluster().meta.operations[&id].clone()
+    }
+
+    /// Lets time pass until late calls have arrived, nodes that a fault killed are back, and the cluster
+    /// has settled.
+    pub(super) fn settle(&mut self) {
+        self.run("a settled cluster", |world| {
+            world.delayed.is_empty() && world.cluster.is_settled()
+        });
+    }
+
+    fn run(&mut self, what: &str, condition: impl Fn(&World) -> bool) {
+        let deadline = self.executor.now() + DEADLINE;
+        while !condition(&self.world.lock()) {
+            if self.executor.now() >= deadline {
+                let world = self.world.lock();
+                panic!("waited in vain for {what}: {:#?}", world.cluster.meta.operations);
+            }
+            self.tick();
+        }
+    }
+
+    fn tick(&mut self) {
+        self.start_controller();
+        self.executor.tick();
+        let mut world = self.world.lock();
+        world.cluster.now_ms += TICK.as_millis() as u64;
+        let now_ms = world.cluster.now_ms;
+        let due: Vec<_> = world.delayed.extract_if(.., |(at, _)| *at <= now_ms).collect();
+        for (_, event) in due {
+            event(&mut world.cluster);
+        }
+        if now_ms.is_multiple_of(DUTIES_EVERY_MS) {
+            world.cluster.check_ownership();
+            world.cluster.do_duties();
+        }
+    }
+
+    /// Starts the controller that is to lead, unless it runs.
+    fn start_controller(&mut self) {
+        let mut world = self.world.lock();
+        if take(&mut world.crashed) {
+            self.executor.clear();
+        }
+        let term = world.term;
+        if self.started.replace(term) != Some(term) {
+            let (world, executor) = (Arc::clone(&self.world), Arc::clone(&self.executor));
+            let port = Arc::new(Port { world, executor: Arc::clone(&executor), term });
+            let controller = control(port, executor, BalancerConfig::default(), FIRST_PLUGIN);
+            self.executor.spawn(Box::pin(controller));
+        }
+    }
+}
+
+impl Drop for Harness {
+    /// The tasks refer to their executor.
+    fn drop(&mut self) {
+        self.executor.clear();
+    }
+}
+
+/// Runs an operation without a fault, and then once for each of its calls and each fault.
+///
+/// `begin` makes a cluster and begins the operation. `check` is given the settled cluster, the ended
+/// operation and the fault. The last line that a failed test prints names the case.
+pub(super) fn sweep(
+    begin: impl Fn() -> (Harness, u64),
+    check: impl Fn(&Cluster, &Operation, Option<Fault>),
+) {
+    let run = |case: Option<(usize, Fault)>| {
+        let (mut harness, id) = begin();
+        let before = harness.calls().len();
+        if let Some((place, fault)) = case {
+            harness.inject(place, fault);
+        }
+        let operation = harness.finish(id);
+        let calls = harness.calls().split_off(before);
+        assert!(harness.world.lock().faults.is_empty(), "the run was not repeatable");
+        harness.settle();
+        check(&harness.cluster(), &operation, case.map(|(_, fault)| fault));
+        calls
+    };
+    for (place, call) in run(None).iter().enumerate() {
+        for fault in Fault::ALL {
+            println!("{fault:?} at call {place}, {call}");
+            run(Some((place, fault)));
+        }
+    }
+}
+
+/// A task on a shard, for `..on("shard_0")`.
+pub(super) fn on(shard: &str) -> Task {
+    Task { shard: shard.to_owned(), ..Task::default() }
+}
