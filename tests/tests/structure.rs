@@ -85,6 +85,15 @@ const ROOMS: [(&str, &[&str]); 4] = [
 const ALIASES: [&str; 8] =
     ["author", "bounds", "failpoint", "machine", "network", "storage", "supervisor", "wasm"];
 
+/// The crates that have such a name. Using a crate's own name counts as using its alias.
+const ALIASED: [(&str, &str); 5] = [
+    ("raft_kv_engine", "machine"),
+    ("raft_kv_peer", "network"),
+    ("raft_kv_plugin_tool", "author"),
+    ("raft_kv_sandbox", "wasm"),
+    ("raft_kv_storage", "storage"),
+];
+
 fn manifest(folder: &str) -> Table {
     let file = workspace().join(folder).join("Cargo.toml");
     fs::read_to_string(file).unwrap().parse().unwrap()
@@ -215,7 +224,11 @@ fn rooms_of_the_host_import_only_from_those_they_may() {
             continue;
         };
         let depth = file.components().count();
-        for taken in taken_from_root(&code_of(&source.join(file)), depth) {
+        let code = code_of(&source.join(file));
+        let mut imports = taken_from_root(&code, depth);
+        let direct = ALIASED.iter().filter(|(name, _)| code.contains(name));
+        imports.extend(direct.map(|&(_, alias)| alias.to_owned()));
+        for taken in imports {
             let other = taken != room && rooms.contains(&taken);
             if other && !allowed.contains(&taken.as_str()) {
                 wrong.push(format!("{} imports from {taken}", file.display()));
