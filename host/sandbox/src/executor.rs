@@ -1,6 +1,6 @@
 //! Runs batches: on a kept instance as far as it goes, one by one on fresh ones where it does not.
 //!
-//! The module documentation of [`wasm`](super) argues why results cannot depend on the batching.
+//! The [crate's documentation](crate) argues why results cannot depend on the batching.
 
 use super::engine::{PluginEngine, Seat};
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult};
