@@ -230,6 +230,48 @@ fn rooms_of_the_host_import_only_from_those_they_may() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
+/// The modules that are in a cycle of imports, or import from one.
+fn in_cycles(mut imports: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
+    loop {
+        let left: BTreeSet<String> = imports.keys().cloned().collect();
+        imports.retain(|_, imported| !imported.is_disjoint(&left));
+        if imports.len() == left.len() {
+            return left.into_iter().collect();
+        }
+    }
+}
+
+#[test]
+fn a_cycle_of_imports_is_found() {
+    let imports = |pairs: [(&str, &str); 3]| {
+        BTreeMap::from(pairs.map(|(from, to)| (from.to_owned(), BTreeSet::from([to.to_owned()]))))
+    };
+    assert!(in_cycles(imports([("a", "b"), ("b", "c"), ("c", "d")])).is_empty());
+    assert_eq!(in_cycles(imports([("a", "b"), ("b", "a"), ("c", "d")])), ["a", "b"]);
+}
+
+#[test]
+fn modules_of_the_client_library_form_no_cycle() {
+    let source = workspace().join("client/src");
+    let mut files = files_below(&source);
+    files.retain(|file| file.extension() == Some("rs".as_ref()));
+    let modules: BTreeSet<String> = files.iter().map(|file| room_of(file)).collect();
+    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for file in &files {
+        let (module, code) = (room_of(file), code_of(&source.join(file)));
+        let before_tests = code.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        let mut taken = taken_from_root(before_tests, file.components().count());
+        // A trailing comma in braces gives an empty name.
+        taken.retain(|name| !name.is_empty() && *name != module);
+        // A re-export of `lib.rs` would hide the module that it comes from.
+        assert!(taken.is_subset(&modules), "{} must import by module: {taken:?}", file.display());
+        imports.entry(module).or_default().extend(taken);
+    }
+    assert!(imports["client"].contains("call"), "no imports are found");
+    let cycles = in_cycles(imports);
+    assert!(cycles.is_empty(), "in a cycle, or importing from one: {cycles:?}");
+}
+
 #[test]
 fn the_rules_of_shards_have_no_clock_and_no_input_or_output() {
     let source = workspace().join("host/topology/src");
