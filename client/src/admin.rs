@@ -22,17 +22,15 @@ use tonic::{Response, Status};
 use crate::{
     attempts::LONGEST_TIMEOUT,
     call::Cluster,
-    channel::Connection,
-    client::{RaftKVClient, admin},
+    client::RaftKVClient,
+    cluster_operation::{ClusterOperation, OperationState},
     error::{Error, Result},
+    rpc::{Connection, admin},
 };
 
 pub use change::Change;
 pub use plugin::Activation;
-pub use view::{
-    ClusterNode, ClusterOperation, ClusterShard, ClusterState, OperationState, RebuildPreview,
-    TimeChange,
-};
+pub use view::{ClusterNode, ClusterShard, ClusterState, RebuildPreview, TimeChange};
 
 /// How long an operation is waited for unless said otherwise.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);

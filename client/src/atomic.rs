@@ -2,13 +2,13 @@
 
 use std::{iter, sync::Arc, time::Duration};
 
-use raft_kv_proto::v1::{self, compare::Condition, operation::Operation as Wire};
+use raft_kv_proto::v1::{self, compare::Condition};
 
 use crate::{
     call::{Cluster, mismatched},
     error::{Error, Result},
     operation::{Operation, Outcome, PutOptions},
-    pipeline::{Reply, Request},
+    request::{Reply, Request, key_of_atomic},
     value::{IntoBytes, Version},
 };
 
@@ -125,7 +125,7 @@ impl Atomic {
         let wire = |operation: Operation| operation.into_wire(&mut iter::empty());
         let operations = operations.into_iter().map(wire).collect();
         let mut request = v1::AtomicRequest { compares, operations, once: None };
-        let ticket = cluster.ticket(key_of(&request));
+        let ticket = cluster.ticket(key_of_atomic(&request));
         request.once = Some(ticket.once());
         let response = match cluster.run(Request::Atomic(request)).await? {
             Reply::Atomic(response) => response,
@@ -142,34 +142,5 @@ impl Atomic {
             return Err(Error::BadResponse { message });
         }
         Ok(AtomicOutcome::Held(outcomes))
-    }
-}
-
-/// The key that a request is routed by; any of its keys will do.
-pub(crate) fn key_of(request: &v1::AtomicRequest) -> &[u8] {
-    if let Some(compare) = request.compares.first() {
-        return &compare.key;
-    }
-    // A node refuses a request without any.
-    request.operations.first().map_or(&[], |operation| parts(operation).0)
-}
-
-/// Bytes of all but the first key, about.
-pub(crate) fn values_len(request: &v1::AtomicRequest) -> usize {
-    let compares: usize = request.compares.iter().map(|compare| compare.key.len()).sum();
-    let operations = request.operations.iter().map(parts);
-    compares + operations.map(|(key, value)| key.len() + value.len()).sum::<usize>()
-}
-
-/// Key and value of an operation.
-pub(crate) fn parts(operation: &v1::Operation) -> (&[u8], &[u8]) {
-    match &operation.operation {
-        Some(Wire::Put(v1::PutRequest { key, value, .. })) => (key, value),
-        Some(
-            Wire::Get(v1::GetRequest { key, .. })
-            | Wire::Delete(v1::DeleteRequest { key, .. })
-            | Wire::Increment(v1::IncrementRequest { key, .. }),
-        ) => (key, &[]),
-        None => (&[], &[]),
     }
 }

@@ -22,13 +22,13 @@ use raft_kv_proto::v1::{
 use tokio::time::sleep;
 
 use crate::{
-    atomic::parts,
     attempts::{LONGEST_PAUSE, SHORTEST_PAUSE, has_time_after},
     call::Cluster,
-    client::kv,
     error::{Error, Result, check_size},
     failure::{Failure, Kind},
     operation::Outcome,
+    request::parts,
+    rpc::kv,
     session::Ticket,
 };
 

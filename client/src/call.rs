@@ -20,12 +20,13 @@ use tonic::{Response, Status};
 
 use crate::{
     attempts::{Attempts, Budget, Way},
-    channel::{Connection, Node, Pool, is_there, is_working},
+    channel::{Node, Pool},
     error::{Error, Result, check_size},
     failure::{Failure, Kind},
-    pipeline::{Lost, Reply, Request},
-    request::{call_alone, is_stale, key_of, once_of, size_of},
+    pipeline::Lost,
+    request::{Reply, Request, call_alone, is_stale, key_of, once_of, size_of},
     routing::{self, Routing},
+    rpc::{Connection, is_there, is_working},
     session::{LONGEST_VALIDITY, Sessions, Ticket, VALIDITY_SLACK},
 };
 
@@ -311,7 +312,7 @@ impl Cluster {
             return self.answer(node, by, Probe::Prompt, answer).await;
         }
         let pipeline = if is_leader { &node.direct } else { &node.forwarding };
-        match pipeline.ask(node, request, now, by).await {
+        match pipeline.ask(request, now, by).await {
             Ok(Reply::Error(error)) => Err(Failure::from_operation(error)),
             Ok(reply) => Ok(reply),
             Err(Lost::Late) => Err(Failure::late(&node.endpoint, self.request_timeout)),

@@ -14,20 +14,19 @@ use std::{
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use raft_kv_proto::{ClusterId, v1::RoutingRequest};
-use tokio::time::{timeout, timeout_at};
+use raft_kv_proto::ClusterId;
+use tokio::time::timeout_at;
 use tonic::{
-    Code, Request, Status,
-    service::{Interceptor, interceptor::InterceptedService},
+    service::interceptor::InterceptedService,
     transport::{Channel, Endpoint as Transport},
 };
 
 use crate::{
-    client::machine,
     endpoint::Endpoint,
     error::{Error, Result},
     health::Health,
     pipeline::Pipeline,
+    rpc::{Connection, Heading},
 };
 
 /// Room for the largest values, and for many requests in flight, before the
@@ -43,48 +42,6 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 const HEAD_START: Duration = Duration::from_millis(25);
 /// Nodes known at most, besides those given.
 const LEARNED_NODES: usize = 256;
-
-/// Within this a node shows that it is there, however much it has to do.
-const SIGN_WITHIN: Duration = Duration::from_millis(500);
-/// A node is told a little more time than its caller has, so that it is the caller who ends the call.
-const LEEWAY: Duration = Duration::from_millis(100);
-
-/// A connection over which each request says what stands in its [`Heading`].
-pub(crate) type Connection = InterceptedService<Channel, Heading>;
-
-/// What each request says besides what it asks for: the cluster that it is meant for, and how long
-/// its caller waits.
-#[derive(Clone, Debug)]
-pub(crate) struct Heading {
-    cluster: ClusterId,
-    until: Option<Instant>,
-}
-
-/// Marks a request whose stream of answers may outlast the request timeout. It carries no deadline.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct OpenEnded;
-
-impl Interceptor for Heading {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(until) = self.until
-            && request.extensions().get::<OpenEnded>().is_none()
-        {
-            request.set_timeout(until.saturating_duration_since(Instant::now()) + LEEWAY);
-        }
-        self.cluster.call(request)
-    }
-}
-
-/// Whether a node shows soon that it [`is_working`].
-pub(crate) async fn is_there(connection: Connection) -> bool {
-    timeout(SIGN_WITHIN, is_working(connection)).await.unwrap_or(false)
-}
-
-/// Whether a node answers at all, be it with an error, unless it says that it stands still.
-pub(crate) async fn is_working(connection: Connection) -> bool {
-    let answer = machine(connection).routing(RoutingRequest {}).await;
-    !answer.is_err_and(|status| status.code() == Code::Unavailable)
-}
 
 /// A node that can be asked.
 #[derive(Debug)]
@@ -104,14 +61,16 @@ pub(crate) struct Node {
 impl Node {
     fn new(endpoint: Endpoint, channel: Channel, cluster: &ClusterId, health: Health) -> Arc<Self> {
         let heading = Heading { cluster: cluster.clone(), until: None };
+        let connection = InterceptedService::new(channel.clone(), heading);
+        let health = Arc::new(health);
         Arc::new(Self {
             endpoint,
-            channel: InterceptedService::new(channel.clone(), heading),
             transport: channel,
             cluster: cluster.clone(),
-            direct: Pipeline::new(true, cluster),
-            forwarding: Pipeline::new(false, cluster),
-            health: Arc::new(health),
+            direct: Pipeline::new(true, cluster, &connection, &health),
+            forwarding: Pipeline::new(false, cluster, &connection, &health),
+            channel: connection,
+            health,
         })
     }
 
@@ -333,18 +292,4 @@ fn transport(endpoint: &Endpoint, connect_timeout: Duration) -> Result<Transport
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .buffer_size(QUEUED_REQUESTS))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_open_ended_request_carries_no_deadline() {
-        let mut heading = Heading { cluster: ClusterId::default(), until: Some(Instant::now()) };
-        assert!(heading.call(Request::new(())).unwrap().metadata().contains_key("grpc-timeout"));
-        let mut request = Request::new(());
-        request.extensions_mut().insert(OpenEnded);
-        assert!(!heading.call(request).unwrap().metadata().contains_key("grpc-timeout"));
-    }
 }

@@ -3,33 +3,23 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use raft_kv_proto::{
-    DIRECT_METADATA,
-    v1::{
-        self, admin_client::AdminClient, kv_client::KvClient,
-        state_machine_client::StateMachineClient,
-    },
-};
-use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap};
+use raft_kv_proto::v1;
 
 use crate::{
     atomic::Atomic,
     attempts::LONGEST_TIMEOUT,
     batch,
     call::{Cluster, mismatched},
-    channel::{Connection, Pool},
+    channel::Pool,
     endpoint::{Endpoint, IntoEndpoints},
     error::{Error, Result},
     operation::{Operation, Outcome, PutOptions, consistency},
-    pipeline::{Reply, Request},
+    request::{Reply, Request},
+    rpc::admin,
     scan::Scan,
     session::Ticket,
     value::{IntoBytes, Version, Versioned},
 };
-
-/// Above the largest message that a server sends or takes: several of the
-/// largest values, or a page of a scan, and their overhead.
-const MAX_MESSAGE_BYTES: usize = 72 << 20;
 
 const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -342,31 +332,4 @@ impl RaftKVClient {
     pub(crate) fn cluster(&self) -> &Arc<Cluster> {
         &self.cluster
     }
-}
-
-/// The key-value service over a connection.
-pub(crate) fn kv(channel: Connection) -> KvClient<Connection> {
-    KvClient::new(channel)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES)
-}
-
-/// The state machine service over a connection.
-pub(crate) fn machine(channel: Connection) -> StateMachineClient<Connection> {
-    StateMachineClient::new(channel)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES)
-}
-
-/// Says that a call is not to be forwarded.
-pub(crate) fn set_direct(metadata: &mut MetadataMap) {
-    let key = AsciiMetadataKey::from_static(DIRECT_METADATA);
-    metadata.insert(key, AsciiMetadataValue::from_static("1"));
-}
-
-/// The administrator's service over a connection.
-pub(crate) fn admin(channel: Connection) -> AdminClient<Connection> {
-    AdminClient::new(channel)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }

@@ -12,7 +12,7 @@ use raft_kv_proto::{
 };
 use tonic::{Code, Status};
 
-use crate::{admin::ClusterOperation, endpoint::Endpoint};
+use crate::cluster_operation::ClusterOperation;
 
 /// The key-value plugin's own code for a put or delete that found another version
 /// (`PutRequest` in `kv.proto`).
@@ -207,7 +207,7 @@ impl Error {
     }
 
     /// What the status of a call to `endpoint` means.
-    pub(crate) fn from_call(status: Status, endpoint: &Endpoint) -> Self {
+    pub(crate) fn from_call(status: Status, endpoint: &impl fmt::Display) -> Self {
         if raft_kv_proto::never_connected(&status) {
             return Self::Connect { endpoint: endpoint.to_string(), source: Arc::new(status) };
         }

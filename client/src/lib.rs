@@ -62,6 +62,7 @@ mod batch;
 mod call;
 mod channel;
 mod client;
+mod cluster_operation;
 pub mod duration;
 mod endpoint;
 mod error;
@@ -71,17 +72,18 @@ mod operation;
 mod pipeline;
 mod request;
 mod routing;
+mod rpc;
 mod scan;
 mod session;
 mod ttl;
 mod value;
 
 pub use admin::{
-    Activation, Admin, Change, ClusterNode, ClusterOperation, ClusterShard, ClusterState,
-    OperationState, RebuildPreview, TimeChange,
+    Activation, Admin, Change, ClusterNode, ClusterShard, ClusterState, RebuildPreview, TimeChange,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};
+pub use cluster_operation::{ClusterOperation, OperationState};
 pub use endpoint::{Endpoint, IntoEndpoints};
 pub use error::{Error, Result};
 pub use operation::{Operation, Outcome, PutOptions};

@@ -27,10 +27,7 @@ use std::{
 use futures::{Stream, stream};
 use raft_kv_proto::{
     ClusterId,
-    v1::{
-        OperationError, PipelineRequest, pipeline_request, pipeline_response,
-        state_machine_client::StateMachineClient,
-    },
+    v1::{OperationError, PipelineRequest, state_machine_client::StateMachineClient},
 };
 use tokio::{
     sync::{Notify, mpsc, oneshot},
@@ -40,10 +37,10 @@ use tokio::{
 use tonic::{Code, Status};
 
 use crate::{
-    channel::{Connection, Node, is_there},
-    client::{machine, set_direct},
     failure::is_of_other_cluster,
     health::Health,
+    request::{Reply, Request},
+    rpc::{Connection, is_there, machine, set_direct},
 };
 
 /// Requests that may wait for the connection, before callers wait for room.
@@ -56,9 +53,6 @@ const IDLE_SWEEPS: u32 = 200;
 /// is there.
 const SHORTEST_SILENCE: Duration = Duration::from_millis(100);
 const LONGEST_SILENCE: Duration = Duration::from_millis(500);
-
-pub(crate) type Request = pipeline_request::Request;
-pub(crate) type Reply = pipeline_response::Result;
 
 /// Why a request got no answer.
 #[derive(Clone, Debug)]
@@ -79,6 +73,8 @@ pub(crate) struct Pipeline {
     /// Whether the node shall not forward what comes over the stream.
     direct: bool,
     cluster: ClusterId,
+    channel: Connection,
+    health: Arc<Health>,
     current: Mutex<Option<Arc<Open>>>,
 }
 
@@ -99,22 +95,26 @@ impl Drop for Open {
 }
 
 impl Pipeline {
-    pub fn new(direct: bool, cluster: &ClusterId) -> Self {
-        Self { direct, cluster: cluster.clone(), current: Mutex::new(None) }
+    pub fn new(
+        direct: bool,
+        cluster: &ClusterId,
+        channel: &Connection,
+        health: &Arc<Health>,
+    ) -> Self {
+        Self {
+            direct,
+            cluster: cluster.clone(),
+            channel: channel.clone(),
+            health: health.clone(),
+            current: Mutex::new(None),
+        }
     }
 
-    /// Sends a request to `node`, whose pipeline this is, and waits for the answer
-    /// until `by`.
-    pub async fn ask(
-        &self,
-        node: &Node,
-        request: Request,
-        now: Instant,
-        by: Instant,
-    ) -> Result<Reply, Lost> {
+    /// Sends a request and waits for the answer until `by`.
+    pub async fn ask(&self, request: Request, now: Instant, by: Instant) -> Result<Reply, Lost> {
         // A stream may end while this waits for room in it; then there is a new one.
         for _ in 0..2 {
-            let stream = self.open(node);
+            let stream = self.open();
             let room = match stream.requests.try_reserve() {
                 Ok(room) => room,
                 Err(mpsc::error::TrySendError::Closed(())) => continue,
@@ -141,7 +141,7 @@ impl Pipeline {
     }
 
     /// The stream, which may just be connecting.
-    fn open(&self, node: &Node) -> Arc<Open> {
+    fn open(&self) -> Arc<Open> {
         let is_addressed = self.cluster.is_known();
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         match &*current {
@@ -149,15 +149,15 @@ impl Pipeline {
             Some(open) if !open.requests.is_closed() && open.is_addressed == is_addressed => {
                 open.clone()
             }
-            _ => current.insert(self.start(node, is_addressed)).clone(),
+            _ => current.insert(self.start(is_addressed)).clone(),
         }
     }
 
-    fn start(&self, node: &Node, is_addressed: bool) -> Arc<Open> {
+    fn start(&self, is_addressed: bool) -> Arc<Open> {
         let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
         let waiting = Arc::new(Waiting::default());
-        let channel = node.channel.clone();
-        let run = run(channel, self.direct, queue, waiting.clone(), node.health.clone());
+        let channel = self.channel.clone();
+        let run = run(channel, self.direct, queue, waiting.clone(), self.health.clone());
         let task = tokio::spawn(run).abort_handle();
         Arc::new(Open { is_addressed, requests, waiting, task })
     }

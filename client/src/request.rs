@@ -1,14 +1,12 @@
 //! The parts of a request for one key, whatever its kind, and the unary call that carries it.
 
-use raft_kv_proto::v1;
+use raft_kv_proto::v1::{self, operation::Operation as Wire, pipeline_request, pipeline_response};
 use tonic::Status;
 
-use crate::{
-    atomic,
-    channel::Connection,
-    client::{kv, machine, set_direct},
-    pipeline::{Reply, Request},
-};
+use crate::rpc::{Connection, kv, machine, set_direct};
+
+pub(crate) type Request = pipeline_request::Request;
+pub(crate) type Reply = pipeline_response::Result;
 
 /// Carries a request out with a call of its own.
 pub(crate) async fn call_alone(
@@ -53,7 +51,7 @@ pub(crate) fn key_of(request: &Request) -> &[u8] {
         | Request::Get(v1::GetRequest { key, .. })
         | Request::Delete(v1::DeleteRequest { key, .. })
         | Request::Increment(v1::IncrementRequest { key, .. }) => key,
-        Request::Atomic(request) => atomic::key_of(request),
+        Request::Atomic(request) => key_of_atomic(request),
     }
 }
 
@@ -87,7 +85,36 @@ pub(crate) fn size_of(request: &Request) -> usize {
         Request::Query(query) => query.request.len(),
         Request::Put(put) => put.value.len(),
         Request::Get(_) | Request::Delete(_) | Request::Increment(_) => 0,
-        Request::Atomic(request) => atomic::values_len(request),
+        Request::Atomic(request) => values_len(request),
     };
     key_of(request).len() + payload
+}
+
+/// The key that an atomic request is routed by; any of its keys will do.
+pub(crate) fn key_of_atomic(request: &v1::AtomicRequest) -> &[u8] {
+    if let Some(compare) = request.compares.first() {
+        return &compare.key;
+    }
+    // A node refuses a request without any.
+    request.operations.first().map_or(&[], |operation| parts(operation).0)
+}
+
+/// Bytes of all but the first key, about.
+fn values_len(request: &v1::AtomicRequest) -> usize {
+    let compares: usize = request.compares.iter().map(|compare| compare.key.len()).sum();
+    let operations = request.operations.iter().map(parts);
+    compares + operations.map(|(key, value)| key.len() + value.len()).sum::<usize>()
+}
+
+/// Key and value of an operation.
+pub(crate) fn parts(operation: &v1::Operation) -> (&[u8], &[u8]) {
+    match &operation.operation {
+        Some(Wire::Put(v1::PutRequest { key, value, .. })) => (key, value),
+        Some(
+            Wire::Get(v1::GetRequest { key, .. })
+            | Wire::Delete(v1::DeleteRequest { key, .. })
+            | Wire::Increment(v1::IncrementRequest { key, .. }),
+        ) => (key, &[]),
+        None => (&[], &[]),
+    }
 }

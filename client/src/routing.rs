@@ -28,8 +28,8 @@ use tonic::Status;
 
 use crate::{
     channel::{Node, Pool},
-    client::machine,
     failure::is_of_other_cluster,
+    rpc::machine,
 };
 
 /// A table older than this is fetched anew, for its clock, for leaders that moved

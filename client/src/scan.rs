@@ -15,11 +15,10 @@ use tonic::{Code, Request, Streaming};
 
 use crate::{
     call::Cluster,
-    channel::OpenEnded,
-    client::kv,
     endpoint::Endpoint,
     error::{Error, Result},
     operation::consistency,
+    rpc::{OpenEnded, kv},
     value::{IntoBytes, KeyValue},
 };
 

@@ -6,7 +6,7 @@ use raft_kv_proto::v1;
 use tonic::{Response, Status};
 
 use super::Activation;
-use crate::{channel::Connection, client::admin};
+use crate::rpc::{Connection, admin};
 
 /// A change of a cluster that takes several steps. Shards go by their names and nodes
 /// by their ids.

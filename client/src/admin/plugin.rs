@@ -2,12 +2,12 @@
 
 use raft_kv_proto::v1;
 
-use super::{Admin, ClusterOperation, operation_in, poll_ms};
+use super::{Admin, operation_in, poll_ms};
 use crate::{
     call::Probe,
-    channel::Connection,
-    client::admin,
+    cluster_operation::ClusterOperation,
     error::{Error, Result},
+    rpc::{Connection, admin},
     value::IntoBytes,
 };
 

@@ -10,8 +10,8 @@ use raft_kv_proto::{
 
 use super::*;
 
-fn endpoint() -> Endpoint {
-    "127.0.0.1:5001".parse().unwrap()
+fn endpoint() -> &'static str {
+    "127.0.0.1:5001"
 }
 
 fn from_detail(code: Code, detail: Detail) -> Error {

@@ -1,0 +1,105 @@
+//! The gRPC stubs over a connection, and the metadata that each call carries.
+
+use std::time::{Duration, Instant};
+
+use raft_kv_proto::{
+    ClusterId, DIRECT_METADATA,
+    v1::{
+        RoutingRequest, admin_client::AdminClient, kv_client::KvClient,
+        state_machine_client::StateMachineClient,
+    },
+};
+use tokio::time::timeout;
+use tonic::{
+    Code, Request, Status,
+    metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap},
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::Channel,
+};
+
+/// Above the largest message that a server sends or takes: several of the
+/// largest values, or a page of a scan, and their overhead.
+const MAX_MESSAGE_BYTES: usize = 72 << 20;
+
+/// Within this a node shows that it is there, however much it has to do.
+const SIGN_WITHIN: Duration = Duration::from_millis(500);
+/// A node is told a little more time than its caller has, so that it is the caller who ends the call.
+const LEEWAY: Duration = Duration::from_millis(100);
+
+/// A connection over which each request says what stands in its [`Heading`].
+pub(crate) type Connection = InterceptedService<Channel, Heading>;
+
+/// What each request says besides what it asks for: the cluster that it is meant for, and how long
+/// its caller waits.
+#[derive(Clone, Debug)]
+pub(crate) struct Heading {
+    pub cluster: ClusterId,
+    pub until: Option<Instant>,
+}
+
+/// Marks a request whose stream of answers may outlast the request timeout. It carries no deadline.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OpenEnded;
+
+impl Interceptor for Heading {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(until) = self.until
+            && request.extensions().get::<OpenEnded>().is_none()
+        {
+            request.set_timeout(until.saturating_duration_since(Instant::now()) + LEEWAY);
+        }
+        self.cluster.call(request)
+    }
+}
+
+/// Whether a node shows soon that it [`is_working`].
+pub(crate) async fn is_there(connection: Connection) -> bool {
+    timeout(SIGN_WITHIN, is_working(connection)).await.unwrap_or(false)
+}
+
+/// Whether a node answers at all, be it with an error, unless it says that it stands still.
+pub(crate) async fn is_working(connection: Connection) -> bool {
+    let answer = machine(connection).routing(RoutingRequest {}).await;
+    !answer.is_err_and(|status| status.code() == Code::Unavailable)
+}
+
+/// The key-value service over a connection.
+pub(crate) fn kv(channel: Connection) -> KvClient<Connection> {
+    KvClient::new(channel)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+/// The state machine service over a connection.
+pub(crate) fn machine(channel: Connection) -> StateMachineClient<Connection> {
+    StateMachineClient::new(channel)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+/// Says that a call is not to be forwarded.
+pub(crate) fn set_direct(metadata: &mut MetadataMap) {
+    let key = AsciiMetadataKey::from_static(DIRECT_METADATA);
+    metadata.insert(key, AsciiMetadataValue::from_static("1"));
+}
+
+/// The administrator's service over a connection.
+pub(crate) fn admin(channel: Connection) -> AdminClient<Connection> {
+    AdminClient::new(channel)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_open_ended_request_carries_no_deadline() {
+        let mut heading = Heading { cluster: ClusterId::default(), until: Some(Instant::now()) };
+        assert!(heading.call(Request::new(())).unwrap().metadata().contains_key("grpc-timeout"));
+        let mut request = Request::new(());
+        request.extensions_mut().insert(OpenEnded);
+        assert!(!heading.call(request).unwrap().metadata().contains_key("grpc-timeout"));
+    }
+}
