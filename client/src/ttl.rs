@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::duration;
+
 /// Why a text is no time to live.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -17,20 +19,8 @@ pub struct InvalidTtl {
 /// # Errors
 /// If it is something else, zero, or too long to be counted in milliseconds.
 pub fn parse_ttl(text: &str) -> Result<Duration, InvalidTtl> {
-    let invalid = || InvalidTtl { text: text.to_owned() };
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let unit_ms: u64 = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err(invalid()),
-    };
-    let number: u64 = number.parse().map_err(|_| invalid())?;
-    let ttl_ms = number.checked_mul(unit_ms).filter(|ttl_ms| *ttl_ms > 0);
-    ttl_ms.map(Duration::from_millis).ok_or_else(invalid)
+    let ttl = duration::parse(text).ok().filter(|ttl| !ttl.is_zero());
+    ttl.ok_or_else(|| InvalidTtl { text: text.to_owned() })
 }
 
 #[cfg(test)]
