@@ -15,6 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raft_kv_proto::Backoff;
 use tokio::time::sleep;
 
 use crate::{
@@ -100,7 +101,7 @@ pub(crate) struct Attempts {
     patience: Duration,
     /// Attempts that ran out of time.
     late: u32,
-    pause: Duration,
+    backoff: Backoff,
     hops: u32,
     /// How the last attempt failed.
     last: Option<Failure>,
@@ -127,7 +128,7 @@ impl Attempts {
             budget: budget.clone(),
             patience: patience.min(request_timeout / 2),
             late: 0,
-            pause: Duration::ZERO,
+            backoff: Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE).immediate_at_first(),
             hops: 0,
             last: None,
             doubt: None,
@@ -210,14 +211,14 @@ impl Attempts {
     /// # Errors
     /// If the deadline comes first, or so soon after the pause that the attempt would hardly end.
     pub async fn pause(&mut self) -> Result<()> {
-        let pause = self.longest_pause().mul_f64(rand::random_range(0.5..1.0));
+        let pause = Backoff::jitter(self.longest_pause());
         if !has_time_after(pause, self.left(), self.request_timeout) {
             return Err(self.verdict());
         }
         if !pause.is_zero() {
             sleep(pause).await;
         }
-        self.pause = (self.pause * 2).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+        self.backoff.advance();
         Ok(())
     }
 
@@ -225,7 +226,8 @@ impl Attempts {
     fn longest_pause(&self) -> Duration {
         let kind = self.last.as_ref().map(|last| &last.kind);
         let costs_work = matches!(kind, Some(Kind::Unknown | Kind::Refused));
-        if costs_work { self.budget.pause(self.pause, self.left()) } else { self.pause }
+        let usual = self.backoff.pause();
+        if costs_work { self.budget.pause(usual, self.left()) } else { usual }
     }
 
     /// What became of the request: the last failure, unless that claims that
@@ -347,7 +349,8 @@ mod tests {
     async fn no_attempt_follows_a_long_pause_just_before_the_deadline() {
         let mut attempts = attempts(Duration::from_secs(60));
         attempts.failed(answered(Code::Unavailable)).unwrap();
-        (attempts.pause, attempts.deadline) = (LONGEST_PAUSE, Instant::now() + LONGEST_PAUSE);
+        attempts.backoff = Backoff::constant(LONGEST_PAUSE);
+        attempts.deadline = Instant::now() + LONGEST_PAUSE;
         assert!(matches!(attempts.pause().await, Err(Error::Unavailable { .. })));
     }
 

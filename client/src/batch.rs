@@ -16,8 +16,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::v1::{
-    self, BatchRequest, OperationResult, operation::Operation as Wire, operation_result,
+use raft_kv_proto::{
+    Backoff,
+    v1::{self, BatchRequest, OperationResult, operation::Operation as Wire, operation_result},
 };
 use tokio::time::sleep;
 
@@ -74,16 +75,17 @@ pub(crate) async fn send(
     let mut batch = Batch { cluster, entries, tickets: Vec::new() };
     let mut places = next_call(&batch.entries);
     batch.call(&places, left()).await?;
-    let mut pause = SHORTEST_PAUSE;
+    let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
     while batch.entries.iter().any(|entry| !entry.is_final) {
         let is_retry = places.iter().any(|place| !batch.entries[*place].is_final);
-        let wait = if is_retry { cluster.budget.pause(pause, left()) } else { Duration::ZERO };
+        let wait =
+            if is_retry { cluster.budget.pause(backoff.pause(), left()) } else { Duration::ZERO };
         if !has_time_after(wait, left(), cluster.request_timeout) {
             break;
         }
         if is_retry {
             sleep(wait).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            backoff.advance();
         }
         places = next_call(&batch.entries);
         if let Err(error) = batch.call(&places, left()).await {

@@ -14,6 +14,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raft_kv_proto::Backoff;
+
 /// How long a node rests after the first connection that failed, doubling with
 /// each more, and after it fell silent.
 const SHORTEST_REST: Duration = Duration::from_millis(5);
@@ -146,8 +148,7 @@ impl Health {
 }
 
 fn rest_after(failed_connections: u32) -> Duration {
-    let doublings = failed_connections.saturating_sub(1).min(8);
-    (SHORTEST_REST * (1 << doublings)).min(LONGEST_REST)
+    Backoff::new(SHORTEST_REST, LONGEST_REST).pause_after(failed_connections.saturating_sub(1))
 }
 
 #[cfg(test)]

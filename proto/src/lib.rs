@@ -1,9 +1,10 @@
 //! RaftKV's gRPC services and messages (package `raftkv.v1`), how an error
-//! travels with its machine-readable detail, and how keys find their slots. What nodes
-//! tell each other, and the slots, come from `raft-kv-formats`.
+//! travels with its machine-readable detail, how retries are paced, and how keys find their
+//! slots. What nodes tell each other, and the slots, come from `raft-kv-formats`.
 
 #![warn(missing_docs)]
 
+mod backoff;
 mod cluster;
 mod codec;
 mod detail;
@@ -20,6 +21,7 @@ pub mod v1 {
         include_bytes!(concat!(env!("OUT_DIR"), "/raftkv_descriptor.bin"));
 }
 
+pub use backoff::Backoff;
 pub use cluster::{CLUSTER_METADATA, ClusterId};
 pub use codec::{MAX_MESSAGE_ITEMS, decode_message, encode_message};
 pub use detail::{detail_of, never_connected, status_with_detail};

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use raft_kv_proto::v1::{self, JoinRequest, JoinResponse};
-use tokio::{net::TcpListener, time::sleep};
+use raft_kv_proto::{
+    Backoff,
+    v1::{self, JoinRequest, JoinResponse},
+};
+use tokio::net::TcpListener;
 use tonic::Code;
 
 use super::{
@@ -51,6 +54,7 @@ async fn ask(
         election_timeout_ms: config.raft.election_timeout().as_millis() as u64,
         cluster_id: String::new(),
     };
+    let mut backoff = Backoff::constant(PAUSE);
     loop {
         let status = match join_cluster(at, request.clone()).await {
             Ok(answer) => return Ok(answer),
@@ -64,7 +68,7 @@ async fn ask(
             false => "",
         };
         introduction.set_missing(vec![format!("{at} ({}{advice})", describe_status(&status))]);
-        sleep(PAUSE).await;
+        backoff.wait().await;
     }
 }
 

@@ -14,8 +14,11 @@ use std::{
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use raft_kv_proto::v1::{self, JoinRequest};
-use tokio::{net::TcpListener, time::sleep};
+use raft_kv_proto::{
+    Backoff,
+    v1::{self, JoinRequest},
+};
+use tokio::net::TcpListener;
 use tonic::Code;
 
 use super::{
@@ -81,6 +84,7 @@ async fn ask(
         election_timeout_ms: config.raft.election_timeout().as_millis() as u64,
         cluster_id: identity.cluster_id.clone(),
     };
+    let mut backoff = Backoff::constant(PAUSE);
     loop {
         let asked = addresses.iter().map(|(node, address)| {
             let dial = config.peers.get(node).unwrap_or(address);
@@ -107,6 +111,6 @@ async fn ask(
         }
         missing.sort();
         introduction.set_missing(missing);
-        sleep(PAUSE).await;
+        backoff.wait().await;
     }
 }

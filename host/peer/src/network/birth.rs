@@ -16,8 +16,11 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use raft_kv_proto::v1::{self, MeetRequest, MeetResponse};
-use tokio::time::{sleep, timeout};
+use raft_kv_proto::{
+    Backoff,
+    v1::{self, MeetRequest, MeetResponse},
+};
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::{PROTOCOL, dial};
@@ -279,6 +282,7 @@ pub async fn find_cluster<E: From<BirthError>>(
         (state.me.clone(), state.founding.clone())
     };
     let founder = founding.members.first().is_some_and(|first| first.node_id == me.node_id);
+    let mut backoff = Backoff::constant(PAUSE);
     loop {
         let request = introduction.request();
         let asked = others.iter().map(|(member, dial)| ask(member, dial, request.clone()));
@@ -311,7 +315,7 @@ pub async fn find_cluster<E: From<BirthError>>(
             return Ok(born);
         }
         introduction.set_missing(missing.into_iter().collect());
-        sleep(PAUSE).await;
+        backoff.wait().await;
     }
 }
 

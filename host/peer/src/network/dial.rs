@@ -9,7 +9,10 @@ use std::{
 use futures::{StreamExt, stream};
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use raft_kv_proto::v1::{Hello, PeerFrame, raft_client::RaftClient};
+use raft_kv_proto::{
+    Backoff,
+    v1::{Hello, PeerFrame, raft_client::RaftClient},
+};
 use tokio::{
     net::TcpStream,
     time::{sleep, timeout},
@@ -40,7 +43,7 @@ pub(super) async fn keep_connected(
     memory: Arc<Memory>,
     directory: Arc<Directory>,
 ) {
-    let mut pause = SHORTEST_PAUSE;
+    let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
     let mut last_said = String::new();
     let node = peer.config.node_id.clone();
     // This may be a new beginning after a panic.
@@ -51,7 +54,7 @@ pub(super) async fn keep_connected(
         let failure = match connect(&peer, hello, &memory, &directory).await {
             Ok(answers) => {
                 tracing::info!("connected to node {node} at {}", peer.config.dial);
-                pause = SHORTEST_PAUSE;
+                backoff.reset();
                 last_said.clear();
                 read(&peer, answers).await
             }
@@ -69,9 +72,8 @@ pub(super) async fn keep_connected(
             tracing::warn!("no connection to node {node} at {}: {failure}", peer.config.dial);
             last_said = failure;
         }
-        let share = rand::random_range(0.5..1.0);
-        sleep(pause.mul_f64(share)).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        sleep(Backoff::jitter(backoff.pause())).await;
+        backoff.advance();
     }
 }
 

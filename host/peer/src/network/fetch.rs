@@ -13,14 +13,15 @@ use raft_kv_common::{
     folders::{SnapshotFolders, fetched},
 };
 use raft_kv_formats::stored::{SnapshotData, SnapshotFile};
-use raft_kv_proto::v1::{
-    FetchPluginRequest, FetchSnapshotRequest, Hello, SnapshotChunk, raft_client::RaftClient,
+use raft_kv_proto::{
+    Backoff,
+    v1::{FetchPluginRequest, FetchSnapshotRequest, Hello, SnapshotChunk, raft_client::RaftClient},
 };
 use raft_lite::{GroupId, NodeId};
 use tokio::{
     fs::File,
     io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt},
-    time::{Instant, error::Elapsed, sleep, sleep_until, timeout},
+    time::{Instant, error::Elapsed, sleep_until, timeout},
 };
 use tonic::{Status, Streaming, transport::Channel};
 use xxhash_rust::xxh3::xxh3_64;
@@ -195,6 +196,7 @@ async fn fetch_file(
     let target = File::create(target).await.map_err(|error| error.to_string())?;
     let mut incoming = Incoming { target, offset: 0, bytes: file.bytes, folders };
     let mut attempts = 0;
+    let mut backoff = Backoff::constant(PAUSE);
     loop {
         let before = incoming.offset;
         let request = FetchSnapshotRequest {
@@ -211,7 +213,7 @@ async fn fetch_file(
         if attempts >= ATTEMPTS || failure.code() == tonic::Code::NotFound {
             return Err(dial::describe(&failure));
         }
-        sleep(PAUSE).await;
+        backoff.wait().await;
     }
     incoming.target.sync_all().await.map_err(|error| error.to_string())
 }
