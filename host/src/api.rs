@@ -27,6 +27,7 @@ use crate::{
     service::Service,
 };
 
+pub use self::http::recode_scan_url;
 use intake::Intake;
 pub use limits::ServerLimits;
 use same_cluster::SameCluster;

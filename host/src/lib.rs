@@ -16,6 +16,8 @@ mod metrics;
 pub mod node;
 pub mod service;
 
+#[doc(hidden)]
+pub use api::recode_scan_url;
 use raft_kv_common::supervisor;
 pub use raft_kv_common::{bounds, failpoint};
 pub use raft_kv_engine as machine;

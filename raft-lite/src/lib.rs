@@ -20,6 +20,8 @@ mod config;
 mod entry;
 mod fatal;
 mod footprint;
+#[doc(hidden)]
+pub mod fuzzing;
 mod group;
 mod group_storage;
 mod liveness;

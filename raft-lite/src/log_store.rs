@@ -21,7 +21,7 @@ mod memory;
 
 use raft::eraftpb;
 
-pub use engine::{EngineLogStore, EngineOptions, LogProgress};
+pub use engine::{EngineLogStore, EngineOptions, LogProgress, recode_record, recode_witness};
 pub use memory::MemoryLogStore;
 
 use crate::types::{GroupId, HardState, Index, LogPosition, Term};

@@ -79,7 +79,7 @@ pub use query::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardRea
 pub use query_storage::MAX_SCAN_TIME;
 pub use raft_kv_topology::{Refusal, ShardChange};
 use sessions::Sessions;
-pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES, session_cache_items};
+pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after, session_cache_items};
 pub use tally::Tally;
 
 /// A shard's replica on this node.

@@ -69,7 +69,7 @@ use memory::Memory;
 pub use orders::{MetaCopies, ScannedPages, join_cluster};
 use outbox::Outbox;
 pub use raft_kv_formats::PROTOCOL;
-pub use wire::{error_to_wire, outcome_from_wire, outcome_to_wire};
+pub use wire::{error_to_wire, outcome_from_wire, outcome_to_wire, recode_response};
 
 /// Above the largest frame: a log entry may be as large as a request.
 pub const MAX_FRAME_BYTES: usize = 256 << 20;

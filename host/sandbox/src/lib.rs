@@ -102,7 +102,7 @@ pub use limits::{
 };
 pub use manifest::{Manifest, is_plugin_name};
 pub use memory::{MemoryStorage, Writes};
-pub use module::{ModuleHash, PluginModule};
+pub use module::{ModuleHash, PluginModule, instrumentation_fault};
 pub use seed::Seed;
 pub use state::Call;
 pub use storage::{PluginStorage, RowFn, ScanId, ScanRange};

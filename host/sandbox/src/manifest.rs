@@ -23,7 +23,8 @@ pub struct Manifest {
 
 impl Manifest {
     /// Reads the section's bytes. Keys that ABI 1 does not know are left alone.
-    pub(super) fn parse(section: &[u8]) -> Result<Manifest, ModuleError> {
+    #[doc(hidden)]
+    pub fn parse(section: &[u8]) -> Result<Manifest, ModuleError> {
         let text = std::str::from_utf8(section).map_err(|_| wrong("it is not UTF-8 text"))?;
         let fields = Fields::parse(text)?;
         // First, because another ABI may well have other rules for the rest.

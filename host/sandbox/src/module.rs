@@ -8,11 +8,12 @@ use wasmtime::{InstancePre, Module};
 
 use super::accounting::Accounting;
 use super::check::{self, ModuleInfo};
-use super::engine::PluginEngine;
+use super::engine::{FEATURES, PluginEngine};
 use super::error::ModuleError;
 use super::instrument::instrument;
 use super::log::PluginLog;
 use super::state::GuestState;
+use super::validate::{Halt, validate};
 
 /// A module's name in the whole system: the SHA-256 of its bytes, as they were uploaded.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -99,6 +100,19 @@ impl PluginModule {
 
     pub(super) fn pre(&self) -> &InstancePre<GuestState> {
         &self.inner.pre
+    }
+}
+
+/// Why a module that passes the checks is invalid once it is instrumented: always a defect of the
+/// sandbox. For fuzz targets.
+#[doc(hidden)]
+pub fn instrumentation_fault(bytes: &[u8]) -> Option<String> {
+    let check::Examined { outline, stack, .. } = check::examine(bytes).ok()?;
+    let limited = instrument(bytes, &outline, &stack).map_err(Halt::Invalid);
+    match limited.and_then(|limited| validate(&limited, FEATURES, &|| true)) {
+        Err(Halt::Invalid(error)) => Some(error.to_string()),
+        // The bounds on uploads do not apply to the code that is added.
+        Ok(()) | Err(Halt::Refused(_)) => None,
     }
 }
 

@@ -30,6 +30,7 @@ use crate::{
 };
 pub(super) use error::ApiError;
 use routes::Routes;
+pub use scan::recode_scan_url;
 
 type Answer = Result<Response, ApiError>;
 type At = State<Arc<Service>>;

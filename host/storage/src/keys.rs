@@ -138,7 +138,8 @@ fn kind_bounds(kind: u8) -> [[u8; 3]; 2] {
 }
 
 /// The group that a key belongs to.
-pub(super) fn group_of(key: &[u8]) -> Option<GroupId> {
+#[doc(hidden)]
+pub fn group_of(key: &[u8]) -> Option<GroupId> {
     let group = key.get(3..)?.try_into().ok()?;
     Some(GroupId(u64::from_be_bytes(group)))
 }

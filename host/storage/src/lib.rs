@@ -17,7 +17,7 @@ mod transfer;
 mod view;
 
 pub use db::{Storage, StorageError, StorageOptions, WriteSet};
-pub use keys::{SessionKey, data_key};
+pub use keys::{SessionKey, data_key, group_of};
 pub use overlay::{Overlay, RowSink, ScanBounds};
 pub use raft_kv_common::{
     files::{draft_of, folder_bytes, write_durably},

@@ -49,6 +49,7 @@ use self::{
     guard::{with_own_cache, without_panic},
     witness::{Nonce, Witness},
 };
+pub use self::{record::recode_record, witness::recode_witness};
 use super::{
     Durability, LogChange, LogEntry, LogState, LogStore, LogStoreError, LogWrite, contract,
 };

@@ -31,7 +31,7 @@ use raft_lite::{Command, CommandOutcome, Rejection};
 
 use crate::storage::{SessionKey, Slot, Storage, StorageError, WriteSet};
 pub(super) use row::answer_again;
-pub use row::{MAX_KEPT_BYTES, MAX_OUTCOMES};
+pub use row::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after};
 use row::{REPEATED_BYTES, Row, decode, decode_outcome, outcome_bytes};
 
 /// Rows, and outcomes in them, that one shard keeps in memory, and all of a node together.

@@ -41,6 +41,12 @@ pub(super) fn result(response: ForwardResponse) -> Forwarded {
     outcomes.ok_or_else(strange)
 }
 
+/// A response, read and written again. For fuzz targets.
+#[doc(hidden)]
+pub fn recode_response(response: ForwardResponse) -> ForwardResponse {
+    forward_response(response.id, result(response))
+}
+
 /// A command's outcome, for another node.
 #[inline]
 pub fn outcome_to_wire(outcome: CommandOutcome) -> v1::CommandOutcome {

@@ -204,6 +204,16 @@ fn key_of_cursor(cursor: &[u8]) -> Result<Bytes, ApiError> {
     })
 }
 
+/// The prefix and the cursor of a scan's URL, read and written again. For fuzz targets.
+#[doc(hidden)]
+pub fn recode_scan_url(url: &[u8]) -> Option<Vec<u8>> {
+    let (head, ()) = http::Request::get(url).body(()).ok()?.into_parts();
+    parameters::<Limit>(&head.uri).ok()?;
+    let KeyRange { prefix, after } = KeyRange::of(&head).ok()?;
+    let prefix = percent_encoding::percent_encode(&prefix, percent_encoding::NON_ALPHANUMERIC);
+    Some(format!("/kv?prefix={prefix}&cursor={}", cursor_of(&after)).into_bytes())
+}
+
 /// A parameter that may hold any bytes, from the query or from its header.
 fn bytes_parameter(head: &Parts, name: &str, header: HeaderName) -> Result<Bytes, ApiError> {
     let in_query = query_pairs(&head.uri).find(|(found, _)| found == name);

@@ -60,6 +60,11 @@ pub(super) fn decode(record: &[u8]) -> Result<LogState, String> {
     Ok(LogState { hard_state, start, last })
 }
 
+/// A group's record in the log store, decoded and encoded again.
+pub fn recode_record(record: &[u8]) -> Option<Vec<u8>> {
+    decode(record).ok().map(|state| encode(&state))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -191,19 +191,28 @@ impl Witness {
         })
     }
 
-    fn save(&self) -> io::Result<()> {
+    fn encode(&self) -> Vec<u8> {
         let mut content = vec![VERSION];
         content.extend(self.nonce.0);
         for number in [self.durable_write, self.rewritten.0, self.rewritten.1] {
             content.extend(number.to_be_bytes());
         }
+        content
+    }
+
+    fn save(&self) -> io::Result<()> {
         let temporary = self.folder.join(format!("{FILE_NAME}.new"));
         let mut file = File::create(&temporary)?;
-        file.write_all(&content)?;
+        file.write_all(&self.encode())?;
         file.sync_all()?;
         fs::rename(temporary, self.folder.join(FILE_NAME))?;
         File::open(&self.folder)?.sync_all()
     }
+}
+
+/// The log store's `WITNESS` file, decoded and encoded again.
+pub fn recode_witness(content: &[u8]) -> Option<Vec<u8>> {
+    Witness::decode(Path::new(""), content).map(|witness| witness.encode())
 }
 
 /// The file raft-engine appended to last.

@@ -300,6 +300,22 @@ pub(super) fn decode_outcome(stored: &[u8]) -> Result<CommandOutcome, StorageErr
     answered.map(|answered| answered.outcome()).map_err(|e| StorageError::Session(e.to_string()))
 }
 
+/// A stored row after a command that has `outcome` if it runs; `None` if the bytes are refused.
+/// For fuzz targets.
+#[doc(hidden)]
+pub fn row_after(
+    stored: &[u8],
+    command: &Command,
+    now_ms: u64,
+    outcome: CommandOutcome,
+) -> Option<Vec<u8>> {
+    std::hint::black_box(decode_outcome(stored).ok());
+    let mut row = decode(stored).ok()?;
+    row.admit(command, now_ms, 0, &mut Vec::new());
+    row.finish(&[outcome], &mut |_, _| {});
+    Some(row.encode_to_vec())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
