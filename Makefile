@@ -22,7 +22,7 @@ PORT ?= 5001
 export PATH := /usr/lib/ccache:$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster build check test test-tools lint sim hostile fmt bench compare plugins clean-data
+.PHONY: help run cluster build check test test-tools lint sim hostile fuzz fmt bench compare plugins clean-data
 
 help: ## List these commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -43,7 +43,7 @@ build: ## Build all libraries and programs
 
 # The crates that need no RocksDB. They get other features than in a whole build, and so other files in
 # the target folder. No program and no plugin's library is built with them: those have only one file each.
-WITH_ROCKSDB := raft-kv raft-kv-storage raft-kv-engine raft-kv-plugin-tool raft-kv-tests raft-kv-benches
+WITH_ROCKSDB := raft-kv raft-kv-storage raft-kv-engine raft-kv-plugin-tool raft-kv-tests raft-kv-benches raft-kv-fuzz
 LIGHT := $(RELEASE) $(addprefix --exclude ,$(WITH_ROCKSDB))
 check: ## Check quickly, without RocksDB: format, lints, unit tests, 100 seeds of the simulator
 	@scripts/install-deps.sh build
@@ -86,6 +86,13 @@ hostile: ## Run a hostile client beside honest ones on three nodes, for MINUTES 
 	@scripts/install-deps.sh build
 	RAFTKV_TEST_HOSTILE_SECONDS=$$(($(MINUTES) * 60)) \
 		$(CARGO) test $(RELEASE) --test hostile -- --nocapture
+
+TARGET ?= all
+SECONDS ?= 60
+FEATURES ?=
+fuzz: ## Fuzz the decoder TARGET, or all, for SECONDS seconds each; FEATURES=wasmtime or node adds targets
+	@scripts/install-deps.sh build
+	CARGO='$(CARGO)' scripts/fuzz.sh '$(abspath $(TARGET_DIR))/fuzz' '$(TARGET)' '$(SECONDS)' '$(FEATURES)'
 
 fmt: ## Format the code
 	$(CARGO) fmt --all

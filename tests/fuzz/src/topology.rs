@@ -1,0 +1,195 @@
+//! Shard records and the cluster's state, and what decoded changes make of decoded states.
+
+use bytes::Bytes;
+use prost::Message;
+use raft_kv_topology::{
+    ApplyState, Changed, Frozen, MergeId, Phase, ShardChange, ShardRecord, Slot, SlotRange,
+    Surroundings, count,
+    meta::{Begin, Change, MetaState, NodeEntry, Observe, Task, TaskKind},
+    node_number, overlap,
+};
+use raft_lite::{GroupId, Index, Membership, MembershipChange, NewReplica, ReplicaId};
+
+use crate::{
+    Seeds,
+    input::{check_round_trip, golden, joined, parts},
+};
+
+const NODES: [&str; 2] = ["node1", "node2"];
+
+/// A shard that the golden changes apply to.
+fn serving(group: u64, start: u32) -> ShardRecord {
+    ShardRecord {
+        group: GroupId(group),
+        replica: ReplicaId(1),
+        name: format!("shard_{group}"),
+        epoch: 1,
+        slots: vec![SlotRange { start: Slot(start), end: Slot(start + 10) }],
+        membership: Membership::of_voters(
+            (1..).map(ReplicaId).zip(NODES.map(node_number)).collect(),
+        ),
+        nodes: NODES.map(|id| (node_number(id), id.to_owned())).into(),
+        ..ShardRecord::default()
+    }
+}
+
+/// Checks that a replica could restart with this record.
+#[track_caller]
+fn check_readable(record: &ShardRecord) {
+    let read = ShardRecord::decode(&record.encode()).expect("a stored record can be read");
+    assert_eq!((read.epoch, &read.slots, read.phase), (record.epoch, &record.slots, record.phase));
+}
+
+pub(crate) fn record(input: &[u8]) {
+    check_round_trip(input, |bytes| Some(ShardRecord::decode(bytes).ok()?.encode()));
+    assert!(ApplyState::decode(input).is_none_or(|state| state.encode() == input));
+}
+
+pub(crate) fn record_seeds() -> Seeds {
+    [golden("stored", "record"), golden("stored", "apply state"), vec![serving(1, 0).encode()]]
+        .concat()
+}
+
+/// The only other replica on the node.
+struct Neighbour(Option<ShardRecord>);
+
+impl Surroundings for Neighbour {
+    fn shard(&self, group: GroupId) -> Option<ShardRecord> {
+        self.0.clone().filter(|record| record.group == group)
+    }
+
+    fn last_removed(&self, _: GroupId) -> Option<ReplicaId> {
+        None
+    }
+
+    fn is_empty(&self, _: &ShardRecord) -> Result<bool, String> {
+        Ok(self.0.is_none())
+    }
+}
+
+/// The parts are a record, its apply state, the record of another replica, and changes.
+pub(crate) fn change(input: &[u8]) {
+    let mut parts = parts(input);
+    let Some(Ok(mut record)) = parts.next().map(ShardRecord::decode) else { return };
+    let mut state = parts.next().and_then(ApplyState::decode).unwrap_or(ApplyState::INITIAL);
+    let around = Neighbour(parts.next().and_then(|part| ShardRecord::decode(part).ok()));
+    for change in parts.filter_map(|part| ShardChange::decode(part).ok()) {
+        assert_eq!(ShardChange::decode(&change.encode()).as_ref(), Ok(&change));
+        if let Ok(Ok(changed)) = change.applied_to(&record, state, &around) {
+            check_changed(&record, &state, &changed);
+            (record, state) = (changed.record, changed.state);
+        }
+    }
+}
+
+fn check_changed(before: &ShardRecord, state: &ApplyState, changed: &Changed) {
+    let after = &changed.record;
+    check_readable(after);
+    assert!(after.epoch >= before.epoch.saturating_add(1), "the epoch does not rise");
+    assert!(after.session_time(changed.state.time_ms) >= before.session_time(state.time_ms));
+    let mut slots = count(&after.slots) + count(&changed.lost);
+    if let Some((child, _)) = &changed.child {
+        check_readable(child);
+        assert!(child.epoch == after.epoch && child.index_base >= before.index_base);
+        assert!(!overlap(&child.slots, &after.slots), "a slot has two owners");
+        slots += count(&child.slots);
+    }
+    assert!(changed.absorbed.is_some() || slots == count(&before.slots), "slots come or go");
+}
+
+pub(crate) fn change_seeds() -> Seeds {
+    let (record, state) = (serving(1, 0).encode(), ApplyState::INITIAL.encode());
+    let frozen = Frozen { target: GroupId(1), index: Index(300), ..Frozen::closed(MergeId(7)) };
+    let source = ShardRecord { phase: Phase::Frozen(frozen), ..serving(2, 10) }.encode();
+    let prepare = golden("stored", "change: prepare").remove(0);
+    let alone_and_in_a_merge = |change: Vec<u8>| {
+        [
+            joined(&[&record, &state, &[], &change]),
+            joined(&[&record, &state, &source, &prepare, &change]),
+        ]
+    };
+    golden("stored", "change").into_iter().flat_map(alone_and_in_a_merge).collect()
+}
+
+/// The parts are a record and changes of its members.
+pub(crate) fn members(input: &[u8]) {
+    let mut parts = parts(input);
+    let Some(Ok(mut record)) = parts.next().map(ShardRecord::decode) else { return };
+    for change in parts.filter_map(|part| MembershipChange::decode(part).ok()) {
+        let Some(after) = record.with_members(record.epoch, &change) else { continue };
+        check_readable(&after);
+        assert!(after.epoch >= record.epoch.saturating_add(1), "the epoch does not rise");
+        assert!(after.membership.next_replica >= record.membership.next_replica);
+        record = after;
+    }
+}
+
+pub(crate) fn members_seeds() -> Seeds {
+    let new = NewReplica { replica: 3, node: node_number("node3").0, context: "node3".into() };
+    let add = MembershipChange { add: vec![new], ..Default::default() }.encode_to_vec();
+    let swap = MembershipChange { add: vec![], promote: vec![3], remove: vec![1] }.encode_to_vec();
+    let leave = MembershipChange::leave_joint().encode_to_vec();
+    vec![joined(&[&serving(1, 0).encode(), &add, &swap, &leave])]
+}
+
+/// The parts are the cluster's state and commands.
+pub(crate) fn meta(input: &[u8]) {
+    let recode = |bytes: &[u8]| Some(MetaState::decode(bytes).ok()?.encode());
+    let counters = |it: &MetaState| [it.version, it.next_group, it.next_operation, it.last_epoch];
+    let mut parts = parts(input);
+    let Some(Ok(mut state)) = parts.next().map(MetaState::decode) else { return };
+    for (now_ms, command) in (1..).zip(parts) {
+        let (before, had_single_owners) = (counters(&state), has_single_owners(&state));
+        let reply = state.apply(&Bytes::copy_from_slice(command), now_ms);
+        assert_eq!(reply.version, state.version);
+        let rises = before.into_iter().zip(counters(&state)).all(|(old, new)| old <= new);
+        assert!(rises, "a counter goes back");
+        assert!(!had_single_owners || has_single_owners(&state), "a slot has two owners");
+    }
+    let stored = recode(&state.encode()).expect("a stored state can be read");
+    check_round_trip(&stored, recode);
+}
+
+fn has_single_owners(state: &MetaState) -> bool {
+    let shards = || state.shards.values();
+    shards().all(|a| shards().all(|b| a.group == b.group || !overlap(&a.slots, &b.slots)))
+}
+
+pub(crate) fn meta_seeds() -> Seeds {
+    let node = |id: &str| {
+        let address = format!("{id}:5001");
+        (id.to_owned(), NodeEntry { address, folder: 1, ..NodeEntry::default() })
+    };
+    let idle = MetaState {
+        slots: 32,
+        next_group: 3,
+        next_operation: 1,
+        nodes: ["node1", "node2", "node3"].map(node).into(),
+        shards: [serving(1, 0), serving(2, 10)].map(|record| (record.group, record)).into(),
+        ..MetaState::default()
+    }
+    .encode();
+    let newer = ShardRecord { epoch: 2, ..serving(1, 5) }.encode();
+    let observe = Change::Observe(Observe { records: vec![newer.into()] }).to_bytes();
+    let tasks = (0..32_i32).filter(|kind| TaskKind::try_from(*kind).is_ok());
+    let mut seeds: Seeds = tasks.map(|kind| joined(&[&idle, &begin(kind), &observe])).collect();
+    let (busy, split) = (golden("stored", "meta ").remove(0), begin(TaskKind::Split as i32));
+    for command in golden("stored", "meta:") {
+        seeds.extend([joined(&[&busy, &command]), joined(&[&idle, &split, &command])]);
+    }
+    seeds
+}
+
+fn begin(kind: i32) -> Bytes {
+    let task = Task {
+        kind,
+        shard: "shard_1".into(),
+        new_shard: "new".into(),
+        from: "node1".into(),
+        to: "node3".into(),
+        nodes: vec!["node3".into()],
+        sources: vec!["shard_2".into()],
+        ..Task::default()
+    };
+    Change::Begin(Begin { task, request_id: 1, reason: "user".into() }).to_bytes()
+}
