@@ -1,5 +1,7 @@
 //! The custom section `raftkv`: what a plugin says about itself.
 
+use std::collections::BTreeMap;
+
 use super::abi;
 use super::accounting::Accounting;
 use super::check::shown;
@@ -42,33 +44,32 @@ impl Manifest {
     }
 }
 
-/// The section's lines, in order.
-struct Fields<'a>(Vec<(&'a str, &'a str)>);
+/// The section's lines by their keys. An upload can have millions.
+struct Fields<'a>(BTreeMap<&'a str, &'a str>);
 
 impl<'a> Fields<'a> {
     fn parse(text: &'a str) -> Result<Fields<'a>, ModuleError> {
         let Some(lines) = text.strip_suffix('\n') else {
             return Err(wrong("its last line does not end in a line feed"));
         };
-        let mut fields = Fields(Vec::new());
+        let mut fields = Fields(BTreeMap::new());
         for line in lines.split('\n') {
             let Some((key, value)) = line.split_once('=') else {
                 let line = shown(line);
                 return Err(wrong(format!("the line {line:?} is not `key=value`")));
             };
-            if fields.get(key).is_some() {
+            if fields.0.insert(key, value).is_some() {
                 let key = shown(key);
                 return Err(wrong(format!(
                     "`{key}` occurs twice; are two plugins linked into one module?"
                 )));
             }
-            fields.0.push((key, value));
         }
         Ok(fields)
     }
 
     fn get(&self, key: &str) -> Option<&'a str> {
-        self.0.iter().find(|field| field.0 == key).map(|field| field.1)
+        self.0.get(key).copied()
     }
 
     fn need(&self, key: &str) -> Result<&'a str, ModuleError> {
