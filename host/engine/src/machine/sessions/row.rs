@@ -291,7 +291,11 @@ pub(in crate::machine) fn answer_again(outcome: &CommandOutcome) -> CommandOutco
 
 /// Reads a row.
 pub(super) fn decode(stored: &[u8]) -> Result<Row, StorageError> {
-    Row::decode(stored).map_err(|error| StorageError::Session(error.to_string()))
+    let row = Row::decode(stored).map_err(|error| StorageError::Session(error.to_string()))?;
+    if row.answered.iter().any(|answered| answered.pending != 0) {
+        return Err(StorageError::Session("a stored outcome is marked as pending".to_owned()));
+    }
+    Ok(row)
 }
 
 /// Reads an outcome that was stored by itself.
