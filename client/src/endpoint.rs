@@ -112,8 +112,12 @@ impl FromStr for Endpoint {
         if host.is_empty() || uri.authority().is_some_and(|a| a.as_str().contains('@')) {
             return Err(invalid(text, "it names no host, or more than a host"));
         }
+        // `Uri` takes `a[` for the host of `a[::1]:5001`.
+        let before_port = uri.authority().and_then(|a| a.as_str().rsplit_once(':'));
+        let is_whole_host = before_port.is_some_and(|(written, _)| written == host);
         match uri.port_u16() {
             None | Some(0) => Err(invalid(text, "it has no port from 1 to 65535")),
+            Some(_) if !is_whole_host => Err(invalid(text, "brackets must enclose the whole host")),
             Some(port) => Ok(Self(format!("{host}:{port}").into())),
         }
     }
