@@ -109,7 +109,7 @@ impl Membership {
     /// A group's first members, all of them voters.
     pub fn of_voters(voters: BTreeMap<ReplicaId, NodeId>) -> Self {
         let last = voters.last_key_value().map_or(0, |(replica, _)| replica.0);
-        Membership { voters, next_replica: ReplicaId(last + 1), ..Default::default() }
+        Membership { voters, next_replica: ReplicaId(last.saturating_add(1)), ..Default::default() }
     }
 
     /// Whether a change of voters is under way.
@@ -178,7 +178,7 @@ impl Membership {
             if let Some(taken) = after.replica_on(node) {
                 return Err(MembershipError::NodeTaken(taken));
             }
-            after.next_replica = ReplicaId(replica.0 + 1);
+            after.next_replica = ReplicaId(replica.0.saturating_add(1));
             after.learners.insert(replica, node);
         }
         for replica in change.promoted() {

@@ -163,7 +163,7 @@ pub fn node_number(node: &str) -> NodeId {
 /// The id of a group's first replica; those that follow have the next ones. Groups share
 /// none, as long as their members change less than 65,536 times.
 pub fn first_replica(group: GroupId) -> ReplicaId {
-    ReplicaId((group.0 + 1) << 16)
+    ReplicaId(group.0.saturating_add(1) << 16)
 }
 
 impl ShardRecord {
@@ -218,7 +218,7 @@ impl ShardRecord {
         }
         let members = membership.members();
         nodes.retain(|node, _| members.values().any(|member| member == node));
-        Some(ShardRecord { epoch: self.epoch + 1, membership, nodes, ..self.clone() })
+        Some(ShardRecord { epoch: self.epoch.saturating_add(1), membership, nodes, ..self.clone() })
     }
 
     /// Checks a command before anything else is looked at, at `now_ms` by the sessions' time.
@@ -242,7 +242,7 @@ impl ShardRecord {
     /// The index that the plugin is shown for one of the log.
     #[inline]
     pub fn shown_index(&self, index: Index) -> u64 {
-        self.index_base + index.0
+        self.index_base.saturating_add(index.0)
     }
 
     /// The time after an entry that was proposed at `epoch` and carries `entry_ms`.

@@ -116,7 +116,7 @@ impl MetaState {
         if operation.task.kind() == TaskKind::Split && operation.is_automatic() {
             self.split_off.insert(GroupId(operation.child), GroupId(operation.group));
         }
-        self.next_operation += 1;
+        self.next_operation = self.next_operation.saturating_add(1);
         let id = operation.id;
         self.operations.insert(id, operation);
         Ok(id)
@@ -145,18 +145,19 @@ impl MetaState {
             group,
             replica: first_replica(group),
             name: operation.task.new_shard.clone(),
-            epoch: 1 + self
+            epoch: self
                 .shards
                 .values()
                 .map(|shard| shard.epoch)
-                .fold(self.last_epoch, u64::max),
+                .fold(self.last_epoch, u64::max)
+                .saturating_add(1),
             slots: operation.slot_ranges(),
             membership: Membership::of_voters([(first_replica(group), number)].into()),
             nodes: [(number, node.to_owned())].into(),
             plugin,
             phase: Phase::Frozen(Frozen::closed(operation.merge())),
             // Beyond what earlier owners of its slots have shown.
-            index_base: self.last_index + 1,
+            index_base: self.last_index.saturating_add(1),
             ..ShardRecord::default()
         }
     }

@@ -125,7 +125,7 @@ impl MetaState {
                 }
             }
         };
-        self.version += u64::from(has_changed);
+        self.version = self.version.saturating_add(u64::from(has_changed));
         Ok(operation)
     }
 
@@ -160,7 +160,7 @@ impl MetaState {
     /// Gives the next group its number.
     pub(super) fn expect_group(&mut self) {
         self.unborn.insert(GroupId(self.next_group));
-        self.next_group += 1;
+        self.next_group = self.next_group.saturating_add(1);
     }
 
     fn end_shard(&mut self, end: EndShard) -> Result<bool, MetaError> {
@@ -173,7 +173,7 @@ impl MetaState {
         self.last_index = self.last_index.max(end.last_index);
         if let Some(shard) = self.shards.get(&GroupId(end.group)) {
             let unheard = if shard.phase == Phase::Retired { 0 } else { EPOCHS_SKIPPED };
-            self.last_epoch = self.last_epoch.max(shard.epoch + unheard);
+            self.last_epoch = self.last_epoch.max(shard.epoch.saturating_add(unheard));
             // A new shard in these slots was not split off one that an activation names.
             let running = self.operations.values_mut().filter(|operation| operation.is_running());
             for operation in running.filter(|operation| operation.changes_plugins()) {
@@ -287,7 +287,7 @@ impl MetaState {
         operation.attempt = after.attempt;
         operation.message = after.message;
         operation.outcome = after.outcome;
-        operation.steps += 1;
+        operation.steps = operation.steps.saturating_add(1);
         if !operation.is_running() {
             operation.ended_ms = now_ms;
             let is_undone = operation.outcome() == Outcome::RolledBack;
