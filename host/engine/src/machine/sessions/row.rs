@@ -291,13 +291,33 @@ pub(in crate::machine) fn answer_again(outcome: &CommandOutcome) -> CommandOutco
 
 /// Reads a row.
 pub(super) fn decode(stored: &[u8]) -> Result<Row, StorageError> {
-    Row::decode(stored).map_err(|error| StorageError::Session(error.to_string()))
+    let row = Row::decode(stored).map_err(|error| StorageError::Session(error.to_string()))?;
+    if row.answered.iter().any(|answered| answered.pending != 0) {
+        return Err(StorageError::Session("a stored outcome is marked as pending".to_owned()));
+    }
+    Ok(row)
 }
 
 /// Reads an outcome that was stored by itself.
 pub(super) fn decode_outcome(stored: &[u8]) -> Result<CommandOutcome, StorageError> {
     let answered = Answered::decode(stored);
     answered.map(|answered| answered.outcome()).map_err(|e| StorageError::Session(e.to_string()))
+}
+
+/// A stored row after a command that has `outcome` if it runs; `None` if the bytes are refused.
+/// For fuzz targets.
+#[doc(hidden)]
+pub fn row_after(
+    stored: &[u8],
+    command: &Command,
+    now_ms: u64,
+    outcome: CommandOutcome,
+) -> Option<Vec<u8>> {
+    std::hint::black_box(decode_outcome(stored).ok());
+    let mut row = decode(stored).ok()?;
+    row.admit(command, now_ms, 0, &mut Vec::new());
+    row.finish(&[outcome], &mut |_, _| {});
+    Some(row.encode_to_vec())
 }
 
 #[cfg(test)]
