@@ -1,6 +1,6 @@
 //! The ways in: gRPC and HTTP on one port.
 //!
-//! Both translate to and from [`Service`] and add nothing to what it does. Other
+//! Both translate to and from the [`Parts`] of the service and add nothing to what they do. Other
 //! nodes come in by the same port; what they say goes to the [`Network`].
 
 mod audit;
@@ -24,7 +24,9 @@ use axum::Router;
 
 use crate::{
     network::{Introduction, Network},
-    service::Service,
+    service::{
+        AdminFront, Admission, KvFront, MetaWatch, NodeAgent, PluginKeeper, RequestRouter, Routing,
+    },
 };
 
 use intake::Intake;
@@ -36,10 +38,22 @@ pub use server::{serve, serve_birth};
 /// What each connection comes to.
 type Entrance = SameSite<SameCluster<Intake<Router>>>;
 
+/// The parts of the service. The server gives each handler those that it needs.
+pub struct Parts {
+    pub meta: Arc<MetaWatch>,
+    pub routing: Arc<Routing>,
+    pub admission: Arc<Admission>,
+    pub router: Arc<RequestRouter>,
+    pub kv: Arc<KvFront>,
+    pub plugins: Arc<PluginKeeper>,
+    pub agent: Arc<NodeAgent>,
+    pub admin: Arc<AdminFront>,
+}
+
 /// What is behind the ways in.
 pub struct Doors {
-    /// For clients.
-    pub service: Arc<Service>,
+    /// What carries requests out.
+    pub parts: Arc<Parts>,
     /// For other nodes of the cluster.
     pub network: Arc<Network>,
     /// For nodes that look for their cluster.

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod aside;
+mod assembly;
 mod disk;
 #[cfg(test)]
 mod documented;
@@ -17,7 +18,7 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use raft_lite::{
@@ -35,7 +36,7 @@ use crate::{
     meta::{META_GROUP, MetaState},
     metrics::Metrics,
     network::{BirthError, Introduction, Network, NetworkConfig, PeerConfig},
-    service::{BalancerConfig, COPY_FILE, NodeInfo, RequestLimits, Service, ServiceParts},
+    service::{BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits},
     storage::{
         MAX_SLOTS, PluginId, ShardRecord, SnapshotFolders, Storage, StorageError, StorageOptions,
         node_number,
@@ -215,7 +216,7 @@ pub struct Node {
     raft: Arc<MultiRaft>,
     network: Arc<Network>,
     storage: Arc<Storage>,
-    service: Arc<Service>,
+    parts: Arc<api::Parts>,
     introduction: Introduction,
     disk_watch: AbortHandle,
     following: JoinSet<()>,
@@ -268,28 +269,19 @@ impl Node {
         network.start(Arc::clone(&raft));
         let metrics = Arc::new(Metrics::default());
         let disk_watch = disk::watch(disk, Arc::clone(&raft), Arc::clone(&metrics));
-        let service = Arc::new(Service::new(ServiceParts {
-            raft: Arc::clone(&raft),
-            network: Arc::clone(&network),
-            machine,
-            slots: identity.slots,
-            copy,
-            default_plugin,
-            balancer: config.balancer,
-            limits: config.limits,
-            metrics,
-            info: node_info(&config, &identity),
-            data_folder: config.data_dir,
-        }));
+        let info = node_info(&config, &identity, default_plugin);
+        let local = LocalNode { raft, network, machine, metrics, info };
+        let parts = Arc::new(assembly::construct(&local, copy, &config));
+        let LocalNode { raft, network, .. } = local;
         let introduction = founding::introduction(&folder, &identity);
-        let mut following = service.start_following();
+        let mut following = assembly::start_following(&parts);
         following.spawn(network.keep_memory());
         following.spawn(network.keep_searching());
         Ok(Node {
             raft,
             network,
             storage,
-            service,
+            parts,
             introduction,
             disk_watch,
             following,
@@ -309,10 +301,10 @@ impl Node {
     /// Serves until `stop` resolves, or until the node is removed from the cluster; then
     /// answers what is under way and brings everything to the disk.
     pub async fn serve(self, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
-        let Node { raft, network, storage, service, introduction, disk_watch, listener, .. } = self;
+        let Node { raft, network, storage, parts, introduction, disk_watch, listener, .. } = self;
         let (mut following, mut folder) = (self.following, self.folder);
-        let (peers, streams) = (Arc::clone(&network), Arc::clone(&service));
-        let (known_here, told) = (service.removed(), network.removed());
+        let (peers, streams) = (Arc::clone(&network), Arc::clone(&parts.admission));
+        let (known_here, told) = (parts.agent.removed(), network.removed());
         let removed = async move {
             tokio::select! {
                 () = known_here => {}
@@ -336,7 +328,7 @@ impl Node {
             });
         };
         let (peers, limits) = (Arc::clone(&network), self.limits);
-        let doors = api::Doors { service, network: peers, introduction, limits };
+        let doors = api::Doors { parts, network: peers, introduction, limits };
         tokio::select! {
             served = api::serve(doors, listener, &self.allowed_hosts, stop) => {
                 served.map_err(|error| NodeError::Server(error.to_string()))?;
@@ -437,12 +429,16 @@ fn network_config(
     }
 }
 
-fn node_info(config: &NodeConfig, identity: &Identity) -> NodeInfo {
+fn node_info(config: &NodeConfig, identity: &Identity, default_plugin: PluginId) -> NodeInfo {
     NodeInfo {
         node_id: config.node_id.clone(),
         number: node_number(&config.node_id),
         cluster_id: identity.cluster_id.clone(),
         address: config.advertised(),
+        slots: identity.slots,
+        default_plugin,
+        data_folder: config.data_dir.clone(),
+        started: Instant::now(),
     }
 }
 

@@ -62,19 +62,21 @@ pub(super) fn router(
     health: HealthServer<impl Health>,
     paused: Arc<Paused>,
 ) -> io::Result<Router> {
-    let Doors { service, network, introduction, limits } = doors;
+    let Doors { parts, network, introduction, limits } = doors;
     // What exceeds the service's own limits is refused by it, with a detail; the
     // decoder's limit only bounds memory and must lie above.
-    let limit = service.limits().message_bytes();
-    let answers = service.answers().clone();
-    let closing = service.stopped().boxed().shared();
-    let kv = KvServer::new(kv::KvApi { service: Arc::clone(&service), silence: limits.silence });
-    let state_machine =
-        StateMachineServer::new(state_machine::StateMachineApi { service: Arc::clone(&service) });
+    let limit = parts.admission.limits().message_bytes();
+    let answers = parts.admission.answers().clone();
+    let closing = parts.admission.stopped().boxed().shared();
+    let kv = KvServer::new(kv::KvApi { kv: Arc::clone(&parts.kv), silence: limits.silence });
+    let state_machine = StateMachineServer::new(state_machine::StateMachineApi {
+        router: Arc::clone(&parts.router),
+        routing: Arc::clone(&parts.routing),
+    });
     let pipelines =
-        pipeline::Pipelines { service: Arc::clone(&service), paused, silence: limits.silence };
-    let admin = admin::routes(Arc::clone(&service));
-    let raft = raft::RaftApi { network: Some(network), service: Some(service), introduction };
+        pipeline::Pipelines { front: Arc::clone(&parts.kv), paused, silence: limits.silence };
+    let admin = admin::routes(Arc::clone(&parts.admin));
+    let raft = raft::RaftApi { network: Some(network), parts: Some(parts), introduction };
     let raft = raft_server(raft);
     let routes = standard::add_to(admin, health, closing)?
         .add_service(kv.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX))
@@ -142,7 +144,7 @@ pub(super) async fn birth_router(
 ) -> io::Result<Router> {
     let (reporter, health) = tonic_health::server::health_reporter();
     set_health(&reporter, false).await;
-    let raft = raft_server(raft::RaftApi { network: None, service: None, introduction });
+    let raft = raft_server(raft::RaftApi { network: None, parts: None, introduction });
     let finish = |mut response: Response| async move {
         status::complete(response.headers_mut());
         response

@@ -17,29 +17,55 @@ use std::sync::Arc;
 
 use axum::{
     Json, Router,
-    extract::{Request, State},
+    extract::{FromRef, Request, State},
     response::{IntoResponse, Response},
     routing::{any, get},
 };
 use http::{HeaderMap, Method, StatusCode, header};
 use utoipa::openapi::path::HttpMethod::Get;
 
+use super::Parts;
 use crate::{
     network::Introduction,
-    service::{NodeStatus, Service},
+    service::{AdminFront, KvFront, NodeStatus, RequestRouter},
 };
 pub(super) use error::ApiError;
 use routes::Routes;
 
 type Answer = Result<Response, ApiError>;
-type At = State<Arc<Service>>;
+type AtKv = State<Arc<KvFront>>;
+type AtRouter = State<Arc<RequestRouter>>;
+type AtAdmin = State<Arc<AdminFront>>;
+
+/// The state of all endpoints, from which a handler extracts the part that it needs. It is cloned for
+/// each request, so it is one pointer.
+#[derive(Clone)]
+struct Fronts(Arc<Parts>);
+
+impl FromRef<Fronts> for Arc<KvFront> {
+    fn from_ref(fronts: &Fronts) -> Self {
+        Arc::clone(&fronts.0.kv)
+    }
+}
+
+impl FromRef<Fronts> for Arc<RequestRouter> {
+    fn from_ref(fronts: &Fronts) -> Self {
+        Arc::clone(&fronts.0.router)
+    }
+}
+
+impl FromRef<Fronts> for Arc<AdminFront> {
+    fn from_ref(fronts: &Fronts) -> Self {
+        Arc::clone(&fronts.0.admin)
+    }
+}
 
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(status, healthz, readiness::readyz, metrics))]
 struct Description;
 
-pub(super) fn router(service: Arc<Service>) -> Router {
-    routes().router.method_not_allowed_fallback(method_not_allowed).with_state(service)
+pub(super) fn router(parts: Arc<Parts>) -> Router {
+    routes().router.method_not_allowed_fallback(method_not_allowed).with_state(Fronts(parts))
 }
 
 /// All endpoints.
@@ -108,11 +134,11 @@ async fn method_not_allowed(method: Method) -> ApiError {
 }
 
 /// Work that reads the data folder stays off the threads that serve.
-async fn blocking<T: Send + 'static>(
-    service: Arc<Service>,
-    work: impl FnOnce(&Service) -> T + Send + 'static,
+async fn blocking<P: Send + Sync + 'static, T: Send + 'static>(
+    part: Arc<P>,
+    work: impl FnOnce(&P) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    let result = tokio::task::spawn_blocking(move || work(&service)).await;
+    let result = tokio::task::spawn_blocking(move || work(part.as_ref())).await;
     result.map_err(|error| {
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string())
     })
@@ -120,15 +146,15 @@ async fn blocking<T: Send + 'static>(
 
 /// The state of this node and its replicas.
 #[utoipa::path(get, path = "/status", tag = "node", responses((status = 200, body = NodeStatus)))]
-async fn status(State(service): State<Arc<Service>>) -> Result<Response, ApiError> {
-    let status: NodeStatus = blocking(service, Service::status).await?;
+async fn status(State(admin): AtAdmin) -> Result<Response, ApiError> {
+    let status: NodeStatus = blocking(admin, AdminFront::status).await?;
     Ok(Json(status).into_response())
 }
 
 /// This node's metrics, in Prometheus's text format.
 #[utoipa::path(get, path = "/metrics", tag = "node", responses((status = 200, body = String)))]
-async fn metrics(State(service): State<Arc<Service>>) -> Result<Response, ApiError> {
-    let text = blocking(service, Service::metrics_text).await?;
+async fn metrics(State(admin): AtAdmin) -> Result<Response, ApiError> {
+    let text = blocking(admin, AdminFront::metrics_text).await?;
     let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     Ok((content_type, text).into_response())
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::audit;
-use crate::service::{OperationRequest, OperationView, Plugin, Service, ServiceError};
+use crate::service::{AdminFront, OperationRequest, OperationView, Plugin, ServiceError};
 
 /// How long to wait for an operation's end unless said otherwise.
 pub(super) const DEFAULT_WAIT: Duration = Duration::from_secs(30);
@@ -22,27 +22,27 @@ pub(super) struct Asked {
 
 /// Begins an operation; gives it as it is at its end, or when the time is up.
 pub(super) async fn carry_out(
-    service: &Service,
+    admin: &AdminFront,
     asked: Asked,
 ) -> Result<OperationView, ServiceError> {
     let Asked { request, request_id, within } = asked;
     if let OperationRequest::AddNode { node, address } = request {
         audit::describe(&format!("node {node} at {address}"));
-        return service.add_node(node, address).await;
+        return admin.add_node(node, address).await;
     }
-    let id = service.begin(request, known_by(request_id)).await?;
-    ended(service, id, within).await
+    let id = admin.begin(request, known_by(request_id)).await?;
+    ended(admin, id, within).await
 }
 
 /// Brings a plugin to all nodes; gives the operation as above, and what the plugin is.
 pub(super) async fn upload(
-    service: &Service,
+    admin: &AdminFront,
     module: Bytes,
     request_id: u64,
     within: Duration,
 ) -> Result<(OperationView, Plugin), ServiceError> {
-    let (id, plugin) = service.upload_plugin(module, known_by(request_id)).await?;
-    Ok((ended(service, id, within).await?, plugin))
+    let (id, plugin) = admin.plugins().upload_plugin(module, known_by(request_id)).await?;
+    Ok((ended(admin, id, within).await?, plugin))
 }
 
 fn known_by(request_id: u64) -> u64 {
@@ -54,12 +54,12 @@ fn known_by(request_id: u64) -> u64 {
 
 /// An operation that was begun, as it is at its end, or when the time is up.
 async fn ended(
-    service: &Service,
+    admin: &AdminFront,
     id: u64,
     within: Duration,
 ) -> Result<OperationView, ServiceError> {
     audit::describe(&format!("operation {id}"));
-    let operation = service.await_operation(id, within).await.inspect(describe);
+    let operation = admin.await_operation(id, within).await.inspect(describe);
     // Whoever asked must learn that there is an operation.
     operation.map_err(|error| ServiceError::OutcomeUnknown {
         reason: format!("operation {id} has begun, and what it does now can not be told: {error}"),
@@ -68,13 +68,13 @@ async fn ended(
 
 /// Has an operation rolled back; gives it as it is at its end, or when the time is up.
 pub(super) async fn cancel(
-    service: &Service,
+    admin: &AdminFront,
     id: u64,
     within: Duration,
 ) -> Result<OperationView, ServiceError> {
     audit::describe(&format!("operation {id}"));
-    service.cancel(id).await?;
-    service.await_operation(id, within).await.inspect(describe)
+    admin.cancel(id).await?;
+    admin.await_operation(id, within).await.inspect(describe)
 }
 
 fn describe(operation: &OperationView) {

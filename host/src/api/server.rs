@@ -20,7 +20,7 @@ use super::{
     same_cluster::{Own, SameCluster},
     same_site::{Hosts, SameSite},
 };
-use crate::{network::Introduction, service::Service, supervisor::supervise};
+use crate::{network::Introduction, service::AdminFront, supervisor::supervise};
 
 /// Time that requests under way are given when the node stops.
 const DRAIN_TIME: Duration = Duration::from_secs(3);
@@ -36,22 +36,23 @@ pub async fn serve(
     allowed_hosts: &[String],
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
-    let (service, limits) = (Arc::clone(&doors.service), doors.limits);
+    let (parts, limits) = (Arc::clone(&doors.parts), doors.limits);
+    let (routing, admission) = (&parts.routing, &parts.admission);
     let (health, health_service) = tonic_health::server::health_reporter();
     // The names must be known before anybody can ask for them.
-    let ready = service.readiness().is_ok();
+    let ready = parts.admin.readiness().is_ok();
     grpc::set_health(&health, ready).await;
-    let (reported, reporter) = (Arc::clone(&service), health.clone());
+    let (reported, reporter) = (Arc::clone(&parts.admin), health.clone());
     let report = move || report_health(Arc::clone(&reported), reporter.clone());
     let health_task = tokio::spawn(supervise("health", report));
     let own =
-        Own { cluster_id: service.cluster().0.to_owned(), node_id: service.node_id().to_owned() };
-    let server = Server::new(limits, Some(service.answers().clone()));
-    let pacer = service.pacer();
-    let hosts = Hosts::new(service.published_address(), allowed_hosts, is_on_loopback(&listener)?);
+        Own { cluster_id: routing.cluster().0.to_owned(), node_id: routing.node_id().to_owned() };
+    let server = Server::new(limits, Some(admission.answers().clone()));
+    let pacer = admission.pacer();
+    let hosts = Hosts::new(routing.published_address(), allowed_hosts, is_on_loopback(&listener)?);
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let router = grpc::router(doors, health_service, Arc::clone(&paused))?;
-    let router = router.merge(http::router(service)).fallback(http::not_found);
+    let router = router.merge(http::router(parts)).fallback(http::not_found);
     let entrance = SameCluster::new(Intake::new(router, limits, paused, Some(pacer)), Some(own));
     let entrance = SameSite::new(entrance, hosts);
     let connections = accept(server, entrance, &listener, stop).await;
@@ -102,12 +103,12 @@ fn is_on_loopback(listener: &TcpListener) -> io::Result<bool> {
 }
 
 /// Keeps `grpc.health.v1` at what `/readyz` says.
-async fn report_health(service: Arc<Service>, health: HealthReporter) {
+async fn report_health(admin: Arc<AdminFront>, health: HealthReporter) {
     let mut interval = interval(HEALTH_INTERVAL);
     let mut was_ready = None;
     loop {
         interval.tick().await;
-        let ready = service.readiness().is_ok();
+        let ready = admin.readiness().is_ok();
         if was_ready != Some(ready) {
             grpc::set_health(&health, ready).await;
             was_ready = Some(ready);

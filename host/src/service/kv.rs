@@ -1,12 +1,28 @@
-//! The key-value store: the default plugin's commands with types.
+//! The KV front: the default plugin's commands with types.
+//!
+//! It owns their validation and encoding, batches, atomic requests and scans. The request router finds
+//! a command's shard, and refuses the command if another plugin runs there.
+
+mod atomic;
+mod batch;
+mod scan;
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_kv_plugin_kv::protocol;
 
 use super::{
-    CallOptions, Consistency, RequestKind, Service, ServiceError, WriteOptions, state_machine::One,
+    CallOptions, Consistency, LocalNode, ServiceError, WriteOptions,
+    admission::Admission,
+    router::{One, RequestKind, RequestRouter},
+    routing::Routing,
 };
-use crate::metrics::OperationKind;
+use crate::{metrics::OperationKind, network::Network};
+
+pub use atomic::{AtomicReply, AtomicRequest, Compare, Condition};
+pub use batch::{KvKind, Operation, OperationReply};
+pub use scan::{Pair, ScanRequest, Scanner};
 
 /// A value and its version.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +72,35 @@ pub struct Number {
     pub version: u64,
 }
 
-impl Service {
+/// A node's key-value store. See the module.
+pub struct KvFront {
+    network: Arc<Network>,
+    routing: Arc<Routing>,
+    admission: Arc<Admission>,
+    router: Arc<RequestRouter>,
+}
+
+impl KvFront {
+    /// A front over this router.
+    pub fn new(node: &LocalNode, router: Arc<RequestRouter>) -> Self {
+        KvFront {
+            network: Arc::clone(&node.network),
+            routing: Arc::clone(&router.routing),
+            admission: Arc::clone(&router.admission),
+            router,
+        }
+    }
+
+    /// The router that carries its commands.
+    pub fn router(&self) -> &RequestRouter {
+        &self.router
+    }
+
+    /// The limits and budgets that requests are held to.
+    pub fn admission(&self) -> &Admission {
+        &self.admission
+    }
+
     /// Sets a key. Returns the version written.
     pub async fn put(
         &self,
@@ -65,7 +109,7 @@ impl Service {
         terms: PutTerms,
         options: WriteOptions,
     ) -> Result<u64, ServiceError> {
-        let command = self.admitted(self.put_command(key, value, terms))?;
+        let command = self.admission.admitted(self.put_command(key, value, terms))?;
         read_put(&self.write(key, command, options, OperationKind::Put).await?)
     }
 
@@ -76,9 +120,9 @@ impl Service {
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Option<Versioned>, ServiceError> {
-        let request = self.admitted(self.get_request(key))?;
+        let request = self.admission.admitted(self.get_request(key))?;
         let one = One { payload: request, kind: RequestKind::Query(consistency), once: None };
-        read_get(self.run_one(key, one, options, OperationKind::Get).await?)
+        read_get(self.router.run_one(key, one, options, OperationKind::Get).await?)
     }
 
     /// Removes a key. Returns whether it existed.
@@ -88,7 +132,7 @@ impl Service {
         expected: Expected,
         options: WriteOptions,
     ) -> Result<bool, ServiceError> {
-        let command = self.admitted(self.delete_command(key, expected))?;
+        let command = self.admission.admitted(self.delete_command(key, expected))?;
         read_delete(&self.write(key, command, options, OperationKind::Delete).await?)
     }
 
@@ -99,11 +143,11 @@ impl Service {
         delta: i64,
         options: WriteOptions,
     ) -> Result<Number, ServiceError> {
-        let command = self.admitted(self.increment_command(key, delta))?;
+        let command = self.admission.admitted(self.increment_command(key, delta))?;
         read_increment(&self.write(key, command, options, OperationKind::Increment).await?)
     }
 
-    pub(super) async fn write(
+    async fn write(
         &self,
         key: &[u8],
         payload: Bytes,
@@ -111,80 +155,62 @@ impl Service {
         operation: OperationKind,
     ) -> Result<Bytes, ServiceError> {
         let one = One { payload, kind: RequestKind::Apply, once: options.once };
-        self.run_one(key, one, options.call, operation).await
+        self.router.run_one(key, one, options.call, operation).await
     }
 
-    /// Another plugin would make something of the store's commands, but not this.
-    pub(super) fn check_is_kv(&self, key: &[u8]) -> Result<(), ServiceError> {
-        let table = self.table.read();
-        if table.is_all_kv {
-            return Ok(());
-        }
-        let (_, route) = table.route(key)?;
-        route.check_is_kv()
-    }
-
-    pub(super) fn put_command(
+    fn put_command(
         &self,
         key: &[u8],
         value: &Bytes,
         terms: PutTerms,
     ) -> Result<Bytes, ServiceError> {
-        self.check_key(key)?;
-        self.check_value(value)?;
+        self.admission.check_key(key)?;
+        self.admission.check_value(value)?;
         check_ttl(terms.ttl_ms)?;
-        self.check_is_kv(key)?;
         let PutTerms { expected, ttl_ms } = terms;
         let put = protocol::Put { key, value, expected: expected.version(), ttl_ms };
         Ok(protocol::Command::Put(put).encode().into())
     }
 
-    pub(super) fn delete_command(
-        &self,
-        key: &[u8],
-        expected: Expected,
-    ) -> Result<Bytes, ServiceError> {
-        self.check_key(key)?;
-        self.check_is_kv(key)?;
+    fn delete_command(&self, key: &[u8], expected: Expected) -> Result<Bytes, ServiceError> {
+        self.admission.check_key(key)?;
         let expected = expected.version();
         Ok(protocol::Command::Delete { key, expected }.encode().into())
     }
 
-    pub(super) fn increment_command(&self, key: &[u8], delta: i64) -> Result<Bytes, ServiceError> {
-        self.check_key(key)?;
-        self.check_is_kv(key)?;
+    fn increment_command(&self, key: &[u8], delta: i64) -> Result<Bytes, ServiceError> {
+        self.admission.check_key(key)?;
         Ok(protocol::Command::Increment { key, delta }.encode().into())
     }
 
-    pub(super) fn get_request(&self, key: &[u8]) -> Result<Bytes, ServiceError> {
-        self.check_key(key)?;
-        self.check_is_kv(key)?;
+    fn get_request(&self, key: &[u8]) -> Result<Bytes, ServiceError> {
+        self.admission.check_key(key)?;
         Ok(protocol::Query::Get { key }.encode().into())
     }
 }
 
-pub(super) fn check_ttl(ttl_ms: Option<u64>) -> Result<(), ServiceError> {
+fn check_ttl(ttl_ms: Option<u64>) -> Result<(), ServiceError> {
     match ttl_ms {
         Some(0) => Err(ServiceError::invalid("ttl_ms", "above 0", "the time to live is 0")),
         _ => Ok(()),
     }
 }
 
-pub(super) fn read_put(response: &[u8]) -> Result<u64, ServiceError> {
+fn read_put(response: &[u8]) -> Result<u64, ServiceError> {
     protocol::decode_put(response).map_err(ServiceError::foreign_response)
 }
 
-pub(super) fn read_delete(response: &[u8]) -> Result<bool, ServiceError> {
+fn read_delete(response: &[u8]) -> Result<bool, ServiceError> {
     protocol::decode_delete(response).map_err(ServiceError::foreign_response)
 }
 
-pub(super) fn read_increment(response: &[u8]) -> Result<Number, ServiceError> {
+fn read_increment(response: &[u8]) -> Result<Number, ServiceError> {
     let protocol::Incremented { value, version } =
         protocol::decode_increment(response).map_err(ServiceError::foreign_response)?;
     Ok(Number { value, version })
 }
 
-pub(super) fn read_get(response: Bytes) -> Result<Option<Versioned>, ServiceError> {
+fn read_get(response: Bytes) -> Result<Option<Versioned>, ServiceError> {
     let found = protocol::decode_get(&response).map_err(ServiceError::foreign_response)?;
     let versioned = |found: protocol::Found| Versioned {
         value: response.slice(found.value),

@@ -1,22 +1,32 @@
-//! Which shard a key lives in, and who may know its leader.
+//! Routing: owns the routing table, which says where a key lives and which node may lead there.
 //!
 //! The table is made of the node's copy of the cluster's state and of the records of its
 //! own replicas, which are often newer. It is made anew whenever one of them changes; requests keep the
 //! one they began with.
+
+mod fuel_window;
+mod leaders;
+mod time;
 
 use std::sync::{
     Arc,
     atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
 
-use raft_lite::{GroupId, NodeId};
+use parking_lot::RwLock;
+use raft_lite::{GroupId, MultiRaft, NodeId, RequestError};
 
-use super::{Service, error::ServiceError, fuel_window::FuelWindow};
+use super::{LocalNode, NodeInfo, ServiceError, meta_watch::MetaWatch};
 use crate::{
+    machine::Machine,
     meta::{META_GROUP, META_NAME},
-    metrics::{OperationKind, ShardMetrics},
+    metrics::{Metrics, OperationKind, ShardMetrics},
+    network::Network,
     storage::{ShardRecord, Slot, SlotRange, slot_of},
 };
+
+pub(super) use fuel_window::EXPENSIVE_FUEL;
+use fuel_window::FuelWindow;
 
 /// Slots and the shards that own them.
 pub struct RoutingTable {
@@ -27,7 +37,7 @@ pub struct RoutingTable {
     shards: Vec<Arc<ShardRoute>>,
     meta: Option<Arc<ShardRoute>>,
     /// Whether every shard runs the key-value store.
-    pub(super) is_all_kv: bool,
+    is_all_kv: bool,
 }
 
 /// A shard, as requests find it.
@@ -75,7 +85,33 @@ pub struct LeaderRoute {
     pub session_ahead_ms: u64,
 }
 
-impl Service {
+/// A node's routing table, and what it knows of leaders. See the module.
+pub struct Routing {
+    raft: Arc<MultiRaft>,
+    network: Arc<Network>,
+    machine: Arc<Machine>,
+    metrics: Arc<Metrics>,
+    info: NodeInfo,
+    meta: Arc<MetaWatch>,
+    table: RwLock<Arc<RoutingTable>>,
+}
+
+impl Routing {
+    /// Builds the first table.
+    pub fn new(node: &LocalNode, meta: Arc<MetaWatch>) -> Self {
+        let routing = Routing {
+            raft: Arc::clone(&node.raft),
+            network: Arc::clone(&node.network),
+            machine: Arc::clone(&node.machine),
+            metrics: Arc::clone(&node.metrics),
+            info: node.info.clone(),
+            table: RwLock::new(Arc::new(RoutingTable::empty(node.info.slots))),
+            meta,
+        };
+        routing.rebuild_table();
+        routing
+    }
+
     /// Version of the routing table, all shards and their leaders, as far as this node
     /// knows.
     pub fn leaders(&self) -> (u64, Vec<LeaderRoute>) {
@@ -94,12 +130,12 @@ impl Service {
 
     /// Where all nodes of the cluster are reached, as far as this node knows.
     pub fn node_addresses(&self) -> Vec<String> {
-        self.copy.borrow().nodes.values().map(|node| node.address.clone()).collect()
+        self.meta.copy().nodes.values().map(|node| node.address.clone()).collect()
     }
 
     /// The cluster's id, and its number of slots.
     pub fn cluster(&self) -> (&str, u32) {
-        (&self.info.cluster_id, self.slots)
+        (&self.info.cluster_id, self.info.slots)
     }
 
     /// This node's id.
@@ -107,14 +143,24 @@ impl Service {
         &self.info.node_id
     }
 
+    /// The `host:port` that this node publishes.
+    pub fn published_address(&self) -> &str {
+        &self.info.address
+    }
+
     /// The routing table as it is now.
     pub(super) fn table(&self) -> Arc<RoutingTable> {
         Arc::clone(&self.table.read())
     }
 
+    pub(super) fn route_of(&self, group: GroupId) -> Result<Arc<ShardRoute>, RequestError> {
+        let gone = || RequestError::Refused(format!("there is no group {group}"));
+        self.table().group(group).cloned().ok_or_else(gone)
+    }
+
     /// Makes the routing table anew.
     pub(super) fn rebuild_table(&self) {
-        let copy = self.copy.borrow().clone();
+        let copy = self.meta.copy().clone();
         let replicas = self.machine.replicas();
         let mut records = copy.shards_seen_with(replicas.iter().map(|shard| shard.record()));
         let before = self.table();
@@ -146,7 +192,7 @@ impl Service {
         let meta = records.remove(&META_GROUP).map(|record| route(&record));
         let shards: Vec<Arc<ShardRoute>> = records.values().map(route).collect();
         self.metrics.keep_shards(&shards.iter().map(|route| &*route.name).collect());
-        let table = RoutingTable::new(copy.version, self.slots, shards, meta);
+        let table = RoutingTable::new(copy.version, self.info.slots, shards, meta);
         *self.table.write() = Arc::new(table);
     }
 }
@@ -247,6 +293,20 @@ impl RoutingTable {
     pub fn route(&self, key: &[u8]) -> Result<(Slot, &Arc<ShardRoute>), ServiceError> {
         let slot = slot_of(key, self.slots());
         Ok((slot, self.owner(slot)?))
+    }
+
+    /// The same for a request. Another plugin would make something else of a command of the
+    /// key-value store, so its shard refuses one.
+    pub(super) fn route_request(
+        &self,
+        key: &[u8],
+        operation: OperationKind,
+    ) -> Result<(Slot, &Arc<ShardRoute>), ServiceError> {
+        let (slot, route) = self.route(key)?;
+        if !self.is_all_kv && !matches!(operation, OperationKind::Apply | OperationKind::Query) {
+            route.check_is_kv()?;
+        }
+        Ok((slot, route))
     }
 
     /// The shard that owns a slot.

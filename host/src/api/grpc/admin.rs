@@ -20,16 +20,16 @@ use super::{
     status::{name_oversized, oversized_message, oversized_module, status_of},
     until,
 };
-use crate::service::{MAX_MODULE_BYTES, OperationRequest, Service, TimeChange, with_deadline};
+use crate::service::{AdminFront, MAX_MODULE_BYTES, OperationRequest, TimeChange, with_deadline};
 
 /// Bytes of a request: a module, and room for the other fields.
 const MESSAGE_BYTES: usize = MAX_MODULE_BYTES + (1 << 20);
 
 /// The routes of the service. Routes that are added later do not pass its middleware.
-pub(super) fn routes(service: Arc<Service>) -> Routes {
-    let admin = AdminServer::new(AdminApi { service });
-    let admin = admin.max_decoding_message_size(MESSAGE_BYTES);
-    let router = Routes::new(admin).into_axum_router();
+pub(super) fn routes(admin: Arc<AdminFront>) -> Routes {
+    let server = AdminServer::new(AdminApi { admin });
+    let server = server.max_decoding_message_size(MESSAGE_BYTES);
+    let router = Routes::new(server).into_axum_router();
     let router = router.route_layer(middleware::from_fn(name_limit));
     Routes::from(router.route_layer(middleware::from_fn(keep_deadline)))
 }
@@ -53,7 +53,7 @@ async fn keep_deadline(request: axum::extract::Request, next: Next) -> axum::res
 }
 
 struct AdminApi {
-    service: Arc<Service>,
+    admin: Arc<AdminFront>,
 }
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -67,7 +67,7 @@ impl AdminApi {
         request_id: u64,
     ) -> Result<v1::ClusterOperation, Status> {
         let asked = Asked { request, request_id, within: wait(timeout_ms) };
-        let operation = operation::carry_out(&self.service, asked).await;
+        let operation = operation::carry_out(&self.admin, asked).await;
         operation.map(wire::operation).map_err(status_of)
     }
 }
@@ -96,8 +96,8 @@ fn plugin_answer(operation: v1::ClusterOperation) -> Response<v1::PluginResponse
 impl Admin for AdminApi {
     async fn status(&self, _request: Request<v1::StatusRequest>) -> Answer<v1::StatusResponse> {
         // It reads the data folder: not on a thread that serves.
-        let service = Arc::clone(&self.service);
-        let status = tokio::task::spawn_blocking(move || service.status()).await;
+        let admin = Arc::clone(&self.admin);
+        let status = tokio::task::spawn_blocking(move || admin.status()).await;
         let status = status.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(wire::status(status)))
     }
@@ -106,7 +106,7 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ChecksumRequest>,
     ) -> Answer<v1::ChecksumResponse> {
-        let taken = self.service.checksum(&request.get_ref().shard).await.map_err(status_of)?;
+        let taken = self.admin.checksum(&request.get_ref().shard).await.map_err(status_of)?;
         Ok(Response::new(v1::ChecksumResponse {
             applied_index: taken.applied_index,
             checksum: format!("{:016x}", taken.checksum),
@@ -115,7 +115,7 @@ impl Admin for AdminApi {
     }
 
     async fn cluster(&self, _request: Request<v1::ClusterRequest>) -> Answer<v1::ClusterResponse> {
-        let view = self.service.cluster_view().await.map_err(status_of)?;
+        let view = self.admin.cluster_view().await.map_err(status_of)?;
         Ok(Response::new(wire::cluster(view)))
     }
 
@@ -164,7 +164,7 @@ impl Admin for AdminApi {
         let v1::RebuildShardRequest { shard, from, force, dry_run, timeout_ms, request_id } =
             request.into_inner();
         if dry_run {
-            let preview = self.service.try_rebuild(&shard, &from, force).await;
+            let preview = self.admin.try_rebuild(&shard, &from, force).await;
             return Ok(Response::new(wire::preview(preview.map_err(status_of)?)));
         }
         let request = OperationRequest::RebuildShard { shard, from, force };
@@ -223,7 +223,7 @@ impl Admin for AdminApi {
         request: Request<v1::UploadPluginRequest>,
     ) -> Answer<v1::PluginResponse> {
         let v1::UploadPluginRequest { module, timeout_ms, request_id } = request.into_inner();
-        let upload = operation::upload(&self.service, module, request_id, wait(timeout_ms));
+        let upload = operation::upload(&self.admin, module, request_id, wait(timeout_ms));
         let (operation, plugin) = upload.await.map_err(status_of)?;
         let (operation, plugin) = (Some(wire::operation(operation)), Some(wire::plugin(plugin)));
         Ok(Response::new(v1::PluginResponse { operation, plugin, trials: Vec::new() }))
@@ -233,7 +233,8 @@ impl Admin for AdminApi {
         &self,
         _request: Request<v1::ListPluginsRequest>,
     ) -> Answer<v1::ListPluginsResponse> {
-        let plugins = self.service.plugin_views().into_iter().map(wire::plugin_view).collect();
+        let plugins =
+            self.admin.plugins().plugin_views().into_iter().map(wire::plugin_view).collect();
         Ok(Response::new(v1::ListPluginsResponse { plugins }))
     }
 
@@ -246,7 +247,7 @@ impl Admin for AdminApi {
         let dry_run = std::mem::take(&mut request.dry_run);
         let activation = wire::activation(request);
         if dry_run {
-            let trials = self.service.try_activation(activation).await.map_err(status_of)?;
+            let trials = self.admin.try_activation(activation).await.map_err(status_of)?;
             let trials = trials.into_iter().map(wire::trial).collect();
             return Ok(Response::new(v1::PluginResponse { trials, ..Default::default() }));
         }
@@ -270,7 +271,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::DeletePluginResponse> {
         let v1::DeletePluginRequest { name, version } = request.into_inner();
         audit::describe(&format!("plugin {name} {version}"));
-        self.service.delete_plugin(&name, &version).await.map_err(status_of)?;
+        self.admin.delete_plugin(&name, &version).await.map_err(status_of)?;
         Ok(Response::new(v1::DeletePluginResponse {}))
     }
 
@@ -280,7 +281,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::OperationResponse> {
         let v1::OperationRequest { id, timeout_ms } = request.into_inner();
         let within = Duration::from_millis(timeout_ms).min(LONGEST_WAIT);
-        let operation = self.service.find_operation(id, within).await;
+        let operation = self.admin.find_operation(id, within).await;
         operation.map(wire::operation).map(answer).map_err(status_of)
     }
 
@@ -289,7 +290,7 @@ impl Admin for AdminApi {
         request: Request<v1::OperationRequest>,
     ) -> Answer<v1::OperationResponse> {
         let v1::OperationRequest { id, timeout_ms } = request.into_inner();
-        let operation = operation::cancel(&self.service, id, wait(timeout_ms)).await;
+        let operation = operation::cancel(&self.admin, id, wait(timeout_ms)).await;
         operation.map(wire::operation).map(answer).map_err(status_of)
     }
 
@@ -299,7 +300,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::ReplicaResponse> {
         let v1::ReplicaRequest { shard, node, .. } = request.into_inner();
         audit::describe(&format!("shard {shard} to {node}"));
-        let replica = self.service.transfer_leader(&shard, &node).await.map_err(status_of)?;
+        let replica = self.admin.transfer_leader(&shard, &node).await.map_err(status_of)?;
         Ok(Response::new(v1::ReplicaResponse { replica, operation: None }))
     }
 
@@ -310,7 +311,7 @@ impl Admin for AdminApi {
         let v1::SetShardTimeRequest { shard, to_unix_ms, dry_run } = request.into_inner();
         audit::describe(&format!("shard {shard} to {to_unix_ms}, dry run: {dry_run}"));
         let to_unix_ms = Some(to_unix_ms).filter(|time| *time != 0);
-        let set = self.service.set_time(&shard, to_unix_ms, dry_run).await.map_err(status_of)?;
+        let set = self.admin.set_time(&shard, to_unix_ms, dry_run).await.map_err(status_of)?;
         let TimeChange { from_unix_ms, to_unix_ms } = set;
         Ok(Response::new(v1::SetShardTimeResponse { from_unix_ms, to_unix_ms }))
     }
@@ -320,7 +321,7 @@ impl Admin for AdminApi {
         request: Request<v1::SetBalancerRequest>,
     ) -> Answer<v1::SetBalancerResponse> {
         audit::describe(&format!("enabled: {}", request.get_ref().enabled));
-        self.service.set_balancer(request.get_ref().enabled).await.map_err(status_of)?;
+        self.admin.set_balancer(request.get_ref().enabled).await.map_err(status_of)?;
         Ok(Response::new(v1::SetBalancerResponse {}))
     }
 }

@@ -16,12 +16,12 @@ use super::{
     until,
 };
 use crate::service::{
-    Consistency, Expected, Number, Once, Operation, OperationReply, Pair, PutTerms, ScanRequest,
-    Scanner, Service, ServiceError, Share, Versioned, WriteOptions,
+    Consistency, Expected, KvFront, Number, Once, Operation, OperationReply, Pair, PutTerms,
+    ScanRequest, Scanner, ServiceError, Share, Versioned, WriteOptions,
 };
 
 pub(super) struct KvApi {
-    pub(super) service: Arc<Service>,
+    pub(super) kv: Arc<KvFront>,
     /// How long a scan waits for its client to take a page.
     pub(super) silence: Duration,
 }
@@ -37,7 +37,7 @@ impl Kv for KvApi {
             request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
         let terms = PutTerms { expected: expected(expected_version), ttl_ms };
-        let put = self.service.put(&key, &value, terms, write);
+        let put = self.kv.put(&key, &value, terms, write);
         let version = put.await.map_err(status_of)?;
         Ok(Response::new(v1::PutResponse { version }))
     }
@@ -49,7 +49,7 @@ impl Kv for KvApi {
         let call = options(request.metadata());
         let request = request.into_inner();
         let consistency = consistency(request.consistency).map_err(status_of)?;
-        let found = self.service.get(&request.key, consistency, call).await.map_err(status_of)?;
+        let found = self.kv.get(&request.key, consistency, call).await.map_err(status_of)?;
         Ok(Response::new(get_response(found)))
     }
 
@@ -60,7 +60,7 @@ impl Kv for KvApi {
         let call = options(request.metadata());
         let v1::DeleteRequest { key, once: sent, expected_version } = request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
-        let delete = self.service.delete(&key, expected(expected_version), write);
+        let delete = self.kv.delete(&key, expected(expected_version), write);
         let existed = delete.await.map_err(status_of)?;
         Ok(Response::new(v1::DeleteResponse { existed }))
     }
@@ -72,7 +72,7 @@ impl Kv for KvApi {
         let call = options(request.metadata());
         let v1::IncrementRequest { key, delta, once: sent } = request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
-        let number = self.service.increment(&key, delta, write).await.map_err(status_of)?;
+        let number = self.kv.increment(&key, delta, write).await.map_err(status_of)?;
         Ok(Response::new(increment_response(number)))
     }
 
@@ -82,7 +82,7 @@ impl Kv for KvApi {
     ) -> Result<Response<v1::AtomicResponse>, Status> {
         let call = options(request.metadata());
         let (request, once) = atomic::request(request.into_inner()).map_err(status_of)?;
-        let reply = self.service.atomic(request, WriteOptions { call, once }).await;
+        let reply = self.kv.atomic(request, WriteOptions { call, once }).await;
         Ok(Response::new(atomic::response(reply.map_err(status_of)?)))
     }
 
@@ -98,10 +98,10 @@ impl Kv for KvApi {
         let limit = (request.limit != 0).then_some(request.limit);
         let (prefix, after) = (request.prefix, request.cursor);
         let request = ScanRequest { prefix, after, limit, consistency, deadline };
-        let service = Arc::clone(&self.service);
-        let scanner = until(deadline, self.service.scan(request)).await?.map_err(status_of)?;
+        let kv = Arc::clone(&self.kv);
+        let scanner = until(deadline, self.kv.scan(request)).await?.map_err(status_of)?;
         let (pages, receiver) = mpsc::channel(1);
-        let scanning = run_scan(service, scanner, pages, self.silence);
+        let scanning = run_scan(kv, scanner, pages, self.silence);
         let scanning = tokio::spawn(async move { until(deadline, scanning).await? });
         // The stream ends as the task did, so only a complete scan ends with OK.
         let failure = scanning.into_stream().filter_map(|ended| {
@@ -121,7 +121,7 @@ impl Kv for KvApi {
         let operations = operations.into_iter().enumerate();
         let operations: Result<_, _> = operations.map(|(place, o)| operation(place, o)).collect();
         let operations = operations.map_err(status_of)?;
-        let replies = self.service.batch(operations, call).await.map_err(status_of)?;
+        let replies = self.kv.batch(operations, call).await.map_err(status_of)?;
         let results = replies.into_iter().map(operation_result).collect();
         Ok(Response::new(v1::BatchResponse { results }))
     }
@@ -131,7 +131,7 @@ impl Kv for KvApi {
 /// keep the database from dropping old data: a client that stops reading must
 /// come back with its cursor.
 async fn run_scan(
-    service: Arc<Service>,
+    kv: Arc<KvFront>,
     mut scanner: Scanner,
     pages: mpsc::Sender<(v1::ScanResponse, Share)>,
     silence: Duration,
@@ -139,12 +139,12 @@ async fn run_scan(
     let left = || Status::cancelled("the client has left");
     loop {
         let scanned = tokio::select! {
-            scanned = service.scan_page(scanner) => scanned,
+            scanned = kv.scan_page(scanner) => scanned,
             () = pages.closed() => return Err(left()),
         };
         let (rest, page) = scanned.map_err(status_of)?;
         scanner = rest;
-        let share = service.answers().share(page.iter().map(Pair::held_bytes).sum());
+        let share = kv.admission().answers().share(page.iter().map(Pair::held_bytes).sum());
         let response = (scan_response(page, &scanner), share);
         match pages.send_timeout(response, silence).await {
             Ok(()) if scanner.is_done() => return Ok(()),

@@ -41,8 +41,8 @@ use super::{
 use crate::{
     bounds::Bound,
     service::{
-        self, AtomicReply, CallOptions, KvKind, Operation, OperationKind, OperationReply,
-        RequestKind, Service, ServiceError, ShardRequests,
+        self, AtomicReply, CallOptions, KvFront, KvKind, Operation, OperationKind, OperationReply,
+        RequestKind, ServiceError, ShardRequests,
     },
 };
 
@@ -69,7 +69,7 @@ type UnderWay = FuturesUnordered<BoxFuture<'static, Answers>>;
 /// What all pipelines have in common.
 #[derive(Clone)]
 pub(super) struct Pipelines {
-    pub(super) service: Arc<Service>,
+    pub(super) front: Arc<KvFront>,
     pub(super) paused: Arc<Paused>,
     /// A pipeline is ended when its client takes no answer for this long.
     pub(super) silence: Duration,
@@ -77,14 +77,14 @@ pub(super) struct Pipelines {
 
 /// Opens a pipeline.
 pub(super) async fn serve(State(pipelines): State<Pipelines>, request: Request) -> Response {
-    let Pipelines { service, paused, silence } = pipelines;
+    let Pipelines { front, paused, silence } = pipelines;
     let (head, body) = request.into_parts();
-    let requests = Requests::new(body, service.limits().message_bytes());
+    let requests = Requests::new(body, front.admission().limits().message_bytes());
     let (frames, receiver) = mpsc::channel(FRAMES_WAITING);
-    let outlet = Outlet { frames, held: service.answers().clone(), paused, silence };
+    let outlet = Outlet { frames, held: front.admission().answers().clone(), paused, silence };
     let options = options(&MetadataMap::from_headers(head.headers));
     tokio::spawn(run_pipeline(
-        Pipeline { service, options, outlet, excess_bytes: Arc::default() },
+        Pipeline { front, options, outlet, excess_bytes: Arc::default() },
         requests,
     ));
     framing::response(ReceiverStream::new(receiver))
@@ -92,7 +92,7 @@ pub(super) async fn serve(State(pipelines): State<Pipelines>, request: Request) 
 
 /// What all requests of a pipeline have in common.
 struct Pipeline {
-    service: Arc<Service>,
+    front: Arc<KvFront>,
     options: CallOptions,
     outlet: Outlet,
     /// Bytes of the groups that are under way beyond [`GROUPS_UNDER_WAY`].
@@ -138,15 +138,11 @@ struct Chunk {
 
 impl Chunk {
     /// Takes the requests that have arrived. Pending if there are none, so nothing is lost by giving up.
-    fn poll_from(
-        stream: &mut Requests,
-        service: &Service,
-        context: &mut Context<'_>,
-    ) -> Poll<Chunk> {
+    fn poll_from(stream: &mut Requests, front: &KvFront, context: &mut Context<'_>) -> Poll<Chunk> {
         let mut chunk = Chunk { tags: vec![], requests: vec![], timeout_ms: Some(0), end: None };
         while chunk.tags.len() < CHUNK_REQUESTS && chunk.end.is_none() {
             match stream.poll_next_unpin(context) {
-                Poll::Ready(Some(Ok(message))) => chunk.push(service, message),
+                Poll::Ready(Some(Ok(message))) => chunk.push(front, message),
                 Poll::Ready(Some(Err(status))) => chunk.end = Some(Err(status)),
                 Poll::Ready(None) => chunk.end = Some(Ok(())),
                 Poll::Pending if chunk.tags.is_empty() => return Poll::Pending,
@@ -157,7 +153,7 @@ impl Chunk {
     }
 
     /// Parses a message at once: decoded, it can take far more memory than its command.
-    fn push(&mut self, service: &Service, message: v1::PipelineRequest) {
+    fn push(&mut self, front: &KvFront, message: v1::PipelineRequest) {
         if self.tags.is_empty() {
             self.tags.reserve(USUAL_REQUESTS);
             self.requests.reserve(USUAL_REQUESTS);
@@ -165,7 +161,7 @@ impl Chunk {
         let v1::PipelineRequest { tag, timeout_ms, request } = message;
         let limited = self.timeout_ms.filter(|_| timeout_ms != 0);
         self.timeout_ms = limited.map(|longest| longest.max(timeout_ms));
-        let (kind, request) = parse(service, request);
+        let (kind, request) = parse(front, request);
         self.tags.push((tag, kind));
         self.requests.push(request);
     }
@@ -191,10 +187,10 @@ async fn run_pipeline(pipeline: Pipeline, requests: Requests) {
 /// Takes what has arrived, starts it in the order it came, and answers as it
 /// ends. A client that does not read its answers is not read from either.
 async fn answer_requests(pipeline: &Pipeline, mut requests: Requests) -> Result<(), Status> {
-    let Pipeline { service, outlet, .. } = pipeline;
+    let Pipeline { front, outlet, .. } = pipeline;
     let mut under_way = UnderWay::new();
     let mut end = None;
-    let stopped = service.stopped();
+    let stopped = front.admission().stopped();
     tokio::pin!(stopped);
     let mut allowed = GROUPS_UNDER_WAY;
     while end.is_none() {
@@ -204,7 +200,7 @@ async fn answer_requests(pipeline: &Pipeline, mut requests: Requests) -> Result<
         let is_heavy = pipeline.excess_bytes.load(Relaxed) >= MAX_EXCESS_BYTES;
         let is_full = under_way.len() >= if is_heavy { GROUPS_UNDER_WAY } else { allowed };
         let stuck = async { sleep(STUCK_AFTER).await };
-        let arrived = poll_fn(|context| Chunk::poll_from(&mut requests, service, context));
+        let arrived = poll_fn(|context| Chunk::poll_from(&mut requests, front, context));
         let done = tokio::select! {
             // What is under way is answered still.
             () = &mut stopped => break,
@@ -280,24 +276,24 @@ impl Outlet {
 /// Starts the requests of a chunk, those of each shard together. Returns the
 /// answers that are there at once; the rest is under way.
 fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> Answers {
-    let service = &pipeline.service;
+    let front = &pipeline.front;
     let Chunk { tags, requests, timeout_ms, .. } = chunk;
     let deadline = timeout_ms.map(|longest| Instant::now() + Duration::from_millis(longest.into()));
     // The stream's own deadline holds for each of its requests.
     let deadline = deadline.into_iter().chain(pipeline.options.deadline).min();
     let options = CallOptions { deadline, ..pipeline.options };
     let tags = Arc::new(tags);
-    let (refused, groups) = service.group_by_shard(requests);
+    let (refused, groups) = front.router().group_by_shard(requests);
     let mut answers: Answers =
         refused.into_iter().map(|(place, error)| answer(&tags[place], Err(error))).collect();
     answers.reserve(groups.iter().map(ShardRequests::queries).sum());
     for group in groups {
-        let (service, tags) = (Arc::clone(service), Arc::clone(&tags));
+        let (front, tags) = (Arc::clone(front), Arc::clone(&tags));
         let is_excess = under_way.len() >= GROUPS_UNDER_WAY;
         let excess = is_excess.then(|| Excess::new(&pipeline.excess_bytes, group.bytes()));
         let running = async move {
             let _excess = excess;
-            let replies = service.run_group(group, options).await;
+            let replies = front.router().run_group(group, options).await;
             replies.map(|(place, reply)| answer(&tags[place], reply)).collect()
         };
         // The first poll proposes, of all that is in the group: so cheap commands keep
@@ -321,10 +317,10 @@ enum Kind {
 }
 
 fn parse(
-    service: &Service,
+    front: &KvFront,
     request: Option<ProtoRequest>,
 ) -> (Kind, Result<service::Request, ServiceError>) {
-    let kv = |operation: Operation| (Kind::Kv(operation.kind()), service.request_of(&operation));
+    let kv = |operation: Operation| (Kind::Kv(operation.kind()), front.request_of(&operation));
     match request {
         Some(ProtoRequest::Put(request)) => kv(put(request)),
         Some(ProtoRequest::Delete(request)) => kv(delete(request)),
@@ -335,7 +331,7 @@ fn parse(
         },
         Some(ProtoRequest::Atomic(request)) => match atomic::request(request) {
             Ok((request, once)) => {
-                let (kinds, request) = (request.kinds(), service.atomic_request(&request));
+                let (kinds, request) = (request.kinds(), front.atomic_request(&request));
                 (Kind::Atomic(kinds), request.map(|request| service::Request { once, ..request }))
             }
             Err(error) => (Kind::Atomic(Vec::new()), Err(error)),
@@ -344,7 +340,7 @@ fn parse(
             let once = once(sent);
             let (kind, operation) = (RequestKind::Apply, OperationKind::Apply);
             let request = service::Request { key, payload: command, kind, once, operation };
-            (Kind::Apply, checked(service, request))
+            (Kind::Apply, checked(front, request))
         }
         Some(ProtoRequest::Query(v1::QueryRequest { key, request, consistency: number })) => {
             let request = consistency(number).map(|consistency| service::Request {
@@ -354,7 +350,7 @@ fn parse(
                 once: None,
                 operation: OperationKind::Query,
             });
-            (Kind::Query, request.and_then(|request| checked(service, request)))
+            (Kind::Query, request.and_then(|request| checked(front, request)))
         }
         None => {
             let error = ServiceError::invalid("request", "one of the kinds", "it is empty");
@@ -363,8 +359,8 @@ fn parse(
     }
 }
 
-fn checked(service: &Service, request: service::Request) -> Result<service::Request, ServiceError> {
-    service.check_request(&request)?;
+fn checked(front: &KvFront, request: service::Request) -> Result<service::Request, ServiceError> {
+    front.router().check_request(&request)?;
     Ok(request)
 }
 

@@ -9,9 +9,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::status::{node_unavailable, status_of};
 use crate::{
-    api::places::Claim,
+    api::{Parts, places::Claim},
     network::{Answers, Chunks, Introduction, MetaCopies, Network, ScannedPages, error_to_wire},
-    service::{Pair, Scanner, Service},
+    service::{KvFront, Pair, Scanner},
 };
 
 /// Between two signs of life to whoever follows the cluster's state.
@@ -20,7 +20,7 @@ const SIGN_EVERY: Duration = Duration::from_secs(3);
 pub(super) struct RaftApi {
     /// None before the cluster is born.
     pub(super) network: Option<Arc<Network>>,
-    pub(super) service: Option<Arc<Service>>,
+    pub(super) parts: Option<Arc<Parts>>,
     pub(super) introduction: Introduction,
 }
 
@@ -30,8 +30,8 @@ impl RaftApi {
         network.ok_or_else(|| self.hindrance())
     }
 
-    fn service(&self) -> Result<Arc<Service>, Status> {
-        self.service.as_ref().map(Arc::clone).ok_or_else(|| self.hindrance())
+    fn parts(&self) -> Result<&Parts, Status> {
+        self.parts.as_deref().ok_or_else(|| self.hindrance())
     }
 
     /// Why this node takes no part in a cluster yet.
@@ -81,7 +81,7 @@ impl Raft for RaftApi {
         let v1::OrderRequest { hello, order } = request.into_inner();
         self.network()?.check_order(hello)?;
         claim.confirm();
-        let carried_out = self.service()?.carry_out(order.unwrap_or_default()).await;
+        let carried_out = self.parts()?.agent.carry_out(order.unwrap_or_default()).await;
         Ok(Response::new(carried_out.unwrap_or_else(|error| v1::OrderResponse {
             error: Some(error_to_wire(error)),
             ..v1::OrderResponse::default()
@@ -98,13 +98,13 @@ impl Raft for RaftApi {
         let v1::WatchMetaRequest { hello, version } = request.into_inner();
         self.network()?.check_order(hello)?;
         claim.confirm();
-        let service = self.service()?;
-        let stopped = service.stopped();
+        let parts = self.parts()?;
+        let stopped = parts.admission.stopped();
         let copies = stream::unfold(
-            (service.watch_meta(), version, service),
-            |(mut copy, version, service)| async move {
+            (parts.meta.subscribe(), version, Arc::clone(&parts.meta)),
+            |(mut copy, version, meta)| async move {
                 // Who has lost the others would keep the caller from hearing of anything.
-                if copy.borrow().version <= version && !service.hears_of_changes() {
+                if copy.borrow().version <= version && !meta.hears_of_changes() {
                     return None;
                 }
                 let newer = copy.wait_for(|copy| copy.version > version);
@@ -113,7 +113,7 @@ impl Raft for RaftApi {
                     Ok(Err(_)) => return None,
                     Err(_) => (Vec::new(), version),
                 };
-                Some((Ok(v1::MetaCopy { state: state.into() }), (copy, version, service)))
+                Some((Ok(v1::MetaCopy { state: state.into() }), (copy, version, meta)))
             },
         );
         Ok(Response::new(copies.take_until(stopped).boxed()))
@@ -129,15 +129,15 @@ impl Raft for RaftApi {
         let mut request = request.into_inner();
         self.network()?.check_order(request.hello.take())?;
         claim.confirm();
-        let service = self.service()?;
-        let scanner = service.scan_here(request).await.map_err(status_of)?;
-        let pages = stream::unfold(Some((service, scanner)), |scan| async move {
-            let (service, scanner) = scan?;
+        let kv = Arc::clone(&self.parts()?.kv);
+        let scanner = kv.scan_here(request).await.map_err(status_of)?;
+        let pages = stream::unfold(Some((kv, scanner)), |scan| async move {
+            let (kv, scanner) = scan?;
             if scanner.is_done() {
                 return None;
             }
-            match service.page_here(scanner).await {
-                Ok((scanner, page)) => Some((Ok(page_of(page, &scanner)), next(service, scanner))),
+            match kv.page_here(scanner).await {
+                Ok((scanner, page)) => Some((Ok(page_of(page, &scanner)), next(kv, scanner))),
                 Err(error) => Some((Err(status_of(error)), None)),
             }
         });
@@ -154,7 +154,7 @@ impl Raft for RaftApi {
         let v1::FetchPluginRequest { hello, plugin } = request.into_inner();
         self.network()?.check_order(hello)?;
         claim.confirm();
-        let module = self.service()?.module_of_plugin(&plugin).await.map_err(status_of)?;
+        let module = self.parts()?.plugins.module_of_plugin(&plugin).await.map_err(status_of)?;
         Ok(Response::new(self.network()?.send_module(module)))
     }
 
@@ -162,13 +162,13 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::JoinRequest>,
     ) -> Result<Response<v1::JoinResponse>, Status> {
-        let joined = self.service()?.join(request.into_inner()).await;
+        let joined = self.parts()?.admin.join(request.into_inner()).await;
         joined.map(Response::new).map_err(status_of)
     }
 }
 
-fn next(service: Arc<Service>, scanner: Scanner) -> Option<(Arc<Service>, Scanner)> {
-    Some((service, scanner))
+fn next(kv: Arc<KvFront>, scanner: Scanner) -> Option<(Arc<KvFront>, Scanner)> {
+    Some((kv, scanner))
 }
 
 fn page_of(pairs: Vec<Pair>, scanner: &Scanner) -> v1::ScanShardPage {

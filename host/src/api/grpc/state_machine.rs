@@ -11,10 +11,11 @@ use super::{
     options,
     status::{node_unavailable, status_of},
 };
-use crate::service::{LeaderRoute, Service, SlotRange, WriteOptions};
+use crate::service::{LeaderRoute, RequestRouter, Routing, SlotRange, WriteOptions};
 
 pub(super) struct StateMachineApi {
-    pub(super) service: Arc<Service>,
+    pub(super) router: Arc<RequestRouter>,
+    pub(super) routing: Arc<Routing>,
 }
 
 #[tonic::async_trait]
@@ -26,7 +27,7 @@ impl StateMachine for StateMachineApi {
         let call = options(request.metadata());
         let v1::ApplyRequest { key, command, once: sent } = request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
-        let response = self.service.apply(&key, command, write).await.map_err(status_of)?;
+        let response = self.router.apply(&key, command, write).await.map_err(status_of)?;
         Ok(Response::new(v1::ApplyResponse { response }))
     }
 
@@ -37,7 +38,7 @@ impl StateMachine for StateMachineApi {
         let call = options(request.metadata());
         let v1::QueryRequest { key, request, consistency: freshness } = request.into_inner();
         let freshness = consistency(freshness).map_err(status_of)?;
-        let response = self.service.query(&key, request, freshness, call).await;
+        let response = self.router.query(&key, request, freshness, call).await;
         Ok(Response::new(v1::QueryResponse { response: response.map_err(status_of)? }))
     }
 
@@ -54,19 +55,19 @@ impl StateMachine for StateMachineApi {
         &self,
         _request: Request<v1::RoutingRequest>,
     ) -> Result<Response<v1::RoutingResponse>, Status> {
-        if self.service.stands_still() {
+        if self.routing.stands_still() {
             // Clients ask for this to see whether a node that is slow is worth waiting for.
             return Err(node_unavailable("the node stands still".to_owned()));
         }
-        let (cluster_id, slots) = self.service.cluster();
-        let (version, leaders) = self.service.leaders();
+        let (cluster_id, slots) = self.routing.cluster();
+        let (version, leaders) = self.routing.leaders();
         Ok(Response::new(v1::RoutingResponse {
             cluster_id: cluster_id.to_owned(),
             version,
             slots,
             shards: leaders.into_iter().map(shard_route).collect(),
-            unix_ms: self.service.agreed_unix_ms().unwrap_or_default(),
-            nodes: self.service.node_addresses(),
+            unix_ms: self.routing.agreed_unix_ms().unwrap_or_default(),
+            nodes: self.routing.node_addresses(),
         }))
     }
 }

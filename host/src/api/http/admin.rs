@@ -21,13 +21,13 @@ use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
 
 use super::{
     super::operation::{self, Asked, DEFAULT_WAIT},
-    Answer, At,
+    Answer, AtAdmin,
     error::ApiError,
     extract::parameters,
     routes::Routes,
 };
 use crate::service::{
-    ClusterView, NodeView, OperationRequest, OperationView, Service, ServiceError, ShardView,
+    AdminFront, ClusterView, NodeView, OperationRequest, OperationView, ServiceError, ShardView,
     TimeChange,
 };
 use answer::{NodeList, OperationList, RebuildAnswer, ShardList, Transferred, Transferring};
@@ -99,8 +99,8 @@ pub(super) fn add_to(routes: Routes) -> Routes {
     get, path = "/admin/cluster", tag = "admin",
     responses((status = 200, body = ClusterView))
 )]
-async fn cluster(State(service): At) -> Answer {
-    Ok(Json(service.cluster_view().await?).into_response())
+async fn cluster(State(admin): AtAdmin) -> Answer {
+    Ok(Json(admin.cluster_view().await?).into_response())
 }
 
 /// Lists the shards.
@@ -108,8 +108,8 @@ async fn cluster(State(service): At) -> Answer {
     get, path = "/admin/shard", tag = "admin",
     responses((status = 200, body = ShardList))
 )]
-async fn shards(State(service): At) -> Answer {
-    Ok(Json(ShardList { shards: service.cluster_view().await?.shards }).into_response())
+async fn shards(State(admin): AtAdmin) -> Answer {
+    Ok(Json(ShardList { shards: admin.cluster_view().await?.shards }).into_response())
 }
 
 /// Shows a shard.
@@ -118,8 +118,8 @@ async fn shards(State(service): At) -> Answer {
     params(("shard" = String, Path)),
     responses((status = 200, body = ShardView))
 )]
-async fn shard(State(service): At, InPath(name): InPath<String>) -> Answer {
-    let shards = service.cluster_view().await?.shards;
+async fn shard(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
+    let shards = admin.cluster_view().await?.shards;
     one("shard", shards.into_iter().find(|shard| shard.shard_id == name), name)
 }
 
@@ -128,8 +128,8 @@ async fn shard(State(service): At, InPath(name): InPath<String>) -> Answer {
     get, path = "/admin/node", tag = "admin",
     responses((status = 200, body = NodeList))
 )]
-async fn nodes(State(service): At) -> Answer {
-    Ok(Json(NodeList { nodes: service.cluster_view().await?.nodes }).into_response())
+async fn nodes(State(admin): AtAdmin) -> Answer {
+    Ok(Json(NodeList { nodes: admin.cluster_view().await?.nodes }).into_response())
 }
 
 /// Shows a node.
@@ -138,8 +138,8 @@ async fn nodes(State(service): At) -> Answer {
     params(("node" = String, Path)),
     responses((status = 200, body = NodeView))
 )]
-async fn node(State(service): At, InPath(name): InPath<String>) -> Answer {
-    let nodes = service.cluster_view().await?.nodes;
+async fn node(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
+    let nodes = admin.cluster_view().await?.nodes;
     one("node", nodes.into_iter().find(|node| node.node_id == name), name)
 }
 
@@ -156,9 +156,13 @@ fn one<T: Serialize>(what: &str, found: Option<T>, name: String) -> Answer {
     request_body = CreateShard,
     responses((status = 200, body = OperationView), (status = 202, body = OperationView))
 )]
-async fn create_shard(State(service): At, terms: Terms, Sent(body): Sent<CreateShard>) -> Answer {
+async fn create_shard(
+    State(admin): AtAdmin,
+    terms: Terms,
+    Sent(body): Sent<CreateShard>,
+) -> Answer {
     let CreateShard { shard_id, nodes } = body;
-    carry_out(&service, OperationRequest::CreateShard { shard: shard_id, nodes }, terms).await
+    carry_out(&admin, OperationRequest::CreateShard { shard: shard_id, nodes }, terms).await
 }
 
 /// Deletes a shard.
@@ -168,13 +172,13 @@ async fn create_shard(State(service): At, terms: Terms, Sent(body): Sent<CreateS
     responses((status = 200, body = OperationView), (status = 202, body = OperationView))
 )]
 async fn delete_shard(
-    State(service): At,
+    State(admin): AtAdmin,
     InPath(shard): InPath<String>,
     terms: Terms,
     uri: Uri,
 ) -> Answer {
     let Force { force } = parameters(&uri)?;
-    carry_out(&service, OperationRequest::DeleteShard { shard, force }, terms).await
+    carry_out(&admin, OperationRequest::DeleteShard { shard, force }, terms).await
 }
 
 /// Moves a replica to another node.
@@ -185,13 +189,13 @@ async fn delete_shard(
     responses((status = 200, body = OperationView), (status = 202, body = OperationView))
 )]
 async fn migrate_shard(
-    State(service): At,
+    State(admin): AtAdmin,
     InPath(shard): InPath<String>,
     terms: Terms,
     Sent(body): Sent<Migrate>,
 ) -> Answer {
     let Migrate { from, to } = body;
-    carry_out(&service, OperationRequest::Migrate { shard, from, to }, terms).await
+    carry_out(&admin, OperationRequest::Migrate { shard, from, to }, terms).await
 }
 
 /// Splits a shard in two.
@@ -202,13 +206,13 @@ async fn migrate_shard(
     responses((status = 200, body = OperationView), (status = 202, body = OperationView))
 )]
 async fn split_shard(
-    State(service): At,
+    State(admin): AtAdmin,
     InPath(shard): InPath<String>,
     terms: Terms,
     Sent(body): Sent<Split>,
 ) -> Answer {
     let Split { new_shards } = body;
-    carry_out(&service, OperationRequest::Split { shard, new_shards }, terms).await
+    carry_out(&admin, OperationRequest::Split { shard, new_shards }, terms).await
 }
 
 /// Rebuilds a shard that cannot elect a leader from one of its replicas.
@@ -219,18 +223,18 @@ async fn split_shard(
     responses((status = 200, body = RebuildAnswer), (status = 202, body = OperationView))
 )]
 async fn rebuild_shard(
-    State(service): At,
+    State(admin): AtAdmin,
     InPath(shard): InPath<String>,
     terms: Terms,
     Sent(body): Sent<Rebuild>,
 ) -> Answer {
     let Rebuild { from, force, dry_run } = body;
     if dry_run {
-        let preview = service.try_rebuild(&shard, &from, force).await?;
+        let preview = admin.try_rebuild(&shard, &from, force).await?;
         return Ok(Json(RebuildAnswer::Preview(preview)).into_response());
     }
     let request = OperationRequest::RebuildShard { shard, from, force };
-    let (status, operation) = awaited(&service, request, terms).await?;
+    let (status, operation) = awaited(&admin, request, terms).await?;
     Ok((status, Json(RebuildAnswer::Operation(operation))).into_response())
 }
 
@@ -241,9 +245,9 @@ async fn rebuild_shard(
     request_body = Merge,
     responses((status = 200, body = OperationView), (status = 202, body = OperationView))
 )]
-async fn merge_shards(State(service): At, terms: Terms, Sent(body): Sent<Merge>) -> Answer {
+async fn merge_shards(State(admin): AtAdmin, terms: Terms, Sent(body): Sent<Merge>) -> Answer {
     let Merge { sources, target } = body;
-    carry_out(&service, OperationRequest::Merge { sources, target }, terms).await
+    carry_out(&admin, OperationRequest::Merge { sources, target }, terms).await
 }
 
 /// Transfers a shard's leadership. This is not recorded as an operation.
@@ -254,14 +258,14 @@ async fn merge_shards(State(service): At, terms: Terms, Sent(body): Sent<Merge>)
     responses((status = 200, body = Transferred), (status = 202, body = Transferring))
 )]
 async fn transfer_leader(
-    State(service): At,
+    State(admin): AtAdmin,
     InPath(shard): InPath<String>,
     Wait(within): Wait,
     Sent(Transfer { to }): Sent<Transfer>,
 ) -> Answer {
     crate::api::audit::describe(&format!("shard {shard} to {to}"));
     let (shard_id, leader) = (shard.clone(), to.clone());
-    let mut transfer = Box::pin(async move { service.transfer_leader(&shard, &to).await });
+    let mut transfer = Box::pin(async move { admin.transfer_leader(&shard, &to).await });
     // The transfer is polled before the time is checked, so wrong names are refused in any case.
     let in_time = timeout(within.unwrap_or(DEFAULT_WAIT), &mut transfer).await;
     if let Ok(outcome) = in_time {
@@ -289,14 +293,14 @@ async fn transfer_leader(
     responses((status = 200, body = TimeChange))
 )]
 async fn set_time(
-    State(service): At,
+    State(admin): AtAdmin,
     InPath(shard): InPath<String>,
     _: Wait,
     Sent(SetTime { to_unix_ms, dry_run }): Sent<SetTime>,
 ) -> Answer {
     let to = to_unix_ms.unwrap_or(0);
     crate::api::audit::describe(&format!("shard {shard} to {to}, dry run: {dry_run}"));
-    Ok(Json(service.set_time(&shard, to_unix_ms, dry_run).await?).into_response())
+    Ok(Json(admin.set_time(&shard, to_unix_ms, dry_run).await?).into_response())
 }
 
 /// Adds a replica.
@@ -307,12 +311,12 @@ async fn set_time(
     responses((status = 200, body = OperationView), (status = 202, body = OperationView))
 )]
 async fn add_replica(
-    State(service): At,
+    State(admin): AtAdmin,
     InPath(shard): InPath<String>,
     terms: Terms,
     Sent(AddReplica { node }): Sent<AddReplica>,
 ) -> Answer {
-    carry_out(&service, OperationRequest::AddReplica { shard, node }, terms).await
+    carry_out(&admin, OperationRequest::AddReplica { shard, node }, terms).await
 }
 
 /// Removes a replica.
@@ -322,11 +326,11 @@ async fn add_replica(
     responses((status = 200, body = OperationView), (status = 202, body = OperationView))
 )]
 async fn remove_replica(
-    State(service): At,
+    State(admin): AtAdmin,
     InPath((shard, node)): InPath<(String, String)>,
     terms: Terms,
 ) -> Answer {
-    carry_out(&service, OperationRequest::RemoveReplica { shard, node }, terms).await
+    carry_out(&admin, OperationRequest::RemoveReplica { shard, node }, terms).await
 }
 
 /// Registers a node that is to join.
@@ -336,9 +340,9 @@ async fn remove_replica(
     request_body = JoinNode,
     responses((status = 200, body = OperationView))
 )]
-async fn add_node(State(service): At, terms: Terms, Sent(body): Sent<JoinNode>) -> Answer {
+async fn add_node(State(admin): AtAdmin, terms: Terms, Sent(body): Sent<JoinNode>) -> Answer {
     let JoinNode { node_id, address } = body;
-    carry_out(&service, OperationRequest::AddNode { node: node_id, address }, terms).await
+    carry_out(&admin, OperationRequest::AddNode { node: node_id, address }, terms).await
 }
 
 /// Moves all replicas off a node and removes it.
@@ -347,8 +351,8 @@ async fn add_node(State(service): At, terms: Terms, Sent(body): Sent<JoinNode>) 
     params(("node" = String, Path), Terms),
     responses((status = 200, body = OperationView), (status = 202, body = OperationView))
 )]
-async fn remove_node(State(service): At, InPath(node): InPath<String>, terms: Terms) -> Answer {
-    carry_out(&service, OperationRequest::RemoveNode { node }, terms).await
+async fn remove_node(State(admin): AtAdmin, InPath(node): InPath<String>, terms: Terms) -> Answer {
+    carry_out(&admin, OperationRequest::RemoveNode { node }, terms).await
 }
 
 /// Lists running and recent operations.
@@ -356,8 +360,8 @@ async fn remove_node(State(service): At, InPath(node): InPath<String>, terms: Te
     get, path = "/admin/operation", tag = "admin",
     responses((status = 200, body = OperationList))
 )]
-async fn operations(State(service): At) -> Answer {
-    let operations = service.cluster_view().await?.operations;
+async fn operations(State(admin): AtAdmin) -> Answer {
+    let operations = admin.cluster_view().await?.operations;
     Ok(Json(OperationList { operations }).into_response())
 }
 
@@ -367,8 +371,8 @@ async fn operations(State(service): At) -> Answer {
     params(("id" = u64, Path), Wait),
     responses((status = 200, body = OperationView))
 )]
-async fn operation(State(service): At, InPath(id): InPath<u64>, Wait(within): Wait) -> Answer {
-    let operation = service.find_operation(id, within.unwrap_or(Duration::ZERO)).await?;
+async fn operation(State(admin): AtAdmin, InPath(id): InPath<u64>, Wait(within): Wait) -> Answer {
+    let operation = admin.find_operation(id, within.unwrap_or(Duration::ZERO)).await?;
     Ok(Json(operation).into_response())
 }
 
@@ -379,11 +383,11 @@ async fn operation(State(service): At, InPath(id): InPath<u64>, Wait(within): Wa
     responses((status = 200, body = OperationView), (status = 202, body = OperationView))
 )]
 async fn cancel_operation(
-    State(service): At,
+    State(admin): AtAdmin,
     InPath(id): InPath<u64>,
     Wait(within): Wait,
 ) -> Answer {
-    let operation = operation::cancel(&service, id, within.unwrap_or(DEFAULT_WAIT)).await?;
+    let operation = operation::cancel(&admin, id, within.unwrap_or(DEFAULT_WAIT)).await?;
     Ok(with_status(operation))
 }
 
@@ -392,8 +396,8 @@ async fn cancel_operation(
     get, path = "/admin/balancer", tag = "admin",
     responses((status = 200, body = Balancer))
 )]
-async fn balancer(State(service): At) -> Answer {
-    Ok(Json(Balancer { enabled: service.is_balancer_on() }).into_response())
+async fn balancer(State(admin): AtAdmin) -> Answer {
+    Ok(Json(Balancer { enabled: admin.is_balancer_on() }).into_response())
 }
 
 /// Turns the balancer on or off. This is one step, which `timeout` does not limit.
@@ -404,29 +408,29 @@ async fn balancer(State(service): At) -> Answer {
     responses((status = 200, body = Balancer))
 )]
 async fn set_balancer(
-    State(service): At,
+    State(admin): AtAdmin,
     _: Wait,
     Sent(Balancer { enabled }): Sent<Balancer>,
 ) -> Answer {
     crate::api::audit::describe(&format!("enabled: {enabled}"));
-    service.set_balancer(enabled).await?;
+    admin.set_balancer(enabled).await?;
     Ok(Json(Balancer { enabled }).into_response())
 }
 
 /// Begins an operation, waits for it, and answers with it.
-async fn carry_out(service: &Service, request: OperationRequest, terms: Terms) -> Answer {
-    let (status, operation) = awaited(service, request, terms).await?;
+async fn carry_out(admin: &AdminFront, request: OperationRequest, terms: Terms) -> Answer {
+    let (status, operation) = awaited(admin, request, terms).await?;
     Ok((status, Json(operation)).into_response())
 }
 
 async fn awaited(
-    service: &Service,
+    admin: &AdminFront,
     request: OperationRequest,
     Terms { within, token }: Terms,
 ) -> Result<(StatusCode, OperationView), ApiError> {
     // A token that is used again for another request must not hide that request.
     let request_id = token.request_id(format!("{request:?}").as_bytes());
-    standing(operation::carry_out(service, Asked { request, request_id, within }).await?)
+    standing(operation::carry_out(admin, Asked { request, request_id, within }).await?)
 }
 
 /// An operation that is over or goes on, and the status that says so; one that was rolled back is

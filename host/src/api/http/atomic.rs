@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::Post;
 
 use super::{
-    Answer, At, body,
+    Answer, AtKv, body,
     error::ApiError,
     extract::IdempotencyKey,
     kv::ttl_ms,
@@ -143,8 +143,8 @@ struct AtomicResult {
     request_body = AtomicBatch,
     responses((status = 200, body = AtomicAnswer))
 )]
-async fn atomic(State(service): At, token: IdempotencyKey, body: Body) -> Answer {
-    let limits = service.limits();
+async fn atomic(State(kv): AtKv, token: IdempotencyKey, body: Body) -> Answer {
+    let limits = kv.admission().limits();
     // Base64 takes a third more, escapes within JSON up to six times as much.
     let limit = 6 * (limits.key_bytes + limits.value_bytes);
     let body = body::read(body, "request", limit, Some(Bound::ValueBytes)).await?;
@@ -168,10 +168,10 @@ async fn atomic(State(service): At, token: IdempotencyKey, body: Body) -> Answer
     };
     // The service refuses a batch without keys.
     let options = match request.keys().next() {
-        Some(key) => token.options(&service, key)?,
+        Some(key) => token.options(kv.router(), key)?,
         None => WriteOptions::default(),
     };
-    let answer = match service.atomic(request, options).await? {
+    let answer = match kv.atomic(request, options).await? {
         AtomicReply::Held(replies) => {
             let results = Some(replies.into_iter().map(result).collect());
             AtomicAnswer { failed: None, held: true, results }
@@ -182,7 +182,7 @@ async fn atomic(State(service): At, token: IdempotencyKey, body: Body) -> Answer
         }
     };
     let text = serde_json::to_vec(&answer).expect("strings and lists always serialize");
-    let text = service.answers().hold(Bytes::from(text));
+    let text = kv.admission().answers().hold(Bytes::from(text));
     Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
 }
 

@@ -14,7 +14,7 @@ use utoipa::openapi::{
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::error::ApiError;
-use crate::service::{CallOptions, Consistency, Service, WriteOptions};
+use crate::service::{CallOptions, Consistency, RequestRouter, WriteOptions};
 
 /// Requests over HTTP are forwarded to wherever they belong.
 pub(super) const CALL: CallOptions = CallOptions { direct: false, deadline: None };
@@ -141,8 +141,12 @@ pub(super) struct IdempotencyKey(Option<String>);
 
 impl IdempotencyKey {
     /// The options of a write of `key`.
-    pub(super) fn options(&self, service: &Service, key: &[u8]) -> Result<WriteOptions, ApiError> {
-        let once = self.0.as_ref().map(|token| service.once_of_token(key, token.as_bytes()));
+    pub(super) fn options(
+        &self,
+        router: &RequestRouter,
+        key: &[u8],
+    ) -> Result<WriteOptions, ApiError> {
+        let once = self.0.as_ref().map(|token| router.once_of_token(key, token.as_bytes()));
         Ok(WriteOptions { call: CALL, once: once.transpose()? })
     }
 

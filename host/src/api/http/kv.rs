@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
 
 use super::{
-    Answer, At,
+    Answer, AtKv,
     body::{self, RawBytes},
     condition::{Precondition, entity_tag, is_unmodified, mismatch},
     error::{ApiError, ErrorBody},
@@ -23,8 +23,8 @@ use super::{
 use crate::{
     bounds::Bound,
     service::{
-        AtomicReply, AtomicRequest, Compare, Condition, Expected, Operation, OperationReply,
-        PutTerms, Service, ServiceError, WriteOptions,
+        AtomicReply, AtomicRequest, Compare, Condition, Expected, KvFront, Operation,
+        OperationReply, PutTerms, ServiceError, WriteOptions,
     },
 };
 
@@ -111,10 +111,10 @@ pub(super) fn ttl_ms(text: &str) -> Result<u64, ApiError> {
         (status = 404, description = "The key does not exist.", body = ErrorBody),
     )
 )]
-async fn get_key(State(service): At, Key(key): Key, request: Request) -> Answer {
+async fn get_key(State(kv): AtKv, Key(key): Key, request: Request) -> Answer {
     let (head, _) = request.into_parts();
     let consistency = Freshness::of(&head.uri)?;
-    let Some(found) = service.get(&key, consistency, CALL).await? else {
+    let Some(found) = kv.get(&key, consistency, CALL).await? else {
         return Err(ApiError::new(StatusCode::NOT_FOUND, "not_found", "the key does not exist"));
     };
     let mut response = match is_unmodified(&head.headers, found.version)? {
@@ -143,7 +143,7 @@ async fn get_key(State(service): At, Key(key): Key, request: Request) -> Answer 
     )
 )]
 async fn put_key(
-    State(service): At,
+    State(kv): AtKv,
     Key(key): Key,
     uri: Uri,
     Precondition(condition): Precondition,
@@ -152,18 +152,18 @@ async fn put_key(
 ) -> Answer {
     let Expiry { ttl } = parameters(&uri)?;
     let ttl_ms = ttl.as_deref().map(ttl_ms).transpose()?;
-    let limit = service.limits().value_bytes;
+    let limit = kv.admission().limits().value_bytes;
     let value = body::read(body, "value", limit, Some(Bound::ValueBytes)).await?;
-    let options = token.options(&service, &key)?;
+    let options = token.options(kv.router(), &key)?;
     let terms = PutTerms { expected: expected(condition), ttl_ms };
     let version = if condition == Some(Condition::Exists) {
         let put = Operation::Put { key: key.clone(), value, terms, once: None };
-        match Box::pin(if_exists(&service, key, put, options)).await? {
+        match Box::pin(if_exists(&kv, key, put, options)).await? {
             Some(OperationReply::Put(version)) => version,
             _ => return Err(ServiceError::Internal("a put gave no version".to_owned()).into()),
         }
     } else {
-        service.put(&key, &value, terms, options).await?
+        kv.put(&key, &value, terms, options).await?
     };
     Ok(with_tag(version, Written { version: version.to_string() }))
 }
@@ -178,18 +178,18 @@ async fn put_key(
     )
 )]
 async fn delete_key(
-    State(service): At,
+    State(kv): AtKv,
     Key(key): Key,
     Precondition(condition): Precondition,
     token: IdempotencyKey,
 ) -> Answer {
-    let options = token.options(&service, &key)?;
+    let options = token.options(kv.router(), &key)?;
     let existed = if condition == Some(Condition::Exists) {
         let delete = Operation::Delete { key: key.clone(), expected: Expected::Any, once: None };
-        Box::pin(if_exists(&service, key, delete, options)).await?;
+        Box::pin(if_exists(&kv, key, delete, options)).await?;
         true
     } else {
-        service.delete(&key, expected(condition), options).await?
+        kv.delete(&key, expected(condition), options).await?
     };
     Ok(Json(Deleted { existed }).into_response())
 }
@@ -202,7 +202,7 @@ async fn delete_key(
     params(Key, Step, IdempotencyKey),
     responses((status = 200, body = Incremented))
 )]
-async fn increment(State(service): At, token: IdempotencyKey, request: Request) -> Answer {
+async fn increment(State(kv): AtKv, token: IdempotencyKey, request: Request) -> Answer {
     let (head, _) = request.into_parts();
     let Some(path) = incremented_path(head.uri.path(), &head.headers) else {
         let message = "POST works only with /kv/{key}/increment, or with /kv/increment and the \
@@ -212,8 +212,8 @@ async fn increment(State(service): At, token: IdempotencyKey, request: Request) 
     };
     let Key(key) = Key::at(path, &head.headers)?;
     let Step { by } = parameters(&head.uri)?;
-    let options = token.options(&service, &key)?;
-    let number = service.increment(&key, by.unwrap_or(1), options).await?;
+    let options = token.options(kv.router(), &key)?;
+    let number = kv.increment(&key, by.unwrap_or(1), options).await?;
     let (value, version) = (number.value.to_string(), number.version.to_string());
     Ok(with_tag(number.version, Incremented { value, version }))
 }
@@ -236,13 +236,13 @@ fn expected(condition: Option<Condition>) -> Expected {
 
 /// Runs a write only if its key exists. Only an atomic batch has that condition.
 async fn if_exists(
-    service: &Service,
+    kv: &KvFront,
     key: Bytes,
     write: Operation,
     options: WriteOptions,
 ) -> Result<Option<OperationReply>, ApiError> {
     let compares = vec![Compare { key, condition: Condition::Exists }];
-    match service.atomic(AtomicRequest { compares, operations: vec![write] }, options).await? {
+    match kv.atomic(AtomicRequest { compares, operations: vec![write] }, options).await? {
         AtomicReply::Held(mut replies) => Ok(replies.pop()),
         AtomicReply::Failed { .. } => Err(mismatch("the key does not exist")),
     }

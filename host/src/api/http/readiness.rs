@@ -12,7 +12,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{ApiError, extract::query_pairs};
-use crate::service::{Service, UnavailableShard};
+use crate::service::{AdminFront, UnavailableShard};
 
 const NOT_READY: &str = "not_ready";
 
@@ -44,19 +44,19 @@ pub(super) struct NotReady {
         content((String = "text/plain"), (Readiness = "application/json"))
     ))
 )]
-pub(super) async fn readyz(State(service): State<Arc<Service>>, uri: Uri) -> Response {
+pub(super) async fn readyz(State(admin): State<Arc<AdminFront>>, uri: Uri) -> Response {
     // The routes have refused every parameter but `verbose`.
     let is_verbose = query_pairs(&uri).any(|(_, value)| !matches!(value, "false" | "0"));
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     if !is_verbose {
-        return match service.readiness() {
+        return match admin.readiness() {
             Ok(()) => "ok\n".into_response(),
             Err(reason) => ApiError::new(unavailable, NOT_READY, reason).into_response(),
         };
     }
     // In this order: without a routing table the list is empty, and must not pass for all shards serving.
-    let error = service.readiness().err().map(|message| NotReady { code: NOT_READY, message });
-    let unavailable_shards = service.unavailable_shards();
+    let error = admin.readiness().err().map(|message| NotReady { code: NOT_READY, message });
+    let unavailable_shards = admin.unavailable_shards();
     let ready = error.is_none();
     let body = Json(Readiness { ready, unavailable_shards, error });
     match ready {

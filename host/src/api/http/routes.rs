@@ -19,15 +19,14 @@ use utoipa::openapi::{
 };
 
 use super::{
-    body,
+    Fronts, body,
     error::ApiError,
     extract::{query_pairs, shortened},
 };
-use crate::service::Service;
 
 /// Endpoints and their description.
 pub(super) struct Routes {
-    pub(super) router: Router<Arc<Service>>,
+    pub(super) router: Router<Fronts>,
     pub(super) description: OpenApi,
     /// Methods and paths, as the description writes them.
     #[cfg(test)]
@@ -61,7 +60,7 @@ impl Routes {
     /// Adds an endpoint. `{key}` stands for the rest of the path, which may be empty.
     pub(super) fn serve<H, T>(mut self, method: HttpMethod, path: &'static str, handler: H) -> Self
     where
-        H: Handler<T, Arc<Service>>,
+        H: Handler<T, Fronts>,
         T: 'static,
     {
         #[cfg(test)]
@@ -77,10 +76,10 @@ impl Routes {
         let operation = self.description.paths.get_path_operation(path, method);
         let accepted = operation.map(|operation| Accepted::of(operation, is_read));
         let accepted = Arc::new(accepted.unwrap_or_default());
-        let checked = move |State(service): State<Arc<Service>>, request: Request| {
+        let checked = move |State(fronts): State<Fronts>, request: Request| {
             // The bodies of probes pass the intake unwatched, so they must not be waited for.
             let request = if is_read { request } else { body::discarding_the_rest(request) };
-            let answer = accepted.check(&request).map(|()| handler.call(request, service));
+            let answer = accepted.check(&request).map(|()| handler.call(request, fronts));
             async move {
                 let mut response = match answer {
                     Ok(answer) => answer.await,

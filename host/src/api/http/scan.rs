@@ -16,14 +16,14 @@ use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
 use utoipa::openapi::path::{HttpMethod::Get, Parameter, ParameterIn};
 
 use super::{
-    Answer, At, blocking,
+    Answer, AtKv, blocking,
     error::ApiError,
     extract::{Freshness, decode, parameters, query_pairs, single_header, text_parameter},
     routes::Routes,
 };
 use crate::{
     bounds::Bound,
-    service::{Pair, ScanRequest, Service},
+    service::{KvFront, Pair, ScanRequest},
 };
 
 const PREFIX_HEADER: HeaderName = HeaderName::from_static("raftkv-prefix");
@@ -110,20 +110,20 @@ struct PagePair {
     params(KeyRange, Limit, Freshness),
     responses((status = 200, body = Page))
 )]
-async fn scan(State(service): At, request: Request) -> Answer {
+async fn scan(State(kv): AtKv, request: Request) -> Answer {
     let (head, _) = request.into_parts();
     let KeyRange { prefix, after } = KeyRange::of(&head)?;
     let Limit { limit } = parameters(&head.uri)?;
-    let limit = Some(page_pairs(limit, service.limits().scan_pairs)?);
+    let limit = Some(page_pairs(limit, kv.admission().limits().scan_pairs)?);
     let consistency = Freshness::of(&head.uri)?;
     let request = ScanRequest { prefix, after, limit, consistency, deadline: None };
-    let deadline = Instant::now() + service.limits().timeout;
-    let mut scanner = service.scan(request).await?;
+    let deadline = Instant::now() + kv.admission().limits().timeout;
+    let mut scanner = kv.scan(request).await?;
     let mut pairs = Vec::new();
     let mut bytes = 0;
-    let mut share = service.answers().share(0);
+    let mut share = kv.admission().answers().share(0);
     while !scanner.is_done() && bytes < PAGE_BYTES {
-        let (rest, page) = service.scan_page(scanner).await?;
+        let (rest, page) = kv.scan_page(scanner).await?;
         scanner = rest;
         bytes += page.iter().map(Pair::held_bytes).sum::<usize>();
         pairs.extend(page);
@@ -134,15 +134,11 @@ async fn scan(State(service): At, request: Request) -> Answer {
     }
     let after = scanner.cursor();
     drop(scanner);
-    let encode = move |service: &Service| {
+    let encode = move |kv: &KvFront| {
         let _share = share;
-        service.answers().hold(page_json(pairs, &after))
+        kv.admission().answers().hold(page_json(pairs, &after))
     };
-    let text = if bytes <= SMALL_PAGE_BYTES {
-        encode(&service)
-    } else {
-        blocking(service, encode).await?
-    };
+    let text = if bytes <= SMALL_PAGE_BYTES { encode(&kv) } else { blocking(kv, encode).await? };
     Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
 }
 

@@ -5,7 +5,7 @@ use http::Uri;
 use utoipa::openapi::path::HttpMethod::Post;
 
 use super::{
-    Answer, At,
+    Answer, AtRouter,
     body::{self, RawBytes},
     error::{ApiError, ErrorBody},
     extract::{CALL, Freshness, IdempotencyKey, Key},
@@ -35,11 +35,16 @@ pub(super) fn add_to(routes: Routes) -> Routes {
         (status = 409, description = "The plugin refused the command.", body = ErrorBody),
     )
 )]
-async fn apply(State(service): At, Key(key): Key, token: IdempotencyKey, body: Body) -> Answer {
-    let limit = service.limits().command_bytes();
+async fn apply(
+    State(router): AtRouter,
+    Key(key): Key,
+    token: IdempotencyKey,
+    body: Body,
+) -> Answer {
+    let limit = router.admission().limits().command_bytes();
     let command = body::read(body, "command", limit, Some(Bound::ValueBytes)).await?;
-    let options = token.options(&service, &key)?;
-    let response = service.apply(&key, command, options).await;
+    let options = token.options(&router, &key)?;
+    let response = router.apply(&key, command, options).await;
     Ok(RawBytes(response.map_err(ApiError::of_any_plugin)?).into_response())
 }
 
@@ -53,10 +58,10 @@ async fn apply(State(service): At, Key(key): Key, token: IdempotencyKey, body: B
         (status = 409, description = "The plugin refused the query.", body = ErrorBody),
     )
 )]
-async fn query(State(service): At, Key(key): Key, uri: Uri, body: Body) -> Answer {
+async fn query(State(router): AtRouter, Key(key): Key, uri: Uri, body: Body) -> Answer {
     let consistency = Freshness::of(&uri)?;
-    let limit = service.limits().command_bytes();
+    let limit = router.admission().limits().command_bytes();
     let request = body::read(body, "query", limit, Some(Bound::ValueBytes)).await?;
-    let response = service.query(&key, request, consistency, CALL).await;
+    let response = router.query(&key, request, consistency, CALL).await;
     Ok(RawBytes(response.map_err(ApiError::of_any_plugin)?).into_response())
 }

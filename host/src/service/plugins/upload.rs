@@ -15,18 +15,18 @@ use tokio::{
     task,
 };
 
-use super::{Refused, Service};
+use super::{PluginKeeper, Refused, view::Plugin};
 use crate::{
     bounds::Bound,
     machine::PluginFileError,
     meta::{Begin, Task, TaskKind},
-    service::{CallOptions, ServiceError, pacing::timed, status::Plugin},
+    service::{CallOptions, ServiceError, admission::timed},
     storage::PluginId,
     wasm::{MAX_MODULE_BYTES, PluginModule},
 };
 
 /// The uploads of a node.
-pub(in crate::service) struct Uploads {
+pub(super) struct Uploads {
     /// Held by those that are here, each with its module in memory.
     places: Semaphore,
     /// Held by the one that is dealt with, until the cluster knows of it.
@@ -39,7 +39,7 @@ pub(in crate::service) struct Uploads {
 
 impl Uploads {
     /// So many may be here at once.
-    pub(in crate::service) fn new(most: usize) -> Self {
+    pub(super) fn new(most: usize) -> Self {
         Uploads {
             places: Semaphore::new(most.min(Semaphore::MAX_PERMITS)),
             turn: Mutex::default(),
@@ -49,7 +49,7 @@ impl Uploads {
     }
 }
 
-impl Service {
+impl PluginKeeper {
     /// Checks, compiles and stores a module, makes it known to the cluster, and begins the operation
     /// that brings it to all nodes; gives its number.
     ///
@@ -70,7 +70,7 @@ impl Service {
         let Ok(_place) = self.uploads.places.try_acquire() else {
             return Err(ServiceError::of_bound(Bound::Uploads));
         };
-        self.pacer.begin(self.deadline(CallOptions::default())).await;
+        self.admission.pacer.begin(self.admission.deadline(CallOptions::default())).await;
         let turn = self.uploads.turn.lock().await;
         self.settle_unconfirmed(&turn).await?;
         let compiled = self.add_module(module.clone()).await.map_err(|error| match error {
@@ -95,7 +95,7 @@ impl Service {
         let mut task = Task { plugin: name, version, ..Task::default() };
         task.set_kind(TaskKind::AddPlugin);
         let begin = Begin { task, request_id, reason: "user".to_owned() };
-        let operation = self.begin_in_meta(begin).await?;
+        let operation = self.router.begin_in_meta(begin).await?;
         Ok((operation, plugin))
     }
 
@@ -115,7 +115,7 @@ impl Service {
             unconfirmed.lock().insert(id);
             plugins.module(&id)
         };
-        let pacer = self.pacer();
+        let pacer = self.admission.pacer();
         let add = move || {
             let (added, cpu_time) = timed(add);
             pacer.charge(cpu_time);
@@ -138,7 +138,7 @@ impl Service {
     async fn settle_unconfirmed(&self, _turn: &MutexGuard<'_, ()>) -> Result<(), ServiceError> {
         let unconfirmed = self.uploads.unconfirmed.lock().clone();
         for id in unconfirmed {
-            let is_known = self.copy.borrow().plugins.contains_key(&id);
+            let is_known = self.meta.copy().plugins.contains_key(&id);
             if !is_known {
                 // The copy may lag. This goes through meta's log, behind the upload's own entry.
                 match self.tell_have(&id, String::new()).await {
@@ -164,7 +164,7 @@ impl Service {
 
     /// Removes those of these modules that neither the cluster knows nor a shard here runs.
     async fn remove_unknown(&self, modules: Vec<PluginId>) {
-        let copy = self.copy.borrow().clone();
+        let copy = self.meta.copy().clone();
         let machine = Arc::clone(&self.machine);
         let remove = move || {
             let shards = machine.shards();

@@ -8,7 +8,7 @@ use crate::{
     machine::limits_of,
     meta::{MetaState, PluginDescription, PluginEntry},
     storage::{PluginId, ShardRecord},
-    wasm::ModuleHash,
+    wasm::{ModuleHash, PluginModule},
 };
 
 /// A plugin, as the cluster knows it.
@@ -83,5 +83,27 @@ pub(super) fn view_of(copy: &MetaState, id: &PluginId, entry: &PluginEntry) -> P
         refusals: entry.refusals.clone(),
         active: active.map(active_shard).collect(),
         previous: previous.map(|shard| shard.name.clone()).collect(),
+    }
+}
+
+/// A plugin's name.
+#[derive(Clone, Debug, Default, Serialize, utoipa::ToSchema)]
+pub struct Plugin {
+    /// What it calls itself.
+    pub name: String,
+    /// Its version.
+    pub version: String,
+    /// SHA-256 of the module, in hex.
+    pub sha256: String,
+}
+
+impl Plugin {
+    pub(in crate::service) fn of(module: &PluginModule) -> Self {
+        let manifest = &module.info().manifest;
+        Plugin {
+            name: manifest.name.clone(),
+            version: manifest.version.clone(),
+            sha256: module.hash().to_string(),
+        }
     }
 }

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     api::{
         http::{
-            Answer, At,
+            Answer, AtAdmin,
             body::{self, RawBytes},
             error::ApiError,
             routes::Routes,
@@ -133,8 +133,8 @@ struct RollBack {
     get, path = "/admin/plugin", tag = "admin",
     responses((status = 200, body = PluginList))
 )]
-async fn plugins(State(service): At) -> Answer {
-    Ok(Json(PluginList { plugins: service.plugin_views() }).into_response())
+async fn plugins(State(admin): AtAdmin) -> Answer {
+    Ok(Json(PluginList { plugins: admin.plugins().plugin_views() }).into_response())
 }
 
 /// Lists the versions of a plugin.
@@ -143,8 +143,8 @@ async fn plugins(State(service): At) -> Answer {
     params(("name" = String, Path)),
     responses((status = 200, body = PluginVersions))
 )]
-async fn plugin(State(service): At, InPath(name): InPath<String>) -> Answer {
-    let views = service.plugin_views().into_iter();
+async fn plugin(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
+    let views = admin.plugins().plugin_views().into_iter();
     let versions: Vec<_> = views.filter(|plugin| plugin.name == name).collect();
     match versions.is_empty() {
         true => Err(ServiceError::NotFound { what: "plugin".to_owned(), name }.into()),
@@ -159,13 +159,13 @@ async fn plugin(State(service): At, InPath(name): InPath<String>) -> Answer {
     request_body(content = RawBytes, content_type = "application/octet-stream"),
     responses((status = 200, body = Uploaded), (status = 202, body = Uploaded))
 )]
-async fn upload(State(service): At, terms: Terms, module: Body) -> Answer {
+async fn upload(State(admin): AtAdmin, terms: Terms, module: Body) -> Answer {
     let module = body::read(module, "module", MAX_MODULE_BYTES, Some(Bound::ModuleBytes)).await?;
     if module.is_empty() {
         return Err(ApiError::bad_request("the body is empty: send the module's bytes"));
     }
     let request_id = terms.token.request_id(&module);
-    let (operation, plugin) = operation::upload(&service, module, request_id, terms.within).await?;
+    let (operation, plugin) = operation::upload(&admin, module, request_id, terms.within).await?;
     let (status, operation) = standing(operation)?;
     Ok((status, Json(Uploaded { plugin, operation })).into_response())
 }
@@ -178,7 +178,7 @@ async fn upload(State(service): At, terms: Terms, module: Body) -> Answer {
     responses((status = 200, body = ActivateAnswer), (status = 202, body = OperationView))
 )]
 async fn activate(
-    State(service): At,
+    State(admin): AtAdmin,
     InPath(name): InPath<String>,
     terms: Terms,
     Sent(body): Sent<Activate>,
@@ -195,11 +195,11 @@ async fn activate(
         force: body.force,
     };
     if body.dry_run {
-        let trials = service.try_activation(activation).await?;
+        let trials = admin.try_activation(activation).await?;
         return Ok(Json(ActivateAnswer::DryRun(Trials { trials })).into_response());
     }
     let request = OperationRequest::ActivatePlugin(activation);
-    let (status, operation) = awaited(&service, request, terms).await?;
+    let (status, operation) = awaited(&admin, request, terms).await?;
     Ok((status, Json(ActivateAnswer::Operation(operation))).into_response())
 }
 
@@ -211,12 +211,12 @@ async fn activate(
     responses((status = 200, body = OperationView), (status = 202, body = OperationView))
 )]
 async fn roll_back(
-    State(service): At,
+    State(admin): AtAdmin,
     InPath(name): InPath<String>,
     terms: Terms,
     Sent(RollBack { shards: Shards(shards), force }): Sent<RollBack>,
 ) -> Answer {
-    carry_out(&service, OperationRequest::RollBackPlugin { name, shards, force }, terms).await
+    carry_out(&admin, OperationRequest::RollBackPlugin { name, shards, force }, terms).await
 }
 
 /// Deletes a version that no shard needs. This is one step, which `timeout` does not limit.
@@ -226,11 +226,11 @@ async fn roll_back(
     responses((status = 200, body = PluginDeleted))
 )]
 async fn delete_plugin(
-    State(service): At,
+    State(admin): AtAdmin,
     InPath((name, version)): InPath<(String, String)>,
     _: Wait,
 ) -> Answer {
-    service.delete_plugin(&name, &version).await?;
+    admin.delete_plugin(&name, &version).await?;
     Ok(Json(PluginDeleted { name, version, deleted: true }).into_response())
 }
 

@@ -1,0 +1,57 @@
+//! Constructs the parts of the service, and starts their tasks.
+
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+
+use super::NodeConfig;
+use crate::{
+    api::Parts,
+    meta::MetaState,
+    service::{
+        AdminFront, Admission, KvFront, LocalNode, MetaWatch, NodeAgent, PluginKeeper,
+        RequestRouter, Routing,
+    },
+    supervisor::supervise,
+};
+
+/// `copy` is what the node knows of the cluster at first.
+pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) -> Parts {
+    let meta = Arc::new(MetaWatch::new(node, copy));
+    let routing = Arc::new(Routing::new(node, Arc::clone(&meta)));
+    let admission = Arc::new(Admission::new(node, config.limits));
+    let router =
+        RequestRouter::new(node, Arc::clone(&meta), Arc::clone(&routing), Arc::clone(&admission));
+    let router = Arc::new(router);
+    let kv = Arc::new(KvFront::new(node, Arc::clone(&router)));
+    let plugins = Arc::new(PluginKeeper::new(node, Arc::clone(&router)));
+    let agent = Arc::new(NodeAgent::new(node, Arc::clone(&router), config.balancer));
+    let admin =
+        AdminFront::new(node, Arc::clone(&router), Arc::clone(&plugins), Arc::clone(&agent));
+    Parts { meta, routing, admission, router, kv, plugins, agent, admin: Arc::new(admin) }
+}
+
+/// Starts what a node does by itself; it ends when the set is dropped.
+pub(super) fn start_following(parts: &Parts) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    keep(&mut tasks, "meta", &parts.meta, MetaWatch::follow_meta);
+    keep(&mut tasks, "routing", &parts.agent, NodeAgent::keep_table);
+    keep(&mut tasks, "shards", &parts.agent, NodeAgent::keep_shards);
+    keep(&mut tasks, "merges", &parts.agent, NodeAgent::end_merges);
+    keep(&mut tasks, "plugins", &parts.plugins, PluginKeeper::keep_plugins);
+    keep(&mut tasks, "controller", &parts.agent, NodeAgent::control);
+    tasks
+}
+
+fn keep<P, F>(
+    tasks: &mut JoinSet<()>,
+    name: &'static str,
+    part: &Arc<P>,
+    task: impl Fn(Arc<P>) -> F + Send + 'static,
+) where
+    P: Send + Sync + 'static,
+    F: Future<Output = ()> + Send + 'static,
+{
+    let part = Arc::clone(part);
+    tasks.spawn(supervise(name, move || task(Arc::clone(&part))));
+}

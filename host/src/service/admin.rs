@@ -1,0 +1,87 @@
+//! The admin front: owns what operators ask of a node and of the cluster.
+//!
+//! It validates and begins operations, lets nodes join, and builds the views, readiness and metrics.
+//! It has no state of its own.
+
+mod activation;
+mod checksum;
+mod cluster;
+mod join;
+mod readiness;
+mod scrape;
+mod set_time;
+mod status;
+mod survey;
+mod target_disk;
+
+use std::sync::Arc;
+
+use raft_lite::MultiRaft;
+
+use super::{
+    LocalNode, NodeInfo, ServiceError, admission::Admission, agent::NodeAgent,
+    meta_watch::MetaWatch, plugins::PluginKeeper, router::RequestRouter, routing::Routing,
+};
+use crate::{machine::Machine, metrics::Metrics, network::Network};
+
+pub use activation::{Activation, ShardTrial};
+pub use checksum::Checksum;
+pub use cluster::{
+    ClusterView, FailedReplica, NodeView, OperationRequest, OperationView, ShardView,
+};
+pub use readiness::UnavailableShard;
+pub use set_time::TimeChange;
+pub use status::{MemberStatus, NodeStatus, ShardStatus, Slots};
+pub use survey::{RebuildPreview, ReplicaView};
+
+/// A node's admin front. See the module.
+pub struct AdminFront {
+    raft: Arc<MultiRaft>,
+    network: Arc<Network>,
+    machine: Arc<Machine>,
+    metrics: Arc<Metrics>,
+    info: NodeInfo,
+    meta: Arc<MetaWatch>,
+    routing: Arc<Routing>,
+    admission: Arc<Admission>,
+    router: Arc<RequestRouter>,
+    plugins: Arc<PluginKeeper>,
+    agent: Arc<NodeAgent>,
+}
+
+impl AdminFront {
+    /// A front over these parts.
+    pub fn new(
+        node: &LocalNode,
+        router: Arc<RequestRouter>,
+        plugins: Arc<PluginKeeper>,
+        agent: Arc<NodeAgent>,
+    ) -> Self {
+        AdminFront {
+            raft: Arc::clone(&node.raft),
+            network: Arc::clone(&node.network),
+            machine: Arc::clone(&node.machine),
+            metrics: Arc::clone(&node.metrics),
+            info: node.info.clone(),
+            meta: Arc::clone(&router.meta),
+            routing: Arc::clone(&router.routing),
+            admission: Arc::clone(&router.admission),
+            router,
+            plugins,
+            agent,
+        }
+    }
+
+    /// The keeper of this node's modules, which takes uploads and lists plugins.
+    pub fn plugins(&self) -> &PluginKeeper {
+        &self.plugins
+    }
+
+    /// Has the cluster forget a plugin.
+    ///
+    /// # Errors
+    /// If there is no such plugin, or a shard or a replica may still need it.
+    pub async fn delete_plugin(&self, name: &str, version: &str) -> Result<(), ServiceError> {
+        self.agent.delete_plugin(name, version).await
+    }
+}

@@ -1,0 +1,492 @@
+//! The cluster as a whole: its nodes, shards and operations.
+
+mod view;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use raft_kv_controller::{Observed, Rebuilds, why_lost};
+use raft_kv_proto::v1::{ReplicaReport, TransferOrder, order::Kind};
+use raft_lite::{GroupId, NodeId};
+
+use super::{
+    AdminFront,
+    activation::Activation,
+    readiness::{UnavailableShard, why_unavailable},
+    status::Slots,
+};
+use crate::{
+    meta::{
+        Begin, Change, META_GROUP, META_NAME, MetaState, Operation, PutNode, REPLICAS, Task,
+        TaskKind, check_node_id,
+    },
+    service::{ServiceError, agent::Tokio, caller, plugins::Plugin},
+    storage::{Phase, ShardRecord, node_number},
+    wasm::ModuleHash,
+};
+
+pub use view::{ClusterView, FailedReplica, NodeView, OperationView, ShardView};
+
+/// Within this a node hears of an operation that was begun elsewhere.
+const KNOWN_WITHIN: Duration = Duration::from_secs(2);
+/// How long the leader is looked for that is to hand over.
+const HAND_OVER_WITHIN: Duration = Duration::from_secs(8);
+
+/// What can be asked for.
+#[derive(Clone, Debug)]
+pub enum OperationRequest {
+    /// A new shard on these nodes; on those with the fewest replicas if none is named.
+    CreateShard {
+        /// Its name.
+        shard: String,
+        /// The nodes.
+        nodes: Vec<String>,
+    },
+    /// A shard goes.
+    DeleteShard {
+        /// Its name.
+        shard: String,
+        /// Even if there is data in it.
+        force: bool,
+    },
+    /// A shard without a leader is rebuilt from one of its replicas.
+    RebuildShard {
+        /// Its name.
+        shard: String,
+        /// The node with that replica.
+        from: String,
+        /// Nodes that can not be reached are gone for good.
+        force: bool,
+    },
+    /// A replica moves.
+    Migrate {
+        /// The shard.
+        shard: String,
+        /// The node it leaves.
+        from: String,
+        /// The node it comes to.
+        to: String,
+    },
+    /// A shard becomes two.
+    Split {
+        /// The shard.
+        shard: String,
+        /// The names of both afterwards, its own among them.
+        new_shards: Vec<String>,
+    },
+    /// Shards become one.
+    Merge {
+        /// Their names.
+        sources: Vec<String>,
+        /// The name of the one that stays.
+        target: String,
+    },
+    /// A replica more.
+    AddReplica {
+        /// The shard.
+        shard: String,
+        /// The node that gets it.
+        node: String,
+    },
+    /// A replica less.
+    RemoveReplica {
+        /// The shard.
+        shard: String,
+        /// The node that has it.
+        node: String,
+    },
+    /// A node more, which joins then.
+    AddNode {
+        /// Its id.
+        node: String,
+        /// `host:port` that it will be reached at.
+        address: String,
+    },
+    /// A node gives up its replicas, and goes.
+    RemoveNode {
+        /// Its id.
+        node: String,
+    },
+    /// Shards run another plugin.
+    ActivatePlugin(Activation),
+    /// Shards run again what they ran before.
+    RollBackPlugin {
+        /// What the plugin calls itself that they run.
+        name: String,
+        /// Their names; none for all.
+        shards: Vec<String>,
+        /// Even if nobody carries the state over.
+        force: bool,
+    },
+}
+
+impl AdminFront {
+    /// The cluster as it is now. Asks all nodes: not for a hot path.
+    pub async fn cluster_view(&self) -> Result<ClusterView, ServiceError> {
+        let reports = self.agent.reports().await;
+        let copy = self.meta.copy().clone();
+        let mut replicas: BTreeMap<GroupId, Vec<(NodeId, ReplicaReport)>> = BTreeMap::new();
+        let mut leads: BTreeMap<&str, u32> = BTreeMap::new();
+        // The replicas that work, and have applied their logs as far as to know that they vote.
+        let mut voters = BTreeSet::new();
+        for (node, report) in &reports {
+            for replica in &report.replicas {
+                let Ok(record) = ShardRecord::decode(&replica.record) else { continue };
+                if replica.leads && record.group != META_GROUP {
+                    *leads.entry(node).or_default() += 1;
+                }
+                if replica.halted.is_empty()
+                    && record.membership.voters.contains_key(&record.replica)
+                {
+                    voters.insert((record.group, record.replica));
+                }
+                let of_group = replicas.entry(record.group).or_default();
+                of_group.push((node_number(node), replica.clone()));
+            }
+        }
+        let meta = copy.shards.get(&META_GROUP);
+        let node = |(id, entry): (&String, &crate::meta::NodeEntry)| {
+            let report = reports.get(id);
+            let votes = |shard: &ShardRecord| {
+                let replica = shard.membership.replica_on(node_number(id));
+                replica.is_some_and(|replica| voters.contains(&(shard.group, replica)))
+            };
+            NodeView {
+                node_id: id.clone(),
+                address: entry.address.clone(),
+                state: if report.is_some() { "up" } else { "down" },
+                draining: entry.draining,
+                catching_up: report.is_some() && !copy.shards_on(id).all(votes),
+                meta: meta.is_some_and(|meta| meta.nodes.values().any(|on| on == id)),
+                replicas: copy.shards_on(id).filter(|s| s.group != META_GROUP).count() as u32,
+                leaders: leads.get(id.as_str()).copied().unwrap_or(0),
+                disk_usage_bytes: report.map_or(0, |report| report.disk_usage_bytes),
+                disk_free_bytes: report.map_or(0, |report| report.disk_free_bytes),
+                version: report.map(|report| report.version.clone()).unwrap_or_default(),
+            }
+        };
+        let none = Vec::new();
+        let shard = |shard: &ShardRecord| {
+            self.shard_view(&copy, shard, replicas.get(&shard.group).unwrap_or(&none))
+        };
+        let shards: Vec<ShardView> = copy.user_shards().map(shard).collect();
+        Ok(ClusterView {
+            cluster_id: self.info.cluster_id.clone(),
+            version: copy.version,
+            slots: self.info.slots,
+            unowned_slots: copy.unowned().iter().map(Slots::of).collect(),
+            balancer: copy.balancer,
+            nodes: copy.nodes.iter().map(node).collect(),
+            unavailable_shards: shards.iter().filter_map(UnavailableShard::of).collect(),
+            shards,
+            operations: copy.operations.values().map(operation_view).collect(),
+        })
+    }
+
+    fn shard_view(
+        &self,
+        copy: &MetaState,
+        shard: &ShardRecord,
+        replicas: &[(NodeId, ReplicaReport)],
+    ) -> ShardView {
+        let now_ms = self.routing.unix_ms();
+        let failed = |(node, report): &(NodeId, ReplicaReport)| {
+            let node_id = shard.nodes.get(node).filter(|_| !report.halted.is_empty())?.clone();
+            let Rebuilds { times, not_before_ms } =
+                Rebuilds::of(copy, &shard.name, &node_id, now_ms);
+            Some(FailedReplica {
+                node_id,
+                reason: report.halted.clone(),
+                rebuilds: times,
+                next_rebuild_unix_ms: not_before_ms,
+            })
+        };
+        let leader = replicas.iter().find(|(_, report)| report.leads).map(|(node, _)| *node);
+        let leader = leader.and_then(|node| shard.nodes.get(&node)).cloned();
+        ShardView {
+            shard_id: shard.name.clone(),
+            group: shard.group.0,
+            slots: shard.slots.iter().map(Slots::of).collect(),
+            epoch: shard.epoch,
+            state: match (&shard.phase, &leader) {
+                (Phase::Frozen(_) | Phase::Retired, _) => "frozen",
+                (_, None) => "no_leader",
+                _ => "serving",
+            },
+            reason: why_unavailable(shard, leader.is_some(), replicas),
+            leader,
+            replicas: shard.node_ids(&shard.membership.voters),
+            learners: shard.node_ids(&shard.membership.learners),
+            bytes: replicas.iter().map(|(_, report)| report.bytes).max().unwrap_or(0),
+            applied_index: replicas.iter().map(|(_, r)| r.applied_index).max().unwrap_or(0),
+            plugin: self.plugin_of(copy, shard),
+            operation: copy.operation_on(shard.group).map(|operation| operation.id),
+            failed: replicas.iter().filter_map(failed).collect(),
+        }
+    }
+
+    /// What a shard's plugin calls itself, as far as this node or the cluster knows.
+    fn plugin_of(&self, copy: &MetaState, shard: &ShardRecord) -> Plugin {
+        let known = copy.plugins.get(&shard.plugin).map(|entry| Plugin {
+            name: entry.description.name.clone(),
+            version: entry.description.version.clone(),
+            sha256: ModuleHash(shard.plugin).to_string(),
+        });
+        let own = || self.machine.plugin(&shard.plugin).as_ref().map(Plugin::of);
+        known.or_else(own).unwrap_or_default()
+    }
+
+    /// Begins an operation; gives its id. Asked again with the same `request_id`, which is
+    /// not 0, it gives that of the same operation.
+    ///
+    /// # Errors
+    /// If what is named does not exist, or it can not be as things are; nothing has changed
+    /// then.
+    pub async fn begin(
+        &self,
+        request: OperationRequest,
+        request_id: u64,
+    ) -> Result<u64, ServiceError> {
+        let mut task = task_of(request)?;
+        if task.shard == META_NAME {
+            let message =
+                format!("{META_NAME} keeps the cluster itself, and is looked after by it");
+            return Err(ServiceError::invalid("shard_id", "a shard", &message));
+        }
+        let is_known = |operation: &Operation| operation.request_id == request_id;
+        let is_repeated = request_id != 0 && self.meta.copy().operations.values().any(is_known);
+        if !is_repeated {
+            self.check_target_disk(&task).await?;
+        }
+        if task.kind() == TaskKind::Create && task.nodes.is_empty() {
+            task.nodes = self.nodes_of_new().await?;
+        }
+        if task.kind() == TaskKind::RebuildShard && !is_repeated {
+            self.try_rebuild(&task.shard, &task.from, task.force).await?;
+        }
+        let begin = Begin { task, request_id, reason: "user".to_owned() };
+        self.router.begin_in_meta(begin).await
+    }
+
+    /// The nodes that a new shard should be on, of those that answer now.
+    async fn nodes_of_new(&self) -> Result<Vec<String>, ServiceError> {
+        let now = Instant::now();
+        let mut observed = Observed::new(now);
+        observed.note_reports(&self.agent.reports().await, now);
+        let nodes = observed.nodes_of_new(&self.meta.copy(), REPLICAS, now);
+        match nodes.is_empty() {
+            true => Err(ServiceError::Conflict {
+                message: "no node has room for another shard: make room, or add a node".to_owned(),
+            }),
+            false => Ok(nodes),
+        }
+    }
+
+    /// Registers a node that is to join. This is one step and leaves no record, so the view has no id.
+    pub async fn add_node(
+        &self,
+        node: String,
+        address: String,
+    ) -> Result<OperationView, ServiceError> {
+        check_node_id(&node).map_err(|message| {
+            ServiceError::invalid("node_id", "an id", &format!("node_id {message}"))
+        })?;
+        self.check_address(&node, &address)?;
+        let known = self.meta.copy().nodes.get(&node).cloned();
+        if known.is_some_and(|known| known.address != address || known.folder != 0) {
+            return Err(ServiceError::Conflict {
+                message: format!("there is a node {node} already"),
+            });
+        }
+        let done = node_added(&node);
+        let put = PutNode { node, address, joins: true, ..PutNode::default() };
+        self.router.tell_meta(Change::PutNode(put)).await?;
+        Ok(done)
+    }
+
+    /// The operation once it is finished, or as it is when the time is up or the caller's deadline
+    /// is near.
+    pub async fn await_operation(
+        &self,
+        id: u64,
+        within: Duration,
+    ) -> Result<OperationView, ServiceError> {
+        self.wait_for_operation(id).await;
+        let mut copy = self.meta.subscribe();
+        let is_over = |copy: &std::sync::Arc<MetaState>| {
+            copy.operations.get(&id).is_some_and(|operation| !operation.is_running())
+        };
+        // When the time is up it is shown as it is.
+        let _ = tokio::time::timeout(caller::in_time(within), copy.wait_for(is_over)).await;
+        let copy = copy.borrow().clone();
+        copy.operations.get(&id).map(operation_view).ok_or_else(|| no_operation(id))
+    }
+
+    /// [`Self::await_operation`] for a number that a caller gave: an unknown one is not found as
+    /// soon as this node should have heard of it, whatever `within` is.
+    pub async fn find_operation(
+        &self,
+        id: u64,
+        within: Duration,
+    ) -> Result<OperationView, ServiceError> {
+        self.wait_for_operation(id).await;
+        if !self.meta.copy().operations.contains_key(&id) {
+            return Err(no_operation(id));
+        }
+        self.await_operation(id, within).await
+    }
+
+    /// Waits until this node's copy of the cluster's state is new enough to have an
+    /// operation, for a while: it may have been begun by way of another node.
+    async fn wait_for_operation(&self, id: u64) {
+        let mut copy = self.meta.subscribe();
+        let knows = copy.wait_for(|copy| id < copy.next_operation);
+        // It is not found then.
+        let _ = tokio::time::timeout(KNOWN_WITHIN, knows).await;
+    }
+
+    /// Cancels an operation where that is safe: it rolls back.
+    pub async fn cancel(&self, id: u64) -> Result<(), ServiceError> {
+        self.router.tell_meta(Change::Cancel(id)).await?;
+        Ok(())
+    }
+
+    /// Lets the balancer begin operations by itself, or not.
+    pub async fn set_balancer(&self, on: bool) -> Result<(), ServiceError> {
+        self.router.tell_meta(Change::Balancer(on)).await?;
+        Ok(())
+    }
+
+    /// Whether the balancer begins operations by itself, as far as this node knows.
+    pub fn is_balancer_on(&self) -> bool {
+        self.meta.copy().balancer
+    }
+
+    /// Has a node's replica take over a shard's leadership.
+    ///
+    /// # Errors
+    /// If the shard or the node does not exist, the node has no vote, or does not take over
+    /// in time.
+    pub async fn transfer_leader(&self, shard: &str, node: &str) -> Result<u64, ServiceError> {
+        let table = self.routing.table();
+        let route = table.named(shard)?;
+        let copy = self.meta.copy().clone();
+        copy.node_named(node)?;
+        let number = node_number(node);
+        let voters = copy.shards.get(&route.group).map(|shard| &shard.membership.voters);
+        let voter = voters.into_iter().flatten().find(|(_, on)| **on == number);
+        let Some((replica, _)) = voter else {
+            let message = format!("node {node} has no voting replica of shard {shard}");
+            return Err(ServiceError::Conflict { message });
+        };
+        let kind = Kind::Transfer(TransferOrder { group: route.group.0, to: node.to_owned() });
+        match self.agent.order_leader(route.group, kind, HAND_OVER_WITHIN).await {
+            Ok(_) => Ok(replica.0),
+            Err(error) => match why_lost(&*self.agent, &Tokio, &copy, route.group).await {
+                Some(message) => Err(ServiceError::Conflict { message }),
+                None => Err(self.routing.request_error(error, route)),
+            },
+        }
+    }
+}
+
+fn no_operation(id: u64) -> ServiceError {
+    ServiceError::NotFound { what: "operation".to_owned(), name: id.to_string() }
+}
+
+fn task_of(request: OperationRequest) -> Result<Task, ServiceError> {
+    let mut task = Task::default();
+    let kind = match request {
+        OperationRequest::CreateShard { shard, nodes } => {
+            (task.new_shard, task.nodes) = (shard, nodes);
+            TaskKind::Create
+        }
+        OperationRequest::DeleteShard { shard, force } => {
+            (task.shard, task.force) = (shard, force);
+            TaskKind::Delete
+        }
+        OperationRequest::RebuildShard { shard, from, force } => {
+            (task.shard, task.from, task.force) = (shard, from, force);
+            TaskKind::RebuildShard
+        }
+        OperationRequest::Migrate { shard, from, to } => {
+            (task.shard, task.from, task.to) = (shard, from, to);
+            TaskKind::Migrate
+        }
+        OperationRequest::Split { shard, new_shards } => {
+            let others: Vec<&String> = new_shards.iter().filter(|name| **name != shard).collect();
+            let [new_shard] = others.as_slice() else {
+                let limit = "the shard's own name and a new one";
+                let message = format!("new_shards has to hold two names: {shard} and a new one");
+                return Err(ServiceError::invalid("new_shards", limit, &message));
+            };
+            if new_shards.len() != 2 {
+                let message = format!("new_shards has to hold two names: {shard} and a new one");
+                return Err(ServiceError::invalid("new_shards", "two names", &message));
+            }
+            task.new_shard = (*new_shard).clone();
+            task.shard = shard;
+            TaskKind::Split
+        }
+        OperationRequest::Merge { sources, target } => {
+            (task.sources, task.shard) = (sources, target);
+            TaskKind::Merge
+        }
+        OperationRequest::AddReplica { shard, node } => {
+            (task.shard, task.to) = (shard, node);
+            TaskKind::AddReplica
+        }
+        OperationRequest::RemoveReplica { shard, node } => {
+            (task.shard, task.from) = (shard, node);
+            TaskKind::RemoveReplica
+        }
+        OperationRequest::RemoveNode { node } => {
+            task.from = node;
+            TaskKind::RemoveNode
+        }
+        OperationRequest::AddNode { node, .. } => {
+            task.to = node;
+            TaskKind::AddNode
+        }
+        OperationRequest::ActivatePlugin(activation) => {
+            task = activation.task();
+            TaskKind::ActivatePlugin
+        }
+        OperationRequest::RollBackPlugin { name, shards, force } => {
+            (task.plugin, task.sources, task.force) = (name, shards, force);
+            TaskKind::RollBackPlugin
+        }
+    };
+    task.set_kind(kind);
+    Ok(task)
+}
+
+fn operation_view(operation: &Operation) -> OperationView {
+    OperationView {
+        id: operation.id,
+        kind: operation.task.kind().name().to_owned(),
+        description: operation.description(),
+        state: operation.outcome().name().to_owned(),
+        step: operation.step().name().to_owned(),
+        message: operation.message.clone(),
+        reason: operation.reason.clone(),
+        started_unix_ms: operation.started_ms,
+        ended_unix_ms: Some(operation.ended_ms).filter(|ended| *ended != 0),
+    }
+}
+
+fn node_added(node: &str) -> OperationView {
+    OperationView {
+        id: 0,
+        kind: TaskKind::AddNode.name().to_owned(),
+        description: format!("add {node}"),
+        state: "done".to_owned(),
+        step: String::new(),
+        message: String::new(),
+        reason: "user".to_owned(),
+        started_unix_ms: 0,
+        ended_unix_ms: None,
+    }
+}

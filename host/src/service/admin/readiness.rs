@@ -1,0 +1,149 @@
+//! Whether this node should get requests, and which shards cannot serve.
+//!
+//! The two are kept apart. Most shards are on all nodes of a small cluster, so if one leaderless shard
+//! made its nodes unready, a load balancer would cut clients off from all healthy shards.
+
+use raft_kv_proto::v1::ReplicaReport;
+use raft_lite::{GroupId, NodeId, Role};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::{AdminFront, cluster::ShardView};
+use crate::{
+    meta::META_GROUP,
+    storage::{Phase, ShardRecord},
+};
+
+const NOT_STARTED: &str = "not_started";
+const QUARANTINED: &str = "quarantined";
+const NO_LEADER: &str = "no_leader";
+const APPLYING: &str = "applying";
+const FROZEN: &str = "frozen";
+const UNREACHABLE: &str = "unreachable";
+
+/// All states of an unavailable shard.
+pub(super) const STATES: [&str; 6] =
+    [APPLYING, FROZEN, NO_LEADER, NOT_STARTED, QUARANTINED, UNREACHABLE];
+
+/// A shard that cannot serve.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct UnavailableShard {
+    /// Its name.
+    pub shard_id: String,
+    /// `no_leader` or `frozen`; from `/readyz` also `applying`, `not_started`, `quarantined` or
+    /// `unreachable`.
+    pub state: &'static str,
+    /// The reason, for people.
+    pub reason: String,
+}
+
+impl UnavailableShard {
+    pub(super) fn of(view: &ShardView) -> Option<Self> {
+        let reason = view.reason.clone()?;
+        Some(UnavailableShard { shard_id: view.shard_id.clone(), state: view.state, reason })
+    }
+}
+
+/// Why a shard cannot serve anywhere, if so, going by the reports of its replicas.
+pub(super) fn why_unavailable(
+    shard: &ShardRecord,
+    has_leader: bool,
+    reports: &[(NodeId, ReplicaReport)],
+) -> Option<String> {
+    let name = &shard.name;
+    if let Some(reason) = why_frozen(shard) {
+        return Some(format!("shard {name} {reason}"));
+    }
+    if has_leader {
+        return None;
+    }
+    let voters = &shard.membership.voters;
+    let missing = voters.values().filter_map(|voter| {
+        let node = shard.nodes.get(voter)?;
+        match reports.iter().find(|(on, _)| on == voter) {
+            None => Some(format!("{node} (down, or without its replica)")),
+            Some((_, report)) if report.halted.is_empty() => None,
+            Some((_, report)) => Some(format!("{node} (quarantined: {})", report.halted)),
+        }
+    });
+    let missing: Vec<String> = missing.collect();
+    Some(match 2 * missing.len() < voters.len() {
+        true => format!("shard {name} has no leader: a majority is up and is electing one"),
+        false => format!("shard {name} has no leader: missing are {}", missing.join(", ")),
+    })
+}
+
+/// Why a shard is frozen, if it is; a sentence without its subject.
+fn why_frozen(record: &ShardRecord) -> Option<&'static str> {
+    match record.phase {
+        Phase::Frozen(_) => Some("is frozen: it is being merged into another shard"),
+        Phase::Retired => Some("is frozen: it is being deleted"),
+        Phase::Serving | Phase::Prepared { .. } => None,
+    }
+}
+
+impl AdminFront {
+    /// Whether this node should get requests. The state of single shards plays no part.
+    ///
+    /// # Errors
+    /// The reason why it should not.
+    pub fn readiness(&self) -> Result<(), String> {
+        if self.admission.is_stopping() {
+            return Err("the node is stopping".to_owned());
+        }
+        if self.routing.stands_still() {
+            return Err("its Raft threads stand still: its disk may not answer".to_owned());
+        }
+        let applying = self.machine.applying_for();
+        if applying > self.admission.limits.timeout {
+            return Err(format!(
+                "an applier is stuck: one batch of log entries has taken {applying:.1?}, longer \
+                 than request-timeout-ms; check the disk and the plugins' fuel"
+            ));
+        }
+        if self.routing.table().group(META_GROUP).is_none() {
+            return Err("the node has no routing table yet".to_owned());
+        }
+        if !self.meta.copy().nodes.contains_key(&self.info.node_id) {
+            return Err("the node is not on the cluster's list of members".to_owned());
+        }
+        Ok(())
+    }
+
+    /// The shards that cannot serve on this node. No other node is asked, so a shard without a
+    /// replica here is listed only if most of its voters are unreachable.
+    pub fn unavailable_shards(&self) -> Vec<UnavailableShard> {
+        let table = self.routing.table();
+        let unavailable = table.shards().iter().filter_map(|route| {
+            let (state, reason) = self.trouble_of(route.group)?;
+            let reason = format!("shard {} {reason}", route.name);
+            Some(UnavailableShard { shard_id: route.name.to_string(), state, reason })
+        });
+        unavailable.collect()
+    }
+
+    /// The state of a shard that cannot serve, and the reason without its subject.
+    fn trouble_of(&self, group: GroupId) -> Option<(&'static str, String)> {
+        let Some(shard) = self.machine.shard(group) else {
+            let missing = self.routing.missing_votes(group);
+            return (!missing.is_empty())
+                .then(|| (UNREACHABLE, format!("has no reachable majority{missing}")));
+        };
+        let Some(status) = self.raft.status(group) else {
+            return Some((NOT_STARTED, "has not started".to_owned()));
+        };
+        if let Some(reason) = status.halted {
+            return Some((QUARANTINED, format!("is quarantined: {reason}")));
+        }
+        if status.leader.is_none() {
+            return Some((
+                NO_LEADER,
+                format!("has no leader{}", self.routing.missing_votes(group)),
+            ));
+        }
+        if status.role == Role::Leader && !self.raft.leads_settled(group) {
+            return Some((APPLYING, "is applying its log".to_owned()));
+        }
+        why_frozen(shard.record()).map(|reason| (FROZEN, reason.to_owned()))
+    }
+}

@@ -1,0 +1,87 @@
+//! Collects the node's state for `/metrics`.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use raft_lite::{Fill, NodeId};
+use tokio::sync::Semaphore;
+
+use super::{AdminFront, readiness::STATES};
+use crate::{
+    machine::session_cache_items,
+    meta::{META_GROUP, MetaState, REPLICAS},
+    metrics::{NodeFigures, PeerFigures, ReplicaFigures},
+    storage::{ShardRecord, folder_bytes, node_number},
+};
+
+impl AdminFront {
+    /// All metrics as Prometheus text. Reads the data folder: not for a hot path.
+    pub fn metrics_text(&self) -> String {
+        let copy = self.meta.copy().clone();
+        let table = self.routing.table();
+        let replicas = table.shards().iter().filter_map(|route| {
+            let status = self.raft.status(route.group)?;
+            let has_lease = self.raft.has_lease(route.group);
+            Some(ReplicaFigures { shard: Arc::clone(&route.name), status, has_lease })
+        });
+        let peers = self.network.peers().into_iter().map(|peer| PeerFigures {
+            node_id: peer.node_id,
+            is_connected: peer.connected,
+            dropped_messages: peer.dropped_messages,
+        });
+        let peers: Vec<PeerFigures> = peers.collect();
+        let unavailable = self.unavailable_shards();
+        let in_state = |state: &str| unavailable.iter().filter(|one| one.state == state).count();
+        let figures = NodeFigures {
+            node_id: self.info.node_id.clone(),
+            cluster_id: self.info.cluster_id.clone(),
+            is_ready: self.readiness().is_ok(),
+            shards: table.shards().len(),
+            unavailable_shards: STATES.into_iter().map(|state| (state, in_state(state))).collect(),
+            under_replicated_shards: self.under_replicated(&copy, &peers),
+            running_operations: copy.operations.values().filter(|one| one.is_running()).count(),
+            replicas: replicas.collect(),
+            meta: self.raft.status(META_GROUP),
+            peers,
+            plugins: self.plugins.plugin_figures(),
+            clock: self.raft.clock_status(),
+            footprint: self.raft.footprint(),
+            activity: self.raft.activity(),
+            request_bytes: fill_of(
+                &self.admission.request_room,
+                self.admission.limits.node_request_bytes,
+            ),
+            answer_bytes: Fill {
+                used: self.admission.answers.bytes(),
+                limit: self.admission.limits.answer_bytes,
+            },
+            long_reads: fill_of(&self.admission.long_reads, self.admission.limits.long_reads),
+            disk_usage_bytes: folder_bytes(&self.info.data_folder),
+            storage_memory_bytes: self.machine.storage().memory_bytes(),
+            session_cache_items: session_cache_items(),
+            snapshot_received_bytes: self.network.received_bytes(),
+        };
+        self.metrics.text(&figures)
+    }
+
+    /// The number of shards that lack a voter, or have one that is unreachable or quarantined here.
+    fn under_replicated(&self, copy: &MetaState, peers: &[PeerFigures]) -> usize {
+        let connected = peers.iter().filter(|peer| peer.is_connected);
+        let connected: BTreeSet<NodeId> =
+            connected.map(|peer| node_number(&peer.node_id)).collect();
+        let is_short = |shard: &ShardRecord| {
+            let works = |node: NodeId| match node == self.info.number {
+                true => self.routing.has_replica(shard.group),
+                false => connected.contains(&node),
+            };
+            let voters = &shard.membership.voters;
+            let wanted = voters.len().max(REPLICAS.min(copy.nodes.len()));
+            voters.values().filter(|node| works(**node)).count() < wanted
+        };
+        copy.user_shards().filter(|shard| is_short(shard)).count()
+    }
+}
+
+fn fill_of(room: &Semaphore, limit: usize) -> Fill {
+    let limit = limit.min(Semaphore::MAX_PERMITS);
+    Fill { used: limit.saturating_sub(room.available_permits()), limit }
+}

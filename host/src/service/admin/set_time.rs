@@ -1,0 +1,85 @@
+//! Setting a shard's time: the way back for one that is far ahead because clocks were wrong.
+
+use std::time::Duration;
+
+use raft_kv_controller::ChangeOutcome;
+use serde::Serialize;
+
+use super::AdminFront;
+use crate::{
+    machine::ShardChange,
+    service::{CallOptions, ServiceError},
+};
+
+/// How long the shard's leader is looked for.
+const FIND_WITHIN: Duration = Duration::from_secs(8);
+/// The end of the year 2999. A shard's time goes on from there, and must stay one that can be shown.
+const LAST_UNIX_MS: u64 = 32_503_679_999_999;
+/// So far behind the cluster's time a shard can be set. The time that sessions go by does not go back
+/// with the shard's, and what they remember would stay as much longer.
+const MOST_BEHIND_MS: u64 = 3_600_000;
+
+/// What a shard's time is set to.
+#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
+pub struct TimeChange {
+    /// The time of its last entry before, milliseconds since 1970.
+    pub from_unix_ms: u64,
+    /// The time that it goes on from.
+    pub to_unix_ms: u64,
+}
+
+impl AdminFront {
+    /// Has a shard's time go on from `to_unix_ms`, or from the cluster's time if none is named.
+    /// With `dry_run` only an entry is written that carries the time as it is.
+    ///
+    /// # Errors
+    /// If no time is named and the nodes' clocks do not agree; if they do and the time is long over;
+    /// or if the shard is changing.
+    pub async fn set_time(
+        &self,
+        shard: &str,
+        to_unix_ms: Option<u64>,
+        dry_run: bool,
+    ) -> Result<TimeChange, ServiceError> {
+        let conflict = |message: &str| ServiceError::Conflict { message: message.to_owned() };
+        let to_unix_ms = match to_unix_ms {
+            Some(1..=LAST_UNIX_MS) | None => to_unix_ms,
+            Some(_) => {
+                let limit = "a time from 1970 to 2999";
+                let message = format!("to_unix_ms has to be {limit}, in milliseconds since 1970");
+                return Err(ServiceError::invalid("to_unix_ms", limit, &message));
+            }
+        };
+        let table = self.routing.table();
+        let route = table.named(shard)?;
+        let failed = |error| self.routing.request_error(error, route);
+        // The leader's count may be ahead of the last entry: only what is in the log can be set back.
+        self.router.move_time_on(route, CallOptions::default()).await?;
+        let look = self.agent.look(route.group, FIND_WITHIN).await.map_err(failed)?;
+        let to_unix_ms = match (to_unix_ms, self.routing.agreed_unix_ms()) {
+            (Some(named), Some(agreed)) if named.saturating_add(MOST_BEHIND_MS) < agreed => {
+                return Err(conflict(
+                    "that time is over by the nodes' clocks: name none to go by them",
+                ));
+            }
+            (Some(named), _) => named,
+            (None, Some(agreed)) => agreed,
+            (None, None) => {
+                let message = "the clocks of most nodes do not agree: set them, or name a time";
+                return Err(conflict(message));
+            }
+        };
+        let change = TimeChange { from_unix_ms: look.time_ms, to_unix_ms };
+        if dry_run {
+            return Ok(change);
+        }
+        let set = ShardChange::SetTime { time_ms: to_unix_ms };
+        let outcome =
+            self.agent.change_shard(route.group, look.record.epoch, &set, FIND_WITHIN).await;
+        match outcome.map_err(failed)? {
+            ChangeOutcome::Applied(_) => Ok(change),
+            ChangeOutcome::Refused(_, reason) => Err(conflict(&reason)),
+            ChangeOutcome::StaleEpoch => Err(conflict("the shard is changing: try again")),
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Admission: owns the limits of requests, and the memory, threads and processor time that all
+//! requests share. It also counts requests, and knows whether the node is stopping.
+
+mod answers;
+mod counting;
+mod large_reads;
+mod limits;
+mod pacing;
+
+use std::{sync::Arc, time::Instant};
+
+use bytes::Bytes;
+use tokio::{
+    sync::{Semaphore, watch},
+    task,
+};
+
+use super::{CallOptions, LocalNode, Reply, ServiceError};
+use crate::{bounds::Bound, metrics::Metrics, wasm::MAX_OUTPUT_BYTES};
+
+use answers::COUNTED_BYTES;
+pub(super) use answers::LARGE_READ_BYTES;
+pub use answers::{Answers, Share};
+use counting::SlowLog;
+pub(super) use counting::{Counting, ScanCounting};
+use large_reads::LargeReads;
+pub(super) use large_reads::is_large;
+pub use limits::RequestLimits;
+pub(super) use pacing::timed;
+pub use pacing::{Pacer, heavy_cpu_percent};
+
+/// A node's limits and budgets. See the module.
+pub struct Admission {
+    pub(super) limits: RequestLimits,
+    pub(super) answers: Answers,
+    /// Bytes of requests that may be worked on still.
+    pub(super) request_room: Semaphore,
+    /// Bounds the reads that have threads of their own.
+    pub(super) long_reads: Arc<Semaphore>,
+    pub(super) large_reads: LargeReads,
+    pub(super) pacer: Arc<Pacer>,
+    metrics: Arc<Metrics>,
+    slow_log: SlowLog,
+    stopping: watch::Sender<bool>,
+}
+
+impl Admission {
+    /// All budgets are unused at first.
+    pub fn new(node: &LocalNode, limits: RequestLimits) -> Self {
+        let machine = Arc::clone(&node.machine);
+        let pacer = Pacer::new(limits.heavy_cpu_percent, move || machine.light_batches());
+        Admission {
+            limits,
+            answers: Answers::new(limits.answer_bytes),
+            request_room: Semaphore::new(limits.node_request_bytes.min(Semaphore::MAX_PERMITS)),
+            long_reads: Arc::new(Semaphore::new(limits.long_reads)),
+            large_reads: LargeReads::new(),
+            pacer: Arc::new(pacer),
+            metrics: Arc::clone(&node.metrics),
+            slow_log: SlowLog::new(limits.timeout),
+            stopping: watch::Sender::new(false),
+        }
+    }
+
+    /// The node takes no more requests on streams that would go on for ever.
+    pub fn stop(&self) {
+        self.stopping.send_replace(true);
+    }
+
+    /// Resolves when the node is to stop.
+    pub fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut stopping = self.stopping.subscribe();
+        async move {
+            // Either way there is no more to come.
+            let _ = stopping.wait_for(|stopping| *stopping).await;
+        }
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        *self.stopping.borrow()
+    }
+
+    /// What clients may ask for.
+    pub fn limits(&self) -> &RequestLimits {
+        &self.limits
+    }
+
+    /// What is held of answers that are not sent yet.
+    pub fn answers(&self) -> &Answers {
+        &self.answers
+    }
+
+    /// The allowance for heavy requests.
+    pub fn pacer(&self) -> Arc<Pacer> {
+        Arc::clone(&self.pacer)
+    }
+
+    /// Until when a request is worked on that comes now.
+    pub(super) fn deadline(&self, options: CallOptions) -> Instant {
+        let latest = Instant::now() + self.limits.timeout;
+        options.deadline.map_or(latest, |deadline| deadline.min(latest))
+    }
+
+    pub(super) fn check_key(&self, key: &[u8]) -> Result<(), ServiceError> {
+        if key.is_empty() {
+            return Err(ServiceError::invalid("key", "at least 1 byte", "the key is empty"));
+        }
+        check_length("key", key.len(), self.limits.key_bytes, Bound::KeyBytes)
+    }
+
+    pub(super) fn check_value(&self, value: &Bytes) -> Result<(), ServiceError> {
+        check_length("value", value.len(), self.limits.value_bytes, Bound::ValueBytes)
+    }
+
+    /// Waits for the turn of a read that was too much for one job.
+    pub(super) async fn go_on(&self, deadline: Instant) -> Result<(), ServiceError> {
+        if Instant::now() >= deadline {
+            return Err(ServiceError::of_bound(Bound::RequestTimeout));
+        }
+        self.pacer.resume(deadline).await
+    }
+
+    /// Counts more replies of a read that has `held` bytes already, or drops them if there is no room.
+    pub(super) fn hold_part(&self, mut part: Vec<Reply>, held: &mut usize) -> Option<Vec<Reply>> {
+        let longest = part.iter().flatten().map(Bytes::len).max().unwrap_or(0);
+        let bytes = *held + part.iter().flatten().map(Bytes::len).sum::<usize>();
+        self.pacer.charge_bytes(bytes - *held, 1);
+        let are_many = bytes >= LARGE_READ_BYTES;
+        let counted = if are_many { bytes } else { longest };
+        // A read that has much already leaves the other half of the room to others.
+        let is_greedy = *held >= MAX_OUTPUT_BYTES && self.answers.are_many();
+        if is_greedy || !self.answers.admit_read(counted) {
+            return None;
+        }
+        *held = bytes;
+        if counted < COUNTED_BYTES {
+            return Some(part);
+        }
+        for response in part.iter_mut().flatten() {
+            let made = std::mem::take(response);
+            *response = match are_many {
+                true => self.answers.hold_any(made),
+                false => self.answers.hold(made),
+            };
+        }
+        Some(part)
+    }
+
+    /// Runs a read that may take long where nobody waits behind it, if not too
+    /// many do already.
+    pub(super) async fn run_long<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ServiceError> {
+        run_in_place(&self.long_reads, work).await
+    }
+}
+
+pub(super) fn check_length(
+    field: &'static str,
+    length: usize,
+    limit: usize,
+    bound: Bound,
+) -> Result<(), ServiceError> {
+    if length <= limit {
+        return Ok(());
+    }
+    let message = format!("the {field} has {length} bytes, the limit is {limit} bytes");
+    Err(ServiceError::invalid(field, &format!("at most {limit} bytes"), &bound.refusal(&message)))
+}
+
+/// Runs `work` on a blocking thread, if one of the places for long reads is free.
+async fn run_in_place<T: Send + 'static>(
+    places: &Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ServiceError> {
+    let Ok(place) = Arc::clone(places).try_acquire_owned() else {
+        return Err(ServiceError::of_bound(Bound::LongReads));
+    };
+    let run = move || {
+        // It has its place until it is over, though nobody may wait for it any more.
+        let _place = place;
+        work()
+    };
+    task::spawn_blocking(run).await.map_err(|error| ServiceError::Internal(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_abandoned_long_read_keeps_its_place_and_others_are_refused_by_name() {
+        let places = Arc::new(Semaphore::new(1));
+        let (end, ended) = std::sync::mpsc::channel::<()>();
+        assert!(run_in_place(&places, move || ended.recv()).now_or_never().is_none());
+        let refused = run_in_place(&places, || 1).await.unwrap_err();
+        assert!(refused.to_string().contains("(long-reads)"), "{refused}");
+        drop(end);
+        drop(places.acquire().await.unwrap());
+        assert_eq!(run_in_place(&places, || 1).await, Ok(1));
+    }
+}

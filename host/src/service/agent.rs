@@ -1,0 +1,70 @@
+//! The node agent: owns this node's part in the control plane.
+//!
+//! It carries out orders, sends orders to other nodes, keeps the node's replicas in line with the cluster's
+//! state, and is the controller's port.
+
+mod follow;
+mod moves;
+mod orders;
+mod plugins;
+mod port;
+
+use std::sync::Arc;
+
+use raft_kv_controller::BalancerConfig;
+use raft_lite::MultiRaft;
+use tokio::sync::watch;
+
+use super::{
+    LocalNode, NodeInfo, admission::Admission, meta_watch::MetaWatch, router::RequestRouter,
+    routing::Routing,
+};
+use crate::{machine::Machine, metrics::Metrics, network::Network};
+
+pub use follow::COPY_FILE;
+pub(super) use port::Tokio;
+
+/// A node's agent. See the module.
+pub struct NodeAgent {
+    raft: Arc<MultiRaft>,
+    network: Arc<Network>,
+    machine: Arc<Machine>,
+    metrics: Arc<Metrics>,
+    info: NodeInfo,
+    meta: Arc<MetaWatch>,
+    routing: Arc<Routing>,
+    admission: Arc<Admission>,
+    router: Arc<RequestRouter>,
+    balancer: BalancerConfig,
+    /// Whether the node was removed from the cluster.
+    removed: watch::Sender<bool>,
+}
+
+impl NodeAgent {
+    /// An agent that reaches meta and the shards through this router.
+    pub fn new(node: &LocalNode, router: Arc<RequestRouter>, balancer: BalancerConfig) -> Self {
+        NodeAgent {
+            raft: Arc::clone(&node.raft),
+            network: Arc::clone(&node.network),
+            machine: Arc::clone(&node.machine),
+            metrics: Arc::clone(&node.metrics),
+            info: node.info.clone(),
+            meta: Arc::clone(&router.meta),
+            routing: Arc::clone(&router.routing),
+            admission: Arc::clone(&router.admission),
+            removed: watch::Sender::new(false),
+            router,
+            balancer,
+        }
+    }
+
+    /// Resolves when the node was removed from the cluster.
+    pub fn removed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut removed = self.removed.subscribe();
+        async move {
+            if removed.wait_for(|removed| *removed).await.is_err() {
+                std::future::pending().await
+            }
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! What a node does by itself to keep up with the cluster: it acts on the cluster's state,
+//! tells meta what its shards' logs decided, and removes replicas that are no more.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use raft_kv_controller::{ChangeOutcome, MERGE_WITHIN, change_now};
+use raft_lite::GroupId;
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
+
+use super::NodeAgent;
+use crate::{
+    machine::{Refusal, ShardChange},
+    meta::{Change, EndShard, MetaState, Observe, PutNode},
+    storage::{Frozen, Phase, ShardRecord, write_durably},
+};
+
+/// Between two looks at what has to be done.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// After an announcement that failed.
+const PAUSE: Duration = Duration::from_millis(100);
+/// So long a shard's leader waits for an answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+impl NodeAgent {
+    /// Makes the routing table anew whenever it may have changed, and goes by the list of
+    /// nodes.
+    pub(crate) async fn keep_table(self: Arc<Self>) {
+        let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
+        let (mut nodes, mut only_here) = (BTreeMap::new(), BTreeSet::new());
+        // A copy that was stored is one of a member.
+        let mut was_member = self.meta.copy().version > 0;
+        loop {
+            let copy = copies.borrow_and_update().clone();
+            records.borrow_and_update();
+            let is_news = copy.nodes != nodes && !copy.nodes.is_empty();
+            if is_news {
+                nodes = copy.nodes.clone();
+                let known = nodes.iter().map(|(id, node)| (id.as_str(), node.address.as_str()));
+                self.network.set_nodes(known);
+                let folders = nodes.iter().map(|(id, node)| (id.clone(), node.folder));
+                self.network.set_folders(copy.version, folders.collect());
+            }
+            self.routing.rebuild_table();
+            // The next start has to know what would be lost with the data folder.
+            let alone: BTreeSet<GroupId> =
+                copy.only_on(self.info.number).map(|shard| shard.group).collect();
+            if is_news || alone != only_here {
+                only_here = alone;
+                // Who has just joined may follow a node that has not heard of it yet.
+                let is_member = copy.version > 0 && copy.nodes.contains_key(&self.info.node_id);
+                if is_member || was_member {
+                    self.store_copy(&copy).await;
+                }
+                self.removed.send_replace(was_member && !is_member);
+                was_member |= is_member;
+            }
+            tokio::select! {
+                changed = copies.changed() => if changed.is_err() { return },
+                changed = records.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    /// Keeps the copy for the next start, when nobody may be reached at first. The disk may take
+    /// its time, which is not that of a thread that serves.
+    async fn store_copy(&self, copy: &MetaState) {
+        let (path, bytes) = (self.info.data_folder.join(COPY_FILE), copy.encode());
+        let name = path.display().to_string();
+        let stored = spawn_blocking(move || write_durably(&path, &bytes)).await;
+        if let Err(error) = stored.unwrap_or_else(|failed| Err(failed.into())) {
+            tracing::warn!("cannot write {name}: {error}");
+        }
+    }
+
+    /// Looks after this node's replicas, every little while and when something changes.
+    pub(crate) async fn keep_shards(self: Arc<Self>) {
+        let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
+        let mut last_error = String::new();
+        loop {
+            let copy = copies.borrow_and_update().clone();
+            records.borrow_and_update();
+            self.introduce(&copy, &mut last_error).await;
+            self.announce(&copy).await;
+            self.end_retired(&copy).await;
+            self.remove_orphans(&copy);
+            let look_again = async {
+                tokio::select! {
+                    changed = copies.changed() => changed.is_ok(),
+                    changed = records.changed() => changed.is_ok(),
+                }
+            };
+            if let Ok(false) = timeout(INTERVAL, look_again).await {
+                return;
+            }
+        }
+    }
+
+    /// Says where this node is, and which data folder it has, if that is news.
+    async fn introduce(&self, copy: &MetaState, last_error: &mut String) {
+        let (node, folder) = (&self.info.node_id, self.network.folder());
+        let Some(known) = copy.nodes.get(node) else { return };
+        if (known.folder, known.address.as_str()) == (folder, self.info.address.as_str()) {
+            return;
+        }
+        let address = self.info.address.clone();
+        let put = PutNode {
+            node: node.clone(),
+            address,
+            folder,
+            joins: false,
+            was_known: true,
+            moved: true,
+        };
+        if let Err(error) = self.router.tell_meta(Change::PutNode(put)).await {
+            let error = error.to_string();
+            if error != *last_error {
+                tracing::warn!("the cluster has not recorded this node's address yet: {error}");
+                *last_error = error;
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Tells the cluster what the logs of the shards that this node leads decided.
+    async fn announce(&self, copy: &MetaState) {
+        let is_news = |record: &ShardRecord| {
+            let known = copy.shards.get(&record.group);
+            known.is_none_or(|known| known.epoch < record.epoch)
+                && !copy.has_ended(record.group)
+                // Its slots may be with the group that is founded from it, which nobody knows yet.
+                && !self.raft.is_halted(record.group)
+        };
+        let replicas = self.machine.replicas();
+        let news: Vec<&ShardRecord> =
+            replicas.iter().map(|shard| shard.record()).filter(|record| is_news(record)).collect();
+        // A split's child may have no leader yet: its parent's speaks for it.
+        if !news.iter().any(|record| self.raft.leads_settled(record.group)) {
+            return;
+        }
+        crate::failpoint::hit("announce").await;
+        let records = news.iter().map(|record| record.encode().into()).collect();
+        if let Err(error) = self.router.tell_meta(Change::Observe(Observe { records })).await {
+            tracing::debug!("cannot tell the cluster's own group of a change: {error}");
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Tells the cluster of shards that are being deleted by nobody any more: their logs have decided it.
+    async fn end_retired(&self, copy: &MetaState) {
+        for shard in self.machine.shards() {
+            let record = shard.record();
+            let group = record.group;
+            if record.phase == Phase::Retired
+                && self.raft.leads_settled(group)
+                && copy.shards.get(&group).is_some_and(|known| known.epoch >= record.epoch)
+                && copy.operation_on(group).is_none()
+            {
+                let last_index = record.shown_index(shard.applied().applied.index);
+                let end = EndShard { group: group.0, last_index, deletion: None };
+                if let Err(error) = self.router.tell_meta(Change::EndShard(end)).await {
+                    tracing::debug!("cannot end shard {}: {error}", record.name);
+                }
+            }
+        }
+    }
+
+    /// Removes replicas that the cluster knows to be no more.
+    fn remove_orphans(&self, copy: &MetaState) {
+        let replicas = self.machine.replicas();
+        let records = || replicas.iter().map(|shard| shard.record());
+        for record in records() {
+            let (group, replica) = (record.group, record.replica);
+            let is_over =
+                copy.has_ended(group) && copy.is_of_no_use(record, self.info.number, records());
+            if is_over {
+                self.raft.remove_replica(group, replica);
+            } else if let Some(known) = copy.shards.get(&group)
+                && known.epoch > record.epoch
+                && known.membership.was_removed(replica)
+            {
+                let members = known.membership.clone();
+                self.raft.replica_was_removed(group, replica, members, known.epoch);
+            }
+        }
+    }
+
+    /// Ends merges that hold up shards which this node leads: those that freeze one for too long, since
+    /// whoever began them may be gone, and those that are over and left their target prepared. Opens new
+    /// shards that were left closed. By itself: nothing here may wait for the cluster's own group.
+    pub(crate) async fn end_merges(self: Arc<Self>) {
+        let mut records = self.machine.changes();
+        let mut since = BTreeMap::new();
+        loop {
+            records.borrow_and_update();
+            let copy = self.meta.copy().clone();
+            let late = self.held_up(&copy, &mut since);
+            let ending = late.iter().map(|record| self.end_merge(&copy, record));
+            futures::future::join_all(ending).await;
+            if let Ok(Err(_)) = timeout(INTERVAL, records.changed()).await {
+                return;
+            }
+        }
+    }
+
+    /// The shards that this node leads and that a merge holds up for no good reason.
+    fn held_up(
+        &self,
+        copy: &MetaState,
+        since: &mut BTreeMap<GroupId, (Frozen, Instant)>,
+    ) -> Vec<ShardRecord> {
+        let (now, mut frozen_since, mut late) = (Instant::now(), BTreeMap::new(), Vec::new());
+        for shard in self.machine.shards() {
+            let record = shard.record();
+            let is_late = match record.phase {
+                Phase::Serving | Phase::Retired => continue,
+                _ if !self.raft.leads_settled(record.group) => continue,
+                Phase::Prepared { merge } => copy.is_over(merge),
+                Phase::Frozen(frozen) => {
+                    let before = since.get(&record.group).filter(|(known, _)| *known == frozen);
+                    let (_, at) = before.copied().unwrap_or((frozen, now));
+                    frozen_since.insert(record.group, (frozen, at));
+                    now >= at + MERGE_WITHIN
+                }
+            };
+            if is_late {
+                late.push(record.clone());
+            }
+        }
+        *since = frozen_since;
+        late
+    }
+
+    async fn end_merge(&self, copy: &MetaState, record: &ShardRecord) {
+        let group = record.group;
+        let (merge, target) = match record.phase {
+            // At this epoch it has absorbed nothing by this merge. At a later one it may have.
+            Phase::Prepared { merge } => {
+                let cancel = ShardChange::Cancel { merge, source: group };
+                // The next round tries again.
+                let _ = self.change_shard(group, record.epoch, &cancel, PATIENCE).await;
+                return;
+            }
+            Phase::Frozen(Frozen { merge, .. }) if record.is_closed() => {
+                if copy.is_left_closed(record) {
+                    change_now(self, group, &ShardChange::Unfreeze { merge }).await;
+                }
+                return;
+            }
+            Phase::Frozen(Frozen { merge, target, .. }) => (merge, target),
+            Phase::Serving | Phase::Retired => return,
+        };
+        // Meta ends an absorbed source no later than a target that is retired or rebuilt. A target is merged away
+        // only after all its replicas have applied the absorb, which removes the source's. An absorb that is lost
+        // by force with a leaderless target does not count: the slots are still this shard's in meta.
+        let is_target_gone = copy.has_ended(target) && !copy.has_ended(group);
+        if !is_target_gone {
+            if self.routing.table().group(target).is_none() {
+                return;
+            }
+            tracing::warn!(
+                group = group.0,
+                "the shard has been frozen for too long: its merge into group {target} is cancelled",
+            );
+            match change_now(self, target, &ShardChange::Cancel { merge, source: group }).await {
+                // It takes part in something else: then this merge is over there.
+                Some(ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Busy, _)) => {}
+                outcome => {
+                    tracing::debug!(group = group.0, "not cancelled: {outcome:?}");
+                    return;
+                }
+            }
+        }
+        change_now(self, group, &ShardChange::Unfreeze { merge }).await;
+    }
+}
+
+/// Where a node keeps its copy of the cluster's state.
+pub const COPY_FILE: &str = "cluster.state";

@@ -1,0 +1,141 @@
+//! The shard leader's part in moving a replica and in handing over its leadership. The controller's
+//! crate decides each step of a move; this module carries it out.
+
+use std::time::{Duration, Instant};
+
+use raft_kv_controller::{Move, NextMove, next_move};
+use raft_lite::{
+    CommandOutcome, MemberProgress, Membership, MembershipChange, ReplicaId, RequestError, Role,
+};
+use tokio::{sync::oneshot, time::sleep};
+
+use super::NodeAgent;
+use crate::{service::routing::ShardRoute, storage::node_number};
+
+/// Between two looks at how far things have come.
+const PAUSE: Duration = Duration::from_millis(20);
+/// A leader that does not take over within this does not at all.
+const TAKE_OVER_WITHIN: Duration = Duration::from_secs(5);
+
+/// How a move stands after a step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Moved {
+    /// Nothing is left to be done.
+    pub done: bool,
+    /// What it waits for, for people.
+    pub message: String,
+}
+
+impl NodeAgent {
+    /// Takes one step of a move, at the shard's leader.
+    pub(super) async fn move_step(
+        &self,
+        route: &ShardRoute,
+        wanted: &Move,
+    ) -> Result<Moved, RequestError> {
+        let members = self.members_of(route)?;
+        let mut progress = self.progress(route).await?;
+        for member in &mut progress {
+            let is_here = member.node == self.info.number;
+            member.is_caught_up &=
+                is_here || self.network.any_of([member.node].into_iter()).is_some();
+        }
+        let own = members.replica_on(self.info.number).unwrap_or_default();
+        let message = match next_move(&members, &progress, own, wanted) {
+            NextMove::Done => return Ok(Moved { done: true, message: String::new() }),
+            NextMove::Wait(reason) => reason,
+            NextMove::HandOver(to) => {
+                self.hand_over(route, to).await?;
+                "another replica is taking over the leadership".to_owned()
+            }
+            NextMove::Change(change) => {
+                self.change_members(route, change).await?;
+                "the shard's replicas are changing".to_owned()
+            }
+        };
+        Ok(Moved { done: false, message })
+    }
+
+    /// Has a node's replica take over a shard's leadership, at the leader.
+    pub(super) async fn transfer_here(
+        &self,
+        route: &ShardRoute,
+        node: &str,
+    ) -> Result<ReplicaId, RequestError> {
+        let (members, number) = (self.members_of(route)?, node_number(node));
+        let voter = members.voters.iter().find(|(_, on)| **on == number);
+        let Some((&replica, _)) = voter else {
+            let message = format!("node {node} has no voting replica of it");
+            return Err(RequestError::Refused(message));
+        };
+        if number != self.info.number {
+            if self.network.any_of([number].into_iter()).is_none() {
+                return Err(RequestError::Refused(format!("node {node} is out of reach")));
+            }
+            self.hand_over(route, replica).await?;
+        }
+        Ok(replica)
+    }
+
+    /// Waits until another voter leads.
+    async fn hand_over(&self, route: &ShardRoute, to: ReplicaId) -> Result<(), RequestError> {
+        let (sender, receiver) = oneshot::channel();
+        // The receiver may have given up.
+        let reply = move |result| drop(sender.send(result));
+        self.raft.transfer_leader(route.group, to, reply);
+        receiver.await.unwrap_or(Err(RequestError::Stopping))?;
+        let deadline = Instant::now() + TAKE_OVER_WITHIN;
+        while Instant::now() < deadline {
+            let leader = self.raft.status(route.group).and_then(|status| status.leader);
+            if leader == Some(to) {
+                return Ok(());
+            }
+            sleep(PAUSE).await;
+        }
+        let message = format!("replica {to} did not take over the leadership in time");
+        Err(RequestError::Unavailable(message))
+    }
+
+    async fn change_members(
+        &self,
+        route: &ShardRoute,
+        change: MembershipChange,
+    ) -> Result<(), RequestError> {
+        let (sender, receiver) = oneshot::channel();
+        let reply = Box::new(move |result| drop(sender.send(result)));
+        self.raft.change_members(route.group, change, reply);
+        let outcomes = match receiver.await.unwrap_or(Err(RequestError::Stopping)) {
+            // Things have changed since: the next step looks again.
+            Err(RequestError::Refused(reason)) => {
+                tracing::debug!(group = route.group.0, "a change of replicas is refused: {reason}");
+                return Ok(());
+            }
+            outcomes => outcomes?,
+        };
+        match outcomes.into_iter().next() {
+            Some(CommandOutcome::Applied(_)) => Ok(()),
+            _ => {
+                let reason = "it takes part in a merge, or changed meanwhile".to_owned();
+                Err(RequestError::Unavailable(reason))
+            }
+        }
+    }
+
+    /// How far the members have come, at the leader.
+    pub(super) async fn progress(
+        &self,
+        route: &ShardRoute,
+    ) -> Result<Vec<MemberProgress>, RequestError> {
+        let (sender, receiver) = oneshot::channel();
+        self.raft.progress(route.group, move |result| drop(sender.send(result)));
+        receiver.await.unwrap_or(Err(RequestError::Stopping))
+    }
+
+    /// The members of a shard, at its leader.
+    fn members_of(&self, route: &ShardRoute) -> Result<Membership, RequestError> {
+        match self.raft.status(route.group) {
+            Some(status) if status.role == Role::Leader => Ok((*status.membership).clone()),
+            _ => Err(RequestError::NotLeader { leader: self.routing.leader_of(route) }),
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! What this node does for others, and has others do.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures::future::BoxFuture;
+use raft_kv_controller::{ChangeOutcome, Look, Move};
+use raft_kv_proto::v1::{
+    ChangeOrder, Checkpoint, FenceOrder, FoundOrder, LookOrder, MemberReport, MoveAnswer,
+    MoveOrder, NodeReport, Order, OrderResponse, ReplicaReport, TransferOrder, order::Kind,
+};
+use raft_lite::{CommandOutcome, GroupId, NodeId, Rejection, ReplicaId, RequestError, Role};
+use tokio::{sync::oneshot, task, time::sleep};
+
+use super::NodeAgent;
+use crate::{
+    failpoint,
+    machine::{Refusal, Shard, ShardChange},
+    network::outcome_to_wire,
+    storage::{ShardRecord, folder_bytes},
+};
+
+/// Between two attempts to find who leads.
+const PAUSE: Duration = Duration::from_millis(20);
+
+impl NodeAgent {
+    /// Does what another node, or this one, orders.
+    pub fn carry_out(&self, order: Order) -> BoxFuture<'_, Result<OrderResponse, RequestError>> {
+        // On the heap: it is a part of much else, and large.
+        Box::pin(self.carry_out_kind(order))
+    }
+
+    async fn carry_out_kind(&self, order: Order) -> Result<OrderResponse, RequestError> {
+        let mut response = OrderResponse::default();
+        let nothing = || RequestError::Refused("it is an order this version does not know".into());
+        match order.kind.ok_or_else(nothing)? {
+            Kind::Report(_) => response.report = Some(self.report().await?),
+            Kind::Change(order) => {
+                response.outcome = Some(outcome_to_wire(self.change_here(order).await?));
+            }
+            Kind::Move(MoveOrder { group, from, to }) => {
+                let route = self.routing.route_of(GroupId(group))?;
+                let node = |node: String| Some(node).filter(|node| !node.is_empty());
+                let wanted = Move { from: node(from), to: node(to) };
+                let moved = self.move_step(&route, &wanted).await?;
+                response.r#move = Some(MoveAnswer { done: moved.done, message: moved.message });
+            }
+            Kind::Found(order) => self.found_here(order).await?,
+            Kind::Query(order) => response.answers = self.router.answer_queries(order).await?,
+            Kind::Flush(_) => self.flush_here().await?,
+            Kind::Transfer(TransferOrder { group, to }) => {
+                let route = self.routing.route_of(GroupId(group))?;
+                self.transfer_here(&route, &to).await?;
+            }
+            Kind::Look(LookOrder { group, anywhere: false }) => {
+                response.replica = Some(self.look_here(GroupId(group)).await?);
+            }
+            Kind::Look(LookOrder { group, anywhere: true }) => {
+                let shard = self.machine.shard(GroupId(group));
+                let log = self.raft.log_state(GroupId(group));
+                response.replica = shard.map(|shard| ReplicaReport {
+                    commit_index: log.map_or(0, |log| log.hard_state.commit.0),
+                    last_index: log.map_or(0, |log| log.last.index.0),
+                    ..self.replica_report(&shard)
+                });
+            }
+            Kind::TrySwitch(order) => response.trial = Some(self.try_switch_here(order).await?),
+            Kind::Fence(order) => self.fence_here(order).await?,
+        }
+        Ok(response)
+    }
+
+    /// Has a node, perhaps this one, do something.
+    pub(super) async fn order(
+        &self,
+        node: NodeId,
+        order: Order,
+    ) -> Result<OrderResponse, RequestError> {
+        if node == self.info.number {
+            return self.carry_out(order).await;
+        }
+        self.network.order(node, order).await
+    }
+
+    /// Has the node that leads a group do something, whichever that is. Tried again only
+    /// if nothing happened for certain.
+    pub(in crate::service) fn order_leader(
+        &self,
+        group: GroupId,
+        kind: Kind,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<OrderResponse, RequestError>> {
+        Box::pin(self.find_leader_and_order(group, kind, within))
+    }
+
+    async fn find_leader_and_order(
+        &self,
+        group: GroupId,
+        kind: Kind,
+        within: Duration,
+    ) -> Result<OrderResponse, RequestError> {
+        let deadline = Instant::now() + within;
+        let mut hint = None;
+        loop {
+            let route = self.routing.route_of(group)?;
+            let target = hint.take().or_else(|| self.routing.leader_of(&route)).or_else(|| {
+                let nodes = route.nodes.iter().copied();
+                self.network.any_of(nodes)
+            });
+            let error = match target {
+                None => RequestError::NotLeader { leader: None },
+                Some(node) => match self.order(node, Order { kind: Some(kind.clone()) }).await {
+                    Ok(response) => {
+                        self.routing.note_leader(&route, Some(node));
+                        return Ok(response);
+                    }
+                    Err(error) => error,
+                },
+            };
+            match &error {
+                RequestError::NotLeader { leader } => hint = *leader,
+                RequestError::Unavailable(_) => {}
+                _ => return Err(error),
+            }
+            route.hint.store(0, std::sync::atomic::Ordering::Relaxed);
+            if Instant::now() >= deadline {
+                return Err(error);
+            }
+            if hint.is_none() || hint == target {
+                hint = None;
+                sleep(PAUSE).await;
+            }
+        }
+    }
+
+    /// How a shard is, at its leader.
+    pub(in crate::service) async fn look(
+        &self,
+        group: GroupId,
+        within: Duration,
+    ) -> Result<Look, RequestError> {
+        let kind = Kind::Look(LookOrder { group: group.0, anywhere: false });
+        let response = self.order_leader(group, kind, within).await?;
+        let strange = || RequestError::Unavailable("its leader's answer makes no sense".to_owned());
+        response.replica.and_then(Look::of).ok_or_else(strange)
+    }
+
+    /// Changes a shard that was at `epoch`. An outcome that is unknown is an error.
+    pub(in crate::service) async fn change_shard(
+        &self,
+        group: GroupId,
+        epoch: u64,
+        change: &ShardChange,
+        within: Duration,
+    ) -> Result<ChangeOutcome, RequestError> {
+        let order = ChangeOrder { group: group.0, epoch, change: change.encode() };
+        let response = match self.order_leader(group, Kind::Change(order), within).await {
+            Err(RequestError::Refused(reason)) => {
+                tracing::debug!(group = group.0, "a change is refused: {reason}");
+                return Ok(ChangeOutcome::StaleEpoch);
+            }
+            response => response?,
+        };
+        let outcome = response.outcome.and_then(crate::network::outcome_from_wire);
+        let strange = |what: &str| RequestError::OutcomeUnknown(format!("its answer {what}"));
+        match outcome.ok_or_else(|| strange("is missing"))? {
+            CommandOutcome::Applied(record) => {
+                let record = ShardRecord::decode(&record).map_err(|error| strange(&error))?;
+                Ok(ChangeOutcome::Applied(Box::new(record)))
+            }
+            CommandOutcome::Failed(failure) => match Refusal::from_number(failure.code) {
+                Some(refusal) => Ok(ChangeOutcome::Refused(refusal, failure.message)),
+                None => Err(strange("makes no sense")),
+            },
+            CommandOutcome::Rejected(_) => Ok(ChangeOutcome::StaleEpoch),
+        }
+    }
+
+    async fn change_here(&self, order: ChangeOrder) -> Result<CommandOutcome, RequestError> {
+        let ChangeOrder { group, epoch, change } = order;
+        let (sender, receiver) = oneshot::channel();
+        // The receiver may have given up.
+        let reply = Box::new(move |result| drop(sender.send(result)));
+        self.raft.change_group(GroupId(group), epoch, change, reply);
+        let outcomes = receiver.await.unwrap_or(Err(RequestError::Stopping))?;
+        let none = CommandOutcome::Rejected(Rejection::StaleEpoch);
+        Ok(outcomes.into_iter().next().unwrap_or(none))
+    }
+
+    async fn found_here(&self, order: FoundOrder) -> Result<(), RequestError> {
+        let refused = |message: String| RequestError::Refused(message);
+        let record = ShardRecord::decode(&order.record).map_err(refused)?;
+        if order.folder != self.network.folder() {
+            return Err(refused("the node has another data folder by now".to_owned()));
+        }
+        let group = record.group;
+        let own = record.membership.replica_on(self.info.number);
+        let replica = own.ok_or_else(|| refused("it is meant for another node".to_owned()))?;
+        if self.machine.shard(group).is_some() || self.machine.was_removed(group, replica) {
+            return Ok(());
+        }
+        if record.rebuilt_from.is_some_and(|old| !self.raft.is_halted(old)) {
+            return Err(refused("the replica it is to begin with is in service".to_owned()));
+        }
+        // A rebuilt shard keeps the time of the replica that it begins with.
+        let time_ms = if record.rebuilt_from.is_some() { 0 } else { self.founding_ms(group)? };
+        let (machine, raft) = (Arc::clone(&self.machine), Arc::clone(&self.raft));
+        let record = ShardRecord { replica, ..record };
+        // In one piece, since the caller may give up: a replica that is on record has to start.
+        off_thread(move || {
+            let founded = match record.rebuilt_from {
+                Some(old) => machine.refound_shard(record, old),
+                None => machine.found_shard(record, time_ms),
+            };
+            failpoint::hit_here("founded");
+            founded.map(|descriptor| raft.add_replica(descriptor))
+        })
+        .await
+    }
+
+    /// The time at which a new shard begins. This node's own clock may be wrong: without a majority
+    /// the time is that of the cluster's log.
+    fn founding_ms(&self, group: GroupId) -> Result<u64, RequestError> {
+        let asked_ms = self.meta.copy().operation_on(group).map(|operation| operation.started_ms);
+        let unknown =
+            || RequestError::Unavailable("the cluster's time is not known yet".to_owned());
+        self.routing.agreed_unix_ms().or(asked_ms).ok_or_else(unknown)
+    }
+
+    /// Takes a replica out of service, for good: first at once, then on record.
+    async fn fence_here(&self, order: FenceOrder) -> Result<(), RequestError> {
+        let FenceOrder { group, replica, reason } = order;
+        let (group, replica) = (GroupId(group), ReplicaId(replica));
+        self.raft.halt(group, replica, &reason);
+        let machine = Arc::clone(&self.machine);
+        off_thread(move || machine.fence(group, replica, &reason)).await
+    }
+
+    async fn flush_here(&self) -> Result<(), RequestError> {
+        let storage = Arc::clone(self.machine.storage());
+        off_thread(move || storage.flush()).await
+    }
+
+    async fn look_here(&self, group: GroupId) -> Result<ReplicaReport, RequestError> {
+        let route = self.routing.route_of(group)?;
+        if !self.raft.leads_settled(group) {
+            let leader =
+                self.routing.leader_of(&route).filter(|leader| *leader != self.info.number);
+            return Err(RequestError::NotLeader { leader });
+        }
+        let progress = self.progress(&route).await?;
+        let shard = self.machine.shard(group);
+        let shard = shard.ok_or(RequestError::NotLeader { leader: None })?;
+        let members = progress.into_iter().map(|p| MemberReport {
+            replica: p.replica.0,
+            node: p.node.0,
+            is_voter: p.is_voter,
+            is_caught_up: p.is_caught_up,
+        });
+        Ok(ReplicaReport { members: members.collect(), ..self.replica_report(&shard) })
+    }
+
+    /// What is here. Reads the data folder: not for a hot path.
+    async fn report(&self) -> Result<NodeReport, RequestError> {
+        let folder = self.info.data_folder.clone();
+        let size = task::spawn_blocking(move || folder_bytes(&folder)).await;
+        let replicas = self.machine.replicas();
+        // How large they are is looked up in files.
+        let reports = || replicas.iter().map(|shard| self.replica_report(shard)).collect();
+        Ok(NodeReport {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            disk_usage_bytes: size.unwrap_or(0),
+            disk_free_bytes: self.metrics.disk_free(),
+            disk_full: self.metrics.is_disk_full(),
+            disk_room_bytes: self.metrics.disk_room(),
+            snapshot_bytes_received: self.network.received_bytes(),
+            replicas: task::block_in_place(reports),
+            folder: self.network.folder(),
+        })
+    }
+
+    fn replica_report(&self, shard: &Shard) -> ReplicaReport {
+        let record = shard.record();
+        let status = self.raft.status(record.group);
+        let leads = status.as_ref().is_some_and(|status| status.role == Role::Leader);
+        let table = self.routing.table();
+        let route = table.group(record.group);
+        let tally = shard.tally();
+        ReplicaReport {
+            record: record.encode().into(),
+            leads: leads && self.raft.leads_settled(record.group),
+            leader: self.raft.leader(record.group).map_or(0, |node| node.0),
+            applied_index: shard.applied().applied.index.0,
+            bytes: self.machine.storage().approximate_bytes(&record.slots),
+            operations: route.map_or(0, |route| route.metrics.answered()),
+            disputed: status.as_ref().is_some_and(|status| status.disputed),
+            halted: status.and_then(|status| status.halted).unwrap_or_default(),
+            members: Vec::new(),
+            checkpoints: shard.checkpoints().into_iter().map(checkpoint).collect(),
+            plugin_faults: tally.faults(),
+            plugin_commands: tally.commands(),
+            plugin_first_fault: tally.first_fault().to_owned(),
+            plugin_regression: tally.regression().unwrap_or_default(),
+            plugin_warning: tally.warning().unwrap_or_default(),
+            commit_index: 0,
+            last_index: 0,
+            time_ms: shard.applied().time_ms,
+        }
+    }
+}
+
+/// Does work that waits for the disk on a blocking thread. It runs to its end even if the future is
+/// dropped.
+async fn off_thread<E: ToString>(
+    work: impl FnOnce() -> Result<(), E> + Send + 'static,
+) -> Result<(), RequestError> {
+    let done = task::spawn_blocking(|| work().map_err(|error| error.to_string())).await;
+    done.unwrap_or_else(|error| Err(error.to_string())).map_err(RequestError::Unavailable)
+}
+
+fn checkpoint((index, state_hash): (u64, u64)) -> Checkpoint {
+    Checkpoint { index, state_hash }
+}

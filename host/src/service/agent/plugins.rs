@@ -1,0 +1,167 @@
+//! The work on plugins that concerns replicas: trials of a switch, and deletion.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use raft_kv_proto::v1::{SwitchTrial, TrySwitchOrder};
+use raft_lite::{GroupId, RequestError};
+
+use super::NodeAgent;
+use crate::{
+    failpoint,
+    machine::{CarriedOver, NotCarriedOver},
+    meta::Change,
+    service::ServiceError,
+    storage::{Allowance, PluginId, ShardRecord, overlap},
+};
+
+impl NodeAgent {
+    /// Has the cluster forget a plugin.
+    ///
+    /// # Errors
+    /// If there is no such plugin, a shard runs it or ran it before, or a replica may still have to.
+    pub(in crate::service) async fn delete_plugin(
+        &self,
+        name: &str,
+        version: &str,
+    ) -> Result<(), ServiceError> {
+        let copy = self.meta.copy().clone();
+        let (id, _) = copy.plugin_named(name, version)?;
+        let mut running = self.reports().await;
+        let mut replicas = Vec::new();
+        for node in copy.nodes.keys() {
+            let Some(report) = running.remove(node) else {
+                let message = format!("node {node} does not say whether a replica there needs it");
+                return Err(ServiceError::Conflict { message });
+            };
+            let records =
+                report.replicas.iter().map(|replica| ShardRecord::decode(&replica.record));
+            replicas.extend(records.flatten().map(|record| (node.as_str(), record)));
+        }
+        replicas.extend(copy.user_shards().map(|record| ("", record.clone())));
+        if let Some(message) = why_needed(&id, &replicas) {
+            return Err(ServiceError::Conflict { message });
+        }
+        self.router.tell_meta(Change::DropPlugin(Bytes::copy_from_slice(&id))).await?;
+        Ok(())
+    }
+
+    /// Tries a switch at this node, which has to lead the shard.
+    pub(super) async fn try_switch_here(
+        &self,
+        order: TrySwitchOrder,
+    ) -> Result<SwitchTrial, RequestError> {
+        let group = GroupId(order.group);
+        let route = self.routing.route_of(group)?;
+        if !self.raft.leads_settled(group) {
+            let leader =
+                self.routing.leader_of(&route).filter(|leader| *leader != self.info.number);
+            return Err(RequestError::NotLeader { leader });
+        }
+        let plugin = order.plugin.as_ref().try_into();
+        let plugin: PluginId =
+            plugin.map_err(|_| RequestError::Refused("a plugin's hash has 32 bytes".into()))?;
+        let (fuel, memory_bytes) = (order.fuel, order.memory_bytes);
+        let allowance = Allowance { fuel, memory_bytes, ..Allowance::default() };
+        let machine = Arc::clone(&self.machine);
+        let work = move || {
+            failpoint::hit_here("trial");
+            let tried = machine.try_switch(group, &plugin, allowance, order.force);
+            tried.map_err(|error| error.to_string())
+        };
+        let tried = self.admission.run_long(work).await.map_err(|error| match error {
+            ServiceError::ResourceExhausted { .. } => RequestError::Overloaded,
+            error => RequestError::Unavailable(error.to_string()),
+        });
+        Ok(trial_of(tried?.map_err(RequestError::Unavailable)?))
+    }
+}
+
+/// Why a plugin must not go, given what the nodes' replicas say of their shards, and what the cluster
+/// knows of them: that is of no node. A replica that has not come to the plugin which its shard runs by
+/// now finds others on its way there, in its log, or in that of a child that it has yet to split off.
+fn why_needed(plugin: &PluginId, replicas: &[(&str, ShardRecord)]) -> Option<String> {
+    let mut newest: BTreeMap<GroupId, u64> = BTreeMap::new();
+    for (_, record) in replicas {
+        let at = newest.entry(record.group).or_default();
+        *at = record.activated_at.max(*at);
+    }
+    let has_child_ahead = |parent: &ShardRecord| {
+        replicas.iter().any(|(_, child)| {
+            child.group > parent.group
+                && child.epoch > parent.epoch
+                && child.activated_at > parent.activated_at
+                && overlap(&child.slots, &parent.slots)
+        })
+    };
+    replicas.iter().find_map(|(node, record)| {
+        let name = &record.name;
+        if node.is_empty() {
+            None
+        } else if record.plugin == *plugin {
+            Some(format!("the replica of shard {name} on node {node} runs it"))
+        } else if record.activated_at < newest[&record.group] || has_child_ahead(record) {
+            Some(format!(
+                "the replica of shard {name} on node {node} lags, and may need it to catch up: try \
+                 again when it has"
+            ))
+        } else {
+            None
+        }
+    })
+}
+
+fn trial_of(tried: Result<CarriedOver, NotCarriedOver>) -> SwitchTrial {
+    match tried {
+        Ok(CarriedOver { slots, rows, bytes, fuel, micros }) => {
+            SwitchTrial { refusal: String::new(), slots, rows, bytes, fuel, micros }
+        }
+        Err(refusal) => SwitchTrial { refusal: refusal.to_string(), ..SwitchTrial::default() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plugin_stays_as_long_as_a_replica_may_find_it_in_its_log() {
+        let record = |group, plugin: u8, activated_at| ShardRecord {
+            group: GroupId(group),
+            name: format!("shard_{group}"),
+            plugin: [plugin; 32],
+            activated_at,
+            ..ShardRecord::default()
+        };
+        // The shard ran plugins 1, 2, 3 and 4; node b is at the first one still.
+        let mut replicas =
+            vec![("a", record(1, 4, 30)), ("b", record(1, 1, 0)), ("b", record(2, 4, 9))];
+        for plugin in [1, 2, 3, 4] {
+            assert!(why_needed(&[plugin; 32], &replicas).is_some(), "{plugin}");
+        }
+        replicas[1].1 = record(1, 4, 30);
+        for (plugin, is_needed) in [(1, false), (2, false), (3, false), (4, true)] {
+            assert_eq!(why_needed(&[plugin; 32], &replicas).is_some(), is_needed, "{plugin}");
+        }
+        // The cluster knows of a change that neither node has come to.
+        replicas.push(("", record(1, 5, 40)));
+        assert!(why_needed(&[3; 32], &replicas).is_some());
+    }
+
+    #[test]
+    fn a_module_stays_while_a_replica_has_yet_to_split_off_a_shard_that_was_switched() {
+        use crate::storage::{Slot, SlotRange};
+        let record = |group, epoch, (start, end), activated_at| ShardRecord {
+            group: GroupId(group),
+            epoch,
+            slots: vec![SlotRange { start: Slot(start), end: Slot(end) }],
+            activated_at,
+            ..ShardRecord::default()
+        };
+        let is_needed_beside = |parent: ShardRecord| {
+            why_needed(&[9; 32], &[("node1", parent), ("", record(2, 4, (4, 8), 30))]).is_some()
+        };
+        assert!(is_needed_beside(record(1, 1, (0, 8), 0)));
+        assert!(!is_needed_beside(record(1, 2, (0, 4), 0)));
+    }
+}

@@ -1,0 +1,149 @@
+//! The meta watch: owns this node's copy of the cluster's state.
+//!
+//! The copy only moves to newer versions. It comes from the node's own replica of meta, or from
+//! another node. The other parts read it and wait for it; none of them writes it.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use raft_kv_proto::v1::MetaCopy;
+use raft_lite::{MultiRaft, NodeId};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+use super::LocalNode;
+use crate::{
+    machine::Machine,
+    meta::{META_GROUP, MetaState},
+    network::Network,
+};
+
+/// Between two checks that this node's replica of meta still works.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// Between two attempts to follow.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Without a word for so long somebody else is followed.
+const SILENCE: Duration = Duration::from_secs(10);
+/// After this a node to follow is chosen anew: the last one may itself be cut off from those who
+/// know more, or follow this one.
+const FOLLOW_ONE_FOR: Duration = Duration::from_secs(20);
+
+/// A node's copy of the cluster's state. See the module.
+pub struct MetaWatch {
+    raft: Arc<MultiRaft>,
+    network: Arc<Network>,
+    machine: Arc<Machine>,
+    /// The cluster's own state, as far as this node knows.
+    copy: watch::Sender<Arc<MetaState>>,
+    /// Whether another node has told of it since this one was started.
+    was_told: AtomicBool,
+}
+
+impl MetaWatch {
+    /// Starts from the state that the node knows at first.
+    pub fn new(node: &LocalNode, copy: MetaState) -> Self {
+        MetaWatch {
+            raft: Arc::clone(&node.raft),
+            network: Arc::clone(&node.network),
+            machine: Arc::clone(&node.machine),
+            copy: watch::Sender::new(Arc::new(copy)),
+            was_told: AtomicBool::new(false),
+        }
+    }
+
+    /// The copy. It is locked until the reference is dropped.
+    pub(super) fn copy(&self) -> watch::Ref<'_, Arc<MetaState>> {
+        self.copy.borrow()
+    }
+
+    /// Takes a newer state of the cluster over.
+    fn take_copy(&self, state: Arc<MetaState>) {
+        self.copy.send_if_modified(|copy| {
+            let is_newer = state.version > copy.version;
+            if is_newer {
+                *copy = state;
+            }
+            is_newer
+        });
+    }
+
+    /// Keeps this node's copy of the cluster's state, from its own replica if it has one that
+    /// works, else from a node that has.
+    pub(crate) async fn follow_meta(self: Arc<Self>) {
+        let mut own = self.machine.meta();
+        loop {
+            let state = own.borrow_and_update().clone();
+            let is_here = state.is_some() && !self.raft.is_halted(META_GROUP);
+            if let Some(state) = state {
+                self.take_copy(state);
+            }
+            tokio::select! {
+                changed = own.changed() => if changed.is_err() { return },
+                () = self.follow_another(), if !is_here => {}
+                () = sleep(INTERVAL), if is_here => {}
+            }
+        }
+    }
+
+    async fn follow_another(&self) {
+        let copy = self.copy.borrow().clone();
+        let meta = copy.shards.get(&META_GROUP);
+        let members = meta.into_iter().flat_map(|meta| meta.nodes.keys().copied());
+        let node = self.network.any_of(members).or_else(|| self.network.any_peer());
+        if let Some(node) = node
+            && let Ok(Err(error)) =
+                timeout(FOLLOW_ONE_FOR, self.follow_node(node, copy.version)).await
+        {
+            tracing::debug!("cannot follow the cluster's state: {error}");
+        }
+        sleep(PAUSE).await;
+    }
+
+    async fn follow_node(
+        &self,
+        node: NodeId,
+        version: u64,
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let mut copies = self.network.watch_meta(node, version).await?;
+        while let Some(MetaCopy { state }) = timeout(SILENCE, copies.message()).await?? {
+            // An empty one says that nothing has changed.
+            if !state.is_empty() {
+                self.take_copy(Arc::new(MetaState::decode(&state)?));
+            }
+            self.was_told.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// The cluster's state as this node knows it, now and each time it changes.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<MetaState>> {
+        self.copy.subscribe()
+    }
+
+    /// Whether this node hears of what happens to the cluster first-hand: it replicates the cluster's
+    /// state, and knows who leads there.
+    pub fn hears_of_changes(&self) -> bool {
+        self.raft.leader(META_GROUP).is_some()
+    }
+
+    /// Whether this node has heard of what happened to the cluster since it was started.
+    pub(super) fn has_heard_of_changes(&self) -> bool {
+        self.was_told.load(Ordering::Acquire) || self.hears_of_changes()
+    }
+
+    /// Waits until this node's copy of the cluster's state is that of a version, for a
+    /// while.
+    pub(super) async fn wait_for_copy(&self, version: u64) {
+        let mut copy = self.copy.subscribe();
+        let newer = copy.wait_for(|copy| copy.version >= version);
+        // Without the others this node goes on with what it knows.
+        let _ = timeout(Duration::from_secs(2), newer).await;
+    }
+}

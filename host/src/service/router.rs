@@ -1,0 +1,57 @@
+//! The request router: carries commands and queries for any plugin to their shards' leaders, and
+//! the answers back. It owns the retries; it has no state of its own.
+
+mod idempotency;
+mod idle_time;
+mod meta;
+mod older_plugin;
+mod propose;
+mod read;
+mod state_machine;
+
+use std::sync::Arc;
+
+use raft_lite::MultiRaft;
+
+use super::{LocalNode, NodeInfo, admission::Admission, meta_watch::MetaWatch, routing::Routing};
+use crate::{machine::Machine, network::Network};
+
+pub(super) use propose::Pauses;
+pub(super) use state_machine::One;
+pub use state_machine::{Request, RequestKind, ShardRequests};
+
+/// A node's request router. See the module.
+pub struct RequestRouter {
+    raft: Arc<MultiRaft>,
+    network: Arc<Network>,
+    machine: Arc<Machine>,
+    info: NodeInfo,
+    pub(super) meta: Arc<MetaWatch>,
+    pub(super) routing: Arc<Routing>,
+    pub(super) admission: Arc<Admission>,
+}
+
+impl RequestRouter {
+    /// A router over these parts.
+    pub fn new(
+        node: &LocalNode,
+        meta: Arc<MetaWatch>,
+        routing: Arc<Routing>,
+        admission: Arc<Admission>,
+    ) -> Self {
+        RequestRouter {
+            raft: Arc::clone(&node.raft),
+            network: Arc::clone(&node.network),
+            machine: Arc::clone(&node.machine),
+            info: node.info.clone(),
+            meta,
+            routing,
+            admission,
+        }
+    }
+
+    /// The limits and budgets that requests are held to.
+    pub fn admission(&self) -> &Admission {
+        &self.admission
+    }
+}

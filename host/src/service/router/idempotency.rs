@@ -1,0 +1,30 @@
+//! Writes that take effect once, for clients that have a token instead of a session.
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+
+use super::RequestRouter;
+use crate::service::{Once, ServiceError};
+
+/// How long a token is remembered, in milliseconds. A write may stay open for an hour at most, by
+/// the clock of whichever node checks it.
+const REMEMBERED_MS: u64 = 30 * 60_000;
+
+impl RequestRouter {
+    /// The session of one write, which `token` identifies among the writes of `key`. Every node
+    /// derives the same one, so the derivation must not change between versions.
+    ///
+    /// # Errors
+    /// If the key is invalid, or no shard owns it.
+    pub fn once_of_token(&self, key: &[u8], token: &[u8]) -> Result<Once, ServiceError> {
+        self.admission.check_key(key)?;
+        let table = self.routing.table();
+        let (_, route) = table.route(key)?;
+        let hash = xxh3_128_with_seed(key, xxh3_64(token));
+        Ok(Once {
+            session: ((hash >> 64) as u64).max(1),
+            sequence: hash as u64,
+            not_after_ms: self.routing.time_of(route).saturating_add(REMEMBERED_MS),
+            acked_below: 0,
+        })
+    }
+}

@@ -1,0 +1,81 @@
+//! Commands for meta. An operation is begun also across a change of meta's leader.
+
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use tokio::time::{sleep, timeout_at};
+
+use super::RequestRouter;
+use crate::{
+    meta::{Begin, Change, META_GROUP, MetaReply},
+    service::{ServiceError, caller},
+};
+
+/// Between two attempts.
+const PAUSE: Duration = Duration::from_millis(50);
+
+impl RequestRouter {
+    /// Gives a command to the cluster's own group.
+    pub(in crate::service) fn tell_meta(
+        &self,
+        change: Change,
+    ) -> BoxFuture<'_, Result<MetaReply, ServiceError>> {
+        Box::pin(self.propose_to_meta(change))
+    }
+
+    async fn propose_to_meta(&self, change: Change) -> Result<MetaReply, ServiceError> {
+        let route = self.routing.table().group(META_GROUP).cloned().ok_or_else(|| {
+            let reason = "the cluster's own group is not known here yet".to_owned();
+            ServiceError::ShardUnavailable { shard: crate::meta::META_NAME.to_owned(), reason }
+        })?;
+        let reply = self.propose_raw(&route, change.to_bytes()).await?;
+        let strange = |error: prost::DecodeError| ServiceError::Internal(error.to_string());
+        let reply = <MetaReply as prost::Message>::decode(reply).map_err(strange)?;
+        let version = reply.version;
+        let checked = reply.checked()?;
+        // Whoever asked sees what it did.
+        self.meta.wait_for_copy(version).await;
+        Ok(checked)
+    }
+
+    /// Gives the operation's id. Meta recognises a repeated request by its id, unless that is 0.
+    pub(in crate::service) async fn begin_in_meta(
+        &self,
+        begin: Begin,
+    ) -> Result<u64, ServiceError> {
+        let deadline = match begin.request_id {
+            0 => Instant::now(),
+            _ => self.admission.deadline(caller::options()),
+        };
+        let mut result = self.tell_meta(Change::Begin(begin.clone())).await;
+        while is_worth_repeating(result.as_ref().err(), deadline) {
+            sleep(PAUSE).await;
+            match timeout_at(deadline.into(), self.tell_meta(Change::Begin(begin.clone()))).await {
+                Ok(again @ (Ok(_) | Err(ServiceError::OutcomeUnknown { .. }))) => result = again,
+                // A refusal of this attempt does not settle the earlier one.
+                _ => break,
+            }
+        }
+        Ok(result?.operation)
+    }
+}
+
+fn is_worth_repeating(error: Option<&ServiceError>, deadline: Instant) -> bool {
+    matches!(error, Some(ServiceError::OutcomeUnknown { .. })) && Instant::now() + PAUSE < deadline
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_begin_in_doubt_is_repeated_and_only_before_the_deadline() {
+        let later = Instant::now() + Duration::from_secs(600);
+        let unknown = ServiceError::OutcomeUnknown { reason: String::new() };
+        let refused = ServiceError::Conflict { message: String::new() };
+        assert!(is_worth_repeating(Some(&unknown), later));
+        assert!(!is_worth_repeating(Some(&unknown), Instant::now()));
+        assert!(!is_worth_repeating(Some(&refused), later));
+        assert!(!is_worth_repeating(None, later));
+    }
+}

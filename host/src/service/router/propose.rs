@@ -1,0 +1,433 @@
+//! Commands on their way to the shard's leader, wherever it is, and back.
+//!
+//! This node's replica is asked first if it leads or no leader is known, else the
+//! leader's node is. Who turns out not to lead names who does; without a leader a
+//! new one is waited for. A proposal is made again only if it certainly had no
+//! effect.
+
+mod parts;
+
+use std::{
+    cell::LazyCell,
+    collections::BTreeSet,
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use raft_lite::{Command, CommandOutcome, NodeId, Proposal, Proposer, Rejection, RequestError};
+use tokio::{
+    sync::oneshot,
+    time::{sleep, timeout_at},
+};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::{RequestRouter, state_machine::Item};
+use crate::{
+    bounds::Bound,
+    failpoint,
+    metrics::OperationKind,
+    network::{Forward, Forwarded},
+    service::{CallOptions, Reply, ServiceError, caller, routing::ShardRoute},
+};
+
+use parts::{Asked, is_open_ended};
+
+/// Pauses while there is no leader.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+
+/// How fingerprints of commands are made, see [`Command`]. Another way needs another number.
+const FINGERPRINT: u32 = 2 << 24;
+
+/// Whether a command only removes, so that it is taken even while a disk is nearly full.
+fn removes(operation: &OperationKind) -> bool {
+    *operation == OperationKind::Delete
+}
+
+/// The command for the log. `takes_key`: the shard's plugin asks for routing keys.
+fn command(item: Item, takes_key: bool) -> Command {
+    let Item { slot, key, payload, once, operation } = item;
+    let mut command = Command { slot: slot.0, payload, ..Default::default() };
+    if let Some(once) = once {
+        command.session = once.session;
+        command.sequence = once.sequence;
+        command.not_after_ms = once.not_after_ms;
+        command.acked_below = once.acked_below;
+        // The payloads of the key-value store contain their keys. A retry has the same fingerprint
+        // whether or not its key enters the log.
+        let seed = key.as_deref().filter(|_| operation == OperationKind::Apply).map_or(0, xxh3_64);
+        let hash = xxh3_64_with_seed(&command.payload, seed);
+        command.fingerprint = FINGERPRINT | (hash as u32 >> 8);
+    }
+    command.key = key.filter(|_| takes_key);
+    command
+}
+
+/// The expected answers and fuel of a proposal.
+struct Weight {
+    output_bytes: usize,
+    fuel: u64,
+}
+
+/// What became of some commands, and why none behind them may take effect, if so.
+struct Answered {
+    replies: Vec<Reply>,
+    end: Option<ServiceError>,
+}
+
+/// Pauses that grow from one to the next.
+pub(in crate::service) struct Pauses(Duration);
+
+impl Pauses {
+    pub(in crate::service) fn new() -> Self {
+        Pauses(SHORTEST_PAUSE)
+    }
+
+    pub(in crate::service) async fn pause(&mut self) {
+        sleep(self.0).await;
+        self.0 = (self.0 * 2).min(LONGEST_PAUSE);
+    }
+}
+
+impl RequestRouter {
+    /// Proposes commands of one shard, in order, and waits until they are applied. Once a full disk
+    /// has refused one, only deletes follow it, even if space is freed meanwhile.
+    pub(super) async fn propose(
+        &self,
+        route: &ShardRoute,
+        items: Vec<Item>,
+        options: CallOptions,
+    ) -> Result<Vec<Reply>, ServiceError> {
+        let deadline = self.admission.deadline(options);
+        let options = CallOptions { deadline: Some(deadline), ..options };
+        let operations: Vec<OperationKind> = items.iter().map(|item| item.operation).collect();
+        let takes_key = route.takes_key();
+        let commands: Vec<Command> =
+            items.into_iter().map(|item| command(item, takes_key)).collect();
+        let all = Asked { commands: &commands, operations: &operations };
+        let mut replies = self.propose_in_parts(route, all, options).await;
+        if replies.last().is_some_and(is_disk_full) && !operations.iter().all(removes) {
+            Box::pin(self.propose_deletes(route, all, &mut replies, options)).await;
+        }
+        Ok(replies)
+    }
+
+    /// Proposes the deletes that a full disk refused along with other commands.
+    async fn propose_deletes(
+        &self,
+        route: &ShardRoute,
+        all: Asked<'_>,
+        replies: &mut [Reply],
+        options: CallOptions,
+    ) {
+        let places: Vec<usize> = (0..replies.len())
+            .filter(|place| removes(&all.operations[*place]) && is_disk_full(&replies[*place]))
+            .collect();
+        let commands: Vec<Command> =
+            places.iter().map(|place| all.commands[*place].clone()).collect();
+        let operations = vec![OperationKind::Delete; commands.len()];
+        let deletes = Asked { commands: &commands, operations: &operations };
+        let deleted = self.propose_in_parts(route, deletes, options).await;
+        for (place, reply) in places.into_iter().zip(deleted) {
+            replies[place] = reply;
+        }
+    }
+
+    /// Many or large commands go as several proposals, one after the other, so that no log entry gets
+    /// too large. Once one is to be carried out again, so are all after it.
+    async fn propose_in_parts(
+        &self,
+        route: &ShardRoute,
+        all: Asked<'_>,
+        options: CallOptions,
+    ) -> Vec<Reply> {
+        let Asked { commands, operations } = all;
+        let deadline = self.admission.deadline(options);
+        let mut replies: Vec<Reply> = Vec::with_capacity(commands.len());
+        let mut pauses = Pauses::new();
+        let is_weighed = operations.iter().copied().any(is_open_ended);
+        while replies.len() < commands.len() {
+            let usual_bytes = route.answer_bytes.load(Ordering::Relaxed);
+            let shard = if is_weighed { self.machine.shard(route.group) } else { None };
+            let usual_fuel = shard.map_or(0, |shard| shard.usual_fuel());
+            let (affordable, _) = all.after(replies.len()).affordable(usual_fuel);
+            let (part, output_bytes) = affordable.next_part(usual_bytes, &self.admission.answers);
+            if part.commands.is_empty() {
+                // The others need not wait until somebody takes the answers there are.
+                replies.push(Err(ServiceError::of_bound(Bound::AnswerBytes)));
+                continue;
+            }
+            let (_, fuel) = part.affordable(usual_fuel);
+            let asking = self.propose_part(route, part, Weight { output_bytes, fuel }, options);
+            let Answered { replies: answered, end } = asking.await;
+            let is_stuck = answered.is_empty();
+            let mut end = end
+                .or_else(|| first_passing(&answered))
+                .or_else(|| first_overtaken(&commands[replies.len()..], &answered));
+            let rest = operations.iter().skip(replies.len() + answered.len());
+            let bytes = || answered.iter().flatten().map(Bytes::len).sum();
+            // Every replica computes the answers.
+            let was_heavy =
+                is_weighed && self.admission.pacer.charge_bytes(bytes(), route.nodes.len());
+            if was_heavy && end.is_none() && rest.copied().any(is_open_ended) {
+                end = Box::pin(self.admission.pacer.resume(deadline)).await.err();
+            }
+            replies.extend(answered);
+            if let Some(error) = end {
+                replies.resize(commands.len(), Err(error));
+            } else if is_stuck {
+                // Others' commands filled the entry.
+                if Instant::now() >= deadline {
+                    let error = ServiceError::of_bound(Bound::EntryOutput);
+                    replies.resize(commands.len(), Err(error));
+                } else {
+                    pauses.pause().await;
+                }
+            }
+        }
+        replies
+    }
+
+    /// Proposes commands that are no more than one entry should hold, and whose answers are expected to
+    /// come to `output_bytes`. Those that found the entry full, and all behind them, have no reply: they
+    /// can be proposed again.
+    async fn propose_part(
+        &self,
+        route: &ShardRoute,
+        Asked { commands, operations }: Asked<'_>,
+        Weight { output_bytes, fuel }: Weight,
+        options: CallOptions,
+    ) -> Answered {
+        let _reserved = self.admission.answers.reserve(output_bytes);
+        let makes_room = operations.iter().all(removes);
+        let (group, until) = (route.group, self.admission.deadline(options));
+        let _room = match route.fuel_window.enter(fuel, until).await {
+            Ok(room) => room,
+            Err(error) => return Answered { replies: Vec::new(), end: Some(error) },
+        };
+        let forward = Forward { group, commands, makes_room, output_bytes, until };
+        match self.propose_one(route, forward, options).await {
+            Ok(outcomes) => {
+                let is_left_out = |outcome: &CommandOutcome| {
+                    matches!(outcome, CommandOutcome::Rejected(Rejection::EntryFull))
+                };
+                let first_left_out = outcomes.iter().position(is_left_out);
+                let taken = first_left_out.unwrap_or(outcomes.len());
+                note_answers(route, operations, &outcomes[..taken]);
+                let replies = outcomes.into_iter().take(taken).map(|o| self.reply(o, route));
+                Answered { replies: replies.collect(), end: None }
+            }
+            // What comes after it must not take effect before it.
+            Err(error) => Answered { replies: Vec::new(), end: Some(error) },
+        }
+    }
+
+    /// Gets one proposal to whoever leads.
+    pub(super) async fn propose_one(
+        &self,
+        route: &ShardRoute,
+        forward: Forward<'_>,
+        options: CallOptions,
+    ) -> Result<Vec<CommandOutcome>, ServiceError> {
+        let deadline = forward.until;
+        let mut pauses = Pauses::new();
+        let mut target = self.routing.leader_of(route).or_else(|| self.routing.anybody(route));
+        // The nodes whose replicas do not work, or do not now.
+        let mut unable = BTreeSet::new();
+        loop {
+            let asking = self.ask(target, route, &forward, options);
+            let Ok(result) = timeout_at(deadline.into(), asking).await else {
+                Bound::RequestTimeout.reached();
+                let reason =
+                    format!("no answer from shard {} in time (request-timeout-ms)", route.name);
+                return Err(ServiceError::OutcomeUnknown { reason });
+            };
+            let error = match result {
+                Ok(outcomes) => {
+                    self.routing.note_leader(route, target);
+                    return Ok(outcomes);
+                }
+                Err(RequestError::Overloaded) => {
+                    return Err(ServiceError::of_bound(Bound::ProposalBytes));
+                }
+                Err(error) => error,
+            };
+            match (&error, target) {
+                (RequestError::Unavailable(_), Some(node)) => drop(unable.insert(node)),
+                (RequestError::Unavailable(_), None) => {}
+                _ => unable.clear(),
+            }
+            let (next, had_no_effect) = match &error {
+                RequestError::NotLeader { leader } => (*leader, true),
+                // There is no connection to the node that is taken for the leader, or it
+                // has no replica any more, or hands its leadership over.
+                RequestError::Unavailable(_) if !self.routing.is_lost(route, &unable) => {
+                    route.hint.store(0, Ordering::Relaxed);
+                    (None, true)
+                }
+                _ => (None, false),
+            };
+            if !had_no_effect || options.direct || Instant::now() + LONGEST_PAUSE > deadline {
+                return Err(self.routing.request_error(error, route));
+            }
+            if self.routing.table().group(route.group).is_none() {
+                // It was merged into another, or deleted.
+                return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
+            }
+            // A leader that has just been named is worth an immediate attempt.
+            if next.is_none() || next == target {
+                pauses.pause().await;
+            }
+            target = next
+                .or_else(|| self.routing.leader_of(route))
+                .or_else(|| self.routing.anybody(route));
+        }
+    }
+
+    /// Gives one command to a group as it is, within the deadline of the admin call, if there is one.
+    pub(super) async fn propose_raw(
+        &self,
+        route: &ShardRoute,
+        payload: Bytes,
+    ) -> Result<Bytes, ServiceError> {
+        let options = caller::options();
+        let commands = [Command { payload, ..Command::default() }];
+        let forward = Forward {
+            group: route.group,
+            commands: &commands,
+            // What the cluster knows of itself takes little.
+            makes_room: true,
+            output_bytes: 0,
+            until: self.admission.deadline(options),
+        };
+        let outcomes = self.propose_one(route, forward, options).await?;
+        let none = || ServiceError::Internal("a command had no outcome".to_owned());
+        self.reply(outcomes.into_iter().next().ok_or_else(none)?, route)
+    }
+
+    /// What a command's outcome says to whoever asked.
+    fn reply(&self, outcome: CommandOutcome, route: &ShardRoute) -> Reply {
+        match outcome {
+            CommandOutcome::Applied(response)
+                if self.admission.answers.overflow(response.len()) =>
+            {
+                Bound::AnswerBytes.reached();
+                let reason = "its answer found no room (answer-bytes)".to_owned();
+                Err(ServiceError::OutcomeUnknown { reason })
+            }
+            CommandOutcome::Applied(response) => Ok(self.admission.answers.hold(response)),
+            CommandOutcome::Failed(failure) => Err(failure.into()),
+            CommandOutcome::Rejected(rejection) => {
+                if rejection == Rejection::KeyMissing {
+                    route.note_takes_key();
+                }
+                Err(ServiceError::of_rejection(rejection, &route.name))
+            }
+        }
+    }
+
+    async fn ask(
+        &self,
+        target: Option<NodeId>,
+        route: &ShardRoute,
+        forward: &Forward<'_>,
+        options: CallOptions,
+    ) -> Forwarded {
+        if options.direct && self.routing.is_elsewhere(route) {
+            return Err(RequestError::NotLeader { leader: target });
+        }
+        match target.filter(|node| *node != self.info.number && !options.direct) {
+            Some(node) => self.network.forward(node, forward).outcome().await,
+            None => {
+                let payloads = forward.commands.iter().map(|command| &command.payload[..]);
+                if failpoint::refuses("disk-full", payloads) {
+                    return Err(RequestError::DiskFull { node: self.info.number });
+                }
+                let (sender, receiver) = oneshot::channel();
+                self.raft.propose(Proposal {
+                    group: forward.group,
+                    commands: forward.commands.to_vec(),
+                    makes_room: forward.makes_room,
+                    output_bytes: forward.output_bytes,
+                    reply: Box::new(Caller(sender)),
+                });
+                receiver.await.unwrap_or(Err(RequestError::Stopping))
+            }
+        }
+    }
+}
+
+/// A request of this node, which goes when its caller gives up.
+struct Caller(oneshot::Sender<Forwarded>);
+
+impl Proposer for Caller {
+    fn answer(self: Box<Self>, outcomes: Forwarded) {
+        // It may just have given up.
+        let _ = self.0.send(outcomes);
+    }
+
+    fn waits(&self) -> bool {
+        !self.0.is_closed()
+    }
+}
+
+/// Why a command is to be carried out again, if one is.
+fn first_passing(replies: &[Reply]) -> Option<ServiceError> {
+    let mut errors = replies.iter().filter_map(|reply| reply.as_ref().err());
+    errors.find(|error| error.is_passing()).cloned()
+}
+
+/// The error of a refused command that may take effect if it is sent again, and that a later command
+/// of its slot would overtake. `replies` are those of the first of `commands`.
+fn first_overtaken(commands: &[Command], replies: &[Reply]) -> Option<ServiceError> {
+    let later = commands.get(replies.len()..).filter(|later| !later.is_empty())?;
+    let slots = LazyCell::new(|| later.iter().map(|command| command.slot).collect::<BTreeSet<_>>());
+    commands.iter().zip(replies).find_map(|(command, reply)| match reply {
+        Err(error @ (ServiceError::NotOpen { .. } | ServiceError::ResourceExhausted { .. })) => {
+            slots.contains(&command.slot).then(|| error.clone())
+        }
+        _ => None,
+    })
+}
+
+fn is_disk_full(reply: &Reply) -> bool {
+    matches!(reply, Err(ServiceError::DiskFull { .. }))
+}
+
+/// Remembers how long answers are that can have any length, for the proposals to come.
+fn note_answers(route: &ShardRoute, operations: &[OperationKind], outcomes: &[CommandOutcome]) {
+    let bytes_of = |outcome: &CommandOutcome| match outcome {
+        CommandOutcome::Applied(response) => response.len(),
+        CommandOutcome::Failed(_) | CommandOutcome::Rejected(_) => 0,
+    };
+    let open_ended = operations.iter().zip(outcomes).filter(|(kind, _)| is_open_ended(**kind));
+    let (count, bytes) = open_ended
+        .fold((0, 0), |(count, bytes), (_, outcome)| (count + 1, bytes + bytes_of(outcome)));
+    if let Some(bytes) = usize::checked_div(bytes, count)
+        && route.answer_bytes.load(Ordering::Relaxed) != bytes
+    {
+        route.answer_bytes.store(bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::Once;
+
+    #[test]
+    fn a_key_enters_the_log_only_for_a_plugin_that_asks_and_a_retry_keeps_its_fingerprint() {
+        let item = |key: &'static str| Item {
+            slot: crate::storage::Slot(0),
+            key: Some(key.into()),
+            payload: "add".into(),
+            once: Some(Once { session: 1, sequence: 1, not_after_ms: 1, acked_below: 0 }),
+            operation: OperationKind::Apply,
+        };
+        let (without, with) = (command(item("a"), false), command(item("a"), true));
+        assert_eq!(without.key, None);
+        assert_eq!(with, Command { key: Some("a".into()), ..without });
+        assert_ne!(with.fingerprint, command(item("b"), true).fingerprint);
+    }
+}

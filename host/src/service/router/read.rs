@@ -1,0 +1,419 @@
+//! Queries: which state they may be answered from, and where they run.
+//!
+//! The futures of rare paths are boxed: inline, they would be copied with every read.
+
+use std::{
+    collections::BTreeSet,
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
+
+use raft_kv_proto::v1::{Order, QueryAnswer, QueryOrder, SlotQuery, order::Kind};
+use raft_lite::{CommandFailure, CommandOutcome, GroupId, Rejection, RequestError};
+use tokio::{sync::oneshot, task, time::timeout_at};
+
+use super::{RequestRouter, propose::Pauses, state_machine::Item};
+use crate::{
+    bounds::Bound,
+    machine::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader},
+    metrics::OperationKind,
+    network::{outcome_from_wire, outcome_to_wire},
+    service::{
+        CallOptions, Consistency, Reply, ServiceError,
+        admission::{LARGE_READ_BYTES, is_large},
+        routing::ShardRoute,
+    },
+    storage::Slot,
+};
+
+/// Queries that are answered on the thread that received them, if they are short.
+const INLINE_QUERIES: usize = 512;
+/// Other tasks run after this many of them.
+const QUERIES_A_TURN: usize = 64;
+/// After a turn that took longer, the queries count as a long read.
+const LONGEST_TURN: Duration = Duration::from_millis(5);
+
+impl RequestRouter {
+    /// Answers queries of one shard, from one of its states as long as the answers are not large.
+    /// No further job is begun after the deadline, or once the caller has dropped the future.
+    pub(super) async fn read(
+        &self,
+        route: &ShardRoute,
+        items: &[Item],
+        consistency: Consistency,
+        options: CallOptions,
+    ) -> Result<Vec<Reply>, ServiceError> {
+        let deadline = options.deadline.unwrap_or_else(|| self.admission.deadline(options));
+        let mut replies: Vec<Reply> = Vec::new();
+        let mut held: usize = 0;
+        let was_large = self.was_large(items);
+        if was_large {
+            Box::pin(self.admission.pacer.begin(deadline)).await;
+        }
+        while replies.len() < items.len() {
+            if !replies.is_empty()
+                && let Err(error) = Box::pin(self.admission.go_on(deadline)).await
+            {
+                replies.resize(items.len(), Err(error));
+                break;
+            }
+            let left = &items[replies.len()..];
+            let is_long = was_large || !replies.is_empty();
+            let part = match self.routing.is_elsewhere(route) {
+                true => Box::pin(self.read_elsewhere(route, left, consistency, options)).await?,
+                false => self.read_here(route, left, is_long, consistency, options).await?,
+            };
+            if let Some(part) = self.admission.hold_part(part, &mut held) {
+                if part.len() == items.len() {
+                    return Ok(part);
+                }
+                replies.extend(part);
+                continue;
+            }
+            match replies.is_empty() {
+                true => Box::pin(self.admission.answers.room(deadline)).await?,
+                false => {
+                    let error = ServiceError::of_bound(Bound::AnswerBytes);
+                    replies.resize(items.len(), Err(error));
+                }
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Whether one of these queries had a large answer when it was last asked.
+    fn was_large(&self, items: &[Item]) -> bool {
+        items
+            .iter()
+            .any(|item| self.admission.large_reads.contains(item.key.as_deref(), &item.payload))
+    }
+
+    /// Answers queries of one shard from the state of this node's replica: all, or the first ones if
+    /// their answers are large. `is_long`: they are not worth trying on this thread.
+    async fn read_here(
+        &self,
+        route: &ShardRoute,
+        items: &[Item],
+        is_long: bool,
+        consistency: Consistency,
+        options: CallOptions,
+    ) -> Result<Vec<Reply>, ServiceError> {
+        let reader = self.reader(route, consistency, options).await?;
+        let query = |item: &Item| Query {
+            slot: item.slot,
+            request: item.payload.clone(),
+            key: item.key.clone(),
+        };
+        let queries: Vec<Query> = items.iter().map(query).collect();
+        let time_ms = reader.time_ms();
+        let QueryReplies { mut replies, depends_on_time } =
+            self.run_queries(route, reader, &queries, is_long).await?;
+        let is_fresh = consistency == Consistency::Linearizable;
+        if depends_on_time && is_fresh && self.lags(route, time_ms) {
+            Box::pin(self.move_time_on(route, options)).await?;
+            let reader = self.reader(route, consistency, options).await?;
+            replies = self.run_queries(route, reader, &queries, is_long).await?.replies;
+        }
+        let reply = |reply| match reply {
+            QueryReply::Done(result) => Ok(result?),
+            QueryReply::SlotNotOwned => {
+                Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name))
+            }
+            QueryReply::TooLong => {
+                Err(ServiceError::Internal("a query was cut short without a limit".to_owned()))
+            }
+        };
+        Ok(replies.into_iter().map(reply).collect())
+    }
+
+    /// Answers queries from a state: on this thread, if they are few and short.
+    async fn run_queries(
+        &self,
+        route: &ShardRoute,
+        reader: ShardReader,
+        queries: &[Query],
+        is_long: bool,
+    ) -> Result<QueryReplies, ServiceError> {
+        if reader.takes_key() && queries.iter().any(|query| query.key.is_none()) {
+            return Err(ServiceError::key_not_kept(&route.name));
+        }
+        let of_query = |error| ServiceError::of_query(error, &route.name);
+        if queries.len() <= INLINE_QUERIES
+            && !is_long
+            && let Some(answers) = run_inline(&reader, queries).await.map_err(of_query)?
+        {
+            if answers.replies.iter().any(is_large) {
+                self.admission.large_reads.note(queries, &answers.replies);
+            }
+            return Ok(answers);
+        }
+        let owned = queries.to_vec();
+        let answers = Box::pin(self.admission.run_long(move || reader.query(&owned, false)))
+            .await?
+            .map_err(of_query)?;
+        self.admission.large_reads.note(queries, &answers.replies);
+        Ok(answers)
+    }
+
+    /// A state of the shard that holds everything acknowledged before now; any
+    /// state, if a stale one will do.
+    pub(in crate::service) async fn reader(
+        &self,
+        route: &ShardRoute,
+        consistency: Consistency,
+        options: CallOptions,
+    ) -> Result<ShardReader, ServiceError> {
+        let freshness = match consistency {
+            Consistency::Linearizable => Freshness::Latest,
+            Consistency::Stale => Freshness::Any,
+        };
+        let open = || {
+            let reader = self.machine.reader(route.group, freshness);
+            reader.map_err(|error| ServiceError::of_query(error, &route.name))
+        };
+        if consistency == Consistency::Stale {
+            return open();
+        }
+        if self.raft.could_read(route.group) {
+            // The state is taken before the lease is looked at: in between, time may
+            // have passed.
+            let reader = open()?;
+            if self.raft.could_read(route.group) {
+                return Ok(reader);
+            }
+        }
+        Box::pin(self.read_barrier(route, options)).await?;
+        open()
+    }
+
+    /// Has another node, which has a replica, answer queries: all, or the first ones.
+    async fn read_elsewhere(
+        &self,
+        route: &ShardRoute,
+        items: &[Item],
+        consistency: Consistency,
+        options: CallOptions,
+    ) -> Result<Vec<Reply>, ServiceError> {
+        if options.direct && consistency == Consistency::Linearizable {
+            let leader = self.routing.leader_of(route).or_else(|| self.routing.anybody(route));
+            return Err(self.routing.request_error(RequestError::NotLeader { leader }, route));
+        }
+        let query = |item: &Item| SlotQuery {
+            slot: item.slot.0,
+            request: item.payload.clone(),
+            key: item.key.clone(),
+        };
+        let deadline = self.admission.deadline(options);
+        let order = || {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let kind = Kind::Query(QueryOrder {
+                group: route.group.0,
+                queries: items.iter().map(query).collect(),
+                stale: consistency == Consistency::Stale,
+                timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
+            });
+            Order { kind: Some(kind) }
+        };
+        let mut pauses = Pauses::new();
+        let mut target = self.routing.leader_of(route).or_else(|| self.routing.anybody(route));
+        let mut unable = BTreeSet::new();
+        loop {
+            let error = match target {
+                None => RequestError::NotLeader { leader: None },
+                Some(node) => {
+                    match timeout_at(deadline.into(), self.network.order(node, order())).await {
+                        Ok(Ok(response)) => {
+                            self.routing.note_leader(route, Some(node));
+                            return answers(response.answers, items.len(), route);
+                        }
+                        Ok(Err(error)) => error,
+                        Err(_) => RequestError::Unavailable("no answer in time".to_owned()),
+                    }
+                }
+            };
+            // Nothing of a read is left behind: it can be asked elsewhere.
+            route.hint.store(0, Ordering::Relaxed);
+            if let RequestError::Overloaded = error {
+                // The other node has counted the bound, and does not say which it was.
+                let bounds = "answer-bytes, long-reads or max-incoming-bytes";
+                let resource = format!("a replica of shard {} is busy ({bounds})", route.name);
+                return Err(ServiceError::ResourceExhausted { resource });
+            }
+            if let RequestError::DiskFull { .. } = error {
+                return Err(self.routing.request_error(error, route));
+            }
+            if self.routing.table().group(route.group).is_none_or(|now| now.epoch != route.epoch) {
+                return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
+            }
+            match target {
+                Some(node) if matches!(error, RequestError::Unavailable(_)) => {
+                    unable.insert(node);
+                }
+                _ => unable.clear(),
+            }
+            if self.routing.is_lost(route, &unable) || Instant::now() >= deadline {
+                let reason = error.to_string();
+                return Err(ServiceError::ShardUnavailable {
+                    shard: route.name.to_string(),
+                    reason,
+                });
+            }
+            pauses.pause().await;
+            target = self.routing.anybody(route);
+        }
+    }
+
+    /// Answers queries that another node was asked, from this node's replica.
+    pub(in crate::service) async fn answer_queries(
+        &self,
+        order: QueryOrder,
+    ) -> Result<Vec<QueryAnswer>, RequestError> {
+        let table = self.routing.table();
+        let gone = || RequestError::Unavailable("it has no replica of the shard".to_owned());
+        let group = GroupId(order.group);
+        let route = table.group(group).ok_or_else(gone)?;
+        if self.machine.shard(group).is_none() {
+            return Err(gone());
+        }
+        let item = |query: SlotQuery| Item {
+            slot: Slot(query.slot),
+            key: query.key,
+            payload: query.request,
+            once: None,
+            operation: OperationKind::Query,
+        };
+        let items: Vec<Item> = order.queries.into_iter().map(item).collect();
+        let consistency = if order.stale { Consistency::Stale } else { Consistency::Linearizable };
+        let deadline = Instant::now() + Duration::from_millis(order.timeout_ms.into());
+        let options = CallOptions { direct: false, deadline: Some(deadline) };
+        let replies =
+            self.read_here(route, &items, self.was_large(&items), consistency, options).await;
+        // It does not wait for room: that would keep a stream from the other node's orders.
+        let no_room = || ServiceError::of_bound(Bound::AnswerBytes);
+        let replies =
+            replies.and_then(|part| self.admission.hold_part(part, &mut 0).ok_or_else(no_room));
+        let answer = |reply: Reply| -> Result<QueryAnswer, RequestError> {
+            let outcome = match reply {
+                Ok(response) => CommandOutcome::Applied(response),
+                Err(ServiceError::Plugin { kind, code, message }) => {
+                    let kind = kind as u32;
+                    CommandOutcome::Failed(CommandFailure { kind, code, message })
+                }
+                Err(ServiceError::StaleRouting { .. }) => {
+                    CommandOutcome::Rejected(Rejection::SlotNotOwned)
+                }
+                Err(error) => return Err(RequestError::Unavailable(error.to_string())),
+            };
+            Ok(QueryAnswer { outcome: Some(outcome_to_wire(outcome)) })
+        };
+        match replies {
+            Ok(replies) => replies.into_iter().map(answer).collect(),
+            Err(ServiceError::ResourceExhausted { .. }) => Err(RequestError::Overloaded),
+            Err(error) => Err(RequestError::Unavailable(error.to_string())),
+        }
+    }
+
+    /// Waits until this node's replica holds everything that was acknowledged
+    /// before now.
+    async fn read_barrier(
+        &self,
+        route: &ShardRoute,
+        options: CallOptions,
+    ) -> Result<(), ServiceError> {
+        let leader = self.routing.leader_of(route);
+        if options.direct && leader.is_some_and(|leader| leader != self.info.number) {
+            return Err(self.routing.request_error(RequestError::NotLeader { leader }, route));
+        }
+        let deadline = self.admission.deadline(options);
+        let mut pauses = Pauses::new();
+        loop {
+            let (sender, receiver) = oneshot::channel();
+            // The receiver may have given up.
+            self.raft.read(route.group, Box::new(move |result| drop(sender.send(result))));
+            let result = match timeout_at(deadline.into(), receiver).await {
+                Ok(result) => result.unwrap_or(Err(RequestError::Stopping)),
+                Err(_) => {
+                    return Err(ServiceError::ShardUnavailable {
+                        shard: route.name.to_string(),
+                        reason: "its leader could not confirm in time that it leads".to_owned(),
+                    });
+                }
+            };
+            match result {
+                Ok(_) => return Ok(()),
+                // A new leader is waited for.
+                Err(RequestError::NotLeader { .. }) if !options.direct => pauses.pause().await,
+                // The replica went away meanwhile.
+                Err(RequestError::Unavailable(_)) if self.machine.shard(route.group).is_none() => {
+                    return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
+                }
+                // It is going away: its group is gone already, what it stored is not.
+                Err(RequestError::Unavailable(_)) if !self.routing.is_halted(route) => {
+                    pauses.pause().await;
+                }
+                // Nothing of a read is left behind: it can be asked elsewhere.
+                Err(RequestError::Stopping) => {
+                    return Err(ServiceError::ShardUnavailable {
+                        shard: route.name.to_string(),
+                        reason: RequestError::Stopping.to_string(),
+                    });
+                }
+                Err(error) => return Err(self.routing.request_error(error, route)),
+            }
+            if Instant::now() >= deadline {
+                let none = RequestError::NotLeader { leader: None };
+                return Err(self.routing.request_error(none, route));
+            }
+        }
+    }
+}
+
+/// Answers queries on this thread, where long reads of others do not delay them. None if they are long
+/// themselves.
+async fn run_inline(
+    reader: &ShardReader,
+    queries: &[Query],
+) -> Result<Option<QueryReplies>, QueryError> {
+    let bytes_of = |reply: &QueryReply| match reply {
+        QueryReply::Done(Ok(answer)) => answer.len(),
+        _ => 0,
+    };
+    let mut turns = queries.chunks(QUERIES_A_TURN);
+    let mut began = Instant::now();
+    let mut all = reader.query(turns.next().unwrap_or_default(), true)?;
+    for (done, turn) in (1..).zip(turns) {
+        if all.replies.len() < done * QUERIES_A_TURN
+            || began.elapsed() > LONGEST_TURN
+            || all.replies.contains(&QueryReply::TooLong)
+            || all.replies.iter().map(bytes_of).sum::<usize>() >= LARGE_READ_BYTES
+        {
+            return Ok(None);
+        }
+        task::yield_now().await;
+        began = Instant::now();
+        let more = reader.query(turn, true)?;
+        all.replies.extend(more.replies);
+        all.depends_on_time |= more.depends_on_time;
+    }
+    Ok(Some(all).filter(|all| !all.replies.contains(&QueryReply::TooLong)))
+}
+
+/// The replies of another node, one for each of the first queries.
+fn answers(
+    answers: Vec<QueryAnswer>,
+    count: usize,
+    route: &ShardRoute,
+) -> Result<Vec<Reply>, ServiceError> {
+    let strange = || ServiceError::Internal("another node's answer makes no sense".to_owned());
+    let reply = |answer: QueryAnswer| -> Option<Reply> {
+        Some(match outcome_from_wire(answer.outcome?)? {
+            CommandOutcome::Applied(response) => Ok(response),
+            CommandOutcome::Failed(failure) => Err(failure.into()),
+            CommandOutcome::Rejected(rejection) => {
+                Err(ServiceError::of_rejection(rejection, &route.name))
+            }
+        })
+    };
+    let replies: Option<Vec<Reply>> = answers.into_iter().map(reply).collect();
+    replies.filter(|replies| (1..=count).contains(&replies.len())).ok_or_else(strange)
+}

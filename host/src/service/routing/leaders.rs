@@ -1,0 +1,114 @@
+//! Which node leads a shard, and which nodes and replicas can be asked.
+
+use std::{collections::BTreeSet, sync::atomic::Ordering};
+
+use raft_lite::{GroupId, NodeId, RequestError};
+
+use super::{Routing, ShardRoute};
+use crate::{service::ServiceError, storage::node_number};
+
+impl Routing {
+    /// The node that leads a shard, as far as known here.
+    pub(in crate::service) fn leader_of(&self, route: &ShardRoute) -> Option<NodeId> {
+        let known = self.raft.leader(route.group);
+        let is_here = known.is_some() || self.machine.shard(route.group).is_some();
+        if is_here && !self.is_halted(route) {
+            return known;
+        }
+        // What was heard may be from before the shard moved, or of this node itself.
+        let heard = NodeId(route.hint.load(Ordering::Relaxed));
+        Some(heard).filter(|node| *node != self.info.number && route.nodes.contains(node))
+    }
+
+    /// A node that took a request for a shard leads it.
+    pub(in crate::service) fn note_leader(&self, route: &ShardRoute, node: Option<NodeId>) {
+        if let Some(node) = node
+            && route.hint.load(Ordering::Relaxed) != node.0
+        {
+            route.hint.store(node.0, Ordering::Relaxed);
+        }
+    }
+
+    /// Another node, if this one has no replica of the shard that works: it may know more.
+    pub(in crate::service) fn anybody(&self, route: &ShardRoute) -> Option<NodeId> {
+        match self.has_replica(route.group) {
+            true => None,
+            false => self.network.any_of(route.nodes.iter().copied()),
+        }
+    }
+
+    /// Whether this node has a replica of a group that works. One that was taken out of
+    /// service for good counts as none: others are asked, and followed.
+    pub(in crate::service) fn has_replica(&self, group: GroupId) -> bool {
+        self.machine.shard(group).is_some() && !self.raft.is_halted(group)
+    }
+
+    /// Whether requests for a shard are for other nodes to answer.
+    pub(in crate::service) fn is_elsewhere(&self, route: &ShardRoute) -> bool {
+        !self.has_replica(route.group) && route.nodes.iter().any(|node| *node != self.info.number)
+    }
+
+    /// Whether neither this node's replica nor any other works, as far as the nodes said that
+    /// were asked: there is nothing to wait for.
+    pub(in crate::service) fn is_lost(
+        &self,
+        route: &ShardRoute,
+        unable: &BTreeSet<NodeId>,
+    ) -> bool {
+        let is_unable = |node: &NodeId| *node == self.info.number || unable.contains(node);
+        self.is_halted(route) && route.nodes.iter().all(is_unable)
+    }
+
+    /// Whether this node's replica has stopped for good.
+    pub(in crate::service) fn is_halted(&self, route: &ShardRoute) -> bool {
+        self.raft.is_halted(route.group)
+    }
+
+    pub(in crate::service) fn request_error(
+        &self,
+        error: RequestError,
+        route: &ShardRoute,
+    ) -> ServiceError {
+        let node = match &error {
+            RequestError::NotLeader { leader: Some(node) } | RequestError::DiskFull { node } => {
+                self.node_at(*node)
+            }
+            _ => None,
+        };
+        ServiceError::of_request(error, &route.name, node)
+    }
+
+    /// Id and address of a node.
+    pub(in crate::service) fn node_at(&self, node: NodeId) -> Option<(String, String)> {
+        if node == self.info.number {
+            return Some((self.info.node_id.clone(), self.info.address.clone()));
+        }
+        self.network.peer(node).map(|peer| (peer.node_id, peer.address))
+    }
+
+    /// Whether a node is this one, or there is a connection to it.
+    pub(in crate::service) fn is_reachable(&self, node: &str) -> bool {
+        let number = node_number(node);
+        number == self.info.number || self.network.any_of([number].into_iter()).is_some()
+    }
+
+    /// Whether this node can do nothing for its shards for now, and others may.
+    pub fn stands_still(&self) -> bool {
+        self.network.stands_still()
+    }
+
+    /// Which members of a group are missing, and why, if that leaves no majority: `: node2
+    /// (…), node3 (…)`.
+    pub(in crate::service) fn missing_votes(&self, group: GroupId) -> String {
+        let own = self.machine.shard(group).map(|shard| shard.record().clone());
+        let known = || self.meta.copy().shards.get(&group).cloned();
+        let Some(record) = own.or_else(known) else { return String::new() };
+        let voters = record.node_ids(&record.membership.voters);
+        let others = voters.iter().filter(|node| **node != self.info.node_id);
+        let missing: Vec<String> = others
+            .filter_map(|node| Some(format!("{node} ({})", self.network.trouble_with(node)?)))
+            .collect();
+        let has_majority = 2 * (voters.len() - missing.len()) > voters.len();
+        if has_majority { String::new() } else { format!(": missing are {}", missing.join(", ")) }
+    }
+}
