@@ -86,6 +86,21 @@ const ROOMS: [(&str, &[&str]); 4] = [
     ("metrics", &[]),
 ];
 
+/// The modules of `host/src/service`, and which others each may import from. All may use `caller`
+/// and `error`.
+const SERVICE_PARTS: [(&str, &[&str]); 10] = [
+    ("caller", &[]),
+    ("error", &[]),
+    ("meta_watch", &[]),
+    ("routing", &["meta_watch"]),
+    ("admission", &["routing"]),
+    ("router", &["meta_watch", "routing", "admission"]),
+    ("kv", &["routing", "admission", "router"]),
+    ("plugins", &["meta_watch", "admission", "router"]),
+    ("agent", &["meta_watch", "routing", "admission", "router"]),
+    ("admin", &["meta_watch", "routing", "admission", "router", "plugins", "agent"]),
+];
+
 /// The names that `host/src/lib.rs` gives to the crates below it, or to their modules.
 const ALIASES: [&str; 8] =
     ["author", "bounds", "failpoint", "machine", "network", "storage", "supervisor", "wasm"];
@@ -224,6 +239,39 @@ fn rooms_of_the_host_import_only_from_those_they_may() {
             let other = taken != room && rooms.contains(&taken);
             if other && !allowed.contains(&taken.as_str()) {
                 wrong.push(format!("{} imports from {taken}", file.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// The part of the service that a name in its root stands for: the part itself, or one of its exports.
+fn part_named(name: &str, root: &str) -> Option<&'static str> {
+    let exports = |part: &str| {
+        let statement = format!("pub use {part}::");
+        let path = root.split_once(&statement).map(|(_, path)| path);
+        path.is_some_and(|path| first_names(path).iter().any(|export| export == name))
+    };
+    let mut parts = SERVICE_PARTS.iter().map(|(part, _)| *part);
+    parts.find(|part| !name.is_empty() && (*part == name || exports(part)))
+}
+
+#[test]
+fn parts_of_the_service_depend_on_each_other_in_one_direction() {
+    let source = workspace().join("host/src/service");
+    let root = code_of(&source.with_extension("rs"));
+    assert_eq!(part_named("AdminFront", &root), Some("admin"));
+    let mut wrong = Vec::new();
+    for file in files_below(&source) {
+        let own = room_of(&file);
+        let known = SERVICE_PARTS.iter().find(|(part, _)| *part == own);
+        let (_, allowed) = known.unwrap_or_else(|| panic!("a new part: {own}"));
+        let code = code_of(&source.join(&file));
+        let mut taken = taken_from_root(&code, file.components().count());
+        taken.extend(code.split("service::").skip(1).flat_map(first_names));
+        for part in taken.iter().filter_map(|name| part_named(name, &root)) {
+            if ![own.as_str(), "caller", "error"].contains(&part) && !allowed.contains(&part) {
+                wrong.push(format!("{} imports from {part}", file.display()));
             }
         }
     }
