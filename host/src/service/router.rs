@@ -16,7 +16,7 @@ use raft_lite::MultiRaft;
 use super::{LocalNode, NodeInfo, admission::Admission, meta_watch::MetaWatch, routing::Routing};
 use crate::{machine::Machine, network::Network};
 
-pub(super) use propose::Pauses;
+pub(super) use propose::backoff;
 pub(super) use state_machine::One;
 pub use state_machine::{Request, RequestKind, ShardRequests};
 

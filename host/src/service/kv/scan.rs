@@ -35,7 +35,7 @@ use crate::{
     service::{
         CallOptions, Consistency, ServiceError,
         admission::{Admission, ScanCounting, Share, check_length, timed},
-        router::Pauses,
+        router::backoff,
         routing::ShardRoute,
     },
     storage::{Slot, slot_of},
@@ -309,11 +309,11 @@ impl KvFront {
     ) -> Result<Vec<Part>, ServiceError> {
         let deadline = Instant::now() + self.admission.limits.timeout;
         self.admission.answers.room(deadline).await?;
-        let mut pauses = Pauses::new();
+        let mut pauses = backoff();
         loop {
             match self.try_open(request, counting).await {
                 Err(error) if error.is_passing() && Instant::now() < deadline => {
-                    pauses.pause().await;
+                    pauses.wait().await;
                 }
                 opened => return opened,
             }

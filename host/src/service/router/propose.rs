@@ -15,11 +15,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use raft_kv_proto::Backoff;
 use raft_lite::{Command, CommandOutcome, NodeId, Proposal, Proposer, Rejection, RequestError};
-use tokio::{
-    sync::oneshot,
-    time::{sleep, timeout_at},
-};
+use tokio::{sync::oneshot, time::timeout_at};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{RequestRouter, state_machine::Item};
@@ -76,18 +74,9 @@ struct Answered {
     end: Option<ServiceError>,
 }
 
-/// Pauses that grow from one to the next.
-pub(in crate::service) struct Pauses(Duration);
-
-impl Pauses {
-    pub(in crate::service) fn new() -> Self {
-        Pauses(SHORTEST_PAUSE)
-    }
-
-    pub(in crate::service) async fn pause(&mut self) {
-        sleep(self.0).await;
-        self.0 = (self.0 * 2).min(LONGEST_PAUSE);
-    }
+/// The pauses between the attempts of one request.
+pub(in crate::service) fn backoff() -> Backoff {
+    Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE)
 }
 
 impl RequestRouter {
@@ -145,7 +134,7 @@ impl RequestRouter {
         let Asked { commands, operations } = all;
         let deadline = self.admission.deadline(options);
         let mut replies: Vec<Reply> = Vec::with_capacity(commands.len());
-        let mut pauses = Pauses::new();
+        let mut pauses = backoff();
         let is_weighed = operations.iter().copied().any(is_open_ended);
         while replies.len() < commands.len() {
             let usual_bytes = route.answer_bytes.load(Ordering::Relaxed);
@@ -182,7 +171,7 @@ impl RequestRouter {
                     let error = ServiceError::of_bound(Bound::EntryOutput);
                     replies.resize(commands.len(), Err(error));
                 } else {
-                    pauses.pause().await;
+                    pauses.wait().await;
                 }
             }
         }
@@ -231,7 +220,7 @@ impl RequestRouter {
         options: CallOptions,
     ) -> Result<Vec<CommandOutcome>, ServiceError> {
         let deadline = forward.until;
-        let mut pauses = Pauses::new();
+        let mut pauses = backoff();
         let mut target = self.routing.leader_of(route).or_else(|| self.routing.anybody(route));
         // The nodes whose replicas do not work, or do not now.
         let mut unable = BTreeSet::new();
@@ -277,7 +266,7 @@ impl RequestRouter {
             }
             // A leader that has just been named is worth an immediate attempt.
             if next.is_none() || next == target {
-                pauses.pause().await;
+                pauses.wait().await;
             }
             target = next
                 .or_else(|| self.routing.leader_of(route))

@@ -12,7 +12,7 @@ use raft_kv_proto::v1::{Order, QueryAnswer, QueryOrder, SlotQuery, order::Kind};
 use raft_lite::{CommandFailure, CommandOutcome, GroupId, Rejection, RequestError};
 use tokio::{sync::oneshot, task, time::timeout_at};
 
-use super::{RequestRouter, propose::Pauses, state_machine::Item};
+use super::{RequestRouter, propose::backoff, state_machine::Item};
 use crate::{
     bounds::Bound,
     machine::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader},
@@ -214,7 +214,7 @@ impl RequestRouter {
             });
             Order { kind: Some(kind) }
         };
-        let mut pauses = Pauses::new();
+        let mut pauses = backoff();
         let mut target = self.routing.leader_of(route).or_else(|| self.routing.anybody(route));
         let mut unable = BTreeSet::new();
         loop {
@@ -258,7 +258,7 @@ impl RequestRouter {
                     reason,
                 });
             }
-            pauses.pause().await;
+            pauses.wait().await;
             target = self.routing.anybody(route);
         }
     }
@@ -325,7 +325,7 @@ impl RequestRouter {
             return Err(self.routing.request_error(RequestError::NotLeader { leader }, route));
         }
         let deadline = self.admission.deadline(options);
-        let mut pauses = Pauses::new();
+        let mut pauses = backoff();
         loop {
             let (sender, receiver) = oneshot::channel();
             // The receiver may have given up.
@@ -342,14 +342,14 @@ impl RequestRouter {
             match result {
                 Ok(_) => return Ok(()),
                 // A new leader is waited for.
-                Err(RequestError::NotLeader { .. }) if !options.direct => pauses.pause().await,
+                Err(RequestError::NotLeader { .. }) if !options.direct => pauses.wait().await,
                 // The replica went away meanwhile.
                 Err(RequestError::Unavailable(_)) if self.machine.shard(route.group).is_none() => {
                     return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
                 }
                 // It is going away: its group is gone already, what it stored is not.
                 Err(RequestError::Unavailable(_)) if !self.routing.is_halted(route) => {
-                    pauses.pause().await;
+                    pauses.wait().await;
                 }
                 // Nothing of a read is left behind: it can be asked elsewhere.
                 Err(RequestError::Stopping) => {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raft_lite::GroupId;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::{RequestRouter, propose::Pauses};
+use super::{RequestRouter, propose::backoff};
 use crate::{
     bounds::Bound,
     metrics::OperationKind,
@@ -291,9 +291,9 @@ impl RequestRouter {
         options: CallOptions,
     ) {
         let deadline = self.admission.deadline(options);
-        let mut pauses = Pauses::new();
+        let mut pauses = backoff();
         loop {
-            pauses.pause().await;
+            pauses.wait().await;
             if Instant::now() >= deadline {
                 return;
             }
