@@ -198,22 +198,8 @@ impl RequestRouter {
             let leader = self.routing.leader_of(route).or_else(|| self.routing.anybody(route));
             return Err(self.routing.request_error(RequestError::NotLeader { leader }, route));
         }
-        let query = |item: &Item| SlotQuery {
-            slot: item.slot.0,
-            request: item.payload.clone(),
-            key: item.key.clone(),
-        };
         let deadline = self.admission.deadline(options);
-        let order = || {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let kind = Kind::Query(QueryOrder {
-                group: route.group.0,
-                queries: items.iter().map(query).collect(),
-                stale: consistency == Consistency::Stale,
-                timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
-            });
-            Order { kind: Some(kind) }
-        };
+        let order = || query_order(route.group, items, consistency, deadline);
         let mut pauses = backoff();
         let mut target = self.routing.leader_of(route).or_else(|| self.routing.anybody(route));
         let mut unable = BTreeSet::new();
@@ -233,18 +219,7 @@ impl RequestRouter {
             };
             // Nothing of a read is left behind: it can be asked elsewhere.
             route.hint.store(0, Ordering::Relaxed);
-            if let RequestError::Overloaded = error {
-                // The other node has counted the bound, and does not say which it was.
-                let bounds = "answer-bytes, long-reads or max-incoming-bytes";
-                let resource = format!("a replica of shard {} is busy ({bounds})", route.name);
-                return Err(ServiceError::ResourceExhausted { resource });
-            }
-            if let RequestError::DiskFull { .. } = error {
-                return Err(self.routing.request_error(error, route));
-            }
-            if self.routing.table().group(route.group).is_none_or(|now| now.epoch != route.epoch) {
-                return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
-            }
+            self.check_retryable(&error, route)?;
             match target {
                 Some(node) if matches!(error, RequestError::Unavailable(_)) => {
                     unable.insert(node);
@@ -261,6 +236,27 @@ impl RequestRouter {
             pauses.wait().await;
             target = self.routing.anybody(route);
         }
+    }
+
+    /// Fails if it is of no use to ask this shard's replicas again after `error`.
+    fn check_retryable(
+        &self,
+        error: &RequestError,
+        route: &ShardRoute,
+    ) -> Result<(), ServiceError> {
+        if let RequestError::Overloaded = error {
+            // The other node has counted the bound, and does not say which it was.
+            let bounds = "answer-bytes, long-reads or max-incoming-bytes";
+            let resource = format!("a replica of shard {} is busy ({bounds})", route.name);
+            return Err(ServiceError::ResourceExhausted { resource });
+        }
+        if let RequestError::DiskFull { .. } = error {
+            return Err(self.routing.request_error(error.clone(), route));
+        }
+        if self.routing.table().group(route.group).is_none_or(|now| now.epoch != route.epoch) {
+            return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
+        }
+        Ok(())
     }
 
     /// Answers queries that another node was asked, from this node's replica.
@@ -396,6 +392,28 @@ async fn run_inline(
         all.depends_on_time |= more.depends_on_time;
     }
     Ok(Some(all).filter(|all| !all.replies.contains(&QueryReply::TooLong)))
+}
+
+/// The order that has another node answer queries in the time that is left.
+fn query_order(
+    group: GroupId,
+    items: &[Item],
+    consistency: Consistency,
+    deadline: Instant,
+) -> Order {
+    let query = |item: &Item| SlotQuery {
+        slot: item.slot.0,
+        request: item.payload.clone(),
+        key: item.key.clone(),
+    };
+    let left = deadline.saturating_duration_since(Instant::now());
+    let kind = Kind::Query(QueryOrder {
+        group: group.0,
+        queries: items.iter().map(query).collect(),
+        stale: consistency == Consistency::Stale,
+        timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
+    });
+    Order { kind: Some(kind) }
 }
 
 /// The replies of another node, one for each of the first queries.
