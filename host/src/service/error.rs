@@ -345,3 +345,17 @@ impl From<CommandFailure> for ServiceError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_without_a_shard_name_leaves_no_gap_in_its_message() {
+        let stale = |shard| ServiceError::of_rejection(Rejection::SlotNotOwned, shard).to_string();
+        assert_eq!(stale(""), "the shard does not own the key's slot any more");
+        assert_eq!(stale("a"), "shard a does not own the key's slot any more");
+        let unavailable = ServiceError::key_not_kept("").to_string();
+        assert!(unavailable.starts_with("the shard is unavailable: "), "{unavailable}");
+    }
+}
