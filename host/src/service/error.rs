@@ -46,7 +46,7 @@ pub enum ServiceError {
         reason: String,
     },
     /// The shard does not own the key's slot any more. Nothing happened.
-    #[error("shard {shard} does not own the key's slot any more")]
+    #[error("{} does not own the key's slot any more", named(.shard))]
     StaleRouting {
         /// The shard that was asked.
         shard: String,

@@ -89,7 +89,7 @@ impl AdminFront {
         task.check_limits()?;
         let mut trials = Vec::new();
         for shard in copy.shards_of(&task) {
-            let tried = self.agent.try_switch(shard.group, &plugin, allowance, force).await?;
+            let tried = self.agent.try_switch(shard, &plugin, allowance, force).await?;
             let SwitchTrial { refusal, slots, rows, bytes, fuel, micros } = tried;
             let shard_id = shard.name.clone();
             trials.push(ShardTrial { shard_id, refusal, slots, rows, bytes, fuel, micros });

@@ -19,7 +19,7 @@ use crate::{
     machine::ShardChange,
     meta::{Change, META_GROUP, MetaState},
     service::{CallOptions, ServiceError},
-    storage::{Allowance, PluginId},
+    storage::{Allowance, PluginId, ShardRecord},
     supervisor::supervise,
 };
 
@@ -59,14 +59,14 @@ impl NodeAgent {
     /// What switching a shard would do, tried at its leader.
     pub(in crate::service) async fn try_switch(
         &self,
-        group: GroupId,
+        shard: &ShardRecord,
         plugin: &PluginId,
         allowance: Allowance,
         force: bool,
     ) -> Result<SwitchTrial, ServiceError> {
-        let tried = controller::try_switch(self, group, plugin, allowance, force).await;
+        let tried = controller::try_switch(self, shard.group, plugin, allowance, force).await;
         tried.map_err(|error| ServiceError::ShardUnavailable {
-            shard: String::new(),
+            shard: shard.name.clone(),
             reason: error.to_string(),
         })
     }
