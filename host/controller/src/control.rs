@@ -33,11 +33,6 @@ use crate::{
     steps::{Attempt, attempt},
 };
 
-pub use balance::BalancerConfig;
-pub(crate) use observed::Observed;
-pub(crate) use repair::Rebuilds;
-use reports::Reports;
-
 /// Between two looks at what there is to do.
 const INTERVAL: Duration = Duration::from_millis(50);
 /// Between two looks at how nodes and operations are.
