@@ -3,16 +3,27 @@
 //!
 //! - `harness`: what a test uses. Start with `Harness`, and with `sweep` for faults.
 //! - `cluster`: nodes, shards and meta in memory, changed by the rules of `raft-kv-topology`.
-//! - `duties`: what nodes do without the controller, and the invariant that is checked meanwhile.
+//! - `duties`: what nodes do without the controller, and the invariants that are checked.
 //! - `port`: the controller's calls, and the faults that a call can meet.
 //! - `executor`: tasks and the clock.
+//! - The other modules hold the tests of one operation each, of the balancer and of the guard.
 //!
 //! A run has one thread and no randomness: the same test makes the same calls each time.
 
+mod activate;
+mod balancer;
 mod cluster;
+mod create;
+mod delete;
+mod drain;
 mod duties;
 mod executor;
+mod guard;
 mod harness;
-mod operations;
+mod merge;
+mod migrate;
 mod port;
+mod rebuild;
+mod refound;
+mod replicas;
 mod split;

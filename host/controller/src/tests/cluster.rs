@@ -3,17 +3,18 @@
 //!
 //! Raft is left out. A group has one record, which all its replicas share; it has a leader whenever a
 //! majority of its voters works. Every node's copy of meta is up to date. Lagging replicas and
-//! snapshots are the simulator's subject.
+//! snapshots are the simulator's subject, but for [`Cluster::behind`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raft_kv_formats::peer::{
-    MemberReport, MoveAnswer, MoveOrder, NodeReport, OrderResponse, ReplicaReport, SwitchTrial,
-    order::Kind,
+    Checkpoint, MemberReport, MoveAnswer, MoveOrder, NodeReport, OrderResponse, ReplicaReport,
+    SwitchTrial, order::Kind,
 };
 use raft_kv_topology::{
-    ApplyState, PluginId, ShardChange, ShardRecord, Slot, SlotRange, Surroundings, first_replica,
+    ApplyState, Phase, PluginId, ShardChange, ShardRecord, Slot, SlotRange, Surroundings,
+    first_replica,
     meta::{
         Change, HavePlugin, META_GROUP, META_NAME, MetaError, MetaReply, MetaState, NodeEntry,
         PluginDescription, PutPlugin, REPLICAS,
@@ -37,12 +38,14 @@ pub(super) struct Cluster {
     pub(super) groups: BTreeMap<GroupId, Group>,
     /// Nodes that do not answer.
     pub(super) dead: BTreeSet<String>,
-    /// Nodes that answer, but whose replicas do not count as caught up.
+    /// Nodes that answer, but whose replicas do not count as caught up and show no freeze.
     pub(super) behind: BTreeSet<String>,
     /// Nodes that report a full disk.
     pub(super) full: BTreeSet<String>,
     /// The cluster's time.
     pub(super) now_ms: u64,
+    /// The voters that each removal of a replica has left its group with.
+    voters_left: Vec<usize>,
 }
 
 pub(super) struct Group {
@@ -58,6 +61,10 @@ pub(super) struct Group {
     pub(super) figures: ReplicaReport,
     /// The answer to a trial of another plugin.
     pub(super) trial: SwitchTrial,
+    /// The state hashes that replicas report; 0 for the others.
+    pub(super) hashes: BTreeMap<ReplicaId, u64>,
+    /// The plugins that it was switched to, and when.
+    pub(super) switches: Vec<(PluginId, u64)>,
 }
 
 impl Group {
@@ -70,6 +77,8 @@ impl Group {
             has_data: false,
             figures: ReplicaReport::default(),
             trial: SwitchTrial::default(),
+            hashes: BTreeMap::new(),
+            switches: Vec::new(),
         }
     }
 
@@ -80,7 +89,7 @@ impl Group {
         nodes
     }
 
-    fn replica_on(&self, node: &str) -> Option<ReplicaId> {
+    pub(super) fn replica_on(&self, node: &str) -> Option<ReplicaId> {
         self.record.membership.replica_on(node_number(node))
     }
 
@@ -118,21 +127,31 @@ impl Cluster {
     }
 
     fn add_group(&mut self, group: GroupId, name: String, slots: Vec<SlotRange>) {
-        let nodes: Vec<&String> = self.meta.nodes.keys().take(REPLICAS).collect();
-        let replicas = (first_replica(group).0..).map(ReplicaId);
-        let voters = replicas.zip(nodes.iter().map(|node| node_number(node))).collect();
         let record = ShardRecord {
             group,
             name,
             epoch: 1,
             slots,
-            membership: Membership::of_voters(voters),
-            nodes: nodes.into_iter().map(|node| (node_number(node), node.clone())).collect(),
             plugin: FIRST_PLUGIN,
             ..ShardRecord::default()
         };
-        self.meta.shards.insert(group, record.clone());
-        self.groups.insert(group, Group::new(record, ApplyState::INITIAL));
+        let nodes = self.meta.nodes.keys().take(REPLICAS).cloned().collect();
+        self.put(record, nodes);
+    }
+
+    /// Has a shard begin on other nodes. Only before the first tick.
+    pub(super) fn place(&mut self, shard: &str, nodes: &[&str]) {
+        let record = self.named(shard).record.clone();
+        self.put(record, nodes.iter().map(|node| (*node).to_owned()).collect());
+    }
+
+    fn put(&mut self, mut record: ShardRecord, nodes: Vec<String>) {
+        let replicas = (first_replica(record.group).0..).map(ReplicaId);
+        let voters = replicas.zip(nodes.iter().map(|node| node_number(node))).collect();
+        record.membership = Membership::of_voters(voters);
+        record.nodes = nodes.into_iter().map(|node| (node_number(&node), node)).collect();
+        self.meta.shards.insert(record.group, record.clone());
+        self.groups.insert(record.group, Group::new(record, ApplyState::INITIAL));
     }
 
     /// Gives all nodes a version of the plugin `kv`.
@@ -161,14 +180,28 @@ impl Cluster {
         &self.groups[&self.meta.shard_named(name).unwrap().group]
     }
 
+    pub(super) fn named_mut(&mut self, name: &str) -> &mut Group {
+        let group = self.named(name).record.group;
+        self.group_mut(group)
+    }
+
+    /// The names of all shards but meta, the oldest first.
+    pub(super) fn shards(&self) -> Vec<String> {
+        self.meta.user_shards().map(|shard| shard.name.clone()).collect()
+    }
+
+    /// Whether no removal of a replica has left a group with fewer voters.
+    pub(super) fn has_kept_voters(&self, least: usize) -> bool {
+        self.voters_left.iter().all(|left| *left >= least)
+    }
+
     pub(super) fn group_mut(&mut self, group: GroupId) -> &mut Group {
         self.groups.get_mut(&group).unwrap()
     }
 
     /// Takes a node's replica of a shard out of service.
     pub(super) fn halt(&mut self, shard: &str, node: &str, reason: &str) {
-        let group = self.named(shard).record.group;
-        let group = self.group_mut(group);
+        let group = self.named_mut(shard);
         let replica = group.replica_on(node).unwrap();
         group.halted.insert(replica, reason.to_owned());
     }
@@ -231,11 +264,16 @@ impl Cluster {
                 Ok(changed) => changed,
                 Err(refusal) => return Ok(ChangeOutcome::Refused(refusal, refusal.to_string())),
             };
+        self.check_unfreeze(&record, &changed.record);
         if let Some((child, state)) = changed.child {
             self.groups.insert(child.group, Group { has_data, ..Group::new(child, state) });
         }
         let source = changed.absorbed.and_then(|(source, _)| self.groups.remove(&source));
+        let now_ms = self.now_ms;
         let known = self.group_mut(group);
+        if changed.record.plugin != record.plugin {
+            known.switches.push((changed.record.plugin, now_ms));
+        }
         known.has_data |= source.is_some_and(|source| source.has_data);
         (known.record, known.state) = (changed.record.clone(), changed.state);
         Ok(ChangeOutcome::Applied(Box::new(changed.record)))
@@ -308,6 +346,10 @@ impl Cluster {
                 let after = known.record.with_members(known.record.epoch, &change);
                 known.record =
                     after.ok_or_else(|| RequestError::Unavailable("it is busy".into()))?;
+                let voters = known.record.membership.voters.len();
+                if !change.remove.is_empty() {
+                    self.voters_left.push(voters);
+                }
                 "the replicas change".to_owned()
             }
         };
@@ -333,7 +375,12 @@ impl Cluster {
     /// A node's report of its replica of a group, if it has one.
     pub(super) fn report(&self, group: GroupId, node: &str) -> Option<ReplicaReport> {
         let known = self.groups.get(&group)?;
-        let record = known.record_on(node)?;
+        let mut record = known.record_on(node)?;
+        let leads = self.leader(group).is_ok_and(|leader| leader == node);
+        if self.behind.contains(node) && !leads && matches!(record.phase, Phase::Frozen(_)) {
+            record.phase = Phase::Serving;
+        }
+        let state_hash = known.hashes.get(&record.replica).copied().unwrap_or(0);
         let member = |p: MemberProgress| MemberReport {
             replica: p.replica.0,
             node: p.node.0,
@@ -342,7 +389,8 @@ impl Cluster {
         };
         Some(ReplicaReport {
             record: record.encode().into(),
-            leads: self.leader(group).is_ok_and(|leader| leader == node),
+            leads,
+            checkpoints: vec![Checkpoint { index: 1, state_hash }],
             applied_index: known.state.applied.index.0,
             halted: known.halted.get(&record.replica).cloned().unwrap_or_default(),
             members: self.progress(known).into_iter().map(member).collect(),

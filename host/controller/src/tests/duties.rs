@@ -2,7 +2,7 @@
 //! must hold of the cluster.
 
 use raft_kv_topology::{
-    Phase, Refusal, ShardChange, ShardRecord,
+    Phase, Refusal, ShardChange, ShardRecord, count,
     meta::{Change, EndShard, META_GROUP, Observe},
     overlap,
 };
@@ -27,7 +27,8 @@ impl Cluster {
             return;
         }
         let led = self.led();
-        let records = led.iter().map(|record| record.encode().into()).collect();
+        let news = led.iter().filter(|record| !self.is_known(record));
+        let records = news.map(|record| record.encode().into()).collect();
         self.tell_meta(Change::Observe(Observe { records })).unwrap();
         for record in led.iter().filter(|record| record.phase == Phase::Retired) {
             if self.meta.operation_on(record.group).is_none() {
@@ -42,6 +43,10 @@ impl Cluster {
     fn led(&self) -> Vec<ShardRecord> {
         let led = self.groups.values().filter(|group| self.leader(group.record.group).is_ok());
         led.map(|group| group.record.clone()).collect()
+    }
+
+    fn is_known(&self, record: &ShardRecord) -> bool {
+        self.meta.shards.get(&record.group).is_some_and(|known| known.epoch == record.epoch)
     }
 
     fn release(&mut self, record: &ShardRecord) {
@@ -91,13 +96,41 @@ impl Cluster {
         }
     }
 
+    /// Panics if the source of a merge serves again while its target may still absorb it.
+    pub(super) fn check_unfreeze(&self, before: &ShardRecord, after: &ShardRecord) {
+        if let (Phase::Frozen(frozen), Phase::Serving) = (before.phase, after.phase)
+            && let Some(target) = self.groups.get(&frozen.target)
+        {
+            let prepared = Phase::Prepared { merge: frozen.merge };
+            assert_ne!(target.record.phase, prepared, "{} is unfrozen too early", before.name);
+        }
+    }
+
+    /// Panics unless meta lists exactly the groups that exist, as their logs have them, and no slot
+    /// has two owners. No group may be frozen or prepared, or have a learner.
+    pub(super) fn check_agreement(&self) {
+        let existing = self.groups.keys().filter(|group| !self.meta.has_ended(**group));
+        assert!(existing.eq(self.meta.shards.keys()), "meta lists other groups");
+        let mut owned = 0;
+        for known in self.meta.shards.values() {
+            let own = &self.groups[&known.group].record;
+            assert_eq!(own.phase, Phase::Serving, "{own:?}");
+            assert!(own.settled_nodes().is_some(), "{own:?}");
+            assert_eq!(
+                (known.epoch, &known.slots, &known.membership, known.plugin),
+                (own.epoch, &own.slots, &own.membership, own.plugin)
+            );
+            owned += count(&own.slots);
+        }
+        assert_eq!(owned + count(&self.meta.unowned()), self.meta.slots);
+    }
+
     /// Whether no operation runs, and all groups with a leader serve with voters only, as meta has them.
     pub(super) fn is_settled(&self) -> bool {
         let is_settled = |record: &ShardRecord| {
-            let known = self.meta.shards.get(&record.group);
             record.phase == Phase::Serving
                 && record.settled_nodes().is_some()
-                && known.is_some_and(|known| known.epoch == record.epoch)
+                && self.is_known(record)
         };
         self.meta.operations.values().all(|operation| !operation.is_running())
             && self.led().iter().all(is_settled)

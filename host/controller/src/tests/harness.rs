@@ -3,7 +3,7 @@
 use std::{mem::take, sync::Arc, time::Duration};
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use raft_kv_topology::meta::{Begin, Change, Operation, Task, TaskKind};
+use raft_kv_topology::meta::{Begin, Change, Operation, Outcome, Task, TaskKind};
 
 use super::{
     cluster::{Cluster, FIRST_PLUGIN},
@@ -17,7 +17,7 @@ const DEADLINE: Duration = Duration::from_secs(900);
 /// Between two rounds of the nodes' own duties.
 const DUTIES_EVERY_MS: u64 = 20;
 
-/// Virtual time passes in `run_until`, `finish` and `settle` only.
+/// Virtual time passes only in the methods that say so.
 pub(super) struct Harness {
     world: Arc<Mutex<World>>,
     executor: Arc<Executor>,
@@ -48,21 +48,31 @@ impl Harness {
         self.cluster().tell_meta(Change::Begin(begin)).unwrap().operation
     }
 
+    pub(super) fn cancel(&mut self, id: u64) {
+        self.cluster().tell_meta(Change::Cancel(id)).unwrap();
+    }
+
     /// Has a call meet a fault: the next one if `skipped` is 0. The periodic reports count as calls.
-    pub(super) fn inject(&mut self, skipped: usize, fault: Fault) {
+    fn inject(&mut self, skipped: usize, fault: Fault) {
         let mut world = self.world.lock();
         let place = world.calls.len() + skipped;
         world.faults.insert(place, fault);
     }
 
     /// All calls so far, in words.
-    pub(super) fn calls(&self) -> Vec<String> {
+    fn calls(&self) -> Vec<String> {
         self.world.lock().calls.clone()
     }
 
     /// Lets time pass until the condition holds.
     pub(super) fn run_until(&mut self, what: &str, condition: impl Fn(&Cluster) -> bool) {
         self.run(what, |world| condition(&world.cluster));
+    }
+
+    /// Lets some seconds pass.
+    pub(super) fn run_for(&mut self, seconds: u64) {
+        let end_ms = self.cluster().now_ms + 1000 * seconds;
+        self.run_until("the time to pass", |cluster| cluster.now_ms >= end_ms);
     }
 
     /// Lets time pass until an operation has ended; gives its record.
@@ -72,11 +82,19 @@ impl Harness {
     }
 
     /// Lets time pass until late calls have arrived, nodes that a fault killed are back, and the cluster
-    /// has settled.
+    /// has settled. Checks that meta and the groups agree then.
     pub(super) fn settle(&mut self) {
         self.run("a settled cluster", |world| {
             world.delayed.is_empty() && world.cluster.is_settled()
         });
+        self.cluster().check_agreement();
+    }
+
+    /// Lets time pass until an operation has ended and the cluster has settled. Checks the outcome.
+    pub(super) fn end_as(&mut self, id: u64, outcome: Outcome) {
+        let operation = self.finish(id);
+        assert_eq!(operation.outcome(), outcome, "{operation:?}");
+        self.settle();
     }
 
     fn run(&mut self, what: &str, condition: impl Fn(&World) -> bool) {
@@ -156,6 +174,26 @@ pub(super) fn sweep(
             run(Some((place, fault)));
         }
     }
+}
+
+/// Runs an operation until the first call that contains `words` has failed. That call arrives later.
+pub(super) fn with_late_call(begin: impl Fn() -> (Harness, u64), words: &str) -> (Harness, u64) {
+    let (mut rehearsal, id) = begin();
+    let before = rehearsal.calls().len();
+    rehearsal.finish(id);
+    let place = rehearsal.calls()[before..].iter().position(|call| call.contains(words)).unwrap();
+
+    let (mut harness, id) = begin();
+    harness.inject(place, Fault::Late);
+    harness.run("the late call", |world| world.faults.is_empty());
+    (harness, id)
+}
+
+/// Whether an operation of a sweep is done. Panics if it is rolled back without having been cancelled.
+pub(super) fn is_done(operation: &Operation) -> bool {
+    let is_done = operation.outcome() == Outcome::Done;
+    assert!(is_done || operation.cancelled, "{operation:?}");
+    is_done
 }
 
 /// A task on a shard, for `..on("shard_0")`.

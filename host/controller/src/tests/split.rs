@@ -7,8 +7,7 @@ use raft_kv_topology::{
 
 use super::{
     cluster::SHARD_SLOTS,
-    harness::{Harness, on, sweep},
-    port::Fault,
+    harness::{Harness, is_done, on, sweep, with_late_call},
 };
 
 fn begin() -> (Harness, u64) {
@@ -19,14 +18,12 @@ fn begin() -> (Harness, u64) {
 
 #[test]
 fn a_split_happens_once_or_not_at_all_whatever_fault_any_call_meets() {
-    sweep(begin, |cluster, operation, fault| {
-        let is_done = operation.outcome() == Outcome::Done;
-        assert!(is_done || fault == Some(Fault::Cancelled), "{operation:?}");
+    sweep(begin, |cluster, operation, _| {
+        let is_done = is_done(operation);
         let slots: Vec<u32> = cluster.meta.user_shards().map(|shard| count(&shard.slots)).collect();
         let expected = if is_done { vec![SHARD_SLOTS / 2; 2] } else { vec![SHARD_SLOTS] };
         assert_eq!(slots, expected);
         assert!(cluster.meta.unowned().is_empty());
-        assert!(cluster.groups.keys().eq(cluster.meta.shards.keys()));
         if is_done {
             assert_eq!(cluster.named("half").voters(), cluster.named("shard_0").voters());
         }
@@ -35,15 +32,8 @@ fn a_split_happens_once_or_not_at_all_whatever_fault_any_call_meets() {
 
 #[test]
 fn a_cancelled_split_does_not_take_effect_when_its_entry_arrives_late() {
-    let (mut rehearsal, id) = begin();
-    rehearsal.finish(id);
-    let place = rehearsal.calls().iter().position(|call| call.contains(": Split {")).unwrap();
-
-    let (mut harness, id) = begin();
-    harness.inject(place, Fault::Late);
-    // The first call after a failed attempt asks whether the shard can still have a leader.
-    harness.inject(place + 1, Fault::Cancelled);
-    assert_eq!(harness.finish(id).outcome(), Outcome::RolledBack);
-    harness.settle();
-    assert_eq!(harness.cluster().meta.user_shards().count(), 1);
+    let (mut harness, id) = with_late_call(begin, ": Split {");
+    harness.cancel(id);
+    harness.end_as(id, Outcome::RolledBack);
+    assert_eq!(harness.cluster().shards(), ["shard_0"]);
 }

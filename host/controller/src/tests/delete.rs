@@ -1,0 +1,64 @@
+//! Deletions of shards under faults.
+
+use raft_kv_topology::{
+    count,
+    meta::{Outcome, Task, TaskKind},
+};
+
+use super::{
+    cluster::{Cluster, SHARD_SLOTS},
+    harness::{Harness, is_done, on, sweep, with_late_call},
+};
+
+#[derive(Clone, Copy, PartialEq)]
+enum Case {
+    Empty,
+    WithData,
+    WithDataByForce,
+}
+
+fn begin(case: Case) -> (Harness, u64) {
+    let mut harness = Harness::new(3, 2);
+    harness.cluster().named_mut("shard_1").has_data = case != Case::Empty;
+    let task = Task { force: case == Case::WithDataByForce, ..on("shard_1") };
+    let id = harness.begin(TaskKind::Delete, task);
+    (harness, id)
+}
+
+fn check(cluster: &Cluster, is_deleted: bool) {
+    let expected: &[&str] = if is_deleted { &["shard_0"] } else { &["shard_0", "shard_1"] };
+    assert_eq!(cluster.shards(), expected);
+    assert_eq!(count(&cluster.meta.unowned()), if is_deleted { SHARD_SLOTS } else { 0 });
+    // The next owner of the slots goes on from this index.
+    assert_eq!(cluster.meta.last_index > 0, is_deleted);
+}
+
+#[test]
+fn a_deletion_happens_or_is_rolled_back_whatever_fault_any_call_meets() {
+    for case in [Case::Empty, Case::WithDataByForce] {
+        sweep(|| begin(case), |cluster, operation, _| check(cluster, is_done(operation)));
+    }
+}
+
+#[test]
+fn a_shard_with_data_is_not_deleted_without_force_whatever_fault_any_call_meets() {
+    sweep(
+        || begin(Case::WithData),
+        |cluster, operation, _| {
+            assert_eq!(operation.outcome(), Outcome::RolledBack);
+            assert!(
+                operation.cancelled || operation.message.contains("not empty"),
+                "{operation:?}"
+            );
+            check(cluster, false);
+        },
+    );
+}
+
+#[test]
+fn a_cancelled_deletion_does_not_take_effect_when_its_entry_arrives_late() {
+    let (mut harness, id) = with_late_call(|| begin(Case::WithDataByForce), ": Retire {");
+    harness.cancel(id);
+    harness.end_as(id, Outcome::RolledBack);
+    check(&harness.cluster(), false);
+}

@@ -1,0 +1,79 @@
+//! Merges under faults.
+
+use raft_kv_topology::{
+    Phase,
+    meta::{Operation, Outcome, Task, TaskKind},
+};
+
+use super::{
+    cluster::Cluster,
+    harness::{Harness, is_done, on, sweep, with_late_call},
+};
+
+/// Merges `shard_0`, which has data and is on the first three nodes, into `shard_1` on these nodes.
+fn begin_into(nodes: &[&str]) -> (Harness, u64) {
+    let mut harness = Harness::new(4, 2);
+    harness.cluster().place("shard_1", nodes);
+    harness.cluster().named_mut("shard_0").has_data = true;
+    let task = Task { sources: vec!["shard_0".into()], ..on("shard_1") };
+    let id = harness.begin(TaskKind::Merge, task);
+    (harness, id)
+}
+
+fn begin() -> (Harness, u64) {
+    begin_into(&["node1", "node2", "node3"])
+}
+
+fn check(cluster: &Cluster, operation: &Operation, nodes: &[&str]) {
+    let target = cluster.named("shard_1");
+    if is_done(operation) {
+        assert_eq!(cluster.shards(), ["shard_1"]);
+        assert_eq!(target.record.absorbed.len(), 1);
+        assert!(target.has_data);
+    } else {
+        assert_eq!(cluster.shards(), ["shard_0", "shard_1"]);
+        assert!(target.record.absorbed.is_empty());
+        assert_eq!(cluster.named("shard_0").voters().len(), 3);
+    }
+    assert_eq!(target.voters(), nodes);
+    assert!(cluster.meta.unowned().is_empty());
+    assert!(cluster.has_kept_voters(3));
+}
+
+#[test]
+fn a_merge_happens_once_or_not_at_all_whatever_fault_any_call_meets() {
+    sweep(begin, |cluster, operation, _| check(cluster, operation, &["node1", "node2", "node3"]));
+}
+
+#[test]
+fn a_merge_moves_the_source_to_the_nodes_of_the_target_whatever_fault_any_call_meets() {
+    let nodes = ["node2", "node3", "node4"];
+    sweep(|| begin_into(&nodes), |cluster, operation, _| check(cluster, operation, &nodes));
+}
+
+#[test]
+fn a_source_is_not_absorbed_until_all_its_replicas_have_applied_the_freeze() {
+    let (mut harness, id) = begin();
+    let is_frozen = |cluster: &Cluster| cluster.groups.values().any(|g| g.record.is_frozen());
+    harness.run_until("the prepared target", |cluster| {
+        matches!(cluster.named("shard_1").record.phase, Phase::Prepared { .. })
+    });
+    harness.cluster().behind.insert("node3".to_owned());
+    harness.run_until("the freeze", is_frozen);
+    harness.run_until("the end of the freeze", |cluster| !is_frozen(cluster));
+    assert!(harness.cluster().named("shard_1").record.absorbed.is_empty());
+
+    harness.cluster().behind.clear();
+    harness.end_as(id, Outcome::Done);
+    assert_eq!(harness.cluster().shards(), ["shard_1"]);
+}
+
+#[test]
+fn a_cancelled_merge_does_not_take_effect_when_one_of_its_entries_arrives_late() {
+    for entry in [": Prepare {", ": Freeze {", ": Absorb {"] {
+        let (mut harness, id) = with_late_call(begin, entry);
+        harness.cancel(id);
+        harness.end_as(id, Outcome::RolledBack);
+        assert_eq!(harness.cluster().shards(), ["shard_0", "shard_1"], "{entry}");
+    }
+}

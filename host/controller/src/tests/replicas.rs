@@ -1,0 +1,63 @@
+//! Additions and removals of a replica, under faults.
+
+use raft_kv_topology::meta::{Outcome, Task, TaskKind};
+
+use super::harness::{Harness, is_done, on, sweep};
+
+const NODES: [&str; 4] = ["node1", "node2", "node3", "node4"];
+
+fn begin_addition() -> (Harness, u64) {
+    let mut harness = Harness::new(4, 1);
+    let id = harness.begin(TaskKind::AddReplica, Task { to: "node4".into(), ..on("shard_0") });
+    (harness, id)
+}
+
+/// Removes the leader's replica.
+fn begin_removal() -> (Harness, u64) {
+    let mut harness = Harness::new(3, 1);
+    let id = harness.begin(TaskKind::RemoveReplica, Task { from: "node1".into(), ..on("shard_0") });
+    (harness, id)
+}
+
+#[test]
+fn a_replica_is_added_once_or_not_at_all_whatever_fault_any_call_meets() {
+    sweep(begin_addition, |cluster, operation, _| {
+        let voters = if is_done(operation) { 4 } else { 3 };
+        assert_eq!(cluster.named("shard_0").voters(), &NODES[..voters]);
+        assert!(cluster.has_kept_voters(3));
+    });
+}
+
+#[test]
+fn no_other_replica_than_the_named_one_is_removed_whatever_fault_any_call_meets() {
+    sweep(begin_removal, |cluster, operation, _| {
+        let mut voters = cluster.named("shard_0").voters();
+        if !is_done(operation) {
+            // The replica may be gone all the same: see the ignored test.
+            voters.retain(|node| node != "node1");
+        }
+        assert_eq!(voters, ["node2", "node3"]);
+        assert!(cluster.has_kept_voters(2));
+    });
+}
+
+#[test]
+fn a_replica_stays_while_the_others_would_have_no_majority() {
+    let (mut harness, id) = begin_removal();
+    harness.cluster().dead.insert("node3".to_owned());
+    harness.run_for(10);
+    assert_eq!(harness.cluster().named("shard_0").voters(), &NODES[..3]);
+
+    harness.cluster().dead.clear();
+    harness.end_as(id, Outcome::Done);
+    assert_eq!(harness.cluster().named("shard_0").voters(), ["node2", "node3"]);
+}
+
+#[test]
+#[ignore = "known defect: the operation is reported as rolled back"]
+fn a_removal_that_is_cancelled_after_the_replica_has_gone_is_done() {
+    let (mut harness, id) = begin_removal();
+    harness.run_until("the removal", |cluster| cluster.named("shard_0").voters().len() == 2);
+    harness.cancel(id);
+    harness.end_as(id, Outcome::Done);
+}
