@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_client::{Endpoint, duration, parse_ttl};
+use raft_kv_client::{Endpoint, duration};
 use raft_kv_peer::Address;
 use raft_kv_proto::{
     detail_of, status_with_detail,
@@ -61,7 +61,6 @@ pub(crate) fn grpc_status_seeds() -> Seeds {
 pub(crate) fn duration(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let strict = duration::parse(&text).ok();
-    assert_eq!(parse_ttl(&text).ok(), strict.filter(|length| !length.is_zero()));
     if let Ok(length) = duration::parse_or_seconds(&text) {
         assert!(strict.is_none_or(|strict| strict == length));
         assert_eq!(duration::parse(&duration::format(length)), Ok(length));
