@@ -5,7 +5,6 @@ use raft_kv_topology::meta::{Outcome, Task, TaskKind};
 use super::{
     cluster::Cluster,
     harness::{Harness, is_done, on, sweep, with_late_call},
-    port::Fault,
 };
 
 fn with_halted_replica() -> Harness {
@@ -30,12 +29,11 @@ fn working(cluster: &Cluster) -> Vec<String> {
 
 #[test]
 fn a_replica_is_rebuilt_and_the_others_stay_whatever_fault_any_call_meets() {
-    sweep(begin, |cluster, operation, fault| {
+    sweep(begin, |cluster, operation, _| {
         let mut working = working(cluster);
         let is_rebuilt = working.pop_if(|node| node.as_str() == "node3").is_some();
         assert_eq!(working, ["node1", "node2"]);
-        // A late order can remove the new replica: see the ignored test.
-        assert!(is_done(operation) == is_rebuilt || fault == Some(Fault::Late), "{operation:?}");
+        assert_eq!(is_done(operation), is_rebuilt, "{operation:?}");
         assert!(cluster.has_kept_voters(2));
         assert_eq!(cluster.meta.operations.len(), 1);
     });
@@ -52,7 +50,6 @@ fn a_halted_replica_is_rebuilt_without_being_asked_for() {
 }
 
 #[test]
-#[ignore = "known defect: the order names a node, and neither a replica nor an epoch"]
 fn a_late_order_to_remove_the_old_replica_spares_the_new_one() {
     let (mut harness, id) = with_late_call(begin, ": Move(");
     harness.end_as(id, Outcome::Done);

@@ -31,12 +31,8 @@ fn a_replica_is_added_once_or_not_at_all_whatever_fault_any_call_meets() {
 #[test]
 fn no_other_replica_than_the_named_one_is_removed_whatever_fault_any_call_meets() {
     sweep(begin_removal, |cluster, operation, _| {
-        let mut voters = cluster.named("shard_0").voters();
-        if !is_done(operation) {
-            // The replica may be gone all the same: see the ignored test.
-            voters.retain(|node| node != "node1");
-        }
-        assert_eq!(voters, ["node2", "node3"]);
+        let removed = usize::from(is_done(operation));
+        assert_eq!(cluster.named("shard_0").voters(), &NODES[removed..3]);
         assert!(cluster.has_kept_voters(2));
     });
 }
@@ -54,7 +50,6 @@ fn a_replica_stays_while_the_others_would_have_no_majority() {
 }
 
 #[test]
-#[ignore = "known defect: the operation is reported as rolled back"]
 fn a_removal_that_is_cancelled_after_the_replica_has_gone_is_done() {
     let (mut harness, id) = begin_removal();
     harness.run_until("the removal", |cluster| cluster.named("shard_0").voters().len() == 2);
