@@ -9,7 +9,7 @@ use raft_kv_topology::{
     meta::{MetaState, Operation, TaskKind},
     node_number,
 };
-use raft_lite::{GroupId, NodeId, ReplicaId};
+use raft_lite::{GroupId, Membership, NodeId, ReplicaId};
 
 use crate::{
     context::Context,
@@ -77,7 +77,8 @@ pub(crate) async fn move_replicas(
     }
 }
 
-/// Takes back a move that has not come to give its new replica a vote.
+/// Takes back a move, or completes it if its new replica has a vote. A removal is completed once its
+/// replica has left.
 pub(crate) async fn undo_move(
     cx: &Context,
     copy: &MetaState,
@@ -108,8 +109,21 @@ pub(crate) async fn undo_move(
                 Some(message) => Attempt::wait(message),
             }
         }
+        None if is_removed(&shard.membership, &wanted) => {
+            match move_once(cx, shard.group, &wanted).await? {
+                None => Attempt::done(),
+                Some(message) => Attempt::wait(message),
+            }
+        }
         None => Attempt::undone(reason),
     }
+}
+
+/// Whether a move only removes a replica, and that replica is gone or among the outgoing voters only.
+fn is_removed(members: &Membership, wanted: &Move) -> bool {
+    let Move { from: Some(from), to: None } = wanted else { return false };
+    let from = node_number(from);
+    !members.voters.values().chain(members.learners.values()).any(|on| *on == from)
 }
 
 /// One step of a move at the shard's leader; what it waits for, or nothing if it is
