@@ -97,7 +97,7 @@ async fn align(
         }
         None => Attempt::wait("the shards' replicas are changing"),
         Some(wanted) => {
-            let message = move_once(cx, source, &wanted).await?;
+            let message = move_once(cx, from, &wanted).await?;
             Attempt::wait(message.unwrap_or_else(|| "the shards are being aligned".to_owned()))
         }
     }

@@ -67,7 +67,7 @@ pub(crate) async fn move_replicas(
     if shard.membership.learners.iter().any(is_coming) {
         cx.cluster.failpoint("migrate-learner").await;
     }
-    match move_once(cx, group, &wanted).await? {
+    match move_once(cx, shard, &wanted).await? {
         None if task.kind() == TaskKind::Create => Attempt::wait("the shard's replicas spread"),
         None => {
             cx.cluster.failpoint("migrate-moved").await;
@@ -88,12 +88,12 @@ pub(crate) async fn undo_move(
 ) -> Result<Attempt, ControlError> {
     // Without a leader what the cluster knows has to do.
     let look = cx.cluster.look(shard.group, FIND_WITHIN).await.ok();
-    let shard = look.as_ref().map_or(shard, |look| &look.record);
-    let coming = wanted.to.as_deref().and_then(|to| shard.membership.replica_on(node_number(to)));
+    let members = &look.as_ref().map_or(shard, |look| &look.record).membership;
+    let coming = wanted.to.as_deref().and_then(|to| members.replica_on(node_number(to)));
     match coming {
-        Some(replica) if shard.membership.voters.contains_key(&replica) => {
+        Some(replica) if members.voters.contains_key(&replica) => {
             // Too late: it is completed.
-            let message = move_once(cx, shard.group, &wanted).await?;
+            let message = move_once(cx, shard, &wanted).await?;
             if copy.nodes.contains_key(wanted.to.as_deref().unwrap_or_default()) {
                 return match message {
                     None => Attempt::done(),
@@ -104,17 +104,15 @@ pub(crate) async fn undo_move(
         }
         Some(_) => {
             let back = Move { from: wanted.to, to: None };
-            match move_once(cx, shard.group, &back).await? {
+            match move_once(cx, shard, &back).await? {
                 None => Attempt::undone(reason),
                 Some(message) => Attempt::wait(message),
             }
         }
-        None if is_removed(&shard.membership, &wanted) => {
-            match move_once(cx, shard.group, &wanted).await? {
-                None => Attempt::done(),
-                Some(message) => Attempt::wait(message),
-            }
-        }
+        None if is_removed(members, &wanted) => match move_once(cx, shard, &wanted).await? {
+            None => Attempt::done(),
+            Some(message) => Attempt::wait(message),
+        },
         None => Attempt::undone(reason),
     }
 }
@@ -128,15 +126,20 @@ fn is_removed(members: &Membership, wanted: &Move) -> bool {
 
 /// One step of a move at the shard's leader; what it waits for, or nothing if it is
 /// done and meta has the shard's new record.
+///
+/// `shard` has to come from the same copy of meta as the operation. With a newer record, a deposed
+/// controller could act on the replicas of a later step.
 pub(crate) async fn move_once(
     cx: &Context,
-    group: GroupId,
+    shard: &ShardRecord,
     wanted: &Move,
 ) -> Result<Option<String>, ControlError> {
+    let group = shard.group;
     let order = MoveOrder {
         group: group.0,
         from: wanted.from.clone().unwrap_or_default(),
         to: wanted.to.clone().unwrap_or_default(),
+        next_replica: shard.membership.next_replica.0,
     };
     let response = cx.cluster.order_leader(group, Kind::Move(order), FIND_WITHIN).await;
     let answer = response.map_err(failed)?.r#move.unwrap_or_default();

@@ -31,12 +31,19 @@ pub enum NextMove {
 
 /// What is to be done next for a move, at the leader `own`. Nothing is removed unless those
 /// that stay could go on.
+///
+/// The order is about the replicas with ids below `next_replica`, which its sender knew. It does
+/// nothing once the shard has got another: a node may hold a different replica by then.
 pub fn next_move(
     members: &Membership,
     progress: &[MemberProgress],
     own: ReplicaId,
     wanted: &Move,
+    next_replica: ReplicaId,
 ) -> NextMove {
+    if members.next_replica > next_replica {
+        return NextMove::Wait("the shard's new replica is not on record yet".to_owned());
+    }
     match next_wanted(members, progress, own, wanted) {
         NextMove::Change(change)
             if !change.remove.is_empty() && !could_go_on(members, progress, own, &change) =>
@@ -176,7 +183,7 @@ mod tests {
     }
 
     fn next(members: &Membership, own: u64, behind: &[u64], wanted: &Move) -> NextMove {
-        next_move(members, &progress(members, behind), ReplicaId(own), wanted)
+        next_move(members, &progress(members, behind), ReplicaId(own), wanted, members.next_replica)
     }
 
     #[test]
@@ -189,6 +196,17 @@ mod tests {
         let swap = MembershipChange { promote: vec![4], remove: vec![1], ..Default::default() };
         assert_eq!(next(&learning, 2, &[], &wanted), NextMove::Change(swap));
         assert_eq!(next(&members(&[2, 3, 4], &[]), 2, &[], &wanted), NextMove::Done);
+    }
+
+    #[test]
+    fn an_order_from_before_the_newest_replica_neither_removes_nor_adds_nor_promotes() {
+        let members = members(&[1, 2, 3], &[8]);
+        let progress = progress(&members, &[]);
+        for wanted in [Move { from: Some(node(8)), to: None }, migrate(1, 4), migrate(1, 8)] {
+            let next = |known| next_move(&members, &progress, ReplicaId(2), &wanted, known);
+            assert!(matches!(next(ReplicaId(8)), NextMove::Wait(_)), "{wanted:?}");
+            assert!(matches!(next(ReplicaId(9)), NextMove::Change(_)), "{wanted:?}");
+        }
     }
 
     #[test]

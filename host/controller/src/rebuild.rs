@@ -35,9 +35,6 @@ enum Next {
 fn next(copy: &MetaState, operation: &Operation, is_out_of_reach: bool) -> Next {
     const CANCELLED: &str = "it was cancelled";
     let node = copy.nodes.get(&operation.task.from);
-    if !copy.shards.contains_key(&GroupId(operation.group)) {
-        return Next::Undone("the shard is gone");
-    }
     match operation.step() {
         OperationStep::Expel if operation.is_undone() => Next::Undone(CANCELLED),
         OperationStep::Expel => Next::Expel,
@@ -62,12 +59,12 @@ pub(crate) async fn rebuild(
     let (group, node) = (GroupId(operation.group), &operation.task.from);
     let is_out_of_reach = cx.since(started) >= GIVE_UP_AFTER && !cx.cluster.is_reachable(node);
     let why = |reason| if operation.is_undone() { operation.why_undone() } else { reason };
+    let Some(shard) = copy.shards.get(&group) else {
+        return Attempt::undone(why("the shard is gone"));
+    };
     let (wanted, then) = match next(copy, operation, is_out_of_reach) {
         Next::Undone(reason) => return Attempt::undone(why(reason)),
         Next::TakeBack(reason) => {
-            let Some(shard) = copy.shards.get(&group) else {
-                return Attempt::undone("the shard is gone");
-            };
             let wanted = Move { from: None, to: Some(node.clone()) };
             return undo_move(cx, copy, shard, wanted, why(reason)).await;
         }
@@ -77,7 +74,7 @@ pub(crate) async fn rebuild(
         }
         Next::Readmit => (Move { from: None, to: Some(node.clone()) }, Attempt::done()),
     };
-    match move_once(cx, group, &wanted).await? {
+    match move_once(cx, shard, &wanted).await? {
         Some(message) => Attempt::wait(message),
         None => {
             cx.cluster.failpoint("rebuild").await;
@@ -88,15 +85,13 @@ pub(crate) async fn rebuild(
 
 #[cfg(test)]
 mod tests {
-    use raft_kv_topology::{ShardRecord, meta::NodeEntry};
+    use raft_kv_topology::meta::NodeEntry;
 
     use super::*;
 
     fn state(draining: bool) -> MetaState {
-        let shard = ShardRecord { group: GroupId(1), ..ShardRecord::default() };
         MetaState {
             nodes: [("node3".to_owned(), NodeEntry { draining, ..NodeEntry::default() })].into(),
-            shards: [(GroupId(1), shard)].into(),
             ..MetaState::default()
         }
     }

@@ -194,7 +194,7 @@ pub(crate) async fn respread(
         };
         return Ok(Attempt::Over(Outcome::Done, message));
     };
-    let message = match move_once(cx, group, &wanted).await {
+    let message = match move_once(cx, shard, &wanted).await {
         Err(_) if is_given_up(cx, operation) => {
             let message = "the rebuilt shard has lost its leader again".to_owned();
             return Ok(Attempt::Over(Outcome::Done, message));

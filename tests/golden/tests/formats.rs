@@ -199,9 +199,10 @@ fn orders() -> [(&'static str, Kind); 9] {
     let query = peer::QueryOrder { group, queries, stale: true, timeout_ms: 3 };
     let switch =
         peer::TrySwitchOrder { group, plugin: bytes(), fuel: 2, memory_bytes: 3, force: true };
+    let step = peer::MoveOrder { group, from: text(), to: "b".into(), next_replica: 2 };
     [
         ("order: report", Kind::Report(peer::ReportOrder {})),
-        ("order: move", Kind::Move(peer::MoveOrder { group, from: text(), to: "b".into() })),
+        ("order: move", Kind::Move(step)),
         ("order: found", Kind::Found(peer::FoundOrder { record: bytes(), folder: 2 })),
         ("order: query", Kind::Query(query)),
         ("order: flush", Kind::Flush(peer::FlushOrder {})),

@@ -335,7 +335,8 @@ impl Cluster {
         let progress = self.progress(&self.groups[&group]);
         let known = self.group_mut(group);
         let own = known.replica_on(&leader).unwrap();
-        let message = match next_move(&known.record.membership, &progress, own, &wanted) {
+        let (members, next_replica) = (&known.record.membership, ReplicaId(order.next_replica));
+        let message = match next_move(members, &progress, own, &wanted, next_replica) {
             NextMove::Done => return Ok(MoveAnswer { done: true, message: String::new() }),
             NextMove::Wait(reason) => reason,
             NextMove::HandOver(to) => {

@@ -32,6 +32,7 @@ impl NodeAgent {
         &self,
         route: &ShardRoute,
         wanted: &Move,
+        next_replica: ReplicaId,
     ) -> Result<Moved, RequestError> {
         let members = self.members_of(route)?;
         let mut progress = self.progress(route).await?;
@@ -41,7 +42,7 @@ impl NodeAgent {
                 is_here || self.network.any_of([member.node].into_iter()).is_some();
         }
         let own = members.replica_on(self.info.number).unwrap_or_default();
-        let message = match next_move(&members, &progress, own, wanted) {
+        let message = match next_move(&members, &progress, own, wanted, next_replica) {
             NextMove::Done => return Ok(Moved { done: true, message: String::new() }),
             NextMove::Wait(reason) => reason,
             NextMove::HandOver(to) => {

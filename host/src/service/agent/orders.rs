@@ -40,11 +40,11 @@ impl NodeAgent {
             Kind::Change(order) => {
                 response.outcome = Some(outcome_to_wire(self.change_here(order).await?));
             }
-            Kind::Move(MoveOrder { group, from, to }) => {
+            Kind::Move(MoveOrder { group, from, to, next_replica }) => {
                 let route = self.routing.route_of(GroupId(group))?;
                 let node = |node: String| Some(node).filter(|node| !node.is_empty());
                 let wanted = Move { from: node(from), to: node(to) };
-                let moved = self.move_step(&route, &wanted).await?;
+                let moved = self.move_step(&route, &wanted, ReplicaId(next_replica)).await?;
                 response.r#move = Some(MoveAnswer { done: moved.done, message: moved.message });
             }
             Kind::Found(order) => self.found_here(order).await?,
