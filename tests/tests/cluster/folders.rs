@@ -72,7 +72,8 @@ fn assert_nothing_is_served(cluster: &Cluster, places: &[usize]) {
         let open = || http::Connection::open(address).ok();
         wait_for("a node that was just started to listen", NOTICED_WITHIN, open);
         let answer = cluster.request(*place, "PUT", "/kv/late", "v");
-        assert_eq!(answer.status, 503, "{}", answer.text());
+        // 504 if the timeout falls into an attempt instead of a pause between two.
+        assert!(matches!(answer.status, 503 | 504), "{}", answer.text());
     }
     for place in places {
         for shard in cluster.node(*place).status()["shards"].as_array().unwrap() {
