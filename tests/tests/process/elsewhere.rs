@@ -71,7 +71,11 @@ async fn a_port_forward_never_leads_into_the_cluster_at_the_same_addresses() {
     node.remove_last_arguments(6);
     node.restart();
     let started = std::time::Instant::now();
-    let error = client.put("lost", "v").await.unwrap_err();
+    let mut error = client.put("lost", "v").await.unwrap_err();
+    // A write that met a breaking stream reports that, since its outcome is unknown.
+    while matches!(error, Error::Unavailable { .. }) && started.elapsed() < Duration::from_secs(5) {
+        error = client.put("lost", "v").await.unwrap_err();
+    }
     assert!(matches!(error, Error::OtherCluster { .. }), "{error:?}");
     assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
     assert_eq!(keys_in(node), 0);
