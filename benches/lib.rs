@@ -8,11 +8,11 @@ mod replicas;
 use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
-use raft_kv::{
-    machine::{Compiler, DEFAULT_PLUGIN, Machine, PluginStore, Threads},
-    storage::{ShardRecord, Slot, SlotRange, SnapshotFolders, Storage, StorageOptions, slot_of},
-};
+use raft_kv_engine::{Compiler, DEFAULT_PLUGIN, Machine, PluginStore, Threads};
 use raft_kv_plugin_kv::protocol::{Command as KvCommand, Put, Query as KvQuery, Scan};
+use raft_kv_storage::{
+    ShardRecord, Slot, SlotRange, SnapshotFolders, Storage, StorageOptions, slot_of,
+};
 use raft_lite::{
     Command, CommandOutcome, CommittedEntry, Effects, EntryKind, GroupEntries, GroupId,
     INITIAL_POSITION, Index, LogPosition, Payload, ReplicaId, StateMachine, Term,

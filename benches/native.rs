@@ -7,13 +7,13 @@
 use std::{ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
-use raft_kv::storage::{
+use raft_kv_plugin_kv::KeyValue;
+use raft_kv_sandbox::Seed;
+use raft_kv_sdk::{Level, Place, ScanRange, native};
+use raft_kv_storage::{
     ApplyState, Overlay, OwnedSnapshot, ReadView, ShardRecord, Slot, Storage, StorageError,
     WriteSet,
 };
-use raft_kv::wasm::Seed;
-use raft_kv_plugin_kv::KeyValue;
-use raft_kv_sdk::{Level, Place, ScanRange, native};
 use raft_lite::{
     ApplyError, CommandOutcome, Effects, GroupDescriptor, GroupEntries, GroupId, Index, Rejection,
     ReplicaId, SnapshotMeta, SnapshotReply, StateMachine,

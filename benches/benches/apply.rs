@@ -3,8 +3,8 @@
 use std::hint::black_box;
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use raft_kv::machine::{Freshness, Query};
 use raft_kv_benches::{Fixture, GROUP, NativeMachine, PutLog, apply, get_request};
+use raft_kv_engine::{Freshness, Query};
 use raft_lite::StateMachine;
 
 // The node's allocator.

@@ -7,10 +7,10 @@
 
 use std::{fs, hint::black_box, time::Instant};
 
-use raft_kv::machine::{Freshness, Query};
 use raft_kv_benches::{
     Fixture, GROUP, NativeMachine, PutLog, Replicas, apply, get_request, scan_request,
 };
+use raft_kv_engine::{Freshness, Query};
 use raft_lite::StateMachine;
 
 // The node's allocator.

@@ -4,8 +4,8 @@
 use std::{fs, sync::mpsc, time::Instant};
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use raft_kv::storage::{SnapshotData, fetched};
 use raft_kv_benches::{Fixture, GROUP, PutLog, apply};
+use raft_kv_storage::{SnapshotData, fetched};
 use raft_lite::{ReplicaId, SnapshotMeta, StateMachine};
 
 // The node's allocator.
