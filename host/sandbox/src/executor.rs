@@ -160,7 +160,7 @@ impl Executor {
         module: &PluginModule,
         limits: &Limits,
     ) -> Result<Result<(), PluginFailure>, HostError> {
-        match Instance::new(module, *limits) {
+        match Instance::alone(module, *limits) {
             Ok(_) => Ok(Ok(())),
             Err(Ended::Plugin(failure)) => Ok(Err(failure)),
             Err(Ended::Host(error)) => Err(error),
@@ -200,45 +200,49 @@ impl Executor {
         job: &mut Job,
     ) -> Result<bool, HostError> {
         let limits = budget.kept();
-        let Some(mut instance) = self.take(module, limits)? else { return Ok(false) };
+        let Some(instance) = self.ready(module, limits)? else { return Ok(false) };
         let before = job.results.len();
-        match instance.visit(job)? {
-            Visit::Returned => {
-                self.keep(module.hash(), instance);
-                Ok(job.results.len() > before)
-            }
+        let visit = instance.visit(job);
+        if !matches!(visit, Ok(Visit::Returned)) {
+            self.kept.pop();
+        }
+        self.trim();
+        match visit? {
+            Visit::Returned => Ok(job.results.len() > before),
             Visit::TrappedAfterTheEnd => Ok(true),
             Visit::Trapped(failure) => Ok(budget.give_up(limits, &failure, job)),
         }
     }
 
-    /// A kept instance of `module`, or a new one to be kept, if it can be had within `limits`.
-    fn take(
+    /// Makes an instance of `module` the last of those kept, if one can be had within `limits`.
+    fn ready(
         &mut self,
         module: &PluginModule,
         limits: Limits,
-    ) -> Result<Option<Instance>, HostError> {
+    ) -> Result<Option<&mut Instance>, HostError> {
         let hash = module.hash();
-        if let Some(position) = self.kept.iter().position(|kept| kept.0 == hash) {
-            let (_, mut instance) = self.kept.remove(position);
-            // Shards have limits of their own, the instance may come from one with higher ones.
-            if instance.memory_bytes() <= limits.memory_bytes {
-                instance.set_limits(limits);
-                return Ok(Some(instance));
+        // Shards have limits of their own, the instance may come from one with higher ones.
+        let fits = |(of, instance): &(ModuleHash, Instance)| {
+            *of == hash && instance.memory_bytes() <= limits.memory_bytes
+        };
+        if !self.kept.last().is_some_and(fits) {
+            let found = self.kept.iter().position(|kept| kept.0 == hash);
+            match found.map(|position| self.kept.remove(position)).filter(fits) {
+                Some(kept) => self.kept.push(kept),
+                None => match Instance::to_keep(module, limits) {
+                    Ok(instance) => self.kept.push((hash, instance)),
+                    Err(Ended::Plugin(_)) => return Ok(None),
+                    Err(Ended::Host(error)) => return Err(error),
+                },
             }
         }
-        match Instance::new(module, limits) {
-            Ok(mut instance) => {
-                instance.halve_stack();
-                Ok(Some(instance))
-            }
-            Err(Ended::Plugin(_)) => Ok(None),
-            Err(Ended::Host(error)) => Err(error),
-        }
+        let (_, instance) = self.kept.last_mut().expect("one was there or has been added");
+        instance.set_limits(limits);
+        Ok(Some(instance))
     }
 
-    fn keep(&mut self, hash: ModuleHash, instance: Instance) {
-        self.kept.push((hash, instance));
+    /// Drops the least recently used instances until the rest are within their bounds.
+    fn trim(&mut self) {
         while self.kept.len() > MAX_KEPT_INSTANCES
             || self.kept_memory_bytes() > MAX_KEPT_MEMORY_BYTES
         {
@@ -254,7 +258,7 @@ fn run_alone(module: &PluginModule, budget: &mut Budget, job: &mut Job) -> Resul
     let before = job.results.len();
     let fuel_before = job.fuel;
     job.offer_one();
-    let visit = match Instance::new(module, limits) {
+    let visit = match Instance::alone(module, limits) {
         Ok(mut instance) => instance.visit(job)?,
         Err(Ended::Plugin(failure)) => Visit::Trapped(failure),
         Err(Ended::Host(error)) => return Err(error),

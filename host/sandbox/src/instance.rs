@@ -38,22 +38,35 @@ pub(super) struct Instance {
     migrate: Option<TypedFunc<(), ()>>,
     /// Counts the stack that recursion has left, if there is any in the module.
     stack_left: Option<Global>,
-    /// What it starts with.
-    recursion_bytes: u32,
 }
 
 impl Instance {
-    /// A fresh instance, with memory as the module describes it.
-    pub(super) fn new(module: &PluginModule, limits: Limits) -> Result<Instance, Ended> {
+    /// A fresh instance for one command, with memory as the module describes it.
+    pub(super) fn alone(module: &PluginModule, limits: Limits) -> Result<Instance, Ended> {
+        Instance::new(module, limits, MAX_RECURSION_BYTES)
+    }
+
+    /// One for many commands. It allows half of the recursion: what goes for fuel and memory goes
+    /// for the stack.
+    pub(super) fn to_keep(module: &PluginModule, limits: Limits) -> Result<Instance, Ended> {
+        Instance::new(module, limits, MAX_RECURSION_BYTES / 2)
+    }
+
+    fn new(module: &PluginModule, limits: Limits, recursion_bytes: u32) -> Result<Instance, Ended> {
         let Accounting::V1 = module.info().manifest.accounting;
         let pre = module.pre();
         let state = GuestState::new(module.log().clone(), limits);
         let mut store = Store::new(pre.module().engine(), state);
         store.limiter(|state| &mut state.limiter);
-        Instance::start(store, module).map_err(|e| classify(e, limits.fuel_per_command))
+        Instance::start(store, module, recursion_bytes)
+            .map_err(|error| classify(error, limits.fuel_per_command))
     }
 
-    fn start(mut store: Store<GuestState>, module: &PluginModule) -> wasmtime::Result<Instance> {
+    fn start(
+        mut store: Store<GuestState>,
+        module: &PluginModule,
+        recursion_bytes: u32,
+    ) -> wasmtime::Result<Instance> {
         // There is no start function; this is for what the initial data and tables might cost.
         store.set_fuel(u64::MAX)?;
         let instance = module.pre().instantiate(&mut store)?;
@@ -66,13 +79,16 @@ impl Instance {
         };
         store.data_mut().memory = instance.get_memory(&mut store, abi::MEMORY);
         let stack_left = instance.get_global(&mut store, abi::STACK_LEFT);
-        let recursion_bytes = MAX_RECURSION_BYTES;
-        Ok(Instance { store, apply, query, migrate, stack_left, recursion_bytes })
+        // Once is enough: a visit that returns has put back all that it took.
+        if let Some(stack_left) = stack_left {
+            stack_left.set(&mut store, Val::I32(recursion_bytes as i32))?;
+        }
+        Ok(Instance { store, apply, query, migrate, stack_left })
     }
 
     /// Linear memory it holds now, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.store.data().memory.map_or(0, |memory| memory.data_size(&self.store))
+        self.store.data().limiter.granted_bytes
     }
 
     /// Limits for the commands to come.
@@ -80,11 +96,6 @@ impl Instance {
         let state = self.store.data_mut();
         state.fuel_per_command = limits.fuel_per_command;
         state.limiter.memory_bytes = limits.memory_bytes;
-    }
-
-    /// Allows half of the recursion: what goes for fuel and memory goes for the stack.
-    pub(super) fn halve_stack(&mut self) {
-        self.recursion_bytes = MAX_RECURSION_BYTES / 2;
     }
 
     /// Enters the export once with the rest of the job, and takes back what is left.
@@ -108,9 +119,6 @@ impl Instance {
         state.phase = Phase::Idle;
         let (entry, fuel) = (state.job.entry, state.fuel_per_command);
         self.store.set_fuel(fuel)?;
-        if let Some(stack_left) = self.stack_left {
-            stack_left.set(&mut self.store, Val::I32(self.recursion_bytes as i32))?;
-        }
         match entry {
             Entry::Apply => self.apply.call(&mut self.store, ()),
             Entry::Query => self.query.call(&mut self.store, ()),
@@ -129,6 +137,9 @@ impl Instance {
 
     /// Brings the state to rest: no command open, its fate decided.
     fn settle(&mut self, outcome: wasmtime::Result<()>) -> Result<Visit, HostError> {
+        if outcome.is_ok() && self.store.data().phase != Phase::Running {
+            return Ok(Visit::Returned);
+        }
         let left = self.store.get_fuel().unwrap_or(0);
         let too_deep = outcome.is_err() && self.is_too_deep();
         let state = self.store.data_mut();
@@ -136,9 +147,7 @@ impl Instance {
             state.job.fuel += state.fuel_per_command.saturating_sub(left);
         }
         let Err(error) = outcome else {
-            if state.phase == Phase::Running {
-                state.end();
-            }
+            state.end();
             return Ok(Visit::Returned);
         };
         let ended = match classify(error, state.fuel_per_command) {

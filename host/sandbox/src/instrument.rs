@@ -4,7 +4,7 @@
 //! What a command comes to must not. So each function that can come to call itself takes its frame,
 //! as [`frame`](super::frame) reckons it, off a counter when it is entered and puts it back when it
 //! returns; below zero it traps. The counter is a global of the instance, which the host sets
-//! whenever it enters one. Other functions stay as they are, and pay nothing.
+//! when it makes one. Other functions stay as they are, and pay nothing.
 //!
 //! ```text
 //! global.get $left   i32.const FRAME   i32.sub   global.set $left

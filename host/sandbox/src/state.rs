@@ -218,7 +218,7 @@ impl GuestState {
             job: Job::none(),
             phase: Phase::Over,
             fuel_per_command: limits.fuel_per_command,
-            limiter: MemoryLimiter { memory_bytes: limits.memory_bytes },
+            limiter: MemoryLimiter { memory_bytes: limits.memory_bytes, granted_bytes: 0 },
             scratch: Vec::new(),
             response: Bytes::new(),
             failure: None,
@@ -369,6 +369,8 @@ impl GuestState {
 /// instance did before, and could answer accordingly.
 pub(super) struct MemoryLimiter {
     pub(super) memory_bytes: usize,
+    /// The size of the one memory that a module has. Asking wasmtime for it is slower.
+    pub(super) granted_bytes: usize,
 }
 
 impl MemoryLimiter {
@@ -398,7 +400,9 @@ impl ResourceLimiter for MemoryLimiter {
         desired: usize,
         maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        MemoryLimiter::check("memory (in bytes)", desired, self.memory_bytes, maximum)
+        MemoryLimiter::check("memory (in bytes)", desired, self.memory_bytes, maximum)?;
+        self.granted_bytes = desired;
+        Ok(true)
     }
 
     // Only asked after `memory_growing` allowed it, so the plugin is not to blame.
