@@ -38,6 +38,7 @@ mod plugins;
 mod query;
 mod query_storage;
 mod sessions;
+mod shard_map;
 mod snapshots;
 mod tally;
 
@@ -80,6 +81,7 @@ pub use query_storage::MAX_SCAN_TIME;
 pub use raft_kv_topology::{Refusal, ShardChange};
 use sessions::Sessions;
 pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after, session_cache_items};
+use shard_map::ShardMap;
 pub use tally::Tally;
 
 /// A shard's replica on this node.
@@ -95,6 +97,8 @@ pub struct Shard {
     sessions: Arc<Mutex<Sessions>>,
     /// What is stored is about to be another plugin's; set before it is written.
     switching: AtomicBool,
+    /// It was removed from the [`ShardMap`], or another has its place there.
+    outdated: AtomicBool,
     /// The state hash at some indexes, to be compared with the other replicas'.
     checkpoints: Arc<Mutex<Checkpoints>>,
 }
@@ -118,6 +122,7 @@ impl Shard {
             applied: Arc::new(Mutex::new(state)),
             sessions: Arc::default(),
             switching: AtomicBool::new(false),
+            outdated: AtomicBool::new(false),
             checkpoints: Arc::default(),
         }
     }
@@ -172,6 +177,7 @@ impl Shard {
             applied: Arc::clone(&self.applied),
             sessions: Arc::clone(&self.sessions),
             switching: AtomicBool::new(false),
+            outdated: AtomicBool::new(false),
             checkpoints: Arc::clone(&self.checkpoints),
         }
     }
@@ -191,6 +197,10 @@ impl Shard {
     fn is_switching(&self) -> bool {
         self.switching.load(Ordering::Acquire)
     }
+
+    fn is_outdated(&self) -> bool {
+        self.outdated.load(Ordering::Acquire)
+    }
 }
 
 /// All shards on this node.
@@ -206,7 +216,7 @@ pub struct Machine {
     /// taken after `changing`.
     writing: RwLock<()>,
     snapshot_maker: Sender<snapshots::Job>,
-    shards: Arc<RwLock<BTreeMap<GroupId, Arc<Shard>>>>,
+    shards: Arc<RwLock<ShardMap>>,
     /// The state of the cluster's own group, if this node has a replica of it.
     meta: watch::Sender<Option<Arc<MetaState>>>,
     /// Counts the changes of records, for those who go by them.

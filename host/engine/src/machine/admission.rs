@@ -29,13 +29,27 @@ pub(super) struct Batch {
     pub(super) admissions: Vec<Admission>,
     /// The commands that run.
     pub(super) calls: Vec<Call>,
-    /// How many of these there are up to the end of each entry.
-    pub(super) calls_after: Vec<usize>,
+    /// The number of entries that were admitted.
+    pub(super) entries: usize,
     pub(super) sessions: BatchRows,
     /// What became of each change of members.
     pub(super) changes: Vec<CommandOutcome>,
     /// The shard's record after them, if it is another one.
     pub(super) record: Option<Box<ShardRecord>>,
+}
+
+impl Batch {
+    /// How many of its `entries` it takes to hold the first `calls` calls; at least one.
+    pub(super) fn entries_for(&self, calls: usize, entries: &[CommittedEntry]) -> usize {
+        let (mut admissions, mut found) = (self.admissions.iter(), 0);
+        let last = entries[..self.entries].iter().position(|entry| {
+            let commands = entry.payload.as_ref().map_or(0, |payload| payload.commands.len());
+            let of_entry = admissions.by_ref().take(commands);
+            found += of_entry.filter(|admission| matches!(admission, Admission::Run)).count();
+            found >= calls
+        });
+        last.map_or(self.entries, |last| last + 1)
+    }
 }
 
 impl Shard {
@@ -60,7 +74,7 @@ impl Machine {
             state: shard.applied(),
             admissions: Vec::with_capacity(commands),
             calls: Vec::with_capacity(commands),
-            calls_after: Vec::with_capacity(entries.len()),
+            entries: 0,
             sessions: BatchRows::default(),
             changes: Vec::new(),
             record: in_service(&shard.record),
@@ -81,7 +95,7 @@ impl Machine {
                     }
                 },
             }
-            batch.calls_after.push(batch.calls.len());
+            batch.entries += 1;
         }
         Ok(batch)
     }

@@ -238,10 +238,8 @@ impl Machine {
     /// into what that group has by then.
     fn has_lost_slots(&self, progress: &Progress) -> bool {
         let before = &progress.shard.record;
-        let differs = |now: &Arc<Shard>| {
-            !Arc::ptr_eq(now, &progress.shard) && now.record.slots != before.slots
-        };
-        self.shards.read().get(&before.group).is_some_and(differs)
+        let differs = |now: Arc<Shard>| now.record.slots != before.slots;
+        progress.shard.is_outdated() && self.shard(before.group).is_some_and(differs)
     }
 
     fn check_is_here(&self, shard: &Shard) -> Result<(), ApplyError> {
@@ -302,11 +300,10 @@ impl Machine {
         let mut ran: Vec<CommandOutcome> = results.into_iter().map(outcome_of).collect();
         if ran.len() < asked {
             // What is left of the last one's entry is rejected, the entries behind it have to wait.
-            let last = batch.calls_after.partition_point(|calls| *calls < ran.len());
-            batch = admit(&group.entries[..=last])?;
+            batch = admit(&group.entries[..batch.entries_for(ran.len(), &group.entries)])?;
             ran.resize(batch.calls.len(), CommandOutcome::Rejected(Rejection::EntryFull));
         }
-        let Batch { mut state, admissions, calls_after, mut sessions, changes, record, .. } = batch;
+        let Batch { mut state, admissions, entries, mut sessions, changes, record, .. } = batch;
         sessions.finish(&ran, writes);
         let bytes = output_bytes + sessions.bytes();
         let sent_twice = |admission: &Admission| match admission {
@@ -323,7 +320,6 @@ impl Machine {
         let mut checkpoints = Vec::new();
         let nothing = || CommandOutcome::Applied(Bytes::new());
         outcomes.reserve(admissions.len());
-        let entries = calls_after.len();
         for entry in &group.entries[..entries] {
             let index = entry.position.index.0.to_le_bytes();
             state.state_hash = xxh3_64_with_seed(&index, state.state_hash);

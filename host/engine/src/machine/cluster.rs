@@ -216,13 +216,10 @@ impl Machine {
             // A merge may bring fresh instances along.
             kept.limits = limits_of(after.record.allowance);
         }
-        let is_here = |shards: &std::collections::BTreeMap<GroupId, Arc<Shard>>| {
-            shards.get(&group).is_some_and(|now| now.record.replica == after.record.replica)
-        };
         {
             // At once: a slot is never seen to have two owners.
             let mut shards = self.shards.write();
-            if !is_here(&shards) {
+            if shards.get(&group).is_none_or(|now| now.record.replica != after.record.replica) {
                 // Another shard took it in meanwhile.
                 return Ok(());
             }

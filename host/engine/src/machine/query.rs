@@ -112,12 +112,18 @@ impl Machine {
         let snapshot = Arc::new(OwnedSnapshot::new(Arc::clone(&self.storage)));
         // Ownership is looked at after the snapshot was taken: a shard that owned
         // a slot then still owned it in the snapshot.
-        let shard = self.shard(group).ok_or(QueryError::NoShard(group))?;
+        let (shard, is_other_plugin) = if before.is_outdated() {
+            let shard = self.shard(group).ok_or(QueryError::NoShard(group))?;
+            let is_other_plugin = before.record.plugin != shard.record.plugin;
+            (shard, is_other_plugin)
+        } else {
+            (before, false)
+        };
         if shard.record.is_frozen() && freshness == Freshness::Latest {
             return Err(QueryError::Frozen);
         }
         // The plugin has to be the one whose state the snapshot is.
-        if shard.is_switching() || before.record.plugin != shard.record.plugin {
+        if shard.is_switching() || is_other_plugin {
             return Err(QueryError::Switching);
         }
         let (machine, view) = (Arc::clone(self), ReadView::Snapshot(snapshot));
@@ -162,7 +168,8 @@ impl ShardReader {
     /// snapshots of it still need, and what was read may lack some.
     fn check_present(&self) -> Result<(), QueryError> {
         let group = self.shard.record.group;
-        match self.machine.shard(group).is_some_and(|now| now.kept_slots(&self.shard)) {
+        let has_kept = |now: Arc<Shard>| now.kept_slots(&self.shard);
+        match !self.shard.is_outdated() || self.machine.shard(group).is_some_and(has_kept) {
             true => Ok(()),
             false => Err(QueryError::NoShard(group)),
         }

@@ -162,7 +162,7 @@ impl Machine {
         {
             let mut shards = self.shards.write();
             shards.insert(group, Arc::new(shard));
-            buried.iter().for_each(|(source, _)| drop(shards.remove(source)));
+            buried.iter().for_each(|(source, _)| shards.remove(source));
         }
         self.tombstones.write().extend(buried);
         if let Some(meta) = meta {
