@@ -65,15 +65,14 @@ fn assert_all_found(cluster: &Cluster) {
 }
 
 /// Checks that a write is refused, after the time for some elections, and that no shard
-/// has a leader then.
+/// has a leader then. The nodes must have replicas, and have heard of no leader since their start.
 fn assert_nothing_is_served(cluster: &Cluster, places: &[usize]) {
     for place in places {
         let address = cluster.node(*place).address();
         let open = || http::Connection::open(address).ok();
         wait_for("a node that was just started to listen", NOTICED_WITHIN, open);
         let answer = cluster.request(*place, "PUT", "/kv/late", "v");
-        // 504 if the timeout falls into an attempt instead of a pause between two.
-        assert!(matches!(answer.status, 503 | 504), "{}", answer.text());
+        assert_eq!(answer.status, 503, "{}", answer.text());
     }
     for place in places {
         for shard in cluster.node(*place).status()["shards"].as_array().unwrap() {
