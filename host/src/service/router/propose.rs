@@ -1,9 +1,11 @@
 //! Commands on their way to the shard's leader, wherever it is, and back.
 //!
-//! This node's replica is asked first if it leads or no leader is known, else the
-//! leader's node is. Who turns out not to lead names who does; without a leader a
-//! new one is waited for. A proposal is made again only if it certainly had no
-//! effect.
+//! This node's replica is asked first if it leads, else the leader's node is. Who turns out not
+//! to lead names who does; without a leader a new one is waited for. A proposal is made again
+//! only if it certainly had no effect.
+//!
+//! An attempt that the deadline cuts off has an unknown outcome. So a replica that knows no leader
+//! is given no proposal, and no retry begins just before the deadline.
 
 mod parts;
 
@@ -34,6 +36,8 @@ use parts::{Asked, is_open_ended};
 /// Pauses while there is no leader.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+/// The least time that a write must have left to be proposed again.
+const SHORTEST_ATTEMPT: Duration = Duration::from_millis(50);
 
 /// How fingerprints of commands are made, see [`Command`]. Another way needs another number.
 const FINGERPRINT: u32 = 2 << 24;
@@ -77,6 +81,20 @@ struct Answered {
 /// The pauses between the attempts of one request.
 pub(in crate::service) fn backoff() -> Backoff {
     Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE)
+}
+
+/// Whether a write that is proposed again now can be answered before its deadline.
+pub(super) fn has_time_for_retry(deadline: Instant) -> bool {
+    Instant::now() + SHORTEST_ATTEMPT <= deadline
+}
+
+/// Pauses, and tells whether there is still time for a retry: a pause can last much longer than it
+/// should.
+async fn pause_for_retry(pauses: &mut Backoff, deadline: Instant) -> bool {
+    if has_time_for_retry(deadline) {
+        pauses.wait().await;
+    }
+    has_time_for_retry(deadline)
 }
 
 impl RequestRouter {
@@ -165,14 +183,10 @@ impl RequestRouter {
             replies.extend(answered);
             if let Some(error) = end {
                 replies.resize(commands.len(), Err(error));
-            } else if is_stuck {
+            } else if is_stuck && !pause_for_retry(&mut pauses, deadline).await {
                 // Others' commands filled the entry.
-                if Instant::now() >= deadline {
-                    let error = ServiceError::of_bound(Bound::EntryOutput);
-                    replies.resize(commands.len(), Err(error));
-                } else {
-                    pauses.wait().await;
-                }
+                let error = ServiceError::of_bound(Bound::EntryOutput);
+                replies.resize(commands.len(), Err(error));
             }
         }
         replies
@@ -257,7 +271,7 @@ impl RequestRouter {
                 }
                 _ => (None, false),
             };
-            if !had_no_effect || options.direct || Instant::now() + LONGEST_PAUSE > deadline {
+            if !had_no_effect || options.direct || !has_time_for_retry(deadline) {
                 return Err(self.routing.request_error(error, route));
             }
             if self.routing.table().group(route.group).is_none() {
@@ -265,8 +279,9 @@ impl RequestRouter {
                 return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
             }
             // A leader that has just been named is worth an immediate attempt.
-            if next.is_none() || next == target {
-                pauses.wait().await;
+            let needs_pause = next.is_none() || next == target;
+            if needs_pause && !pause_for_retry(&mut pauses, deadline).await {
+                return Err(self.routing.request_error(error, route));
             }
             target = next
                 .or_else(|| self.routing.leader_of(route))
@@ -332,6 +347,10 @@ impl RequestRouter {
                 let payloads = forward.commands.iter().map(|command| &command.payload[..]);
                 if failpoint::refuses("disk-full", payloads) {
                     return Err(RequestError::DiskFull { node: self.info.number });
+                }
+                // The worker would say the same, but perhaps after the deadline: it waits for the disk.
+                if self.routing.is_leaderless(route) {
+                    return Err(RequestError::NotLeader { leader: None });
                 }
                 let (sender, receiver) = oneshot::channel();
                 self.raft.propose(Proposal {
@@ -404,6 +423,14 @@ fn note_answers(route: &ShardRoute, operations: &[OperationKind], outcomes: &[Co
 mod tests {
     use super::*;
     use crate::service::Once;
+
+    #[tokio::test]
+    async fn no_retry_follows_a_pause_that_ends_just_before_the_deadline() {
+        let mut pauses = Backoff::constant(LONGEST_PAUSE);
+        assert!(pause_for_retry(&mut pauses, Instant::now() + Duration::from_secs(3600)).await);
+        let deadline = Instant::now() + LONGEST_PAUSE + SHORTEST_ATTEMPT / 2;
+        assert!(!pause_for_retry(&mut pauses, deadline).await);
+    }
 
     #[test]
     fn a_key_enters_the_log_only_for_a_plugin_that_asks_and_a_retry_keeps_its_fingerprint() {

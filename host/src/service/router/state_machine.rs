@@ -6,7 +6,10 @@ use bytes::Bytes;
 use raft_lite::GroupId;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::{RequestRouter, propose::backoff};
+use super::{
+    RequestRouter,
+    propose::{backoff, has_time_for_retry},
+};
 use crate::{
     bounds::Bound,
     metrics::OperationKind,
@@ -291,10 +294,14 @@ impl RequestRouter {
         options: CallOptions,
     ) {
         let deadline = self.admission.deadline(options);
+        let has_time = || match kind {
+            RequestKind::Apply => has_time_for_retry(deadline),
+            RequestKind::Query(_) => Instant::now() < deadline,
+        };
         let mut pauses = backoff();
         loop {
             pauses.wait().await;
-            if Instant::now() >= deadline {
+            if !has_time() {
                 return;
             }
             let table = self.routing.table();
@@ -319,6 +326,10 @@ impl RequestRouter {
                 return;
             }
             for (route, places) in groups.into_values() {
+                // The shard before it may have used up the time.
+                if !has_time() {
+                    return;
+                }
                 let again = places.iter().map(|place| items[*place].clone()).collect();
                 let results = self.run_once(kind, &route, again, options).await;
                 let results = results.unwrap_or_else(|error| vec![Err(error); places.len()]);

@@ -20,6 +20,12 @@ impl Routing {
         Some(heard).filter(|node| *node != self.info.number && route.nodes.contains(node))
     }
 
+    /// Whether this node has a replica of a shard that works and knows no leader.
+    pub(in crate::service) fn is_leaderless(&self, route: &ShardRoute) -> bool {
+        let status = self.raft.status(route.group);
+        status.is_some_and(|status| status.leader.is_none() && status.halted.is_none())
+    }
+
     /// A node that took a request for a shard leads it.
     pub(in crate::service) fn note_leader(&self, route: &ShardRoute, node: Option<NodeId>) {
         if let Some(node) = node
