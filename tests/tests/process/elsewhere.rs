@@ -7,7 +7,7 @@ use raft_kv_proto::{
     CLUSTER_METADATA,
     v1::{OtherCluster, PutRequest, error_detail::Detail},
 };
-use raft_kv_tests::{Node, NodeOptions, cli, grpc, shared_node};
+use raft_kv_tests::{Node, NodeOptions, cli, eventually, grpc, shared_node};
 use tonic::{Code, Request};
 
 /// A cluster of two nodes whose routing table names the addresses of `others`; they themselves
@@ -71,11 +71,12 @@ async fn a_port_forward_never_leads_into_the_cluster_at_the_same_addresses() {
     node.remove_last_arguments(6);
     node.restart();
     let started = std::time::Instant::now();
-    let mut error = client.put("lost", "v").await.unwrap_err();
-    // A write that met a breaking stream reports that, since its outcome is unknown.
-    while matches!(error, Error::Unavailable { .. }) && started.elapsed() < Duration::from_secs(5) {
-        error = client.put("lost", "v").await.unwrap_err();
-    }
+    // A write on the connection to the killed node would be in doubt. A read finds that one broken.
+    eventually("the client to reach the new cluster", Duration::from_secs(5), async || {
+        matches!(client.get("lost").await, Err(Error::OtherCluster { .. })).then_some(())
+    })
+    .await;
+    let error = client.put("lost", "v").await.unwrap_err();
     assert!(matches!(error, Error::OtherCluster { .. }), "{error:?}");
     assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
     assert_eq!(keys_in(node), 0);

@@ -1,0 +1,92 @@
+use std::pin::pin;
+
+use futures::{FutureExt, StreamExt};
+use tonic::{service::interceptor::InterceptedService, transport::Endpoint};
+
+use super::*;
+use crate::rpc::Heading;
+
+fn reply() -> Reply {
+    Reply::Get(raft_kv_proto::v1::GetResponse::default())
+}
+
+#[test]
+fn an_answer_reaches_the_caller_of_its_tag_only() {
+    let (waiting, now) = (Waiting::default(), Instant::now());
+    let (first, mut to_first) = waiting.enter(now, now).unwrap();
+    let (second, mut to_second) = waiting.enter(now, now).unwrap();
+    waiting.answer(second, reply());
+    assert!(to_second.try_recv().unwrap().is_ok());
+    assert!(to_first.try_recv().is_err());
+    drop(Place { waiting: &waiting, tag: Some(first) });
+    let (third, mut to_third) = waiting.enter(now, now).unwrap();
+    assert_eq!(third as u32, first as u32, "the place is used again");
+    waiting.answer(first, reply());
+    assert!(to_third.try_recv().is_err(), "a late answer is nobody's");
+    waiting.answer(third, reply());
+    assert!(to_third.try_recv().unwrap().is_ok());
+    assert_eq!(waiting.lock().taken, 0);
+}
+
+#[test]
+fn what_is_late_ends_and_the_rest_goes_on() {
+    let (waiting, start) = (Waiting::default(), Instant::now());
+    let second = Duration::from_secs(1);
+    let (_, mut short) = waiting.enter(start, start + second).unwrap();
+    let (long, mut longer) = waiting.enter(start, start + 3 * second).unwrap();
+    assert!(!waiting.sweep(start + second / 4));
+    assert!(waiting.sweep(start + second), "nothing was heard");
+    assert!(!waiting.sweep(start + second), "it is just asked");
+    assert!(!waiting.found_out(false, start + second));
+    assert!(matches!(short.try_recv().unwrap(), Err(Lost::Late)));
+    assert!(longer.try_recv().is_err());
+    let (_, mut other) = waiting.enter(start + second, start + 2 * second).unwrap();
+    waiting.answer(u64::MAX, reply());
+    assert!(!waiting.sweep(start + 2 * second), "a late answer is a sign of life");
+    assert!(waiting.found_out(false, start + second), "and so it is while the node is asked");
+    assert!(other.try_recv().unwrap().is_err());
+    waiting.answer(long, reply());
+    assert!(longer.try_recv().unwrap().is_ok());
+}
+
+#[test]
+fn the_queue_ends_with_its_stream_though_the_connection_keeps_it() {
+    let (requests, queue) = mpsc::channel(1);
+    let (sending, sent) = Sending::begin(queue);
+    let mut sent = pin!(sent);
+    requests.try_send(PipelineRequest::default()).unwrap();
+    let mut room = pin!(requests.reserve());
+    assert!(room.as_mut().now_or_never().is_none());
+    drop(sending);
+    assert!(requests.is_closed());
+    assert!(matches!(room.now_or_never(), Some(Err(_))));
+    assert!(matches!(sent.next().now_or_never(), Some(None)));
+}
+
+#[test]
+fn all_who_wait_learn_that_the_stream_broke() {
+    let (waiting, now) = (Waiting::default(), Instant::now());
+    let mut answers: Vec<_> = (0..3).map(|_| waiting.enter(now, now).unwrap().1).collect();
+    waiting.close(&Lost::Broken("x".into()));
+    for answer in &mut answers {
+        assert!(matches!(answer.try_recv().unwrap(), Err(Lost::Broken(_))));
+    }
+    assert!(waiting.enter(now, now).is_none());
+}
+
+#[test]
+fn a_request_whose_streams_end_as_they_are_opened_is_reported_as_not_sent() {
+    // A runtime that is shut down drops each task as it is spawned.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let handle = runtime.handle().clone();
+    drop(runtime);
+    let _entered = handle.enter();
+    let (cluster, now) = (ClusterId::default(), Instant::now());
+    let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
+    let heading = Heading { cluster: cluster.clone(), until: None };
+    let channel = InterceptedService::new(channel, heading);
+    let pipeline = Pipeline::new(false, &cluster, &channel, &Arc::new(Health::new(now)));
+    let put = Request::Put(raft_kv_proto::v1::PutRequest::default());
+    let answer = pipeline.ask(put, now, now + Duration::from_secs(60)).now_or_never();
+    assert!(matches!(answer, Some(Err(Lost::Unreachable(_)))), "{answer:?}");
+}
