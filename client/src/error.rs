@@ -39,7 +39,7 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
-    /// No connection could be made; nothing was sent.
+    /// No connection could be made, or it ended at once; nothing was sent.
     #[error("no node answers at {endpoint}: is it running?")]
     Connect {
         /// The endpoint, or all that were tried, separated by commas.

@@ -13,6 +13,7 @@
 //!   stream breaks. An answer that comes later finds nobody and is dropped.
 //! - When a stream ends, all who wait learn it at once, for an answer or for room; the
 //!   next request makes a new stream.
+//! - A request is in doubt after a break only if the connection took it from the queue.
 //! - There is no timer for each request: while any wait, the stream's task looks
 //!   through them every few milliseconds.
 //! - A node that is slow is waited for: it has the requests, and to ask anybody else would only give
@@ -57,14 +58,21 @@ const LONGEST_SILENCE: Duration = Duration::from_millis(500);
 /// Why a request got no answer.
 #[derive(Clone, Debug)]
 pub(crate) enum Lost {
-    /// There is no connection: it was not sent.
+    /// There is no connection, or the stream ended first: it was not sent.
     Unreachable(Arc<Status>),
     /// The node belongs to another cluster: it did nothing.
     OtherCluster(Arc<Status>),
-    /// The stream ended.
+    /// The stream ended, and it may have been sent.
     Broken(Arc<str>),
     /// The time of the attempt is over.
     Late,
+}
+
+impl Lost {
+    /// The stream ended before the connection took the request.
+    fn not_sent(reason: &str) -> Self {
+        Self::Unreachable(Arc::new(Status::unavailable(reason)))
+    }
 }
 
 /// The stream to a node; made when first needed, and anew when it broke.
@@ -137,7 +145,7 @@ impl Pipeline {
             place.tag = None;
             return answer.unwrap_or_else(|_| Err(Lost::Broken("it ended".into())));
         }
-        Err(Lost::Broken("it ends as soon as it is opened".into()))
+        Err(Lost::not_sent("the stream ends as soon as it is opened"))
     }
 
     /// The stream, which may just be connecting.
@@ -191,10 +199,10 @@ async fn exchange(
     mut client: StateMachineClient<Connection>,
     direct: bool,
     queue: mpsc::Receiver<PipelineRequest>,
-    waiting: &Waiting,
+    waiting: &Arc<Waiting>,
     health: &Health,
 ) -> Lost {
-    let (_sending, requests) = Sending::begin(queue);
+    let (_sending, requests) = Sending::begin(queue, waiting.clone());
     let mut request = tonic::Request::new(requests);
     if direct {
         set_direct(request.metadata_mut());
@@ -238,11 +246,13 @@ impl Sending {
     /// Gives what the connection is to send: the requests in the queue.
     fn begin(
         queue: mpsc::Receiver<PipelineRequest>,
+        waiting: Arc<Waiting>,
     ) -> (Self, impl Stream<Item = PipelineRequest> + Send + 'static) {
         let queue = Arc::new(Mutex::new(queue));
         let kept = Arc::downgrade(&queue);
         let queued = stream::poll_fn(move |context| {
-            queue.lock().unwrap_or_else(PoisonError::into_inner).poll_recv(context)
+            let next = queue.lock().unwrap_or_else(PoisonError::into_inner).poll_recv(context);
+            next.map(|next| next.filter(|request| waiting.release(request.tag)))
         });
         let (queued, requests) = stream::abortable(queued);
         (Self { queue: kept, requests }, queued)
@@ -352,6 +362,7 @@ struct Waiter {
     answer: oneshot::Sender<Result<Reply, Lost>>,
     since: Instant,
     by: Instant,
+    is_sent: bool,
 }
 
 impl Waiting {
@@ -370,11 +381,20 @@ impl Waiting {
         if places.closed {
             return None;
         }
-        let tag = places.put(Waiter { answer, since, by });
+        let tag = places.put(Waiter { answer, since, by, is_sent: false });
         if !std::mem::replace(&mut places.swept, true) {
             self.someone.notify_one();
         }
         Some((tag, receiver))
+    }
+
+    /// Marks a request as sent. False once the stream has ended: its caller was told that it was not.
+    fn release(&self, tag: u64) -> bool {
+        let mut places = self.lock();
+        if let Some(waiter) = places.find(tag).and_then(|place| place.waiter.as_mut()) {
+            waiter.is_sent = true;
+        }
+        !places.closed
     }
 
     fn answer(&self, tag: u64, reply: Reply) {
@@ -392,7 +412,11 @@ impl Waiting {
         let mut places = self.lock();
         places.closed = true;
         for waiter in places.all.iter_mut().filter_map(|place| place.waiter.take()) {
-            let _ = waiter.answer.send(Err(why.clone()));
+            let why = match why {
+                Lost::Broken(reason) if !waiter.is_sent => Lost::not_sent(reason),
+                _ => why.clone(),
+            };
+            let _ = waiter.answer.send(Err(why));
         }
     }
 
@@ -462,12 +486,15 @@ impl Places {
         u64::from(place.round) << 32 | u64::from(index)
     }
 
+    /// The place of a tag, unless it was given back.
+    fn find(&mut self, tag: u64) -> Option<&mut PlaceOf> {
+        self.all.get_mut(tag as u32 as usize).filter(|p| u64::from(p.round) == tag >> 32)
+    }
+
     /// The one who waits under a tag, if still there.
     fn take(&mut self, tag: u64) -> Option<Waiter> {
-        let index = tag as u32 as usize;
-        let place = self.all.get_mut(index).filter(|p| u64::from(p.round) == tag >> 32)?;
-        let waiter = place.waiter.take()?;
-        self.leave(index);
+        let waiter = self.find(tag)?.waiter.take()?;
+        self.leave(tag as u32 as usize);
         Some(waiter)
     }
 

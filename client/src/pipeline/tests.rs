@@ -52,7 +52,7 @@ fn what_is_late_ends_and_the_rest_goes_on() {
 #[test]
 fn the_queue_ends_with_its_stream_though_the_connection_keeps_it() {
     let (requests, queue) = mpsc::channel(1);
-    let (sending, sent) = Sending::begin(queue);
+    let (sending, sent) = Sending::begin(queue, Arc::default());
     let mut sent = pin!(sent);
     requests.try_send(PipelineRequest::default()).unwrap();
     let mut room = pin!(requests.reserve());
@@ -66,9 +66,10 @@ fn the_queue_ends_with_its_stream_though_the_connection_keeps_it() {
 #[test]
 fn all_who_wait_learn_that_the_stream_broke() {
     let (waiting, now) = (Waiting::default(), Instant::now());
-    let mut answers: Vec<_> = (0..3).map(|_| waiting.enter(now, now).unwrap().1).collect();
+    let mut answers: Vec<_> = (0..3).map(|_| waiting.enter(now, now).unwrap()).collect();
+    assert!(answers.iter().all(|(tag, _)| waiting.release(*tag)));
     waiting.close(&Lost::Broken("x".into()));
-    for answer in &mut answers {
+    for (_, answer) in &mut answers {
         assert!(matches!(answer.try_recv().unwrap(), Err(Lost::Broken(_))));
     }
     assert!(waiting.enter(now, now).is_none());
@@ -89,4 +90,23 @@ fn a_request_whose_streams_end_as_they_are_opened_is_reported_as_not_sent() {
     let put = Request::Put(raft_kv_proto::v1::PutRequest::default());
     let answer = pipeline.ask(put, now, now + Duration::from_secs(60)).now_or_never();
     assert!(matches!(answer, Some(Err(Lost::Unreachable(_)))), "{answer:?}");
+}
+
+#[test]
+fn a_request_still_queued_when_the_stream_breaks_is_reported_as_not_sent_and_never_is() {
+    let (waiting, now) = (Arc::new(Waiting::default()), Instant::now());
+    let (requests, queue) = mpsc::channel(2);
+    let (_sending, sent) = Sending::begin(queue, waiting.clone());
+    let mut sent = pin!(sent);
+    let ask = || {
+        let (tag, answer) = waiting.enter(now, now).unwrap();
+        requests.try_send(PipelineRequest { tag, ..PipelineRequest::default() }).unwrap();
+        answer
+    };
+    let (mut taken, mut queued) = (ask(), ask());
+    assert!(matches!(sent.next().now_or_never(), Some(Some(_))));
+    waiting.close(&Lost::Broken("x".into()));
+    assert!(matches!(taken.try_recv().unwrap(), Err(Lost::Broken(_))));
+    assert!(matches!(queued.try_recv().unwrap(), Err(Lost::Unreachable(_))));
+    assert!(matches!(sent.next().now_or_never(), Some(None)));
 }
