@@ -295,18 +295,28 @@ impl RoutingTable {
         Ok((slot, self.owner(slot)?))
     }
 
-    /// The same for a request. Another plugin would make something else of a command of the
-    /// key-value store, so its shard refuses one.
+    /// The same for a request, see [`RoutingTable::owner_for`].
     pub(super) fn route_request(
         &self,
         key: &[u8],
         operation: OperationKind,
     ) -> Result<(Slot, &Arc<ShardRoute>), ServiceError> {
-        let (slot, route) = self.route(key)?;
+        let slot = slot_of(key, self.slots());
+        Ok((slot, self.owner_for(slot, operation)?))
+    }
+
+    /// The shard that carries out a request in a slot. Another plugin would make something else of a
+    /// command of the key-value store, so its shard refuses one.
+    pub(super) fn owner_for(
+        &self,
+        slot: Slot,
+        operation: OperationKind,
+    ) -> Result<&Arc<ShardRoute>, ServiceError> {
+        let route = self.owner(slot)?;
         if !self.is_all_kv && !matches!(operation, OperationKind::Apply | OperationKind::Query) {
             route.check_is_kv()?;
         }
-        Ok((slot, route))
+        Ok(route)
     }
 
     /// The shard that owns a slot.
@@ -318,5 +328,41 @@ impl RoutingTable {
                 reason: format!("no shard owns slot {}", slot.0),
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A table whose only slot belongs to a shard with this plugin.
+    fn table(plugin: &str) -> RoutingTable {
+        let route = ShardRoute {
+            group: GroupId(1),
+            name: "shard_0".into(),
+            epoch: 1,
+            slots: Arc::new([SlotRange { start: Slot(0), end: Slot(1) }]),
+            nodes: Vec::new().into(),
+            session_ahead_ms: 0,
+            plugin: plugin.into(),
+            takes_key: Arc::default(),
+            metrics: Metrics::default().shard("shard_0", plugin),
+            hint: Arc::default(),
+            answer_bytes: Arc::default(),
+            fuel_window: Arc::default(),
+            moved_on_ms: Arc::default(),
+        };
+        RoutingTable::new(1, 1, vec![Arc::new(route)], None)
+    }
+
+    #[test]
+    fn a_slot_that_went_to_another_plugin_takes_no_request_of_the_store() {
+        let (before, after) = (table(KV_PLUGIN), table("other"));
+        for operation in [OperationKind::Put, OperationKind::Get] {
+            assert!(before.owner_for(Slot(0), operation).is_ok());
+            let refused = after.owner_for(Slot(0), operation);
+            assert!(matches!(refused, Err(ServiceError::OtherPlugin { .. })), "{refused:?}");
+        }
+        assert!(after.owner_for(Slot(0), OperationKind::Apply).is_ok());
     }
 }

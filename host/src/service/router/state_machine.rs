@@ -308,7 +308,7 @@ impl RequestRouter {
             let mut groups: BTreeMap<GroupId, (Arc<ShardRoute>, Vec<usize>)> = BTreeMap::new();
             let mut refused = Vec::new();
             for place in (0..items.len()).filter(|place| is_passing(&replies[*place])) {
-                match table.owner(items[place].slot) {
+                match table.owner_for(items[place].slot, items[place].operation) {
                     Ok(route) if route.takes_key() && items[place].key.is_none() => {
                         refused.push((place, ServiceError::key_not_kept(&route.name)));
                     }
