@@ -19,13 +19,14 @@
 //! - A node that is slow is waited for: it has the requests, and to ask anybody else would only give
 //!   the cluster more to do. One that does not even say that it is there has lost them.
 
+mod sending;
+
 use std::{
     convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
-use futures::{Stream, stream};
 use raft_kv_proto::{
     ClusterId,
     v1::{OperationError, PipelineRequest, state_machine_client::StateMachineClient},
@@ -43,6 +44,8 @@ use crate::{
     request::{Reply, Request},
     rpc::{Connection, is_there, machine, set_direct},
 };
+
+use sending::Sending;
 
 /// Requests that may wait for the connection, before callers wait for room.
 const QUEUED_REQUESTS: usize = 4096;
@@ -232,40 +235,6 @@ async fn exchange(
             Ok(None) => return Lost::Broken("the node ended the stream".into()),
             Err(status) => return Lost::Broken(status.message().into()),
         }
-    }
-}
-
-/// The sending half of a stream, which ends when this is dropped. The connection would keep it open
-/// though nobody reads the answers any more, and callers would go on to use its queue.
-struct Sending {
-    queue: Weak<Mutex<mpsc::Receiver<PipelineRequest>>>,
-    requests: stream::AbortHandle,
-}
-
-impl Sending {
-    /// Gives what the connection is to send: the requests in the queue.
-    fn begin(
-        queue: mpsc::Receiver<PipelineRequest>,
-        waiting: Arc<Waiting>,
-    ) -> (Self, impl Stream<Item = PipelineRequest> + Send + 'static) {
-        let queue = Arc::new(Mutex::new(queue));
-        let kept = Arc::downgrade(&queue);
-        let queued = stream::poll_fn(move |context| {
-            let next = queue.lock().unwrap_or_else(PoisonError::into_inner).poll_recv(context);
-            next.map(|next| next.filter(|request| waiting.release(request.tag)))
-        });
-        let (queued, requests) = stream::abortable(queued);
-        (Self { queue: kept, requests }, queued)
-    }
-}
-
-impl Drop for Sending {
-    fn drop(&mut self) {
-        // The connection may get to its half only when the node reads on.
-        if let Some(queue) = self.queue.upgrade() {
-            queue.lock().unwrap_or_else(PoisonError::into_inner).close();
-        }
-        self.requests.abort();
     }
 }
 
