@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
-use raft_lite::{GroupId, NodeId, RequestError};
+use raft_lite::{GroupId, GroupStatus, NodeId, RequestError};
 
 use super::{Routing, ShardRoute};
 use crate::{service::ServiceError, storage::node_number};
@@ -22,8 +22,10 @@ impl Routing {
 
     /// Whether this node has a replica of a shard that works and knows no leader.
     pub(in crate::service) fn is_leaderless(&self, route: &ShardRoute) -> bool {
-        let status = self.raft.status(route.group);
-        status.is_some_and(|status| status.leader.is_none() && status.halted.is_none())
+        let has_none = |status: GroupStatus| status.leader.is_none() && status.halted.is_none();
+        // The whole status is too costly for every proposal.
+        self.raft.leader(route.group).is_none()
+            && self.raft.status(route.group).is_some_and(has_none)
     }
 
     /// A node that took a request for a shard leads it.
