@@ -13,18 +13,20 @@
 //!   stream breaks. An answer that comes later finds nobody and is dropped.
 //! - When a stream ends, all who wait learn it at once, for an answer or for room; the
 //!   next request makes a new stream.
+//! - A request is in doubt after a break only if the connection took it from the queue.
 //! - There is no timer for each request: while any wait, the stream's task looks
 //!   through them every few milliseconds.
 //! - A node that is slow is waited for: it has the requests, and to ask anybody else would only give
 //!   the cluster more to do. One that does not even say that it is there has lost them.
 
+mod sending;
+
 use std::{
     convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
-use futures::{Stream, stream};
 use raft_kv_proto::{
     ClusterId,
     v1::{OperationError, PipelineRequest, state_machine_client::StateMachineClient},
@@ -43,6 +45,8 @@ use crate::{
     rpc::{Connection, is_there, machine, set_direct},
 };
 
+use sending::Sending;
+
 /// Requests that may wait for the connection, before callers wait for room.
 const QUEUED_REQUESTS: usize = 4096;
 /// How often those who wait are looked through, and after how many times with
@@ -57,14 +61,21 @@ const LONGEST_SILENCE: Duration = Duration::from_millis(500);
 /// Why a request got no answer.
 #[derive(Clone, Debug)]
 pub(crate) enum Lost {
-    /// There is no connection: it was not sent.
+    /// There is no connection, or the stream ended first: it was not sent.
     Unreachable(Arc<Status>),
     /// The node belongs to another cluster: it did nothing.
     OtherCluster(Arc<Status>),
-    /// The stream ended.
+    /// The stream ended, and it may have been sent.
     Broken(Arc<str>),
     /// The time of the attempt is over.
     Late,
+}
+
+impl Lost {
+    /// The stream ended before the connection took the request.
+    fn not_sent(reason: &str) -> Self {
+        Self::Unreachable(Arc::new(Status::unavailable(reason)))
+    }
 }
 
 /// The stream to a node; made when first needed, and anew when it broke.
@@ -137,7 +148,7 @@ impl Pipeline {
             place.tag = None;
             return answer.unwrap_or_else(|_| Err(Lost::Broken("it ended".into())));
         }
-        Err(Lost::Broken("it ends as soon as it is opened".into()))
+        Err(Lost::not_sent("the stream ends as soon as it is opened"))
     }
 
     /// The stream, which may just be connecting.
@@ -191,10 +202,10 @@ async fn exchange(
     mut client: StateMachineClient<Connection>,
     direct: bool,
     queue: mpsc::Receiver<PipelineRequest>,
-    waiting: &Waiting,
+    waiting: &Arc<Waiting>,
     health: &Health,
 ) -> Lost {
-    let (_sending, requests) = Sending::begin(queue);
+    let (_sending, requests) = Sending::begin(queue, waiting.clone());
     let mut request = tonic::Request::new(requests);
     if direct {
         set_direct(request.metadata_mut());
@@ -224,38 +235,6 @@ async fn exchange(
             Ok(None) => return Lost::Broken("the node ended the stream".into()),
             Err(status) => return Lost::Broken(status.message().into()),
         }
-    }
-}
-
-/// The sending half of a stream, which ends when this is dropped. The connection would keep it open
-/// though nobody reads the answers any more, and callers would go on to use its queue.
-struct Sending {
-    queue: Weak<Mutex<mpsc::Receiver<PipelineRequest>>>,
-    requests: stream::AbortHandle,
-}
-
-impl Sending {
-    /// Gives what the connection is to send: the requests in the queue.
-    fn begin(
-        queue: mpsc::Receiver<PipelineRequest>,
-    ) -> (Self, impl Stream<Item = PipelineRequest> + Send + 'static) {
-        let queue = Arc::new(Mutex::new(queue));
-        let kept = Arc::downgrade(&queue);
-        let queued = stream::poll_fn(move |context| {
-            queue.lock().unwrap_or_else(PoisonError::into_inner).poll_recv(context)
-        });
-        let (queued, requests) = stream::abortable(queued);
-        (Self { queue: kept, requests }, queued)
-    }
-}
-
-impl Drop for Sending {
-    fn drop(&mut self) {
-        // The connection may get to its half only when the node reads on.
-        if let Some(queue) = self.queue.upgrade() {
-            queue.lock().unwrap_or_else(PoisonError::into_inner).close();
-        }
-        self.requests.abort();
     }
 }
 
@@ -352,6 +331,7 @@ struct Waiter {
     answer: oneshot::Sender<Result<Reply, Lost>>,
     since: Instant,
     by: Instant,
+    is_sent: bool,
 }
 
 impl Waiting {
@@ -370,11 +350,20 @@ impl Waiting {
         if places.closed {
             return None;
         }
-        let tag = places.put(Waiter { answer, since, by });
+        let tag = places.put(Waiter { answer, since, by, is_sent: false });
         if !std::mem::replace(&mut places.swept, true) {
             self.someone.notify_one();
         }
         Some((tag, receiver))
+    }
+
+    /// Marks a request as sent. False once the stream has ended: its caller was told that it was not.
+    fn release(&self, tag: u64) -> bool {
+        let mut places = self.lock();
+        if let Some(waiter) = places.find(tag).and_then(|place| place.waiter.as_mut()) {
+            waiter.is_sent = true;
+        }
+        !places.closed
     }
 
     fn answer(&self, tag: u64, reply: Reply) {
@@ -392,7 +381,11 @@ impl Waiting {
         let mut places = self.lock();
         places.closed = true;
         for waiter in places.all.iter_mut().filter_map(|place| place.waiter.take()) {
-            let _ = waiter.answer.send(Err(why.clone()));
+            let why = match why {
+                Lost::Broken(reason) if !waiter.is_sent => Lost::not_sent(reason),
+                _ => why.clone(),
+            };
+            let _ = waiter.answer.send(Err(why));
         }
     }
 
@@ -462,12 +455,15 @@ impl Places {
         u64::from(place.round) << 32 | u64::from(index)
     }
 
+    /// The place of a tag, unless it was given back.
+    fn find(&mut self, tag: u64) -> Option<&mut PlaceOf> {
+        self.all.get_mut(tag as u32 as usize).filter(|p| u64::from(p.round) == tag >> 32)
+    }
+
     /// The one who waits under a tag, if still there.
     fn take(&mut self, tag: u64) -> Option<Waiter> {
-        let index = tag as u32 as usize;
-        let place = self.all.get_mut(index).filter(|p| u64::from(p.round) == tag >> 32)?;
-        let waiter = place.waiter.take()?;
-        self.leave(index);
+        let waiter = self.find(tag)?.waiter.take()?;
+        self.leave(tag as u32 as usize);
         Some(waiter)
     }
 
@@ -481,78 +477,4 @@ impl Places {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::pin::pin;
-
-    use futures::{FutureExt, StreamExt};
-
-    use super::*;
-
-    fn reply() -> Reply {
-        Reply::Get(raft_kv_proto::v1::GetResponse::default())
-    }
-
-    #[test]
-    fn an_answer_reaches_the_caller_of_its_tag_only() {
-        let (waiting, now) = (Waiting::default(), Instant::now());
-        let (first, mut to_first) = waiting.enter(now, now).unwrap();
-        let (second, mut to_second) = waiting.enter(now, now).unwrap();
-        waiting.answer(second, reply());
-        assert!(to_second.try_recv().unwrap().is_ok());
-        assert!(to_first.try_recv().is_err());
-        drop(Place { waiting: &waiting, tag: Some(first) });
-        let (third, mut to_third) = waiting.enter(now, now).unwrap();
-        assert_eq!(third as u32, first as u32, "the place is used again");
-        waiting.answer(first, reply());
-        assert!(to_third.try_recv().is_err(), "a late answer is nobody's");
-        waiting.answer(third, reply());
-        assert!(to_third.try_recv().unwrap().is_ok());
-        assert_eq!(waiting.lock().taken, 0);
-    }
-
-    #[test]
-    fn what_is_late_ends_and_the_rest_goes_on() {
-        let (waiting, start) = (Waiting::default(), Instant::now());
-        let second = Duration::from_secs(1);
-        let (_, mut short) = waiting.enter(start, start + second).unwrap();
-        let (long, mut longer) = waiting.enter(start, start + 3 * second).unwrap();
-        assert!(!waiting.sweep(start + second / 4));
-        assert!(waiting.sweep(start + second), "nothing was heard");
-        assert!(!waiting.sweep(start + second), "it is just asked");
-        assert!(!waiting.found_out(false, start + second));
-        assert!(matches!(short.try_recv().unwrap(), Err(Lost::Late)));
-        assert!(longer.try_recv().is_err());
-        let (_, mut other) = waiting.enter(start + second, start + 2 * second).unwrap();
-        waiting.answer(u64::MAX, reply());
-        assert!(!waiting.sweep(start + 2 * second), "a late answer is a sign of life");
-        assert!(waiting.found_out(false, start + second), "and so it is while the node is asked");
-        assert!(other.try_recv().unwrap().is_err());
-        waiting.answer(long, reply());
-        assert!(longer.try_recv().unwrap().is_ok());
-    }
-
-    #[test]
-    fn the_queue_ends_with_its_stream_though_the_connection_keeps_it() {
-        let (requests, queue) = mpsc::channel(1);
-        let (sending, sent) = Sending::begin(queue);
-        let mut sent = pin!(sent);
-        requests.try_send(PipelineRequest::default()).unwrap();
-        let mut room = pin!(requests.reserve());
-        assert!(room.as_mut().now_or_never().is_none());
-        drop(sending);
-        assert!(requests.is_closed());
-        assert!(matches!(room.now_or_never(), Some(Err(_))));
-        assert!(matches!(sent.next().now_or_never(), Some(None)));
-    }
-
-    #[test]
-    fn all_who_wait_learn_that_the_stream_broke() {
-        let (waiting, now) = (Waiting::default(), Instant::now());
-        let mut answers: Vec<_> = (0..3).map(|_| waiting.enter(now, now).unwrap().1).collect();
-        waiting.close(&Lost::Broken("x".into()));
-        for answer in &mut answers {
-            assert!(matches!(answer.try_recv().unwrap(), Err(Lost::Broken(_))));
-        }
-        assert!(waiting.enter(now, now).is_none());
-    }
-}
+mod tests;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
-use raft_lite::{GroupId, NodeId, RequestError};
+use raft_lite::{GroupId, GroupStatus, NodeId, RequestError};
 
 use super::{Routing, ShardRoute};
 use crate::{service::ServiceError, storage::node_number};
@@ -18,6 +18,14 @@ impl Routing {
         // What was heard may be from before the shard moved, or of this node itself.
         let heard = NodeId(route.hint.load(Ordering::Relaxed));
         Some(heard).filter(|node| *node != self.info.number && route.nodes.contains(node))
+    }
+
+    /// Whether this node has a replica of a shard that works and knows no leader.
+    pub(in crate::service) fn is_leaderless(&self, route: &ShardRoute) -> bool {
+        let has_none = |status: GroupStatus| status.leader.is_none() && status.halted.is_none();
+        // The whole status is too costly for every proposal.
+        self.raft.leader(route.group).is_none()
+            && self.raft.status(route.group).is_some_and(has_none)
     }
 
     /// A node that took a request for a shard leads it.
