@@ -121,3 +121,36 @@ async fn a_source_whose_limits_change_after_the_prepare_is_neither_frozen_nor_ab
     assert!(!log.contains("waiting at the point"), "{log}");
     client_of(&cluster, 0).await.put(key_of_source(), "served").await.unwrap();
 }
+
+/// The merge ends without a cancel, because its target has no leader that could take one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_target_that_was_left_prepared_is_released_by_its_own_leader() {
+    // The target halts while the merge waits there.
+    let points = "merge-prepared=sleep(5000);command=refuse(broken)";
+    let node = NodeOptions::new().shards(2).env(POINTS, points);
+    let mut cluster = ClusterOptions::new().nodes(1).node(node).start();
+    cluster.stop_balancer();
+    let client = client_of(&cluster, 0).await;
+    let key = (0..).map(|n| format!("prepared/{n}")).find(|key| slot_of(key) >= SLOTS / 2).unwrap();
+    let merge = begun(&cluster, 0, "POST", "/admin/shard/merge", MERGE);
+    wait_for_point(&cluster, "merge-prepared").await;
+    // The client tries again until its timeout.
+    let put = tokio::spawn(async move { client.put(key, "broken").await.is_ok() });
+    let merge = ended(&cluster, merge).await;
+    put.abort();
+    assert_eq!(merge["state"], "rolled_back", "{merge}");
+    assert!(merge.to_string().contains("shard shard_1 has no leader"), "{merge}");
+    let node = cluster.node_mut(0);
+    node.stop();
+    node.remove_env(POINTS);
+    node.restart();
+    // A prepared shard cannot be split.
+    let split = eventually("a split to be accepted", OVER_WITHIN, async || {
+        let body = r#"{"new_shards":["shard_1","shard_9"]}"#;
+        let answer = cluster.request(0, "POST", "/admin/shard/shard_1/split?timeout=0", body);
+        matches!(answer.status, 200 | 202).then(|| answer.json()["id"].as_u64().unwrap())
+    })
+    .await;
+    let split = ended(&cluster, split).await;
+    assert_eq!(split["state"], "done", "{split}");
+}

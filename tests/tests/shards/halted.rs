@@ -3,8 +3,9 @@
 use std::{fs, time::Duration};
 
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually, wait_for};
+use serde_json::Value;
 
-use crate::support::{Data, begun, client_of, done, ended, id};
+use crate::support::{Data, SLOTS, begun, client_of, done, ended, id, slot_of};
 
 /// The guard looks every few seconds; each replica that is rebuilt takes a snapshot.
 const REBUILT_WITHIN: Duration = Duration::from_secs(90);
@@ -135,4 +136,49 @@ async fn a_forced_deletion_that_is_cancelled_ends_once_the_lost_nodes_are_being_
         (cluster.request(0, "POST", "/admin/shard/s/rebuild", body).status == 200).then_some(())
     });
     data.check(&cluster).await;
+}
+
+/// The operations that rebuild node3's replica of a shard, the oldest first.
+fn rebuilds_of(cluster: &Cluster, shard: &str) -> Vec<Value> {
+    let description = format!("rebuild the replica of {shard} on node3");
+    let view = cluster.view_at(0);
+    let operations = view.json()["operations"].as_array().unwrap().iter();
+    operations.filter(|operation| operation["description"] == description).cloned().collect()
+}
+
+/// Without a delay, `shard_0` would have its second turn before `shard_1` has its first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_fails_again_waits_for_its_rebuild_and_holds_up_no_other() {
+    let mut cluster = ClusterOptions::new().node(NodeOptions::new().shards(2)).create();
+    cluster.node_mut(2).add_env("RAFTKV_FAILPOINTS", "command=refuse(broken)");
+    cluster.launch_all();
+    cluster.wait_until_ready();
+    cluster.wait_for_connections();
+    cluster.stop_balancer();
+    let client = client_of(&cluster, 0).await;
+    for shard in ["shard_0", "shard_1"] {
+        // It only saves the election after a leader has halted.
+        let _ = client.transfer_leader(shard, "node1").await;
+    }
+    let [first, second] = [0, 1].map(|shard| {
+        (0..).map(|n| format!("key{n}")).find(|key| slot_of(key) / (SLOTS / 2) == shard).unwrap()
+    });
+    client.put(&first, "broken").await.unwrap();
+    let ended_ms = wait_for("the first rebuild", REBUILT_WITHIN, || {
+        let rebuilds = rebuilds_of(&cluster, "shard_0");
+        rebuilds.first().filter(|rebuild| rebuild["state"] == "done")?["ended_unix_ms"].as_u64()
+    });
+    client.put(&first, "broken").await.unwrap();
+    let failed = wait_for("the new replica to fail", REBUILT_WITHIN, || {
+        let view = cluster.view_at(0);
+        view.shard("shard_0")?["failed"].as_array()?.first().cloned()
+    });
+    assert_eq!(failed["rebuilds"], 1, "{failed}");
+    assert_eq!(failed["next_rebuild_unix_ms"], ended_ms + 10_000, "{failed}");
+    client.put(&second, "broken").await.unwrap();
+    wait_for("a rebuild of shard_1", REBUILT_WITHIN, || rebuilds_of(&cluster, "shard_1").pop());
+    // On a slow machine the delay may be over. The controller's clock and meta's may differ a little.
+    for again in &rebuilds_of(&cluster, "shard_0")[1..] {
+        assert!(again["started_unix_ms"].as_u64().unwrap() >= ended_ms + 9_000, "{again}");
+    }
 }

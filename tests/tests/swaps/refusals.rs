@@ -151,3 +151,13 @@ fn a_dry_run_has_the_ceilings_of_an_activation() {
     assert_eq!(answer.status, 400, "{}", answer.text());
     assert!(answer.text().contains("can be at most 1073741824"), "{}", answer.text());
 }
+
+/// Nothing but its fuel ends an endless command, and other shards wait for it.
+#[test]
+fn an_activation_with_more_fuel_than_a_node_can_afford_is_refused() {
+    let one = Version::new(1);
+    let cluster = three_nodes(&one, 1);
+    let answer = activate(&cluster, 0, &one, &json!({"fuel": u64::MAX}));
+    assert_eq!(answer.status, 400, "{}", answer.text());
+    assert!(answer.text().contains("can be at most 4000000000"), "{}", answer.text());
+}
