@@ -22,10 +22,13 @@ PORT ?= 5001
 export PATH := /usr/lib/ccache:$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster build check test test-tools lint sim hostile fuzz fmt bench compare plugins clean-data
+.PHONY: help run cluster build check lint sim hostile fuzz fmt bench compare plugins clean-data
+.PHONY: test test-unit test-integration test-doc test-sim test-long test-tools
+# Cargo uses all cores, and some tests measure.
+.NOTPARALLEL:
 
 help: ## List these commands
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: ## Build and start a cluster of one node on port 5001, its data in ./data/node1
 	@scripts/install-deps.sh build
@@ -53,9 +56,24 @@ check: ## Check quickly, without RocksDB: format, lints, unit tests, 100 seeds o
 	$(CARGO) test $(LIGHT) --lib --bins
 	@$(MAKE) --no-print-directory sim SIM_SEEDS=100
 
-test: build ## Run every test, those of the documentation included
-	@scripts/run-tests.sh '$(TARGET_DIR)/release' $(RELEASE)
+# `.ci/run` has the same stages.
+test: ## Run the next four stages in turn, also after one has failed
+	@$(MAKE) --no-print-directory --keep-going test-unit test-integration test-doc test-sim
+
+test-unit: build ## Run the tests inside libraries and programs
+	@scripts/run-tests.sh unit '$(TARGET_DIR)/release' $(RELEASE)
+
+test-integration: build ## Run the crates' test suites, which includes all tests on real processes
+	@scripts/run-tests.sh integration '$(TARGET_DIR)/release' $(RELEASE)
+
+test-doc: build ## Run the examples in rustdoc
+	@scripts/run-tests.sh doc '$(TARGET_DIR)/release' $(RELEASE)
+
+test-sim: build ## Run the simulator's own tests
 	$(CARGO) test $(SIMULATOR) --no-fail-fast
+
+test-long: build ## Run the long form of one random test for under two minutes; the commit's hash chooses it
+	@scripts/run-tests.sh long '$(TARGET_DIR)/release' $(RELEASE)
 
 TOOLS := $(abspath $(TARGET_DIR))/tools
 test-tools: build ## Run the tests that need other tools: Python, Node.js, Prometheus, network namespaces

@@ -4,7 +4,8 @@
 //!
 //! `make hostile MINUTES=30` runs it for long. `RAFTKV_TEST_HOSTILE_SECONDS` is for how long (20 unless
 //! set), `RAFTKV_TEST_ATTACKS` which attacks there are (`silent,uploads`; all unless set),
-//! `RAFTKV_TEST_CALLERS` the number of honest callers (4 unless set).
+//! `RAFTKV_TEST_CALLERS` the number of honest callers (4 unless set). With `RAFTKV_TEST_ANY_LATENCY`
+//! set, latencies are not compared.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -121,5 +122,6 @@ async fn a_hostile_client_ends_no_node_and_starves_nobody() {
     cluster.assert_replicas_identical().await;
     let Latencies { p99, .. } = during;
     let is_bearable = p99 < before.p99 * TIMES_AS_LONG;
-    assert!(is_bearable || seconds().is_none(), "{during} instead of {before}");
+    let is_compared = seconds().is_some() && env::var_os("RAFTKV_TEST_ANY_LATENCY").is_none();
+    assert!(is_bearable || !is_compared, "{during} instead of {before}");
 }
