@@ -14,7 +14,7 @@ use raft_kv::{
 };
 use raft_kv_plugin_kv::protocol::{Command as KvCommand, Put, Query as KvQuery, Scan};
 use raft_lite::{
-    Command, CommandOutcome, CommittedEntry, Effects, EntryKind, GroupEntries, GroupId,
+    Command, CommandOutcome, CommittedEntry, Effects, EntryKind, Epoch, GroupEntries, GroupId,
     INITIAL_POSITION, Index, LogPosition, Payload, ReplicaId, StateMachine, Term,
 };
 
@@ -80,7 +80,7 @@ fn shard_record() -> ShardRecord {
         group: GROUP,
         replica: ReplicaId(1),
         name: "shard_0".to_owned(),
-        epoch: 1,
+        epoch: Epoch(1),
         slots: vec![all],
         started: true,
         ..ShardRecord::default()

@@ -15,7 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use raft_lite::{
-    ApplyError, Command, CommandOutcome, Config, Effects, EngineLogStore, EngineOptions,
+    ApplyError, Command, CommandOutcome, Config, Effects, EngineLogStore, EngineOptions, Epoch,
     FetchReply, GroupDescriptor, GroupEntries, GroupId, INITIAL_POSITION, Index, Membership,
     MultiRaft, NodeId, Parts, Proposal, RaftMessage, ReplicaId, ReplicaRecord, SnapshotMeta,
     SnapshotReply, StateMachine, SystemClock, Transport,
@@ -60,7 +60,7 @@ impl Replicas {
                 group: GroupId(group),
                 replica: ReplicaId(id),
                 membership: Membership::of_voters(voters.clone()),
-                epoch: 1,
+                epoch: Epoch(1),
                 record: ReplicaRecord {
                     applied: INITIAL_POSITION,
                     started: false,

@@ -6,7 +6,7 @@ use crate::{
     membership::Membership,
     shared::GroupShared,
     startup::ReplicaRecord,
-    types::{GroupId, ReplicaId},
+    types::{Epoch, GroupId, ReplicaId},
 };
 
 /// Settings that hold for all groups of a node.
@@ -147,7 +147,7 @@ pub struct GroupDescriptor {
     /// The group's members, this one among them.
     pub membership: Membership,
     /// The shard's epoch, written into every entry this replica proposes.
-    pub epoch: u64,
+    pub epoch: Epoch,
     /// What is on record of the replica's progress.
     pub record: ReplicaRecord,
     /// Why it was taken out of service for good, if it was; see

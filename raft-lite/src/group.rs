@@ -73,7 +73,7 @@ use crate::{
     proposal::{PendingChange, PendingProposal, PendingRead, PendingReply, RequestError},
     round::Round,
     shared::{GroupShared, Role},
-    types::{GroupId, HardState, Index, LogPosition, NodeId, ReplicaId, Term},
+    types::{Epoch, GroupId, HardState, Index, LogPosition, NodeId, ReplicaId, Term},
 };
 
 /// Why the outcome of a proposal can be unknown.
@@ -134,7 +134,7 @@ pub(crate) struct Group {
     pub(crate) shared: Arc<GroupShared>,
     node: RawNode<GroupStorage>,
     membership: Membership,
-    epoch: u64,
+    epoch: Epoch,
     /// The nodes of replicas that sent messages and are not known as members: this
     /// replica may lag behind.
     strangers: BTreeMap<ReplicaId, NodeId>,

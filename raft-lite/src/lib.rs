@@ -71,5 +71,5 @@ pub use state_machine::{
 };
 pub use transport::{FetchReply, NoTransport, Transport};
 pub use types::{
-    GroupId, HardState, INITIAL_POSITION, Index, LogPosition, NodeId, ReplicaId, Term,
+    Epoch, GroupId, HardState, INITIAL_POSITION, Index, LogPosition, NodeId, ReplicaId, Term,
 };

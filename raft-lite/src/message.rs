@@ -11,7 +11,7 @@ use raft::eraftpb;
 use crate::{
     membership::{Membership, WireMembership},
     snapshot::SnapshotMeta,
-    types::{GroupId, HardState, INITIAL_POSITION, Index, ReplicaId, Term},
+    types::{Epoch, GroupId, HardState, INITIAL_POSITION, Index, ReplicaId, Term},
 };
 
 /// A message from one replica of a group to another.
@@ -141,7 +141,7 @@ pub(crate) struct Removal {
     pub(crate) from: ReplicaId,
     /// The members as the sender knows them, and their epoch.
     pub(crate) members: Membership,
-    pub(crate) epoch: u64,
+    pub(crate) epoch: Epoch,
 }
 
 /// What a message carries besides `raft`'s own fields.
@@ -243,7 +243,7 @@ impl RaftMessage {
             kind: REMOVED,
             from: removal.from.0,
             to: to.0,
-            index: removal.epoch,
+            index: removal.epoch.0,
             context: WireMembership::from(&removal.members).encode_to_vec().into(),
             ..Default::default()
         }
@@ -253,7 +253,7 @@ impl RaftMessage {
     pub(crate) fn removal(&self) -> Option<Removal> {
         let members = self.is_removal().then(|| WireMembership::decode(self.context.clone()));
         let members = Membership::from(members?.ok()?);
-        Some(Removal { from: self.from(), members, epoch: self.index })
+        Some(Removal { from: self.from(), members, epoch: Epoch(self.index) })
     }
 
     /// Asks replica `to` to say so if the sender was removed.

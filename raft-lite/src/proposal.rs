@@ -11,7 +11,7 @@ use crate::{
     entry::Command,
     membership::MembershipChange,
     state_machine::CommandOutcome,
-    types::{GroupId, Index, NodeId},
+    types::{Epoch, GroupId, Index, NodeId},
 };
 
 /// Who makes a proposal. A closure that takes the outcomes is one who waits for them however long it
@@ -156,7 +156,7 @@ pub(crate) enum Change {
     Members(MembershipChange),
     /// What the state machine defines, for the reasons there were at an epoch.
     Structural {
-        epoch: u64,
+        epoch: Epoch,
         change: Bytes,
     },
 }

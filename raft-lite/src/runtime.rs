@@ -47,7 +47,7 @@ use crate::{
     startup::{Startup, decide_startup},
     state_machine::StateMachine,
     transport::Transport,
-    types::{GroupId, NodeId, ReplicaId},
+    types::{Epoch, GroupId, NodeId, ReplicaId},
     upkeep::Upkeep,
     worker::{Input, Worker, WorkerParts},
 };
@@ -266,7 +266,7 @@ impl MultiRaft {
     /// and so it is while the members change or another such change is under way. The
     /// one outcome is [`CommandOutcome::Applied`](crate::CommandOutcome::Applied) if it
     /// took effect.
-    pub fn change_group(&self, group: GroupId, epoch: u64, change: Bytes, reply: ProposalReply) {
+    pub fn change_group(&self, group: GroupId, epoch: Epoch, change: Bytes, reply: ProposalReply) {
         let bytes = PendingRead::BYTES + change.len();
         self.propose_change(group, Change::Structural { epoch, change }, bytes, reply);
     }
@@ -319,7 +319,7 @@ impl MultiRaft {
         group: GroupId,
         replica: ReplicaId,
         members: Membership,
-        epoch: u64,
+        epoch: Epoch,
     ) {
         self.send(group, Input::Removed(group, replica, members, epoch));
     }

@@ -16,7 +16,7 @@ use crate::{
     clock::BootTime,
     membership::{Membership, MembershipChange},
     message::Halted,
-    types::{GroupId, Index, NodeId, ReplicaId, Term},
+    types::{Epoch, GroupId, Index, NodeId, ReplicaId, Term},
 };
 
 /// A replica's part in its group.
@@ -51,7 +51,7 @@ pub struct GroupStatus {
     /// The group's members.
     pub membership: Arc<Membership>,
     /// How often the shard or its members changed.
-    pub epoch: u64,
+    pub epoch: Epoch,
     /// Whether it sleeps, because the group has nothing to do.
     pub asleep: bool,
     /// Why the replica does not work, if it does not.
@@ -84,7 +84,7 @@ pub(crate) struct AppliedChange {
     /// What it made of the group's members, if it was a change of them.
     pub(crate) change: Option<MembershipChange>,
     /// The epoch after it.
-    pub(crate) epoch: u64,
+    pub(crate) epoch: Epoch,
 }
 
 /// Replicated time of what is applied.
@@ -132,7 +132,7 @@ pub(crate) struct GroupShared {
     /// There is no other voter that could come to lead.
     sole_voter: AtomicBool,
     /// The group's members and epoch, as far as the worker knows.
-    members: RwLock<(Arc<Membership>, u64)>,
+    members: RwLock<(Arc<Membership>, Epoch)>,
     /// Changes that the applier has applied and the worker has not taken up.
     changes: Mutex<VecDeque<AppliedChange>>,
     has_changes: AtomicBool,
@@ -151,7 +151,7 @@ impl GroupShared {
         replica: ReplicaId,
         applied: Index,
         membership: Membership,
-        epoch: u64,
+        epoch: Epoch,
     ) -> Self {
         GroupShared {
             group,
@@ -272,7 +272,7 @@ impl GroupShared {
     }
 
     /// The worker took up a change of members.
-    pub(crate) fn set_membership(&self, membership: Membership, epoch: u64) {
+    pub(crate) fn set_membership(&self, membership: Membership, epoch: Epoch) {
         // While it may be true for the old members or the new ones it is not said.
         let sole_voter = membership.is_sole_voter(self.replica);
         self.sole_voter.store(sole_voter, Ordering::Release);
@@ -280,7 +280,7 @@ impl GroupShared {
     }
 
     /// The worker took up a change that leaves the members as they are.
-    pub(crate) fn set_epoch(&self, epoch: u64) {
+    pub(crate) fn set_epoch(&self, epoch: Epoch) {
         self.members.write().1 = epoch;
     }
 
@@ -431,7 +431,8 @@ mod tests {
 
     #[test]
     fn a_campaign_and_a_leader_are_counted_once_however_often_they_are_published() {
-        let shared = GroupShared::new(GroupId(1), ReplicaId(1), Index(6), Membership::default(), 1);
+        let shared =
+            GroupShared::new(GroupId(1), ReplicaId(1), Index(6), Membership::default(), Epoch(1));
         let states = [
             (Role::Follower, 2, 5),
             (Role::Candidate, 0, 5),
@@ -449,9 +450,10 @@ mod tests {
     /// Whoever takes a change up tells others that it was applied.
     #[test]
     fn a_change_is_taken_up_once_its_index_is_published() {
-        let shared = GroupShared::new(GroupId(1), ReplicaId(1), Index(6), Membership::default(), 1);
+        let shared =
+            GroupShared::new(GroupId(1), ReplicaId(1), Index(6), Membership::default(), Epoch(1));
         for index in [7, 8].map(Index) {
-            shared.push_change(AppliedChange { index, change: None, epoch: index.0 });
+            shared.push_change(AppliedChange { index, change: None, epoch: Epoch(index.0) });
         }
         let take = |applied| {
             let taken = shared.take_changes(applied).into_iter().map(|change| change.index.0);

@@ -31,7 +31,7 @@ use crate::{
     registry::Registry,
     runtime::{Parts, prepare_logs},
     shared::{GroupShared, GroupStatus},
-    types::{GroupId, NodeId, ReplicaId},
+    types::{Epoch, GroupId, NodeId, ReplicaId},
     upkeep::Upkeep,
     worker::{DurableRound, Input, Worker, WorkerParts},
 };
@@ -225,7 +225,7 @@ impl SteppedRaft {
     pub fn change_group(
         &mut self,
         group: GroupId,
-        epoch: u64,
+        epoch: Epoch,
         change: Bytes,
         reply: ProposalReply,
     ) {
@@ -260,7 +260,7 @@ impl SteppedRaft {
         group: GroupId,
         replica: ReplicaId,
         members: Membership,
-        epoch: u64,
+        epoch: Epoch,
     ) {
         self.handle(Input::Removed(group, replica, members, epoch));
     }

@@ -8,7 +8,7 @@ use crate::{
     config::GroupDescriptor,
     entry::Payload,
     snapshot::SnapshotMeta,
-    types::{GroupId, Index, LogPosition, ReplicaId},
+    types::{Epoch, GroupId, Index, LogPosition, ReplicaId},
 };
 
 /// A committed entry.
@@ -114,7 +114,7 @@ pub struct Effects {
     pub outcomes: Vec<CommandOutcome>,
     /// The epochs of groups after changes that took effect; one for every group whose
     /// epoch changed in the batch.
-    pub epochs: BTreeMap<GroupId, u64>,
+    pub epochs: BTreeMap<GroupId, Epoch>,
     /// Replicas that a split made on this node; they are on record, on disk.
     pub born: Vec<GroupDescriptor>,
     /// Replicas that went with a change, because their group was absorbed; off the

@@ -37,6 +37,22 @@ number!(
     /// A Raft term.
     Term
 );
+number!(
+    /// The version of a group: each change of its members, and each structural change, raises it.
+    Epoch
+);
+
+impl Epoch {
+    /// The epoch after one change.
+    pub fn next(self) -> Epoch {
+        self.after(1)
+    }
+
+    /// The epoch after this many changes. It saturates: epochs are read from disks and peers.
+    pub fn after(self, changes: u64) -> Epoch {
+        Epoch(self.0.saturating_add(changes))
+    }
+}
 
 impl Index {
     /// The position after this one.

@@ -13,7 +13,7 @@ use raft_kv_topology::{
     meta::{META_GROUP, MetaState, Outcome},
     node_number,
 };
-use raft_lite::{GroupId, NodeId, ReplicaId};
+use raft_lite::{Epoch, GroupId, NodeId, ReplicaId};
 
 use crate::patience::Waits;
 
@@ -53,7 +53,7 @@ struct Report {
 pub(crate) struct ReplicaSeen {
     pub(crate) replica: ReplicaId,
     /// The shard's epoch there, to which everything else here belongs.
-    epoch: u64,
+    epoch: Epoch,
     pub(crate) leads: bool,
     bytes: u64,
     applied: u64,

@@ -10,7 +10,7 @@ use raft_kv_topology::{
     meta::{MetaState, Operation, OperationStep, TaskKind},
     node_number,
 };
-use raft_lite::{GroupId, ReplicaId};
+use raft_lite::{Epoch, GroupId, ReplicaId};
 
 use crate::{migrate::next_spread, observed::Observed};
 
@@ -29,7 +29,7 @@ struct Mark {
     step: i32,
     attempt: u64,
     left: usize,
-    epochs: Vec<u64>,
+    epochs: Vec<Option<Epoch>>,
     arrived: (u64, u64),
 }
 
@@ -63,7 +63,7 @@ impl Observed {
     }
 
     fn mark(&self, copy: &MetaState, operation: &Operation) -> Mark {
-        let epoch = |group: GroupId| copy.shards.get(&group).map_or(0, |shard| shard.epoch);
+        let epoch = |group: GroupId| copy.shards.get(&group).map(|shard| shard.epoch);
         let group = moved(operation);
         Mark {
             step: operation.step,

@@ -8,7 +8,7 @@ use raft_kv_topology::{
     ShardChange,
     meta::{Change, MetaState},
 };
-use raft_lite::{GroupId, NodeId, RequestError};
+use raft_lite::{Epoch, GroupId, NodeId, RequestError};
 
 use crate::{
     error::ControlError,
@@ -62,7 +62,7 @@ pub trait ClusterPort: Send + Sync {
     fn change_shard<'a>(
         &'a self,
         group: GroupId,
-        epoch: u64,
+        epoch: Epoch,
         change: &'a ShardChange,
         within: Duration,
     ) -> BoxFuture<'a, Result<ChangeOutcome, RequestError>>;

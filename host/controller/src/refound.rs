@@ -159,7 +159,7 @@ async fn open_anew(
     }
     cx.cluster.failpoint("refound-open").await;
     let change = ShardChange::Unfreeze { merge: operation.merge() }.encode();
-    let order = ChangeOrder { group: group.0, epoch: record.epoch, change };
+    let order = ChangeOrder { group: group.0, epoch: record.epoch.0, change };
     cx.cluster.order(node, Order { kind: Some(Kind::Change(order)) }).await.map_err(failed)?;
     Attempt::wait("the shard is being opened")
 }
@@ -285,7 +285,7 @@ fn founded_anew(
     let old = source.record.group;
     ShardRecord {
         group,
-        epoch: epochs.max().unwrap_or(0) + EPOCHS_SKIPPED,
+        epoch: epochs.max().unwrap_or_default().after(EPOCHS_SKIPPED),
         slots: survey.shard.slots.clone(),
         membership: Membership::of_voters([(first_replica(group), number)].into()),
         nodes: [(number, node.clone())].into(),

@@ -258,7 +258,7 @@ impl Survey {
 #[cfg(test)]
 mod tests {
     use raft_kv_topology::{Slot, SlotRange, node_number};
-    use raft_lite::Membership;
+    use raft_lite::{Epoch, Membership};
 
     use super::*;
 
@@ -267,7 +267,7 @@ mod tests {
         let voters = (1..).map(ReplicaId).zip(nodes.iter().map(|(number, _)| *number));
         ShardRecord {
             name: "shard_0".to_owned(),
-            epoch,
+            epoch: Epoch(epoch),
             slots: vec![SlotRange { start: Slot(0), end: Slot(slots) }],
             membership: Membership::of_voters(voters.collect()),
             nodes: nodes.into(),

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use raft_lite::{ClockStatus, GroupId, GroupStatus, Index, ReplicaId, Role, Term};
+use raft_lite::{ClockStatus, Epoch, GroupId, GroupStatus, Index, ReplicaId, Role, Term};
 
 use super::{
     operations::{CAUSES, KINDS},
@@ -111,7 +111,7 @@ fn a_thousand_shards_with_every_series_take_under_30_000_lines() {
             commit: Index(1),
             applied: Index(1),
             membership: Arc::default(),
-            epoch: 1,
+            epoch: Epoch(1),
             asleep: false,
             halted: None,
             disputed: false,

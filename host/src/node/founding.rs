@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use raft_lite::{GroupId, Membership, NodeId, ReplicaId};
+use raft_lite::{Epoch, GroupId, Membership, NodeId, ReplicaId};
 use tokio::net::TcpListener;
 
 use super::{
@@ -269,7 +269,7 @@ pub(super) fn first_records(identity: &Identity, plugin: PluginId) -> Vec<ShardR
         ShardRecord {
             group,
             name,
-            epoch: 1,
+            epoch: Epoch(1),
             replica: membership.replica_on(own).unwrap_or_default(),
             membership,
             nodes,

@@ -14,7 +14,7 @@ use std::sync::{
 };
 
 use parking_lot::RwLock;
-use raft_lite::{GroupId, MultiRaft, NodeId, RequestError};
+use raft_lite::{Epoch, GroupId, MultiRaft, NodeId, RequestError};
 
 use super::{LocalNode, NodeInfo, ServiceError, meta_watch::MetaWatch};
 use crate::{
@@ -48,7 +48,7 @@ pub struct ShardRoute {
     /// Its name.
     pub name: Arc<str>,
     /// Its epoch, as far as this node knows.
-    pub epoch: u64,
+    pub epoch: Epoch,
     /// Its slots.
     pub slots: Arc<[SlotRange]>,
     /// The nodes with a replica.

@@ -150,7 +150,7 @@ fn file_error(path: &Path, source: io::Error) -> StorageError {
 mod tests {
     use std::{fs, ops::ControlFlow};
 
-    use raft_lite::Membership;
+    use raft_lite::{Epoch, Membership};
 
     use super::*;
     use crate::{Slot, StorageOptions, WriteSet, data_key};
@@ -205,7 +205,7 @@ mod tests {
             group: GroupId(3),
             replica: ReplicaId(9),
             name: "shard_2".into(),
-            epoch: 4,
+            epoch: Epoch(4),
             slots: vec![RANGE],
             membership: Membership { next_replica: ReplicaId(10), ..Membership::default() },
             plugin: [1; 32],

@@ -64,12 +64,14 @@ pub fn unowned<'a>(
 
 #[cfg(test)]
 mod tests {
+    use raft_lite::Epoch;
+
     use super::*;
     use crate::slots::Slot;
 
     fn record(group: u64, epoch: u64, slots: (u32, u32)) -> ShardRecord {
         let slots = vec![SlotRange { start: Slot(slots.0), end: Slot(slots.1) }];
-        ShardRecord { group: GroupId(group), epoch, slots, ..ShardRecord::default() }
+        ShardRecord { group: GroupId(group), epoch: Epoch(epoch), slots, ..ShardRecord::default() }
     }
 
     #[test]

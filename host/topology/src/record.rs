@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 use raft_kv_formats::stored;
 use raft_lite::{
-    Command, GroupDescriptor, GroupId, INITIAL_POSITION, Index, LogPosition, Membership,
+    Command, Epoch, GroupDescriptor, GroupId, INITIAL_POSITION, Index, LogPosition, Membership,
     MembershipChange, NodeId, Rejection, ReplicaId, ReplicaRecord, Term, planted,
 };
 use xxhash_rust::xxh3::xxh3_64;
@@ -30,7 +30,7 @@ pub struct ShardRecord {
     /// The shard's name.
     pub name: String,
     /// Version of the shard's slots and replicas.
-    pub epoch: u64,
+    pub epoch: Epoch,
     /// Its slots.
     pub slots: Vec<SlotRange>,
     /// Its replicas.
@@ -67,7 +67,7 @@ pub struct ShardRecord {
     /// from where it was when the shard's time is set back.
     pub session_ahead_ms: u64,
     /// The epoch since its time was last set: entries proposed before that do not move it.
-    pub timed_since: u64,
+    pub timed_since: Epoch,
     /// Its Raft log was created.
     pub started: bool,
     /// Its applied position came with a snapshot.
@@ -120,7 +120,7 @@ pub struct Frozen {
     /// The shard it is to be merged into.
     pub target: GroupId,
     /// The shard's epoch from then on.
-    pub epoch: u64,
+    pub epoch: Epoch,
     /// Index of the entry that froze it.
     pub index: Index,
     /// Replicated time then.
@@ -135,7 +135,14 @@ impl Frozen {
 
     /// The state of a new shard that takes nothing until it is opened.
     pub fn closed(merge: MergeId) -> Self {
-        Frozen { merge, target: Self::NOBODY, epoch: 0, index: Index(0), time_ms: 0, state_hash: 0 }
+        Frozen {
+            merge,
+            target: Self::NOBODY,
+            epoch: Epoch(0),
+            index: Index(0),
+            time_ms: 0,
+            state_hash: 0,
+        }
     }
 }
 
@@ -184,7 +191,7 @@ impl ShardRecord {
     }
 
     /// Whether a change that was proposed at `epoch` counts: for the record that gave reason to it.
-    pub fn is_current(&self, epoch: u64) -> bool {
+    pub fn is_current(&self, epoch: Epoch) -> bool {
         epoch == self.epoch || planted("change of an old epoch counts")
     }
 
@@ -203,7 +210,7 @@ impl ShardRecord {
     }
 
     /// The record after a change of members; `None` if it is not allowed.
-    pub fn with_members(&self, epoch: u64, change: &MembershipChange) -> Option<Self> {
+    pub fn with_members(&self, epoch: Epoch, change: &MembershipChange) -> Option<Self> {
         if !self.is_current(epoch) || !self.may_change() {
             return None;
         }
@@ -218,7 +225,7 @@ impl ShardRecord {
         }
         let members = membership.members();
         nodes.retain(|node, _| members.values().any(|member| member == node));
-        Some(ShardRecord { epoch: self.epoch.saturating_add(1), membership, nodes, ..self.clone() })
+        Some(ShardRecord { epoch: self.epoch.next(), membership, nodes, ..self.clone() })
     }
 
     /// Checks a command before anything else is looked at, at `now_ms` by the sessions' time.
@@ -247,7 +254,7 @@ impl ShardRecord {
 
     /// The time after an entry that was proposed at `epoch` and carries `entry_ms`.
     #[inline]
-    pub fn time_after(&self, time_ms: u64, epoch: u64, entry_ms: u64) -> u64 {
+    pub fn time_after(&self, time_ms: u64, epoch: Epoch, entry_ms: u64) -> u64 {
         let is_stale = epoch < self.timed_since && !planted("old entry moves a time that was set");
         if is_stale { time_ms } else { time_ms.max(entry_ms) }
     }
@@ -346,7 +353,7 @@ impl ShardRecord {
             group: self.group.0,
             replica: self.replica.0,
             name: self.name.clone(),
-            epoch: self.epoch,
+            epoch: self.epoch.0,
             slots: flattened(&self.slots),
             voters: members(&self.membership.voters),
             outgoing: members(&self.membership.outgoing),
@@ -370,7 +377,7 @@ impl ShardRecord {
             activated_at: self.activated_at,
             rebuilt_from: self.rebuilt_from.map_or(0, |group| group.0),
             session_ahead_ms: self.session_ahead_ms,
-            timed_since: self.timed_since,
+            timed_since: self.timed_since.0,
             started: self.started,
             applied_by_snapshot: self.applied_by_snapshot,
         }
@@ -406,7 +413,7 @@ impl ShardRecord {
             group: GroupId(stored.group),
             replica: ReplicaId(stored.replica),
             name: stored.name,
-            epoch: stored.epoch,
+            epoch: Epoch(stored.epoch),
             slots,
             membership,
             nodes,
@@ -431,7 +438,7 @@ impl ShardRecord {
             activated_at: stored.activated_at,
             rebuilt_from: Some(stored.rebuilt_from).filter(|group| *group != 0).map(GroupId),
             session_ahead_ms: stored.session_ahead_ms,
-            timed_since: stored.timed_since,
+            timed_since: Epoch(stored.timed_since),
             started: stored.started,
             applied_by_snapshot: stored.applied_by_snapshot,
         })
@@ -462,7 +469,7 @@ impl Phase {
             Phase::Serving => (0, 0, None),
             Phase::Prepared { merge } => (1, merge.0, None),
             Phase::Frozen(Frozen { merge, target, epoch, index, time_ms, state_hash }) => {
-                let (target, index) = (target.0, index.0);
+                let (target, epoch, index) = (target.0, epoch.0, index.0);
                 (2, merge.0, Some(stored::Frozen { target, index, time_ms, state_hash, epoch }))
             }
             Phase::Retired => (3, 0, None),
@@ -479,7 +486,7 @@ impl Phase {
             (0, None) => Ok(Phase::Serving),
             (1, None) => Ok(Phase::Prepared { merge }),
             (2, Some(stored::Frozen { target, index, time_ms, state_hash, epoch })) => {
-                let (target, index) = (GroupId(target), Index(index));
+                let (target, epoch, index) = (GroupId(target), Epoch(epoch), Index(index));
                 Ok(Phase::Frozen(Frozen { merge, target, epoch, index, time_ms, state_hash }))
             }
             (3, None) => Ok(Phase::Retired),

@@ -212,7 +212,7 @@ impl ShardChange {
         mut state: ApplyState,
         around: &dyn Surroundings,
     ) -> Result<Result<Changed, Refusal>, String> {
-        let mut after = ShardRecord { epoch: record.epoch.saturating_add(1), ..record.clone() };
+        let mut after = ShardRecord { epoch: record.epoch.next(), ..record.clone() };
         let (mut child, mut absorbed, mut lost) = (None, None, Vec::new());
         match self {
             ShardChange::Split { child: group, name, slots } => {
@@ -408,9 +408,7 @@ fn child_of(
         group,
         replica: replica.ok_or("a split's child has no replica here")?,
         name: name.to_owned(),
-        epoch: parent
-            .epoch
-            .saturating_add(u64::from(!planted("child is no newer than its parent"))),
+        epoch: parent.epoch.after(u64::from(!planted("child is no newer than its parent"))),
         slots: slots.to_vec(),
         membership,
         nodes: parent.nodes.clone(),
@@ -459,7 +457,7 @@ fn take_in(
     target.slots = normalized(target.slots.iter().chain(&source.slots).copied());
     // What the freeze made of the source, not what it is by now: that may differ between nodes.
     if !planted("absorb stays behind the source's epoch") {
-        target.epoch = target.epoch.max(frozen.epoch.saturating_add(1));
+        target.epoch = target.epoch.max(frozen.epoch.next());
     }
     target.last_group = target.last_group.max(source.last_group).max(source.group);
     target.allowance.fresh_instances |= source.allowance.fresh_instances;

@@ -13,8 +13,8 @@ use std::{
 use bytes::Bytes;
 use raft_kv_topology::{ApplyState, ShardChange, ShardRecord, Slot};
 use raft_lite::{
-    ApplyError, Effects, GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange, Payload,
-    ReplicaId, SnapshotMeta, SnapshotReply, StateMachine, Stopped, planted,
+    ApplyError, Effects, Epoch, GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange,
+    Payload, ReplicaId, SnapshotMeta, SnapshotReply, StateMachine, Stopped, planted,
 };
 
 pub(crate) use stored::{Content, Place, after_write, takes_key};
@@ -29,7 +29,7 @@ pub(crate) struct EntryId {
     pub(crate) group: GroupId,
     pub(crate) index: Index,
     /// The epoch it was proposed at; none for the empty entry of a new leader.
-    pub(crate) epoch: Option<u64>,
+    pub(crate) epoch: Option<Epoch>,
 }
 
 /// Something that invariants look at.

@@ -51,7 +51,7 @@ use raft_kv_topology::{
     meta::{Change, MetaError, MetaReply, MetaState, NodeEntry},
     node_number,
 };
-use raft_lite::{Config, GroupId, Index, LogStore, Membership, NodeId, ReplicaId};
+use raft_lite::{Config, Epoch, GroupId, Index, LogStore, Membership, NodeId, ReplicaId};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 use clients::Clients;
@@ -159,7 +159,7 @@ fn first_record(group: u64, groups: u64, slots: u32, founders: u64) -> ShardReco
     ShardRecord {
         group: GroupId(group),
         name: format!("s{group}"),
-        epoch: 1,
+        epoch: Epoch(1),
         slots: (group as u32 - 1..slots).step_by(groups as usize).map(range).collect(),
         membership: Membership::of_voters(replicas.zip(nodes.keys().copied()).collect()),
         nodes,

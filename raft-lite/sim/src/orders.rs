@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_kv_topology::{Refusal, ShardChange, ShardRecord};
-use raft_lite::{CommandOutcome, GroupId, Index, NodeId, RequestError};
+use raft_lite::{CommandOutcome, Epoch, GroupId, Index, NodeId, RequestError};
 use rand::Rng;
 
 use crate::Sim;
@@ -22,7 +22,7 @@ struct Order {
     due: Duration,
     node: NodeId,
     group: GroupId,
-    epoch: u64,
+    epoch: Epoch,
     change: Bytes,
     /// Who is told the answer: a node, or a controller.
     sender: Option<NodeId>,

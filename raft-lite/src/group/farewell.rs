@@ -20,7 +20,7 @@ use crate::{
     membership::Membership,
     message::{RaftMessage, Removal},
     planted::planted,
-    types::{NodeId, ReplicaId},
+    types::{Epoch, NodeId, ReplicaId},
 };
 
 /// Election timeouts without a leader after which a replica asks whether it was
@@ -32,7 +32,7 @@ const INQUIRY_TIMEOUTS: u32 = 4;
 pub(super) struct Farewell {
     /// The newest members that were named, and their epoch.
     members: Membership,
-    epoch: u64,
+    epoch: Epoch,
     /// Who has said that it was removed.
     said_by: BTreeSet<ReplicaId>,
 }
@@ -43,7 +43,7 @@ impl Farewell {
         self.look_at(removal.members, removal.epoch);
     }
 
-    fn look_at(&mut self, members: Membership, epoch: u64) {
+    fn look_at(&mut self, members: Membership, epoch: Epoch) {
         if epoch >= self.epoch {
             (self.members, self.epoch) = (members, epoch);
         }
@@ -77,7 +77,7 @@ impl Group {
 
     /// Somebody else knows that this replica was removed, and the members after that:
     /// they are asked.
-    pub(crate) fn ask_members(&mut self, members: Membership, epoch: u64) {
+    pub(crate) fn ask_members(&mut self, members: Membership, epoch: Epoch) {
         self.farewell.look_at(members, epoch);
         self.control.extend(self.inquiries());
     }
@@ -132,7 +132,11 @@ mod tests {
 
     fn said_by(from: u64, voters: &[u64], epoch: u64) -> Removal {
         let voters = voters.iter().map(|id| (ReplicaId(*id), NodeId(*id))).collect();
-        Removal { from: ReplicaId(from), members: Membership::of_voters(voters), epoch }
+        Removal {
+            from: ReplicaId(from),
+            members: Membership::of_voters(voters),
+            epoch: Epoch(epoch),
+        }
     }
 
     #[test]

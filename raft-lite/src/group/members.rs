@@ -18,7 +18,7 @@ use crate::{
     planted::planted,
     proposal::RequestError,
     snapshot::SnapshotMeta,
-    types::{Index, LogPosition, NodeId, ReplicaId},
+    types::{Epoch, Index, LogPosition, NodeId, ReplicaId},
 };
 
 /// Election timeouts for which a leader that is to go tries to hand over to another voter
@@ -77,7 +77,7 @@ impl Group {
     pub(super) fn take_up_members(
         &mut self,
         change: &MembershipChange,
-        epoch: u64,
+        epoch: Epoch,
     ) -> Result<(), GroupError> {
         let wrong = |reason: String| GroupError::WrongMembers(reason);
         let after = self.membership.after(change).map_err(|error| wrong(error.to_string()))?;
@@ -156,7 +156,7 @@ impl Group {
         }
         let payload = Payload {
             kind: EntryKind::Membership as i32,
-            epoch: self.epoch,
+            epoch: self.epoch.0,
             membership: Some(change.clone()),
             ..Default::default()
         };
@@ -376,7 +376,7 @@ mod tests {
             group: id,
             replica: ReplicaId(1),
             membership,
-            epoch: 1,
+            epoch: Epoch(1),
             record,
             halted: None,
         };

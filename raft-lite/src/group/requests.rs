@@ -132,7 +132,7 @@ impl Group {
     fn propose_entry(&mut self, merged: Vec<PendingProposal>, time_ms: u64) {
         let mut payload = Payload {
             kind: EntryKind::Commands as i32,
-            epoch: self.epoch,
+            epoch: self.epoch.0,
             time_ms,
             ..Default::default()
         };

@@ -10,7 +10,7 @@ use crate::{
     clock::BootTime,
     entry::{EntryKind, Payload},
     proposal::{Change, PendingChange, RequestError},
-    types::{Index, LogPosition, Term},
+    types::{Epoch, Index, LogPosition, Term},
 };
 
 impl Group {
@@ -40,14 +40,14 @@ impl Group {
 
     fn propose_structural(
         &mut self,
-        epoch: u64,
+        epoch: Epoch,
         change: bytes::Bytes,
         time_ms: u64,
     ) -> Result<LogPosition, RequestError> {
         self.check_structural(epoch)?;
         let payload = Payload {
             kind: EntryKind::Structural as i32,
-            epoch,
+            epoch: epoch.0,
             time_ms,
             structural: change,
             ..Default::default()
@@ -62,7 +62,7 @@ impl Group {
     }
 
     /// Whether a change that was thought of at `epoch` can be proposed now.
-    fn check_structural(&self, epoch: u64) -> Result<(), RequestError> {
+    fn check_structural(&self, epoch: Epoch) -> Result<(), RequestError> {
         if !self.is_leader() {
             return Err(self.not_leader());
         }

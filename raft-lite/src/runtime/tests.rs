@@ -60,7 +60,7 @@ impl Echo {
             return;
         }
         *epoch += 1;
-        effects.epochs.insert(group, *epoch);
+        effects.epochs.insert(group, Epoch(*epoch));
         effects.outcomes.push(CommandOutcome::Applied(Bytes::new()));
         let Some(other) = payload.structural.first().copied().map(u64::from) else { return };
         if epochs.insert(GroupId(other), 1).is_none() {
@@ -175,7 +175,7 @@ fn descriptor(group: u64, started: bool) -> GroupDescriptor {
         group: GroupId(group),
         replica: ReplicaId(group),
         membership: Membership::of_voters(BTreeMap::from([(ReplicaId(group), NodeId(1))])),
-        epoch: 1,
+        epoch: Epoch(1),
         record,
         halted: None,
     }
@@ -239,7 +239,7 @@ impl Fixture {
     fn begin_change(&self, group: u64, epoch: u64, what: &[u8]) -> mpsc::Receiver<Answer> {
         let (sender, receiver) = mpsc::channel();
         let reply = Box::new(move |answer| drop(sender.send(answer)));
-        self.raft.change_group(GroupId(group), epoch, Bytes::copy_from_slice(what), reply);
+        self.raft.change_group(GroupId(group), Epoch(epoch), Bytes::copy_from_slice(what), reply);
         receiver
     }
 
@@ -493,7 +493,7 @@ fn a_change_takes_effect_at_its_epoch_only() {
     assert_eq!(fixture.change(1, 2, 4), echo(&[b""]));
     // The next answer comes after the worker took the change up.
     assert!(matches!(fixture.change(1, 2, 5), Err(RequestError::Refused(_))));
-    assert_eq!(fixture.raft.status(GroupId(1)).unwrap().epoch, 3);
+    assert_eq!(fixture.raft.status(GroupId(1)).unwrap().epoch, Epoch(3));
 }
 
 #[test]

@@ -27,7 +27,7 @@ use crate::{
     snapshot::SnapshotMeta,
     startup::first_hard_state,
     state_machine::ApplyError,
-    types::{GroupId, HardState, INITIAL_POSITION, Index, NodeId, ReplicaId},
+    types::{Epoch, GroupId, HardState, INITIAL_POSITION, Index, NodeId, ReplicaId},
 };
 
 /// Time after which a snapshot is tried again that could not be made. `raft` asks for it with each
@@ -280,7 +280,7 @@ impl Worker {
             Err(reason) => {
                 // It is not tried again: it would fail again, and for ever.
                 let shared = self.parts.registry.get(id).unwrap_or_else(|| {
-                    Arc::new(GroupShared::new(id, replica, Index(0), members, 0))
+                    Arc::new(GroupShared::new(id, replica, Index(0), members, Epoch::default()))
                 });
                 shared.halt(format!("a snapshot could not be installed: {reason}"));
                 self.parts.registry.insert(shared);

@@ -11,7 +11,7 @@ use crate::{
     proposal::{PendingChange, PendingProposal, PendingRead, Permit, RequestError},
     snapshot::SnapshotMeta,
     state_machine::ApplyError,
-    types::{GroupId, NodeId, ReplicaId},
+    types::{Epoch, GroupId, NodeId, ReplicaId},
 };
 
 /// What a worker is told.
@@ -28,7 +28,7 @@ pub(crate) enum Input {
     /// Remove a replica whose group is no more.
     Remove(GroupId, ReplicaId),
     /// A replica was removed from its group, which has these members now, at this epoch.
-    Removed(GroupId, ReplicaId, Membership, u64),
+    Removed(GroupId, ReplicaId, Membership, Epoch),
     /// From an applier.
     Notice(Notice),
     /// A snapshot was made for replicas that are far behind.

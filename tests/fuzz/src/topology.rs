@@ -8,7 +8,7 @@ use raft_kv_topology::{
     meta::{Begin, Change, MetaState, NodeEntry, Observe, Task, TaskKind},
     node_number, overlap,
 };
-use raft_lite::{GroupId, Index, Membership, MembershipChange, NewReplica, ReplicaId};
+use raft_lite::{Epoch, GroupId, Index, Membership, MembershipChange, NewReplica, ReplicaId};
 
 use crate::{
     Seeds,
@@ -23,7 +23,7 @@ fn serving(group: u64, start: u32) -> ShardRecord {
         group: GroupId(group),
         replica: ReplicaId(1),
         name: format!("shard_{group}"),
-        epoch: 1,
+        epoch: Epoch(1),
         slots: vec![SlotRange { start: Slot(start), end: Slot(start + 10) }],
         membership: Membership::of_voters(
             (1..).map(ReplicaId).zip(NODES.map(node_number)).collect(),
@@ -85,7 +85,7 @@ pub(crate) fn change(input: &[u8]) {
 fn check_changed(before: &ShardRecord, state: &ApplyState, changed: &Changed) {
     let after = &changed.record;
     check_readable(after);
-    assert!(after.epoch >= before.epoch.saturating_add(1), "the epoch does not rise");
+    assert!(after.epoch >= before.epoch.next(), "the epoch does not rise");
     assert!(after.session_time(changed.state.time_ms) >= before.session_time(state.time_ms));
     let mut slots = count(&after.slots) + count(&changed.lost);
     if let Some((child, _)) = &changed.child {
@@ -118,7 +118,7 @@ pub(crate) fn members(input: &[u8]) {
     for change in parts.filter_map(|part| MembershipChange::decode(part).ok()) {
         let Some(after) = record.with_members(record.epoch, &change) else { continue };
         check_readable(&after);
-        assert!(after.epoch >= record.epoch.saturating_add(1), "the epoch does not rise");
+        assert!(after.epoch >= record.epoch.next(), "the epoch does not rise");
         assert!(after.membership.next_replica >= record.membership.next_replica);
         record = after;
     }
@@ -135,7 +135,7 @@ pub(crate) fn members_seeds() -> Seeds {
 /// The parts are the cluster's state and commands.
 pub(crate) fn meta(input: &[u8]) {
     let recode = |bytes: &[u8]| Some(MetaState::decode(bytes).ok()?.encode());
-    let counters = |it: &MetaState| [it.version, it.next_group, it.next_operation, it.last_epoch];
+    let counters = |it: &MetaState| [it.version, it.next_group, it.next_operation, it.last_epoch.0];
     let mut parts = parts(input);
     let Some(Ok(mut state)) = parts.next().map(MetaState::decode) else { return };
     for (now_ms, command) in (1..).zip(parts) {
@@ -169,7 +169,7 @@ pub(crate) fn meta_seeds() -> Seeds {
         ..MetaState::default()
     }
     .encode();
-    let newer = ShardRecord { epoch: 2, ..serving(1, 5) }.encode();
+    let newer = ShardRecord { epoch: Epoch(2), ..serving(1, 5) }.encode();
     let observe = Change::Observe(Observe { records: vec![newer.into()] }).to_bytes();
     let tasks = (0..32_i32).filter(|kind| TaskKind::try_from(*kind).is_ok());
     let mut seeds: Seeds = tasks.map(|kind| joined(&[&idle, &begin(kind), &observe])).collect();

@@ -8,8 +8,8 @@ use raft_kv_topology::{
     node_number,
 };
 use raft_lite::{
-    CommittedEntry, Effects, EntryKind, GroupEntries, GroupId, Index, LogPosition, Membership,
-    MembershipChange, NewReplica, Payload, ReplicaId, Term,
+    CommittedEntry, Effects, EntryKind, Epoch, GroupEntries, GroupId, Index, LogPosition,
+    Membership, MembershipChange, NewReplica, Payload, ReplicaId, Term,
 };
 
 use crate::{Subject, show};
@@ -155,7 +155,7 @@ impl<S: Subject> Runner<S> {
         let record = ShardRecord {
             group: GroupId(1),
             name: "s1".to_owned(),
-            epoch: 1,
+            epoch: Epoch(1),
             slots: vec![SlotRange { start: Slot(0), end: Slot(SLOTS) }],
             membership: Membership::of_voters(voters),
             nodes: ids.into(),
@@ -211,13 +211,13 @@ impl<S: Subject> Node<S> {
         change: &ShardChange,
     ) -> Result<String, String> {
         let group = GroupId(shard);
-        let epoch = epoch.map_or_else(|| self.record(group).map(|record| record.epoch), Ok)?;
+        let epoch = epoch.map_or_else(|| self.record(group).map(|record| record.epoch.0), Ok)?;
         let (kind, structural) = (EntryKind::Structural as i32, change.encode());
         self.next(group, Payload { kind, epoch, structural, ..Payload::default() })
     }
 
     fn change_members(&mut self, shard: u64, change: MembershipChange) -> Result<String, String> {
-        let epoch = self.record(GroupId(shard))?.epoch;
+        let epoch = self.record(GroupId(shard))?.epoch.0;
         let (kind, membership) = (EntryKind::Membership as i32, Some(change));
         self.next(GroupId(shard), Payload { kind, epoch, membership, ..Payload::default() })
     }
@@ -255,7 +255,7 @@ impl<S: Subject> Node<S> {
             Command::Put { shard, slot, time, until } => {
                 let command =
                     raft_lite::Command { not_after_ms: *until, ..self.subject().put(*slot) };
-                let epoch = self.record(GroupId(*shard))?.epoch;
+                let epoch = self.record(GroupId(*shard))?.epoch.0;
                 let (kind, commands) = (EntryKind::Commands as i32, vec![command]);
                 let payload =
                     Payload { kind, epoch, time_ms: *time, commands, ..Payload::default() };

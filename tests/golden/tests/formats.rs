@@ -24,8 +24,8 @@ use raft_kv_topology::{
     node_number,
 };
 use raft_lite::{
-    Command, EntryKind, GroupId, Index, LogPosition, Membership, MembershipChange, NewReplica,
-    Payload, ReplicaId, Term,
+    Command, EntryKind, Epoch, GroupId, Index, LogPosition, Membership, MembershipChange,
+    NewReplica, Payload, ReplicaId, Term,
 };
 
 fn slots(start: u32, end: u32) -> Vec<SlotRange> {
@@ -34,7 +34,7 @@ fn slots(start: u32, end: u32) -> Vec<SlotRange> {
 
 fn frozen() -> Frozen {
     let (index, time_ms, state_hash) = (Index(7), 8, u64::MAX);
-    Frozen { merge: MergeId(5), target: GroupId(6), epoch: 3, index, time_ms, state_hash }
+    Frozen { merge: MergeId(5), target: GroupId(6), epoch: Epoch(3), index, time_ms, state_hash }
 }
 
 fn allowance() -> Allowance {
@@ -48,7 +48,7 @@ fn record() -> ShardRecord {
         group: GroupId(7),
         replica: ReplicaId(8),
         name: "shard_0".to_owned(),
-        epoch: 3,
+        epoch: Epoch(3),
         slots: slots(0, 64),
         membership: Membership {
             voters: [(ReplicaId(8), voter)].into(),
@@ -69,7 +69,7 @@ fn record() -> ShardRecord {
         absorbed: vec![GroupId(3)],
         rebuilt_from: Some(GroupId(2)),
         session_ahead_ms: 16,
-        timed_since: 2,
+        timed_since: Epoch(2),
         started: true,
         applied_by_snapshot: true,
     }
@@ -273,7 +273,7 @@ fn meta() -> MetaState {
         shards: [(GroupId(7), record())].into(),
         unborn: [GroupId(8)].into(),
         last_index: 10,
-        last_epoch: 11,
+        last_epoch: Epoch(11),
         operations: [(1, operation())].into(),
         plugins: [(plugin.id(), plugin)].into(),
         split_off: [(GroupId(8), GroupId(7))].into(),

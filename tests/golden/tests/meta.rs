@@ -14,7 +14,7 @@ use raft_kv_topology::{
         PutNode, Step, Task, TaskKind,
     },
 };
-use raft_lite::GroupId;
+use raft_lite::{Epoch, GroupId};
 
 /// The commands.
 #[derive(goldenscript::Command)]
@@ -77,7 +77,13 @@ fn range(start: u32, end: u32) -> Vec<SlotRange> {
 
 fn shard(group: u64, epoch: u64, slots: Vec<SlotRange>) -> ShardRecord {
     let name = format!("s{group}");
-    ShardRecord { group: GroupId(group), name, epoch, slots, ..ShardRecord::default() }
+    ShardRecord {
+        group: GroupId(group),
+        name,
+        epoch: Epoch(epoch),
+        slots,
+        ..ShardRecord::default()
+    }
 }
 
 fn steps() -> impl Iterator<Item = OperationStep> {

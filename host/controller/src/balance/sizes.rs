@@ -9,6 +9,7 @@ use raft_kv_topology::{
     ShardRecord, count,
     meta::{MetaState, Task, TaskKind},
 };
+use raft_lite::Epoch;
 
 use super::{Balancer, Decision, View, task};
 use crate::observed::Observed;
@@ -28,7 +29,7 @@ const SMALL_FOR: u32 = 30;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     /// It is about the shard as it was then.
-    epoch: u64,
+    epoch: Epoch,
     /// For how many looks in a row it answered too many operations.
     looks: u32,
 }

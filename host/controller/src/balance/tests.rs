@@ -4,7 +4,7 @@ use raft_kv_topology::{
     meta::{META_GROUP, META_NAME, NodeEntry, OperationStep, Outcome},
     node_number, without,
 };
-use raft_lite::{Membership, ReplicaId};
+use raft_lite::{Epoch, Membership, ReplicaId};
 
 use super::*;
 
@@ -42,7 +42,7 @@ fn shard(group: u64, nodes: &[u64]) -> ShardRecord {
     ShardRecord {
         group: GroupId(group),
         name: format!("shard_{}", group - 1),
-        epoch: 1,
+        epoch: Epoch(1),
         slots: vec![SlotRange { start: Slot(start), end: Slot(start + 8) }],
         membership: Membership::of_voters(members.collect()),
         nodes: nodes.iter().map(|n| (node_number(&node(*n)), node(*n))).collect(),
@@ -185,7 +185,7 @@ impl Scene {
         let slots = operation.slot_ranges();
         operation.set_outcome(Outcome::Done);
         let before = self.copy.shards.get_mut(&GroupId(parent)).unwrap();
-        before.epoch += 1;
+        before.epoch = before.epoch.next();
         before.slots = without(&before.slots, &slots);
         let (name, group) = (task.new_shard, GroupId(child));
         let after = ShardRecord { group, name, slots, ..before.clone() };

@@ -21,7 +21,7 @@ use raft_kv_topology::{
     },
     node_number, refound,
 };
-use raft_lite::{GroupId, MemberProgress, Membership, ReplicaId, RequestError};
+use raft_lite::{Epoch, GroupId, MemberProgress, Membership, ReplicaId, RequestError};
 
 use crate::{ChangeOutcome, Move, NextMove, next_move};
 
@@ -130,7 +130,7 @@ impl Cluster {
         let record = ShardRecord {
             group,
             name,
-            epoch: 1,
+            epoch: Epoch(1),
             slots,
             plugin: FIRST_PLUGIN,
             ..ShardRecord::default()
@@ -250,7 +250,7 @@ impl Cluster {
     pub(super) fn change(
         &mut self,
         group: GroupId,
-        epoch: u64,
+        epoch: Epoch,
         change: &ShardChange,
     ) -> Result<ChangeOutcome, RequestError> {
         let leader = self.append(group)?;
@@ -290,7 +290,7 @@ impl Cluster {
             Kind::Look(look) => response.replica = self.report(GroupId(look.group), node),
             Kind::Change(order) => {
                 let change = ShardChange::decode(&order.change).unwrap();
-                self.change(GroupId(order.group), order.epoch, &change)?;
+                self.change(GroupId(order.group), Epoch(order.epoch), &change)?;
             }
             Kind::Move(order) => response.r#move = Some(self.move_step(order)?),
             Kind::Found(order) => self.found(ShardRecord::decode(&order.record).unwrap()),

@@ -14,7 +14,7 @@ use raft_kv_topology::{
     meta::{Change, META_GROUP, MetaState},
     node_number,
 };
-use raft_lite::{GroupId, NodeId, RequestError};
+use raft_lite::{Epoch, GroupId, NodeId, RequestError};
 
 use super::{
     cluster::Cluster,
@@ -252,7 +252,7 @@ impl ClusterPort for Port {
     fn change_shard<'a>(
         &'a self,
         group: GroupId,
-        epoch: u64,
+        epoch: Epoch,
         change: &'a ShardChange,
         _: Duration,
     ) -> BoxFuture<'a, Result<ChangeOutcome, RequestError>> {

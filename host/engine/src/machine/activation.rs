@@ -171,7 +171,7 @@ impl Machine {
     /// What a change of a shard lacks to be applied: the plugin that it activates.
     pub(super) fn lacks_for_change(&self, group: GroupId, payload: &Payload) -> Option<String> {
         // One that does not take effect needs nothing.
-        self.shard(group).filter(|shard| shard.record.epoch == payload.epoch)?;
+        self.shard(group).filter(|shard| shard.record.epoch.0 == payload.epoch)?;
         let Ok(ShardChange::Activate { plugin, .. }) = ShardChange::decode(&payload.structural)
         else {
             return None;

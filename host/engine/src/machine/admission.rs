@@ -5,8 +5,8 @@ use std::cell::LazyCell;
 
 use raft_kv_topology::check_key;
 use raft_lite::{
-    ApplyError, Command, CommandOutcome, CommittedEntry, EntryKind, GroupId, MembershipChange,
-    Payload, Rejection,
+    ApplyError, Command, CommandOutcome, CommittedEntry, EntryKind, Epoch, GroupId,
+    MembershipChange, Payload, Rejection,
 };
 
 use super::{
@@ -75,7 +75,7 @@ impl Machine {
                 Some(payload) => match membership_change(group, payload)? {
                     None => self.admit_commands(shard, payload, &mut batch)?,
                     Some(change) => {
-                        let epoch = payload.epoch;
+                        let epoch = Epoch(payload.epoch);
                         let outcome = change_members(&mut batch.record, shard, epoch, change);
                         batch.changes.push(outcome);
                     }
@@ -95,7 +95,7 @@ impl Machine {
     ) -> Result<(), Box<dyn std::error::Error>> {
         let (record, sessions) = (&shard.record, LazyCell::new(|| shard.sessions.lock()));
         let before_ms = batch.state.time_ms;
-        batch.state.time_ms = record.time_after(before_ms, payload.epoch, payload.time_ms);
+        batch.state.time_ms = record.time_after(before_ms, Epoch(payload.epoch), payload.time_ms);
         let now_ms = record.session_time(batch.state.time_ms);
         batch.sessions.begin_entry();
         let mut is_full = false;

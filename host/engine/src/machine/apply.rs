@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use raft_lite::{
-    ApplyError, Command, CommandFailure, CommandOutcome, CommittedEntry, Effects, EntryKind,
+    ApplyError, Command, CommandFailure, CommandOutcome, CommittedEntry, Effects, EntryKind, Epoch,
     GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange, Payload, Rejection, ReplicaId,
     SnapshotMeta, SnapshotReply, StateMachine, Stopped,
 };
@@ -402,7 +402,7 @@ fn structural_entry(
 pub(super) fn change_members(
     record: &mut Option<Box<ShardRecord>>,
     shard: &Shard,
-    epoch: u64,
+    epoch: Epoch,
     change: &MembershipChange,
 ) -> CommandOutcome {
     match record.as_deref().unwrap_or(&shard.record).with_members(epoch, change) {

@@ -10,8 +10,8 @@ use raft_kv_topology::{
     Changed, Refounded, Refusal, ShardChange, Surroundings, bars_founding, refound,
 };
 use raft_lite::{
-    ApplyError, CommandFailure, CommandOutcome, CommittedEntry, Effects, GroupEntries, GroupId,
-    INITIAL_POSITION, Payload, Rejection, ReplicaId,
+    ApplyError, CommandFailure, CommandOutcome, CommittedEntry, Effects, Epoch, GroupEntries,
+    GroupId, INITIAL_POSITION, Payload, Rejection, ReplicaId,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -59,7 +59,7 @@ impl Machine {
         let state = advanced(&shard, shard.applied(), entry);
         let record = in_service(&shard.record);
         let mut switch = None;
-        let (outcome, changed) = if !shard.record.is_current(payload.epoch) {
+        let (outcome, changed) = if !shard.record.is_current(Epoch(payload.epoch)) {
             (CommandOutcome::Rejected(Rejection::StaleEpoch), None)
         } else {
             let before = record.as_deref().unwrap_or(&shard.record);
@@ -158,7 +158,7 @@ impl Machine {
             let Some(payload) = &entry.payload else { continue };
             if is_membership(payload) {
                 if let Some(change) = membership_change(group.group, payload)? {
-                    let outcome = change_members(&mut record, &shard, payload.epoch, change);
+                    let outcome = change_members(&mut record, &shard, Epoch(payload.epoch), change);
                     is_structural |= matches!(outcome, CommandOutcome::Applied(_));
                     outcomes.push(outcome);
                 }
@@ -329,7 +329,8 @@ impl Machine {
 fn advanced(shard: &Shard, mut state: ApplyState, entry: &CommittedEntry) -> ApplyState {
     state.applied = entry.position;
     if let Some(payload) = &entry.payload {
-        state.time_ms = shard.record.time_after(state.time_ms, payload.epoch, payload.time_ms);
+        state.time_ms =
+            shard.record.time_after(state.time_ms, Epoch(payload.epoch), payload.time_ms);
     }
     let index = entry.position.index.0.to_le_bytes();
     state.state_hash = xxh3_64_with_seed(&index, state.state_hash);

@@ -12,8 +12,8 @@ use std::{path::Path, sync::Arc};
 use bytes::Bytes;
 use raft_kv_plugin_kv::protocol::{self, Command as KvCommand, Put, Query as KvQuery};
 use raft_lite::{
-    Command, CommandOutcome, CommittedEntry, Effects, EntryKind, GroupEntries, GroupId, Index,
-    LogPosition, Membership, MembershipChange, NewReplica, Payload, Rejection, ReplicaId,
+    Command, CommandOutcome, CommittedEntry, Effects, EntryKind, Epoch, GroupEntries, GroupId,
+    Index, LogPosition, Membership, MembershipChange, NewReplica, Payload, Rejection, ReplicaId,
     SnapshotMeta, StateMachine, Term,
 };
 
@@ -51,7 +51,7 @@ fn fixture() -> Fixture {
         group: GROUP,
         replica: ReplicaId(1),
         name: "shard_0".into(),
-        epoch: 1,
+        epoch: Epoch(1),
         slots: vec![SlotRange { start: Slot(0), end: Slot(10) }],
         membership: Membership::of_voters([(ReplicaId(1), node_number("node1"))].into()),
         nodes: [(node_number("node1"), "node1".to_owned())].into(),
@@ -317,7 +317,7 @@ fn members_change_only_at_the_exact_epoch_and_are_on_disk_then() {
     let (machine, _) = open(folder.path());
     let shard = machine.shard(GROUP).unwrap();
     let record = shard.record();
-    assert_eq!(record.epoch, 2);
+    assert_eq!(record.epoch, Epoch(2));
     assert_eq!(record.node_of(ReplicaId(2)), Some("node2"));
     assert_eq!(record.membership.learners.len(), 1);
 }

@@ -209,7 +209,7 @@ impl AdminFront {
             shard_id: shard.name.clone(),
             group: shard.group.0,
             slots: shard.slots.iter().map(Slots::of).collect(),
-            epoch: shard.epoch,
+            epoch: shard.epoch.0,
             state: match (&shard.phase, &leader) {
                 (Phase::Frozen(_) | Phase::Retired, _) => "frozen",
                 (_, None) => "no_leader",

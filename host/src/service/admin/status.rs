@@ -175,7 +175,7 @@ impl AdminFront {
             term: raft.as_ref().map_or(0, |raft| raft.term.0),
             commit_index: raft.as_ref().map_or(0, |raft| raft.commit.0),
             applied_index: applied.applied.index.0,
-            epoch: record.epoch,
+            epoch: record.epoch.0,
             replicas: record.node_ids(&record.membership.voters),
             learners: record.node_ids(&record.membership.learners),
             plugin: shard.module().map(Plugin::of).unwrap_or_default(),

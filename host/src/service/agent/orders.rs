@@ -11,7 +11,7 @@ use raft_kv_proto::v1::{
     ChangeOrder, Checkpoint, FenceOrder, FoundOrder, LookOrder, MemberReport, MoveAnswer,
     MoveOrder, NodeReport, Order, OrderResponse, ReplicaReport, TransferOrder, order::Kind,
 };
-use raft_lite::{CommandOutcome, GroupId, NodeId, Rejection, ReplicaId, RequestError, Role};
+use raft_lite::{CommandOutcome, Epoch, GroupId, NodeId, Rejection, ReplicaId, RequestError, Role};
 use tokio::{sync::oneshot, task, time::sleep};
 
 use super::NodeAgent;
@@ -151,11 +151,11 @@ impl NodeAgent {
     pub(in crate::service) async fn change_shard(
         &self,
         group: GroupId,
-        epoch: u64,
+        epoch: Epoch,
         change: &ShardChange,
         within: Duration,
     ) -> Result<ChangeOutcome, RequestError> {
-        let order = ChangeOrder { group: group.0, epoch, change: change.encode() };
+        let order = ChangeOrder { group: group.0, epoch: epoch.0, change: change.encode() };
         let response = match self.order_leader(group, Kind::Change(order), within).await {
             Err(RequestError::Refused(reason)) => {
                 tracing::debug!(group = group.0, "a change is refused: {reason}");
@@ -183,7 +183,7 @@ impl NodeAgent {
         let (sender, receiver) = oneshot::channel();
         // The receiver may have given up.
         let reply = Box::new(move |result| drop(sender.send(result)));
-        self.raft.change_group(GroupId(group), epoch, change, reply);
+        self.raft.change_group(GroupId(group), Epoch(epoch), change, reply);
         let outcomes = receiver.await.unwrap_or(Err(RequestError::Stopping))?;
         let none = CommandOutcome::Rejected(Rejection::StaleEpoch);
         Ok(outcomes.into_iter().next().unwrap_or(none))

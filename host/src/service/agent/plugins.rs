@@ -122,6 +122,8 @@ fn trial_of(tried: Result<CarriedOver, NotCarriedOver>) -> SwitchTrial {
 
 #[cfg(test)]
 mod tests {
+    use raft_lite::Epoch;
+
     use super::*;
 
     #[test]
@@ -153,7 +155,7 @@ mod tests {
         use crate::storage::{Slot, SlotRange};
         let record = |group, epoch, (start, end), activated_at| ShardRecord {
             group: GroupId(group),
-            epoch,
+            epoch: Epoch(epoch),
             slots: vec![SlotRange { start: Slot(start), end: Slot(end) }],
             activated_at,
             ..ShardRecord::default()

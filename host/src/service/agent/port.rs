@@ -11,7 +11,7 @@ use raft_kv_controller::{
     self as controller, ChangeOutcome, ClusterPort, ControlError, Event, Look, Restartable, Runtime,
 };
 use raft_kv_proto::v1::{NodeReport, Order, OrderResponse, SwitchTrial, order::Kind};
-use raft_lite::{GroupId, NodeId, RequestError};
+use raft_lite::{Epoch, GroupId, NodeId, RequestError};
 
 use super::NodeAgent;
 use crate::{
@@ -127,7 +127,7 @@ impl ClusterPort for NodeAgent {
     fn change_shard<'a>(
         &'a self,
         group: GroupId,
-        epoch: u64,
+        epoch: Epoch,
         change: &'a ShardChange,
         within: Duration,
     ) -> BoxFuture<'a, Result<ChangeOutcome, RequestError>> {

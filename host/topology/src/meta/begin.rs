@@ -149,8 +149,8 @@ impl MetaState {
                 .shards
                 .values()
                 .map(|shard| shard.epoch)
-                .fold(self.last_epoch, u64::max)
-                .saturating_add(1),
+                .fold(self.last_epoch, Ord::max)
+                .next(),
             slots: operation.slot_ranges(),
             membership: Membership::of_voters([(first_replica(group), number)].into()),
             nodes: [(number, node.to_owned())].into(),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message;
-use raft_lite::{GroupId, NodeId, ReplicaId, planted};
+use raft_lite::{Epoch, GroupId, NodeId, ReplicaId, planted};
 
 use super::{
     META_GROUP,
@@ -50,7 +50,7 @@ pub struct MetaState {
     /// No plugin was shown a higher index in a shard that is no more.
     pub last_index: u64,
     /// No shard that was deleted, and none that it split off unheard of, had a higher epoch.
-    pub last_epoch: u64,
+    pub last_epoch: Epoch,
     /// Operations under way, and those that ended last.
     pub operations: BTreeMap<u64, Operation>,
     /// The plugins that shards may run.
@@ -173,7 +173,7 @@ impl MetaState {
         self.last_index = self.last_index.max(end.last_index);
         if let Some(shard) = self.shards.get(&GroupId(end.group)) {
             let unheard = if shard.phase == Phase::Retired { 0 } else { EPOCHS_SKIPPED };
-            self.last_epoch = self.last_epoch.max(shard.epoch.saturating_add(unheard));
+            self.last_epoch = self.last_epoch.max(shard.epoch.after(unheard));
             // A new shard in these slots was not split off one that an activation names.
             let running = self.operations.values_mut().filter(|operation| operation.is_running());
             for operation in running.filter(|operation| operation.changes_plugins()) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use raft_lite::GroupId;
+use raft_lite::{Epoch, GroupId};
 
 use super::{node::NodeEntry, operation::Operation, plugin::PluginEntry, state::MetaState};
 use crate::ShardRecord;
@@ -54,7 +54,7 @@ impl MetaState {
             plugins: self.plugins.values().cloned().collect(),
             unborn: self.unborn.iter().map(|group| group.0).collect(),
             last_index: self.last_index,
-            last_epoch: self.last_epoch,
+            last_epoch: self.last_epoch.0,
             split_off: self.split_off.iter().map(|(child, of)| (child.0, of.0)).collect(),
         }
         .encode_to_vec()
@@ -81,7 +81,7 @@ impl MetaState {
             shards,
             unborn: stored.unborn.into_iter().map(GroupId).collect(),
             last_index: stored.last_index,
-            last_epoch: stored.last_epoch,
+            last_epoch: Epoch(stored.last_epoch),
             operations: stored.operations.into_iter().map(|o| (o.id, o)).collect(),
             plugins: stored.plugins.into_iter().map(|plugin| (plugin.id(), plugin)).collect(),
             split_off: stored

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use raft_lite::{Index, Membership, ReplicaId};
+use raft_lite::{Epoch, Index, Membership, ReplicaId};
 
 use super::*;
 use crate::{Allowance, Frozen, MergeId, Phase, ShardRecord, Slot, SlotRange, count, node_number};
@@ -15,7 +15,7 @@ fn record(group: u64, epoch: u64, slots: &[(u32, u32)]) -> ShardRecord {
     ShardRecord {
         group: GroupId(group),
         name: format!("shard_{}", group - 1),
-        epoch,
+        epoch: Epoch(epoch),
         slots: slots.iter().map(|(a, b)| range(*a, *b)).collect(),
         membership: Membership::of_voters(voters.collect()),
         nodes: nodes.into(),
@@ -115,7 +115,8 @@ fn a_shard_that_was_merged_never_comes_back() {
 #[test]
 fn a_frozen_replica_is_needed_until_the_targets_on_its_node_has_come_past_the_merge() {
     let (merge, target) = (MergeId(7), GroupId(1));
-    let frozen = Frozen { merge, target, epoch: 3, index: Index(9), time_ms: 0, state_hash: 0 };
+    let frozen =
+        Frozen { merge, target, epoch: Epoch(3), index: Index(9), time_ms: 0, state_hash: 0 };
     let mut state = state();
     let absorbed = vec![GroupId(2)];
     observe(&mut state, &[ShardRecord { absorbed, ..record(1, 5, &[(0, 16)]) }]);

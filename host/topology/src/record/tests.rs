@@ -6,7 +6,7 @@ fn records_survive_storage() {
         group: GroupId(7),
         replica: ReplicaId(8),
         name: "shard_0".into(),
-        epoch: 3,
+        epoch: Epoch(3),
         slots: vec![SlotRange { start: Slot(0), end: Slot(64) }],
         membership: Membership {
             voters: [(ReplicaId(8), node_number("node1"))].into(),
@@ -27,14 +27,14 @@ fn records_survive_storage() {
         absorbed: vec![GroupId(3)],
         rebuilt_from: Some(GroupId(2)),
         session_ahead_ms: 16,
-        timed_since: 2,
+        timed_since: Epoch(2),
         started: true,
         applied_by_snapshot: false,
     };
     let frozen = Frozen {
         merge: MergeId(5),
         target: GroupId(6),
-        epoch: 3,
+        epoch: Epoch(3),
         index: Index(7),
         time_ms: 8,
         state_hash: u64::MAX,

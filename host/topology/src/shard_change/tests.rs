@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use raft_lite::Epoch;
+
 use super::*;
 use crate::{Slot, count, install, unowned};
 
@@ -39,7 +41,7 @@ impl Node {
         let record = ShardRecord {
             group: PARENT,
             replica: ReplicaId(1),
-            epoch: 1,
+            epoch: Epoch(1),
             slots: slots(0, 10),
             membership: Membership::of_voters([(ReplicaId(1), node)].into()),
             nodes: [(node, "node1".to_owned())].into(),
@@ -114,7 +116,7 @@ fn a_merge_goes_on_where_a_change_of_another_operation_was_stopped() {
     let mut node = Node::new();
     node.apply(PARENT, &split()).unwrap();
     node.apply(PARENT, &ShardChange::Unfreeze { merge: MergeId::default() }).unwrap();
-    assert_eq!(node.replicas[&PARENT].0.epoch, 3);
+    assert_eq!(node.replicas[&PARENT].0.epoch, Epoch(3));
     node.apply(PARENT, &ShardChange::Prepare { merge: MergeId(1), nodes: nodes() }).unwrap();
 }
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use raft_kv_topology::{ShardChange, ShardRecord, Slot, SlotRange};
-use raft_lite::{GroupId, Index};
+use raft_lite::{Epoch, GroupId, Index};
 
 use crate::machine::EntryId;
 
@@ -21,9 +21,9 @@ pub(crate) struct NewestOwner {
     born: BTreeMap<GroupId, (GroupId, Index)>,
     deleted: BTreeSet<GroupId>,
     /// The highest epoch that was seen of each shard.
-    epochs: BTreeMap<GroupId, u64>,
+    epochs: BTreeMap<GroupId, Epoch>,
     /// The newest owner of each slot, and its highest epoch as such.
-    owners: BTreeMap<Slot, (GroupId, u64)>,
+    owners: BTreeMap<Slot, (GroupId, Epoch)>,
 }
 
 impl NewestOwner {

@@ -4,14 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use raft_lite::{GroupId, Index};
+use raft_lite::{Epoch, GroupId, Index};
 
 use crate::machine::EntryId;
 
 #[derive(Default)]
 pub(crate) struct OneChangeAnEpoch {
     /// The change that took effect, for each epoch at which one was proposed.
-    changes: BTreeMap<(GroupId, Option<u64>), Index>,
+    changes: BTreeMap<(GroupId, Option<Epoch>), Index>,
 }
 
 impl OneChangeAnEpoch {

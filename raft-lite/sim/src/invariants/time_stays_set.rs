@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 
 use raft_kv_topology::ShardChange;
-use raft_lite::{GroupId, Index};
+use raft_lite::{Epoch, GroupId, Index};
 
 use crate::machine::EntryId;
 
 #[derive(Default)]
 pub(crate) struct TimeStaysSet {
     /// The entries that set a shard's time, and the epoch that each was proposed at.
-    set: BTreeMap<(GroupId, Index), Option<u64>>,
+    set: BTreeMap<(GroupId, Index), Option<Epoch>>,
 }
 
 impl TimeStaysSet {

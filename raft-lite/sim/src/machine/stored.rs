@@ -9,7 +9,7 @@ use raft_kv_topology::{
     Surroundings, bars_founding, check_key, gets_back, install, unowned,
 };
 use raft_lite::{
-    ApplyError, Command, CommandFailure, CommandOutcome, CommittedEntry, Effects, EntryKind,
+    ApplyError, Command, CommandFailure, CommandOutcome, CommittedEntry, Effects, EntryKind, Epoch,
     GroupDescriptor, GroupId, INITIAL_POSITION, MembershipChange, Payload, Rejection, ReplicaId,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -138,7 +138,7 @@ impl Stored {
         let (mut record, mut state) = (Arc::clone(&replica.record), replica.state);
         let (position, epoch) = (entry.position, record.epoch);
         assert_eq!(position.index, state.applied.index.next(), "entries have a gap");
-        let proposed_at = entry.payload.as_ref().map(|payload| payload.epoch);
+        let proposed_at = entry.payload.as_ref().map(|payload| Epoch(payload.epoch));
         let id = EntryId { group, index: position.index, epoch: proposed_at };
         if !record.started || record.applied_by_snapshot {
             record = Arc::new(record.in_service());
@@ -146,9 +146,9 @@ impl Stored {
         state.applied = position;
         state.state_hash = fold(state.state_hash, position.index.0);
         if let Some(payload) = &entry.payload {
-            state.time_ms = record.time_after(state.time_ms, payload.epoch, payload.time_ms);
+            state.time_ms = record.time_after(state.time_ms, Epoch(payload.epoch), payload.time_ms);
             if let Some(change) = &payload.membership {
-                let (after, came) = change_members(&record, payload.epoch, change);
+                let (after, came) = change_members(&record, Epoch(payload.epoch), change);
                 outcome.effects.outcomes.push(came);
                 record = after.map_or(record, |after| {
                     outcome.events.push(Event::Moved(id, change.clone()));
@@ -225,7 +225,7 @@ impl Stored {
     ) -> Result<(Option<(ShardRecord, ApplyState)>, CommandOutcome), ApplyError> {
         let group = record.group;
         let fail = |message| ApplyError { group, message };
-        if !record.is_current(payload.epoch) {
+        if !record.is_current(Epoch(payload.epoch)) {
             return Ok((None, CommandOutcome::Rejected(Rejection::StaleEpoch)));
         }
         let change = ShardChange::decode(&payload.structural).map_err(fail)?;
@@ -322,7 +322,7 @@ fn refused(refusal: Refusal) -> CommandOutcome {
 
 fn change_members(
     record: &ShardRecord,
-    epoch: u64,
+    epoch: Epoch,
     change: &MembershipChange,
 ) -> (Option<ShardRecord>, CommandOutcome) {
     match record.with_members(epoch, change) {

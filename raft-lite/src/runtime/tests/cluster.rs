@@ -96,7 +96,7 @@ fn a_leader_that_can_not_apply_hands_its_leadership_over() {
     let answer = cluster.0[&next].propose(GROUP.0, &[b"x"]).recv_timeout(PATIENCE).unwrap();
     assert_eq!(answer, echo(&[b"x"]));
     // The worker publishes the epoch in its next round, which may come after the answer.
-    wait_until("the epoch is 2", || cluster.0[&next].raft.status(GROUP).unwrap().epoch == 2);
+    wait_until("the epoch is 2", || cluster.0[&next].raft.status(GROUP).unwrap().epoch == Epoch(2));
     machine.lacking.lock().clear();
 }
 

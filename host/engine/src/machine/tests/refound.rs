@@ -11,7 +11,7 @@ fn heir(fixture: &Fixture) -> ShardRecord {
     ShardRecord {
         group: NEW,
         replica: OWN,
-        epoch: 5,
+        epoch: Epoch(5),
         phase: Phase::Frozen(Frozen::closed(MergeId(1))),
         rebuilt_from: Some(GROUP),
         started: false,

@@ -40,7 +40,7 @@ impl Fixture {
         let split = ShardChange::Split { child: CHILD, name: "b".into(), slots: slots(5, 10) };
         let (outcome, effects) = self.change(GROUP, 1, &split);
         assert!(matches!(outcome, CommandOutcome::Applied(_)), "{outcome:?}");
-        assert_eq!((effects.epochs[&GROUP], effects.born.len()), (2, 1));
+        assert_eq!((effects.epochs[&GROUP], effects.born.len()), (Epoch(2), 1));
         assert_eq!(effects.born[0].group, CHILD);
     }
 }
@@ -56,8 +56,8 @@ fn a_split_hands_slots_over_with_what_is_in_them_and_is_on_disk_then() {
     let (machine, _) = open(folder.path());
     let fixture = Fixture { machine, folder };
     let (parent, child) = (fixture.record(GROUP), fixture.record(CHILD));
-    assert_eq!((parent.slots.clone(), parent.epoch), (slots(0, 5), 2));
-    assert_eq!((child.slots.clone(), child.epoch), (slots(5, 10), 2));
+    assert_eq!((parent.slots.clone(), parent.epoch), (slots(0, 5), Epoch(2)));
+    assert_eq!((child.slots.clone(), child.epoch), (slots(5, 10), Epoch(2)));
     // What the plugin sees of the index goes on, and so does time.
     let first = child.shown_index(raft_lite::INITIAL_POSITION.index);
     assert!(first > parent.shown_index(fixture.state().applied.index));
@@ -82,7 +82,7 @@ fn a_child_that_came_by_a_snapshot_without_its_slots_stays_as_it_is_when_its_spl
     let ended = ShardRecord {
         group: CHILD,
         replica: first_replica(CHILD),
-        epoch: 3,
+        epoch: Epoch(3),
         slots: Vec::new(),
         membership: Membership::of_voters([(first_replica(CHILD), node_number("node1"))].into()),
         phase: Phase::Retired,
@@ -139,7 +139,7 @@ fn a_merge_takes_effect_only_while_it_is_prepared_and_of_what_is_frozen() {
     assert_eq!(stale, CommandOutcome::Rejected(Rejection::StaleEpoch));
     let effects = applied(fixture.change(GROUP, 3, &absorb(frozen_at)));
     assert_eq!(effects.gone, [(CHILD, first_replica(CHILD))]);
-    assert_eq!(effects.epochs[&GROUP], 4);
+    assert_eq!(effects.epochs[&GROUP], Epoch(4));
     let record = fixture.record(GROUP);
     assert_eq!((record.slots, record.absorbed), (slots(0, 10), vec![CHILD]));
     assert!(fixture.machine.shard(CHILD).is_none());
@@ -204,7 +204,7 @@ fn a_snapshot_is_not_taken_in_while_another_replica_owns_its_slots() {
 impl Fixture {
     #[track_caller]
     fn changed(&self, group: GroupId, change: &ShardChange) {
-        let (outcome, _) = self.change(group, self.record(group).epoch, change);
+        let (outcome, _) = self.change(group, self.record(group).epoch.0, change);
         assert!(matches!(outcome, CommandOutcome::Applied(_)), "{change:?}: {outcome:?}");
     }
 
@@ -298,7 +298,7 @@ fn what_a_shard_takes_in_is_as_the_freeze_left_it_on_every_node() {
     ];
     for late in late {
         let before = one.record(CHILD);
-        let (outcome, _) = one.change(CHILD, before.epoch, &late);
+        let (outcome, _) = one.change(CHILD, before.epoch.0, &late);
         assert!(
             matches!(&outcome, CommandOutcome::Failed(f) if f.code == Refusal::Busy as u32),
             "{outcome:?}"
