@@ -10,7 +10,10 @@ use std::{path::Path, sync::Arc};
 use bytes::Bytes;
 use raft_kv::{
     machine::{Compiler, DEFAULT_PLUGIN, Machine, PluginStore, Threads},
-    storage::{ShardRecord, Slot, SlotRange, SnapshotFolders, Storage, StorageOptions, slot_of},
+    storage::{
+        ReplicaState, ShardDescriptor, ShardRecord, Slot, SlotRange, SnapshotFolders, Storage,
+        StorageOptions, slot_of,
+    },
 };
 use raft_kv_plugin_kv::protocol::{Command as KvCommand, Put, Query as KvQuery, Scan};
 use raft_lite::{
@@ -60,7 +63,8 @@ impl Fixture {
             .expect("the embedded plugin can be used");
         let machine = Machine::open(storage, plugins, Arc::clone(&snapshots), threads, GroupId(0))
             .expect("a new machine opens");
-        let record = ShardRecord { plugin, ..shard_record() };
+        let mut record = shard_record();
+        record.shard.plugin = plugin;
         let shards = if has_shard { vec![record] } else { Vec::new() };
         machine.create(shards, None).expect("a shard can be made");
         Fixture { machine: Arc::new(machine), snapshots, _folder: folder }
@@ -76,15 +80,15 @@ impl Default for Fixture {
 /// The one shard, which owns every slot.
 fn shard_record() -> ShardRecord {
     let all = SlotRange { start: Slot(0), end: Slot(SLOTS) };
-    ShardRecord {
+    let shard = ShardDescriptor {
         group: GROUP,
-        replica: ReplicaId(1),
         name: "shard_0".to_owned(),
         epoch: Epoch(1),
         slots: vec![all],
-        started: true,
-        ..ShardRecord::default()
-    }
+        ..ShardDescriptor::default()
+    };
+    let local = ReplicaState { replica: ReplicaId(1), started: true, applied_by_snapshot: false };
+    ShardRecord { shard, local }
 }
 
 /// Opens the database of a benchmark.

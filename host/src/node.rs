@@ -22,7 +22,7 @@ use std::{
 };
 
 use raft_lite::{
-    EngineLogStore, EngineOptions, GroupId, LogStoreError, MultiRaft, Parts, ReplicaId, StartError,
+    EngineLogStore, EngineOptions, GroupId, LogStoreError, MultiRaft, Parts, StartError,
     SystemClock,
 };
 use tokio::{
@@ -379,7 +379,10 @@ fn open_machine(
     let first = founding::first_state(identity, &records, entry);
     let begins_empty = identity.came_back || identity.joined;
     if !is_founded {
-        let own = records.into_iter().filter(|r| r.replica != ReplicaId::default());
+        let node = node_number(&identity.node_id);
+        let own = records.into_iter().filter_map(|shard| {
+            shard.membership.replica_on(node).map(|replica| shard.into_record(replica))
+        });
         let own: Vec<ShardRecord> = if begins_empty { Vec::new() } else { own.collect() };
         let keeps_meta = own.iter().any(|record| record.group == META_GROUP);
         machine.create(own, keeps_meta.then(|| first.clone()))?;

@@ -8,7 +8,7 @@ mod canary;
 
 use bytes::Bytes;
 use raft_kv_topology::{
-    Allowance, PluginId, Refusal, ShardChange, ShardRecord, flattened,
+    Allowance, PluginId, Refusal, ShardChange, ShardDescriptor, flattened,
     meta::{MetaState, Operation, OperationStep, Outcome, Switch, TaskKind},
     overlap,
 };
@@ -81,14 +81,14 @@ pub(crate) async fn activate_next(
         Ok((id, _)) => id,
         Err(gone) => return Ok(give_up(operation, gone.to_string())),
     };
-    let is_left = |shard: &&ShardRecord| {
+    let is_left = |shard: &&ShardDescriptor| {
         !operation.switched.contains_key(&shard.group.0)
             && match operation.task.kind() {
                 TaskKind::RollBackPlugin => shard.plugin == named,
                 _ => !runs(shard, &named, &allowance_of(operation)),
             }
     };
-    let left: Vec<&ShardRecord> = copy.shards_to_switch(operation).filter(is_left).collect();
+    let left: Vec<&ShardDescriptor> = copy.shards_to_switch(operation).filter(is_left).collect();
     let canary = left.iter().find(|shard| shard.name == operation.task.canary);
     let Some(shard) = canary.or(left.first()) else {
         let label = format!("{} {}", operation.task.plugin, operation.task.version);
@@ -192,7 +192,7 @@ async fn activate(
 }
 
 /// A shard runs what it is to run: it is noted from when on.
-fn note_switched(cx: &Context, operation: &Operation, record: &ShardRecord) -> Attempt {
+fn note_switched(cx: &Context, operation: &Operation, record: &ShardDescriptor) -> Attempt {
     let mut after = operation.clone();
     if let Some(switch) = after.switched.get_mut(&record.group.0) {
         switch.index = record.activated_at.max(1);
@@ -287,7 +287,7 @@ async fn look_or_why(
 }
 
 /// The switch of a shard to a plugin, with all that its undo needs.
-fn switch_of(record: &ShardRecord, to: &PluginId) -> Switch {
+fn switch_of(record: &ShardDescriptor, to: &PluginId) -> Switch {
     let (before, previous) = (record.allowance, record.previous_allowance);
     Switch {
         from: bytes_of(&record.plugin),
@@ -308,7 +308,7 @@ fn switch_of(record: &ShardRecord, to: &PluginId) -> Switch {
 /// The shards that have inherited a switch: they were split off its group, or rebuilt from it.
 fn heirs(copy: &MetaState, group: GroupId, switch: &Switch) -> Vec<GroupId> {
     let slots = switch.slot_ranges();
-    let is_heir = |shard: &&ShardRecord| {
+    let is_heir = |shard: &&ShardDescriptor| {
         shard.group > group
             && overlap(&slots, &shard.slots)
             && id_of(&switch.to) == Some(shard.plugin)
@@ -324,7 +324,7 @@ fn add_heirs(operation: &mut Operation, copy: &MetaState, group: GroupId, switch
 }
 
 /// Whether a shard has given slots to a child that the cluster has not heard of yet.
-fn has_unknown_child(copy: &MetaState, parent: &ShardRecord) -> bool {
+fn has_unknown_child(copy: &MetaState, parent: &ShardDescriptor) -> bool {
     copy.operations.values().any(|split| {
         split.is_running()
             && split.step() == OperationStep::Split
@@ -368,7 +368,7 @@ fn summary(copy: &MetaState, operation: &Operation, label: &str) -> String {
 }
 
 /// Whether a shard runs a plugin within these limits.
-fn runs(shard: &ShardRecord, plugin: &PluginId, allowance: &Allowance) -> bool {
+fn runs(shard: &ShardDescriptor, plugin: &PluginId, allowance: &Allowance) -> bool {
     shard.plugin == *plugin && shard.allowance.has_limits_of(allowance)
 }
 
@@ -402,7 +402,8 @@ mod tests {
     fn a_shard_runs_its_plugin_whatever_the_guard_decides_meanwhile() {
         let allowance = Allowance { fuel: 7, ..Allowance::default() };
         let guarded = Allowance { fresh_instances: true, ..allowance };
-        let shard = ShardRecord { plugin: [1; 32], allowance: guarded, ..ShardRecord::default() };
+        let shard =
+            ShardDescriptor { plugin: [1; 32], allowance: guarded, ..ShardDescriptor::default() };
         assert!(runs(&shard, &[1; 32], &allowance));
         assert!(!runs(&shard, &[2; 32], &allowance));
         assert!(!runs(&shard, &[1; 32], &Allowance::default()));

@@ -20,7 +20,7 @@ use std::{
 
 use raft_kv_formats::peer::{TransferOrder, order::Kind};
 use raft_kv_topology::{
-    ShardRecord,
+    ShardDescriptor,
     meta::{Begin, Change, MetaState, Operation, Task, TaskKind},
 };
 use raft_lite::GroupId;
@@ -101,7 +101,7 @@ struct View<'a> {
     /// Nodes that are up and are to have replicas.
     up: Vec<&'a str>,
     /// Shards that nothing is being done to, and that could change.
-    shards: Vec<&'a ShardRecord>,
+    shards: Vec<&'a ShardDescriptor>,
 }
 
 /// Something to do.
@@ -162,7 +162,7 @@ impl Balancer {
             o.is_running() && o.is_automatic() && observed.waits.idle(o.id, now) < stuck_after
         };
         let is_busy = copy.operations.values().filter(is_own).count() >= AT_ONCE;
-        let is_free = |shard: &&ShardRecord| {
+        let is_free = |shard: &&ShardDescriptor| {
             shard.may_change()
                 && copy.operation_on(shard.group).is_none()
                 && observed.is_led(shard, now)

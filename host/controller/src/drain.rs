@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raft_kv_topology::{
-    ShardRecord,
+    ShardDescriptor,
     meta::{Begin, Change, MetaState, Operation, OperationStep, Outcome, Task, TaskKind},
     node_number,
 };
@@ -120,7 +120,7 @@ impl Observed {
     fn drain_of(
         &self,
         copy: &MetaState,
-        shard: &ShardRecord,
+        shard: &ShardDescriptor,
         node: &str,
         now: Instant,
     ) -> Result<Task, String> {

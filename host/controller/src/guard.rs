@@ -12,7 +12,9 @@ use std::{
 };
 
 use raft_kv_formats::peer::{FenceOrder, Order, order::Kind};
-use raft_kv_topology::{Allowance, ShardChange, ShardRecord, meta::MetaState, node_number};
+use raft_kv_topology::{
+    Allowance, ShardChange, ShardDescriptor, ShardRecord, meta::MetaState, node_number,
+};
 use raft_lite::{GroupId, Index, ReplicaId};
 
 use crate::{
@@ -54,7 +56,7 @@ pub(crate) async fn compare_replicas(cx: &Context, copy: &MetaState, seen: &Seen
         for replica in report.replicas.iter().filter(|replica| replica.halted.is_empty()) {
             let Ok(record) = ShardRecord::decode(&replica.record) else { continue };
             let hashes = replica.checkpoints.iter().map(|c| (c.index, c.state_hash)).collect();
-            let one = Said { node: node.clone(), replica: record.replica, hashes };
+            let one = Said { node: node.clone(), replica: record.local.replica, hashes };
             said.entry(record.group).or_default().push(one);
         }
     }
@@ -66,7 +68,7 @@ pub(crate) async fn compare_replicas(cx: &Context, copy: &MetaState, seen: &Seen
     }
 }
 
-async fn act_on(cx: &Context, copy: &MetaState, shard: &ShardRecord, divergence: Divergence) {
+async fn act_on(cx: &Context, copy: &MetaState, shard: &ShardDescriptor, divergence: Divergence) {
     let Divergence { index, differ, is_minority } = divergence;
     let (name, plugin) = (&shard.name, plugin_of(copy, shard));
     if is_minority
@@ -102,7 +104,7 @@ async fn act_on(cx: &Context, copy: &MetaState, shard: &ShardRecord, divergence:
 
 /// Has each command of a shard run on an instance of its own, from one index on: what its plugin
 /// remembers from one command to the next can then make no difference.
-async fn stop_reusing(cx: &Context, shard: &ShardRecord, plugin: &str) {
+async fn stop_reusing(cx: &Context, shard: &ShardDescriptor, plugin: &str) {
     let name = &shard.name;
     tracing::error!(
         "guard: replicas of shard {name} differed twice within an hour: {plugin} is not \
@@ -124,7 +126,7 @@ async fn stop_reusing(cx: &Context, shard: &ShardRecord, plugin: &str) {
 }
 
 /// Name and version of a shard's plugin, which this node may not have loaded.
-fn plugin_of(copy: &MetaState, shard: &ShardRecord) -> String {
+fn plugin_of(copy: &MetaState, shard: &ShardDescriptor) -> String {
     match copy.plugins.get(&shard.plugin) {
         Some(entry) => format!("{} {}", entry.description.name, entry.description.version),
         None => "its plugin".to_owned(),

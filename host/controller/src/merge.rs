@@ -11,7 +11,7 @@ use std::{
 };
 
 use raft_kv_topology::{
-    MergeId, Phase, Refusal, ShardChange, ShardRecord,
+    MergeId, Phase, Refusal, ShardChange, ShardDescriptor,
     meta::{MetaState, Operation, OperationStep, Outcome, why_no_merge},
 };
 use raft_lite::GroupId;
@@ -44,7 +44,7 @@ fn ids(operation: &Operation) -> (GroupId, GroupId, MergeId) {
     (GroupId(source), GroupId(operation.group), operation.merge())
 }
 
-fn nodes_of(record: &ShardRecord) -> BTreeSet<String> {
+fn nodes_of(record: &ShardDescriptor) -> BTreeSet<String> {
     record.nodes.values().cloned().collect()
 }
 
@@ -250,12 +250,17 @@ async fn freeze_and_absorb(cx: &Context, operation: &Operation) -> Result<Attemp
 }
 
 /// Whether every replica of the source reports that it is frozen, before a deadline.
-async fn all_frozen(cx: &Context, source: &ShardRecord, merge: MergeId, deadline: Instant) -> bool {
+async fn all_frozen(
+    cx: &Context,
+    source: &ShardDescriptor,
+    merge: MergeId,
+    deadline: Instant,
+) -> bool {
     let mut left: BTreeSet<_> = source.nodes.keys().copied().collect();
     loop {
         let asked = left.iter().map(|node| async move {
             let answer = cx.cluster.order(*node, orders::look_at(source.group)).await.ok()?;
-            let record = ShardRecord::decode(&answer.replica?.record).ok()?;
+            let record = ShardDescriptor::decode(&answer.replica?.record).ok()?;
             let is_frozen = matches!(record.phase, Phase::Frozen(f) if f.merge == merge);
             is_frozen.then_some(*node)
         });

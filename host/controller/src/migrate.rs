@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use raft_kv_formats::peer::{MoveOrder, order::Kind};
 use raft_kv_topology::{
-    ShardRecord,
+    ShardDescriptor,
     meta::{MetaState, Operation, TaskKind},
     node_number,
 };
@@ -82,7 +82,7 @@ pub(crate) async fn move_replicas(
 pub(crate) async fn undo_move(
     cx: &Context,
     copy: &MetaState,
-    shard: &ShardRecord,
+    shard: &ShardDescriptor,
     wanted: Move,
     reason: &str,
 ) -> Result<Attempt, ControlError> {
@@ -131,7 +131,7 @@ fn is_removed(members: &Membership, wanted: &Move) -> bool {
 /// controller could act on the replicas of a later step.
 pub(crate) async fn move_once(
     cx: &Context,
-    shard: &ShardRecord,
+    shard: &ShardDescriptor,
     wanted: &Move,
 ) -> Result<Option<String>, ControlError> {
     let group = shard.group;
@@ -152,7 +152,7 @@ pub(crate) async fn move_once(
 }
 
 /// The next move that brings a shard's replicas to these nodes, if one is missing.
-pub(crate) fn next_spread(shard: &ShardRecord, nodes: &[String]) -> Option<Move> {
+pub(crate) fn next_spread(shard: &ShardDescriptor, nodes: &[String]) -> Option<Move> {
     let wanted: BTreeSet<&str> = nodes.iter().map(String::as_str).collect();
     let there: BTreeSet<&str> = shard.nodes.values().map(String::as_str).collect();
     let is_voter = |node: &str| {

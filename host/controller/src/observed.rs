@@ -9,7 +9,7 @@ use std::{
 
 use raft_kv_formats::peer::{NodeReport, ReplicaReport};
 use raft_kv_topology::{
-    ShardRecord,
+    ShardDescriptor, ShardRecord,
     meta::{META_GROUP, MetaState, Outcome},
     node_number,
 };
@@ -79,7 +79,7 @@ impl Report {
                 answered as f64 / at.saturating_duration_since(then).as_secs_f64().max(0.1)
             });
             let seen = ReplicaSeen {
-                replica: record.replica,
+                replica: record.local.replica,
                 epoch: record.epoch,
                 leads: report.leads,
                 bytes: report.bytes,
@@ -182,7 +182,7 @@ impl Observed {
     /// is about another one.
     fn replicas<'a>(
         &'a self,
-        shard: &'a ShardRecord,
+        shard: &'a ShardDescriptor,
         now: Instant,
     ) -> impl Iterator<Item = &'a ReplicaSeen> {
         let replicas = shard.nodes.values().filter_map(move |n| self.replica(n, shard.group, now));
@@ -190,17 +190,17 @@ impl Observed {
     }
 
     /// Bytes that a replica of a shard takes up, if a node said so since the shard changed.
-    pub(crate) fn bytes_of(&self, shard: &ShardRecord, now: Instant) -> Option<u64> {
+    pub(crate) fn bytes_of(&self, shard: &ShardDescriptor, now: Instant) -> Option<u64> {
         self.replicas(shard, now).map(|replica| replica.bytes).max()
     }
 
     /// Operations that a shard answers a second, if that is known since it changed.
-    pub(crate) fn rate_of(&self, shard: &ShardRecord, now: Instant) -> Option<f64> {
+    pub(crate) fn rate_of(&self, shard: &ShardDescriptor, now: Instant) -> Option<f64> {
         self.replicas(shard, now).map(|replica| replica.rate).reduce(|sum, rate| sum + rate)
     }
 
     /// Whether a shard has a leader. Nothing can be done to one that has none.
-    pub(crate) fn is_led(&self, shard: &ShardRecord, now: Instant) -> bool {
+    pub(crate) fn is_led(&self, shard: &ShardDescriptor, now: Instant) -> bool {
         let leads = |node: &String| {
             self.replica(node, shard.group, now).is_some_and(|replica| replica.leads)
         };
@@ -231,7 +231,7 @@ impl Observed {
         &self,
         copy: &MetaState,
         node: &str,
-        shard: &ShardRecord,
+        shard: &ShardDescriptor,
         now: Instant,
     ) -> bool {
         self.has_room(copy, node, self.bytes_of(shard, now).unwrap_or(0), now)
@@ -256,7 +256,7 @@ impl Observed {
         &self,
         copy: &MetaState,
         node: &str,
-        shard: Option<&ShardRecord>,
+        shard: Option<&ShardDescriptor>,
         now: Instant,
     ) -> Option<String> {
         let bytes = shard.and_then(|shard| self.bytes_of(shard, now)).unwrap_or(0);
@@ -277,7 +277,7 @@ impl Observed {
     pub(crate) fn best_node(
         &self,
         copy: &MetaState,
-        shard: &ShardRecord,
+        shard: &ShardDescriptor,
         now: Instant,
     ) -> Option<String> {
         let has = |node: &str| shard.nodes.values().any(|on| on == node);
@@ -296,7 +296,7 @@ impl Observed {
     pub(crate) fn may_take_later(
         &self,
         copy: &MetaState,
-        shard: &ShardRecord,
+        shard: &ShardDescriptor,
         now: Instant,
     ) -> bool {
         let has = |node: &str| shard.nodes.values().any(|on| on == node);
@@ -314,7 +314,7 @@ impl Observed {
 
     /// The number of the node that leads each shard, as far as nodes that are up said.
     pub(crate) fn leaders(&self, copy: &MetaState, now: Instant) -> BTreeMap<GroupId, NodeId> {
-        let led = |shard: &ShardRecord| {
+        let led = |shard: &ShardDescriptor| {
             let leads = |node: &&String| {
                 self.replica(node, shard.group, now).is_some_and(|replica| replica.leads)
             };
@@ -336,7 +336,7 @@ impl NodeSeen {
 }
 
 /// How often a shard's replica could not be brought to a node lately.
-pub(crate) fn failures(copy: &MetaState, shard: &ShardRecord, node: &str) -> usize {
+pub(crate) fn failures(copy: &MetaState, shard: &ShardDescriptor, node: &str) -> usize {
     let to_node = copy.operations.values().filter(|o| o.task.to == node);
     to_node.filter(|o| o.group == shard.group.0 && o.outcome() == Outcome::RolledBack).count()
 }

@@ -7,7 +7,7 @@ use raft_kv_formats::peer::{
     FlushOrder, FoundOrder, LookOrder, Order, ReplicaReport, ReportOrder, SwitchTrial,
     TrySwitchOrder, order::Kind,
 };
-use raft_kv_topology::{Allowance, PluginId, Refusal, ShardChange, ShardRecord};
+use raft_kv_topology::{Allowance, PluginId, Refusal, ShardChange, ShardDescriptor};
 use raft_lite::{GroupId, Index, RequestError};
 
 use crate::port::ClusterPort;
@@ -21,7 +21,7 @@ const TRY_WITHIN: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub struct Look {
     /// The shard.
-    pub record: ShardRecord,
+    pub record: ShardDescriptor,
     /// The highest index that its plugin was shown.
     pub last_index: u64,
     /// Whether every member is heard of and has all but a few entries.
@@ -43,7 +43,7 @@ pub struct Look {
 impl Look {
     /// Reads a leader's report; `None` if it holds no valid record.
     pub fn of(report: ReplicaReport) -> Option<Self> {
-        let record = ShardRecord::decode(&report.record).ok()?;
+        let record = ShardDescriptor::decode(&report.record).ok()?;
         let all_caught_up = report.members.iter().all(|member| member.is_caught_up);
         let last_index = record.shown_index(Index(report.applied_index));
         Some(Look {
@@ -64,7 +64,7 @@ impl Look {
 #[derive(Clone, Debug)]
 pub enum ChangeOutcome {
     /// It took effect: the record after it.
-    Applied(Box<ShardRecord>),
+    Applied(Box<ShardDescriptor>),
     /// It has no effect, for good: which reason, and in words.
     Refused(Refusal, String),
     /// The shard changed meanwhile.
@@ -115,7 +115,7 @@ pub(crate) fn report() -> Order {
 }
 
 /// The order to make the first replica of a shard.
-pub(crate) fn found(record: &ShardRecord, folder: u64) -> Order {
+pub(crate) fn found(record: &ShardDescriptor, folder: u64) -> Order {
     let record = Bytes::from(record.encode());
     Order { kind: Some(Kind::Found(FoundOrder { record, folder })) }
 }

@@ -11,7 +11,7 @@
 
 use raft_kv_formats::peer::{ChangeOrder, FenceOrder, Order, order::Kind};
 use raft_kv_topology::{
-    Frozen, Phase, Refusal, ShardChange, ShardRecord, first_replica,
+    Phase, Refusal, ShardChange, ShardDescriptor, ShardRecord, first_replica,
     meta::{
         Change, EPOCHS_SKIPPED, EndShard, MetaState, Observe, Operation, OperationStep, Outcome,
         TaskKind,
@@ -266,7 +266,7 @@ pub(crate) async fn end_without_leader(
 
 /// The order to take a replica out of service for good.
 fn fence(record: &ShardRecord, reason: String) -> Order {
-    let (group, replica) = (record.group.0, record.replica.0);
+    let (group, replica) = (record.group.0, record.local.replica.0);
     Order { kind: Some(Kind::Fence(FenceOrder { group, replica, reason })) }
 }
 
@@ -276,26 +276,23 @@ fn founded_anew(
     operation: &Operation,
     survey: &Survey,
     source: &Replica,
-) -> ShardRecord {
+) -> ShardDescriptor {
     let (group, node) = (GroupId(operation.child), &operation.task.from);
     let number = node_number(node);
     let known = copy.shards.values().map(|shard| shard.epoch);
     let epochs = known.chain(survey.found().map(|(_, replica)| replica.record.epoch));
     let indexes = survey.found().map(|(_, replica)| replica.end_of_indexes());
     let old = source.record.group;
-    ShardRecord {
+    ShardDescriptor {
         group,
         epoch: epochs.max().unwrap_or_default().after(EPOCHS_SKIPPED),
         slots: survey.shard.slots.clone(),
         membership: Membership::of_voters([(first_replica(group), number)].into()),
         nodes: [(number, node.clone())].into(),
-        phase: Phase::Frozen(Frozen::closed(operation.merge())),
+        phase: Phase::Creating { creation: operation.merge() },
         index_base: indexes.max().unwrap_or(0) + INDEXES_SKIPPED,
         absorbed: source.record.absorbed.iter().copied().chain([old]).collect(),
         rebuilt_from: Some(old),
-        replica: Default::default(),
-        started: false,
-        applied_by_snapshot: false,
-        ..source.record.clone()
+        ..source.record.shard.clone()
     }
 }

@@ -109,7 +109,7 @@ fn to_rebuild(copy: &MetaState, seen: &Seen, now_ms: u64) -> Vec<Broken> {
             match is_halted(replica) {
                 true => {
                     let of_group = broken.entry(record.group).or_default();
-                    of_group.push((node, record.replica, replica));
+                    of_group.push((node, record.local.replica, replica));
                 }
                 false => drop(led.insert(record.group, replica.applied_index)),
             }
@@ -143,6 +143,7 @@ mod tests {
 
     use raft_kv_formats::peer::NodeReport;
     use raft_kv_topology::{
+        ShardDescriptor,
         meta::{NodeEntry, Outcome},
         node_number,
     };
@@ -152,15 +153,15 @@ mod tests {
 
     const NODES: [&str; 3] = ["node1", "node2", "node3"];
 
-    fn shard(group: u64) -> ShardRecord {
+    fn shard(group: u64) -> ShardDescriptor {
         let nodes = NODES.map(|node| (node_number(node), node.to_owned()));
         let voters = (1..).map(ReplicaId).zip(nodes.iter().map(|(number, _)| *number));
-        ShardRecord {
+        ShardDescriptor {
             group: GroupId(group),
             name: format!("shard_{group}"),
             membership: Membership::of_voters(voters.collect()),
             nodes: nodes.into(),
-            ..ShardRecord::default()
+            ..ShardDescriptor::default()
         }
     }
 
@@ -177,11 +178,11 @@ mod tests {
     /// What the nodes say: node1 leads all groups, and these replicas do not work.
     fn seen(copy: &MetaState, halted: &[(u64, &str)]) -> Seen {
         let report = |node: &str| {
-            let replica = |shard: &ShardRecord| {
+            let replica = |shard: &ShardDescriptor| {
                 let is_halted = halted.contains(&(shard.group.0, node));
                 let replica = shard.membership.replica_on(node_number(node)).unwrap();
                 ReplicaReport {
-                    record: ShardRecord { replica, ..shard.clone() }.encode().into(),
+                    record: shard.clone().into_record(replica).encode().into(),
                     leads: node == "node1" && !is_halted,
                     halted: if is_halted { "its log is gone".to_owned() } else { String::new() },
                     ..ReplicaReport::default()

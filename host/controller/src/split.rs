@@ -1,7 +1,7 @@
 //! Splitting a shard: one entry in the parent's log gives slots to a child on the same nodes.
 
 use raft_kv_topology::{
-    Refusal, ShardChange, ShardRecord,
+    Refusal, ShardChange, ShardDescriptor,
     meta::{MetaState, Operation, OperationStep, TaskKind},
     overlap, without,
 };
@@ -63,7 +63,7 @@ pub(crate) async fn split(
 }
 
 /// An operation is undone that has not changed a shard, and never will.
-async fn cancelled_at(cx: &Context, record: &ShardRecord) -> Result<Attempt, ControlError> {
+async fn cancelled_at(cx: &Context, record: &ShardDescriptor) -> Result<Attempt, ControlError> {
     match stop_changes(cx, record).await? {
         true => Attempt::undone("it was cancelled"),
         false => Attempt::wait("the shard changed meanwhile"),

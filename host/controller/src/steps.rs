@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use raft_kv_topology::{
-    MergeId, ShardChange, ShardRecord,
+    MergeId, ShardChange, ShardDescriptor,
     meta::{Change, MetaState, Observe, Operation, OperationStep, Outcome},
 };
 
@@ -80,7 +80,10 @@ pub(crate) async fn attempt(
 
 /// Makes sure that a change of a shard which is on its way in the log, or to it, comes to nothing:
 /// the shard stays as `record` says. False if it has changed already.
-pub(crate) async fn stop_changes(cx: &Context, record: &ShardRecord) -> Result<bool, ControlError> {
+pub(crate) async fn stop_changes(
+    cx: &Context,
+    record: &ShardDescriptor,
+) -> Result<bool, ControlError> {
     // There is nothing to unfreeze: the epoch alone changes, unless no change is possible anyway. It is
     // no merge's, so that none which another operation is at comes to its end.
     let stop = ShardChange::Unfreeze { merge: MergeId::default() };
@@ -90,7 +93,7 @@ pub(crate) async fn stop_changes(cx: &Context, record: &ShardRecord) -> Result<b
 
 /// Has all nodes of a shard bring their state to the disk, so that the change which
 /// follows, which has to, is quick.
-pub(crate) async fn flush_nodes(cx: &Context, record: &ShardRecord) {
+pub(crate) async fn flush_nodes(cx: &Context, record: &ShardDescriptor) {
     let nodes = record.nodes.keys().copied();
     let flushes = nodes.map(|node| cx.cluster.order(node, orders::flush()));
     // Those that can not be reached make the change slower, if anything.
@@ -99,7 +102,10 @@ pub(crate) async fn flush_nodes(cx: &Context, record: &ShardRecord) {
 
 /// Gives meta a shard's record unless it has it. The shard's leader does so too, but possibly
 /// after the operation has ended, and the next request would then go by the old record.
-pub(crate) async fn publish_record(cx: &Context, record: &ShardRecord) -> Result<(), ControlError> {
+pub(crate) async fn publish_record(
+    cx: &Context,
+    record: &ShardDescriptor,
+) -> Result<(), ControlError> {
     let known = cx.cluster.state().shards.get(&record.group).map(|known| known.epoch);
     if known.is_some_and(|epoch| epoch < record.epoch) {
         let records = vec![record.encode().into()];

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use raft_kv_formats::peer::ReplicaReport;
-use raft_kv_topology::{ShardRecord, meta::MetaState, without};
+use raft_kv_topology::{ShardDescriptor, ShardRecord, meta::MetaState, without};
 use raft_lite::{GroupId, NodeId, ReplicaId};
 
 use crate::{
@@ -22,7 +22,7 @@ const REASON_CHARS: usize = 200;
 #[derive(Debug)]
 pub struct Survey {
     /// The shard, as the newest of its replicas or the cluster knows it.
-    pub shard: ShardRecord,
+    pub shard: ShardDescriptor,
     /// The replicas, by the ids of their nodes.
     pub replicas: BTreeMap<String, Found>,
 }
@@ -113,9 +113,9 @@ pub async fn why_lost(
 }
 
 impl Survey {
-    fn new(known: &ShardRecord, replicas: BTreeMap<String, Found>) -> Self {
+    fn new(known: &ShardDescriptor, replicas: BTreeMap<String, Found>) -> Self {
         let records = replicas.values().filter_map(|found| match found {
-            Found::Here(replica) => Some(&replica.record),
+            Found::Here(replica) => Some(&replica.record.shard),
             _ => None,
         });
         let newest = records.max_by_key(|record| record.epoch);
@@ -262,21 +262,21 @@ mod tests {
 
     use super::*;
 
-    fn shard(epoch: u64, slots: u32) -> ShardRecord {
+    fn shard(epoch: u64, slots: u32) -> ShardDescriptor {
         let nodes = ["node1", "node2", "node3"].map(|node| (node_number(node), node.to_owned()));
         let voters = (1..).map(ReplicaId).zip(nodes.iter().map(|(number, _)| *number));
-        ShardRecord {
+        ShardDescriptor {
             name: "shard_0".to_owned(),
             epoch: Epoch(epoch),
             slots: vec![SlotRange { start: Slot(0), end: Slot(slots) }],
             membership: Membership::of_voters(voters.collect()),
             nodes: nodes.into(),
-            ..ShardRecord::default()
+            ..ShardDescriptor::default()
         }
     }
 
     fn replica(halted: &str, [applied, commit, last]: [u64; 3], state_hash: u64) -> Found {
-        let (record, halted) = (shard(1, 8), halted.to_owned());
+        let (record, halted) = (shard(1, 8).into_record(ReplicaId(1)), halted.to_owned());
         Found::Here(Box::new(Replica { record, halted, applied, commit, last, state_hash }))
     }
 

@@ -368,13 +368,14 @@ impl Machine {
     pub fn note_started(&self) -> Result<(), StorageError> {
         let _turn = self.changing.lock();
         let fresh: Vec<Arc<Shard>> =
-            self.replicas().into_iter().filter(|shard| !shard.record.started).collect();
+            self.replicas().into_iter().filter(|shard| !shard.record.local.started).collect();
         if fresh.is_empty() {
             return Ok(());
         }
         let mut writes = WriteSet::new();
         for shard in fresh {
-            let record = ShardRecord { started: true, ..shard.record.clone() };
+            let mut record = shard.record.clone();
+            record.local.started = true;
             writes.put_record(&record);
             self.replace(shard.with_record(record));
         }
@@ -406,7 +407,7 @@ impl Machine {
     /// What raft-lite has to know of the replicas on record.
     pub fn descriptors(&self) -> Result<Vec<GroupDescriptor>, StorageError> {
         let descriptor = |shard: &Arc<Shard>| {
-            let descriptor = shard.record.descriptor(shard.applied().applied);
+            let descriptor = shard.record.group_descriptor(shard.applied().applied);
             let fence = self.storage.fence(descriptor.group, descriptor.replica)?;
             let halted = fence.or_else(|| shard.lacks_plugin.clone());
             Ok(GroupDescriptor { halted, ..descriptor })
@@ -423,7 +424,7 @@ impl Machine {
         reason: &str,
     ) -> Result<(), StorageError> {
         let _turn = self.changing.lock();
-        let is_here = self.shard(group).is_some_and(|shard| shard.record.replica == replica);
+        let is_here = self.shard(group).is_some_and(|shard| shard.record.local.replica == replica);
         if !is_here || self.storage.fence(group, replica)?.is_some() {
             return Ok(());
         }

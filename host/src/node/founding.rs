@@ -20,7 +20,7 @@ use crate::{
     },
     network::{Born, Founding, Introduction, Member, find_cluster},
     service::describe_plugin,
-    storage::{PluginId, ShardRecord, Slot, SlotRange, first_replica, node_number},
+    storage::{PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number},
     wasm::{Limits, ModuleHash, check_module},
 };
 
@@ -256,24 +256,21 @@ pub(super) fn first_plugin(identity: &Identity, plugins: &PluginStore) -> Option
 
 /// The shards of a new cluster: the slots cut into even ranges, each shard with a replica
 /// on as many members as there should be, in turn. The cluster's own group comes first.
-/// Those without a replica on this node say so by its number, 0.
-pub(super) fn first_records(identity: &Identity, plugin: PluginId) -> Vec<ShardRecord> {
+pub(super) fn first_records(identity: &Identity, plugin: PluginId) -> Vec<ShardDescriptor> {
     let Identity { slots, shards, members, .. } = identity;
     let boundary = |shard: u32| (u64::from(*slots) * u64::from(shard) / u64::from(*shards)) as u32;
-    let own = node_number(&identity.node_id);
     let record = |group: GroupId, name: String, members: Vec<&MemberRecord>| {
         let ids = members.iter().map(|member| member.node_id.clone());
         let nodes: BTreeMap<NodeId, String> = ids.map(|id| (node_number(&id), id)).collect();
         let numbers = members.iter().map(|member| node_number(&member.node_id));
         let membership = Membership::of_voters(ids_from(group).zip(numbers).collect());
-        ShardRecord {
+        ShardDescriptor {
             group,
             name,
             epoch: Epoch(1),
-            replica: membership.replica_on(own).unwrap_or_default(),
             membership,
             nodes,
-            ..ShardRecord::default()
+            ..ShardDescriptor::default()
         }
     };
     let of_meta = match members.len() {
@@ -286,7 +283,7 @@ pub(super) fn first_records(identity: &Identity, plugin: PluginId) -> Vec<ShardR
     for shard in 0..*shards {
         let in_turn = members.iter().cycle().skip(shard as usize % members.len().max(1));
         let chosen = in_turn.take(REPLICAS.min(members.len())).collect();
-        records.push(ShardRecord {
+        records.push(ShardDescriptor {
             slots: vec![SlotRange { start: Slot(boundary(shard)), end: Slot(boundary(shard + 1)) }],
             plugin,
             ..record(GroupId(u64::from(shard) + 1), format!("shard_{shard}"), chosen)
@@ -303,15 +300,12 @@ fn ids_from(group: GroupId) -> impl Iterator<Item = ReplicaId> {
 /// What a new cluster knows of itself.
 pub(super) fn first_state(
     identity: &Identity,
-    records: &[ShardRecord],
+    records: &[ShardDescriptor],
     plugin: Option<PluginEntry>,
 ) -> MetaState {
     let node = |member: &MemberRecord| {
         let (address, folder) = (member.address.clone(), member.folder);
         (member.node_id.clone(), NodeEntry { address, folder, ..NodeEntry::default() })
-    };
-    let shard = |record: &ShardRecord| {
-        (record.group, ShardRecord { replica: ReplicaId::default(), ..record.clone() })
     };
     MetaState {
         version: 1,
@@ -320,7 +314,7 @@ pub(super) fn first_state(
         next_operation: 1,
         balancer: true,
         nodes: identity.members.iter().map(node).collect(),
-        shards: records.iter().map(shard).collect(),
+        shards: records.iter().map(|shard| (shard.group, shard.clone())).collect(),
         plugins: plugin.into_iter().map(|plugin| (plugin.id(), plugin)).collect(),
         ..MetaState::default()
     }
@@ -363,8 +357,9 @@ mod tests {
         let of_node = |node| first_records(&identity(node, 256, 4), [0; 32]);
         for ((one, two), three) in of_node(1).into_iter().zip(of_node(2)).zip(of_node(3)) {
             assert_eq!((&one.membership, &one.slots), (&two.membership, &two.slots));
-            for record in [one, two, three] {
-                assert!(record.membership.voters.contains_key(&record.replica));
+            for (node, shard) in [("node1", one), ("node2", two), ("node3", three)] {
+                let replica = shard.membership.replica_on(node_number(node)).unwrap();
+                assert!(shard.membership.voters.contains_key(&replica));
             }
         }
     }

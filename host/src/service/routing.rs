@@ -22,7 +22,7 @@ use crate::{
     meta::{META_GROUP, META_NAME},
     metrics::{Metrics, OperationKind, ShardMetrics},
     network::Network,
-    storage::{ShardRecord, Slot, SlotRange, slot_of},
+    storage::{ShardDescriptor, Slot, SlotRange, slot_of},
 };
 
 pub(super) use fuel_window::EXPENSIVE_FUEL;
@@ -164,7 +164,7 @@ impl Routing {
         let replicas = self.machine.replicas();
         let mut records = copy.shards_seen_with(replicas.iter().map(|shard| shard.record()));
         let before = self.table();
-        let route = |record: &ShardRecord| {
+        let route = |record: &ShardDescriptor| {
             let known = before.group(record.group);
             let module = self.machine.plugin(&record.plugin);
             let info = module.as_ref().map(|module| module.info());

@@ -153,7 +153,7 @@ mod tests {
     use raft_lite::{Epoch, Membership};
 
     use super::*;
-    use crate::{Slot, StorageOptions, WriteSet, data_key};
+    use crate::{ShardDescriptor, Slot, StorageOptions, WriteSet, data_key};
 
     const RANGE: SlotRange = SlotRange { start: Slot(2), end: Slot(5) };
 
@@ -201,17 +201,17 @@ mod tests {
         for file in &files {
             fs::copy(from.path().join(&file.name), to.path().join(&file.name)).unwrap();
         }
-        let record = ShardRecord {
+        let shard = ShardDescriptor {
             group: GroupId(3),
-            replica: ReplicaId(9),
             name: "shard_2".into(),
             epoch: Epoch(4),
             slots: vec![RANGE],
             membership: Membership { next_replica: ReplicaId(10), ..Membership::default() },
             plugin: [1; 32],
-            applied_by_snapshot: true,
-            ..ShardRecord::default()
+            ..ShardDescriptor::default()
         };
+        let mut record = shard.into_record(ReplicaId(9));
+        record.local.applied_by_snapshot = true;
         let names: Vec<String> = files.into_iter().map(|file| file.name).collect();
         let state = ApplyState::INITIAL;
         let arrival = Arrival { record: &record, state: &state, meta: None, buried: &[] };

@@ -1,6 +1,7 @@
 //! What a cluster and a shard are, and what each change makes of them.
 //!
-//! - [`ShardRecord`]: what a shard is, and a node's replica of it.
+//! - [`ShardDescriptor`]: what a shard is. A replica stores it with its [`ReplicaState`], as a
+//!   [`ShardRecord`].
 //! - [`ShardChange`]: what an entry in a shard's log makes of the replicas on a node.
 //! - [`install`], [`refound`] and their like: the same for a replica that comes or goes other than
 //!   by its own log.
@@ -26,8 +27,8 @@ mod slots;
 
 pub use ownership::unowned;
 pub use record::{
-    Allowance, ApplyState, Frozen, MergeId, Phase, PluginId, ShardRecord, first_replica,
-    node_number,
+    Allowance, ApplyState, Frozen, MergeId, Phase, PluginId, ReplicaState, ShardDescriptor,
+    ShardRecord, first_replica, node_number,
 };
 pub use replicas::{Installed, Refounded, bars_founding, gets_back, install, refound};
 pub use routing_key::check_key;

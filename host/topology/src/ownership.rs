@@ -10,12 +10,12 @@ use raft_lite::{GroupId, planted};
 
 use crate::{
     meta::MetaState,
-    record::ShardRecord,
+    record::{ShardDescriptor, ShardRecord},
     slots::{SlotRange, normalized, overlap, without},
 };
 
 /// Enters a shard's newest record among those of the others; each slot keeps one owner at most.
-pub(crate) fn enter(shards: &mut BTreeMap<GroupId, ShardRecord>, record: ShardRecord) {
+pub(crate) fn enter(shards: &mut BTreeMap<GroupId, ShardDescriptor>, record: ShardDescriptor) {
     let mut slots = record.slots.clone();
     for other in shards.values_mut().filter(|other| other.group != record.group) {
         if !overlap(&other.slots, &record.slots) {
@@ -27,7 +27,7 @@ pub(crate) fn enter(shards: &mut BTreeMap<GroupId, ShardRecord>, record: ShardRe
             slots = without(&slots, &other.slots);
         }
     }
-    shards.insert(record.group, ShardRecord { slots, ..record });
+    shards.insert(record.group, ShardDescriptor { slots, ..record });
 }
 
 impl MetaState {
@@ -36,7 +36,7 @@ impl MetaState {
     pub fn shards_seen_with<'a>(
         &self,
         replicas: impl IntoIterator<Item = &'a ShardRecord>,
-    ) -> BTreeMap<GroupId, ShardRecord> {
+    ) -> BTreeMap<GroupId, ShardDescriptor> {
         let mut shards = self.shards.clone();
         for own in replicas {
             let is_older = shards.get(&own.group).is_some_and(|known| known.epoch >= own.epoch);
@@ -46,7 +46,7 @@ impl MetaState {
             for source in &own.absorbed {
                 shards.remove(source);
             }
-            enter(&mut shards, own.clone());
+            enter(&mut shards, own.shard.clone());
         }
         shards
     }
@@ -64,20 +64,23 @@ pub fn unowned<'a>(
 
 #[cfg(test)]
 mod tests {
-    use raft_lite::Epoch;
+    use raft_lite::{Epoch, ReplicaId};
 
     use super::*;
     use crate::slots::Slot;
 
     fn record(group: u64, epoch: u64, slots: (u32, u32)) -> ShardRecord {
         let slots = vec![SlotRange { start: Slot(slots.0), end: Slot(slots.1) }];
-        ShardRecord { group: GroupId(group), epoch: Epoch(epoch), slots, ..ShardRecord::default() }
+        let (group, epoch) = (GroupId(group), Epoch(epoch));
+        ShardDescriptor { group, epoch, slots, ..ShardDescriptor::default() }
+            .into_record(ReplicaId(1))
     }
 
     #[test]
     fn a_node_that_applied_a_split_or_a_merge_goes_by_it_before_the_cluster_has_heard_of_it() {
         let mut copy = MetaState { slots: 8, next_group: 3, ..MetaState::default() };
-        copy.shards = [record(1, 1, (0, 4)), record(2, 4, (4, 8))].map(|r| (r.group, r)).into();
+        copy.shards =
+            [record(1, 1, (0, 4)), record(2, 4, (4, 8))].map(|r| (r.group, r.shard)).into();
         let owner = |own: &[ShardRecord], slot| {
             let shards = copy.shards_seen_with(own);
             let mut owners = shards.values().filter(|shard| shard.owns(Slot(slot)));
@@ -88,7 +91,8 @@ mod tests {
         // The split made a group that this copy has no number for yet.
         let split = [record(1, 2, (0, 2)), record(3, 2, (2, 4))];
         assert_eq!([1, 2, 4].map(|slot| owner(&split, slot)), [Some(1), Some(3), Some(2)]);
-        let merged = [ShardRecord { absorbed: vec![GroupId(2)], ..record(1, 5, (0, 8)) }];
+        let mut merged = [record(1, 5, (0, 8))];
+        merged[0].shard.absorbed = vec![GroupId(2)];
         assert_eq!([1, 4].map(|slot| owner(&merged, slot)), [Some(1), Some(1)]);
         // A replica that lags behind takes nothing back.
         let lagging = [record(2, 3, (0, 8))];
@@ -98,7 +102,7 @@ mod tests {
     #[test]
     fn slots_are_unowned_that_no_replica_here_has() {
         let here = [record(1, 1, (0, 2)), record(2, 1, (4, 6))];
-        let slots = record(3, 1, (1, 8)).slots;
+        let slots = record(3, 1, (1, 8)).shard.slots;
         let left = unowned(slots, &here);
         let ranges: Vec<_> = left.iter().map(|range| (range.start.0, range.end.0)).collect();
         assert_eq!(ranges, [(2, 4), (6, 8)]);

@@ -1,16 +1,19 @@
-//! What is on record of each replica beside its data.
+//! A shard's descriptor, and what is on record of each replica beside its data.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod encoding;
 
-use prost::Message;
-use raft_kv_formats::stored;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Deref,
+};
+
 use raft_lite::{
     Command, Epoch, GroupDescriptor, GroupId, INITIAL_POSITION, Index, LogPosition, Membership,
     MembershipChange, NodeId, Rejection, ReplicaId, ReplicaRecord, Term, planted,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::slots::{MAX_SLOTS, Slot, SlotRange, flattened};
+use crate::slots::{Slot, SlotRange};
 
 /// A plugin module's name: the SHA-256 of its bytes.
 pub type PluginId = [u8; 32];
@@ -19,14 +22,30 @@ pub type PluginId = [u8; 32];
 /// refuse what is more than an hour off, but can judge that only while their clocks agree.
 const LONGEST_OPEN_MS: u64 = 366 * 24 * 3_600_000;
 
-/// What a shard is and what this node's replica of it is. Changes only by
-/// structural entries.
+/// What a replica stores beside its data. It dereferences to the shard's descriptor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardRecord {
-    /// The shard's Raft group.
-    pub group: GroupId,
+    pub shard: ShardDescriptor,
+    pub local: ReplicaState,
+}
+
+/// The part of a record that differs between the replicas of a shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaState {
     /// The replica on this node.
     pub replica: ReplicaId,
+    /// Its Raft log was created.
+    pub started: bool,
+    /// Its applied position came with a snapshot.
+    pub applied_by_snapshot: bool,
+}
+
+/// A shard, as the whole cluster knows it. Only changes of members and structural entries change
+/// it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShardDescriptor {
+    /// The shard's Raft group.
+    pub group: GroupId,
     /// The shard's name.
     pub name: String,
     /// Version of the shard's slots and replicas.
@@ -68,10 +87,6 @@ pub struct ShardRecord {
     pub session_ahead_ms: u64,
     /// The epoch since its time was last set: entries proposed before that do not move it.
     pub timed_since: Epoch,
-    /// Its Raft log was created.
-    pub started: bool,
-    /// Its applied position came with a snapshot.
-    pub applied_by_snapshot: bool,
 }
 
 /// What one command may use, where the shard says so; 0 for what every shard has unless it does.
@@ -96,6 +111,11 @@ impl Allowance {
 /// What a shard takes part in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
+    /// It is new, and takes nothing until it is opened.
+    Creating {
+        /// The creation, numbered as merges are: an `Unfreeze` of this number opens the shard.
+        creation: MergeId,
+    },
     /// It serves.
     #[default]
     Serving,
@@ -129,23 +149,6 @@ pub struct Frozen {
     pub state_hash: u64,
 }
 
-impl Frozen {
-    /// The group that a new shard waits for until it is opened: there is none.
-    const NOBODY: GroupId = GroupId(u64::MAX);
-
-    /// The state of a new shard that takes nothing until it is opened.
-    pub fn closed(merge: MergeId) -> Self {
-        Frozen {
-            merge,
-            target: Self::NOBODY,
-            epoch: Epoch(0),
-            index: Index(0),
-            time_ms: 0,
-            state_hash: 0,
-        }
-    }
-}
-
 /// An attempt to merge one shard into another; never used again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MergeId(pub u64);
@@ -173,16 +176,21 @@ pub fn first_replica(group: GroupId) -> ReplicaId {
     ReplicaId(group.0.saturating_add(1) << 16)
 }
 
-impl ShardRecord {
-    /// Whether the shard is about to be merged into another, or deleted.
+impl ShardDescriptor {
+    /// The record of a replica of the shard that has no log yet.
+    pub fn into_record(self, replica: ReplicaId) -> ShardRecord {
+        ShardRecord { shard: self, local: ReplicaState { replica, ..ReplicaState::default() } }
+    }
+
+    /// Whether the shard takes no commands: it is new, or about to be merged into another or deleted.
     #[inline]
     pub fn is_frozen(&self) -> bool {
-        matches!(self.phase, Phase::Frozen(_) | Phase::Retired)
+        matches!(self.phase, Phase::Creating { .. } | Phase::Frozen(_) | Phase::Retired)
     }
 
     /// Whether it is new and was not opened yet: it has taken no command.
     pub fn is_closed(&self) -> bool {
-        matches!(self.phase, Phase::Frozen(frozen) if frozen.target == Frozen::NOBODY)
+        matches!(self.phase, Phase::Creating { .. })
     }
 
     /// Whether its members and slots may change.
@@ -203,13 +211,7 @@ impl ShardRecord {
         is_settled.then(|| self.nodes.values().map(String::as_str).collect())
     }
 
-    /// The record of a replica that applies entries: such a replica has a log, and if that is
-    /// missing later, it was lost; and what it has applied from then on came by the log.
-    pub fn in_service(&self) -> Self {
-        ShardRecord { started: true, applied_by_snapshot: false, ..self.clone() }
-    }
-
-    /// The record after a change of members; `None` if it is not allowed.
+    /// The shard after a change of members; `None` if it is not allowed.
     pub fn with_members(&self, epoch: Epoch, change: &MembershipChange) -> Option<Self> {
         if !self.is_current(epoch) || !self.may_change() {
             return None;
@@ -225,7 +227,7 @@ impl ShardRecord {
         }
         let members = membership.members();
         nodes.retain(|node, _| members.values().any(|member| member == node));
-        Some(ShardRecord { epoch: self.epoch.next(), membership, nodes, ..self.clone() })
+        Some(ShardDescriptor { epoch: self.epoch.next(), membership, nodes, ..self.clone() })
     }
 
     /// Checks a command before anything else is looked at, at `now_ms` by the sessions' time.
@@ -281,19 +283,42 @@ impl ShardRecord {
     pub fn node_ids(&self, members: &BTreeMap<ReplicaId, NodeId>) -> Vec<String> {
         members.keys().filter_map(|replica| self.node_of(*replica)).map(str::to_owned).collect()
     }
+}
+
+impl Deref for ShardRecord {
+    type Target = ShardDescriptor;
+
+    #[inline]
+    fn deref(&self) -> &ShardDescriptor {
+        &self.shard
+    }
+}
+
+impl ShardRecord {
+    /// The same replica, with another descriptor.
+    pub fn with_shard(&self, shard: ShardDescriptor) -> Self {
+        ShardRecord { shard, local: self.local }
+    }
+
+    /// The record of a replica that applies entries: such a replica has a log, and if that is
+    /// missing later, it was lost; and what it has applied from then on came by the log.
+    pub fn in_service(&self) -> Self {
+        let local = ReplicaState { started: true, applied_by_snapshot: false, ..self.local };
+        ShardRecord { shard: self.shard.clone(), local }
+    }
 
     /// What raft-lite has to know of the replica, which applied its log up to
     /// `applied`.
-    pub fn descriptor(&self, applied: LogPosition) -> GroupDescriptor {
+    pub fn group_descriptor(&self, applied: LogPosition) -> GroupDescriptor {
         GroupDescriptor {
             group: self.group,
-            replica: self.replica,
+            replica: self.local.replica,
             membership: self.membership.clone(),
             epoch: self.epoch,
             record: ReplicaRecord {
                 applied,
-                started: self.started,
-                applied_by_snapshot: self.applied_by_snapshot,
+                started: self.local.started,
+                applied_by_snapshot: self.local.applied_by_snapshot,
             },
             halted: None,
         }
@@ -335,163 +360,6 @@ impl ApplyState {
         let mut next = || fields.next().unwrap_or_default();
         let applied = LogPosition { index: Index(next()), term: Term(next()) };
         Some(ApplyState { applied, time_ms: next(), state_hash: next() })
-    }
-}
-
-impl ShardRecord {
-    /// The record as it is stored and sent.
-    pub fn encode(&self) -> Vec<u8> {
-        let (phase, merge, frozen) = self.phase.to_stored();
-        let members = |part: &BTreeMap<ReplicaId, NodeId>| {
-            let member = |(replica, node): (&ReplicaId, &NodeId)| stored::Member {
-                replica: replica.0,
-                node: self.nodes.get(node).cloned().unwrap_or_default(),
-            };
-            part.iter().map(member).collect()
-        };
-        stored::ShardRecord {
-            group: self.group.0,
-            replica: self.replica.0,
-            name: self.name.clone(),
-            epoch: self.epoch.0,
-            slots: flattened(&self.slots),
-            voters: members(&self.membership.voters),
-            outgoing: members(&self.membership.outgoing),
-            learners: members(&self.membership.learners),
-            next_replica: self.membership.next_replica.0,
-            plugin: self.plugin.to_vec(),
-            phase,
-            merge,
-            frozen,
-            last_merge: self.last_merge.0,
-            last_group: self.last_group.0,
-            index_base: self.index_base,
-            absorbed: self.absorbed.iter().map(|group| group.0).collect(),
-            fuel: self.allowance.fuel,
-            memory_bytes: self.allowance.memory_bytes,
-            fresh_instances: self.allowance.fresh_instances,
-            previous: self.previous.map(Vec::from).unwrap_or_default(),
-            previous_fuel: self.previous_allowance.fuel,
-            previous_memory_bytes: self.previous_allowance.memory_bytes,
-            previous_fresh_instances: self.previous_allowance.fresh_instances,
-            activated_at: self.activated_at,
-            rebuilt_from: self.rebuilt_from.map_or(0, |group| group.0),
-            session_ahead_ms: self.session_ahead_ms,
-            timed_since: self.timed_since.0,
-            started: self.started,
-            applied_by_snapshot: self.applied_by_snapshot,
-        }
-        .encode_to_vec()
-    }
-
-    /// Reads [`ShardRecord::encode`].
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let stored = stored::ShardRecord::decode(bytes).map_err(|error| error.to_string())?;
-        let plugin = stored.plugin.try_into().map_err(|_| "the plugin's hash is not 32 bytes")?;
-        let slots = slots_from_stored(&stored.slots)?;
-        let mut nodes = BTreeMap::new();
-        let mut members = |part: Vec<stored::Member>| -> BTreeMap<ReplicaId, NodeId> {
-            part.into_iter()
-                .map(|member| {
-                    let number = node_number(&member.node);
-                    nodes.insert(number, member.node);
-                    (ReplicaId(member.replica), number)
-                })
-                .collect()
-        };
-        let mut membership = Membership {
-            voters: members(stored.voters),
-            outgoing: members(stored.outgoing),
-            learners: members(stored.learners),
-            next_replica: ReplicaId(stored.next_replica),
-        };
-        if stored.next_replica == 0 {
-            // Written before members could change.
-            membership = Membership::of_voters(membership.voters);
-        }
-        Ok(ShardRecord {
-            group: GroupId(stored.group),
-            replica: ReplicaId(stored.replica),
-            name: stored.name,
-            epoch: Epoch(stored.epoch),
-            slots,
-            membership,
-            nodes,
-            plugin,
-            phase: Phase::from_stored(stored.phase, stored.merge, stored.frozen)?,
-            last_merge: MergeId(stored.last_merge),
-            last_group: GroupId(stored.last_group),
-            index_base: stored.index_base,
-            absorbed: stored.absorbed.into_iter().map(GroupId).collect(),
-            allowance: Allowance {
-                fuel: stored.fuel,
-                memory_bytes: stored.memory_bytes,
-                fresh_instances: stored.fresh_instances,
-            },
-            // None is written as no bytes.
-            previous: stored.previous.try_into().ok(),
-            previous_allowance: Allowance {
-                fuel: stored.previous_fuel,
-                memory_bytes: stored.previous_memory_bytes,
-                fresh_instances: stored.previous_fresh_instances,
-            },
-            activated_at: stored.activated_at,
-            rebuilt_from: Some(stored.rebuilt_from).filter(|group| *group != 0).map(GroupId),
-            session_ahead_ms: stored.session_ahead_ms,
-            timed_since: Epoch(stored.timed_since),
-            started: stored.started,
-            applied_by_snapshot: stored.applied_by_snapshot,
-        })
-    }
-}
-
-/// Reads slot ranges: starts and ends, in turn. Whoever wrote them, keys can be made of all slots.
-fn slots_from_stored(stored: &[u32]) -> Result<Vec<SlotRange>, String> {
-    let (pairs, rest) = stored.as_chunks::<2>();
-    if !rest.is_empty() {
-        return Err("a slot range has no end".to_owned());
-    }
-    let mut least = 0;
-    for [start, end] in pairs {
-        let is_valid = least <= *start && start < end && *end <= MAX_SLOTS;
-        if !is_valid {
-            return Err(format!("its slots {start}..{end} are out of order or out of range"));
-        }
-        least = *end;
-    }
-    let range = |[start, end]: &[u32; 2]| SlotRange { start: Slot(*start), end: Slot(*end) };
-    Ok(pairs.iter().map(range).collect())
-}
-
-impl Phase {
-    fn to_stored(self) -> (u32, u64, Option<stored::Frozen>) {
-        match self {
-            Phase::Serving => (0, 0, None),
-            Phase::Prepared { merge } => (1, merge.0, None),
-            Phase::Frozen(Frozen { merge, target, epoch, index, time_ms, state_hash }) => {
-                let (target, epoch, index) = (target.0, epoch.0, index.0);
-                (2, merge.0, Some(stored::Frozen { target, index, time_ms, state_hash, epoch }))
-            }
-            Phase::Retired => (3, 0, None),
-        }
-    }
-
-    fn from_stored(
-        phase: u32,
-        merge: u64,
-        frozen: Option<stored::Frozen>,
-    ) -> Result<Self, &'static str> {
-        let merge = MergeId(merge);
-        match (phase, frozen) {
-            (0, None) => Ok(Phase::Serving),
-            (1, None) => Ok(Phase::Prepared { merge }),
-            (2, Some(stored::Frozen { target, index, time_ms, state_hash, epoch })) => {
-                let (target, epoch, index) = (GroupId(target), Epoch(epoch), Index(index));
-                Ok(Phase::Frozen(Frozen { merge, target, epoch, index, time_ms, state_hash }))
-            }
-            (3, None) => Ok(Phase::Retired),
-            _ => Err("it is in no known phase"),
-        }
     }
 }
 

@@ -8,7 +8,7 @@
 use raft_lite::{GroupId, ReplicaId, planted};
 
 use crate::{
-    record::{ApplyState, Phase, ShardRecord},
+    record::{ApplyState, Phase, ReplicaState, ShardDescriptor, ShardRecord},
     shard_change::first_state,
     slots::{SlotRange, normalized, overlap, without},
 };
@@ -30,7 +30,7 @@ pub struct Installed {
 /// # Errors
 /// If another replica here owns slots that the snapshot covers: it has to change first.
 pub fn install<'a>(
-    snapshot: ShardRecord,
+    snapshot: ShardDescriptor,
     replica: ReplicaId,
     here: impl IntoIterator<Item = &'a ShardRecord>,
 ) -> Result<Installed, GroupId> {
@@ -44,19 +44,19 @@ pub fn install<'a>(
         if other.group == snapshot.group {
             before.extend_from_slice(&other.slots);
         } else if was_taken_in(other) {
-            buried.push((other.group, other.replica));
+            buried.push((other.group, other.local.replica));
             before.extend_from_slice(&other.slots);
         } else if overlap(&other.slots, &snapshot.slots) && !planted("two local owners") {
             return Err(other.group);
         }
     }
-    let record = ShardRecord { replica, started: false, applied_by_snapshot: true, ..snapshot };
-    Ok(Installed { record, buried, before })
+    let local = ReplicaState { replica, started: false, applied_by_snapshot: true };
+    Ok(Installed { record: ShardRecord { shard: snapshot, local }, buried, before })
 }
 
 /// The replica here that keeps a shard from being founded: it owns some of its slots.
 pub fn bars_founding<'a>(
-    record: &ShardRecord,
+    record: &ShardDescriptor,
     here: impl IntoIterator<Item = &'a ShardRecord>,
 ) -> Option<&'a ShardRecord> {
     here.into_iter().find(|other| overlap(&other.slots, &record.slots))
@@ -75,15 +75,20 @@ pub struct Refounded {
 
 /// Founds a group with the state of a replica here that is out of service for good. `None` if
 /// that does not own the slots.
-pub fn refound(record: ShardRecord, old: &ShardRecord, state: &ApplyState) -> Option<Refounded> {
+pub fn refound(
+    mut record: ShardRecord,
+    old: &ShardRecord,
+    state: &ApplyState,
+) -> Option<Refounded> {
     if !without(&record.slots, &old.slots).is_empty() {
         return None;
     }
-    let shown = old.shown_index(state.applied.index);
+    record.shard.index_base = record.index_base.max(old.shown_index(state.applied.index));
+    let slots = without(&old.slots, &record.slots);
     Some(Refounded {
         state: first_state(state, record.group),
-        old: ShardRecord { slots: without(&old.slots, &record.slots), ..old.clone() },
-        record: ShardRecord { index_base: record.index_base.max(shown), ..record },
+        old: old.with_shard(ShardDescriptor { slots, ..old.shard.clone() }),
+        record,
     })
 }
 
@@ -96,5 +101,5 @@ pub fn gets_back<'a>(
 ) -> Option<ShardRecord> {
     let old = here.into_iter().find(|other| Some(other.group) == going.rebuilt_from)?;
     let slots = normalized(old.slots.iter().chain(&going.slots).copied());
-    Some(ShardRecord { slots, ..old.clone() })
+    Some(old.with_shard(ShardDescriptor { slots, ..old.shard.clone() }))
 }

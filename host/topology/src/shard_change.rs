@@ -12,7 +12,7 @@
 //! - a deletion that was cancelled never takes effect;
 //! - a split makes a group that is newer than all that its slots belonged to: whoever is behind can
 //!   not have a shard made again that has ended;
-//! - a shard that is frozen, prepared or retired changes in no other way;
+//! - a shard that is new, frozen, prepared or retired changes in no other way;
 //! - the time that sessions go by never goes back, whatever the shard's time is set to.
 
 mod encoding;
@@ -23,7 +23,10 @@ use raft_lite::{GroupId, Index, Membership, ReplicaId, planted};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    record::{Allowance, ApplyState, Frozen, MergeId, Phase, PluginId, ShardRecord, first_replica},
+    record::{
+        Allowance, ApplyState, Frozen, MergeId, Phase, PluginId, ShardDescriptor, ShardRecord,
+        first_replica,
+    },
     slots::{SlotRange, normalized, without},
 };
 
@@ -74,7 +77,7 @@ pub enum ShardChange {
         /// The shard that was to be merged into this one.
         source: GroupId,
     },
-    /// Ends a merge on the source's side.
+    /// Ends a merge on the source's side, or opens a new shard.
     Unfreeze {
         /// The merge.
         merge: MergeId,
@@ -197,7 +200,7 @@ pub trait Surroundings {
     /// The newest replica of a group that was removed from this node.
     fn last_removed(&self, group: GroupId) -> Option<ReplicaId>;
     /// Whether the plugin has stored anything in the shard's slots.
-    fn is_empty(&self, record: &ShardRecord) -> Result<bool, String>;
+    fn is_empty(&self, record: &ShardDescriptor) -> Result<bool, String>;
 }
 
 impl ShardChange {
@@ -212,7 +215,7 @@ impl ShardChange {
         mut state: ApplyState,
         around: &dyn Surroundings,
     ) -> Result<Result<Changed, Refusal>, String> {
-        let mut after = ShardRecord { epoch: record.epoch.next(), ..record.clone() };
+        let mut after = ShardDescriptor { epoch: record.epoch.next(), ..record.shard.clone() };
         let (mut child, mut absorbed, mut lost) = (None, None, Vec::new());
         match self {
             ShardChange::Split { child: group, name, slots } => {
@@ -232,10 +235,11 @@ impl ShardChange {
                 let born = child_of(record, &state, *group, name, slots)?;
                 // Else it was removed before this replica heard that it was made, or came by a
                 // snapshot from after it gave these slots away.
-                let was_here = around.last_removed(*group).is_some_and(|last| born.replica <= last)
-                    && !planted("removed child is born again");
+                let was_here =
+                    around.last_removed(*group).is_some_and(|last| born.local.replica <= last)
+                        && !planted("removed child is born again");
                 if was_here || around.shard(*group).is_some() {
-                    lost = born.slots;
+                    lost = born.shard.slots;
                 } else {
                     child = Some((born, first_state(&state, *group)));
                 }
@@ -274,7 +278,7 @@ impl ShardChange {
                 }
                 take_in(&mut after, &mut state, &taken);
                 after.end(*merge);
-                absorbed = Some((*source, taken.0.replica));
+                absorbed = Some((*source, taken.0.local.replica));
             }
             // Where there is nothing to end, the merge has come to its end all the same: a `Prepare` or
             // `Freeze` under way, or one that comes late, is void. In other phases it is anyway.
@@ -285,8 +289,8 @@ impl ShardChange {
                 _ => return Ok(Err(Refusal::Busy)),
             },
             ShardChange::Unfreeze { merge } => match record.phase {
-                Phase::Frozen(frozen)
-                    if frozen.merge == *merge || planted("another merge unfreezes") =>
+                Phase::Creating { creation: held } | Phase::Frozen(Frozen { merge: held, .. })
+                    if held == *merge || planted("another merge unfreezes") =>
                 {
                     after.end(*merge);
                 }
@@ -326,11 +330,11 @@ impl ShardChange {
                 state.time_ms = *time_ms;
             }
         }
-        Ok(Ok(Changed { record: after, state, child, absorbed, lost }))
+        Ok(Ok(Changed { record: record.with_shard(after), state, child, absorbed, lost }))
     }
 }
 
-impl ShardRecord {
+impl ShardDescriptor {
     /// The shard runs a plugin within an allowance after the entry at `index`.
     fn activate(
         &mut self,
@@ -367,7 +371,7 @@ impl ShardRecord {
 
 /// Whether a shard can take part in a merge with another one on these nodes.
 fn check_merge(
-    record: &ShardRecord,
+    record: &ShardDescriptor,
     merge: MergeId,
     nodes: &BTreeSet<String>,
 ) -> Result<(), Refusal> {
@@ -378,7 +382,10 @@ fn check_merge(
 }
 
 /// Whether a shard serves, with voters only, on these nodes if any are named.
-fn check_settled(record: &ShardRecord, nodes: Option<&BTreeSet<String>>) -> Result<(), Refusal> {
+fn check_settled(
+    record: &ShardDescriptor,
+    nodes: Option<&BTreeSet<String>>,
+) -> Result<(), Refusal> {
     if !record.may_change() {
         return Err(Refusal::Busy);
     }
@@ -402,11 +409,11 @@ fn child_of(
     let nodes = parent.membership.voters.values().copied();
     let ids = (first_replica(group).0..).map(ReplicaId);
     let membership = Membership::of_voters(ids.zip(nodes).collect());
-    let node = parent.membership.node_of(parent.replica);
+    let node = parent.membership.node_of(parent.local.replica);
     let replica = node.and_then(|node| membership.replica_on(node));
-    Ok(ShardRecord {
+    let replica = replica.ok_or("a split's child has no replica here")?;
+    let child = ShardDescriptor {
         group,
-        replica: replica.ok_or("a split's child has no replica here")?,
         name: name.to_owned(),
         epoch: parent.epoch.after(u64::from(!planted("child is no newer than its parent"))),
         slots: slots.to_vec(),
@@ -422,8 +429,9 @@ fn child_of(
             false => parent.shown_index(state.applied.index),
         },
         session_ahead_ms: parent.session_ahead_ms,
-        ..ShardRecord::default()
-    })
+        ..ShardDescriptor::default()
+    };
+    Ok(child.into_record(replica))
 }
 
 /// A child's state before its first entry.
@@ -450,7 +458,7 @@ fn frozen_source(
 }
 
 fn take_in(
-    target: &mut ShardRecord,
+    target: &mut ShardDescriptor,
     state: &mut ApplyState,
     (source, frozen): &(ShardRecord, Frozen),
 ) {

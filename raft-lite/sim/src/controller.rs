@@ -8,7 +8,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use raft_kv_topology::{
-    MergeId, Phase, Refusal, ShardChange, ShardRecord,
+    MergeId, Phase, Refusal, ShardChange, ShardDescriptor, ShardRecord, first_replica,
     meta::{
         Begin, Change, EndShard, MetaState, Observe, Operation, OperationStep, Outcome, Step, Task,
         TaskKind, why_no_merge,
@@ -65,7 +65,7 @@ fn task(kind: TaskKind) -> Task {
     Task { kind: kind as i32, ..Task::default() }
 }
 
-fn nodes_of(record: &ShardRecord) -> BTreeSet<String> {
+fn nodes_of(record: &ShardDescriptor) -> BTreeSet<String> {
     record.nodes.values().cloned().collect()
 }
 
@@ -137,7 +137,8 @@ impl Sim {
         }
         let node = &operation.task.nodes[0];
         let plugin = view.user_shards().next().map(|shard| shard.plugin).unwrap_or_default();
-        let record = view.to_be_founded(operation, node, plugin);
+        let shard = view.to_be_founded(operation, node, plugin);
+        let record = shard.into_record(first_replica(GroupId(operation.child)));
         let node = node_number(node);
         if self.nodes[&node].is_at_work()
             && let Some(descriptor) = self.nodes[&node].machine.found(record, operation.started_ms)
@@ -369,7 +370,7 @@ impl Sim {
     }
 
     /// Whether every replica of a merge's source says that it is frozen.
-    fn all_frozen(&self, source: &ShardRecord, merge: MergeId) -> bool {
+    fn all_frozen(&self, source: &ShardDescriptor, merge: MergeId) -> bool {
         source.nodes.keys().all(|node| {
             let node = &self.nodes[node];
             let record = node.machine.record(source.group).filter(|_| node.is_at_work());
@@ -489,7 +490,7 @@ impl Sim {
     pub(crate) fn begin_merge(&mut self) {
         let Some(shard) = self.random_shard() else { return };
         let nodes = self.meta.shard_named(&shard).map(nodes_of).unwrap_or_default();
-        let fits = |other: &&ShardRecord| other.name != shard && nodes_of(other) == nodes;
+        let fits = |other: &&ShardDescriptor| other.name != shard && nodes_of(other) == nodes;
         let beside = self.meta.user_shards().find(fits).map(|other| other.name.clone());
         let source = beside.filter(|_| self.rng.random_bool(0.8)).or_else(|| self.random_shard());
         if let Some(source) = source {

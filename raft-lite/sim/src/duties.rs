@@ -52,7 +52,7 @@ impl Sim {
     fn remove_orphans(&mut self, id: NodeId) {
         let (records, copy) = (self.nodes[&id].machine.records(), self.nodes[&id].copy.clone());
         for record in &records {
-            let (group, replica) = (record.group, record.replica);
+            let (group, replica) = (record.group, record.local.replica);
             if copy.has_ended(group)
                 && copy.is_of_no_use(record, id, records.iter().map(|record| &**record))
             {
@@ -74,7 +74,7 @@ impl Sim {
         for record in self.nodes[&id].machine.records() {
             let group = record.group;
             match record.phase {
-                Phase::Serving | Phase::Retired => continue,
+                Phase::Creating { .. } | Phase::Serving | Phase::Retired => continue,
                 _ if !self.nodes[&id].leads_settled(group) => continue,
                 Phase::Prepared { merge } if copy.is_over(merge) => {
                     self.order(None, id, &record, &ShardChange::Cancel { merge, source: group });

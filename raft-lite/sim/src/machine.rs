@@ -160,8 +160,8 @@ impl SimMachine {
     pub(crate) fn start(&self) -> Vec<GroupDescriptor> {
         let state = &mut *self.state();
         let descriptors = state.now.descriptors();
-        for replica in state.now.replicas.values_mut().filter(|r| !r.record.started) {
-            Arc::make_mut(&mut replica.record).started = true;
+        for replica in state.now.replicas.values_mut().filter(|r| !r.record.local.started) {
+            Arc::make_mut(&mut replica.record).local.started = true;
         }
         state.flush();
         descriptors
@@ -188,7 +188,7 @@ impl SimMachine {
         let state = &mut *self.state();
         let mut after = state.now.clone();
         if let Some(replica) = after.replicas.get(&group) {
-            after.fenced.insert(group, (replica.record.replica, reason.to_owned()));
+            after.fenced.insert(group, (replica.record.local.replica, reason.to_owned()));
         }
         state.write_durably(after);
     }
@@ -210,7 +210,7 @@ impl SimMachine {
     }
 
     pub(crate) fn replica(&self, group: GroupId) -> Option<ReplicaId> {
-        self.state().now.replicas.get(&group).map(|replica| replica.record.replica)
+        self.state().now.replicas.get(&group).map(|replica| replica.record.local.replica)
     }
 
     /// The newest replica of a group that was removed from here.

@@ -47,7 +47,7 @@ use std::{
 };
 
 use raft_kv_topology::{
-    ShardRecord, Slot, SlotRange, first_replica,
+    ShardDescriptor, Slot, SlotRange, first_replica,
     meta::{Change, MetaError, MetaReply, MetaState, NodeEntry},
     node_number,
 };
@@ -151,24 +151,24 @@ fn name_of(node: u64) -> String {
 }
 
 /// The record of a group that is there from the beginning, on the first `founders` nodes.
-fn first_record(group: u64, groups: u64, slots: u32, founders: u64) -> ShardRecord {
+fn first_record(group: u64, groups: u64, slots: u32, founders: u64) -> ShardDescriptor {
     let names = (1..=founders).map(name_of);
     let nodes: BTreeMap<NodeId, String> = names.map(|name| (node_number(&name), name)).collect();
     let replicas = (first_replica(GroupId(group)).0..).map(ReplicaId);
     let range = |slot| SlotRange { start: Slot(slot), end: Slot(slot + 1) };
-    ShardRecord {
+    ShardDescriptor {
         group: GroupId(group),
         name: format!("s{group}"),
         epoch: Epoch(1),
         slots: (group as u32 - 1..slots).step_by(groups as usize).map(range).collect(),
         membership: Membership::of_voters(replicas.zip(nodes.keys().copied()).collect()),
         nodes,
-        ..ShardRecord::default()
+        ..ShardDescriptor::default()
     }
 }
 
 /// The state of a cluster that was just born.
-fn first_meta(nodes: u64, slots: u32, records: &[ShardRecord]) -> MetaState {
+fn first_meta(nodes: u64, slots: u32, records: &[ShardDescriptor]) -> MetaState {
     let entry = |node| {
         let entry = NodeEntry { address: name_of(node), folder: node, ..NodeEntry::default() };
         (name_of(node), entry)
@@ -189,7 +189,7 @@ impl Sim {
         let mut rng = SmallRng::seed_from_u64(seed);
         let slots = FEWEST_SLOTS.max(groups as u32);
         let founders = nodes.min(climate.founders);
-        let records: Vec<ShardRecord> =
+        let records: Vec<ShardDescriptor> =
             (1..=groups).map(|group| first_record(group, groups, slots, founders)).collect();
         let meta = Arc::new(first_meta(nodes, slots, &records));
         let snapshots = Arc::<Snapshots>::default();
@@ -201,7 +201,7 @@ impl Sim {
             node.machine.set_writes_per_flush(climate.writes_per_flush);
             for record in &records {
                 if let Some(replica) = record.membership.replica_on(*id) {
-                    let record = ShardRecord { replica, ..record.clone() };
+                    let record = record.clone().into_record(replica);
                     node.machine.found(record, FIRST_UNIX_MILLIS);
                 }
             }

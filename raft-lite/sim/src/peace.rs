@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use raft_kv_topology::{Phase, ShardRecord, count, meta::Operation};
+use raft_kv_topology::{Phase, ShardDescriptor, count, meta::Operation};
 use raft_lite::{GroupId, GroupStatus, INITIAL_POSITION, Membership, NodeId, ReplicaId};
 
 use crate::{
@@ -69,7 +69,8 @@ impl Sim {
                 picture += &format!("node {id}: {}\n", line(&status));
             }
             for record in node.machine.records() {
-                picture += &format!("node {id}: {}\n", line_of(&record));
+                let replica = record.local.replica;
+                picture += &format!("node {id}: replica {replica} of {}\n", line_of(&record));
             }
         }
         for shard in self.meta.shards.values() {
@@ -224,12 +225,10 @@ impl Sim {
 }
 
 /// A record on a line.
-fn line_of(record: &ShardRecord) -> String {
-    let ShardRecord { group, replica, epoch, slots, phase, absorbed, .. } = record;
+fn line_of(record: &ShardDescriptor) -> String {
+    let ShardDescriptor { group, epoch, slots, phase, absorbed, .. } = record;
     let count = count(slots);
-    format!(
-        "group {group} replica {replica} at epoch {epoch}: {count} slots, {phase:?}, absorbed {absorbed:?}"
-    )
+    format!("group {group} at epoch {epoch}: {count} slots, {phase:?}, absorbed {absorbed:?}")
 }
 
 /// A status on a line.

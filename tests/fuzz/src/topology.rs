@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_topology::{
-    ApplyState, Changed, Frozen, MergeId, Phase, ShardChange, ShardRecord, Slot, SlotRange,
-    Surroundings, count,
+    ApplyState, Changed, Frozen, MergeId, Phase, ShardChange, ShardDescriptor, ShardRecord, Slot,
+    SlotRange, Surroundings, count,
     meta::{Begin, Change, MetaState, NodeEntry, Observe, Task, TaskKind},
     node_number, overlap,
 };
@@ -19,9 +19,8 @@ const NODES: [&str; 2] = ["node1", "node2"];
 
 /// A shard that the golden changes apply to.
 fn serving(group: u64, start: u32) -> ShardRecord {
-    ShardRecord {
+    let shard = ShardDescriptor {
         group: GroupId(group),
-        replica: ReplicaId(1),
         name: format!("shard_{group}"),
         epoch: Epoch(1),
         slots: vec![SlotRange { start: Slot(start), end: Slot(start + 10) }],
@@ -29,8 +28,9 @@ fn serving(group: u64, start: u32) -> ShardRecord {
             (1..).map(ReplicaId).zip(NODES.map(node_number)).collect(),
         ),
         nodes: NODES.map(|id| (node_number(id), id.to_owned())).into(),
-        ..ShardRecord::default()
-    }
+        ..ShardDescriptor::default()
+    };
+    shard.into_record(ReplicaId(1))
 }
 
 /// Checks that a replica could restart with this record.
@@ -62,7 +62,7 @@ impl Surroundings for Neighbour {
         None
     }
 
-    fn is_empty(&self, _: &ShardRecord) -> Result<bool, String> {
+    fn is_empty(&self, _: &ShardDescriptor) -> Result<bool, String> {
         Ok(self.0.is_none())
     }
 }
@@ -99,8 +99,15 @@ fn check_changed(before: &ShardRecord, state: &ApplyState, changed: &Changed) {
 
 pub(crate) fn change_seeds() -> Seeds {
     let (record, state) = (serving(1, 0).encode(), ApplyState::INITIAL.encode());
-    let frozen = Frozen { target: GroupId(1), index: Index(300), ..Frozen::closed(MergeId(7)) };
-    let source = ShardRecord { phase: Phase::Frozen(frozen), ..serving(2, 10) }.encode();
+    let frozen = Frozen {
+        merge: MergeId(7),
+        target: GroupId(1),
+        epoch: Epoch(0),
+        index: Index(300),
+        time_ms: 0,
+        state_hash: 0,
+    };
+    let source = ShardDescriptor { phase: Phase::Frozen(frozen), ..serving(2, 10).shard }.encode();
     let prepare = golden("stored", "change: prepare").remove(0);
     let alone_and_in_a_merge = |change: Vec<u8>| {
         [
@@ -117,6 +124,7 @@ pub(crate) fn members(input: &[u8]) {
     let Some(Ok(mut record)) = parts.next().map(ShardRecord::decode) else { return };
     for change in parts.filter_map(|part| MembershipChange::decode(part).ok()) {
         let Some(after) = record.with_members(record.epoch, &change) else { continue };
+        let after = record.with_shard(after);
         check_readable(&after);
         assert!(after.epoch >= record.epoch.next(), "the epoch does not rise");
         assert!(after.membership.next_replica >= record.membership.next_replica);
@@ -165,11 +173,11 @@ pub(crate) fn meta_seeds() -> Seeds {
         next_group: 3,
         next_operation: 1,
         nodes: ["node1", "node2", "node3"].map(node).into(),
-        shards: [serving(1, 0), serving(2, 10)].map(|record| (record.group, record)).into(),
+        shards: [serving(1, 0), serving(2, 10)].map(|record| (record.group, record.shard)).into(),
         ..MetaState::default()
     }
     .encode();
-    let newer = ShardRecord { epoch: Epoch(2), ..serving(1, 5) }.encode();
+    let newer = ShardDescriptor { epoch: Epoch(2), ..serving(1, 5).shard }.encode();
     let observe = Change::Observe(Observe { records: vec![newer.into()] }).to_bytes();
     let tasks = (0..32_i32).filter(|kind| TaskKind::try_from(*kind).is_ok());
     let mut seeds: Seeds = tasks.map(|kind| joined(&[&idle, &begin(kind), &observe])).collect();

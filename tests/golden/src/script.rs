@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, error::Error, fmt::Write, str::FromStr};
 
 use goldenscript::Context;
 use raft_kv_topology::{
-    Allowance, MergeId, Phase, ShardChange, ShardRecord, Slot, SlotRange, first_replica,
-    node_number,
+    Allowance, MergeId, Phase, ShardChange, ShardDescriptor, ShardRecord, Slot, SlotRange,
+    first_replica, node_number,
 };
 use raft_lite::{
     CommittedEntry, Effects, EntryKind, Epoch, GroupEntries, GroupId, Index, LogPosition,
@@ -152,18 +152,18 @@ impl<S: Subject> Runner<S> {
         let ids = ["a", "b"].map(|id| (node_number(id), id.to_owned()));
         let replicas = (first_replica(GroupId(1)).0..).map(ReplicaId);
         let voters = replicas.zip(ids.iter().map(|(number, _)| *number)).collect();
-        let record = ShardRecord {
+        let record = ShardDescriptor {
             group: GroupId(1),
             name: "s1".to_owned(),
             epoch: Epoch(1),
             slots: vec![SlotRange { start: Slot(0), end: Slot(SLOTS) }],
             membership: Membership::of_voters(voters),
             nodes: ids.into(),
-            ..ShardRecord::default()
+            ..ShardDescriptor::default()
         };
         let node = |id| {
             let replica = record.membership.replica_on(node_number(id)).unwrap();
-            let subject = S::new(ShardRecord { replica, ..record.clone() });
+            let subject = S::new(record.clone().into_record(replica));
             (id, Node { subject: Some(subject), logs: BTreeMap::new() })
         };
         Runner { nodes: ["a", "b"].map(node).into(), crashes }
@@ -314,13 +314,14 @@ impl<S: Subject> Node<S> {
                 self.change_members(*shard, change)
             }
             Command::Remove { shard, node } => {
-                let membership = self.record(GroupId(*shard))?.membership;
+                let membership = self.record(GroupId(*shard))?.shard.membership;
                 let replica = membership.replica_on(node_number(node)).ok_or("there is none")?;
                 let change = MembershipChange { remove: vec![replica.0], ..Default::default() };
                 self.change_members(*shard, change)
             }
             Command::Destroy { shard } => {
-                let (group, replica) = (GroupId(*shard), self.record(GroupId(*shard))?.replica);
+                let (group, replica) =
+                    (GroupId(*shard), self.record(GroupId(*shard))?.local.replica);
                 let destroyed = self.subject().machine().destroy_replica(group, replica);
                 destroyed.map_err(|error| error.to_string())?;
                 self.logs.remove(&group);

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use raft_kv_topology::{Phase, Refusal, ShardRecord};
+use raft_kv_topology::{Phase, Refusal, ShardDescriptor};
 use raft_lite::{CommandOutcome, Effects, GroupId, Rejection, ReplicaId};
 
 /// What came of an entry.
@@ -45,10 +45,11 @@ fn replicas(shown: &mut String, what: &str, replicas: impl Iterator<Item = (Grou
 }
 
 /// A shard on a line.
-pub(crate) fn record(record: &ShardRecord) -> String {
-    let ShardRecord { group, epoch, slots, phase, absorbed, membership, .. } = record;
+pub(crate) fn record(record: &ShardDescriptor) -> String {
+    let ShardDescriptor { group, epoch, slots, phase, absorbed, membership, .. } = record;
     let slots: Vec<String> = slots.iter().map(ToString::to_string).collect();
     let phase = match phase {
+        Phase::Creating { .. } => "being created".to_owned(),
         Phase::Serving => "serving".to_owned(),
         Phase::Prepared { merge } => format!("prepared for merge {}", merge.0),
         Phase::Frozen(frozen) => {

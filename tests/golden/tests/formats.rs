@@ -15,8 +15,8 @@ use raft_kv_formats::{
 };
 use raft_kv_golden::{Samples, check_sent, check_stored};
 use raft_kv_topology::{
-    Allowance, ApplyState, Frozen, MergeId, Phase, Previous, ShardChange, ShardRecord, Slot,
-    SlotRange,
+    Allowance, ApplyState, Frozen, MergeId, Phase, Previous, ReplicaState, ShardChange,
+    ShardDescriptor, ShardRecord, Slot, SlotRange,
     meta::{
         Begin, Change, EndShard, HavePlugin, MetaState, NodeEntry, Observe, Operation,
         PluginDescription, PluginEntry, PutNode, PutPlugin, Step, Switch, Task,
@@ -44,9 +44,8 @@ fn allowance() -> Allowance {
 fn record() -> ShardRecord {
     let [voter, outgoing, learner] = ["node1", "node2", "node3"].map(node_number);
     let names = ["node1", "node2", "node3"].map(|id| (node_number(id), id.to_owned()));
-    ShardRecord {
+    let shard = ShardDescriptor {
         group: GroupId(7),
-        replica: ReplicaId(8),
         name: "shard_0".to_owned(),
         epoch: Epoch(3),
         slots: slots(0, 64),
@@ -70,9 +69,9 @@ fn record() -> ShardRecord {
         rebuilt_from: Some(GroupId(2)),
         session_ahead_ms: 16,
         timed_since: Epoch(2),
-        started: true,
-        applied_by_snapshot: true,
-    }
+    };
+    let local = ReplicaState { replica: ReplicaId(8), started: true, applied_by_snapshot: true };
+    ShardRecord { shard, local }
 }
 
 fn changes() -> [(&'static str, ShardChange); 11] {
@@ -270,7 +269,7 @@ fn meta() -> MetaState {
         next_operation: 2,
         balancer: false,
         nodes: [("node1".to_owned(), node)].into(),
-        shards: [(GroupId(7), record())].into(),
+        shards: [(GroupId(7), record().shard)].into(),
         unborn: [GroupId(8)].into(),
         last_index: 10,
         last_epoch: Epoch(11),

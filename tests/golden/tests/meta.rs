@@ -8,7 +8,7 @@ use std::{error::Error, fmt::Write, fs, path::Path};
 
 use goldenscript::{Context, Runner};
 use raft_kv_topology::{
-    ShardRecord, Slot, SlotRange,
+    ShardDescriptor, Slot, SlotRange,
     meta::{
         Begin, Change, EndShard, MetaState, NodeEntry, Observe, Operation, OperationStep, Outcome,
         PutNode, Step, Task, TaskKind,
@@ -75,14 +75,14 @@ fn range(start: u32, end: u32) -> Vec<SlotRange> {
     vec![SlotRange { start: Slot(start), end: Slot(end) }]
 }
 
-fn shard(group: u64, epoch: u64, slots: Vec<SlotRange>) -> ShardRecord {
+fn shard(group: u64, epoch: u64, slots: Vec<SlotRange>) -> ShardDescriptor {
     let name = format!("s{group}");
-    ShardRecord {
+    ShardDescriptor {
         group: GroupId(group),
         name,
         epoch: Epoch(epoch),
         slots,
-        ..ShardRecord::default()
+        ..ShardDescriptor::default()
     }
 }
 
@@ -127,7 +127,7 @@ impl Cluster {
             Command::Observe { group, epoch, start, end, absorbed } => {
                 let record = shard(*group, *epoch, range(*start, *end));
                 let absorbed = absorbed.iter().copied().map(GroupId).collect();
-                let record = ShardRecord { absorbed, ..record };
+                let record = ShardDescriptor { absorbed, ..record };
                 Change::Observe(Observe { records: vec![record.encode().into()] })
             }
             Command::Split { shard, new } => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raft_kv_topology::{
-    ShardRecord,
+    ShardDescriptor,
     meta::{MetaState, Operation, OperationStep, Switch},
 };
 use raft_lite::GroupId;
@@ -83,7 +83,7 @@ fn has_differed(
     cx: &Context,
     copy: &MetaState,
     operation: &Operation,
-    shard: &ShardRecord,
+    shard: &ShardDescriptor,
     since: u64,
 ) -> bool {
     let is_since =

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_kv_topology::{ShardRecord, node_number};
+use raft_kv_topology::{ShardDescriptor, node_number};
 
 use super::{Balancer, Decision, View};
 
@@ -36,7 +36,7 @@ impl Balancer {
         let from = node_number(most);
         let (shard, to) = fewer.into_iter().find_map(|(_, to)| {
             let number = node_number(to);
-            let could = |shard: &&&ShardRecord| {
+            let could = |shard: &&&ShardDescriptor| {
                 leaders.get(&shard.group) == Some(&from)
                     && shard.membership.voters.values().any(|on| *on == number)
             };

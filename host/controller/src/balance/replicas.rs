@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft_kv_topology::{
-    ShardRecord,
+    ShardDescriptor,
     meta::{META_GROUP, META_NAME, META_REPLICAS, REPLICAS, TaskKind},
     node_number,
 };
@@ -136,9 +136,9 @@ impl Balancer {
         let mut targets: Vec<(usize, &str)> =
             loads.iter().filter(|(_, low)| **low + 2 <= *high).map(|(n, low)| (*low, *n)).collect();
         targets.sort_unstable();
-        let on = |shard: &ShardRecord, node: &str| shard.nodes.values().any(|on| on == node);
+        let on = |shard: &ShardDescriptor, node: &str| shard.nodes.values().any(|on| on == node);
         let (shard, least, low) = targets.into_iter().find_map(|(low, node)| {
-            let could = |shard: &&&ShardRecord| {
+            let could = |shard: &&&ShardDescriptor| {
                 // Where it failed before it is not tried again without need.
                 on(shard, most)
                     && !on(shard, node)
@@ -157,7 +157,7 @@ impl Balancer {
 }
 
 /// A node with a replica of the shard that is down, or does not belong to the cluster any more.
-fn gone<'a>(view: &View<'_>, shard: &'a ShardRecord) -> Option<&'a str> {
+fn gone<'a>(view: &View<'_>, shard: &'a ShardDescriptor) -> Option<&'a str> {
     let is_gone = |node: &&String| {
         !view.copy.nodes.contains_key(*node) || view.observed.is_down(node, view.now)
     };
@@ -165,7 +165,7 @@ fn gone<'a>(view: &View<'_>, shard: &'a ShardRecord) -> Option<&'a str> {
 }
 
 /// Why a node that is up has no replica worth the name, if so.
-fn is_lost(view: &View<'_>, shard: &ShardRecord, node: &str) -> Option<String> {
+fn is_lost(view: &View<'_>, shard: &ShardDescriptor, node: &str) -> Option<String> {
     view.observed.reported(node, view.now)?;
     let is_fresh = view.copy.nodes.get(node).is_some_and(|n| n.may_have_lost(shard.group));
     let number = node_number(node);

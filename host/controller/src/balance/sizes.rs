@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, time::Instant};
 
 use raft_kv_topology::{
-    ShardRecord, count,
+    ShardDescriptor, count,
     meta::{MetaState, Task, TaskKind},
 };
 use raft_lite::Epoch;
@@ -93,7 +93,12 @@ impl Balancer {
 
     /// Whether two shards are known to be so small and idle that one shard of both would not be
     /// split for long.
-    fn are_small(&self, view: &View<'_>, source: &ShardRecord, target: &ShardRecord) -> bool {
+    fn are_small(
+        &self,
+        view: &View<'_>,
+        source: &ShardDescriptor,
+        target: &ShardDescriptor,
+    ) -> bool {
         let bytes = |shard| view.observed.bytes_of(shard, view.now);
         let rate = |shard| view.observed.rate_of(shard, view.now);
         let (Some(bytes), Some(rate)) = (

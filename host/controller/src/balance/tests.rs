@@ -36,22 +36,22 @@ fn node(n: u64) -> String {
     format!("node{n}")
 }
 
-fn shard(group: u64, nodes: &[u64]) -> ShardRecord {
+fn shard(group: u64, nodes: &[u64]) -> ShardDescriptor {
     let members = nodes.iter().map(|n| (ReplicaId((group << 16) + n), node_number(&node(*n))));
     let start = (group as u32 - 1) * 8;
-    ShardRecord {
+    ShardDescriptor {
         group: GroupId(group),
         name: format!("shard_{}", group - 1),
         epoch: Epoch(1),
         slots: vec![SlotRange { start: Slot(start), end: Slot(start + 8) }],
         membership: Membership::of_voters(members.collect()),
         nodes: nodes.iter().map(|n| (node_number(&node(*n)), node(*n))).collect(),
-        ..ShardRecord::default()
+        ..ShardDescriptor::default()
     }
 }
 
 /// The shards' leaders are on one node after the other.
-fn leader_of(shard: &ShardRecord) -> String {
+fn leader_of(shard: &ShardDescriptor) -> String {
     let voters: Vec<_> = shard.membership.voters.values().collect();
     shard.nodes[voters[shard.group.0 as usize % voters.len()]].clone()
 }
@@ -61,7 +61,7 @@ impl Scene {
     fn new(nodes: u64, shards: &[&[u64]]) -> Self {
         let config = BalancerConfig { replace_after: 10 * SECOND, ..BalancerConfig::default() };
         let shards = (1..).zip(shards).map(|(group, nodes)| (GroupId(group), shard(group, nodes)));
-        let shards: BTreeMap<GroupId, ShardRecord> = shards.collect();
+        let shards: BTreeMap<GroupId, ShardDescriptor> = shards.collect();
         let copy = MetaState {
             slots: 8 * shards.len() as u32,
             next_group: shards.len() as u64 + 1,
@@ -90,7 +90,7 @@ impl Scene {
     }
 
     /// Whether a node leads a shard: the one that is to, or if that is down the first that lives.
-    fn leads(&self, shard: &ShardRecord, id: &str) -> bool {
+    fn leads(&self, shard: &ShardDescriptor, id: &str) -> bool {
         let is_up = |node: &&String| !self.dead.contains(node);
         let voters = shard.membership.voters.values().map(|on| &shard.nodes[on]);
         let leader = self.leaders.get(&shard.group.0).filter(is_up);
@@ -105,7 +105,7 @@ impl Scene {
             let leads = self.leads(record, id);
             let answered = self.answered.get(&group).copied().unwrap_or(0);
             ReplicaReport {
-                record: ShardRecord { replica, ..record.clone() }.encode().into(),
+                record: record.clone().into_record(replica).encode().into(),
                 leads,
                 bytes: self.sizes.get(&group).copied().unwrap_or(0),
                 operations: if leads { answered } else { 0 },
@@ -188,7 +188,7 @@ impl Scene {
         before.epoch = before.epoch.next();
         before.slots = without(&before.slots, &slots);
         let (name, group) = (task.new_shard, GroupId(child));
-        let after = ShardRecord { group, name, slots, ..before.clone() };
+        let after = ShardDescriptor { group, name, slots, ..before.clone() };
         self.leaders.insert(child, leader_of(&after));
         self.copy.shards.insert(group, after);
     }
@@ -218,7 +218,7 @@ fn operations_that_nothing_comes_of_keep_the_balancer_from_nothing() {
 fn a_node_that_is_gone_is_replaced_everywhere_without_waiting_again() {
     let mut scene = Scene::new(4, &[&[1, 2, 3]]);
     let (name, slots) = (META_NAME.to_owned(), Vec::new());
-    let meta = ShardRecord { group: META_GROUP, name, slots, ..shard(1, &[1, 2, 3]) };
+    let meta = ShardDescriptor { group: META_GROUP, name, slots, ..shard(1, &[1, 2, 3]) };
     scene.copy.shards.insert(META_GROUP, meta);
     scene.balancer.config.replace_after = 300 * SECOND;
     scene.dead = vec![node(3)];

@@ -1,5 +1,5 @@
 //! A cluster in memory. Meta and the shards change by the rules that serve: `MetaState::apply`,
-//! `ShardChange::applied_to`, `ShardRecord::with_members`, `refound` and `next_move`.
+//! `ShardChange::applied_to`, `ShardDescriptor::with_members`, `refound` and `next_move`.
 //!
 //! Raft is left out. A group has one record, which all its replicas share; it has a leader whenever a
 //! majority of its voters works. Every node's copy of meta is up to date. Lagging replicas and
@@ -13,8 +13,8 @@ use raft_kv_formats::peer::{
     SwitchTrial, order::Kind,
 };
 use raft_kv_topology::{
-    ApplyState, Phase, PluginId, ShardChange, ShardRecord, Slot, SlotRange, Surroundings,
-    first_replica,
+    ApplyState, Phase, PluginId, ShardChange, ShardDescriptor, ShardRecord, Slot, SlotRange,
+    Surroundings, first_replica,
     meta::{
         Change, HavePlugin, META_GROUP, META_NAME, MetaError, MetaReply, MetaState, NodeEntry,
         PluginDescription, PutPlugin, REPLICAS,
@@ -49,7 +49,7 @@ pub(super) struct Cluster {
 }
 
 pub(super) struct Group {
-    pub(super) record: ShardRecord,
+    pub(super) record: ShardDescriptor,
     pub(super) state: ApplyState,
     /// The node that leads if it can. Otherwise the first voter that works does.
     pub(super) preferred: String,
@@ -68,7 +68,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    fn new(record: ShardRecord, state: ApplyState) -> Self {
+    fn new(record: ShardDescriptor, state: ApplyState) -> Self {
         Group {
             record,
             state,
@@ -95,7 +95,7 @@ impl Group {
 
     /// The record as a node's replica has it.
     fn record_on(&self, node: &str) -> Option<ShardRecord> {
-        Some(ShardRecord { replica: self.replica_on(node)?, ..self.record.clone() })
+        Some(self.record.clone().into_record(self.replica_on(node)?))
     }
 }
 
@@ -127,13 +127,13 @@ impl Cluster {
     }
 
     fn add_group(&mut self, group: GroupId, name: String, slots: Vec<SlotRange>) {
-        let record = ShardRecord {
+        let record = ShardDescriptor {
             group,
             name,
             epoch: Epoch(1),
             slots,
             plugin: FIRST_PLUGIN,
-            ..ShardRecord::default()
+            ..ShardDescriptor::default()
         };
         let nodes = self.meta.nodes.keys().take(REPLICAS).cloned().collect();
         self.put(record, nodes);
@@ -145,7 +145,7 @@ impl Cluster {
         self.put(record, nodes.iter().map(|node| (*node).to_owned()).collect());
     }
 
-    fn put(&mut self, mut record: ShardRecord, nodes: Vec<String>) {
+    fn put(&mut self, mut record: ShardDescriptor, nodes: Vec<String>) {
         let replicas = (first_replica(record.group).0..).map(ReplicaId);
         let voters = replicas.zip(nodes.iter().map(|node| node_number(node))).collect();
         record.membership = Membership::of_voters(voters);
@@ -266,7 +266,7 @@ impl Cluster {
             };
         self.check_unfreeze(&record, &changed.record);
         if let Some((child, state)) = changed.child {
-            self.groups.insert(child.group, Group { has_data, ..Group::new(child, state) });
+            self.groups.insert(child.group, Group { has_data, ..Group::new(child.shard, state) });
         }
         let source = changed.absorbed.and_then(|(source, _)| self.groups.remove(&source));
         let now_ms = self.now_ms;
@@ -275,8 +275,8 @@ impl Cluster {
             known.switches.push((changed.record.plugin, now_ms));
         }
         known.has_data |= source.is_some_and(|source| source.has_data);
-        (known.record, known.state) = (changed.record.clone(), changed.state);
-        Ok(ChangeOutcome::Applied(Box::new(changed.record)))
+        (known.record, known.state) = (changed.record.shard.clone(), changed.state);
+        Ok(ChangeOutcome::Applied(Box::new(changed.record.shard)))
     }
 
     /// Carries out an order at a node. An order for a group's leader reaches it from any node.
@@ -293,7 +293,7 @@ impl Cluster {
                 self.change(GroupId(order.group), Epoch(order.epoch), &change)?;
             }
             Kind::Move(order) => response.r#move = Some(self.move_step(order)?),
-            Kind::Found(order) => self.found(ShardRecord::decode(&order.record).unwrap()),
+            Kind::Found(order) => self.found(ShardDescriptor::decode(&order.record).unwrap()),
             Kind::Transfer(order) => self.group_mut(GroupId(order.group)).preferred = order.to,
             Kind::TrySwitch(order) => {
                 response.trial = Some(self.groups[&GroupId(order.group)].trial.clone());
@@ -309,7 +309,7 @@ impl Cluster {
         Ok(response)
     }
 
-    fn found(&mut self, record: ShardRecord) {
+    fn found(&mut self, record: ShardDescriptor) {
         let group = record.group;
         if self.groups.contains_key(&group) || self.meta.has_ended(group) {
             return;
@@ -320,8 +320,9 @@ impl Cluster {
                 let old = &self.groups[&old];
                 let is_fenced = record.nodes.values().all(|node| !self.works(old, node));
                 assert!(is_fenced, "a shard is rebuilt from a replica that is in service");
-                let new = refound(record, &old.record, &old.state).expect("it owns the slots");
-                Group { has_data: old.has_data, ..Group::new(new.record, new.state) }
+                let [record, from] = [record, old.record.clone()].map(of_any_replica);
+                let new = refound(record, &from, &old.state).expect("it owns the slots");
+                Group { has_data: old.has_data, ..Group::new(new.record.shard, new.state) }
             }
         };
         self.groups.insert(group, founded);
@@ -379,9 +380,9 @@ impl Cluster {
         let mut record = known.record_on(node)?;
         let leads = self.leader(group).is_ok_and(|leader| leader == node);
         if self.behind.contains(node) && !leads && matches!(record.phase, Phase::Frozen(_)) {
-            record.phase = Phase::Serving;
+            record.shard.phase = Phase::Serving;
         }
-        let state_hash = known.hashes.get(&record.replica).copied().unwrap_or(0);
+        let state_hash = known.hashes.get(&record.local.replica).copied().unwrap_or(0);
         let member = |p: MemberProgress| MemberReport {
             replica: p.replica.0,
             node: p.node.0,
@@ -393,7 +394,7 @@ impl Cluster {
             leads,
             checkpoints: vec![Checkpoint { index: 1, state_hash }],
             applied_index: known.state.applied.index.0,
-            halted: known.halted.get(&record.replica).cloned().unwrap_or_default(),
+            halted: known.halted.get(&record.local.replica).cloned().unwrap_or_default(),
             members: self.progress(known).into_iter().map(member).collect(),
             time_ms: known.state.time_ms,
             ..known.figures.clone()
@@ -410,16 +411,21 @@ impl Cluster {
     }
 }
 
+/// All replicas of a group share one state here, so it does not matter whose record this is.
+fn of_any_replica(shard: ShardDescriptor) -> ShardRecord {
+    shard.into_record(ReplicaId::default())
+}
+
 impl Surroundings for Cluster {
     fn shard(&self, group: GroupId) -> Option<ShardRecord> {
-        self.groups.get(&group).map(|group| group.record.clone())
+        self.groups.get(&group).map(|group| of_any_replica(group.record.clone()))
     }
 
     fn last_removed(&self, _: GroupId) -> Option<ReplicaId> {
         None
     }
 
-    fn is_empty(&self, record: &ShardRecord) -> Result<bool, String> {
+    fn is_empty(&self, record: &ShardDescriptor) -> Result<bool, String> {
         Ok(!self.groups[&record.group].has_data)
     }
 }

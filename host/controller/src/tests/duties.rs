@@ -2,7 +2,7 @@
 //! must hold of the cluster.
 
 use raft_kv_topology::{
-    Phase, Refusal, ShardChange, ShardRecord, count,
+    Phase, Refusal, ShardChange, ShardDescriptor, count,
     meta::{Change, EndShard, META_GROUP, Observe},
     overlap,
 };
@@ -40,31 +40,29 @@ impl Cluster {
     }
 
     /// The records of the groups that have a leader.
-    fn led(&self) -> Vec<ShardRecord> {
+    fn led(&self) -> Vec<ShardDescriptor> {
         let led = self.groups.values().filter(|group| self.leader(group.record.group).is_ok());
         led.map(|group| group.record.clone()).collect()
     }
 
-    fn is_known(&self, record: &ShardRecord) -> bool {
+    fn is_known(&self, record: &ShardDescriptor) -> bool {
         self.meta.shards.get(&record.group).is_some_and(|known| known.epoch == record.epoch)
     }
 
-    fn release(&mut self, record: &ShardRecord) {
+    fn release(&mut self, record: &ShardDescriptor) {
         let group = record.group;
         match record.phase {
             Phase::Prepared { merge } if self.meta.is_over(merge) => {
                 self.change_now(group, &ShardChange::Cancel { merge, source: group });
             }
+            Phase::Creating { creation: merge } if self.meta.is_left_closed(record) => {
+                self.change_now(group, &ShardChange::Unfreeze { merge });
+            }
             Phase::Frozen(frozen) => {
                 let (merge, target) = (frozen.merge, frozen.target);
                 let is_late = self.now_ms >= frozen.time_ms + MERGE_WITHIN.as_millis() as u64;
-                let is_free = if record.is_closed() {
-                    self.meta.is_left_closed(record)
-                } else {
-                    let cancel = ShardChange::Cancel { merge, source: group };
-                    is_late && (self.meta.has_ended(target) || self.cancels(target, &cancel))
-                };
-                if is_free {
+                let cancel = ShardChange::Cancel { merge, source: group };
+                if is_late && (self.meta.has_ended(target) || self.cancels(target, &cancel)) {
                     self.change_now(group, &ShardChange::Unfreeze { merge });
                 }
             }
@@ -97,7 +95,7 @@ impl Cluster {
     }
 
     /// Panics if the source of a merge serves again while its target may still absorb it.
-    pub(super) fn check_unfreeze(&self, before: &ShardRecord, after: &ShardRecord) {
+    pub(super) fn check_unfreeze(&self, before: &ShardDescriptor, after: &ShardDescriptor) {
         if let (Phase::Frozen(frozen), Phase::Serving) = (before.phase, after.phase)
             && let Some(target) = self.groups.get(&frozen.target)
         {
@@ -127,7 +125,7 @@ impl Cluster {
 
     /// Whether no operation runs, and all groups with a leader serve with voters only, as meta has them.
     pub(super) fn is_settled(&self) -> bool {
-        let is_settled = |record: &ShardRecord| {
+        let is_settled = |record: &ShardDescriptor| {
             record.phase == Phase::Serving
                 && record.settled_nodes().is_some()
                 && self.is_known(record)

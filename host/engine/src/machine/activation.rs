@@ -17,8 +17,8 @@ use super::{
 };
 use crate::{
     storage::{
-        Allowance, ApplyState, Overlay, OwnedSnapshot, PluginId, ReadView, ScanBounds, ShardRecord,
-        Slot, StorageError, WriteSet,
+        Allowance, ApplyState, Overlay, OwnedSnapshot, PluginId, ReadView, ScanBounds,
+        ShardDescriptor, Slot, StorageError, WriteSet,
     },
     wasm::{
         BatchOutcome, Call, FailureKind, Limits, ModuleHash, PluginFailure, PluginModule, Seed,
@@ -134,7 +134,7 @@ impl Machine {
     pub(super) fn switch(
         &self,
         shard: &Shard,
-        after: &ShardRecord,
+        after: &ShardDescriptor,
         state: ApplyState,
         force: bool,
         writes: &mut WriteSet,
@@ -207,7 +207,7 @@ impl Machine {
         if let Err(failure) = started {
             return Ok(Err(NotCarriedOver::NeverStarts { plugin: module.to_string(), failure }));
         }
-        let record = ShardRecord { allowance, ..shard.record.clone() };
+        let record = ShardDescriptor { allowance, ..shard.record.shard.clone() };
         let view = ReadView::Snapshot(snapshot);
         let (before, state) = (shard.record.allowance, shard.applied());
         let switch = Switch { record: &record, before, from, to: &module, state, force };
@@ -218,7 +218,7 @@ impl Machine {
 
 /// A switch of a shard from one plugin to another.
 struct Switch<'a> {
-    record: &'a ShardRecord,
+    record: &'a ShardDescriptor,
     /// The allowance of `from`.
     before: Allowance,
     from: &'a PluginModule,
@@ -335,7 +335,7 @@ impl Switch<'_> {
 
 /// The slots of a shard in which its plugin has stored anything.
 pub(super) fn slots_with_data(
-    record: &ShardRecord,
+    record: &ShardDescriptor,
     view: &ReadView,
 ) -> impl Iterator<Item = Result<Slot, StorageError>> {
     let slots = record.slots.iter().flat_map(|range| range.slots());

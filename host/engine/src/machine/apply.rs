@@ -245,8 +245,8 @@ impl Machine {
     }
 
     fn check_is_here(&self, shard: &Shard) -> Result<(), ApplyError> {
-        let ShardRecord { group, replica, .. } = shard.record;
-        match self.shard(group).is_some_and(|here| here.record.replica == replica) {
+        let (group, replica) = (shard.record.group, shard.record.local.replica);
+        match self.shard(group).is_some_and(|here| here.record.local.replica == replica) {
             true => Ok(()),
             false => Err(ApplyError { group, message: "its replica here was removed".to_owned() }),
         }
@@ -377,7 +377,8 @@ impl Machine {
 
 /// The record of a replica that applies entries, if it is not on record as one yet.
 pub(super) fn in_service(record: &ShardRecord) -> Option<Box<ShardRecord>> {
-    (!record.started || record.applied_by_snapshot).then(|| Box::new(record.in_service()))
+    (!record.local.started || record.local.applied_by_snapshot)
+        .then(|| Box::new(record.in_service()))
 }
 
 /// The entry, if it is one that changes the shard itself: such come alone.
@@ -405,9 +406,10 @@ pub(super) fn change_members(
     epoch: Epoch,
     change: &MembershipChange,
 ) -> CommandOutcome {
-    match record.as_deref().unwrap_or(&shard.record).with_members(epoch, change) {
+    let before = record.as_deref().unwrap_or(&shard.record);
+    match before.with_members(epoch, change) {
         Some(after) => {
-            *record = Some(Box::new(after));
+            *record = Some(Box::new(before.with_shard(after)));
             CommandOutcome::Applied(Bytes::new())
         }
         None => CommandOutcome::Rejected(Rejection::StaleEpoch),

@@ -24,7 +24,7 @@ use super::{
     limits_of,
 };
 use crate::{
-    storage::{ApplyState, ReadView, ShardRecord, WriteSet},
+    storage::{ApplyState, ReadView, ShardDescriptor, ShardRecord, WriteSet},
     wasm::FailureKind,
 };
 
@@ -39,7 +39,7 @@ impl Surroundings for Machine {
         self.tombstone(group)
     }
 
-    fn is_empty(&self, record: &ShardRecord) -> Result<bool, String> {
+    fn is_empty(&self, record: &ShardDescriptor) -> Result<bool, String> {
         let view = ReadView::Latest(Arc::clone(&self.storage));
         let slot = slots_with_data(record, &view).next().transpose();
         slot.map(|slot| slot.is_none()).map_err(|error| error.to_string())
@@ -217,7 +217,9 @@ impl Machine {
             kept.limits = limits_of(after.record.allowance);
         }
         let is_here = |shards: &std::collections::BTreeMap<GroupId, Arc<Shard>>| {
-            shards.get(&group).is_some_and(|now| now.record.replica == after.record.replica)
+            shards
+                .get(&group)
+                .is_some_and(|now| now.record.local.replica == after.record.local.replica)
         };
         {
             // At once: a slot is never seen to have two owners.
@@ -228,7 +230,7 @@ impl Machine {
             }
             shards.insert(group, Arc::new(after));
             if let Some(child) = child {
-                effects.born.push(child.record.descriptor(INITIAL_POSITION));
+                effects.born.push(child.record.group_descriptor(INITIAL_POSITION));
                 shards.insert(child.record.group, Arc::from(child));
             }
             if let Some((source, _)) = &absorbed {
@@ -267,7 +269,7 @@ impl Machine {
         writes.put_apply_state(record.group, &ApplyState { time_ms, ..ApplyState::INITIAL });
         self.storage.write(writes)?;
         self.storage.flush()?;
-        let descriptor = record.descriptor(INITIAL_POSITION);
+        let descriptor = record.group_descriptor(INITIAL_POSITION);
         self.add(record)?;
         Ok(descriptor)
     }
@@ -306,7 +308,7 @@ impl Machine {
         writes.put_record(&left);
         writes.put_record(&record);
         writes.put_apply_state(record.group, &state);
-        let descriptor = record.descriptor(INITIAL_POSITION);
+        let descriptor = record.group_descriptor(INITIAL_POSITION);
         let shard = self.shard_of(record, state)?;
         self.storage.write(writes)?;
         self.storage.flush()?;

@@ -21,8 +21,8 @@ use super::{Machine, Shard, apply::host_failure, counters, plugins::Readiness};
 use crate::{
     meta::{META_GROUP, MetaState},
     storage::{
-        ApplyState, Arrival, ExportedFile, OwnedSnapshot, ShardRecord, SlotRange, SnapshotData,
-        SnapshotFile, SnapshotFolders, StorageError, WriteSet, folder_of,
+        ApplyState, Arrival, ExportedFile, OwnedSnapshot, ShardDescriptor, ShardRecord, SlotRange,
+        SnapshotData, SnapshotFile, SnapshotFolders, StorageError, WriteSet, folder_of,
     },
 };
 
@@ -112,7 +112,7 @@ impl Machine {
         fetched: &[u8],
     ) -> Option<String> {
         let data = SnapshotData::decode(snapshot.data.clone()).ok().filter(|_| group != META_GROUP);
-        let plugin = ShardRecord::decode(&data?.record).ok()?.plugin;
+        let plugin = ShardDescriptor::decode(&data?.record).ok()?.plugin;
         let spare = folder_of(fetched).map(|id| self.snapshots.folder(id).join(PLUGIN_FILE));
         match self.plugins.prepare(&plugin, spare) {
             Readiness::UnderWay => Some("the plugin that came with a snapshot is compiled".into()),
@@ -129,7 +129,7 @@ impl Machine {
         fetched: &Bytes,
     ) -> Result<GroupDescriptor, AnyError> {
         let data = SnapshotData::decode(snapshot.data.clone())?;
-        let source = ShardRecord::decode(&data.record)?;
+        let source = ShardDescriptor::decode(&data.record)?;
         let state = ApplyState::decode(&data.state).ok_or("its state makes no sense")?;
         if source.group != group
             || state.applied != snapshot.position
@@ -158,7 +158,7 @@ impl Machine {
         }
         self.storage.ingest(&folder, &files, &arrival)?;
         let shard = self.shard_of(record, state)?;
-        let descriptor = shard.record.descriptor(state.applied);
+        let descriptor = shard.record.group_descriptor(state.applied);
         {
             let mut shards = self.shards.write();
             shards.insert(group, Arc::new(shard));
@@ -184,11 +184,15 @@ impl Machine {
         snapshot: &SnapshotMeta,
     ) -> Result<(), AnyError> {
         let data = SnapshotData::decode(snapshot.data.clone())?;
-        self.installed(ShardRecord::decode(&data.record)?, replica).map(drop)
+        self.installed(ShardDescriptor::decode(&data.record)?, replica).map(drop)
     }
 
     /// What a snapshot, whose record this is, makes of the replicas here.
-    fn installed(&self, source: ShardRecord, replica: ReplicaId) -> Result<Installed, AnyError> {
+    fn installed(
+        &self,
+        source: ShardDescriptor,
+        replica: ReplicaId,
+    ) -> Result<Installed, AnyError> {
         let replicas = self.replicas();
         install(source, replica, replicas.iter().map(|shard| &shard.record))
             .map_err(|other| format!("group {other} owns some of its slots here").into())
@@ -204,7 +208,7 @@ impl Machine {
 
     /// See [`raft_lite::StateMachine::destroy_replica`].
     pub(super) fn destroy(&self, group: GroupId, replica: ReplicaId) -> Result<(), AnyError> {
-        let shard = self.shard(group).filter(|shard| shard.record.replica == replica);
+        let shard = self.shard(group).filter(|shard| shard.record.local.replica == replica);
         let Some(shard) = shard else { return Ok(()) };
         let _turn = self.changing.lock();
         let mut writes = WriteSet::new();
@@ -266,7 +270,7 @@ fn make(
     let data = SnapshotData { id, files, record: stored, state: state_bytes, meta };
     Ok(SnapshotMeta {
         position: state.applied,
-        membership: record.membership,
+        membership: record.shard.membership,
         data: data.encode_to_vec().into(),
     })
 }

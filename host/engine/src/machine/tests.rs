@@ -19,8 +19,8 @@ use raft_lite::{
 
 use super::*;
 use crate::storage::{
-    MergeId, Phase, Slot, SlotRange, SnapshotData, SnapshotFolders, StorageOptions, fetched,
-    first_replica, node_number,
+    MergeId, Phase, ReplicaState, ShardDescriptor, Slot, SlotRange, SnapshotData, SnapshotFolders,
+    StorageOptions, fetched, first_replica, node_number,
 };
 
 const GROUP: GroupId = GroupId(1);
@@ -47,19 +47,18 @@ fn fixture() -> Fixture {
     let folder = tempfile::tempdir().unwrap();
     let (machine, plugins) = open(folder.path());
     let plugin = plugins.add(DEFAULT_PLUGIN, Path::new("embedded")).unwrap();
-    let record = ShardRecord {
+    let shard = ShardDescriptor {
         group: GROUP,
-        replica: ReplicaId(1),
         name: "shard_0".into(),
         epoch: Epoch(1),
         slots: vec![SlotRange { start: Slot(0), end: Slot(10) }],
         membership: Membership::of_voters([(ReplicaId(1), node_number("node1"))].into()),
         nodes: [(node_number("node1"), "node1".to_owned())].into(),
         plugin,
-        started: true,
-        ..ShardRecord::default()
+        ..ShardDescriptor::default()
     };
-    machine.create(vec![record], None).unwrap();
+    let local = ReplicaState { replica: ReplicaId(1), started: true, applied_by_snapshot: false };
+    machine.create(vec![ShardRecord { shard, local }], None).unwrap();
     Fixture { machine, folder }
 }
 
@@ -235,13 +234,14 @@ fn a_replica_whose_plugin_is_damaged_is_out_of_service_alone() {
         (memory (export "memory") 1) (func (export "apply")) (func (export "query")))"#,
     );
     let plugin = machine.plugins().add(&module.unwrap(), Path::new("a test")).unwrap();
-    let record = ShardRecord {
+    let first = machine.shard(GROUP).unwrap().record().clone();
+    let shard = ShardDescriptor {
         group: GroupId(2),
         slots: vec![SlotRange { start: Slot(10), end: Slot(20) }],
         plugin,
-        ..machine.shard(GROUP).unwrap().record().clone()
+        ..first.shard.clone()
     };
-    machine.found_shard(record, 0).unwrap();
+    machine.found_shard(first.with_shard(shard), 0).unwrap();
     let modules = [GROUP, GroupId(2)].map(|group| machine.shard(group).unwrap().module().cloned());
     for module in modules {
         let file = format!("{}.wasm", module.unwrap().hash());

@@ -23,7 +23,7 @@ use crate::{
         TaskKind, check_node_id,
     },
     service::{ServiceError, agent::Tokio, caller, plugins::Plugin},
-    storage::{Phase, ShardRecord, node_number},
+    storage::{Phase, ShardDescriptor, ShardRecord, node_number},
     wasm::ModuleHash,
 };
 
@@ -138,9 +138,9 @@ impl AdminFront {
                     *leads.entry(node).or_default() += 1;
                 }
                 if replica.halted.is_empty()
-                    && record.membership.voters.contains_key(&record.replica)
+                    && record.membership.voters.contains_key(&record.local.replica)
                 {
-                    voters.insert((record.group, record.replica));
+                    voters.insert((record.group, record.local.replica));
                 }
                 let of_group = replicas.entry(record.group).or_default();
                 of_group.push((node_number(node), replica.clone()));
@@ -149,7 +149,7 @@ impl AdminFront {
         let meta = copy.shards.get(&META_GROUP);
         let node = |(id, entry): (&String, &crate::meta::NodeEntry)| {
             let report = reports.get(id);
-            let votes = |shard: &ShardRecord| {
+            let votes = |shard: &ShardDescriptor| {
                 let replica = shard.membership.replica_on(node_number(id));
                 replica.is_some_and(|replica| voters.contains(&(shard.group, replica)))
             };
@@ -168,7 +168,7 @@ impl AdminFront {
             }
         };
         let none = Vec::new();
-        let shard = |shard: &ShardRecord| {
+        let shard = |shard: &ShardDescriptor| {
             self.shard_view(&copy, shard, replicas.get(&shard.group).unwrap_or(&none))
         };
         let shards: Vec<ShardView> = copy.user_shards().map(shard).collect();
@@ -188,7 +188,7 @@ impl AdminFront {
     fn shard_view(
         &self,
         copy: &MetaState,
-        shard: &ShardRecord,
+        shard: &ShardDescriptor,
         replicas: &[(NodeId, ReplicaReport)],
     ) -> ShardView {
         let now_ms = self.routing.unix_ms();
@@ -211,7 +211,7 @@ impl AdminFront {
             slots: shard.slots.iter().map(Slots::of).collect(),
             epoch: shard.epoch.0,
             state: match (&shard.phase, &leader) {
-                (Phase::Frozen(_) | Phase::Retired, _) => "frozen",
+                (Phase::Creating { .. } | Phase::Frozen(_) | Phase::Retired, _) => "frozen",
                 (_, None) => "no_leader",
                 _ => "serving",
             },
@@ -228,7 +228,7 @@ impl AdminFront {
     }
 
     /// What a shard's plugin calls itself, as far as this node or the cluster knows.
-    fn plugin_of(&self, copy: &MetaState, shard: &ShardRecord) -> Plugin {
+    fn plugin_of(&self, copy: &MetaState, shard: &ShardDescriptor) -> Plugin {
         let known = copy.plugins.get(&shard.plugin).map(|entry| Plugin {
             name: entry.description.name.clone(),
             version: entry.description.version.clone(),

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 use super::{AdminFront, cluster::ShardView};
 use crate::{
     meta::META_GROUP,
-    storage::{Phase, ShardRecord},
+    storage::{Phase, ShardDescriptor},
 };
 
 const NOT_STARTED: &str = "not_started";
@@ -46,7 +46,7 @@ impl UnavailableShard {
 
 /// Why a shard cannot serve anywhere, if so, going by the reports of its replicas.
 pub(super) fn why_unavailable(
-    shard: &ShardRecord,
+    shard: &ShardDescriptor,
     has_leader: bool,
     reports: &[(NodeId, ReplicaReport)],
 ) -> Option<String> {
@@ -74,9 +74,11 @@ pub(super) fn why_unavailable(
 }
 
 /// Why a shard is frozen, if it is; a sentence without its subject.
-fn why_frozen(record: &ShardRecord) -> Option<&'static str> {
+fn why_frozen(record: &ShardDescriptor) -> Option<&'static str> {
     match record.phase {
-        Phase::Frozen(_) => Some("is frozen: it is being merged into another shard"),
+        Phase::Creating { .. } | Phase::Frozen(_) => {
+            Some("is frozen: it is being merged into another shard")
+        }
         Phase::Retired => Some("is frozen: it is being deleted"),
         Phase::Serving | Phase::Prepared { .. } => None,
     }

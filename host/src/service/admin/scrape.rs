@@ -10,7 +10,7 @@ use crate::{
     machine::session_cache_items,
     meta::{META_GROUP, MetaState, REPLICAS},
     metrics::{NodeFigures, PeerFigures, ReplicaFigures},
-    storage::{ShardRecord, folder_bytes, node_number},
+    storage::{ShardDescriptor, folder_bytes, node_number},
 };
 
 impl AdminFront {
@@ -68,7 +68,7 @@ impl AdminFront {
         let connected = peers.iter().filter(|peer| peer.is_connected);
         let connected: BTreeSet<NodeId> =
             connected.map(|peer| node_number(&peer.node_id)).collect();
-        let is_short = |shard: &ShardRecord| {
+        let is_short = |shard: &ShardDescriptor| {
             let works = |node: NodeId| match node == self.info.number {
                 true => self.routing.has_replica(shard.group),
                 false => connected.contains(&node),

@@ -18,7 +18,7 @@ use super::NodeAgent;
 use crate::{
     machine::{Refusal, ShardChange},
     meta::{Change, EndShard, MetaState, Observe, PutNode},
-    storage::{Frozen, Phase, ShardRecord, write_durably},
+    storage::{Frozen, Phase, ShardDescriptor, ShardRecord, write_durably},
 };
 
 /// Between two looks at what has to be done.
@@ -145,7 +145,7 @@ impl NodeAgent {
             return;
         }
         crate::failpoint::hit("announce").await;
-        let records = news.iter().map(|record| record.encode().into()).collect();
+        let records = news.iter().map(|record| record.shard.encode().into()).collect();
         if let Err(error) = self.router.tell_meta(Change::Observe(Observe { records })).await {
             tracing::debug!("cannot tell the cluster's own group of a change: {error}");
             sleep(PAUSE).await;
@@ -176,7 +176,7 @@ impl NodeAgent {
         let replicas = self.machine.replicas();
         let records = || replicas.iter().map(|shard| shard.record());
         for record in records() {
-            let (group, replica) = (record.group, record.replica);
+            let (group, replica) = (record.group, record.local.replica);
             let is_over =
                 copy.has_ended(group) && copy.is_of_no_use(record, self.info.number, records());
             if is_over {
@@ -213,8 +213,8 @@ impl NodeAgent {
     fn held_up(
         &self,
         copy: &MetaState,
-        since: &mut BTreeMap<GroupId, (Frozen, Instant)>,
-    ) -> Vec<ShardRecord> {
+        since: &mut BTreeMap<GroupId, (Phase, Instant)>,
+    ) -> Vec<ShardDescriptor> {
         let (now, mut frozen_since, mut late) = (Instant::now(), BTreeMap::new(), Vec::new());
         for shard in self.machine.shards() {
             let record = shard.record();
@@ -222,7 +222,7 @@ impl NodeAgent {
                 Phase::Serving | Phase::Retired => continue,
                 _ if !self.raft.leads_settled(record.group) => continue,
                 Phase::Prepared { merge } => copy.is_over(merge),
-                Phase::Frozen(frozen) => {
+                frozen @ (Phase::Creating { .. } | Phase::Frozen(_)) => {
                     let before = since.get(&record.group).filter(|(known, _)| *known == frozen);
                     let (_, at) = before.copied().unwrap_or((frozen, now));
                     frozen_since.insert(record.group, (frozen, at));
@@ -230,14 +230,14 @@ impl NodeAgent {
                 }
             };
             if is_late {
-                late.push(record.clone());
+                late.push(record.shard.clone());
             }
         }
         *since = frozen_since;
         late
     }
 
-    async fn end_merge(&self, copy: &MetaState, record: &ShardRecord) {
+    async fn end_merge(&self, copy: &MetaState, record: &ShardDescriptor) {
         let group = record.group;
         let (merge, target) = match record.phase {
             // At this epoch it has absorbed nothing by this merge. At a later one it may have.
@@ -247,7 +247,7 @@ impl NodeAgent {
                 let _ = self.change_shard(group, record.epoch, &cancel, PATIENCE).await;
                 return;
             }
-            Phase::Frozen(Frozen { merge, .. }) if record.is_closed() => {
+            Phase::Creating { creation: merge } => {
                 if copy.is_left_closed(record) {
                     change_now(self, group, &ShardChange::Unfreeze { merge }).await;
                 }

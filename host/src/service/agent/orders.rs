@@ -19,7 +19,7 @@ use crate::{
     failpoint,
     machine::{Refusal, Shard, ShardChange},
     network::outcome_to_wire,
-    storage::{ShardRecord, folder_bytes},
+    storage::{ShardDescriptor, folder_bytes},
 };
 
 /// Between two attempts to find who leads.
@@ -167,7 +167,7 @@ impl NodeAgent {
         let strange = |what: &str| RequestError::OutcomeUnknown(format!("its answer {what}"));
         match outcome.ok_or_else(|| strange("is missing"))? {
             CommandOutcome::Applied(record) => {
-                let record = ShardRecord::decode(&record).map_err(|error| strange(&error))?;
+                let record = ShardDescriptor::decode(&record).map_err(|error| strange(&error))?;
                 Ok(ChangeOutcome::Applied(Box::new(record)))
             }
             CommandOutcome::Failed(failure) => match Refusal::from_number(failure.code) {
@@ -191,7 +191,7 @@ impl NodeAgent {
 
     async fn found_here(&self, order: FoundOrder) -> Result<(), RequestError> {
         let refused = |message: String| RequestError::Refused(message);
-        let record = ShardRecord::decode(&order.record).map_err(refused)?;
+        let record = ShardDescriptor::decode(&order.record).map_err(refused)?;
         if order.folder != self.network.folder() {
             return Err(refused("the node has another data folder by now".to_owned()));
         }
@@ -207,7 +207,7 @@ impl NodeAgent {
         // A rebuilt shard keeps the time of the replica that it begins with.
         let time_ms = if record.rebuilt_from.is_some() { 0 } else { self.founding_ms(group)? };
         let (machine, raft) = (Arc::clone(&self.machine), Arc::clone(&self.raft));
-        let record = ShardRecord { replica, ..record };
+        let record = record.into_record(replica);
         // In one piece, since the caller may give up: a replica that is on record has to start.
         off_thread(move || {
             let founded = match record.rebuilt_from {

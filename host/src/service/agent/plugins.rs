@@ -12,7 +12,7 @@ use crate::{
     machine::{CarriedOver, NotCarriedOver},
     meta::Change,
     service::ServiceError,
-    storage::{Allowance, PluginId, ShardRecord, overlap},
+    storage::{Allowance, PluginId, ShardDescriptor, overlap},
 };
 
 impl NodeAgent {
@@ -35,10 +35,10 @@ impl NodeAgent {
                 return Err(ServiceError::Conflict { message });
             };
             let records =
-                report.replicas.iter().map(|replica| ShardRecord::decode(&replica.record));
-            replicas.extend(records.flatten().map(|record| (node.as_str(), record)));
+                report.replicas.iter().map(|replica| ShardDescriptor::decode(&replica.record));
+            replicas.extend(records.flatten().map(|record| (Some(node.as_str()), record)));
         }
-        replicas.extend(copy.user_shards().map(|record| ("", record.clone())));
+        replicas.extend(copy.user_shards().map(|record| (None, record.clone())));
         if let Some(message) = why_needed(&id, &replicas) {
             return Err(ServiceError::Conflict { message });
         }
@@ -80,13 +80,13 @@ impl NodeAgent {
 /// Why a plugin must not go, given what the nodes' replicas say of their shards, and what the cluster
 /// knows of them: that is of no node. A replica that has not come to the plugin which its shard runs by
 /// now finds others on its way there, in its log, or in that of a child that it has yet to split off.
-fn why_needed(plugin: &PluginId, replicas: &[(&str, ShardRecord)]) -> Option<String> {
+fn why_needed(plugin: &PluginId, replicas: &[(Option<&str>, ShardDescriptor)]) -> Option<String> {
     let mut newest: BTreeMap<GroupId, u64> = BTreeMap::new();
     for (_, record) in replicas {
         let at = newest.entry(record.group).or_default();
         *at = record.activated_at.max(*at);
     }
-    let has_child_ahead = |parent: &ShardRecord| {
+    let has_child_ahead = |parent: &ShardDescriptor| {
         replicas.iter().any(|(_, child)| {
             child.group > parent.group
                 && child.epoch > parent.epoch
@@ -95,10 +95,8 @@ fn why_needed(plugin: &PluginId, replicas: &[(&str, ShardRecord)]) -> Option<Str
         })
     };
     replicas.iter().find_map(|(node, record)| {
-        let name = &record.name;
-        if node.is_empty() {
-            None
-        } else if record.plugin == *plugin {
+        let (node, name) = ((*node)?, &record.name);
+        if record.plugin == *plugin {
             Some(format!("the replica of shard {name} on node {node} runs it"))
         } else if record.activated_at < newest[&record.group] || has_child_ahead(record) {
             Some(format!(
@@ -128,16 +126,19 @@ mod tests {
 
     #[test]
     fn a_plugin_stays_as_long_as_a_replica_may_find_it_in_its_log() {
-        let record = |group, plugin: u8, activated_at| ShardRecord {
+        let record = |group, plugin: u8, activated_at| ShardDescriptor {
             group: GroupId(group),
             name: format!("shard_{group}"),
             plugin: [plugin; 32],
             activated_at,
-            ..ShardRecord::default()
+            ..ShardDescriptor::default()
         };
         // The shard ran plugins 1, 2, 3 and 4; node b is at the first one still.
-        let mut replicas =
-            vec![("a", record(1, 4, 30)), ("b", record(1, 1, 0)), ("b", record(2, 4, 9))];
+        let mut replicas = vec![
+            (Some("a"), record(1, 4, 30)),
+            (Some("b"), record(1, 1, 0)),
+            (Some("b"), record(2, 4, 9)),
+        ];
         for plugin in [1, 2, 3, 4] {
             assert!(why_needed(&[plugin; 32], &replicas).is_some(), "{plugin}");
         }
@@ -146,22 +147,23 @@ mod tests {
             assert_eq!(why_needed(&[plugin; 32], &replicas).is_some(), is_needed, "{plugin}");
         }
         // The cluster knows of a change that neither node has come to.
-        replicas.push(("", record(1, 5, 40)));
+        replicas.push((None, record(1, 5, 40)));
         assert!(why_needed(&[3; 32], &replicas).is_some());
     }
 
     #[test]
     fn a_module_stays_while_a_replica_has_yet_to_split_off_a_shard_that_was_switched() {
         use crate::storage::{Slot, SlotRange};
-        let record = |group, epoch, (start, end), activated_at| ShardRecord {
+        let record = |group, epoch, (start, end), activated_at| ShardDescriptor {
             group: GroupId(group),
             epoch: Epoch(epoch),
             slots: vec![SlotRange { start: Slot(start), end: Slot(end) }],
             activated_at,
-            ..ShardRecord::default()
+            ..ShardDescriptor::default()
         };
-        let is_needed_beside = |parent: ShardRecord| {
-            why_needed(&[9; 32], &[("node1", parent), ("", record(2, 4, (4, 8), 30))]).is_some()
+        let is_needed_beside = |parent: ShardDescriptor| {
+            why_needed(&[9; 32], &[(Some("node1"), parent), (None, record(2, 4, (4, 8), 30))])
+                .is_some()
         };
         assert!(is_needed_beside(record(1, 1, (0, 8), 0)));
         assert!(!is_needed_beside(record(1, 2, (0, 4), 0)));

@@ -19,7 +19,7 @@ use crate::{
     machine::ShardChange,
     meta::{Change, META_GROUP, MetaState},
     service::{CallOptions, ServiceError},
-    storage::{Allowance, PluginId, ShardRecord},
+    storage::{Allowance, PluginId, ShardDescriptor},
     supervisor::supervise,
 };
 
@@ -59,7 +59,7 @@ impl NodeAgent {
     /// What switching a shard would do, tried at its leader.
     pub(in crate::service) async fn try_switch(
         &self,
-        shard: &ShardRecord,
+        shard: &ShardDescriptor,
         plugin: &PluginId,
         allowance: Allowance,
         force: bool,

@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::{
     machine::limits_of,
     meta::{MetaState, PluginDescription, PluginEntry},
-    storage::{PluginId, ShardRecord},
+    storage::{PluginId, ShardDescriptor},
     wasm::{ModuleHash, PluginModule},
 };
 
@@ -55,7 +55,7 @@ pub struct ActiveShard {
     pub fresh_instances: bool,
 }
 
-fn active_shard(shard: &ShardRecord) -> ActiveShard {
+fn active_shard(shard: &ShardDescriptor) -> ActiveShard {
     let limits = limits_of(shard.allowance);
     ActiveShard {
         shard_id: shard.name.clone(),

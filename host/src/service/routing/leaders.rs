@@ -100,7 +100,7 @@ impl Routing {
     /// Which members of a group are missing, and why, if that leaves no majority: `: node2
     /// (…), node3 (…)`.
     pub(in crate::service) fn missing_votes(&self, group: GroupId) -> String {
-        let own = self.machine.shard(group).map(|shard| shard.record().clone());
+        let own = self.machine.shard(group).map(|shard| shard.record().shard.clone());
         let known = || self.meta.copy().shards.get(&group).cloned();
         let Some(record) = own.or_else(known) else { return String::new() };
         let voters = record.node_ids(&record.membership.voters);

@@ -10,7 +10,7 @@ use super::{
     state::MetaState,
 };
 use crate::{
-    Frozen, Phase, PluginId, ShardRecord, SlotRange, count, first_replica, flattened, node_number,
+    Phase, PluginId, ShardDescriptor, SlotRange, count, first_replica, flattened, node_number,
     split_at,
 };
 
@@ -123,7 +123,7 @@ impl MetaState {
     }
 
     /// A shard that is not meta.
-    pub(super) fn user_shard(&self, name: &str) -> Result<&ShardRecord, MetaError> {
+    pub(super) fn user_shard(&self, name: &str) -> Result<&ShardDescriptor, MetaError> {
         let shard = self.shard_named(name)?;
         match shard.group == META_GROUP {
             true => {
@@ -133,17 +133,16 @@ impl MetaState {
         }
     }
 
-    /// The record of a new shard's first replica, on `node`. It is closed until it is opened.
+    /// A new shard with its first replica on `node`. It is closed until it is opened.
     pub fn to_be_founded(
         &self,
         operation: &Operation,
         node: &str,
         plugin: PluginId,
-    ) -> ShardRecord {
+    ) -> ShardDescriptor {
         let (group, number) = (GroupId(operation.child), node_number(node));
-        ShardRecord {
+        ShardDescriptor {
             group,
-            replica: first_replica(group),
             name: operation.task.new_shard.clone(),
             epoch: self
                 .shards
@@ -155,10 +154,10 @@ impl MetaState {
             membership: Membership::of_voters([(first_replica(group), number)].into()),
             nodes: [(number, node.to_owned())].into(),
             plugin,
-            phase: Phase::Frozen(Frozen::closed(operation.merge())),
+            phase: Phase::Creating { creation: operation.merge() },
             // Beyond what earlier owners of its slots have shown.
             index_base: self.last_index.saturating_add(1),
-            ..ShardRecord::default()
+            ..ShardDescriptor::default()
         }
     }
 
@@ -346,7 +345,7 @@ impl MetaState {
 }
 
 /// Why a shard can not be merged into another as long as both run what they do.
-pub fn why_no_merge(source: &ShardRecord, target: &ShardRecord) -> Option<String> {
+pub fn why_no_merge(source: &ShardDescriptor, target: &ShardDescriptor) -> Option<String> {
     let (from, into) = (&source.name, &target.name);
     if source.plugin != target.plugin {
         return Some(format!("shards {from} and {into} run different plugins"));

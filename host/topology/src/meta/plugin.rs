@@ -11,7 +11,7 @@ use super::{
     operation::{Operation, OperationStep, Task, TaskKind},
     state::MetaState,
 };
-use crate::{PluginId, ShardRecord, flattened, normalized, without};
+use crate::{PluginId, ShardDescriptor, flattened, normalized, without};
 
 /// The most fuel that shards can give each command: forty times the default, a few seconds.
 const MAX_FUEL_PER_COMMAND: u64 = 4_000_000_000;
@@ -190,9 +190,10 @@ impl MetaState {
     }
 
     /// The shards that an operation on plugins is about.
-    pub fn shards_of<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = &'a ShardRecord> {
-        let is_meant =
-            |shard: &&ShardRecord| task.sources.is_empty() || task.sources.contains(&shard.name);
+    pub fn shards_of<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = &'a ShardDescriptor> {
+        let is_meant = |shard: &&ShardDescriptor| {
+            task.sources.is_empty() || task.sources.contains(&shard.name)
+        };
         self.user_shards().filter(is_meant)
     }
 
@@ -201,7 +202,7 @@ impl MetaState {
     pub fn shards_to_switch<'a>(
         &'a self,
         operation: &'a Operation,
-    ) -> impl Iterator<Item = &'a ShardRecord> {
+    ) -> impl Iterator<Item = &'a ShardDescriptor> {
         let (names, slots) = (&operation.task.sources, operation.slot_ranges());
         self.user_shards().filter(move |shard| {
             let is_part = !shard.slots.is_empty() && without(&shard.slots, &slots).is_empty();
@@ -228,7 +229,7 @@ impl MetaState {
 
     pub(super) fn begin_roll_back(&self, task: &Task) -> Result<OperationStep, MetaError> {
         self.check_shards(task)?;
-        let runs_it = |shard: &ShardRecord| {
+        let runs_it = |shard: &ShardDescriptor| {
             self.plugins
                 .get(&shard.plugin)
                 .is_some_and(|plugin| plugin.description.name == task.plugin)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message;
-use raft_lite::{Epoch, GroupId, NodeId, ReplicaId, planted};
+use raft_lite::{Epoch, GroupId, NodeId, planted};
 
 use super::{
     META_GROUP,
@@ -14,8 +14,8 @@ use super::{
     plugin::PluginEntry,
 };
 use crate::{
-    Frozen, MergeId, Phase, PluginId, ShardRecord, Slot, SlotRange, flattened, normalized,
-    ownership::enter, without,
+    Frozen, MergeId, Phase, PluginId, ShardDescriptor, ShardRecord, Slot, SlotRange, flattened,
+    normalized, ownership::enter, without,
 };
 
 /// Operations that ended and are still shown. Replicas that were rebuilt count apart: how often
@@ -41,9 +41,8 @@ pub struct MetaState {
     pub balancer: bool,
     /// The nodes by their ids.
     pub nodes: BTreeMap<String, NodeEntry>,
-    /// The newest known record of each group, meta's own among them. What it says of the
-    /// replica of one node means nothing.
-    pub shards: BTreeMap<GroupId, ShardRecord>,
+    /// The newest known descriptor of each group, meta's own among them.
+    pub shards: BTreeMap<GroupId, ShardDescriptor>,
     /// Groups that have a number and were not heard of yet. An operation that was undone may leave
     /// one here for ever: its split may be in a log that nobody can read now.
     pub unborn: BTreeSet<GroupId>,
@@ -85,7 +84,8 @@ impl MetaState {
         let mut operation = 0;
         let has_changed = match change {
             Change::Observe(Observe { records }) => {
-                let records = records.iter().filter_map(|record| ShardRecord::decode(record).ok());
+                let records =
+                    records.iter().filter_map(|record| ShardDescriptor::decode(record).ok());
                 // Those of higher epochs take slots from the others, in whatever order.
                 records.map(|record| self.observe(record)).filter(|is_news| *is_news).count() > 0
             }
@@ -130,7 +130,7 @@ impl MetaState {
     }
 
     /// Takes note of a shard's record, if it is news.
-    fn observe(&mut self, record: ShardRecord) -> bool {
+    fn observe(&mut self, record: ShardDescriptor) -> bool {
         let group = record.group;
         if record.is_closed() && record.rebuilt_from.is_some() {
             // The group whose place it is to take stays until it does.
@@ -147,12 +147,6 @@ impl MetaState {
         for source in &record.absorbed {
             self.end(*source, Some(group));
         }
-        let record = ShardRecord {
-            replica: ReplicaId::default(),
-            started: false,
-            applied_by_snapshot: false,
-            ..record
-        };
         enter(&mut self.shards, record);
         true
     }
@@ -207,7 +201,7 @@ impl MetaState {
 
     /// Whether a new shard stays closed unless its own leader opens it: the cluster knows of it, and the
     /// operation that made it has ended.
-    pub fn is_left_closed(&self, record: &ShardRecord) -> bool {
+    pub fn is_left_closed(&self, record: &ShardDescriptor) -> bool {
         record.is_closed()
             && self.shards.contains_key(&record.group)
             && self.operation_on(record.group).is_none_or(|other| other.child != record.group.0)
@@ -217,7 +211,7 @@ impl MetaState {
     /// on the node.
     pub fn is_of_no_use<'a>(
         &self,
-        replica: &ShardRecord,
+        replica: &ShardDescriptor,
         node: NodeId,
         here: impl IntoIterator<Item = &'a ShardRecord>,
     ) -> bool {
@@ -235,7 +229,7 @@ impl MetaState {
 
     /// Whether a node's replica of a merge's target may yet take in its replica of the source, a
     /// group that has ended.
-    pub(super) fn may_take_in(&self, target: &ShardRecord, frozen: Frozen) -> bool {
+    pub(super) fn may_take_in(&self, target: &ShardDescriptor, frozen: Frozen) -> bool {
         if planted("source goes before its target") {
             return false;
         }
@@ -329,22 +323,22 @@ impl MetaState {
     }
 
     /// The shards that have a replica on a node, meta among them.
-    pub fn shards_on<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a ShardRecord> {
+    pub fn shards_on<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a ShardDescriptor> {
         self.shards.values().filter(move |shard| shard.nodes.values().any(|on| on == node))
     }
 
     /// All shards but meta.
-    pub fn user_shards(&self) -> impl Iterator<Item = &ShardRecord> {
+    pub fn user_shards(&self) -> impl Iterator<Item = &ShardDescriptor> {
         self.shards.values().filter(|shard| shard.group != META_GROUP)
     }
 
     /// The shards of users that no other node has.
-    pub fn only_on(&self, node: NodeId) -> impl Iterator<Item = &ShardRecord> {
+    pub fn only_on(&self, node: NodeId) -> impl Iterator<Item = &ShardDescriptor> {
         self.user_shards().filter(move |shard| shard.membership.voters.values().eq([&node]))
     }
 
     /// A shard by its name.
-    pub fn shard_named(&self, name: &str) -> Result<&ShardRecord, MetaError> {
+    pub fn shard_named(&self, name: &str) -> Result<&ShardDescriptor, MetaError> {
         let not_found = || MetaError::NotFound { what: "shard", name: name.to_owned() };
         self.shards.values().find(|shard| shard.name == name).ok_or_else(not_found)
     }

@@ -6,7 +6,7 @@ use prost::Message;
 use raft_lite::{Epoch, GroupId};
 
 use super::{node::NodeEntry, operation::Operation, plugin::PluginEntry, state::MetaState};
-use crate::ShardRecord;
+use crate::ShardDescriptor;
 
 /// [`MetaState`] as it is stored and sent.
 #[derive(Clone, PartialEq, Message)]
@@ -49,7 +49,7 @@ impl MetaState {
             next_operation: self.next_operation,
             balancer_off: !self.balancer,
             nodes: self.nodes.clone(),
-            shards: self.shards.values().map(ShardRecord::encode).collect(),
+            shards: self.shards.values().map(ShardDescriptor::encode).collect(),
             operations: self.operations.values().cloned().collect(),
             plugins: self.plugins.values().cloned().collect(),
             unborn: self.unborn.iter().map(|group| group.0).collect(),
@@ -68,7 +68,7 @@ impl MetaState {
         let stored = StoredState::decode(bytes).map_err(|error| error.to_string())?;
         let mut shards = BTreeMap::new();
         for shard in stored.shards {
-            let record = ShardRecord::decode(&shard)?;
+            let record = ShardDescriptor::decode(&shard)?;
             shards.insert(record.group, record);
         }
         Ok(MetaState {

@@ -3,23 +3,25 @@ use std::collections::BTreeMap;
 use raft_lite::{Epoch, Index, Membership, ReplicaId};
 
 use super::*;
-use crate::{Allowance, Frozen, MergeId, Phase, ShardRecord, Slot, SlotRange, count, node_number};
+use crate::{
+    Allowance, Frozen, MergeId, Phase, ShardDescriptor, Slot, SlotRange, count, node_number,
+};
 
 fn range(start: u32, end: u32) -> SlotRange {
     SlotRange { start: Slot(start), end: Slot(end) }
 }
 
-fn record(group: u64, epoch: u64, slots: &[(u32, u32)]) -> ShardRecord {
+fn record(group: u64, epoch: u64, slots: &[(u32, u32)]) -> ShardDescriptor {
     let nodes = ["node1", "node2", "node3"].map(|node| (node_number(node), node.to_owned()));
     let voters = (1..).map(ReplicaId).zip(nodes.iter().map(|(number, _)| *number));
-    ShardRecord {
+    ShardDescriptor {
         group: GroupId(group),
         name: format!("shard_{}", group - 1),
         epoch: Epoch(epoch),
         slots: slots.iter().map(|(a, b)| range(*a, *b)).collect(),
         membership: Membership::of_voters(voters.collect()),
         nodes: nodes.into(),
-        ..ShardRecord::default()
+        ..ShardDescriptor::default()
     }
 }
 
@@ -46,7 +48,7 @@ fn tell(state: &mut MetaState, change: Change) -> Result<MetaReply, MetaError> {
     state.apply(&change.to_bytes(), 7).checked()
 }
 
-fn observe(state: &mut MetaState, records: &[ShardRecord]) {
+fn observe(state: &mut MetaState, records: &[ShardDescriptor]) {
     let records = records.iter().map(|record| record.encode().into()).collect();
     tell(state, Change::Observe(Observe { records })).unwrap();
 }
@@ -105,7 +107,7 @@ fn a_split_told_of_in_any_order_leaves_each_slot_one_owner() {
 fn a_shard_that_was_merged_never_comes_back() {
     let mut state = state();
     let absorbed = vec![GroupId(2)];
-    observe(&mut state, &[ShardRecord { absorbed, ..record(1, 5, &[(0, 16)]) }]);
+    observe(&mut state, &[ShardDescriptor { absorbed, ..record(1, 5, &[(0, 16)]) }]);
     assert!(state.has_ended(GroupId(2)) && !state.has_ended(GroupId(1)));
     observe(&mut state, &[record(2, 9, &[(8, 16)])]);
     assert_eq!(state.shards.len(), 1);
@@ -119,10 +121,10 @@ fn a_frozen_replica_is_needed_until_the_targets_on_its_node_has_come_past_the_me
         Frozen { merge, target, epoch: Epoch(3), index: Index(9), time_ms: 0, state_hash: 0 };
     let mut state = state();
     let absorbed = vec![GroupId(2)];
-    observe(&mut state, &[ShardRecord { absorbed, ..record(1, 5, &[(0, 16)]) }]);
+    observe(&mut state, &[ShardDescriptor { absorbed, ..record(1, 5, &[(0, 16)]) }]);
     assert!(state.has_ended(GroupId(2)));
     let may_take_in = |state: &MetaState, epoch, phase| {
-        state.may_take_in(&ShardRecord { phase, ..record(1, epoch, &[(0, 8)]) }, frozen)
+        state.may_take_in(&ShardDescriptor { phase, ..record(1, epoch, &[(0, 8)]) }, frozen)
     };
     assert!(may_take_in(&state, 4, Phase::Prepared { merge }));
     assert!(may_take_in(&state, 3, Phase::Serving));
@@ -239,7 +241,7 @@ fn what_the_balancer_split_is_known_until_it_is_no_more() {
     assert_eq!(MetaState::decode(&state.encode()).as_ref(), Ok(&state));
     // What a shard was split off may go into another.
     let absorbed = vec![GroupId(2)];
-    observe(&mut state, &[ShardRecord { absorbed, ..record(1, 5, &[(0, 16)]) }]);
+    observe(&mut state, &[ShardDescriptor { absorbed, ..record(1, 5, &[(0, 16)]) }]);
     assert_eq!(known(&state), [(4, 1), (5, 1)]);
     tell(&mut state, end(4)).unwrap();
     assert_eq!(known(&state), [(5, 1)]);
@@ -318,9 +320,9 @@ fn rebuild(shard: &str, from: &str) -> Task {
 }
 
 /// The group that takes the place of group 1.
-fn heir(phase: Phase) -> ShardRecord {
+fn heir(phase: Phase) -> ShardDescriptor {
     let absorbed = vec![GroupId(1)];
-    ShardRecord { phase, absorbed, rebuilt_from: Some(GroupId(1)), ..record(3, 9, &[(0, 8)]) }
+    ShardDescriptor { phase, absorbed, rebuilt_from: Some(GroupId(1)), ..record(3, 9, &[(0, 8)]) }
 }
 
 #[test]
@@ -329,7 +331,7 @@ fn a_rebuilt_shard_takes_the_place_of_the_old_group_once_it_is_open() {
     let id = begin(&mut state, rebuild("shard_0", "node2")).unwrap();
     assert_eq!(state.operations[&id].task.nodes.len(), 3);
     assert!(begin(&mut state, split("shard_0", "shard_9")).is_err());
-    observe(&mut state, &[heir(Phase::Frozen(Frozen::closed(MergeId(1))))]);
+    observe(&mut state, &[heir(Phase::Creating { creation: MergeId(1) })]);
     assert!(state.shards.contains_key(&GroupId(1)) && !state.shards.contains_key(&GroupId(3)));
     observe(&mut state, &[heir(Phase::Serving)]);
     assert!(state.has_ended(GroupId(1)));
@@ -448,7 +450,7 @@ fn a_new_shard_is_opened_by_its_leader_only_once_nobody_else_is_at_it() {
     let delete = Task { kind: TaskKind::Delete as i32, shard: "new".into(), ..Task::default() };
     begin(&mut state, delete).unwrap();
     assert!(state.is_left_closed(&record), "the deletion waits for it to open");
-    assert!(!state.is_left_closed(&ShardRecord { phase: Phase::Serving, ..record }));
+    assert!(!state.is_left_closed(&ShardDescriptor { phase: Phase::Serving, ..record }));
 }
 
 fn undo(state: &mut MetaState, id: u64) {
@@ -479,7 +481,7 @@ fn records_with_slots_that_the_cluster_does_not_have_are_not_taken_note_of() {
 fn shards_whose_commands_have_different_limits_are_not_merged() {
     let mut state = state();
     let allowance = Allowance { fuel: 7, ..Allowance::default() };
-    observe(&mut state, &[ShardRecord { allowance, ..record(2, 2, &[(8, 16)]) }]);
+    observe(&mut state, &[ShardDescriptor { allowance, ..record(2, 2, &[(8, 16)]) }]);
     let mut merge = Task { shard: "shard_0".into(), ..Task::default() };
     merge.set_kind(TaskKind::Merge);
     merge.sources = vec!["shard_1".into()];
@@ -488,7 +490,7 @@ fn shards_whose_commands_have_different_limits_are_not_merged() {
     assert!(reason.contains("limits"), "{reason}");
     // Where they run is no limit.
     let allowance = Allowance { fresh_instances: true, ..Allowance::default() };
-    observe(&mut state, &[ShardRecord { allowance, ..record(2, 3, &[(8, 16)]) }]);
+    observe(&mut state, &[ShardDescriptor { allowance, ..record(2, 3, &[(8, 16)]) }]);
     begin(&mut state, merge).unwrap();
 }
 

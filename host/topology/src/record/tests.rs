@@ -1,10 +1,10 @@
 use super::*;
+use crate::MAX_SLOTS;
 
 #[test]
 fn records_survive_storage() {
-    let record = ShardRecord {
+    let shard = ShardDescriptor {
         group: GroupId(7),
-        replica: ReplicaId(8),
         name: "shard_0".into(),
         epoch: Epoch(3),
         slots: vec![SlotRange { start: Slot(0), end: Slot(64) }],
@@ -28,9 +28,8 @@ fn records_survive_storage() {
         rebuilt_from: Some(GroupId(2)),
         session_ahead_ms: 16,
         timed_since: Epoch(2),
-        started: true,
-        applied_by_snapshot: false,
     };
+    let local = ReplicaState { replica: ReplicaId(8), started: true, applied_by_snapshot: false };
     let frozen = Frozen {
         merge: MergeId(5),
         target: GroupId(6),
@@ -40,8 +39,10 @@ fn records_survive_storage() {
         state_hash: u64::MAX,
     };
     let prepared = Phase::Prepared { merge: MergeId(5) };
-    for phase in [Phase::Serving, prepared, Phase::Frozen(frozen), Phase::Retired] {
-        let record = ShardRecord { phase, ..record.clone() };
+    let creating = Phase::Creating { creation: MergeId(5) };
+    for phase in [creating, Phase::Serving, prepared, Phase::Frozen(frozen), Phase::Retired] {
+        let record = ShardRecord { shard: ShardDescriptor { phase, ..shard.clone() }, local };
+        assert_eq!(ShardDescriptor::decode(&record.shard.encode()).as_ref(), Ok(&record.shard));
         assert_eq!(ShardRecord::decode(&record.encode()), Ok(record));
     }
     let state = ApplyState {
@@ -57,7 +58,7 @@ fn records_with_slots_that_no_cluster_has_are_refused() {
     let decoded = |slots: &[(u32, u32)]| {
         let range = |(start, end): &(u32, u32)| SlotRange { start: Slot(*start), end: Slot(*end) };
         let slots = slots.iter().map(range).collect();
-        ShardRecord::decode(&ShardRecord { slots, ..ShardRecord::default() }.encode())
+        ShardRecord::decode(&ShardDescriptor { slots, ..ShardDescriptor::default() }.encode())
     };
     for slots in [&[][..], &[(0, MAX_SLOTS)], &[(1, 2), (2, 3), (5, 9)]] {
         assert!(decoded(slots).is_ok(), "{slots:?}");

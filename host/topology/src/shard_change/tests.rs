@@ -29,7 +29,7 @@ impl Surroundings for Node {
         self.removed.get(&group).copied()
     }
 
-    fn is_empty(&self, record: &ShardRecord) -> Result<bool, String> {
+    fn is_empty(&self, record: &ShardDescriptor) -> Result<bool, String> {
         Ok(without(&record.slots, &self.data) == record.slots)
     }
 }
@@ -38,16 +38,15 @@ impl Node {
     /// A node with one shard of ten slots, all of which have data.
     fn new() -> Self {
         let node = crate::node_number("node1");
-        let record = ShardRecord {
+        let shard = ShardDescriptor {
             group: PARENT,
-            replica: ReplicaId(1),
             epoch: Epoch(1),
             slots: slots(0, 10),
             membership: Membership::of_voters([(ReplicaId(1), node)].into()),
             nodes: [(node, "node1".to_owned())].into(),
-            ..ShardRecord::default()
+            ..ShardDescriptor::default()
         };
-        let replicas = [(PARENT, (record, ApplyState::INITIAL))].into();
+        let replicas = [(PARENT, (shard.into_record(ReplicaId(1)), ApplyState::INITIAL))].into();
         Node { replicas, data: slots(0, 10), ..Node::default() }
     }
 
@@ -79,7 +78,7 @@ impl Node {
     }
 
     fn slots_of(&self, group: GroupId) -> Option<Vec<SlotRange>> {
-        self.shard(group).map(|record| record.slots)
+        self.shard(group).map(|record| record.shard.slots)
     }
 }
 
@@ -137,13 +136,13 @@ fn a_snapshot_waits_for_the_owner_of_its_slots_and_takes_what_it_absorbed_with_i
     let records = |node: &Node| -> Vec<ShardRecord> {
         node.replicas.values().map(|(record, _)| record.clone()).collect()
     };
-    assert_eq!(install(child, first_replica(CHILD), &records(&behind)), Err(PARENT));
+    assert_eq!(install(child.shard, first_replica(CHILD), &records(&behind)), Err(PARENT));
     behind.freeze_child();
     ahead.apply(PARENT, &ShardChange::Absorb { merge: MERGE, source: CHILD, frozen_at }).unwrap();
     let parent = ahead.shard(PARENT).unwrap();
-    let installed = install(parent, ReplicaId(4), &records(&behind)).unwrap();
+    let installed = install(parent.shard, ReplicaId(4), &records(&behind)).unwrap();
     assert_eq!(installed.buried, [(CHILD, first_replica(CHILD))]);
-    assert_eq!((installed.record.replica, count(&installed.before)), (ReplicaId(4), 10));
+    assert_eq!((installed.record.local.replica, count(&installed.before)), (ReplicaId(4), 10));
 }
 
 fn activate(plugin: u8, allowance: Allowance, restores: Option<Previous>) -> ShardChange {

@@ -16,7 +16,7 @@ impl NoResurrection {
     /// To be called with all replicas of a node when one came or went.
     pub(crate) fn check(&mut self, node: NodeId, replicas: &[Arc<ShardRecord>]) {
         let replicas: Vec<(GroupId, ReplicaId)> =
-            replicas.iter().map(|record| (record.group, record.replica)).collect();
+            replicas.iter().map(|record| (record.group, record.local.replica)).collect();
         for (group, replica) in &replicas {
             let before = self.seen.insert((node, *group), (*replica, true));
             if let Some((last, was_there)) = before {

@@ -18,7 +18,7 @@ impl CancelIsFinal {
     ) {
         let (group, Phase::Frozen(frozen)) = (record.group, record.phase) else { return };
         // One that lags behind may not know that it goes on.
-        if record.is_closed() || self.is_cancelled(frozen.merge) {
+        if self.is_cancelled(frozen.merge) {
             return;
         }
         let target = frozen.target;

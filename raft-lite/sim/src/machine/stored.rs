@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use raft_kv_topology::{
-    ApplyState, Changed, Installed, Refusal, ShardChange, ShardRecord, Slot, SlotRange,
-    Surroundings, bars_founding, check_key, gets_back, install, unowned,
+    ApplyState, Changed, Installed, Refusal, ShardChange, ShardDescriptor, ShardRecord, Slot,
+    SlotRange, Surroundings, bars_founding, check_key, gets_back, install, unowned,
 };
 use raft_lite::{
     ApplyError, Command, CommandFailure, CommandOutcome, CommittedEntry, Effects, EntryKind, Epoch,
@@ -87,7 +87,7 @@ impl Surroundings for Stored {
         self.removed.get(&group).copied()
     }
 
-    fn is_empty(&self, record: &ShardRecord) -> Result<bool, String> {
+    fn is_empty(&self, record: &ShardDescriptor) -> Result<bool, String> {
         let mut data = self.data.iter().filter(|(slot, _)| record.owns(Slot(**slot)));
         Ok(data.all(|(_, content)| content.place.writes == 0))
     }
@@ -107,7 +107,7 @@ impl Stored {
 
     pub(super) fn descriptors(&self) -> Vec<GroupDescriptor> {
         let descriptor = |replica: &Replica| {
-            let descriptor = replica.record.descriptor(replica.state.applied);
+            let descriptor = replica.record.group_descriptor(replica.state.applied);
             let fence = self.fenced.get(&descriptor.group);
             let fence = fence.filter(|(fenced, _)| *fenced == descriptor.replica);
             GroupDescriptor { halted: fence.map(|(_, reason)| reason.clone()), ..descriptor }
@@ -140,7 +140,7 @@ impl Stored {
         assert_eq!(position.index, state.applied.index.next(), "entries have a gap");
         let proposed_at = entry.payload.as_ref().map(|payload| Epoch(payload.epoch));
         let id = EntryId { group, index: position.index, epoch: proposed_at };
-        if !record.started || record.applied_by_snapshot {
+        if !record.local.started || record.local.applied_by_snapshot {
             record = Arc::new(record.in_service());
         }
         state.applied = position;
@@ -178,8 +178,7 @@ impl Stored {
         }
         if record.epoch != epoch {
             outcome.effects.epochs.insert(group, record.epoch);
-            let of_nobody = ShardRecord { replica: ReplicaId(0), ..(*record).clone() };
-            state.state_hash = xxh3_64_with_seed(&of_nobody.encode(), state.state_hash);
+            state.state_hash = xxh3_64_with_seed(&record.shard.encode(), state.state_hash);
         }
         outcome.events.push(Event::Applied(id, state));
         self.replicas.insert(group, Replica { record, state });
@@ -239,7 +238,7 @@ impl Stored {
             outcome.effects.gone.push((source, replica));
         }
         if let Some(child) = child {
-            outcome.effects.born.push(child.0.descriptor(INITIAL_POSITION));
+            outcome.effects.born.push(child.0.group_descriptor(INITIAL_POSITION));
             self.replicas.insert(child.0.group, Replica::new(child));
         }
         let answer = record.encode().into();
@@ -252,7 +251,8 @@ impl Stored {
 
     /// Puts a shard on record that is made of slots nobody owned. What is stored in them goes.
     pub(super) fn found(&mut self, record: ShardRecord, time_ms: u64) -> Option<GroupDescriptor> {
-        let was_here = self.removed.get(&record.group).is_some_and(|last| record.replica <= *last);
+        let was_here =
+            self.removed.get(&record.group).is_some_and(|last| record.local.replica <= *last);
         if was_here || bars_founding(&record, self.records()).is_some() {
             return None;
         }
@@ -260,7 +260,7 @@ impl Stored {
         for slot in record.slots.iter().flat_map(SlotRange::slots) {
             self.data.insert(slot.0, Arc::new(Content { place, ..Content::default() }));
         }
-        let descriptor = record.descriptor(INITIAL_POSITION);
+        let descriptor = record.group_descriptor(INITIAL_POSITION);
         let state = ApplyState { time_ms, ..ApplyState::INITIAL };
         self.replicas.insert(record.group, Replica::new((record, state)));
         Some(descriptor)
@@ -268,7 +268,7 @@ impl Stored {
 
     /// What a snapshot makes of the replicas here; none if another one owns its slots.
     pub(super) fn installed(&self, record: &ShardRecord, replica: ReplicaId) -> Option<Installed> {
-        install(record.clone(), replica, self.records()).ok()
+        install(record.shard.clone(), replica, self.records()).ok()
     }
 
     /// Takes in a snapshot.
@@ -280,7 +280,7 @@ impl Stored {
     ) -> GroupDescriptor {
         let Installed { record, buried, before } = installed;
         buried.into_iter().for_each(|(group, replica)| self.bury(group, replica));
-        let descriptor = record.descriptor(state.applied);
+        let descriptor = record.group_descriptor(state.applied);
         self.data.retain(|slot, _| !record.owns(Slot(*slot)));
         self.data.extend(data.iter().map(|(slot, content)| (*slot, Arc::clone(content))));
         self.replicas.insert(record.group, Replica::new((record, state)));
@@ -295,7 +295,7 @@ impl Stored {
         replica: ReplicaId,
     ) -> Option<Arc<ShardRecord>> {
         let going = self.replicas.get(&group).map(|found| Arc::clone(&found.record));
-        let going = going.filter(|record| record.replica == replica)?;
+        let going = going.filter(|record| record.local.replica == replica)?;
         self.bury(group, replica);
         if let Some(heir) = gets_back(&going, self.records())
             && let Some(old) = self.replicas.get_mut(&heir.group)
@@ -326,7 +326,7 @@ fn change_members(
     change: &MembershipChange,
 ) -> (Option<ShardRecord>, CommandOutcome) {
     match record.with_members(epoch, change) {
-        Some(after) => (Some(after), CommandOutcome::Applied(Bytes::new())),
+        Some(after) => (Some(record.with_shard(after)), CommandOutcome::Applied(Bytes::new())),
         None => (None, CommandOutcome::Rejected(Rejection::StaleEpoch)),
     }
 }

@@ -18,11 +18,11 @@ fn image_of(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 impl Subject for Fixture {
-    fn new(record: ShardRecord) -> Self {
+    fn new(mut record: ShardRecord) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let (machine, plugins) = open(folder.path());
-        let plugin = plugins.add(DEFAULT_PLUGIN, Path::new("embedded")).unwrap();
-        machine.create(vec![ShardRecord { plugin, ..record }], None).unwrap();
+        record.shard.plugin = plugins.add(DEFAULT_PLUGIN, Path::new("embedded")).unwrap();
+        machine.create(vec![record], None).unwrap();
         Fixture { machine, folder }
     }
 
@@ -54,7 +54,7 @@ impl Subject for Fixture {
 
     fn has_data(&self, slot: u32) -> bool {
         let slots = vec![SlotRange { start: Slot(slot), end: Slot(slot + 1) }];
-        let record = ShardRecord { slots, ..ShardRecord::default() };
+        let record = ShardDescriptor { slots, ..ShardDescriptor::default() };
         !Surroundings::is_empty(&*self.machine, &record).unwrap()
     }
 

@@ -1,22 +1,20 @@
 //! Replicas that are taken out of service for good, and groups founded from them.
 
 use super::*;
-use crate::storage::Frozen;
 
 const NEW: GroupId = GroupId(7);
 const OWN: ReplicaId = ReplicaId(9);
 
 /// A shard of the same slots that takes the group's place, and is not opened yet.
 fn heir(fixture: &Fixture) -> ShardRecord {
-    ShardRecord {
+    let shard = ShardDescriptor {
         group: NEW,
-        replica: OWN,
         epoch: Epoch(5),
-        phase: Phase::Frozen(Frozen::closed(MergeId(1))),
+        phase: Phase::Creating { creation: MergeId(1) },
         rebuilt_from: Some(GROUP),
-        started: false,
-        ..fixture.machine.shard(GROUP).unwrap().record().clone()
-    }
+        ..fixture.machine.shard(GROUP).unwrap().record().shard.clone()
+    };
+    shard.into_record(OWN)
 }
 
 fn slots_of(machine: &Machine, group: GroupId) -> Option<Vec<SlotRange>> {
@@ -43,7 +41,7 @@ fn a_group_begins_with_the_state_of_the_replica_it_is_founded_from() {
     let slots = slots_of(&fixture.machine, GROUP);
     let record = heir(&fixture);
     let foreign = vec![SlotRange { start: Slot(5), end: Slot(11) }];
-    let foreign = ShardRecord { slots: foreign, ..record.clone() };
+    let foreign = record.with_shard(ShardDescriptor { slots: foreign, ..record.shard.clone() });
     assert!(fixture.machine.refound_shard(foreign, GROUP).is_err());
     fixture.machine.refound_shard(record, GROUP).unwrap();
     // An entry that the old replica was at writes nothing any more.
@@ -112,7 +110,8 @@ fn a_group_that_was_opened_after_its_rebuild_was_undone_gives_the_slots_back_too
     let fixture = fixture();
     fixture.apply(vec![entry(6, 5, vec![put(1, "a", "1")])]);
     let slots = slots_of(&fixture.machine, GROUP);
-    let opened = ShardRecord { phase: Phase::Serving, ..heir(&fixture) };
+    let mut opened = heir(&fixture);
+    opened.shard.phase = Phase::Serving;
     fixture.machine.refound_shard(opened, GROUP).unwrap();
     fixture.machine.destroy_replica(NEW, OWN).unwrap();
     assert_eq!(slots_of(&fixture.machine, GROUP), slots);

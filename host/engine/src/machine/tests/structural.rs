@@ -79,24 +79,24 @@ fn a_child_that_came_by_a_snapshot_without_its_slots_stays_as_it_is_when_its_spl
     let fixture = fixture();
     fixture.apply(vec![entry(6, 7, vec![put(1, "a", "1"), put(9, "b", "2")])]);
     // It was ended meanwhile.
-    let ended = ShardRecord {
+    let ended = ShardDescriptor {
         group: CHILD,
-        replica: first_replica(CHILD),
         epoch: Epoch(3),
         slots: Vec::new(),
         membership: Membership::of_voters([(first_replica(CHILD), node_number("node1"))].into()),
         phase: Phase::Retired,
-        ..fixture.record(GROUP)
+        ..fixture.record(GROUP).shard
     };
+    let ended = ended.into_record(first_replica(CHILD));
     fixture.machine.found_shard(ended.clone(), 7).unwrap();
     assert_eq!(fixture.machine.time_ms(ended.group), 7);
     let split = ShardChange::Split { child: CHILD, name: "b".into(), slots: slots(5, 10) };
     let (outcome, effects) = fixture.change(GROUP, 1, &split);
     assert!(matches!(outcome, CommandOutcome::Applied(_)), "{outcome:?}");
     assert!(effects.born.is_empty());
-    assert_eq!((fixture.record(CHILD), fixture.record(GROUP).slots), (ended, slots(0, 5)));
+    assert_eq!((fixture.record(CHILD), fixture.record(GROUP).shard.slots), (ended, slots(0, 5)));
     assert_eq!(fixture.get(1, "a").unwrap(), "1");
-    let left = ShardRecord { slots: slots(5, 10), ..fixture.record(GROUP) };
+    let left = ShardDescriptor { slots: slots(5, 10), ..fixture.record(GROUP).shard };
     assert!(raft_kv_topology::Surroundings::is_empty(&*fixture.machine, &left).unwrap());
 }
 
@@ -140,7 +140,7 @@ fn a_merge_takes_effect_only_while_it_is_prepared_and_of_what_is_frozen() {
     let effects = applied(fixture.change(GROUP, 3, &absorb(frozen_at)));
     assert_eq!(effects.gone, [(CHILD, first_replica(CHILD))]);
     assert_eq!(effects.epochs[&GROUP], Epoch(4));
-    let record = fixture.record(GROUP);
+    let record = fixture.record(GROUP).shard;
     assert_eq!((record.slots, record.absorbed), (slots(0, 10), vec![CHILD]));
     assert!(fixture.machine.shard(CHILD).is_none());
     assert_eq!(fixture.get(9, "b").unwrap(), "2");
@@ -219,7 +219,7 @@ impl Fixture {
     }
 
     fn is_empty(&self, slots: Vec<SlotRange>) -> bool {
-        let record = ShardRecord { slots, ..self.record(GROUP) };
+        let record = ShardDescriptor { slots, ..self.record(GROUP).shard };
         raft_kv_topology::Surroundings::is_empty(&*self.machine, &record).unwrap()
     }
 }
@@ -241,7 +241,7 @@ fn a_frozen_shard_goes_with_a_snapshot_of_its_target_though_that_was_split_since
             ShardChange::Split { child: THIRD, name: "c".into(), slots: given_away.clone() };
         source.changed(GROUP, &split);
         for group in [GROUP, THIRD] {
-            let replica = source.record(group).replica;
+            let replica = source.record(group).local.replica;
             let snapshot = source.snapshot(group);
             assert!(lagging.machine.admits_snapshot(group, replica, &snapshot), "{given_away:?}");
             let files = fetched(source.send(&snapshot, &lagging.machine));
