@@ -33,7 +33,7 @@ use tokio::{
 use crate::{
     api,
     machine::{Compiler, Machine, OpenError, PluginFileError, PluginStore, Threads, plugin_id},
-    meta::{META_GROUP, MetaState},
+    meta::{FolderId, META_GROUP, MetaState},
     metrics::Metrics,
     network::{BirthError, Introduction, Network, NetworkConfig, PeerConfig},
     service::{BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits},
@@ -253,7 +253,7 @@ impl Node {
         let usual = EngineOptions::for_logs_of(config.raft.node_log_bytes);
         let options = EngineOptions { history: identity.history, ..usual };
         let log = EngineLogStore::open(&config.data_dir.join("raft"), options)?;
-        let network_config = network_config(&config, &identity, &copy, folder.number());
+        let network_config = network_config(&config, &identity, &copy, FolderId(folder.number()));
         let network = Network::new(network_config, folders, log.progress());
         let parts = Parts {
             log: Arc::new(log),
@@ -407,7 +407,7 @@ fn network_config(
     config: &NodeConfig,
     identity: &Identity,
     copy: &MetaState,
-    folder: u64,
+    folder: FolderId,
 ) -> NetworkConfig {
     let others = copy.nodes.iter().filter(|(id, _)| **id != identity.node_id);
     let peer = |(id, node): (&String, &crate::meta::NodeEntry)| PeerConfig {

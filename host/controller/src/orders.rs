@@ -7,7 +7,9 @@ use raft_kv_formats::peer::{
     FlushOrder, FoundOrder, LookOrder, Order, ReplicaReport, ReportOrder, SwitchTrial,
     TrySwitchOrder, order::Kind,
 };
-use raft_kv_topology::{Allowance, PluginId, Refusal, ShardChange, ShardDescriptor};
+use raft_kv_topology::{
+    Allowance, PluginId, Refusal, ShardChange, ShardDescriptor, meta::FolderId,
+};
 use raft_lite::{GroupId, Index, RequestError};
 
 use crate::port::ClusterPort;
@@ -115,7 +117,7 @@ pub(crate) fn report() -> Order {
 }
 
 /// The order to make the first replica of a shard.
-pub(crate) fn found(record: &ShardDescriptor, folder: u64) -> Order {
+pub(crate) fn found(record: &ShardDescriptor, folder: Option<FolderId>) -> Order {
     let record = Bytes::from(record.encode());
-    Order { kind: Some(Kind::Found(FoundOrder { record, folder })) }
+    Order { kind: Some(Kind::Found(FoundOrder { record, folder: FolderId::to_wire(folder) })) }
 }

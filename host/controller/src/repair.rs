@@ -168,7 +168,7 @@ mod tests {
     fn state(groups: u64) -> MetaState {
         MetaState {
             next_operation: 1,
-            next_group: groups,
+            next_group: GroupId(groups),
             nodes: NODES.map(|node| (node.to_owned(), NodeEntry::default())).into(),
             shards: (0..groups).map(|group| (GroupId(group), shard(group))).collect(),
             ..MetaState::default()

@@ -44,7 +44,7 @@ use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use raft_kv_common::{folders::SnapshotFolders, supervisor::supervise};
 use raft_kv_proto::v1;
-use raft_kv_topology::node_number;
+use raft_kv_topology::{meta::FolderId, node_number};
 use raft_lite::{
     Command, CommandOutcome, FetchReply, GroupId, LogProgress, MultiRaft, NodeId, RaftMessage,
     RequestError, Transport,
@@ -93,7 +93,7 @@ pub struct NetworkConfig {
     /// Bytes of snapshots that this node sends in a second, to all others together.
     pub snapshot_bytes_per_second: u64,
     /// The number of this node's data folder.
-    pub folder: u64,
+    pub folder: FolderId,
     /// The version of the cluster's state from which on that is known.
     pub folder_since: u64,
     /// All other nodes, as far as known.
@@ -254,7 +254,7 @@ impl Network {
 
     /// Takes note of which data folders the nodes have, at a version of the cluster's state:
     /// this node's own may have been replaced by another.
-    pub fn set_folders(&self, version: u64, folders: BTreeMap<String, u64>) {
+    pub fn set_folders(&self, version: u64, folders: BTreeMap<String, Option<FolderId>>) {
         self.memory.set_folders(version, folders);
         let node = &self.config.node_id;
         self.memory.check(node, Some(self.memory.of(node)));
@@ -348,7 +348,7 @@ impl Network {
     }
 
     /// The number of this node's data folder.
-    pub fn folder(&self) -> u64 {
+    pub fn folder(&self) -> FolderId {
         self.config.folder
     }
 

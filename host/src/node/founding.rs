@@ -15,8 +15,8 @@ use crate::{
     api,
     machine::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id},
     meta::{
-        FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState, NodeEntry, PluginEntry,
-        REPLICAS,
+        FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState, NodeEntry,
+        PluginEntry, REPLICAS,
     },
     network::{Born, Founding, Introduction, Member, find_cluster},
     service::describe_plugin,
@@ -304,13 +304,13 @@ pub(super) fn first_state(
     plugin: Option<PluginEntry>,
 ) -> MetaState {
     let node = |member: &MemberRecord| {
-        let (address, folder) = (member.address.clone(), member.folder);
+        let (address, folder) = (member.address.clone(), FolderId::from_wire(member.folder));
         (member.node_id.clone(), NodeEntry { address, folder, ..NodeEntry::default() })
     };
     MetaState {
         version: 1,
         slots: identity.slots,
-        next_group: u64::from(identity.shards) + 1,
+        next_group: GroupId(u64::from(identity.shards) + 1),
         next_operation: 1,
         balancer: true,
         nodes: identity.members.iter().map(node).collect(),

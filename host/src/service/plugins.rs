@@ -68,7 +68,7 @@ impl PluginKeeper {
         module: &PluginModule,
         bytes: usize,
     ) -> Result<(), ServiceError> {
-        let (node, folder) = (self.info.node_id.clone(), self.network.folder());
+        let (node, folder) = (self.info.node_id.clone(), self.network.folder().0);
         let put = PutPlugin { description: describe_plugin(module, bytes), node, folder };
         self.router.tell_meta(Change::PutPlugin(put)).await?;
         Ok(())
@@ -78,7 +78,7 @@ impl PluginKeeper {
         let have = HavePlugin {
             plugin: Bytes::copy_from_slice(plugin),
             node: self.info.node_id.clone(),
-            folder: self.network.folder(),
+            folder: self.network.folder().0,
             refusal,
         };
         self.router.tell_meta(Change::HavePlugin(have)).await?;

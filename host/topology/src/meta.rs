@@ -34,7 +34,7 @@ pub use command::{
     Begin, Change, EndShard, FolderNoted, HavePlugin, MetaCommand, MetaError, MetaReply, Observe,
     PutNode, PutPlugin, Step,
 };
-pub use node::NodeEntry;
+pub use node::{FolderId, NodeEntry};
 pub use operation::{Operation, OperationStep, Outcome, Switch, Task, TaskKind};
 pub use plugin::{PluginDescription, PluginEntry};
 pub use state::{EPOCHS_SKIPPED, MetaState};

@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_node_that_applied_a_split_or_a_merge_goes_by_it_before_the_cluster_has_heard_of_it() {
-        let mut copy = MetaState { slots: 8, next_group: 3, ..MetaState::default() };
+        let mut copy = MetaState { slots: 8, next_group: GroupId(3), ..MetaState::default() };
         copy.shards =
             [record(1, 1, (0, 4)), record(2, 4, (4, 8))].map(|r| (r.group, r.shard)).into();
         let owner = |own: &[ShardRecord], slot| {

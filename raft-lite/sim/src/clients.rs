@@ -63,7 +63,7 @@ impl Sim {
     pub(crate) fn random_group(&mut self) -> GroupId {
         if self.groups.is_empty() {
             // The last one was deleted, and its successor is not there yet.
-            return GroupId(self.rng.random_range(1..self.meta.next_group));
+            return GroupId(self.rng.random_range(1..self.meta.next_group.0));
         }
         *pick(&mut self.rng, &self.groups)
     }

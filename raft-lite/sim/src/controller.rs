@@ -427,7 +427,7 @@ impl Sim {
     }
 
     fn has_room(&self) -> bool {
-        self.meta.shards.len() < MOST_SHARDS && self.meta.next_group <= MOST_GROUPS_EVER
+        self.meta.shards.len() < MOST_SHARDS && self.meta.next_group.0 <= MOST_GROUPS_EVER
     }
 
     /// Begins to split a shard.

@@ -61,7 +61,7 @@ impl Sim {
         self.crash(id);
         let node = self.nodes.get_mut(&id).unwrap();
         node.log = Arc::default();
-        node.machine = Arc::new(node.machine.after_loss(GroupId(self.meta.next_group)));
+        node.machine = Arc::new(node.machine.after_loss(self.meta.next_group));
         self.versions.remove(&id);
     }
 

@@ -48,7 +48,7 @@ use std::{
 
 use raft_kv_topology::{
     ShardDescriptor, Slot, SlotRange, first_replica,
-    meta::{Change, MetaError, MetaReply, MetaState, NodeEntry},
+    meta::{Change, FolderId, MetaError, MetaReply, MetaState, NodeEntry},
     node_number,
 };
 use raft_lite::{Config, Epoch, GroupId, Index, LogStore, Membership, NodeId, ReplicaId};
@@ -170,13 +170,17 @@ fn first_record(group: u64, groups: u64, slots: u32, founders: u64) -> ShardDesc
 /// The state of a cluster that was just born.
 fn first_meta(nodes: u64, slots: u32, records: &[ShardDescriptor]) -> MetaState {
     let entry = |node| {
-        let entry = NodeEntry { address: name_of(node), folder: node, ..NodeEntry::default() };
+        let entry = NodeEntry {
+            address: name_of(node),
+            folder: Some(FolderId(node)),
+            ..NodeEntry::default()
+        };
         (name_of(node), entry)
     };
     MetaState {
         version: 1,
         slots,
-        next_group: records.len() as u64 + 1,
+        next_group: GroupId(records.len() as u64 + 1),
         next_operation: 1,
         nodes: (1..=nodes).map(entry).collect(),
         shards: records.iter().map(|record| (record.group, record.clone())).collect(),

@@ -5,7 +5,7 @@ use prost::Message;
 use raft_kv_topology::{
     ApplyState, Changed, Frozen, MergeId, Phase, ShardChange, ShardDescriptor, ShardRecord, Slot,
     SlotRange, Surroundings, count,
-    meta::{Begin, Change, MetaState, NodeEntry, Observe, Task, TaskKind},
+    meta::{Begin, Change, FolderId, MetaState, NodeEntry, Observe, Task, TaskKind},
     node_number, overlap,
 };
 use raft_lite::{Epoch, GroupId, Index, Membership, MembershipChange, NewReplica, ReplicaId};
@@ -143,7 +143,8 @@ pub(crate) fn members_seeds() -> Seeds {
 /// The parts are the cluster's state and commands.
 pub(crate) fn meta(input: &[u8]) {
     let recode = |bytes: &[u8]| Some(MetaState::decode(bytes).ok()?.encode());
-    let counters = |it: &MetaState| [it.version, it.next_group, it.next_operation, it.last_epoch.0];
+    let counters =
+        |it: &MetaState| [it.version, it.next_group.0, it.next_operation, it.last_epoch.0];
     let mut parts = parts(input);
     let Some(Ok(mut state)) = parts.next().map(MetaState::decode) else { return };
     for (now_ms, command) in (1..).zip(parts) {
@@ -166,11 +167,11 @@ fn has_single_owners(state: &MetaState) -> bool {
 pub(crate) fn meta_seeds() -> Seeds {
     let node = |id: &str| {
         let address = format!("{id}:5001");
-        (id.to_owned(), NodeEntry { address, folder: 1, ..NodeEntry::default() })
+        (id.to_owned(), NodeEntry { address, folder: Some(FolderId(1)), ..NodeEntry::default() })
     };
     let idle = MetaState {
         slots: 32,
-        next_group: 3,
+        next_group: GroupId(3),
         next_operation: 1,
         nodes: ["node1", "node2", "node3"].map(node).into(),
         shards: [serving(1, 0), serving(2, 10)].map(|record| (record.group, record.shard)).into(),

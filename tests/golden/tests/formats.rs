@@ -18,7 +18,7 @@ use raft_kv_topology::{
     Allowance, ApplyState, Frozen, MergeId, Phase, Previous, ReplicaState, ShardChange,
     ShardDescriptor, ShardRecord, Slot, SlotRange,
     meta::{
-        Begin, Change, EndShard, HavePlugin, MetaState, NodeEntry, Observe, Operation,
+        Begin, Change, EndShard, FolderId, HavePlugin, MetaState, NodeEntry, Observe, Operation,
         PluginDescription, PluginEntry, PutNode, PutPlugin, Step, Switch, Task,
     },
     node_number,
@@ -260,12 +260,17 @@ fn order_response() -> peer::OrderResponse {
 }
 
 fn meta() -> MetaState {
-    let node = NodeEntry { address: "host:1".to_owned(), folder: 2, draining: true, fresh_from: 3 };
+    let node = NodeEntry {
+        address: "host:1".to_owned(),
+        folder: Some(FolderId(2)),
+        draining: true,
+        fresh_from: GroupId(3),
+    };
     let plugin = PluginEntry::held_by(description(), [("node1".to_owned(), 4)].into());
     MetaState {
         version: 5,
         slots: 64,
-        next_group: 9,
+        next_group: GroupId(9),
         next_operation: 2,
         balancer: false,
         nodes: [("node1".to_owned(), node)].into(),

@@ -98,7 +98,7 @@ impl Cluster {
         let shards = [shard(1, 1, range(0, 5)), shard(2, 1, range(5, 10))];
         Cluster(MetaState {
             slots: 10,
-            next_group: 3,
+            next_group: GroupId(3),
             next_operation: 1,
             nodes: ["a", "b", "c"].map(node).into(),
             shards: shards.map(|shard| (shard.group, shard)).into(),

@@ -64,7 +64,7 @@ impl Scene {
         let shards: BTreeMap<GroupId, ShardDescriptor> = shards.collect();
         let copy = MetaState {
             slots: 8 * shards.len() as u32,
-            next_group: shards.len() as u64 + 1,
+            next_group: GroupId(shards.len() as u64 + 1),
             next_operation: 1,
             balancer: true,
             nodes: (1..=nodes).map(|n| (node(n), NodeEntry::default())).collect(),
@@ -176,7 +176,7 @@ impl Scene {
 
     /// A shard is split as its logs would have it, at the balancer's wish or a user's.
     fn split(&mut self, parent: u64, reason: &str) {
-        let child = self.copy.next_group;
+        let child = self.copy.next_group.0;
         let name = self.copy.shards[&GroupId(parent)].name.clone();
         let new_shard = format!("{name}-part{child}");
         let task = Task { new_shard, ..task(TaskKind::Split, &name, "", "") };

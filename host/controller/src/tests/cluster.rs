@@ -16,8 +16,8 @@ use raft_kv_topology::{
     ApplyState, Phase, PluginId, ShardChange, ShardDescriptor, ShardRecord, Slot, SlotRange,
     Surroundings, first_replica,
     meta::{
-        Change, HavePlugin, META_GROUP, META_NAME, MetaError, MetaReply, MetaState, NodeEntry,
-        PluginDescription, PutPlugin, REPLICAS,
+        Change, FolderId, HavePlugin, META_GROUP, META_NAME, MetaError, MetaReply, MetaState,
+        NodeEntry, PluginDescription, PutPlugin, REPLICAS,
     },
     node_number, refound,
 };
@@ -105,12 +105,15 @@ impl Cluster {
     pub(super) fn new(nodes: u64, shards: u32) -> Self {
         let entry = |n: u64| {
             let address = format!("host{n}:1");
-            (format!("node{n}"), NodeEntry { address, folder: n, ..NodeEntry::default() })
+            (
+                format!("node{n}"),
+                NodeEntry { address, folder: Some(FolderId(n)), ..NodeEntry::default() },
+            )
         };
         let meta = MetaState {
             version: 1,
             slots: shards * SHARD_SLOTS,
-            next_group: u64::from(shards) + 1,
+            next_group: GroupId(u64::from(shards) + 1),
             next_operation: 1,
             nodes: (1..=nodes).map(entry).collect(),
             ..MetaState::default()
@@ -170,6 +173,7 @@ impl Cluster {
         }))
         .unwrap();
         for (node, NodeEntry { folder, .. }) in self.meta.nodes.clone() {
+            let folder = FolderId::to_wire(folder);
             let have = HavePlugin { plugin: plugin.clone(), node, folder, refusal: String::new() };
             self.tell_meta(Change::HavePlugin(have)).unwrap();
         }

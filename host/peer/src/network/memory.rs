@@ -15,6 +15,7 @@ use std::{collections::BTreeMap, fs, io, path::PathBuf, sync::Arc, time::Duratio
 use parking_lot::{Mutex, RwLock};
 use raft_kv_common::files::write_durably;
 use raft_kv_proto::v1::{LogMark, Remembered};
+use raft_kv_topology::meta::FolderId;
 use raft_lite::LogProgress;
 use tokio::{sync::watch, time::sleep};
 
@@ -31,7 +32,7 @@ struct Folders {
     /// The version of the cluster's state that says so.
     version: u64,
     /// Their numbers, by the nodes' ids.
-    numbers: BTreeMap<String, u64>,
+    numbers: BTreeMap<String, Option<FolderId>>,
 }
 
 /// What this node remembers of the others, and they of it.
@@ -40,7 +41,7 @@ pub(super) struct Memory {
     log: Arc<LogProgress>,
     /// The number of this node's data folder, and the version of the cluster's state from
     /// which on that is known.
-    folder: (u64, u64),
+    folder: (FolderId, u64),
     folders: RwLock<Folders>,
     /// By the ids of the nodes: log, start, and the newest write that it told of.
     heard: Mutex<BTreeMap<String, (u64, u64, u64)>>,
@@ -78,13 +79,13 @@ impl Memory {
         let folders = self.folders.read();
         Remembered {
             log: heard.map(|(log, start, write)| LogMark { log, start, write }),
-            folder: folders.numbers.get(node).copied().unwrap_or(0),
+            folder: FolderId::to_wire(folders.numbers.get(node).copied().flatten()),
             version: folders.version,
         }
     }
 
     /// Takes note of the nodes' data folders at a version of the cluster's state.
-    pub(super) fn set_folders(&self, version: u64, numbers: BTreeMap<String, u64>) {
+    pub(super) fn set_folders(&self, version: u64, numbers: BTreeMap<String, Option<FolderId>>) {
         if version > 0 {
             self.heard.lock().retain(|node, _| numbers.contains_key(node));
         }
@@ -107,7 +108,7 @@ impl Memory {
         let lost = log.filter(|mark| self.log.has_lost(mark.log, mark.start, mark.write));
         let reason = if let Some(mark) = lost {
             format!("is older than node {node} remembers: its Raft log had write {}", mark.write)
-        } else if self.is_replaced(folder, version) {
+        } else if self.is_replaced(FolderId::from_wire(folder), version) {
             format!("is older than another one that the node had since, says node {node}")
         } else {
             return true;
@@ -118,9 +119,9 @@ impl Memory {
 
     /// Whether this node has another data folder by a version of the cluster's state that
     /// knows this one.
-    fn is_replaced(&self, folder: u64, version: u64) -> bool {
+    fn is_replaced(&self, folder: Option<FolderId>, version: u64) -> bool {
         let (own, since) = self.folder;
-        folder != 0 && folder != own && version >= since
+        folder.is_some_and(|folder| folder != own) && version >= since
     }
 
     /// Resolves once another node remembers more than this one's log holds; with the reason.
@@ -177,7 +178,7 @@ mod tests {
             cluster_id: "c".into(),
             election_timeout: Duration::from_secs(1),
             snapshot_bytes_per_second: 1,
-            folder: 7,
+            folder: FolderId(7),
             folder_since: 5,
             data_folder: data_folder.path().into(),
             peers: Vec::new(),

@@ -295,7 +295,7 @@ impl AdminFront {
         })?;
         self.check_address(&node, &address)?;
         let known = self.meta.copy().nodes.get(&node).cloned();
-        if known.is_some_and(|known| known.address != address || known.folder != 0) {
+        if known.is_some_and(|known| known.address != address || known.folder.is_some()) {
             return Err(ServiceError::Conflict {
                 message: format!("there is a node {node} already"),
             });

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::AdminFront;
 use crate::{
-    meta::{Change, META_GROUP, META_NAME, PutNode, check_node_id},
+    meta::{Change, FolderId, META_GROUP, META_NAME, PutNode, check_node_id},
     network::{Address, PROTOCOL, is_loopback},
     service::{NodeInfo, ServiceError},
     wasm::ModuleHash,
@@ -72,7 +72,7 @@ impl AdminFront {
         if known.as_ref().is_none_or(|known| known.address != address) {
             self.check_address(&node, &address)?;
         }
-        let is_other = known.is_some_and(|known| known.folder != 0 && known.folder != folder);
+        let is_other = known.and_then(|known| known.folder).is_some_and(|known| known.0 != folder);
         if folder == 0 || (is_other && self.routing.is_reachable(&node)) {
             return refuse(format!(
                 "there is a node {node} in the cluster, and it is up: choose another --node-id"
@@ -91,7 +91,7 @@ impl AdminFront {
         let member = |(id, entry): (&String, &crate::meta::NodeEntry)| v1::Member {
             node_id: id.clone(),
             address: entry.address.clone(),
-            folder: entry.folder,
+            folder: FolderId::to_wire(entry.folder),
         };
         let plugin = ModuleHash(self.info.default_plugin).to_string();
         Ok(JoinResponse {

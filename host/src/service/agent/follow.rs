@@ -106,14 +106,14 @@ impl NodeAgent {
     async fn introduce(&self, copy: &MetaState, last_error: &mut String) {
         let (node, folder) = (&self.info.node_id, self.network.folder());
         let Some(known) = copy.nodes.get(node) else { return };
-        if (known.folder, known.address.as_str()) == (folder, self.info.address.as_str()) {
+        if (known.folder, known.address.as_str()) == (Some(folder), self.info.address.as_str()) {
             return;
         }
         let address = self.info.address.clone();
         let put = PutNode {
             node: node.clone(),
             address,
-            folder,
+            folder: folder.0,
             joins: false,
             was_known: true,
             moved: true,

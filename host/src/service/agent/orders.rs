@@ -18,6 +18,7 @@ use super::NodeAgent;
 use crate::{
     failpoint,
     machine::{Refusal, Shard, ShardChange},
+    meta::FolderId,
     network::outcome_to_wire,
     storage::{ShardDescriptor, folder_bytes},
 };
@@ -192,7 +193,7 @@ impl NodeAgent {
     async fn found_here(&self, order: FoundOrder) -> Result<(), RequestError> {
         let refused = |message: String| RequestError::Refused(message);
         let record = ShardDescriptor::decode(&order.record).map_err(refused)?;
-        if order.folder != self.network.folder() {
+        if FolderId(order.folder) != self.network.folder() {
             return Err(refused("the node has another data folder by now".to_owned()));
         }
         let group = record.group;
@@ -277,7 +278,7 @@ impl NodeAgent {
             disk_room_bytes: self.metrics.disk_room(),
             snapshot_bytes_received: self.network.received_bytes(),
             replicas: task::block_in_place(reports),
-            folder: self.network.folder(),
+            folder: self.network.folder().0,
         })
     }
 

@@ -192,7 +192,7 @@ impl MetaState {
                 return conflict(format!("node {node} is being removed"));
             }
         }
-        operation.child = self.next_group;
+        operation.child = self.next_group.0;
         let reserved = |range: &SlotRange| {
             let mut running = self
                 .operations
@@ -232,7 +232,7 @@ impl MetaState {
         }
         let (_, upper) = split_at(&parent.slots, slots.div_ceil(2));
         operation.slots = flattened(&upper);
-        operation.child = self.next_group;
+        operation.child = self.next_group.0;
         Ok(OperationStep::Split)
     }
 
@@ -322,7 +322,7 @@ impl MetaState {
         if !shard.nodes.values().any(|on| *on == task.from) {
             return conflict(format!("node {} has no replica of shard {}", task.from, task.shard));
         }
-        operation.child = self.next_group;
+        operation.child = self.next_group.0;
         Ok(OperationStep::Refound)
     }
 

@@ -1,6 +1,5 @@
 //! The nodes on record, with their addresses and data folders.
 
-use prost::Message;
 use raft_lite::GroupId;
 
 use super::{
@@ -8,27 +7,39 @@ use super::{
     state::MetaState,
 };
 
+/// The random number of a data folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FolderId(pub u64);
+
+impl FolderId {
+    /// Reads a message's field, in which 0 means that the folder is not known.
+    pub fn from_wire(number: u64) -> Option<Self> {
+        (number != 0).then_some(FolderId(number))
+    }
+
+    /// The inverse of [`FolderId::from_wire`].
+    pub fn to_wire(folder: Option<Self>) -> u64 {
+        folder.map_or(0, |folder| folder.0)
+    }
+}
+
 /// A node.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeEntry {
     /// `host:port` that it is reached at.
-    #[prost(string, tag = "1")]
     pub address: String,
-    /// The number of its data folder; 0 until it has said so.
-    #[prost(uint64, tag = "2")]
-    pub folder: u64,
+    /// Its data folder, once it has named it.
+    pub folder: Option<FolderId>,
     /// It is to get no replicas any more, and loses those it has.
-    #[prost(bool, tag = "3")]
     pub draining: bool,
     /// Groups below this may have had replicas in an earlier data folder of the node.
-    #[prost(uint64, tag = "4")]
-    pub fresh_from: u64,
+    pub fresh_from: GroupId,
 }
 
 impl NodeEntry {
     /// Whether the node may have had a replica of a group in a data folder that it has no more.
     pub fn may_have_lost(&self, group: GroupId) -> bool {
-        group.0 < self.fresh_from
+        group < self.fresh_from
     }
 }
 
@@ -48,7 +59,8 @@ impl MetaState {
         if known.is_none() && !node.joins {
             return Err(MetaError::NotFound { what: "node", name: node.node });
         }
-        let has_another = |known: &NodeEntry| known.folder != 0 && known.folder != node.folder;
+        let folder = FolderId::from_wire(node.folder);
+        let has_another = |known: &NodeEntry| known.folder.is_some() && known.folder != folder;
         if node.was_known && known.is_some_and(has_another) {
             let message = format!("node {} has another data folder by now", node.node);
             return Err(MetaError::Conflict(message));
@@ -63,12 +75,12 @@ impl MetaState {
             entry.address = node.address;
             is_news = true;
         }
-        if node.folder != 0 && entry.folder != node.folder {
-            if entry.folder != 0 {
+        if folder.is_some() && entry.folder != folder {
+            if entry.folder.is_some() {
                 // What its replicas had in the other folder is lost.
                 entry.fresh_from = next_group;
             }
-            entry.folder = node.folder;
+            entry.folder = folder;
             is_news = true;
         }
         Ok(is_news)

@@ -8,6 +8,7 @@ use prost::Message;
 use super::{
     begin::{conflict, invalid},
     command::{HavePlugin, MetaError, PutPlugin},
+    node::FolderId,
     operation::{Operation, OperationStep, Task, TaskKind},
     state::MetaState,
 };
@@ -181,7 +182,8 @@ impl MetaState {
     /// Whether a node has a plugin, compiled, in the data folder that it has now.
     pub fn has_plugin(&self, node: &str, plugin: &PluginId) -> bool {
         let held = self.plugins.get(plugin).and_then(|entry| entry.holders.get(node));
-        held.is_some() && held == self.nodes.get(node).map(|node| &node.folder)
+        held.is_some()
+            && held.copied() == self.nodes.get(node).map(|node| FolderId::to_wire(node.folder))
     }
 
     /// The nodes that have a plugin, compiled.

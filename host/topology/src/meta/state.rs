@@ -34,7 +34,7 @@ pub struct MetaState {
     /// Number of slots of the cluster.
     pub slots: u32,
     /// The number that the next group gets.
-    pub next_group: u64,
+    pub next_group: GroupId,
     /// The number that the next operation gets.
     pub next_operation: u64,
     /// Whether the balancer begins operations by itself.
@@ -71,7 +71,7 @@ impl MetaState {
             change.ok_or_else(unknown).and_then(|change| self.carry_out(change, now_ms));
         let reply = MetaReply {
             version: self.version,
-            fresh_from: self.nodes.get(&node).map_or(0, |node| node.fresh_from),
+            fresh_from: self.nodes.get(&node).map_or(0, |node| node.fresh_from.0),
             ..MetaReply::default()
         };
         match carried_out {
@@ -153,8 +153,8 @@ impl MetaState {
 
     /// Gives the next group its number.
     pub(super) fn expect_group(&mut self) {
-        self.unborn.insert(GroupId(self.next_group));
-        self.next_group = self.next_group.saturating_add(1);
+        self.unborn.insert(self.next_group);
+        self.next_group = GroupId(self.next_group.0.saturating_add(1));
     }
 
     fn end_shard(&mut self, end: EndShard) -> Result<bool, MetaError> {
@@ -196,7 +196,7 @@ impl MetaState {
     /// Whether a group is no more, for good: its shard was deleted, or merged into another's.
     pub fn has_ended(&self, group: GroupId) -> bool {
         let may_be = self.shards.contains_key(&group) || self.unborn.contains(&group);
-        group.0 < self.next_group && !may_be
+        group < self.next_group && !may_be
     }
 
     /// Whether a new shard stays closed unless its own leader opens it: the cluster knows of it, and the
@@ -365,19 +365,19 @@ impl MetaState {
     /// How many replicas of shards a node has once the operations under way are done. The number does
     /// not change while a replica moves: else one move would give the balancer reason for the next.
     pub fn replicas_on(&self, node: &str) -> usize {
-        let mut groups: BTreeSet<u64> = self.shards_on(node).map(|shard| shard.group.0).collect();
+        let mut groups: BTreeSet<GroupId> = self.shards_on(node).map(|shard| shard.group).collect();
         for operation in self.operations.values().filter(|operation| operation.is_running()) {
             let task = &operation.task;
             let leaves = matches!(task.kind(), TaskKind::Migrate | TaskKind::RemoveReplica);
             if task.to == node {
-                groups.insert(operation.group);
+                groups.insert(GroupId(operation.group));
             } else if task.nodes.iter().any(|on| on == node) {
-                groups.insert(operation.child);
+                groups.insert(GroupId(operation.child));
             } else if leaves && task.from == node {
-                groups.remove(&operation.group);
+                groups.remove(&GroupId(operation.group));
             }
         }
-        groups.remove(&META_GROUP.0);
+        groups.remove(&META_GROUP);
         groups.len()
     }
 }

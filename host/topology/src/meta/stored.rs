@@ -5,7 +5,12 @@ use std::collections::BTreeMap;
 use prost::Message;
 use raft_lite::{Epoch, GroupId};
 
-use super::{node::NodeEntry, operation::Operation, plugin::PluginEntry, state::MetaState};
+use super::{
+    node::{FolderId, NodeEntry},
+    operation::Operation,
+    plugin::PluginEntry,
+    state::MetaState,
+};
 use crate::ShardDescriptor;
 
 /// [`MetaState`] as it is stored and sent.
@@ -22,7 +27,7 @@ struct StoredState {
     #[prost(bool, tag = "5")]
     balancer_off: bool,
     #[prost(btree_map = "string, message", tag = "6")]
-    nodes: BTreeMap<String, NodeEntry>,
+    nodes: BTreeMap<String, StoredNode>,
     #[prost(bytes = "vec", repeated, tag = "7")]
     shards: Vec<Vec<u8>>,
     #[prost(uint64, repeated, tag = "8")]
@@ -39,16 +44,49 @@ struct StoredState {
     last_epoch: u64,
 }
 
+/// [`NodeEntry`] as it is stored and sent.
+#[derive(Clone, PartialEq, Message)]
+struct StoredNode {
+    #[prost(string, tag = "1")]
+    address: String,
+    #[prost(uint64, tag = "2")]
+    folder: u64,
+    #[prost(bool, tag = "3")]
+    draining: bool,
+    #[prost(uint64, tag = "4")]
+    fresh_from: u64,
+}
+
+impl StoredNode {
+    fn of(entry: &NodeEntry) -> Self {
+        StoredNode {
+            address: entry.address.clone(),
+            folder: FolderId::to_wire(entry.folder),
+            draining: entry.draining,
+            fresh_from: entry.fresh_from.0,
+        }
+    }
+
+    fn into_entry(self) -> NodeEntry {
+        NodeEntry {
+            address: self.address,
+            folder: FolderId::from_wire(self.folder),
+            draining: self.draining,
+            fresh_from: GroupId(self.fresh_from),
+        }
+    }
+}
+
 impl MetaState {
     /// The state as it is stored and sent.
     pub fn encode(&self) -> Vec<u8> {
         StoredState {
             version: self.version,
             slots: self.slots,
-            next_group: self.next_group,
+            next_group: self.next_group.0,
             next_operation: self.next_operation,
             balancer_off: !self.balancer,
-            nodes: self.nodes.clone(),
+            nodes: self.nodes.iter().map(|(id, node)| (id.clone(), StoredNode::of(node))).collect(),
             shards: self.shards.values().map(ShardDescriptor::encode).collect(),
             operations: self.operations.values().cloned().collect(),
             plugins: self.plugins.values().cloned().collect(),
@@ -74,10 +112,10 @@ impl MetaState {
         Ok(MetaState {
             version: stored.version,
             slots: stored.slots,
-            next_group: stored.next_group,
+            next_group: GroupId(stored.next_group),
             next_operation: stored.next_operation,
             balancer: !stored.balancer_off,
-            nodes: stored.nodes,
+            nodes: stored.nodes.into_iter().map(|(id, node)| (id, node.into_entry())).collect(),
             shards,
             unborn: stored.unborn.into_iter().map(GroupId).collect(),
             last_index: stored.last_index,

@@ -28,12 +28,15 @@ fn record(group: u64, epoch: u64, slots: &[(u32, u32)]) -> ShardDescriptor {
 fn state() -> MetaState {
     let node = |n: u64| {
         let address = format!("127.0.0.1:{n}");
-        (format!("node{n}"), NodeEntry { address, folder: n, ..NodeEntry::default() })
+        (
+            format!("node{n}"),
+            NodeEntry { address, folder: Some(FolderId(n)), ..NodeEntry::default() },
+        )
     };
     MetaState {
         version: 1,
         slots: 16,
-        next_group: 3,
+        next_group: GroupId(3),
         next_operation: 1,
         nodes: (1..=4).map(node).collect(),
         shards: BTreeMap::from([
@@ -257,12 +260,12 @@ fn a_node_that_comes_with_another_folder_has_lost_what_it_had() {
         Change::PutNode(PutNode { node, address, folder, ..PutNode::default() })
     };
     tell(&mut state, node("127.0.0.1:9", 1)).unwrap();
-    assert_eq!(state.nodes["node1"].fresh_from, 0);
+    assert_eq!(state.nodes["node1"].fresh_from, GroupId(0));
     let noted = tell(&mut state, node("127.0.0.1:9", 11)).unwrap().folder_noted();
     assert_eq!(noted, FolderNoted { fresh_from: 3, since: state.version });
-    assert_eq!(state.nodes["node1"].fresh_from, 3);
+    assert_eq!(state.nodes["node1"].fresh_from, GroupId(3));
     // Asked again, after more groups were made.
-    state.next_group = 7;
+    state.next_group = GroupId(7);
     assert_eq!(tell(&mut state, node("127.0.0.1:9", 11)).unwrap().fresh_from, 3);
     assert!(tell(&mut state, node("127.0.0.1:2", 11)).is_err(), "another node's address");
     assert!(tell(&mut state, Change::DropNode("node1".into())).is_err(), "it has replicas");
@@ -289,7 +292,7 @@ fn a_node_that_took_the_address_of_a_dead_one_comes_back_there_with_a_new_folder
     };
     tell(&mut state, put("node1", 1, true)).unwrap();
     tell(&mut state, put("node1", 9, false)).unwrap();
-    assert_eq!(state.nodes["node1"].folder, 9);
+    assert_eq!(state.nodes["node1"].folder, Some(FolderId(9)));
     assert!(tell(&mut state, put("node3", 8, false)).is_err());
 }
 
@@ -381,7 +384,7 @@ fn a_rebuild_whose_new_group_may_have_taken_writes_is_undone_only_once_these_are
 #[test]
 fn a_group_that_ended_stays_so_however_many_ended_before_it() {
     let mut state = state();
-    state.next_group = 20_000;
+    state.next_group = GroupId(20_000);
     for group in 100..11_000 {
         tell(&mut state, end(group)).unwrap();
     }
@@ -406,7 +409,7 @@ fn a_child_is_taken_note_of_though_its_split_was_given_up() {
     observe(&mut state, &[record(3, 9, &[(4, 8)])]);
     assert!(state.has_ended(child));
     // Nobody knows yet of what comes after it.
-    assert!(!state.has_ended(GroupId(state.next_group)));
+    assert!(!state.has_ended(state.next_group));
 }
 
 #[test]
