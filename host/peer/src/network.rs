@@ -66,9 +66,9 @@ use fetch::Pace;
 use hello::RefusalLog;
 pub use inbound::Answers;
 use memory::Memory;
-pub use orders::{MetaCopies, ScannedPages, join_cluster};
+pub use orders::{MetaCopies, ScannedPages, join_cluster, reply_to};
 use outbox::Outbox;
-pub use raft_kv_formats::PROTOCOL;
+pub use raft_kv_formats::{Call, PROTOCOL};
 pub use wire::{error_to_wire, outcome_from_wire, outcome_to_wire, recode_response};
 
 /// Above the largest frame: a log entry may be as large as a request.

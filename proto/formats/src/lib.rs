@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+mod call;
 mod slots;
 
 /// Number of the format of a data folder. It rises when what is on disks already would be read
@@ -29,4 +30,5 @@ pub mod stored {
     include!(concat!(env!("OUT_DIR"), "/raftkv.stored.rs"));
 }
 
+pub use call::Call;
 pub use slots::{routing_key, slot_of};

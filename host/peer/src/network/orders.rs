@@ -16,7 +16,7 @@ use raft_lite::{NodeId, RequestError};
 use tokio::time::timeout;
 use tonic::{Code, Status, Streaming, transport::Channel};
 
-use super::{Network, Peer, dial, wire};
+use super::{Call, Network, Peer, dial, wire};
 
 /// An order takes at most so long, unless it says otherwise.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -63,6 +63,11 @@ impl Peer {
 
 impl Network {
     /// Has another node do something. An error that leaves open whether it did says so.
+    pub async fn call<C: Call>(&self, to: NodeId, order: C) -> Result<C::Reply, RequestError> {
+        reply_to::<C>(self.order(to, order.into_order()).await?)
+    }
+
+    /// Like [`Network::call`], for a caller that relays orders of any kind.
     pub async fn order(&self, to: NodeId, order: Order) -> Result<OrderResponse, RequestError> {
         let (peer, hello) = self.reach(to)?;
         let node = peer.config.node_id.clone();
@@ -123,6 +128,12 @@ impl Network {
     }
 }
 
+/// The reply to an order of type `C`. The node may have carried it out even if that is missing.
+pub fn reply_to<C: Call>(response: OrderResponse) -> Result<C::Reply, RequestError> {
+    C::reply_in(response)
+        .ok_or_else(|| RequestError::OutcomeUnknown("its answer is missing".into()))
+}
+
 /// Asks a node of a cluster to be made one of it.
 pub async fn join_cluster(address: &str, request: JoinRequest) -> Result<JoinResponse, Status> {
     let unreachable = |error: tonic::transport::Error| Status::from_error(error.into());
@@ -153,9 +164,16 @@ fn failed(node: &str, status: &Status) -> RequestError {
 
 #[cfg(test)]
 mod tests {
+    use raft_kv_proto::v1::ChangeOrder;
     use tokio::net::TcpListener;
 
     use super::{super::PeerConfig, *};
+
+    #[test]
+    fn an_order_whose_reply_is_missing_may_have_had_an_effect() {
+        let reply = reply_to::<ChangeOrder>(OrderResponse::default());
+        assert!(matches!(reply, Err(RequestError::OutcomeUnknown(_))), "{reply:?}");
+    }
 
     #[test]
     fn words_in_an_error_do_not_prove_that_an_order_had_no_effect() {

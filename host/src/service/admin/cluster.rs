@@ -8,7 +8,7 @@ use std::{
 };
 
 use raft_kv_controller::{Observed, Rebuilds, why_lost};
-use raft_kv_proto::v1::{ReplicaReport, TransferOrder, order::Kind};
+use raft_kv_proto::v1::{ReplicaReport, TransferOrder};
 use raft_lite::{GroupId, NodeId};
 
 use super::{
@@ -381,9 +381,9 @@ impl AdminFront {
             let message = format!("node {node} has no voting replica of shard {shard}");
             return Err(ServiceError::Conflict { message });
         };
-        let kind = Kind::Transfer(TransferOrder { group: route.group.0, to: node.to_owned() });
-        match self.agent.order_leader(route.group, kind, HAND_OVER_WITHIN).await {
-            Ok(_) => Ok(replica.0),
+        let order = TransferOrder { group: route.group.0, to: node.to_owned() };
+        match self.agent.call_leader(route.group, order, HAND_OVER_WITHIN).await {
+            Ok(()) => Ok(replica.0),
             Err(error) => match why_lost(&*self.agent, &Tokio, &copy, route.group).await {
                 Some(message) => Err(ServiceError::Conflict { message }),
                 None => Err(self.routing.request_error(error, route)),

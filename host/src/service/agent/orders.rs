@@ -8,8 +8,9 @@ use std::{
 use futures::future::BoxFuture;
 use raft_kv_controller::{ChangeOutcome, Look, Move};
 use raft_kv_proto::v1::{
-    ChangeOrder, Checkpoint, FenceOrder, FoundOrder, LookOrder, MemberReport, MoveAnswer,
-    MoveOrder, NodeReport, Order, OrderResponse, ReplicaReport, TransferOrder, order::Kind,
+    ChangeOrder, Checkpoint, FenceOrder, FlushOrder, FoundOrder, LookOrder, MemberReport,
+    MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, QueryOrder, ReplicaReport,
+    ReportOrder, TransferOrder, TrySwitchOrder, order::Kind,
 };
 use raft_lite::{CommandOutcome, Epoch, GroupId, NodeId, Rejection, ReplicaId, RequestError, Role};
 use tokio::{sync::oneshot, task, time::sleep};
@@ -19,7 +20,7 @@ use crate::{
     failpoint,
     machine::{Refusal, Shard, ShardChange},
     meta::FolderId,
-    network::outcome_to_wire,
+    network::{Call, outcome_from_wire, outcome_to_wire, reply_to},
     storage::{ShardDescriptor, folder_bytes},
 };
 
@@ -34,43 +35,51 @@ impl NodeAgent {
     }
 
     async fn carry_out_kind(&self, order: Order) -> Result<OrderResponse, RequestError> {
-        let mut response = OrderResponse::default();
         let nothing = || RequestError::Refused("it is an order this version does not know".into());
         match order.kind.ok_or_else(nothing)? {
-            Kind::Report(_) => response.report = Some(self.report().await?),
+            Kind::Report(_) => self.report().await.map(ReportOrder::respond),
             Kind::Change(order) => {
-                response.outcome = Some(outcome_to_wire(self.change_here(order).await?));
+                self.change_here(order).await.map(outcome_to_wire).map(ChangeOrder::respond)
             }
-            Kind::Move(MoveOrder { group, from, to, next_replica }) => {
-                let route = self.routing.route_of(GroupId(group))?;
-                let node = |node: String| Some(node).filter(|node| !node.is_empty());
-                let wanted = Move { from: node(from), to: node(to) };
-                let moved = self.move_step(&route, &wanted, ReplicaId(next_replica)).await?;
-                response.r#move = Some(MoveAnswer { done: moved.done, message: moved.message });
-            }
-            Kind::Found(order) => self.found_here(order).await?,
-            Kind::Query(order) => response.answers = self.router.answer_queries(order).await?,
-            Kind::Flush(_) => self.flush_here().await?,
+            Kind::Move(order) => self.move_here(order).await.map(MoveOrder::respond),
+            Kind::Found(order) => self.found_here(order).await.map(FoundOrder::respond),
+            Kind::Query(order) => self.router.answer_queries(order).await.map(QueryOrder::respond),
+            Kind::Flush(_) => self.flush_here().await.map(FlushOrder::respond),
             Kind::Transfer(TransferOrder { group, to }) => {
                 let route = self.routing.route_of(GroupId(group))?;
-                self.transfer_here(&route, &to).await?;
+                self.transfer_here(&route, &to).await.map(drop).map(TransferOrder::respond)
             }
             Kind::Look(LookOrder { group, anywhere: false }) => {
-                response.replica = Some(self.look_here(GroupId(group)).await?);
+                self.look_here(GroupId(group)).await.map(Some).map(LookOrder::respond)
             }
             Kind::Look(LookOrder { group, anywhere: true }) => {
-                let shard = self.machine.shard(GroupId(group));
-                let log = self.raft.log_state(GroupId(group));
-                response.replica = shard.map(|shard| ReplicaReport {
-                    commit_index: log.map_or(0, |log| log.hard_state.commit.0),
-                    last_index: log.map_or(0, |log| log.last.index.0),
-                    ..self.replica_report(&shard)
-                });
+                Ok(LookOrder::respond(self.look_at_replica(GroupId(group))))
             }
-            Kind::TrySwitch(order) => response.trial = Some(self.try_switch_here(order).await?),
-            Kind::Fence(order) => self.fence_here(order).await?,
+            Kind::TrySwitch(order) => {
+                self.try_switch_here(order).await.map(TrySwitchOrder::respond)
+            }
+            Kind::Fence(order) => self.fence_here(order).await.map(FenceOrder::respond),
         }
-        Ok(response)
+    }
+
+    async fn move_here(&self, order: MoveOrder) -> Result<MoveAnswer, RequestError> {
+        let MoveOrder { group, from, to, next_replica } = order;
+        let route = self.routing.route_of(GroupId(group))?;
+        let node = |node: String| Some(node).filter(|node| !node.is_empty());
+        let wanted = Move { from: node(from), to: node(to) };
+        let moved = self.move_step(&route, &wanted, ReplicaId(next_replica)).await?;
+        Ok(MoveAnswer { done: moved.done, message: moved.message })
+    }
+
+    /// How this node's replica of a group is, whether it leads or not.
+    fn look_at_replica(&self, group: GroupId) -> Option<ReplicaReport> {
+        let shard = self.machine.shard(group)?;
+        let log = self.raft.log_state(group);
+        Some(ReplicaReport {
+            commit_index: log.map_or(0, |log| log.hard_state.commit.0),
+            last_index: log.map_or(0, |log| log.last.index.0),
+            ..self.replica_report(&shard)
+        })
     }
 
     /// Has a node, perhaps this one, do something.
@@ -87,19 +96,29 @@ impl NodeAgent {
 
     /// Has the node that leads a group do something, whichever that is. Tried again only
     /// if nothing happened for certain.
-    pub(in crate::service) fn order_leader(
+    pub(in crate::service) async fn call_leader<C: Call>(
         &self,
         group: GroupId,
-        kind: Kind,
+        order: C,
+        within: Duration,
+    ) -> Result<C::Reply, RequestError> {
+        reply_to::<C>(self.order_leader(group, order.into_order(), within).await?)
+    }
+
+    /// Like `call_leader`, for an order of any kind.
+    pub(super) fn order_leader(
+        &self,
+        group: GroupId,
+        order: Order,
         within: Duration,
     ) -> BoxFuture<'_, Result<OrderResponse, RequestError>> {
-        Box::pin(self.find_leader_and_order(group, kind, within))
+        Box::pin(self.find_leader_and_order(group, order, within))
     }
 
     async fn find_leader_and_order(
         &self,
         group: GroupId,
-        kind: Kind,
+        order: Order,
         within: Duration,
     ) -> Result<OrderResponse, RequestError> {
         let deadline = Instant::now() + within;
@@ -112,7 +131,7 @@ impl NodeAgent {
             });
             let error = match target {
                 None => RequestError::NotLeader { leader: None },
-                Some(node) => match self.order(node, Order { kind: Some(kind.clone()) }).await {
+                Some(node) => match self.order(node, order.clone()).await {
                     Ok(response) => {
                         self.routing.note_leader(&route, Some(node));
                         return Ok(response);
@@ -142,10 +161,10 @@ impl NodeAgent {
         group: GroupId,
         within: Duration,
     ) -> Result<Look, RequestError> {
-        let kind = Kind::Look(LookOrder { group: group.0, anywhere: false });
-        let response = self.order_leader(group, kind, within).await?;
+        let order = LookOrder { group: group.0, anywhere: false };
+        let report = self.call_leader(group, order, within).await?;
         let strange = || RequestError::Unavailable("its leader's answer makes no sense".to_owned());
-        response.replica.and_then(Look::of).ok_or_else(strange)
+        report.and_then(Look::of).ok_or_else(strange)
     }
 
     /// Changes a shard that was at `epoch`. An outcome that is unknown is an error.
@@ -157,16 +176,15 @@ impl NodeAgent {
         within: Duration,
     ) -> Result<ChangeOutcome, RequestError> {
         let order = ChangeOrder { group: group.0, epoch: epoch.0, change: change.encode() };
-        let response = match self.order_leader(group, Kind::Change(order), within).await {
+        let outcome = match self.call_leader(group, order, within).await {
             Err(RequestError::Refused(reason)) => {
                 tracing::debug!(group = group.0, "a change is refused: {reason}");
                 return Ok(ChangeOutcome::StaleEpoch);
             }
-            response => response?,
+            outcome => outcome?,
         };
-        let outcome = response.outcome.and_then(crate::network::outcome_from_wire);
         let strange = |what: &str| RequestError::OutcomeUnknown(format!("its answer {what}"));
-        match outcome.ok_or_else(|| strange("is missing"))? {
+        match outcome_from_wire(outcome).ok_or_else(|| strange("is missing"))? {
             CommandOutcome::Applied(record) => {
                 let record = ShardDescriptor::decode(&record).map_err(|error| strange(&error))?;
                 Ok(ChangeOutcome::Applied(Box::new(record)))

@@ -117,7 +117,7 @@ impl ClusterPort for NodeAgent {
         kind: Kind,
         within: Duration,
     ) -> BoxFuture<'_, Result<OrderResponse, RequestError>> {
-        NodeAgent::order_leader(self, group, kind, within)
+        NodeAgent::order_leader(self, group, Order { kind: Some(kind) }, within)
     }
 
     fn look(&self, group: GroupId, within: Duration) -> BoxFuture<'_, Result<Look, RequestError>> {

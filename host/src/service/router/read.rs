@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::v1::{Order, QueryAnswer, QueryOrder, SlotQuery, order::Kind};
+use raft_kv_proto::v1::{QueryAnswer, QueryOrder, SlotQuery};
 use raft_lite::{CommandFailure, CommandOutcome, GroupId, Rejection, RequestError};
 use tokio::{sync::oneshot, task, time::timeout_at};
 
@@ -207,10 +207,10 @@ impl RequestRouter {
             let error = match target {
                 None => RequestError::NotLeader { leader: None },
                 Some(node) => {
-                    match timeout_at(deadline.into(), self.network.order(node, order())).await {
-                        Ok(Ok(response)) => {
+                    match timeout_at(deadline.into(), self.network.call(node, order())).await {
+                        Ok(Ok(replies)) => {
                             self.routing.note_leader(route, Some(node));
-                            return answers(response.answers, items.len(), route);
+                            return answers(replies, items.len(), route);
                         }
                         Ok(Err(error)) => error,
                         Err(_) => RequestError::Unavailable("no answer in time".to_owned()),
@@ -400,20 +400,19 @@ fn query_order(
     items: &[Item],
     consistency: Consistency,
     deadline: Instant,
-) -> Order {
+) -> QueryOrder {
     let query = |item: &Item| SlotQuery {
         slot: item.slot.0,
         request: item.payload.clone(),
         key: item.key.clone(),
     };
     let left = deadline.saturating_duration_since(Instant::now());
-    let kind = Kind::Query(QueryOrder {
+    QueryOrder {
         group: group.0,
         queries: items.iter().map(query).collect(),
         stale: consistency == Consistency::Stale,
         timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
-    });
-    Order { kind: Some(kind) }
+    }
 }
 
 /// The replies of another node, one for each of the first queries.

@@ -1,0 +1,89 @@
+//! The reply that belongs to each order. On the wire all replies share one message.
+
+use crate::peer::{
+    ChangeOrder, CommandOutcome, FenceOrder, FlushOrder, FoundOrder, LookOrder, MoveAnswer,
+    MoveOrder, NodeReport, Order, OrderResponse, QueryAnswer, QueryOrder, ReplicaReport,
+    ReportOrder, SwitchTrial, TransferOrder, TrySwitchOrder, order::Kind,
+};
+
+/// An order from one node to another, and the type of its reply.
+pub trait Call {
+    /// What the node answers when it has carried the order out.
+    type Reply;
+
+    /// The order as it is sent.
+    fn into_order(self) -> Order;
+
+    /// The reply as it is sent.
+    fn respond(reply: Self::Reply) -> OrderResponse;
+
+    /// The reply in a response without an error; `None` if it is missing.
+    fn reply_in(response: OrderResponse) -> Option<Self::Reply>;
+}
+
+/// Implements [`Call`] for an order without a reply, with one that is a whole field of the response,
+/// or with one in an optional field that is `required`.
+macro_rules! call {
+    ($order:ident, $kind:ident) => {
+        impl Call for $order {
+            type Reply = ();
+
+            fn into_order(self) -> Order {
+                Order { kind: Some(Kind::$kind(self)) }
+            }
+
+            fn respond((): ()) -> OrderResponse {
+                OrderResponse::default()
+            }
+
+            fn reply_in(_: OrderResponse) -> Option<()> {
+                Some(())
+            }
+        }
+    };
+    ($order:ident, $kind:ident, required $field:ident: $reply:ty) => {
+        impl Call for $order {
+            type Reply = $reply;
+
+            fn into_order(self) -> Order {
+                Order { kind: Some(Kind::$kind(self)) }
+            }
+
+            fn respond(reply: $reply) -> OrderResponse {
+                OrderResponse { $field: Some(reply), ..OrderResponse::default() }
+            }
+
+            fn reply_in(response: OrderResponse) -> Option<$reply> {
+                response.$field
+            }
+        }
+    };
+    ($order:ident, $kind:ident, $field:ident: $reply:ty) => {
+        impl Call for $order {
+            type Reply = $reply;
+
+            fn into_order(self) -> Order {
+                Order { kind: Some(Kind::$kind(self)) }
+            }
+
+            fn respond(reply: $reply) -> OrderResponse {
+                OrderResponse { $field: reply, ..OrderResponse::default() }
+            }
+
+            fn reply_in(response: OrderResponse) -> Option<$reply> {
+                Some(response.$field)
+            }
+        }
+    };
+}
+
+call!(ReportOrder, Report, required report: NodeReport);
+call!(ChangeOrder, Change, required outcome: CommandOutcome);
+call!(MoveOrder, Move, required r#move: MoveAnswer);
+call!(TrySwitchOrder, TrySwitch, required trial: SwitchTrial);
+call!(QueryOrder, Query, answers: Vec<QueryAnswer>);
+call!(LookOrder, Look, replica: Option<ReplicaReport>);
+call!(FoundOrder, Found);
+call!(FlushOrder, Flush);
+call!(TransferOrder, Transfer);
+call!(FenceOrder, Fence);
