@@ -41,7 +41,13 @@ impl NodeAgent {
             Kind::Change(order) => {
                 self.change_here(order).await.map(outcome_to_wire).map(ChangeOrder::respond)
             }
-            Kind::Move(order) => self.move_here(order).await.map(MoveOrder::respond),
+            Kind::Move(MoveOrder { group, from, to, next_replica }) => {
+                let route = self.routing.route_of(GroupId(group))?;
+                let node = |node: String| Some(node).filter(|node| !node.is_empty());
+                let wanted = Move { from: node(from), to: node(to) };
+                let moved = self.move_step(&route, &wanted, ReplicaId(next_replica)).await?;
+                Ok(MoveOrder::respond(MoveAnswer { done: moved.done, message: moved.message }))
+            }
             Kind::Found(order) => self.found_here(order).await.map(FoundOrder::respond),
             Kind::Query(order) => self.router.answer_queries(order).await.map(QueryOrder::respond),
             Kind::Flush(_) => self.flush_here().await.map(FlushOrder::respond),
@@ -53,33 +59,19 @@ impl NodeAgent {
                 self.look_here(GroupId(group)).await.map(Some).map(LookOrder::respond)
             }
             Kind::Look(LookOrder { group, anywhere: true }) => {
-                Ok(LookOrder::respond(self.look_at_replica(GroupId(group))))
+                let shard = self.machine.shard(GroupId(group));
+                let log = self.raft.log_state(GroupId(group));
+                Ok(LookOrder::respond(shard.map(|shard| ReplicaReport {
+                    commit_index: log.map_or(0, |log| log.hard_state.commit.0),
+                    last_index: log.map_or(0, |log| log.last.index.0),
+                    ..self.replica_report(&shard)
+                })))
             }
             Kind::TrySwitch(order) => {
                 self.try_switch_here(order).await.map(TrySwitchOrder::respond)
             }
             Kind::Fence(order) => self.fence_here(order).await.map(FenceOrder::respond),
         }
-    }
-
-    async fn move_here(&self, order: MoveOrder) -> Result<MoveAnswer, RequestError> {
-        let MoveOrder { group, from, to, next_replica } = order;
-        let route = self.routing.route_of(GroupId(group))?;
-        let node = |node: String| Some(node).filter(|node| !node.is_empty());
-        let wanted = Move { from: node(from), to: node(to) };
-        let moved = self.move_step(&route, &wanted, ReplicaId(next_replica)).await?;
-        Ok(MoveAnswer { done: moved.done, message: moved.message })
-    }
-
-    /// How this node's replica of a group is, whether it leads or not.
-    fn look_at_replica(&self, group: GroupId) -> Option<ReplicaReport> {
-        let shard = self.machine.shard(group)?;
-        let log = self.raft.log_state(group);
-        Some(ReplicaReport {
-            commit_index: log.map_or(0, |log| log.hard_state.commit.0),
-            last_index: log.map_or(0, |log| log.last.index.0),
-            ..self.replica_report(&shard)
-        })
     }
 
     /// Has a node, perhaps this one, do something.
