@@ -54,6 +54,15 @@ fn records_survive_storage() {
 }
 
 #[test]
+fn a_new_shard_is_stored_as_frozen_for_no_group() {
+    let (merge, target) = (MergeId(5), GroupId(u64::MAX));
+    let frozen =
+        Frozen { merge, target, epoch: Epoch(0), index: Index(0), time_ms: 0, state_hash: 0 };
+    let stored = |phase| ShardDescriptor { phase, ..ShardDescriptor::default() }.encode();
+    assert_eq!(stored(Phase::Creating { creation: merge }), stored(Phase::Frozen(frozen)));
+}
+
+#[test]
 fn records_with_slots_that_no_cluster_has_are_refused() {
     let decoded = |slots: &[(u32, u32)]| {
         let range = |(start, end): &(u32, u32)| SlotRange { start: Slot(*start), end: Slot(*end) };
