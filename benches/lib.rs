@@ -11,10 +11,11 @@ use bytes::Bytes;
 use raft_kv_engine::{Compiler, DEFAULT_PLUGIN, Machine, PluginStore, Threads};
 use raft_kv_plugin_kv::protocol::{Command as KvCommand, Put, Query as KvQuery, Scan};
 use raft_kv_storage::{
-    ShardRecord, Slot, SlotRange, SnapshotFolders, Storage, StorageOptions, slot_of,
+    ReplicaState, ShardDescriptor, ShardRecord, Slot, SlotRange, SnapshotFolders, Storage,
+    StorageOptions, slot_of,
 };
 use raft_lite::{
-    Command, CommandOutcome, CommittedEntry, Effects, EntryKind, GroupEntries, GroupId,
+    Command, CommandOutcome, CommittedEntry, Effects, EntryKind, Epoch, GroupEntries, GroupId,
     INITIAL_POSITION, Index, LogPosition, Payload, ReplicaId, StateMachine, Term,
 };
 
@@ -60,7 +61,8 @@ impl Fixture {
             .expect("the embedded plugin can be used");
         let machine = Machine::open(storage, plugins, Arc::clone(&snapshots), threads, GroupId(0))
             .expect("a new machine opens");
-        let record = ShardRecord { plugin, ..shard_record() };
+        let mut record = shard_record();
+        record.shard.plugin = plugin;
         let shards = if has_shard { vec![record] } else { Vec::new() };
         machine.create(shards, None).expect("a shard can be made");
         Fixture { machine: Arc::new(machine), snapshots, _folder: folder }
@@ -76,15 +78,15 @@ impl Default for Fixture {
 /// The one shard, which owns every slot.
 fn shard_record() -> ShardRecord {
     let all = SlotRange { start: Slot(0), end: Slot(SLOTS) };
-    ShardRecord {
+    let shard = ShardDescriptor {
         group: GROUP,
-        replica: ReplicaId(1),
         name: "shard_0".to_owned(),
-        epoch: 1,
+        epoch: Epoch(1),
         slots: vec![all],
-        started: true,
-        ..ShardRecord::default()
-    }
+        ..ShardDescriptor::default()
+    };
+    let local = ReplicaState { replica: ReplicaId(1), started: true, applied_by_snapshot: false };
+    ShardRecord { shard, local }
 }
 
 /// Opens the database of a benchmark.

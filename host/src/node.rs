@@ -22,7 +22,7 @@ use std::{
 };
 
 use raft_lite::{
-    EngineLogStore, EngineOptions, GroupId, LogStoreError, MultiRaft, Parts, ReplicaId, StartError,
+    EngineLogStore, EngineOptions, GroupId, LogStoreError, MultiRaft, Parts, StartError,
     SystemClock,
 };
 use tokio::{
@@ -33,7 +33,7 @@ use tokio::{
 use crate::{
     api,
     machine::{Compiler, Machine, OpenError, PluginFileError, PluginStore, Threads, plugin_id},
-    meta::{META_GROUP, MetaState},
+    meta::{FolderId, META_GROUP, MetaState},
     metrics::Metrics,
     network::{BirthError, Introduction, Network, NetworkConfig, PeerConfig},
     service::{BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits},
@@ -253,7 +253,7 @@ impl Node {
         let usual = EngineOptions::for_logs_of(config.raft.node_log_bytes);
         let options = EngineOptions { history: identity.history, ..usual };
         let log = EngineLogStore::open(&config.data_dir.join("raft"), options)?;
-        let network_config = network_config(&config, &identity, &copy, folder.number());
+        let network_config = network_config(&config, &identity, &copy, FolderId(folder.number()));
         let network = Network::new(network_config, folders, log.progress());
         let parts = Parts {
             log: Arc::new(log),
@@ -379,7 +379,10 @@ fn open_machine(
     let first = founding::first_state(identity, &records, entry);
     let begins_empty = identity.came_back || identity.joined;
     if !is_founded {
-        let own = records.into_iter().filter(|r| r.replica != ReplicaId::default());
+        let node = node_number(&identity.node_id);
+        let own = records.into_iter().filter_map(|shard| {
+            shard.membership.replica_on(node).map(|replica| shard.into_record(replica))
+        });
         let own: Vec<ShardRecord> = if begins_empty { Vec::new() } else { own.collect() };
         let keeps_meta = own.iter().any(|record| record.group == META_GROUP);
         machine.create(own, keeps_meta.then(|| first.clone()))?;
@@ -404,7 +407,7 @@ fn network_config(
     config: &NodeConfig,
     identity: &Identity,
     copy: &MetaState,
-    folder: u64,
+    folder: FolderId,
 ) -> NetworkConfig {
     let others = copy.nodes.iter().filter(|(id, _)| **id != identity.node_id);
     let peer = |(id, node): (&String, &crate::meta::NodeEntry)| PeerConfig {

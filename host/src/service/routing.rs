@@ -14,7 +14,7 @@ use std::sync::{
 };
 
 use parking_lot::RwLock;
-use raft_lite::{GroupId, MultiRaft, NodeId, RequestError};
+use raft_lite::{Epoch, GroupId, MultiRaft, NodeId, RequestError};
 
 use super::{LocalNode, NodeInfo, ServiceError, meta_watch::MetaWatch};
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
     meta::{META_GROUP, META_NAME},
     metrics::{Metrics, OperationKind, ShardMetrics},
     network::Network,
-    storage::{ShardRecord, Slot, SlotRange, slot_of},
+    storage::{ShardDescriptor, Slot, SlotRange, slot_of},
 };
 
 pub(super) use fuel_window::EXPENSIVE_FUEL;
@@ -48,7 +48,7 @@ pub struct ShardRoute {
     /// Its name.
     pub name: Arc<str>,
     /// Its epoch, as far as this node knows.
-    pub epoch: u64,
+    pub epoch: Epoch,
     /// Its slots.
     pub slots: Arc<[SlotRange]>,
     /// The nodes with a replica.
@@ -164,7 +164,7 @@ impl Routing {
         let replicas = self.machine.replicas();
         let mut records = copy.shards_seen_with(replicas.iter().map(|shard| shard.record()));
         let before = self.table();
-        let route = |record: &ShardRecord| {
+        let route = |record: &ShardDescriptor| {
             let known = before.group(record.group);
             let module = self.machine.plugin(&record.plugin);
             let info = module.as_ref().map(|module| module.info());
@@ -340,7 +340,7 @@ mod tests {
         let route = ShardRoute {
             group: GroupId(1),
             name: "shard_0".into(),
-            epoch: 1,
+            epoch: Epoch(1),
             slots: Arc::new([SlotRange { start: Slot(0), end: Slot(1) }]),
             nodes: Vec::new().into(),
             session_ahead_ms: 0,

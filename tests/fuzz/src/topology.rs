@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_topology::{
-    ApplyState, Changed, Frozen, MergeId, Phase, ShardChange, ShardRecord, Slot, SlotRange,
-    Surroundings, count,
-    meta::{Begin, Change, MetaState, NodeEntry, Observe, Task, TaskKind},
+    ApplyState, Changed, Frozen, MergeId, Phase, ShardChange, ShardDescriptor, ShardRecord, Slot,
+    SlotRange, Surroundings, count,
+    meta::{Begin, Change, FolderId, MetaState, NodeEntry, Observe, Task, TaskKind},
     node_number, overlap,
 };
-use raft_lite::{GroupId, Index, Membership, MembershipChange, NewReplica, ReplicaId};
+use raft_lite::{Epoch, GroupId, Index, Membership, MembershipChange, NewReplica, ReplicaId};
 
 use crate::{
     Seeds,
@@ -19,18 +19,18 @@ const NODES: [&str; 2] = ["node1", "node2"];
 
 /// A shard that the golden changes apply to.
 fn serving(group: u64, start: u32) -> ShardRecord {
-    ShardRecord {
+    let shard = ShardDescriptor {
         group: GroupId(group),
-        replica: ReplicaId(1),
         name: format!("shard_{group}"),
-        epoch: 1,
+        epoch: Epoch(1),
         slots: vec![SlotRange { start: Slot(start), end: Slot(start + 10) }],
         membership: Membership::of_voters(
             (1..).map(ReplicaId).zip(NODES.map(node_number)).collect(),
         ),
         nodes: NODES.map(|id| (node_number(id), id.to_owned())).into(),
-        ..ShardRecord::default()
-    }
+        ..ShardDescriptor::default()
+    };
+    shard.into_record(ReplicaId(1))
 }
 
 /// Checks that a replica could restart with this record.
@@ -62,7 +62,7 @@ impl Surroundings for Neighbour {
         None
     }
 
-    fn is_empty(&self, _: &ShardRecord) -> Result<bool, String> {
+    fn is_empty(&self, _: &ShardDescriptor) -> Result<bool, String> {
         Ok(self.0.is_none())
     }
 }
@@ -85,7 +85,7 @@ pub(crate) fn change(input: &[u8]) {
 fn check_changed(before: &ShardRecord, state: &ApplyState, changed: &Changed) {
     let after = &changed.record;
     check_readable(after);
-    assert!(after.epoch >= before.epoch.saturating_add(1), "the epoch does not rise");
+    assert!(after.epoch >= before.epoch.next(), "the epoch does not rise");
     assert!(after.session_time(changed.state.time_ms) >= before.session_time(state.time_ms));
     let mut slots = count(&after.slots) + count(&changed.lost);
     if let Some((child, _)) = &changed.child {
@@ -99,8 +99,15 @@ fn check_changed(before: &ShardRecord, state: &ApplyState, changed: &Changed) {
 
 pub(crate) fn change_seeds() -> Seeds {
     let (record, state) = (serving(1, 0).encode(), ApplyState::INITIAL.encode());
-    let frozen = Frozen { target: GroupId(1), index: Index(300), ..Frozen::closed(MergeId(7)) };
-    let source = ShardRecord { phase: Phase::Frozen(frozen), ..serving(2, 10) }.encode();
+    let frozen = Frozen {
+        merge: MergeId(7),
+        target: GroupId(1),
+        epoch: Epoch(0),
+        index: Index(300),
+        time_ms: 0,
+        state_hash: 0,
+    };
+    let source = ShardDescriptor { phase: Phase::Frozen(frozen), ..serving(2, 10).shard }.encode();
     let prepare = golden("stored", "change: prepare").remove(0);
     let alone_and_in_a_merge = |change: Vec<u8>| {
         [
@@ -117,8 +124,9 @@ pub(crate) fn members(input: &[u8]) {
     let Some(Ok(mut record)) = parts.next().map(ShardRecord::decode) else { return };
     for change in parts.filter_map(|part| MembershipChange::decode(part).ok()) {
         let Some(after) = record.with_members(record.epoch, &change) else { continue };
+        let after = record.with_shard(after);
         check_readable(&after);
-        assert!(after.epoch >= record.epoch.saturating_add(1), "the epoch does not rise");
+        assert!(after.epoch >= record.epoch.next(), "the epoch does not rise");
         assert!(after.membership.next_replica >= record.membership.next_replica);
         record = after;
     }
@@ -135,7 +143,8 @@ pub(crate) fn members_seeds() -> Seeds {
 /// The parts are the cluster's state and commands.
 pub(crate) fn meta(input: &[u8]) {
     let recode = |bytes: &[u8]| Some(MetaState::decode(bytes).ok()?.encode());
-    let counters = |it: &MetaState| [it.version, it.next_group, it.next_operation, it.last_epoch];
+    let counters =
+        |it: &MetaState| [it.version, it.next_group.0, it.next_operation, it.last_epoch.0];
     let mut parts = parts(input);
     let Some(Ok(mut state)) = parts.next().map(MetaState::decode) else { return };
     for (now_ms, command) in (1..).zip(parts) {
@@ -158,18 +167,18 @@ fn has_single_owners(state: &MetaState) -> bool {
 pub(crate) fn meta_seeds() -> Seeds {
     let node = |id: &str| {
         let address = format!("{id}:5001");
-        (id.to_owned(), NodeEntry { address, folder: 1, ..NodeEntry::default() })
+        (id.to_owned(), NodeEntry { address, folder: Some(FolderId(1)), ..NodeEntry::default() })
     };
     let idle = MetaState {
         slots: 32,
-        next_group: 3,
+        next_group: GroupId(3),
         next_operation: 1,
         nodes: ["node1", "node2", "node3"].map(node).into(),
-        shards: [serving(1, 0), serving(2, 10)].map(|record| (record.group, record)).into(),
+        shards: [serving(1, 0), serving(2, 10)].map(|record| (record.group, record.shard)).into(),
         ..MetaState::default()
     }
     .encode();
-    let newer = ShardRecord { epoch: 2, ..serving(1, 5) }.encode();
+    let newer = ShardDescriptor { epoch: Epoch(2), ..serving(1, 5).shard }.encode();
     let observe = Change::Observe(Observe { records: vec![newer.into()] }).to_bytes();
     let tasks = (0..32_i32).filter(|kind| TaskKind::try_from(*kind).is_ok());
     let mut seeds: Seeds = tasks.map(|kind| joined(&[&idle, &begin(kind), &observe])).collect();

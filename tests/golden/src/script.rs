@@ -4,12 +4,12 @@ use std::{collections::BTreeMap, error::Error, fmt::Write, str::FromStr};
 
 use goldenscript::Context;
 use raft_kv_topology::{
-    Allowance, MergeId, Phase, ShardChange, ShardRecord, Slot, SlotRange, first_replica,
-    node_number,
+    Allowance, MergeId, Phase, ShardChange, ShardDescriptor, ShardRecord, Slot, SlotRange,
+    first_replica, node_number,
 };
 use raft_lite::{
-    CommittedEntry, Effects, EntryKind, GroupEntries, GroupId, Index, LogPosition, Membership,
-    MembershipChange, NewReplica, Payload, ReplicaId, Term,
+    CommittedEntry, Effects, EntryKind, Epoch, GroupEntries, GroupId, Index, LogPosition,
+    Membership, MembershipChange, NewReplica, Payload, ReplicaId, Term,
 };
 
 use crate::{Subject, show};
@@ -152,18 +152,18 @@ impl<S: Subject> Runner<S> {
         let ids = ["a", "b"].map(|id| (node_number(id), id.to_owned()));
         let replicas = (first_replica(GroupId(1)).0..).map(ReplicaId);
         let voters = replicas.zip(ids.iter().map(|(number, _)| *number)).collect();
-        let record = ShardRecord {
+        let record = ShardDescriptor {
             group: GroupId(1),
             name: "s1".to_owned(),
-            epoch: 1,
+            epoch: Epoch(1),
             slots: vec![SlotRange { start: Slot(0), end: Slot(SLOTS) }],
             membership: Membership::of_voters(voters),
             nodes: ids.into(),
-            ..ShardRecord::default()
+            ..ShardDescriptor::default()
         };
         let node = |id| {
             let replica = record.membership.replica_on(node_number(id)).unwrap();
-            let subject = S::new(ShardRecord { replica, ..record.clone() });
+            let subject = S::new(record.clone().into_record(replica));
             (id, Node { subject: Some(subject), logs: BTreeMap::new() })
         };
         Runner { nodes: ["a", "b"].map(node).into(), crashes }
@@ -211,13 +211,13 @@ impl<S: Subject> Node<S> {
         change: &ShardChange,
     ) -> Result<String, String> {
         let group = GroupId(shard);
-        let epoch = epoch.map_or_else(|| self.record(group).map(|record| record.epoch), Ok)?;
+        let epoch = epoch.map_or_else(|| self.record(group).map(|record| record.epoch.0), Ok)?;
         let (kind, structural) = (EntryKind::Structural as i32, change.encode());
         self.next(group, Payload { kind, epoch, structural, ..Payload::default() })
     }
 
     fn change_members(&mut self, shard: u64, change: MembershipChange) -> Result<String, String> {
-        let epoch = self.record(GroupId(shard))?.epoch;
+        let epoch = self.record(GroupId(shard))?.epoch.0;
         let (kind, membership) = (EntryKind::Membership as i32, Some(change));
         self.next(GroupId(shard), Payload { kind, epoch, membership, ..Payload::default() })
     }
@@ -255,7 +255,7 @@ impl<S: Subject> Node<S> {
             Command::Put { shard, slot, time, until } => {
                 let command =
                     raft_lite::Command { not_after_ms: *until, ..self.subject().put(*slot) };
-                let epoch = self.record(GroupId(*shard))?.epoch;
+                let epoch = self.record(GroupId(*shard))?.epoch.0;
                 let (kind, commands) = (EntryKind::Commands as i32, vec![command]);
                 let payload =
                     Payload { kind, epoch, time_ms: *time, commands, ..Payload::default() };
@@ -314,13 +314,14 @@ impl<S: Subject> Node<S> {
                 self.change_members(*shard, change)
             }
             Command::Remove { shard, node } => {
-                let membership = self.record(GroupId(*shard))?.membership;
+                let membership = self.record(GroupId(*shard))?.shard.membership;
                 let replica = membership.replica_on(node_number(node)).ok_or("there is none")?;
                 let change = MembershipChange { remove: vec![replica.0], ..Default::default() };
                 self.change_members(*shard, change)
             }
             Command::Destroy { shard } => {
-                let (group, replica) = (GroupId(*shard), self.record(GroupId(*shard))?.replica);
+                let (group, replica) =
+                    (GroupId(*shard), self.record(GroupId(*shard))?.local.replica);
                 let destroyed = self.subject().machine().destroy_replica(group, replica);
                 destroyed.map_err(|error| error.to_string())?;
                 self.logs.remove(&group);

@@ -15,17 +15,17 @@ use raft_kv_formats::{
 };
 use raft_kv_golden::{Samples, check_sent, check_stored};
 use raft_kv_topology::{
-    Allowance, ApplyState, Frozen, MergeId, Phase, Previous, ShardChange, ShardRecord, Slot,
-    SlotRange,
+    Allowance, ApplyState, Frozen, MergeId, Phase, Previous, ReplicaState, ShardChange,
+    ShardDescriptor, ShardRecord, Slot, SlotRange,
     meta::{
-        Begin, Change, EndShard, HavePlugin, MetaState, NodeEntry, Observe, Operation,
+        Begin, Change, EndShard, FolderId, HavePlugin, MetaState, NodeEntry, Observe, Operation,
         PluginDescription, PluginEntry, PutNode, PutPlugin, Step, Switch, Task,
     },
     node_number,
 };
 use raft_lite::{
-    Command, EntryKind, GroupId, Index, LogPosition, Membership, MembershipChange, NewReplica,
-    Payload, ReplicaId, Term,
+    Command, EntryKind, Epoch, GroupId, Index, LogPosition, Membership, MembershipChange,
+    NewReplica, Payload, ReplicaId, Term,
 };
 
 fn slots(start: u32, end: u32) -> Vec<SlotRange> {
@@ -34,7 +34,7 @@ fn slots(start: u32, end: u32) -> Vec<SlotRange> {
 
 fn frozen() -> Frozen {
     let (index, time_ms, state_hash) = (Index(7), 8, u64::MAX);
-    Frozen { merge: MergeId(5), target: GroupId(6), epoch: 3, index, time_ms, state_hash }
+    Frozen { merge: MergeId(5), target: GroupId(6), epoch: Epoch(3), index, time_ms, state_hash }
 }
 
 fn allowance() -> Allowance {
@@ -44,11 +44,10 @@ fn allowance() -> Allowance {
 fn record() -> ShardRecord {
     let [voter, outgoing, learner] = ["node1", "node2", "node3"].map(node_number);
     let names = ["node1", "node2", "node3"].map(|id| (node_number(id), id.to_owned()));
-    ShardRecord {
+    let shard = ShardDescriptor {
         group: GroupId(7),
-        replica: ReplicaId(8),
         name: "shard_0".to_owned(),
-        epoch: 3,
+        epoch: Epoch(3),
         slots: slots(0, 64),
         membership: Membership {
             voters: [(ReplicaId(8), voter)].into(),
@@ -69,10 +68,10 @@ fn record() -> ShardRecord {
         absorbed: vec![GroupId(3)],
         rebuilt_from: Some(GroupId(2)),
         session_ahead_ms: 16,
-        timed_since: 2,
-        started: true,
-        applied_by_snapshot: true,
-    }
+        timed_since: Epoch(2),
+    };
+    let local = ReplicaState { replica: ReplicaId(8), started: true, applied_by_snapshot: true };
+    ShardRecord { shard, local }
 }
 
 fn changes() -> [(&'static str, ShardChange); 11] {
@@ -261,19 +260,24 @@ fn order_response() -> peer::OrderResponse {
 }
 
 fn meta() -> MetaState {
-    let node = NodeEntry { address: "host:1".to_owned(), folder: 2, draining: true, fresh_from: 3 };
+    let node = NodeEntry {
+        address: "host:1".to_owned(),
+        folder: Some(FolderId(2)),
+        draining: true,
+        fresh_from: GroupId(3),
+    };
     let plugin = PluginEntry::held_by(description(), [("node1".to_owned(), 4)].into());
     MetaState {
         version: 5,
         slots: 64,
-        next_group: 9,
+        next_group: GroupId(9),
         next_operation: 2,
         balancer: false,
         nodes: [("node1".to_owned(), node)].into(),
-        shards: [(GroupId(7), record())].into(),
+        shards: [(GroupId(7), record().shard)].into(),
         unborn: [GroupId(8)].into(),
         last_index: 10,
-        last_epoch: 11,
+        last_epoch: Epoch(11),
         operations: [(1, operation())].into(),
         plugins: [(plugin.id(), plugin)].into(),
         split_off: [(GroupId(8), GroupId(7))].into(),

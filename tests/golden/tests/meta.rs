@@ -8,13 +8,13 @@ use std::{error::Error, fmt::Write, fs, path::Path};
 
 use goldenscript::{Context, Runner};
 use raft_kv_topology::{
-    ShardRecord, Slot, SlotRange,
+    ShardDescriptor, Slot, SlotRange,
     meta::{
         Begin, Change, EndShard, MetaState, NodeEntry, Observe, Operation, OperationStep, Outcome,
         PutNode, Step, Task, TaskKind,
     },
 };
-use raft_lite::GroupId;
+use raft_lite::{Epoch, GroupId};
 
 /// The commands.
 #[derive(goldenscript::Command)]
@@ -75,9 +75,15 @@ fn range(start: u32, end: u32) -> Vec<SlotRange> {
     vec![SlotRange { start: Slot(start), end: Slot(end) }]
 }
 
-fn shard(group: u64, epoch: u64, slots: Vec<SlotRange>) -> ShardRecord {
+fn shard(group: u64, epoch: u64, slots: Vec<SlotRange>) -> ShardDescriptor {
     let name = format!("s{group}");
-    ShardRecord { group: GroupId(group), name, epoch, slots, ..ShardRecord::default() }
+    ShardDescriptor {
+        group: GroupId(group),
+        name,
+        epoch: Epoch(epoch),
+        slots,
+        ..ShardDescriptor::default()
+    }
 }
 
 fn steps() -> impl Iterator<Item = OperationStep> {
@@ -92,7 +98,7 @@ impl Cluster {
         let shards = [shard(1, 1, range(0, 5)), shard(2, 1, range(5, 10))];
         Cluster(MetaState {
             slots: 10,
-            next_group: 3,
+            next_group: GroupId(3),
             next_operation: 1,
             nodes: ["a", "b", "c"].map(node).into(),
             shards: shards.map(|shard| (shard.group, shard)).into(),
@@ -121,7 +127,7 @@ impl Cluster {
             Command::Observe { group, epoch, start, end, absorbed } => {
                 let record = shard(*group, *epoch, range(*start, *end));
                 let absorbed = absorbed.iter().copied().map(GroupId).collect();
-                let record = ShardRecord { absorbed, ..record };
+                let record = ShardDescriptor { absorbed, ..record };
                 Change::Observe(Observe { records: vec![record.encode().into()] })
             }
             Command::Split { shard, new } => {

@@ -6,9 +6,10 @@
 use std::{collections::BTreeSet, time::Instant};
 
 use raft_kv_topology::{
-    ShardRecord, count,
+    ShardDescriptor, count,
     meta::{MetaState, Task, TaskKind},
 };
+use raft_lite::Epoch;
 
 use super::{Balancer, Decision, View, task};
 use crate::observed::Observed;
@@ -28,7 +29,7 @@ const SMALL_FOR: u32 = 30;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     /// It is about the shard as it was then.
-    epoch: u64,
+    epoch: Epoch,
     /// For how many looks in a row it answered too many operations.
     looks: u32,
 }
@@ -92,7 +93,12 @@ impl Balancer {
 
     /// Whether two shards are known to be so small and idle that one shard of both would not be
     /// split for long.
-    fn are_small(&self, view: &View<'_>, source: &ShardRecord, target: &ShardRecord) -> bool {
+    fn are_small(
+        &self,
+        view: &View<'_>,
+        source: &ShardDescriptor,
+        target: &ShardDescriptor,
+    ) -> bool {
         let bytes = |shard| view.observed.bytes_of(shard, view.now);
         let rate = |shard| view.observed.rate_of(shard, view.now);
         let (Some(bytes), Some(rate)) = (

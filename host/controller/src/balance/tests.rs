@@ -4,7 +4,7 @@ use raft_kv_topology::{
     meta::{META_GROUP, META_NAME, NodeEntry, OperationStep, Outcome},
     node_number, without,
 };
-use raft_lite::{Membership, ReplicaId};
+use raft_lite::{Epoch, Membership, ReplicaId};
 
 use super::*;
 
@@ -36,22 +36,22 @@ fn node(n: u64) -> String {
     format!("node{n}")
 }
 
-fn shard(group: u64, nodes: &[u64]) -> ShardRecord {
+fn shard(group: u64, nodes: &[u64]) -> ShardDescriptor {
     let members = nodes.iter().map(|n| (ReplicaId((group << 16) + n), node_number(&node(*n))));
     let start = (group as u32 - 1) * 8;
-    ShardRecord {
+    ShardDescriptor {
         group: GroupId(group),
         name: format!("shard_{}", group - 1),
-        epoch: 1,
+        epoch: Epoch(1),
         slots: vec![SlotRange { start: Slot(start), end: Slot(start + 8) }],
         membership: Membership::of_voters(members.collect()),
         nodes: nodes.iter().map(|n| (node_number(&node(*n)), node(*n))).collect(),
-        ..ShardRecord::default()
+        ..ShardDescriptor::default()
     }
 }
 
 /// The shards' leaders are on one node after the other.
-fn leader_of(shard: &ShardRecord) -> String {
+fn leader_of(shard: &ShardDescriptor) -> String {
     let voters: Vec<_> = shard.membership.voters.values().collect();
     shard.nodes[voters[shard.group.0 as usize % voters.len()]].clone()
 }
@@ -61,10 +61,10 @@ impl Scene {
     fn new(nodes: u64, shards: &[&[u64]]) -> Self {
         let config = BalancerConfig { replace_after: 10 * SECOND, ..BalancerConfig::default() };
         let shards = (1..).zip(shards).map(|(group, nodes)| (GroupId(group), shard(group, nodes)));
-        let shards: BTreeMap<GroupId, ShardRecord> = shards.collect();
+        let shards: BTreeMap<GroupId, ShardDescriptor> = shards.collect();
         let copy = MetaState {
             slots: 8 * shards.len() as u32,
-            next_group: shards.len() as u64 + 1,
+            next_group: GroupId(shards.len() as u64 + 1),
             next_operation: 1,
             balancer: true,
             nodes: (1..=nodes).map(|n| (node(n), NodeEntry::default())).collect(),
@@ -90,7 +90,7 @@ impl Scene {
     }
 
     /// Whether a node leads a shard: the one that is to, or if that is down the first that lives.
-    fn leads(&self, shard: &ShardRecord, id: &str) -> bool {
+    fn leads(&self, shard: &ShardDescriptor, id: &str) -> bool {
         let is_up = |node: &&String| !self.dead.contains(node);
         let voters = shard.membership.voters.values().map(|on| &shard.nodes[on]);
         let leader = self.leaders.get(&shard.group.0).filter(is_up);
@@ -105,7 +105,7 @@ impl Scene {
             let leads = self.leads(record, id);
             let answered = self.answered.get(&group).copied().unwrap_or(0);
             ReplicaReport {
-                record: ShardRecord { replica, ..record.clone() }.encode().into(),
+                record: record.clone().into_record(replica).encode().into(),
                 leads,
                 bytes: self.sizes.get(&group).copied().unwrap_or(0),
                 operations: if leads { answered } else { 0 },
@@ -176,7 +176,7 @@ impl Scene {
 
     /// A shard is split as its logs would have it, at the balancer's wish or a user's.
     fn split(&mut self, parent: u64, reason: &str) {
-        let child = self.copy.next_group;
+        let child = self.copy.next_group.0;
         let name = self.copy.shards[&GroupId(parent)].name.clone();
         let new_shard = format!("{name}-part{child}");
         let task = Task { new_shard, ..task(TaskKind::Split, &name, "", "") };
@@ -185,10 +185,10 @@ impl Scene {
         let slots = operation.slot_ranges();
         operation.set_outcome(Outcome::Done);
         let before = self.copy.shards.get_mut(&GroupId(parent)).unwrap();
-        before.epoch += 1;
+        before.epoch = before.epoch.next();
         before.slots = without(&before.slots, &slots);
         let (name, group) = (task.new_shard, GroupId(child));
-        let after = ShardRecord { group, name, slots, ..before.clone() };
+        let after = ShardDescriptor { group, name, slots, ..before.clone() };
         self.leaders.insert(child, leader_of(&after));
         self.copy.shards.insert(group, after);
     }
@@ -218,7 +218,7 @@ fn operations_that_nothing_comes_of_keep_the_balancer_from_nothing() {
 fn a_node_that_is_gone_is_replaced_everywhere_without_waiting_again() {
     let mut scene = Scene::new(4, &[&[1, 2, 3]]);
     let (name, slots) = (META_NAME.to_owned(), Vec::new());
-    let meta = ShardRecord { group: META_GROUP, name, slots, ..shard(1, &[1, 2, 3]) };
+    let meta = ShardDescriptor { group: META_GROUP, name, slots, ..shard(1, &[1, 2, 3]) };
     scene.copy.shards.insert(META_GROUP, meta);
     scene.balancer.config.replace_after = 300 * SECOND;
     scene.dead = vec![node(3)];

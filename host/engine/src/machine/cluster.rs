@@ -10,8 +10,8 @@ use raft_kv_topology::{
     Changed, Refounded, Refusal, ShardChange, Surroundings, bars_founding, refound,
 };
 use raft_lite::{
-    ApplyError, CommandFailure, CommandOutcome, CommittedEntry, Effects, GroupEntries, GroupId,
-    INITIAL_POSITION, Payload, Rejection, ReplicaId,
+    ApplyError, CommandFailure, CommandOutcome, CommittedEntry, Effects, Epoch, GroupEntries,
+    GroupId, INITIAL_POSITION, Payload, Rejection, ReplicaId,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -24,7 +24,7 @@ use super::{
     limits_of,
 };
 use crate::{
-    storage::{ApplyState, ReadView, ShardRecord, WriteSet},
+    storage::{ApplyState, ReadView, ShardDescriptor, ShardRecord, WriteSet},
     wasm::FailureKind,
 };
 
@@ -39,7 +39,7 @@ impl Surroundings for Machine {
         self.tombstone(group)
     }
 
-    fn is_empty(&self, record: &ShardRecord) -> Result<bool, String> {
+    fn is_empty(&self, record: &ShardDescriptor) -> Result<bool, String> {
         let view = ReadView::Latest(Arc::clone(&self.storage));
         let slot = slots_with_data(record, &view).next().transpose();
         slot.map(|slot| slot.is_none()).map_err(|error| error.to_string())
@@ -59,7 +59,7 @@ impl Machine {
         let state = advanced(&shard, shard.applied(), entry);
         let record = in_service(&shard.record);
         let mut switch = None;
-        let (outcome, changed) = if !shard.record.is_current(payload.epoch) {
+        let (outcome, changed) = if !shard.record.is_current(Epoch(payload.epoch)) {
             (CommandOutcome::Rejected(Rejection::StaleEpoch), None)
         } else {
             let before = record.as_deref().unwrap_or(&shard.record);
@@ -158,7 +158,7 @@ impl Machine {
             let Some(payload) = &entry.payload else { continue };
             if is_membership(payload) {
                 if let Some(change) = membership_change(group.group, payload)? {
-                    let outcome = change_members(&mut record, &shard, payload.epoch, change);
+                    let outcome = change_members(&mut record, &shard, Epoch(payload.epoch), change);
                     is_structural |= matches!(outcome, CommandOutcome::Applied(_));
                     outcomes.push(outcome);
                 }
@@ -219,13 +219,14 @@ impl Machine {
         {
             // At once: a slot is never seen to have two owners.
             let mut shards = self.shards.write();
-            if shards.get(&group).is_none_or(|now| now.record.replica != after.record.replica) {
+            let replica = after.record.local.replica;
+            if shards.get(&group).is_none_or(|now| now.record.local.replica != replica) {
                 // Another shard took it in meanwhile.
                 return Ok(());
             }
             shards.insert(group, Arc::new(after));
             if let Some(child) = child {
-                effects.born.push(child.record.descriptor(INITIAL_POSITION));
+                effects.born.push(child.record.group_descriptor(INITIAL_POSITION));
                 shards.insert(child.record.group, Arc::from(child));
             }
             if let Some((source, _)) = &absorbed {
@@ -264,7 +265,7 @@ impl Machine {
         writes.put_apply_state(record.group, &ApplyState { time_ms, ..ApplyState::INITIAL });
         self.storage.write(writes)?;
         self.storage.flush()?;
-        let descriptor = record.descriptor(INITIAL_POSITION);
+        let descriptor = record.group_descriptor(INITIAL_POSITION);
         self.add(record)?;
         Ok(descriptor)
     }
@@ -303,7 +304,7 @@ impl Machine {
         writes.put_record(&left);
         writes.put_record(&record);
         writes.put_apply_state(record.group, &state);
-        let descriptor = record.descriptor(INITIAL_POSITION);
+        let descriptor = record.group_descriptor(INITIAL_POSITION);
         let shard = self.shard_of(record, state)?;
         self.storage.write(writes)?;
         self.storage.flush()?;
@@ -326,7 +327,8 @@ impl Machine {
 fn advanced(shard: &Shard, mut state: ApplyState, entry: &CommittedEntry) -> ApplyState {
     state.applied = entry.position;
     if let Some(payload) = &entry.payload {
-        state.time_ms = shard.record.time_after(state.time_ms, payload.epoch, payload.time_ms);
+        state.time_ms =
+            shard.record.time_after(state.time_ms, Epoch(payload.epoch), payload.time_ms);
     }
     let index = entry.position.index.0.to_le_bytes();
     state.state_hash = xxh3_64_with_seed(&index, state.state_hash);

@@ -11,7 +11,7 @@ use raft_kv_controller::{
     self as controller, ChangeOutcome, ClusterPort, ControlError, Event, Look, Restartable, Runtime,
 };
 use raft_kv_proto::v1::{NodeReport, Order, OrderResponse, SwitchTrial, order::Kind};
-use raft_lite::{GroupId, NodeId, RequestError};
+use raft_lite::{Epoch, GroupId, NodeId, RequestError};
 
 use super::NodeAgent;
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
     machine::ShardChange,
     meta::{Change, META_GROUP, MetaState},
     service::{CallOptions, ServiceError},
-    storage::{Allowance, PluginId, ShardRecord},
+    storage::{Allowance, PluginId, ShardDescriptor},
     supervisor::supervise,
 };
 
@@ -59,7 +59,7 @@ impl NodeAgent {
     /// What switching a shard would do, tried at its leader.
     pub(in crate::service) async fn try_switch(
         &self,
-        shard: &ShardRecord,
+        shard: &ShardDescriptor,
         plugin: &PluginId,
         allowance: Allowance,
         force: bool,
@@ -117,7 +117,7 @@ impl ClusterPort for NodeAgent {
         kind: Kind,
         within: Duration,
     ) -> BoxFuture<'_, Result<OrderResponse, RequestError>> {
-        NodeAgent::order_leader(self, group, kind, within)
+        NodeAgent::order_leader(self, group, Order { kind: Some(kind) }, within)
     }
 
     fn look(&self, group: GroupId, within: Duration) -> BoxFuture<'_, Result<Look, RequestError>> {
@@ -127,7 +127,7 @@ impl ClusterPort for NodeAgent {
     fn change_shard<'a>(
         &'a self,
         group: GroupId,
-        epoch: u64,
+        epoch: Epoch,
         change: &'a ShardChange,
         within: Duration,
     ) -> BoxFuture<'a, Result<ChangeOutcome, RequestError>> {

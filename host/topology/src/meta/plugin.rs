@@ -8,10 +8,11 @@ use prost::Message;
 use super::{
     begin::{conflict, invalid},
     command::{HavePlugin, MetaError, PutPlugin},
+    node::FolderId,
     operation::{Operation, OperationStep, Task, TaskKind},
     state::MetaState,
 };
-use crate::{PluginId, ShardRecord, flattened, normalized, without};
+use crate::{PluginId, ShardDescriptor, flattened, normalized, without};
 
 /// The most fuel that shards can give each command: forty times the default, a few seconds.
 const MAX_FUEL_PER_COMMAND: u64 = 4_000_000_000;
@@ -181,7 +182,8 @@ impl MetaState {
     /// Whether a node has a plugin, compiled, in the data folder that it has now.
     pub fn has_plugin(&self, node: &str, plugin: &PluginId) -> bool {
         let held = self.plugins.get(plugin).and_then(|entry| entry.holders.get(node));
-        held.is_some() && held == self.nodes.get(node).map(|node| &node.folder)
+        held.is_some()
+            && held.copied() == self.nodes.get(node).map(|node| FolderId::to_wire(node.folder))
     }
 
     /// The nodes that have a plugin, compiled.
@@ -190,9 +192,10 @@ impl MetaState {
     }
 
     /// The shards that an operation on plugins is about.
-    pub fn shards_of<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = &'a ShardRecord> {
-        let is_meant =
-            |shard: &&ShardRecord| task.sources.is_empty() || task.sources.contains(&shard.name);
+    pub fn shards_of<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = &'a ShardDescriptor> {
+        let is_meant = |shard: &&ShardDescriptor| {
+            task.sources.is_empty() || task.sources.contains(&shard.name)
+        };
         self.user_shards().filter(is_meant)
     }
 
@@ -201,7 +204,7 @@ impl MetaState {
     pub fn shards_to_switch<'a>(
         &'a self,
         operation: &'a Operation,
-    ) -> impl Iterator<Item = &'a ShardRecord> {
+    ) -> impl Iterator<Item = &'a ShardDescriptor> {
         let (names, slots) = (&operation.task.sources, operation.slot_ranges());
         self.user_shards().filter(move |shard| {
             let is_part = !shard.slots.is_empty() && without(&shard.slots, &slots).is_empty();
@@ -228,7 +231,7 @@ impl MetaState {
 
     pub(super) fn begin_roll_back(&self, task: &Task) -> Result<OperationStep, MetaError> {
         self.check_shards(task)?;
-        let runs_it = |shard: &ShardRecord| {
+        let runs_it = |shard: &ShardDescriptor| {
             self.plugins
                 .get(&shard.plugin)
                 .is_some_and(|plugin| plugin.description.name == task.plugin)

@@ -3,10 +3,15 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use raft_lite::GroupId;
+use raft_lite::{Epoch, GroupId};
 
-use super::{node::NodeEntry, operation::Operation, plugin::PluginEntry, state::MetaState};
-use crate::ShardRecord;
+use super::{
+    node::{FolderId, NodeEntry},
+    operation::Operation,
+    plugin::PluginEntry,
+    state::MetaState,
+};
+use crate::ShardDescriptor;
 
 /// [`MetaState`] as it is stored and sent.
 #[derive(Clone, PartialEq, Message)]
@@ -22,7 +27,7 @@ struct StoredState {
     #[prost(bool, tag = "5")]
     balancer_off: bool,
     #[prost(btree_map = "string, message", tag = "6")]
-    nodes: BTreeMap<String, NodeEntry>,
+    nodes: BTreeMap<String, StoredNode>,
     #[prost(bytes = "vec", repeated, tag = "7")]
     shards: Vec<Vec<u8>>,
     #[prost(uint64, repeated, tag = "8")]
@@ -39,22 +44,55 @@ struct StoredState {
     last_epoch: u64,
 }
 
+/// [`NodeEntry`] as it is stored and sent.
+#[derive(Clone, PartialEq, Message)]
+struct StoredNode {
+    #[prost(string, tag = "1")]
+    address: String,
+    #[prost(uint64, tag = "2")]
+    folder: u64,
+    #[prost(bool, tag = "3")]
+    draining: bool,
+    #[prost(uint64, tag = "4")]
+    fresh_from: u64,
+}
+
+impl StoredNode {
+    fn of(entry: &NodeEntry) -> Self {
+        StoredNode {
+            address: entry.address.clone(),
+            folder: FolderId::to_wire(entry.folder),
+            draining: entry.draining,
+            fresh_from: entry.fresh_from.0,
+        }
+    }
+
+    fn into_entry(self) -> NodeEntry {
+        NodeEntry {
+            address: self.address,
+            folder: FolderId::from_wire(self.folder),
+            draining: self.draining,
+            fresh_from: GroupId(self.fresh_from),
+        }
+    }
+}
+
 impl MetaState {
     /// The state as it is stored and sent.
     pub fn encode(&self) -> Vec<u8> {
         StoredState {
             version: self.version,
             slots: self.slots,
-            next_group: self.next_group,
+            next_group: self.next_group.0,
             next_operation: self.next_operation,
             balancer_off: !self.balancer,
-            nodes: self.nodes.clone(),
-            shards: self.shards.values().map(ShardRecord::encode).collect(),
+            nodes: self.nodes.iter().map(|(id, node)| (id.clone(), StoredNode::of(node))).collect(),
+            shards: self.shards.values().map(ShardDescriptor::encode).collect(),
             operations: self.operations.values().cloned().collect(),
             plugins: self.plugins.values().cloned().collect(),
             unborn: self.unborn.iter().map(|group| group.0).collect(),
             last_index: self.last_index,
-            last_epoch: self.last_epoch,
+            last_epoch: self.last_epoch.0,
             split_off: self.split_off.iter().map(|(child, of)| (child.0, of.0)).collect(),
         }
         .encode_to_vec()
@@ -68,20 +106,20 @@ impl MetaState {
         let stored = StoredState::decode(bytes).map_err(|error| error.to_string())?;
         let mut shards = BTreeMap::new();
         for shard in stored.shards {
-            let record = ShardRecord::decode(&shard)?;
+            let record = ShardDescriptor::decode(&shard)?;
             shards.insert(record.group, record);
         }
         Ok(MetaState {
             version: stored.version,
             slots: stored.slots,
-            next_group: stored.next_group,
+            next_group: GroupId(stored.next_group),
             next_operation: stored.next_operation,
             balancer: !stored.balancer_off,
-            nodes: stored.nodes,
+            nodes: stored.nodes.into_iter().map(|(id, node)| (id, node.into_entry())).collect(),
             shards,
             unborn: stored.unborn.into_iter().map(GroupId).collect(),
             last_index: stored.last_index,
-            last_epoch: stored.last_epoch,
+            last_epoch: Epoch(stored.last_epoch),
             operations: stored.operations.into_iter().map(|o| (o.id, o)).collect(),
             plugins: stored.plugins.into_iter().map(|plugin| (plugin.id(), plugin)).collect(),
             split_off: stored

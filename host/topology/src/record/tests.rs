@@ -1,12 +1,12 @@
 use super::*;
+use crate::MAX_SLOTS;
 
 #[test]
 fn records_survive_storage() {
-    let record = ShardRecord {
+    let shard = ShardDescriptor {
         group: GroupId(7),
-        replica: ReplicaId(8),
         name: "shard_0".into(),
-        epoch: 3,
+        epoch: Epoch(3),
         slots: vec![SlotRange { start: Slot(0), end: Slot(64) }],
         membership: Membership {
             voters: [(ReplicaId(8), node_number("node1"))].into(),
@@ -27,21 +27,22 @@ fn records_survive_storage() {
         absorbed: vec![GroupId(3)],
         rebuilt_from: Some(GroupId(2)),
         session_ahead_ms: 16,
-        timed_since: 2,
-        started: true,
-        applied_by_snapshot: false,
+        timed_since: Epoch(2),
     };
+    let local = ReplicaState { replica: ReplicaId(8), started: true, applied_by_snapshot: false };
     let frozen = Frozen {
         merge: MergeId(5),
         target: GroupId(6),
-        epoch: 3,
+        epoch: Epoch(3),
         index: Index(7),
         time_ms: 8,
         state_hash: u64::MAX,
     };
     let prepared = Phase::Prepared { merge: MergeId(5) };
-    for phase in [Phase::Serving, prepared, Phase::Frozen(frozen), Phase::Retired] {
-        let record = ShardRecord { phase, ..record.clone() };
+    let creating = Phase::Creating { creation: MergeId(5) };
+    for phase in [creating, Phase::Serving, prepared, Phase::Frozen(frozen), Phase::Retired] {
+        let record = ShardRecord { shard: ShardDescriptor { phase, ..shard.clone() }, local };
+        assert_eq!(ShardDescriptor::decode(&record.shard.encode()).as_ref(), Ok(&record.shard));
         assert_eq!(ShardRecord::decode(&record.encode()), Ok(record));
     }
     let state = ApplyState {
@@ -53,11 +54,20 @@ fn records_survive_storage() {
 }
 
 #[test]
+fn a_new_shard_is_stored_as_frozen_for_no_group() {
+    let (merge, target) = (MergeId(5), GroupId(u64::MAX));
+    let frozen =
+        Frozen { merge, target, epoch: Epoch(0), index: Index(0), time_ms: 0, state_hash: 0 };
+    let stored = |phase| ShardDescriptor { phase, ..ShardDescriptor::default() }.encode();
+    assert_eq!(stored(Phase::Creating { creation: merge }), stored(Phase::Frozen(frozen)));
+}
+
+#[test]
 fn records_with_slots_that_no_cluster_has_are_refused() {
     let decoded = |slots: &[(u32, u32)]| {
         let range = |(start, end): &(u32, u32)| SlotRange { start: Slot(*start), end: Slot(*end) };
         let slots = slots.iter().map(range).collect();
-        ShardRecord::decode(&ShardRecord { slots, ..ShardRecord::default() }.encode())
+        ShardRecord::decode(&ShardDescriptor { slots, ..ShardDescriptor::default() }.encode())
     };
     for slots in [&[][..], &[(0, MAX_SLOTS)], &[(1, 2), (2, 3), (5, 9)]] {
         assert!(decoded(slots).is_ok(), "{slots:?}");
