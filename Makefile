@@ -46,7 +46,7 @@ build: ## Build all libraries and programs
 
 # The crates that need no RocksDB. They get other features than in a whole build, and so other files in
 # the target folder. No program and no plugin's library is built with them: those have only one file each.
-WITH_ROCKSDB := raft-kv raft-kv-storage raft-kv-engine raft-kv-plugin-tool raft-kv-tests raft-kv-benches raft-kv-fuzz
+WITH_ROCKSDB := raft-kv raft-kv-service raft-kv-storage raft-kv-engine raft-kv-plugin-tool raft-kv-tests raft-kv-benches raft-kv-fuzz
 LIGHT := $(RELEASE) $(addprefix --exclude ,$(WITH_ROCKSDB))
 check: ## Check quickly, without RocksDB: format, lints, unit tests, 100 seeds of the simulator
 	@scripts/install-deps.sh build

@@ -1,20 +1,19 @@
 //! RaftKV: a distributed key-value store whose state machine is a WebAssembly
 //! plugin.
 //!
-//! This crate is the node: `api` → `service` → the crates below, which have short
-//! names here; only `node` constructs. The consensus itself is the crate
-//! `raft-lite`. `ARCHITECTURE.md` follows a write through all of them.
+//! This crate is the node: `api` translates gRPC and HTTP for [`service`], and only
+//! `node` constructs. The service and the layers below it are crates, which have short
+//! names here. The consensus itself is the crate `raft-lite`. `ARCHITECTURE.md`
+//! follows a write through all of them.
 //!
-//! *Architecture invariant:* this crate reaches RocksDB only through [`storage`],
-//! and wasmtime only through [`wasm`].
+//! *Architecture invariant:* only this crate serves gRPC and HTTP. It reaches RocksDB
+//! only through [`storage`], and wasmtime only through [`wasm`].
 
 #![deny(unsafe_code)]
 
 mod api;
 pub mod logging;
-mod metrics;
 pub mod node;
-pub mod service;
 
 #[doc(hidden)]
 pub use api::recode_scan_url;
@@ -24,6 +23,8 @@ pub use raft_kv_engine as machine;
 use raft_kv_peer as network;
 pub use raft_kv_plugin_tool as author;
 pub use raft_kv_sandbox as wasm;
+use raft_kv_service::metrics;
+pub use raft_kv_service::service;
 pub use raft_kv_storage as storage;
 
 /// The client library.

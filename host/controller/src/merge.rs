@@ -3,7 +3,7 @@
 //!
 //! The target's log alone decides. What is undone is cancelled there first, and only then
 //! does the source go on. Shards that are frozen for too long, or prepared for a merge which is over, are
-//! released by their own leaders (`host/src/service/agent/follow.rs`), whoever left them so.
+//! released by their own leaders (`host/service/src/service/agent/follow.rs`), whoever left them so.
 
 use std::{
     collections::BTreeSet,

@@ -52,6 +52,24 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         &["raft-kv-common", "raft-kv-formats", "raft-kv-proto", "raft-kv-topology", "raft-lite"],
     ),
     (
+        "raft-kv-service",
+        "host/service",
+        &[
+            "raft-kv-common",
+            "raft-kv-controller",
+            "raft-kv-engine",
+            "raft-kv-formats",
+            "raft-kv-peer",
+            "raft-kv-plugin-kv",
+            "raft-kv-proto",
+            "raft-kv-sandbox",
+            "raft-kv-sdk",
+            "raft-kv-storage",
+            "raft-kv-topology",
+            "raft-lite",
+        ],
+    ),
+    (
         "raft-kv-plugin-tool",
         "host/plugin-tool",
         &[
@@ -129,6 +147,15 @@ fn rocksdb_and_wasmtime_each_belong_to_one_crate() {
     ] {
         let users = ours.iter().filter(|name| packages[name.as_str()].1.contains(library));
         assert_eq!(users.collect::<Vec<_>>(), [owner], "{library}");
+    }
+}
+
+/// These are in its closure all the same, because tonic needs them.
+#[test]
+fn the_service_cannot_name_a_type_of_http() {
+    let direct = dependencies(&manifest("host/service"));
+    for name in ["axum", "http", "http-body", "http-body-util", "hyper", "hyper-util", "tower"] {
+        assert!(!direct.contains(name), "raft-kv-service and {name}");
     }
 }
 

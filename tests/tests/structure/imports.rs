@@ -9,7 +9,7 @@ use raft_kv_tests::{files::files_below, workspace};
 
 use crate::support::code_of;
 
-/// The modules of `host/src`, and which others each may import from.
+/// The modules of `host/src` and `host/service/src`, and which others each may import from.
 const ROOMS: [(&str, &[&str]); 4] = [
     ("api", &["bounds", "service", "network", "supervisor"]),
     (
@@ -20,7 +20,7 @@ const ROOMS: [(&str, &[&str]); 4] = [
     ("metrics", &[]),
 ];
 
-/// The modules of `host/src/service`, and which others each may import from. All may use `caller`
+/// The modules of `host/service/src/service`, and which others each may import from. All may use `caller`
 /// and `error`.
 const SERVICE_PARTS: [(&str, &[&str]); 10] = [
     ("caller", &[]),
@@ -36,15 +36,27 @@ const SERVICE_PARTS: [(&str, &[&str]); 10] = [
 ];
 
 /// The names that `host/src/lib.rs` gives to the crates below it, or to their modules.
-const ALIASES: [&str; 8] =
-    ["author", "bounds", "failpoint", "machine", "network", "storage", "supervisor", "wasm"];
+const ALIASES: [&str; 10] = [
+    "author",
+    "bounds",
+    "failpoint",
+    "machine",
+    "metrics",
+    "network",
+    "service",
+    "storage",
+    "supervisor",
+    "wasm",
+];
 
 /// The crates that have such a name. Using a crate's own name counts as using its alias.
-const ALIASED: [(&str, &str); 5] = [
+const ALIASED: [(&str, &str); 7] = [
     ("raft_kv_engine", "machine"),
     ("raft_kv_peer", "network"),
     ("raft_kv_plugin_tool", "author"),
     ("raft_kv_sandbox", "wasm"),
+    ("raft_kv_service", "service"),
+    ("raft_kv_service::metrics", "metrics"),
     ("raft_kv_storage", "storage"),
 ];
 
@@ -107,7 +119,12 @@ fn imports_are_found_in_every_form() {
 
 #[test]
 fn rooms_of_the_host_import_only_from_those_they_may() {
-    let source = workspace().join("host/src");
+    assert_rooms_import_only_from_those_they_may("host/src");
+    assert_rooms_import_only_from_those_they_may("host/service/src");
+}
+
+fn assert_rooms_import_only_from_those_they_may(folder: &str) {
+    let source = workspace().join(folder);
     let files = files_below(&source).into_iter();
     let files: Vec<PathBuf> =
         files.filter(|file| file.extension() == Some("rs".as_ref())).collect();
@@ -190,7 +207,7 @@ fn part_named(name: &str, root: &str) -> Option<&'static str> {
 
 #[test]
 fn parts_of_the_service_depend_on_each_other_in_one_direction() {
-    let source = workspace().join("host/src/service");
+    let source = workspace().join("host/service/src/service");
     let root = code_of(&source.with_extension("rs"));
     assert_eq!(part_named("AdminFront", &root), Some("admin"));
     let mut wrong = Vec::new();

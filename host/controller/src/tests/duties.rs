@@ -1,4 +1,4 @@
-//! What the leaders of groups do without the controller, as in `host/src/service/agent/follow.rs`, and what
+//! What the leaders of groups do without the controller, as in `host/service/src/service/agent/follow.rs`, and what
 //! must hold of the cluster.
 
 use raft_kv_topology::{

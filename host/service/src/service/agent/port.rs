@@ -46,7 +46,7 @@ impl Runtime for Tokio {
 
 impl NodeAgent {
     /// Drives operations whenever this node leads meta.
-    pub(crate) fn control(self: Arc<Self>) -> BoxFuture<'static, ()> {
+    pub fn control(self: Arc<Self>) -> BoxFuture<'static, ()> {
         let (balancer, default_plugin) = (self.balancer, self.info.default_plugin);
         Box::pin(controller::control(self, Arc::new(Tokio), balancer, default_plugin))
     }

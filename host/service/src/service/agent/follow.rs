@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 impl NodeAgent {
     /// Makes the routing table anew whenever it may have changed, and goes by the list of
     /// nodes.
-    pub(crate) async fn keep_table(self: Arc<Self>) {
+    pub async fn keep_table(self: Arc<Self>) {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
         let (mut nodes, mut only_here) = (BTreeMap::new(), BTreeSet::new());
         // A copy that was stored is one of a member.
@@ -80,7 +80,7 @@ impl NodeAgent {
     }
 
     /// Looks after this node's replicas, every little while and when something changes.
-    pub(crate) async fn keep_shards(self: Arc<Self>) {
+    pub async fn keep_shards(self: Arc<Self>) {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
         let mut last_error = String::new();
         loop {
@@ -194,7 +194,7 @@ impl NodeAgent {
     /// Ends merges that hold up shards which this node leads: those that freeze one for too long, since
     /// whoever began them may be gone, and those that are over and left their target prepared. Opens new
     /// shards that were left closed. By itself: nothing here may wait for the cluster's own group.
-    pub(crate) async fn end_merges(self: Arc<Self>) {
+    pub async fn end_merges(self: Arc<Self>) {
         let mut records = self.machine.changes();
         let mut since = BTreeMap::new();
         loop {

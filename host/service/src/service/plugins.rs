@@ -134,7 +134,7 @@ impl PluginKeeper {
 
     /// Sees to it that this node has the plugins that the cluster knows, that the cluster knows of
     /// those which shards here run, and that those it has forgotten go.
-    pub(crate) async fn keep_plugins(self: Arc<Self>) {
+    pub async fn keep_plugins(self: Arc<Self>) {
         let mut copies = self.meta.subscribe();
         let (mut known, mut refused) = (BTreeSet::new(), BTreeMap::new());
         let mut left_behind = None;

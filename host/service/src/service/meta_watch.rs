@@ -76,7 +76,7 @@ impl MetaWatch {
 
     /// Keeps this node's copy of the cluster's state, from its own replica if it has one that
     /// works, else from a node that has.
-    pub(crate) async fn follow_meta(self: Arc<Self>) {
+    pub async fn follow_meta(self: Arc<Self>) {
         let mut own = self.machine.meta();
         loop {
             let state = own.borrow_and_update().clone();
