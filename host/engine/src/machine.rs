@@ -37,24 +37,21 @@ mod plugin_storage;
 mod plugins;
 mod query;
 mod query_storage;
+mod replicas;
 mod sessions;
-mod shard_map;
 mod snapshots;
 mod tally;
 
 use std::{
-    collections::BTreeMap,
     io,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
-        mpsc::Sender,
     },
     time::Duration,
 };
 
 use parking_lot::{Mutex, RwLock};
-use raft_kv_topology::unowned;
 use raft_lite::{GroupDescriptor, GroupId, ReplicaId};
 use tokio::sync::watch;
 
@@ -79,9 +76,10 @@ pub use plugins::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id};
 pub use query::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader};
 pub use query_storage::MAX_SCAN_TIME;
 pub use raft_kv_topology::{Refusal, ShardChange};
+use replicas::Replicas;
 use sessions::Sessions;
 pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after, session_cache_items};
-use shard_map::ShardMap;
+use snapshots::Snapshots;
 pub use tally::Tally;
 
 /// A shard's replica on this node.
@@ -97,7 +95,7 @@ pub struct Shard {
     sessions: Arc<Mutex<Sessions>>,
     /// What is stored is about to be another plugin's; set before it is written.
     switching: AtomicBool,
-    /// It was removed from the [`ShardMap`], or another has its place there.
+    /// It was removed from the [`Replicas`], or another has its place there.
     outdated: AtomicBool,
     /// The state hash at some indexes, to be compared with the other replicas'.
     checkpoints: Arc<Mutex<Checkpoints>>,
@@ -111,6 +109,13 @@ struct ShardPlugin {
     meter: Arc<PluginMeter>,
     /// Of this shard alone, whereas the meter is shared by all shards that run the module.
     tally: Arc<Mutex<Tally>>,
+}
+
+impl ShardPlugin {
+    fn new(plugins: &PluginStore, module: PluginModule, allowance: Allowance) -> Self {
+        let meter = plugins.meter(&module.hash().0);
+        ShardPlugin { module, limits: limits_of(allowance), meter, tally: Arc::default() }
+    }
 }
 
 impl Shard {
@@ -207,20 +212,15 @@ impl Shard {
 pub struct Machine {
     storage: Arc<Storage>,
     plugins: Arc<PluginStore>,
-    snapshots: Arc<SnapshotFolders>,
-    /// The newest replica of each group that was removed from this node.
-    tombstones: RwLock<BTreeMap<GroupId, ReplicaId>>,
-    /// Held while what is on record changes, and with it `shards`.
+    replicas: Arc<Replicas>,
+    snapshots: Snapshots,
+    /// Held while what is on record changes, and with it `replicas`.
     changing: Mutex<()>,
     /// Shared by those who write what entries do, so that no slot comes to another group meanwhile;
     /// taken after `changing`.
     writing: RwLock<()>,
-    snapshot_maker: Sender<snapshots::Job>,
-    shards: Arc<RwLock<ShardMap>>,
     /// The state of the cluster's own group, if this node has a replica of it.
     meta: watch::Sender<Option<Arc<MetaState>>>,
-    /// Counts the changes of records, for those who go by them.
-    changes: watch::Sender<u64>,
     /// Groups below this may have had replicas here that were lost.
     fresh_from: GroupId,
     /// For the threads that apply entries.
@@ -261,16 +261,15 @@ impl Machine {
     ) -> Result<Self, OpenError> {
         counters::register();
         let pool = |max| ExecutorPool::new(plugins.engine().clone(), max);
+        let replicas = Arc::new(Replicas::new(storage.tombstones()?));
+        let snapshots = Snapshots::start(snapshots, &storage, &plugins, &replicas);
         let machine = Machine {
-            tombstones: RwLock::new(storage.tombstones()?),
+            snapshots: snapshots.map_err(OpenError::Thread)?,
+            replicas,
             changing: Mutex::default(),
             writing: RwLock::default(),
-            snapshot_maker: snapshots::start_maker().map_err(OpenError::Thread)?,
-            snapshots,
             storage,
-            shards: Arc::default(),
             meta: watch::Sender::default(),
-            changes: watch::Sender::default(),
             fresh_from,
             appliers: pool(2 * threads.appliers + 1),
             applying: Applying::default(),
@@ -287,9 +286,10 @@ impl Machine {
             let state = MetaState::decode(&state).map_err(damaged)?;
             machine.meta.send_replace(Some(Arc::new(state)));
         }
-        if !machine.tombstones.read().is_empty() {
+        if machine.replicas.has_tombstones() {
             // The node may have stopped before it was through with a removal.
-            machine.storage.wipe(&machine.unowned())?;
+            let all = SlotRange { start: Slot(0), end: Slot(MAX_SLOTS) };
+            machine.storage.wipe(&machine.replicas.unowned(&[all]))?;
         }
         Ok(machine)
     }
@@ -304,7 +304,7 @@ impl Machine {
     /// Whether the cluster's first shards were put on record here, those that are
     /// gone by now included.
     pub fn is_founded(&self) -> Result<bool, StorageError> {
-        Ok(!self.shards.read().is_empty() || self.storage.is_founded()?)
+        Ok(!self.replicas.is_empty() || self.storage.is_founded()?)
     }
 
     /// Puts the first shards on record, durably, before anything else knows of them; with
@@ -342,35 +342,25 @@ impl Machine {
             let reason = format!("its plugin can not be loaded: {error}; {advice}");
             Shard { lacks_plugin: Some(reason), ..Shard::new(record, None, state) }
         });
-        self.replace(shard);
+        self.replicas.put(shard);
         Ok(())
     }
 
     fn add(&self, record: ShardRecord) -> Result<(), OpenError> {
         let state = self.storage.apply_state(record.group)?;
         let shard = self.shard_of(record, state)?;
-        self.replace(shard);
+        self.replicas.put(shard);
         Ok(())
     }
 
     /// A replica that got so far.
     fn shard_of(&self, record: ShardRecord, state: ApplyState) -> Result<Shard, PluginFileError> {
-        let plugin = match record.group {
+        let module = match record.group {
             META_GROUP => None,
-            _ => Some(self.shard_plugin(self.plugins.module(&record.plugin)?, record.allowance)),
+            _ => Some(self.plugins.module(&record.plugin)?),
         };
+        let plugin = module.map(|module| ShardPlugin::new(&self.plugins, module, record.allowance));
         Ok(Shard::new(record, plugin, state))
-    }
-
-    fn shard_plugin(&self, module: PluginModule, allowance: Allowance) -> ShardPlugin {
-        let meter = self.plugins.meter(&module.hash().0);
-        ShardPlugin { module, limits: limits_of(allowance), meter, tally: Arc::default() }
-    }
-
-    /// The slots that no shard on this node owns.
-    fn unowned(&self) -> Vec<SlotRange> {
-        let all = SlotRange { start: Slot(0), end: Slot(MAX_SLOTS) };
-        unowned([all], self.shards.read().values().map(|shard| &shard.record))
     }
 
     /// Notes that the shards' Raft logs exist from now on: if one is missing
@@ -386,25 +376,15 @@ impl Machine {
         for shard in fresh {
             let record = ShardRecord { started: true, ..shard.record.clone() };
             writes.put_record(&record);
-            self.replace(shard.with_record(record));
+            self.replicas.put(shard.with_record(record));
         }
         self.storage.write(writes)?;
         self.storage.flush()
     }
 
-    fn replace(&self, shard: Shard) {
-        self.shards.write().insert(shard.record.group, Arc::new(shard));
-        self.note_change();
-    }
-
-    /// Tells those who go by the shards' records that some changed.
-    fn note_change(&self) {
-        self.changes.send_modify(|changes| *changes += 1);
-    }
-
     /// Follows the changes of records.
     pub fn changes(&self) -> watch::Receiver<u64> {
-        self.changes.subscribe()
+        self.replicas.subscribe()
     }
 
     /// Follows the state of the cluster's own group, as long as this node has a replica
@@ -445,13 +425,12 @@ impl Machine {
 
     /// All replicas, in the order of their groups.
     pub fn replicas(&self) -> Vec<Arc<Shard>> {
-        self.shards.read().values().cloned().collect()
+        self.replicas.all()
     }
 
     /// All shards, in the order of their groups: the cluster's own group is none.
     pub fn shards(&self) -> Vec<Arc<Shard>> {
-        let shards = self.shards.read();
-        shards.values().filter(|shard| shard.record.group != META_GROUP).cloned().collect()
+        self.replicas().into_iter().filter(|shard| shard.record.group != META_GROUP).collect()
     }
 
     /// A module that is compiled here, by its hash.
@@ -467,7 +446,7 @@ impl Machine {
     /// A group's shard.
     #[inline]
     pub fn shard(&self, group: GroupId) -> Option<Arc<Shard>> {
-        self.shards.read().get(&group).cloned()
+        self.replicas.get(group)
     }
 
     /// For how long the oldest unfinished batch has been applied; zero if there is none.

@@ -163,7 +163,7 @@ impl Machine {
             carried.slots,
             carried.micros
         );
-        let plugin = self.shard_plugin(module, after.allowance);
+        let plugin = ShardPlugin::new(&self.plugins, module, after.allowance);
         *plugin.tally.lock() = shard.tally().successor();
         Ok(Ok(Switched { plugin, hash }))
     }

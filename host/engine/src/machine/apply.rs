@@ -92,7 +92,7 @@ impl StateMachine for Machine {
     }
 
     fn admits_snapshot(&self, group: GroupId, replica: ReplicaId, snapshot: &SnapshotMeta) -> bool {
-        match self.check_snapshot(replica, snapshot) {
+        match self.snapshots.check(replica, snapshot) {
             Ok(()) => true,
             Err(reason) => {
                 tracing::debug!(group = group.0, "a snapshot is not taken in now: {reason}");
@@ -127,7 +127,7 @@ impl StateMachine for Machine {
         snapshot: &SnapshotMeta,
         fetched: &Bytes,
     ) -> Option<String> {
-        self.lacks_for_snapshot(group, snapshot, fetched)
+        self.snapshots.lacks(group, snapshot, fetched)
     }
 
     fn request_flush(&self) {
@@ -145,11 +145,11 @@ impl StateMachine for Machine {
     }
 
     fn make_snapshot(&self, group: GroupId, reply: SnapshotReply) {
-        self.start_snapshot(group, reply);
+        self.snapshots.request(group, reply);
     }
 
     fn release_snapshot(&self, _group: GroupId, snapshot: &SnapshotMeta) {
-        self.forget_snapshot(snapshot);
+        self.snapshots.forget_made(snapshot);
     }
 
     fn install_snapshot(
@@ -161,12 +161,12 @@ impl StateMachine for Machine {
     ) -> Result<GroupDescriptor, ApplyError> {
         let installed = self.install(group, replica, snapshot, fetched);
         counters::snapshot_installed(installed.is_ok());
-        self.forget_fetched(fetched);
+        self.snapshots.forget_fetched(fetched);
         installed.map_err(|error| host_failure(group, &*error))
     }
 
     fn discard_fetched(&self, fetched: &Bytes) {
-        self.forget_fetched(fetched);
+        self.snapshots.forget_fetched(fetched);
     }
 
     fn destroy_replica(&self, group: GroupId, replica: ReplicaId) -> Result<(), ApplyError> {
@@ -174,7 +174,7 @@ impl StateMachine for Machine {
     }
 
     fn last_destroyed(&self, group: GroupId) -> Option<ReplicaId> {
-        self.tombstone(group)
+        self.replicas.tombstone(group)
     }
 }
 

@@ -36,7 +36,7 @@ impl Surroundings for Machine {
     }
 
     fn last_removed(&self, group: GroupId) -> Option<ReplicaId> {
-        self.tombstone(group)
+        self.replicas.tombstone(group)
     }
 
     fn is_empty(&self, record: &ShardRecord) -> Result<bool, String> {
@@ -216,27 +216,14 @@ impl Machine {
             // A merge may bring fresh instances along.
             kept.limits = limits_of(after.record.allowance);
         }
-        {
-            // At once: a slot is never seen to have two owners.
-            let mut shards = self.shards.write();
-            if shards.get(&group).is_none_or(|now| now.record.replica != after.record.replica) {
-                // Another shard took it in meanwhile.
-                return Ok(());
-            }
-            shards.insert(group, Arc::new(after));
-            if let Some(child) = child {
-                effects.born.push(child.record.descriptor(INITIAL_POSITION));
-                shards.insert(child.record.group, Arc::from(child));
-            }
-            if let Some((source, _)) = &absorbed {
-                shards.remove(source);
-            }
+        let born = child.as_ref().map(|child| child.record.descriptor(INITIAL_POSITION));
+        if !self.replicas.change_if_here(after, child.map(|child| *child), absorbed) {
+            // Another shard took it in meanwhile.
+            return Ok(());
         }
-        if let Some((source, replica)) = absorbed {
-            self.tombstones.write().insert(source, replica);
-            effects.gone.push((source, replica));
-        }
-        self.note_change();
+        effects.born.extend(born);
+        effects.gone.extend(absorbed);
+        self.replicas.announce();
         Ok(self.wipe_unowned(&lost)?)
     }
 
@@ -307,18 +294,14 @@ impl Machine {
         let shard = self.shard_of(record, state)?;
         self.storage.write(writes)?;
         self.storage.flush()?;
-        {
-            let mut shards = self.shards.write();
-            shards.insert(old, Arc::new(source.with_slots(left)));
-            shards.insert(shard.record.group, Arc::new(shard));
-        }
-        self.note_change();
+        self.replicas.change([source.with_slots(left), shard], &[]);
+        self.replicas.announce();
         Ok(descriptor)
     }
 
     /// Whether a replica of the group was here and was removed.
     pub fn was_removed(&self, group: GroupId, replica: ReplicaId) -> bool {
-        self.tombstone(group).is_some_and(|last| replica <= last)
+        self.replicas.tombstone(group).is_some_and(|last| replica <= last)
     }
 }
 

@@ -14,15 +14,15 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_topology::{Installed, gets_back, install, unowned};
+use raft_kv_topology::Installed;
 use raft_lite::{GroupDescriptor, GroupId, ReplicaId, SnapshotMeta, SnapshotReply};
 
-use super::{Machine, Shard, apply::host_failure, counters, plugins::Readiness};
+use super::{Machine, PluginStore, Replicas, apply::host_failure, counters, plugins::Readiness};
 use crate::{
     meta::{META_GROUP, MetaState},
     storage::{
         ApplyState, Arrival, ExportedFile, OwnedSnapshot, ShardRecord, SlotRange, SnapshotData,
-        SnapshotFile, SnapshotFolders, StorageError, WriteSet, folder_of,
+        SnapshotFile, SnapshotFolders, Storage, StorageError, WriteSet, folder_of,
     },
 };
 
@@ -30,29 +30,51 @@ use crate::{
 const PLUGIN_FILE: &str = "plugin.wasm";
 
 type AnyError = Box<dyn std::error::Error>;
-pub(super) type Job = Box<dyn FnOnce() + Send>;
+type Job = Box<dyn FnOnce() + Send>;
 
-/// Starts the thread that makes snapshots, one after the other; it ends when nobody can
-/// ask any more.
-pub(super) fn start_maker() -> io::Result<Sender<Job>> {
-    let (sender, jobs) = channel::<Job>();
-    let run = move || {
-        for job in jobs {
-            // One that panics has said so, and must not end those that come after it.
-            let _ = catch_unwind(AssertUnwindSafe(job));
-        }
-    };
-    thread::Builder::new().name("snapshot".to_owned()).spawn(run)?;
-    Ok(sender)
+/// The snapshots in this node's folders: made for others, or fetched and not yet installed.
+///
+/// Invariants: snapshots are made one at a time, and each request is answered, even after a panic.
+/// No replica is changed here: [`Machine::install`] does that.
+pub(super) struct Snapshots {
+    pub(super) folders: Arc<SnapshotFolders>,
+    storage: Arc<Storage>,
+    plugins: Arc<PluginStore>,
+    replicas: Arc<Replicas>,
+    maker: Sender<Job>,
 }
 
-impl Machine {
+impl Snapshots {
+    /// Starts the thread that makes snapshots; it ends when this is dropped.
+    pub(super) fn start(
+        folders: Arc<SnapshotFolders>,
+        storage: &Arc<Storage>,
+        plugins: &Arc<PluginStore>,
+        replicas: &Arc<Replicas>,
+    ) -> io::Result<Self> {
+        let (maker, jobs) = channel::<Job>();
+        let run = move || {
+            for job in jobs {
+                // One that panics has said so, and must not end those that come after it.
+                let _ = catch_unwind(AssertUnwindSafe(job));
+            }
+        };
+        thread::Builder::new().name("snapshot".to_owned()).spawn(run)?;
+        Ok(Snapshots {
+            folders,
+            storage: Arc::clone(storage),
+            plugins: Arc::clone(plugins),
+            replicas: Arc::clone(replicas),
+            maker,
+        })
+    }
+
     /// Has a snapshot made on the thread for that.
-    pub(super) fn start_snapshot(&self, group: GroupId, reply: SnapshotReply) {
+    pub(super) fn request(&self, group: GroupId, reply: SnapshotReply) {
         let storage = Arc::clone(&self.storage);
-        let (folders, plugins) = (Arc::clone(&self.snapshots), Arc::clone(&self.plugins));
-        let shards = Arc::clone(&self.shards);
-        let present = move || shards.read().get(&group).cloned();
+        let (folders, plugins) = (Arc::clone(&self.folders), Arc::clone(&self.plugins));
+        let replicas = Arc::clone(&self.replicas);
+        let present = move || replicas.get(group);
         let make = move || -> Result<SnapshotMeta, AnyError> {
             let before = present().ok_or("this node has no replica of it")?;
             // It is a copy, which must not fill the disk that the shard itself is on.
@@ -86,26 +108,26 @@ impl Machine {
             reply(made.map_err(|error| host_failure(group, &*error)));
         };
         // The thread lives as long as this.
-        let _ = self.snapshot_maker.send(Box::new(job));
+        let _ = self.maker.send(Box::new(job));
     }
 
     /// Removes a snapshot that was made.
-    pub(super) fn forget_snapshot(&self, snapshot: &SnapshotMeta) {
+    pub(super) fn forget_made(&self, snapshot: &SnapshotMeta) {
         if let Ok(data) = SnapshotData::decode(snapshot.data.clone()) {
-            self.snapshots.remove(data.id);
+            self.folders.remove(data.id);
         }
     }
 
     /// Removes fetched data.
     pub(super) fn forget_fetched(&self, fetched: &[u8]) {
         if let Some(id) = folder_of(fetched) {
-            self.snapshots.remove(id);
+            self.folders.remove(id);
         }
     }
 
     /// What a snapshot lacks to be installed: the shard's plugin, which came with it. If that
     /// can not be used, the installation fails.
-    pub(super) fn lacks_for_snapshot(
+    pub(super) fn lacks(
         &self,
         group: GroupId,
         snapshot: &SnapshotMeta,
@@ -113,13 +135,29 @@ impl Machine {
     ) -> Option<String> {
         let data = SnapshotData::decode(snapshot.data.clone()).ok().filter(|_| group != META_GROUP);
         let plugin = ShardRecord::decode(&data?.record).ok()?.plugin;
-        let spare = folder_of(fetched).map(|id| self.snapshots.folder(id).join(PLUGIN_FILE));
+        let spare = folder_of(fetched).map(|id| self.folders.folder(id).join(PLUGIN_FILE));
         match self.plugins.prepare(&plugin, spare) {
             Readiness::UnderWay => Some("the plugin that came with a snapshot is compiled".into()),
             Readiness::Ready | Readiness::Failed(_) => None,
         }
     }
 
+    /// Whether a snapshot can be taken in now.
+    ///
+    /// # Errors
+    /// If not; the error says why.
+    pub(super) fn check(
+        &self,
+        replica: ReplicaId,
+        snapshot: &SnapshotMeta,
+    ) -> Result<(), AnyError> {
+        let data = SnapshotData::decode(snapshot.data.clone())?;
+        self.replicas.after_snapshot(ShardRecord::decode(&data.record)?, replica)?;
+        Ok(())
+    }
+}
+
+impl Machine {
     /// See [`raft_lite::StateMachine::install_snapshot`].
     pub(super) fn install(
         &self,
@@ -137,7 +175,7 @@ impl Machine {
         {
             return Err("its description contradicts itself".into());
         }
-        let folder = folder_of(fetched).map(|id| self.snapshots.folder(id));
+        let folder = folder_of(fetched).map(|id| self.snapshots.folders.folder(id));
         let folder = folder.ok_or("there is no such data")?;
         if self.plugins.module(&source.plugin).is_err() && group != META_GROUP {
             let module = fs::read(folder.join(PLUGIN_FILE))?;
@@ -150,7 +188,7 @@ impl Machine {
         let names = data.files.into_iter().map(|file| file.name);
         let files: Vec<String> = names.filter(|name| name != PLUGIN_FILE).collect();
         let _turn = self.changing.lock();
-        let Installed { record, buried, before } = self.installed(source, replica)?;
+        let Installed { record, buried, before } = self.replicas.after_snapshot(source, replica)?;
         let arrival =
             Arrival { record: &record, state: &state, meta: data.meta.as_deref(), buried: &buried };
         if let Some(present) = self.shard(group) {
@@ -159,46 +197,19 @@ impl Machine {
         self.storage.ingest(&folder, &files, &arrival)?;
         let shard = self.shard_of(record, state)?;
         let descriptor = shard.record.descriptor(state.applied);
-        {
-            let mut shards = self.shards.write();
-            shards.insert(group, Arc::new(shard));
-            buried.iter().for_each(|(source, _)| shards.remove(source));
-        }
-        self.tombstones.write().extend(buried);
+        self.replicas.change([shard], &buried);
         if let Some(meta) = meta {
             self.meta.send_replace(Some(Arc::new(meta)));
         }
-        self.note_change();
+        self.replicas.announce();
         // What it does not cover of them belongs to others now, here or elsewhere.
         self.wipe_unowned(&before)?;
         Ok(descriptor)
     }
 
-    /// Whether a snapshot can be taken in now.
-    ///
-    /// # Errors
-    /// If not; the error says why.
-    pub(super) fn check_snapshot(
-        &self,
-        replica: ReplicaId,
-        snapshot: &SnapshotMeta,
-    ) -> Result<(), AnyError> {
-        let data = SnapshotData::decode(snapshot.data.clone())?;
-        self.installed(ShardRecord::decode(&data.record)?, replica).map(drop)
-    }
-
-    /// What a snapshot, whose record this is, makes of the replicas here.
-    fn installed(&self, source: ShardRecord, replica: ReplicaId) -> Result<Installed, AnyError> {
-        let replicas = self.replicas();
-        install(source, replica, replicas.iter().map(|shard| &shard.record))
-            .map_err(|other| format!("group {other} owns some of its slots here").into())
-    }
-
     /// Removes what is stored in those of these slots that no replica here owns.
     pub(super) fn wipe_unowned(&self, slots: &[SlotRange]) -> Result<(), StorageError> {
-        let replicas = self.replicas();
-        let records = replicas.iter().map(|shard| &shard.record);
-        let lost = unowned(slots.iter().copied(), records);
+        let lost = self.replicas.unowned(slots);
         if lost.is_empty() { Ok(()) } else { self.storage.wipe(&lost) }
     }
 
@@ -209,35 +220,19 @@ impl Machine {
         let _turn = self.changing.lock();
         let mut writes = WriteSet::new();
         writes.bury(group, replica);
-        let heir = self.heir(&shard.record);
-        {
-            let mut shards = self.shards.write();
-            shards.remove(&group);
-            if let Some(heir) = heir {
-                writes.put_record(&heir.record);
-                shards.insert(heir.record.group, Arc::new(heir));
-            }
+        let heir = self.replicas.heir(&shard.record);
+        if let Some(heir) = &heir {
+            writes.put_record(&heir.record);
         }
-        self.tombstones.write().insert(group, replica);
+        self.replicas.change(heir, &[(group, replica)]);
         if group == META_GROUP {
             writes.delete_meta();
             self.meta.send_replace(None);
         }
-        self.note_change();
+        self.replicas.announce();
         self.storage.write(writes)?;
         self.storage.flush()?;
         Ok(self.wipe_unowned(&shard.record.slots)?)
-    }
-
-    /// The replica that the slots of one which goes return to, if there is such.
-    fn heir(&self, going: &ShardRecord) -> Option<Shard> {
-        let old = self.shard(going.rebuilt_from?)?;
-        Some(old.with_slots(gets_back(going, [&old.record])?))
-    }
-
-    /// The newest replica of each group that was removed from this node.
-    pub(super) fn tombstone(&self, group: GroupId) -> Option<ReplicaId> {
-        self.tombstones.read().get(&group).copied()
     }
 }
 

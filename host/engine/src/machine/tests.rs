@@ -110,9 +110,9 @@ impl Fixture {
     /// Brings the files of a snapshot to another node; gives the number that they have there.
     fn send(&self, snapshot: &SnapshotMeta, to: &Machine) -> u64 {
         let data: SnapshotData = prost::Message::decode(snapshot.data.clone()).unwrap();
-        let (id, arrived) = to.snapshots.create().unwrap();
+        let (id, arrived) = to.snapshots.folders.create().unwrap();
         for file in &data.files {
-            let sent = self.machine.snapshots.file(data.id, &file.name).unwrap();
+            let sent = self.machine.snapshots.folders.file(data.id, &file.name).unwrap();
             assert_eq!(sent.metadata().unwrap().len(), file.bytes);
             std::fs::copy(sent, arrived.join(&file.name)).unwrap();
         }
@@ -334,7 +334,7 @@ fn a_snapshot_makes_a_replica_that_survives_a_crash_and_can_be_removed() {
     let folder = tempfile::tempdir().unwrap();
     let (target, _) = open(folder.path());
     let id = source.send(&meta, &target);
-    let arrived = target.snapshots.folder(id);
+    let arrived = target.snapshots.folders.folder(id);
     let installed = target.install_snapshot(GROUP, ReplicaId(2), &meta, &fetched(id)).unwrap();
     assert_eq!(installed.replica, ReplicaId(2));
     assert!(installed.record.applied_by_snapshot && !installed.record.started);
@@ -374,5 +374,5 @@ fn a_snapshot_makes_a_replica_that_survives_a_crash_and_can_be_removed() {
     assert!(machine.shards().is_empty() && machine.is_founded().is_ok());
     assert_eq!(machine.last_destroyed(GROUP), Some(ReplicaId(2)));
     source.machine.release_snapshot(GROUP, &meta);
-    assert!(!source.machine.snapshots.file(data.id, "000000.sst").unwrap().exists());
+    assert!(!source.machine.snapshots.folders.file(data.id, "000000.sst").unwrap().exists());
 }

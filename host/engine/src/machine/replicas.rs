@@ -1,0 +1,157 @@
+//! The replicas on this node by their groups, and the tombstones of those that were removed.
+//!
+//! A [`Shard`] never changes its record: another one takes its place. It is marked as outdated then, so
+//! a batch or a query that holds it learns without a lookup that it is still the present one.
+//!
+//! This is the copy in memory: callers write the records and tombstones to the database.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+};
+
+use parking_lot::{RwLock, RwLockWriteGuard};
+use raft_kv_topology::{Installed, gets_back, install, unowned};
+use raft_lite::{GroupId, ReplicaId};
+use tokio::sync::watch;
+
+use super::Shard;
+use crate::storage::{ShardRecord, SlotRange};
+
+type ShardMap = BTreeMap<GroupId, Arc<Shard>>;
+
+/// Invariants:
+/// - A shard that has left the map is outdated.
+/// - A replica that is removed leaves a tombstone.
+/// - The shards of one change appear and go at once: a slot is never seen to have two owners.
+pub(super) struct Replicas {
+    shards: RwLock<ShardMap>,
+    /// The newest replica of each group that was removed from this node.
+    tombstones: RwLock<BTreeMap<GroupId, ReplicaId>>,
+    /// Counts the changes of records, for those who go by them.
+    changes: watch::Sender<u64>,
+}
+
+impl Replicas {
+    pub(super) fn new(tombstones: BTreeMap<GroupId, ReplicaId>) -> Self {
+        Replicas {
+            shards: RwLock::default(),
+            tombstones: RwLock::new(tombstones),
+            changes: watch::Sender::default(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn get(&self, group: GroupId) -> Option<Arc<Shard>> {
+        self.shards.read().get(&group).cloned()
+    }
+
+    /// All replicas, in the order of their groups.
+    pub(super) fn all(&self) -> Vec<Arc<Shard>> {
+        self.shards.read().values().cloned().collect()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.shards.read().is_empty()
+    }
+
+    /// The newest replica of a group that was removed from this node.
+    pub(super) fn tombstone(&self, group: GroupId) -> Option<ReplicaId> {
+        self.tombstones.read().get(&group).copied()
+    }
+
+    pub(super) fn has_tombstones(&self) -> bool {
+        !self.tombstones.read().is_empty()
+    }
+
+    /// Those of these slots that no replica here owns.
+    pub(super) fn unowned(&self, slots: &[SlotRange]) -> Vec<SlotRange> {
+        let replicas = self.all();
+        let records = replicas.iter().map(|shard| &shard.record);
+        unowned(slots.iter().copied(), records)
+    }
+
+    /// The replica that the slots of one which goes return to, if there is such.
+    pub(super) fn heir(&self, going: &ShardRecord) -> Option<Shard> {
+        let old = self.get(going.rebuilt_from?)?;
+        Some(old.with_slots(gets_back(going, [&old.record])?))
+    }
+
+    /// What a snapshot, whose record this is, would make of the replicas here.
+    pub(super) fn after_snapshot(
+        &self,
+        source: ShardRecord,
+        replica: ReplicaId,
+    ) -> Result<Installed, String> {
+        let replicas = self.all();
+        install(source, replica, replicas.iter().map(|shard| &shard.record))
+            .map_err(|other| format!("group {other} owns some of its slots here"))
+    }
+
+    /// Adds a shard, or replaces that of its group, and announces it.
+    pub(super) fn put(&self, shard: Shard) {
+        self.change([shard], &[]);
+        self.announce();
+    }
+
+    /// Adds or replaces some shards and removes the `buried` replicas. The caller announces it, once
+    /// everything else that changes with them is visible.
+    pub(super) fn change(
+        &self,
+        put: impl IntoIterator<Item = Shard>,
+        buried: &[(GroupId, ReplicaId)],
+    ) {
+        self.change_locked(self.shards.write(), put, buried);
+    }
+
+    /// [`Replicas::change`] for the result of a replica's own entry. Returns false, and changes
+    /// nothing, if that replica was removed meanwhile.
+    pub(super) fn change_if_here(
+        &self,
+        after: Shard,
+        child: Option<Shard>,
+        absorbed: Option<(GroupId, ReplicaId)>,
+    ) -> bool {
+        let shards = self.shards.write();
+        let (group, replica) = (after.record.group, after.record.replica);
+        let is_here = shards.get(&group).is_some_and(|now| now.record.replica == replica);
+        if is_here {
+            self.change_locked(shards, [after].into_iter().chain(child), absorbed.as_slice());
+        }
+        is_here
+    }
+
+    fn change_locked(
+        &self,
+        mut shards: RwLockWriteGuard<'_, ShardMap>,
+        put: impl IntoIterator<Item = Shard>,
+        buried: &[(GroupId, ReplicaId)],
+    ) {
+        for shard in put {
+            let group = shard.record.group;
+            outdate(shards.insert(group, Arc::new(shard)));
+        }
+        for (group, _) in buried {
+            outdate(shards.remove(group));
+        }
+        drop(shards);
+        if !buried.is_empty() {
+            self.tombstones.write().extend(buried.iter().copied());
+        }
+    }
+
+    /// Tells the subscribers that some records changed.
+    pub(super) fn announce(&self) {
+        self.changes.send_modify(|changes| *changes += 1);
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
+    }
+}
+
+fn outdate(left: Option<Arc<Shard>>) {
+    if let Some(shard) = left {
+        shard.outdated.store(true, Ordering::Release);
+    }
+}
