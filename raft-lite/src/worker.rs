@@ -77,6 +77,15 @@ struct Slot {
     dirty: bool,
 }
 
+impl Slot {
+    /// The replica does not come back: the snapshot that it had made for others is released.
+    fn discard(mut self, upkeep: &Upkeep) {
+        if let Some(snapshot) = self.group.take_snapshot() {
+            upkeep.release_snapshot(self.group.id(), snapshot);
+        }
+    }
+}
+
 /// A round whose write is durable.
 pub(crate) struct DurableRound {
     round: Round,
@@ -342,15 +351,8 @@ impl Worker {
         let shared = Arc::clone(&slot.group.shared);
         shared.retire();
         slot.group.abandon(shared.halted().unwrap_or_default());
-        self.tell_of_halted(&shared);
-        self.release_snapshot_of(slot);
-    }
-
-    /// A replica does not come back: what it had made for others goes.
-    fn release_snapshot_of(&self, mut slot: Slot) {
-        if let Some(snapshot) = slot.group.take_snapshot() {
-            self.parts.upkeep.release_snapshot(slot.group.id(), snapshot);
-        }
+        self.absent.tell_of_halted(&shared);
+        slot.discard(&self.parts.upkeep);
     }
 
     /// One round. Returns the work for the appliers, in order.
@@ -458,7 +460,7 @@ impl Worker {
         self.limit_memory(cached, backlog);
         if self.is_first && self.ticks.is_multiple_of(REMINDER_INTERVAL_TICKS) {
             // Whatever was said before may have been lost.
-            self.parts.registry.all().iter().for_each(|shared| self.tell_of_halted(shared));
+            self.parts.registry.all().iter().for_each(|shared| self.absent.tell_of_halted(shared));
         }
         if self.ticks.is_multiple_of(self.parts.config.compact_interval_ticks) {
             self.compact();

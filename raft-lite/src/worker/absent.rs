@@ -79,6 +79,29 @@ impl Absentees {
         self.answers.extend(messages);
     }
 
+    /// Whoever sends something to a replica that is out of service has to look elsewhere.
+    fn answer_of_halted(&mut self, shared: &GroupShared, from: NodeId, message: &RaftMessage) {
+        if message.halted().is_none()
+            && let Some(halted) = shared.last_words()
+        {
+            let answer =
+                RaftMessage::of_halted(shared.group, shared.replica, message.from(), halted);
+            self.answers.push((from, answer));
+        }
+    }
+
+    /// Tells all others that a replica is out of service, if it is.
+    pub(super) fn tell_of_halted(&mut self, shared: &GroupShared) {
+        let Some(halted) = shared.last_words() else { return };
+        let members = shared.status().membership.members();
+        let others = members.into_iter().filter(|(replica, _)| *replica != shared.replica);
+        for (replica, node) in others {
+            let message =
+                RaftMessage::of_halted(shared.group, shared.replica, replica, halted.clone());
+            self.answers.push((node, message));
+        }
+    }
+
     /// No snapshot could be made of a group.
     fn note_not_made(&mut self, group: GroupId, now: BootTime) {
         self.not_made.retain(|_, again| now < *again);
@@ -117,7 +140,7 @@ impl Worker {
         // A replica that is out of service for a reason is not made anew.
         let is_replaced = self.absent.installing.contains_key(&id);
         if !is_replaced && let Some(shared) = self.parts.registry.get(id) {
-            return self.answer_of_halted(&shared, from, &message);
+            return self.absent.answer_of_halted(&shared, from, &message);
         }
         let now = self.parts.clock.now();
         let timeout = self.parts.config.election_timeout();
@@ -144,29 +167,6 @@ impl Worker {
             && self.may_be_made(id, to, &snapshot)
         {
             self.fetch(from, message, snapshot);
-        }
-    }
-
-    /// Whoever sends something to a replica that is out of service has to look elsewhere.
-    fn answer_of_halted(&mut self, shared: &GroupShared, from: NodeId, message: &RaftMessage) {
-        if message.halted().is_none()
-            && let Some(halted) = shared.last_words()
-        {
-            let answer =
-                RaftMessage::of_halted(shared.group, shared.replica, message.from(), halted);
-            self.absent.answers.push((from, answer));
-        }
-    }
-
-    /// Tells all others that a replica is out of service, if it is.
-    pub(super) fn tell_of_halted(&mut self, shared: &GroupShared) {
-        let Some(halted) = shared.last_words() else { return };
-        let members = shared.status().membership.members();
-        let others = members.into_iter().filter(|(replica, _)| *replica != shared.replica);
-        for (replica, node) in others {
-            let message =
-                RaftMessage::of_halted(shared.group, shared.replica, replica, halted.clone());
-            self.absent.answers.push((node, message));
         }
     }
 
@@ -313,7 +313,7 @@ impl Worker {
         let replica = slot.group.shared.replica;
         tracing::info!(group = id.0, replica = replica.0, "removing the replica: {reason}");
         if let Some(slot) = self.take_out(id, reason) {
-            self.release_snapshot_of(slot);
+            slot.discard(&self.parts.upkeep);
         }
         self.absent.destroying.insert(id, replica);
         self.absent.tasks.push(ApplyTask::Destroy { group: id, replica });
