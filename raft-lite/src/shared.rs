@@ -1,16 +1,19 @@
 //! What a group's worker, its applier and everybody else know in common.
 
+mod parts;
+
 use std::{
     collections::VecDeque,
-    mem,
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
+
+use parts::{ChangeQueue, ElectionCounts, Halt, Lease, ReplicatedTime};
 
 use crate::{
     clock::BootTime,
@@ -105,15 +108,10 @@ pub(crate) struct GroupShared {
     role: AtomicU8,
     leader: AtomicU64,
     term: AtomicU64,
-    /// The last term whose leader was known.
-    led_term: AtomicU64,
-    campaigns: AtomicU64,
-    leader_changes: AtomicU64,
+    elections: ElectionCounts,
     commit: AtomicU64,
     applied: AtomicU64,
-    /// Replicated time of what is applied, milliseconds since 1970.
-    time_ms: AtomicU64,
-    set_back: AtomicU64,
+    time: ReplicatedTime,
     /// What is known to be on the disk of what was applied.
     persisted: AtomicU64,
     /// Bytes of the log that was found when the replica started, once they are looked up.
@@ -123,26 +121,16 @@ pub(crate) struct GroupShared {
     /// Index of the first entry of the term this replica leads in; none unless it
     /// leads.
     lead_start: AtomicU64,
-    /// Until when this replica may answer reads by itself, in nanoseconds of boot
-    /// time; 0 if it may not.
-    lease_end: AtomicU64,
-    /// This replica answered reads by itself since its worker last looked.
-    was_read: AtomicBool,
+    lease: Lease,
     asleep: AtomicBool,
-    /// There is no other voter that could come to lead.
-    sole_voter: AtomicBool,
     /// The group's members and epoch, as far as the worker knows.
     members: RwLock<(Arc<Membership>, u64)>,
-    /// Changes that the applier has applied and the worker has not taken up.
-    changes: Mutex<VecDeque<AppliedChange>>,
-    has_changes: AtomicBool,
+    changes: ChangeQueue,
     /// Bytes of entries handed to the applier and not yet applied.
     apply_backlog: AtomicUsize,
     /// The worker holds entries back until the backlog is smaller.
     pub(crate) wants_wake: AtomicBool,
-    halted: OnceLock<String>,
-    /// Its log and another replica's contradict each other.
-    disputed: AtomicBool,
+    halt: Halt,
 }
 
 impl GroupShared {
@@ -159,38 +147,30 @@ impl GroupShared {
             role: AtomicU8::new(Role::Follower as u8),
             leader: AtomicU64::new(0),
             term: AtomicU64::new(0),
-            led_term: AtomicU64::new(0),
-            campaigns: AtomicU64::new(0),
-            leader_changes: AtomicU64::new(0),
+            elections: ElectionCounts::default(),
             commit: AtomicU64::new(0),
             applied: AtomicU64::new(applied.0),
-            time_ms: AtomicU64::new(0),
-            set_back: AtomicU64::new(0),
+            time: ReplicatedTime::default(),
             persisted: AtomicU64::new(0),
             found_bytes: AtomicU64::new(0),
             needs_room: AtomicBool::new(false),
             lead_start: AtomicU64::new(u64::MAX),
-            lease_end: AtomicU64::new(0),
-            was_read: AtomicBool::new(false),
+            lease: Lease::new(membership.is_sole_voter(replica)),
             asleep: AtomicBool::new(false),
-            sole_voter: AtomicBool::new(membership.is_sole_voter(replica)),
             members: RwLock::new((Arc::new(membership), epoch)),
-            changes: Mutex::default(),
-            has_changes: AtomicBool::new(false),
+            changes: ChangeQueue::default(),
             apply_backlog: AtomicUsize::new(0),
             wants_wake: AtomicBool::new(false),
-            halted: OnceLock::new(),
-            disputed: AtomicBool::new(false),
+            halt: Halt::default(),
         }
     }
 
     pub(crate) fn publish(&self, role: Role, leader: u64, term: u64, commit: u64) {
         if role != Role::Follower && self.role() == Role::Follower {
-            self.campaigns.fetch_add(1, Ordering::Relaxed);
+            self.elections.note_campaign();
         }
-        if leader != raft::INVALID_ID && term != self.led_term.load(Ordering::Relaxed) {
-            self.led_term.store(term, Ordering::Relaxed);
-            self.leader_changes.fetch_add(1, Ordering::Relaxed);
+        if leader != raft::INVALID_ID {
+            self.elections.note_leader_of(term);
         }
         self.role.store(role as u8, Ordering::Relaxed);
         self.leader.store(leader, Ordering::Relaxed);
@@ -199,10 +179,7 @@ impl GroupShared {
     }
 
     pub(crate) fn elections(&self) -> Elections {
-        Elections {
-            campaigns: self.campaigns.load(Ordering::Relaxed),
-            leader_changes: self.leader_changes.load(Ordering::Relaxed),
-        }
+        self.elections.get()
     }
 
     pub(crate) fn role(&self) -> Role {
@@ -230,14 +207,12 @@ impl GroupShared {
     }
 
     pub(crate) fn set_lease_end(&self, end: Option<BootTime>) {
-        let nanos = end.map_or(0, |end| end.as_nanos() as u64);
-        self.lease_end.store(nanos, Ordering::Release);
+        self.lease.set_end(end);
     }
 
     /// Whether no other replica can lead at `now`.
     pub(crate) fn lease_holds(&self, now: BootTime) -> bool {
-        self.sole_voter.load(Ordering::Acquire)
-            || (now.as_nanos() as u64) < self.lease_end.load(Ordering::Acquire)
+        self.lease.holds(now)
     }
 
     /// Whether the state that was applied before `now` was looked up can be read:
@@ -249,16 +224,15 @@ impl GroupShared {
     /// As above, for a read: the group has something to do.
     pub(crate) fn read_locally(&self, now: BootTime) -> bool {
         let can = self.reads_locally(now);
-        // Readers must not fight for the cache line.
-        if can && !self.was_read.load(Ordering::Relaxed) {
-            self.was_read.store(true, Ordering::Relaxed);
+        if can {
+            self.lease.note_read();
         }
         can
     }
 
     /// Whether the replica answered reads by itself since this was last asked.
     pub(crate) fn take_was_read(&self) -> bool {
-        self.was_read.load(Ordering::Relaxed) && self.was_read.swap(false, Ordering::Relaxed)
+        self.lease.take_was_read()
     }
 
     pub(crate) fn set_asleep(&self, asleep: bool) {
@@ -274,8 +248,7 @@ impl GroupShared {
     /// The worker took up a change of members.
     pub(crate) fn set_membership(&self, membership: Membership, epoch: u64) {
         // While it may be true for the old members or the new ones it is not said.
-        let sole_voter = membership.is_sole_voter(self.replica);
-        self.sole_voter.store(sole_voter, Ordering::Release);
+        self.lease.set_sole_voter(membership.is_sole_voter(self.replica));
         *self.members.write() = (Arc::new(membership), epoch);
     }
 
@@ -286,23 +259,17 @@ impl GroupShared {
 
     /// The applier applied a change; before it publishes the index.
     pub(crate) fn push_change(&self, change: AppliedChange) {
-        let mut changes = self.changes.lock();
-        changes.push_back(change);
-        self.has_changes.store(true, Ordering::Release);
+        self.changes.push(change);
     }
 
     pub(crate) fn has_changes(&self) -> bool {
-        self.has_changes.load(Ordering::Acquire)
+        self.changes.has_changes()
     }
 
     /// Changes up to an index that was published. Those beyond it are left, so that
     /// who takes one up can also show others that it was applied.
     pub(crate) fn take_changes(&self, applied: Index) -> VecDeque<AppliedChange> {
-        let mut changes = self.changes.lock();
-        let count = changes.iter().take_while(|change| change.index <= applied).count();
-        let later = changes.split_off(count);
-        self.has_changes.store(!later.is_empty(), Ordering::Release);
-        mem::replace(&mut *changes, later)
+        self.changes.take_up_to(applied)
     }
 
     pub(crate) fn applied(&self) -> Index {
@@ -315,17 +282,12 @@ impl GroupShared {
 
     /// Replicated time of what is applied.
     pub(crate) fn time(&self) -> AppliedTime {
-        // In this order: whoever sees that the time was set back sees where to.
-        let set_back = self.set_back.load(Ordering::Acquire);
-        let time = Duration::from_millis(self.time_ms.load(Ordering::Relaxed));
-        AppliedTime { time, set_back }
+        self.time.get()
     }
 
     /// For whoever applies the group's entries: it goes back only if an entry set it back.
     pub(crate) fn set_time_ms(&self, time_ms: u64) {
-        if time_ms < self.time_ms.swap(time_ms, Ordering::Relaxed) {
-            self.set_back.fetch_add(1, Ordering::Release);
-        }
+        self.time.set(time_ms);
     }
 
     /// The applied index that would be found after a crash, as last looked up.
@@ -375,20 +337,19 @@ impl GroupShared {
     /// Takes the replica out of service for good; the first reason stays.
     pub(crate) fn halt(&self, reason: String) {
         tracing::error!(group = self.group.0, replica = self.replica.0, "replica halted: {reason}");
-        // A second reason adds nothing.
-        let _ = self.halted.set(reason);
+        self.halt.set(reason);
     }
 
     /// Takes the replica out of service because the logs of the group contradict each other.
     pub(crate) fn dispute(&self, reason: String) {
-        self.disputed.store(true, Ordering::Relaxed);
+        self.halt.mark_disputed();
         self.halt(reason);
     }
 
     /// What the replica says to the others once it is out of service.
     pub(crate) fn last_words(&self) -> Option<Halted> {
         let reason = self.halted()?;
-        let is_disputed = self.disputed.load(Ordering::Relaxed);
+        let is_disputed = self.halt.is_disputed();
         Some(Halted { dispute: is_disputed.then(|| reason.to_owned()) })
     }
 
@@ -402,7 +363,7 @@ impl GroupShared {
     }
 
     pub(crate) fn halted(&self) -> Option<&str> {
-        self.halted.get().map(String::as_str)
+        self.halt.reason()
     }
 
     pub(crate) fn status(&self) -> GroupStatus {
@@ -420,7 +381,7 @@ impl GroupShared {
             epoch,
             asleep: self.asleep.load(Ordering::Relaxed),
             halted: self.halted().map(str::to_owned),
-            disputed: self.disputed.load(Ordering::Relaxed),
+            disputed: self.halt.is_disputed(),
         }
     }
 }
