@@ -22,7 +22,7 @@ use std::{
 use parking_lot::Mutex;
 use prometheus::TextEncoder;
 
-pub use node::{NodeFigures, PeerFigures, ReplicaFigures};
+pub use node::{NodeFigures, PeerFigures, ReplicaFigures, StorageFigures};
 use operations::Operations;
 pub use operations::{Cause, OperationKind, ShardMetrics};
 use page::Page;

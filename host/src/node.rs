@@ -77,13 +77,8 @@ pub struct NodeConfig {
     pub folder_moved: bool,
     /// Where this node reaches others, if not where the cluster's list says.
     pub peers: BTreeMap<String, String>,
-    /// Number of shards, at the birth of a cluster.
-    pub shards: Option<u32>,
-    /// Number of slots, at the birth of a cluster.
-    pub slots: Option<u32>,
-    /// State machine of all shards, at the birth of a cluster; the key-value
-    /// store unless given.
-    pub plugin: Option<PathBuf>,
+    /// The shards of a new cluster.
+    pub initial: InitialShards,
     /// Further names under which HTTP is served. If there are any, no other name is.
     pub allowed_hosts: Vec<String>,
     /// What clients may ask for.
@@ -103,6 +98,17 @@ pub struct NodeConfig {
     pub compiler: Compiler,
     /// Settings of the Raft runtime.
     pub raft: raft_lite::Config,
+}
+
+/// The shards that a cluster is bootstrapped with.
+#[derive(Clone, Debug)]
+pub struct InitialShards {
+    /// Number of shards.
+    pub shards: Option<u32>,
+    /// Number of slots.
+    pub slots: Option<u32>,
+    /// State machine of all shards; the key-value store unless given.
+    pub plugin: Option<PathBuf>,
 }
 
 /// Shards of a new cluster unless said otherwise.
@@ -232,7 +238,7 @@ impl Node {
     /// node, or waits for the other nodes of the cluster it is told of.
     pub async fn start(mut config: NodeConfig) -> Result<Node, NodeError> {
         check(&config)?;
-        let plugin_path = config.plugin.clone();
+        let plugin_path = config.initial.plugin.clone();
         let plugin = plugin_path.as_deref().map(PluginFile::read).transpose()?;
         // First of all, so that nothing is touched if the port is taken.
         let (listener, address) = addresses::listen(&mut config).await?;
@@ -448,7 +454,9 @@ fn check(config: &NodeConfig) -> Result<(), NodeError> {
     let id = &config.node_id;
     check_node_id("--node-id", id)?;
     if config.join.is_some()
-        && (config.cluster.is_some() || config.shards.is_some() || config.slots.is_some())
+        && (config.cluster.is_some()
+            || config.initial.shards.is_some()
+            || config.initial.slots.is_some())
     {
         return fail("--join: a cluster that is running has its nodes, shards and slots; leave --cluster, --shards and --slots out".to_owned());
     }
@@ -460,11 +468,11 @@ fn check(config: &NodeConfig) -> Result<(), NodeError> {
             return fail(format!("--cluster: this node, {id}, is not in the list"));
         }
     }
-    let slots = config.slots.unwrap_or(DEFAULT_SLOTS);
+    let slots = config.initial.slots.unwrap_or(DEFAULT_SLOTS);
     if !(1..=MAX_SLOTS).contains(&slots) {
         return fail(format!("--slots {slots}: must be 1 to {MAX_SLOTS}"));
     }
-    let shards = config.shards.unwrap_or(DEFAULT_SHARDS.min(slots));
+    let shards = config.initial.shards.unwrap_or(DEFAULT_SHARDS.min(slots));
     if !(1..=slots).contains(&shards) {
         return fail(format!("--shards {shards}: must be 1 to the number of slots, {slots}"));
     }

@@ -46,10 +46,17 @@ pub struct NodeFigures {
     pub answer_bytes: Fill,
     /// Reads on threads of their own.
     pub long_reads: Fill,
+    /// The use of disk and memory.
+    pub storage: StorageFigures,
+}
+
+/// The stored state of a node.
+#[derive(Debug, Default)]
+pub struct StorageFigures {
     /// Bytes of the data folder.
     pub disk_usage_bytes: u64,
     /// Bytes of memtables and block cache.
-    pub storage_memory_bytes: u64,
+    pub memory_bytes: u64,
     /// Sessions and their results in memory.
     pub session_cache_items: usize,
     /// Bytes of snapshots received since the start.
@@ -84,7 +91,7 @@ impl NodeFigures {
         self.write_replicas(page);
         self.write_raft(page);
         self.write_queues(page);
-        self.write_storage(page);
+        self.storage.write(page);
         self.write_peers(page);
         plugin::write(page, &self.plugins);
     }
@@ -181,18 +188,6 @@ impl NodeFigures {
         page.gauge("raftkv_answer_bytes", help).set(self.answer_bytes.used);
     }
 
-    fn write_storage(&self, page: &mut Page) {
-        let help = "Bytes of the data folder";
-        page.gauge("raftkv_storage_disk_usage_bytes", help).set(self.disk_usage_bytes);
-        let help = "Bytes of memtables and block cache";
-        page.gauge("raftkv_storage_memory_bytes", help).set(self.storage_memory_bytes);
-        let help = "Sessions of clients, and results kept for their retries, in memory";
-        page.gauge("raftkv_session_cache_items", help).set(self.session_cache_items);
-        let help = "Bytes of snapshots received from other nodes";
-        page.counter("raftkv_snapshot_received_bytes_total", help)
-            .set(self.snapshot_received_bytes);
-    }
-
     fn write_peers(&self, page: &mut Page) {
         let each = |mut family: Family<'_>, value: fn(&PeerFigures) -> u64| {
             for peer in &self.peers {
@@ -209,6 +204,20 @@ impl NodeFigures {
         let help = "1 if the node's time since boot fell behind the other nodes', so that a \
                     quorum confirms each read";
         page.gauge("raftkv_boot_clock_slow", help).set(u8::from(self.clock.is_slow));
+    }
+}
+
+impl StorageFigures {
+    fn write(&self, page: &mut Page) {
+        let help = "Bytes of the data folder";
+        page.gauge("raftkv_storage_disk_usage_bytes", help).set(self.disk_usage_bytes);
+        let help = "Bytes of memtables and block cache";
+        page.gauge("raftkv_storage_memory_bytes", help).set(self.memory_bytes);
+        let help = "Sessions of clients, and results kept for their retries, in memory";
+        page.gauge("raftkv_session_cache_items", help).set(self.session_cache_items);
+        let help = "Bytes of snapshots received from other nodes";
+        page.counter("raftkv_snapshot_received_bytes_total", help)
+            .set(self.snapshot_received_bytes);
     }
 }
 

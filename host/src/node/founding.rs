@@ -54,12 +54,12 @@ pub(super) async fn settle(
     if let Some(plugin) = plugin {
         plugin.check_memory()?;
     }
-    let slots = config.slots.unwrap_or(DEFAULT_SLOTS);
+    let slots = config.initial.slots.unwrap_or(DEFAULT_SLOTS);
     let plugin = plugin.map_or_else(|| ModuleHash::of(DEFAULT_PLUGIN), PluginFile::hash);
     let founding = Founding {
         members: members(config),
         slots,
-        shards: config.shards.unwrap_or(DEFAULT_SHARDS.min(slots)),
+        shards: config.initial.shards.unwrap_or(DEFAULT_SHARDS.min(slots)),
         plugin: plugin.to_string(),
     };
     let me = me(config, folder.number());
@@ -173,8 +173,10 @@ pub(super) fn introduction(folder: &DataFolder, identity: &Identity) -> Introduc
 /// What was fixed when the cluster was born can be named again, but not changed.
 fn refuse_change(config: &NodeConfig, identity: &Identity) -> Result<(), NodeError> {
     let folder = config.data_dir.display();
-    let fixed =
-        [("--slots", config.slots, identity.slots), ("--shards", config.shards, identity.shards)];
+    let fixed = [
+        ("--slots", config.initial.slots, identity.slots),
+        ("--shards", config.initial.shards, identity.shards),
+    ];
     for (option, asked, born) in fixed {
         if let Some(asked) = asked.filter(|asked| *asked != born) {
             return Err(NodeError::Config(format!(

@@ -9,7 +9,7 @@ use super::{AdminFront, readiness::STATES};
 use crate::{
     machine::session_cache_items,
     meta::{META_GROUP, MetaState, REPLICAS},
-    metrics::{NodeFigures, PeerFigures, ReplicaFigures},
+    metrics::{NodeFigures, PeerFigures, ReplicaFigures, StorageFigures},
     storage::{ShardRecord, folder_bytes, node_number},
 };
 
@@ -55,10 +55,12 @@ impl AdminFront {
                 limit: self.admission.limits.answer_bytes,
             },
             long_reads: fill_of(&self.admission.long_reads, self.admission.limits.long_reads),
-            disk_usage_bytes: folder_bytes(&self.info.data_folder),
-            storage_memory_bytes: self.machine.storage().memory_bytes(),
-            session_cache_items: session_cache_items(),
-            snapshot_received_bytes: self.network.received_bytes(),
+            storage: StorageFigures {
+                disk_usage_bytes: folder_bytes(&self.info.data_folder),
+                memory_bytes: self.machine.storage().memory_bytes(),
+                session_cache_items: session_cache_items(),
+                snapshot_received_bytes: self.network.received_bytes(),
+            },
         };
         self.metrics.text(&figures)
     }
