@@ -114,7 +114,7 @@ pub enum Chooser {
 impl Chooser {
     /// The chooser of a phase.
     pub fn new(args: &Args, phase: Phase, population: &Arc<Population>) -> Self {
-        let (keys, exponent) = (args.keys as u64, args.zipf_exponent);
+        let (keys, exponent) = (args.keys as u64, args.zipf_exponent());
         match (args.distribution_of(phase), phase.data_set()) {
             (Distribution::Uniform, _) => Self::Uniform { keys },
             (Distribution::Zipfian, DataSet::Records) => {

@@ -155,7 +155,7 @@ fn data(args: &Args) -> String {
     for phase in &args.ops {
         let name = match args.distribution_of(*phase) {
             Distribution::Uniform => Distribution::Uniform.name().to_owned(),
-            skewed => format!("{} {}", skewed.name(), args.zipf_exponent),
+            skewed => format!("{} {}", skewed.name(), args.zipf_exponent()),
         };
         if !names.contains(&name) {
             names.push(name);
@@ -267,7 +267,7 @@ pub fn json(setup: &Setup<'_>, phases: &[Figures], audit: Option<Audit>) -> Valu
         "keys": args.keys,
         "value_size": args.value_size(),
         "rate": args.rate,
-        "zipf_exponent": args.zipf_exponent,
+        "zipf_exponent": args.zipf_exponent(),
         "read_ratio": args.read_ratio,
         "seed": args.seed,
         "duration_seconds": args.duration.as_secs_f64(),
