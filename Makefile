@@ -83,8 +83,9 @@ test-tools: build ## Run the tests that need other tools: Python, Node.js, Prome
 		NODE_PATH='$(TOOLS)/node_modules' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
 		$(CARGO) test $(RELEASE) --test tools -- --ignored
 
-lint: ## Check format, lints, documentation, and the crates depended on
+lint: ## Check format, sizes of types and crates, lints, documentation, and the crates depended on
 	@scripts/install-deps.sh lint
+	scripts/count-structure --check
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --release -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
 	$(CARGO) clippy $(RELEASE) --all-targets -- -D warnings
