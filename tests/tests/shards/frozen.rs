@@ -144,7 +144,7 @@ async fn a_target_that_was_left_prepared_is_released_by_its_own_leader() {
     node.stop();
     node.remove_env(POINTS);
     node.restart();
-    // A prepared shard cannot be split.
+    // The split waits for as long as the shard is prepared.
     let split = eventually("a split to be accepted", OVER_WITHIN, async || {
         let body = r#"{"new_shards":["shard_1","shard_9"]}"#;
         let answer = cluster.request(0, "POST", "/admin/shard/shard_1/split?timeout=0", body);

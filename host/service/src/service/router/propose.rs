@@ -4,8 +4,8 @@
 //! to lead names who does; without a leader a new one is waited for. A proposal is made again
 //! only if it certainly had no effect.
 //!
-//! An attempt that the deadline cuts off has an unknown outcome. So a replica that knows no leader
-//! is given no proposal, and no retry begins just before the deadline.
+//! An attempt that the deadline cuts off has an unknown outcome. So this node's replica gets no
+//! proposal while it knows no leader, and no search for a leader goes on just before the deadline.
 
 mod parts;
 
