@@ -80,15 +80,15 @@ fi
 try 'a merge skips the freeze' merge.rs \
     'ShardChange::Freeze { merge, target, nodes }' 'ShardChange::Unfreeze { merge }'
 try 'a merge absorbs before all replicas are frozen' merge.rs \
-    '!all_frozen(cx, &from.record, merge, deadline).await' 'false'
+    'if freeze.left.is_empty()' 'if true'
 try 'a merge is rolled back without the cancel' merge.rs \
     'ShardChange::Cancel { merge, source }' 'ShardChange::Unfreeze { merge }'
 try 'a cancelled split does not void its entry' split.rs \
-    'cancelled_at(cx, &look.record).await' 'Attempt::undone("it was cancelled")'
+    'ask(stop_changes(parent)).resume(Stage::Voiding)' 'undone("it was cancelled")'
 try 'a new shard is never opened' create.rs \
-    'if look.record.is_closed()' 'if false'
+    'shard.is_closed().then(' 'false.then('
 try 'every deletion is forced' delete.rs \
-    'operation.retirement()' 'raft_kv_topology::ShardChange::Retire { deletion: operation.merge(), force: true }'
+    'delete.retirement(at.operation)' 'raft_kv_topology::ShardChange::Retire { deletion: at.operation.merge(), force: true }'
 try 'a voter goes before the learner has caught up' moves.rs \
     'if !is_ready' 'if false'
 try 'a voter goes although the others have no majority' moves.rs \
@@ -98,17 +98,17 @@ try 'a move is rolled back and leaves its learner' migrate.rs \
 try 'a drain drops replicas while other nodes are full' drain.rs \
     'self.may_take_later(copy, shard, now)' 'false'
 try 'the canary is not watched' activate.rs \
-    'task.canary_ms > 0' 'false'
+    'canary.watch_ms > 0' 'false'
 try 'a rolled back activation switches no shard back' activate.rs \
-    '!runs(&record, &to, &allowed)' 'true'
+    '!runs(shard, &to, &allowed)' 'true'
 try 'a cancelled activation does not void its entry' activate.rs \
-    'stop_changes(cx, &record).await?' 'true'
+    'return asks.resume(Stage::Voided(after));' 'return self.reverted(*after, "");'
 try 'a rebuild adds no new replica' rebuild.rs \
-    'Ok(Attempt::Next(OperationStep::Readmit))' 'Attempt::done()'
+    'at.step(OperationKind::Rebuild(readmit))' 'done()'
 try 'a shard is rebuilt beside replicas in service' refound.rs \
-    'fence_all(cx, survey, from).await?;' ''
+    'Ask::All(fences, None)' 'Ask::All(Vec::new(), None)'
 try 'the guard fences no replica' guard.rs \
-    'order(node_number(&node), order)' 'order(node_number(&node), crate::orders::flush())'
+    'Call::fence(node_number(node), *group, *replica, reason.clone())' 'Call::flush(node_number(node))'
 try 'the balancer replaces a dead node too early' balance/replicas.rs \
     'let lasts = self.lasts(what, wrong, self.config.replace_after' 'let lasts = self.lasts(what, wrong, self.config.settle'
 

@@ -364,6 +364,9 @@ fn the_controller_reads_no_clock_and_has_no_input_or_output_of_its_own() {
             "rand::",
             "HashMap",
             "HashSet",
+            "async ",
+            ".await",
+            "Future",
         ] {
             assert!(!code.contains(word), "{}: {word}", file.display());
         }

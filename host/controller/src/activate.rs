@@ -1,369 +1,376 @@
-//! The steps of operations on plugins: a plugin comes to all nodes; shards are switched to it, one
-//! after the other; one of them, the canary, first and alone for a while; or all of it is undone.
+//! Switching shards to a plugin, or back from it: one shard after the other, and the canary first and alone
+//! for a while. If a shard refuses, the others are switched back.
 //!
-//! Which shard is switched from what to what is on record before it is: whoever takes the operation up
-//! knows what is left to do, and what there is to undo.
+//! A switch is on record before it is proposed, so any controller knows what is left to do and to undo.
 
 mod canary;
 
-use bytes::Bytes;
 use raft_kv_topology::{
-    Allowance, PluginId, Refusal, ShardChange, ShardDescriptor, flattened,
-    meta::{MetaState, Operation, OperationStep, Outcome, Switch, TaskKind},
+    Allowance, PluginId, Refusal, ShardChange, ShardDescriptor,
+    meta::{
+        Activate, ActivateStep, CreateStep, Direction, MetaState, Operation, OperationKind, Switch,
+    },
     overlap,
 };
 use raft_lite::GroupId;
 
 use crate::{
-    context::Context,
-    error::{ControlError, failed},
-    orders::{ChangeOutcome, FIND_WITHIN, Look, try_switch},
-    steps::{Attempt, flush_nodes, publish_record, stop_changes},
-    survey::why_lost,
+    attempt::{
+        Attempt, Next, ask, ask_each, changed, done_with, flush, stop_changes, undone, wait,
+    },
+    call::{Call, ChangeOutcome, Look},
+    error::ControlError,
+    exchange::Reply,
+    split::Cut,
+    spread::{spread, why_missing},
+    survey,
 };
 
-pub(crate) use canary::watch_canary;
+use canary::Watch;
 
-/// Waits until the nodes have the plugin.
-pub(crate) async fn spread(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    let task = &operation.task;
-    let is_upload = task.kind() == TaskKind::AddPlugin;
-    let (id, entry) = match copy.plugin_named(&task.plugin, &task.version) {
-        Ok(found) => found,
-        Err(gone) => return Attempt::undone(gone.to_string()),
-    };
-    let needs = |node: &String| match is_upload {
-        true => copy.nodes.get(node).is_some_and(|node| !node.draining),
-        false => copy.shards_of(task).any(|shard| shard.nodes.values().any(|on| on == node)),
-    };
-    let refusal = entry.refusals.iter().find(|(node, _)| needs(node));
-    let refusal = refusal.map(|(node, reason)| format!("node {node}: {reason}"));
-    let cancelled = operation.cancelled.then(|| "it was cancelled".to_owned());
-    if let Some(reason) = refusal.or(cancelled) {
-        if is_upload {
-            // A replica may need it already: then it stays.
-            let dropped = cx.cluster.delete_plugin(&task.plugin, &task.version).await;
-            tracing::debug!("a plugin is given up: {dropped:?}");
-        }
-        return Attempt::undone(reason);
-    }
-    let missing: Vec<&str> = copy
-        .nodes
-        .keys()
-        .filter(|node| needs(node) && !copy.has_plugin(node, &id))
-        .map(String::as_str)
-        .collect();
-    match (missing.as_slice(), is_upload) {
-        ([], true) => Attempt::done(),
-        ([], false) => Ok(Attempt::Next(OperationStep::Activate)),
-        (missing, _) => Attempt::wait(format!("not there yet: {}", missing.join(", "))),
+/// Each stage is named after the reply that it waits for.
+pub(crate) enum Stage {
+    Look(GroupId, Purpose),
+    /// The look has failed: the shard may have lost its leader for good.
+    Survey(GroupId, Purpose, ControlError),
+    Trial(Box<ShardDescriptor>),
+    Switched {
+        name: String,
+    },
+    /// The canary's time begins once meta knows of its switch.
+    Published(Box<ShardDescriptor>),
+    /// The activation is as it will be once the shard is done.
+    Voided(Box<Activate>),
+    Reverted {
+        after: Box<Activate>,
+        name: String,
+    },
+}
+
+/// The reason for a look at a shard.
+pub(crate) enum Purpose {
+    /// To put its switch on record. This is the plugin in the terms.
+    Choose(PluginId),
+    Switch,
+    Watch(Box<Watch>),
+    Revert(Box<Activate>),
+}
+
+/// An attempt of a step of an activation.
+struct Switching<'a> {
+    at: &'a Attempt<'a>,
+    activate: &'a Activate,
+}
+
+pub(crate) fn begin(at: &Attempt<'_>, activate: &Activate) -> Next {
+    let switching = Switching { at, activate };
+    match activate.step {
+        ActivateStep::Spread => switching.spread(),
+        ActivateStep::Revert => switching.revert_next(),
+        _ if at.operation.cancelled => switching.give_up("it was cancelled".to_owned()),
+        ActivateStep::Activate => switching.switch_next(),
+        ActivateStep::Watch { until_ms } => switching.watch_canary(until_ms),
     }
 }
 
-/// Switches the next shard.
-pub(crate) async fn activate_next(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    if operation.cancelled {
-        return Ok(give_up(operation, "it was cancelled".to_owned()));
-    }
-    let begun = operation.switched.iter().find(|(_, switch)| switch.index == 0);
-    if let Some((group, switch)) = begun {
-        return activate(cx, copy, operation, GroupId(*group), switch).await;
-    }
-    let named = match copy.plugin_named(&operation.task.plugin, &operation.task.version) {
-        Ok((id, _)) => id,
-        Err(gone) => return Ok(give_up(operation, gone.to_string())),
-    };
-    let is_left = |shard: &&ShardDescriptor| {
-        !operation.switched.contains_key(&shard.group.0)
-            && match operation.task.kind() {
-                TaskKind::RollBackPlugin => shard.plugin == named,
-                _ => !runs(shard, &named, &allowance_of(operation)),
+pub(crate) fn resume(at: &Attempt<'_>, activate: &Activate, stage: Stage, reply: Reply) -> Next {
+    let switching = Switching { at, activate };
+    match stage {
+        Stage::Look(group, purpose) => match (reply.look(), at.copy.shards.get(&group)) {
+            (Ok(look), _) if look.record.group != group => {
+                wait("the leader describes another shard")
             }
-    };
-    let left: Vec<&ShardDescriptor> = copy.shards_to_switch(operation).filter(is_left).collect();
-    let canary = left.iter().find(|shard| shard.name == operation.task.canary);
-    let Some(shard) = canary.or(left.first()) else {
-        let label = format!("{} {}", operation.task.plugin, operation.task.version);
-        return Ok(Attempt::Over(Outcome::Done, summary(copy, operation, &label)));
-    };
-    let wanted = &operation.task.canary;
-    if !wanted.is_empty() && canary.is_none() && operation.switched.is_empty() {
-        let reason = format!(
-            "the canary, shard {wanted}, runs this version already or is gone: name a shard that \
-             is still to be switched, or no canary"
-        );
-        return Ok(give_up(operation, reason));
-    }
-    let look = match look_or_why(cx, copy, shard.group).await? {
-        Ok(look) => look,
-        Err(reason) => return Ok(give_up(operation, reason)),
-    };
-    let to = match operation.task.kind() {
-        TaskKind::RollBackPlugin => match look.record.previous {
-            Some(previous) => previous,
-            None => {
-                let reason = format!("shard {} ran no other plugin before", shard.name);
-                return Ok(give_up(operation, reason));
+            (Ok(look), _) => switching.looked(purpose, look),
+            (Err(error), Some(shard)) => {
+                ask(survey::ask(shard, at.cx.now)).resume(Stage::Survey(group, purpose, error))
+            }
+            (Err(error), None) => Err(error),
+        },
+        Stage::Survey(group, purpose, error) => {
+            let reason = survey::of_reply(at.copy, group, reply).why_lost().ok_or(error)?;
+            match purpose {
+                Purpose::Revert(after) => {
+                    switching.reverted(*after, &format!("; it was not undone there: {reason}"))
+                }
+                _ => switching.give_up(reason),
+            }
+        }
+        Stage::Trial(shard) => match reply.response()?.trial.unwrap_or_default().refusal {
+            refusal if refusal.is_empty() => switching.propose(&shard),
+            refusal => switching.give_up(format!("shard {}: {refusal}", shard.name)),
+        },
+        Stage::Switched { name } => match reply.outcome()? {
+            ChangeOutcome::Applied(shard) => ask(Call::Failpoint("activated"))
+                .then_each(at.publish(&shard))
+                .resume(Stage::Published(shard)),
+            ChangeOutcome::StaleEpoch => wait("the shard changed meanwhile"),
+            ChangeOutcome::Refused(Refusal::Busy | Refusal::Active, reason) => {
+                wait(format!("shard {name}: {reason}"))
+            }
+            ChangeOutcome::Refused(_, reason) => {
+                switching.give_up(format!("shard {name}: {reason}"))
             }
         },
-        _ => named,
-    };
-    let mut after = operation.clone();
-    after.switched.insert(shard.group.0, switch_of(&look.record, &to));
-    after.message = format!("shard {} is next", shard.name);
-    Ok(Attempt::Changed(Box::new(after)))
-}
-
-/// Switches a shard that is on record as the next one.
-async fn activate(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-    group: GroupId,
-    switch: &Switch,
-) -> Result<Attempt, ControlError> {
-    let Some(to) = id_of(&switch.to) else {
-        return Ok(give_up(operation, "the plugin's hash makes no sense".to_owned()));
-    };
-    if copy.has_ended(group) {
-        let mut after = operation.clone();
-        after.switched.remove(&group.0);
-        return Ok(Attempt::Changed(Box::new(after)));
-    }
-    let record = match look_or_why(cx, copy, group).await? {
-        Ok(look) => look.record,
-        Err(reason) => return Ok(give_up(operation, reason)),
-    };
-    // A child that was split off before the switch needs a turn of its own.
-    let newest = cx.cluster.state();
-    if has_unknown_child(&newest, &record) {
-        return Attempt::wait(format!("shard {} is being split", record.name));
-    }
-    let allowance = allowance_after(operation, switch);
-    if runs(&record, &to, &allowance) {
-        publish_record(cx, &record).await?;
-        return Ok(note_switched(cx, operation, &record));
-    }
-    let missing: Vec<&str> = record
-        .nodes
-        .values()
-        .filter(|node| !copy.has_plugin(node, &to))
-        .map(String::as_str)
-        .collect();
-    if !missing.is_empty() {
-        return Attempt::wait(format!("not there yet: {}", missing.join(", ")));
-    }
-    let force = operation.task.force;
-    let trial = try_switch(&*cx.cluster, group, &to, allowance, force).await.map_err(failed)?;
-    if !trial.refusal.is_empty() {
-        let reason = format!("shard {}: {}", record.name, trial.refusal);
-        return Ok(give_up(operation, reason));
-    }
-    flush_nodes(cx, &record).await;
-    cx.cluster.failpoint("activate").await;
-    let change = ShardChange::Activate { plugin: to, allowance, force, restores: None };
-    match cx
-        .cluster
-        .change_shard(group, record.epoch, &change, FIND_WITHIN)
-        .await
-        .map_err(failed)?
-    {
-        ChangeOutcome::Applied(record) => {
-            cx.cluster.failpoint("activated").await;
-            publish_record(cx, &record).await?;
-            Ok(note_switched(cx, operation, &record))
-        }
-        ChangeOutcome::StaleEpoch => Attempt::wait("the shard changed meanwhile"),
-        ChangeOutcome::Refused(Refusal::Busy | Refusal::Active, reason) => {
-            Attempt::wait(format!("shard {}: {reason}", record.name))
-        }
-        ChangeOutcome::Refused(_, reason) => {
-            Ok(give_up(operation, format!("shard {}: {reason}", record.name)))
-        }
+        Stage::Published(shard) => reply.one().and_then(|_| switching.note_switched(&shard)),
+        Stage::Voided(after) => match reply.outcome()? {
+            ChangeOutcome::StaleEpoch => wait("the shard changed meanwhile"),
+            _ => switching.reverted(*after, ""),
+        },
+        Stage::Reverted { after, name } => match reply.outcome()? {
+            ChangeOutcome::Applied(shard) => {
+                ask_each(at.publish(&shard)).before(switching.reverted(*after, ""))
+            }
+            ChangeOutcome::Refused(Refusal::Migration, reason) => {
+                switching.reverted(*after, &format!("; shard {name} stays with it: {reason}"))
+            }
+            ChangeOutcome::Refused(_, reason) => wait(reason),
+            ChangeOutcome::StaleEpoch => wait("the shard changed meanwhile"),
+        },
     }
 }
 
-/// A shard runs what it is to run: it is noted from when on.
-fn note_switched(cx: &Context, operation: &Operation, record: &ShardDescriptor) -> Attempt {
-    let mut after = operation.clone();
-    if let Some(switch) = after.switched.get_mut(&record.group.0) {
-        switch.index = record.activated_at.max(1);
-        after.message = format!("switched: {}", describe(&record.name, switch));
-    }
-    let task = &operation.task;
-    if record.name == task.canary && task.canary_ms > 0 {
-        after.set_step(OperationStep::Watch);
-        after.watched_until_ms = cx.cluster.unix_ms().saturating_add(task.canary_ms);
-    }
-    Attempt::Changed(Box::new(after))
+fn look(group: GroupId, purpose: Purpose) -> Next {
+    ask(Call::look(group)).resume(Stage::Look(group, purpose))
 }
 
-/// Has the next shard that was switched run what it ran before, with the limits it had. Shards
-/// that were split off it meanwhile are added to those that are to be switched back.
-pub(crate) async fn revert_next(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    let Some((group, switch)) = operation.switched.iter().next() else {
-        return Attempt::undone(operation.fault.clone());
-    };
-    let group = GroupId(*group);
-    let mut after = operation.clone();
-    after.switched.remove(&group.0);
-    let (from, to) = (id_of(&switch.from), id_of(&switch.to));
-    let (Some(from), Some(to)) = (from, to) else { return Ok(Attempt::Changed(after.into())) };
-    let (before, allowed) = (switch.allowance_before(), allowance_after(operation, switch));
-    add_heirs(&mut after, copy, group, switch);
-    if copy.has_ended(group) || (from == to && before.has_limits_of(&allowed)) {
-        return Ok(Attempt::Changed(after.into()));
-    }
-    let record = match look_or_why(cx, copy, group).await? {
-        Ok(look) => look.record,
-        Err(reason) => {
-            after.fault.push_str(&format!("; it was not undone there: {reason}"));
-            return Ok(Attempt::Changed(after.into()));
+impl Switching<'_> {
+    fn looked(&self, purpose: Purpose, look: Look) -> Next {
+        match purpose {
+            Purpose::Choose(named) => self.choose(&look.record, named),
+            Purpose::Switch => self.try_switch(look.record),
+            Purpose::Watch(watch) => self.judge(*watch, &look),
+            Purpose::Revert(after) => self.revert(after, &look.record),
         }
-    };
-    // This copy knows every split that the record shows. A later split changes the epoch, and the
-    // step is then repeated.
-    let newest = cx.cluster.state();
-    if has_unknown_child(&newest, &record) {
-        return Attempt::wait(format!("shard {} is being split", record.name));
     }
-    add_heirs(&mut after, &newest, group, switch);
-    if !runs(&record, &to, &allowed) {
-        publish_record(cx, &record).await?;
-        // The switch must not come once the plugin is forgotten.
-        return match stop_changes(cx, &record).await? {
-            true => Ok(Attempt::Changed(after.into())),
-            false => Attempt::wait("the shard changed meanwhile"),
+
+    /// The operation with this activation in it.
+    fn with(&self, after: Activate) -> Operation {
+        Operation { kind: OperationKind::Activate(after), ..self.at.operation.clone() }
+    }
+
+    /// Begins the rollback.
+    fn give_up(&self, reason: String) -> Next {
+        let after = self.with(Activate { step: ActivateStep::Revert, ..self.activate.clone() });
+        changed(Operation {
+            message: format!("it is undone: {reason}"),
+            fault: Some(reason),
+            ..after
+        })
+    }
+
+    /// Waits until the nodes of the shards have the plugin.
+    fn spread(&self) -> Next {
+        let (copy, terms) = (self.at.copy, &self.activate.terms);
+        let needs = |node: &&String| {
+            copy.shards_of(&terms.shards).any(|shard| shard.nodes.values().any(|on| on == *node))
         };
+        let nodes: Vec<&String> = copy.nodes.keys().filter(needs).collect();
+        let after = Activate { step: ActivateStep::Activate, ..self.activate.clone() };
+        let afterwards = self.at.step(OperationKind::Activate(after));
+        spread(self.at, (&terms.plugin, &terms.version), &nodes, undone, afterwards)
     }
-    flush_nodes(cx, &record).await;
-    let restores = Some(switch.previous_before());
-    let change = ShardChange::Activate { plugin: from, allowance: before, force: true, restores };
-    match cx
-        .cluster
-        .change_shard(group, record.epoch, &change, FIND_WITHIN)
-        .await
-        .map_err(failed)?
-    {
-        ChangeOutcome::Applied(record) => {
-            publish_record(cx, &record).await?;
-            Ok(Attempt::Changed(after.into()))
-        }
-        ChangeOutcome::Refused(Refusal::Migration, reason) => {
-            let still = format!("; shard {} stays with it: {reason}", record.name);
-            after.fault.push_str(&still);
-            Ok(Attempt::Changed(after.into()))
-        }
-        ChangeOutcome::Refused(_, reason) => Attempt::wait(reason),
-        ChangeOutcome::StaleEpoch => Attempt::wait("the shard changed meanwhile"),
-    }
-}
 
-/// How a shard is, at its leader, or why it can have none any more.
-async fn look_or_why(
-    cx: &Context,
-    copy: &MetaState,
-    group: GroupId,
-) -> Result<Result<Look, String>, ControlError> {
-    match cx.cluster.look(group, FIND_WITHIN).await {
-        Ok(look) => Ok(Ok(look)),
-        Err(error) => match why_lost(&*cx.cluster, &*cx.runtime, copy, group).await {
-            Some(reason) => Ok(Err(reason)),
-            None => Err(failed(error)),
-        },
+    /// Goes on with the switch that is on record, or chooses the next shard.
+    fn switch_next(&self) -> Next {
+        let (copy, Activate { terms, switched, direction, .. }) = (self.at.copy, self.activate);
+        if let Some((group, _)) = switched.iter().find(|(_, switch)| switch.index.is_none()) {
+            if !copy.has_ended(*group) {
+                return look(*group, Purpose::Switch);
+            }
+            let mut after = self.activate.clone();
+            after.switched.remove(group);
+            return changed(self.with(after));
+        }
+        let named = match copy.plugin_named(&terms.plugin, &terms.version) {
+            Ok((id, _)) => id,
+            Err(gone) => return self.give_up(gone.to_string()),
+        };
+        let is_left = |shard: &&ShardDescriptor| {
+            !switched.contains_key(&shard.group)
+                && match direction {
+                    Direction::Forward => !runs(shard, &named, &terms.allowance()),
+                    Direction::Back => shard.plugin == named,
+                }
+        };
+        let left: Vec<_> = copy.shards_to_switch(self.activate).filter(is_left).collect();
+        let wanted = terms.canary.as_ref().map(|canary| &canary.shard);
+        let canary = left.iter().find(|shard| Some(&shard.name) == wanted);
+        let Some(shard) = canary.or(left.first()) else {
+            return done_with(summary(copy, self.activate));
+        };
+        if let Some(wanted) = wanted.filter(|_| canary.is_none() && switched.is_empty()) {
+            return self.give_up(format!(
+                "the canary, shard {wanted}, runs this version already or is gone: name a shard that \
+                 is still to be switched, or no canary"
+            ));
+        }
+        look(shard.group, Purpose::Choose(named))
     }
-}
 
-/// The switch of a shard to a plugin, with all that its undo needs.
-fn switch_of(record: &ShardDescriptor, to: &PluginId) -> Switch {
-    let (before, previous) = (record.allowance, record.previous_allowance);
-    Switch {
-        from: bytes_of(&record.plugin),
-        to: bytes_of(to),
-        index: 0,
-        fuel_before: before.fuel,
-        memory_bytes_before: before.memory_bytes,
-        fresh_instances_before: before.fresh_instances,
-        previous_fuel: previous.fuel,
-        previous_memory_bytes: previous.memory_bytes,
-        previous_fresh_instances: previous.fresh_instances,
-        slots: flattened(&record.slots),
-        warning: String::new(),
-        previous: record.previous.as_ref().map(bytes_of).unwrap_or_default(),
+    /// Puts a shard's switch on record.
+    fn choose(&self, shard: &ShardDescriptor, named: PluginId) -> Next {
+        let to = match (self.activate.direction, shard.previous) {
+            (Direction::Forward, _) => named,
+            (Direction::Back, Some(previous)) => previous,
+            (Direction::Back, None) => {
+                return self.give_up(format!("shard {} ran no other plugin before", shard.name));
+            }
+        };
+        let mut after = self.activate.clone();
+        after.switched.insert(shard.group, Switch::of(shard, to));
+        changed(Operation { message: format!("shard {} is next", shard.name), ..self.with(after) })
+    }
+
+    /// The plugin and the limits that a shard has after its switch on record.
+    fn goal(&self, group: GroupId) -> (PluginId, Allowance) {
+        let switch = &self.activate.switched[&group];
+        (switch.to, allowance_after(self.activate, switch))
+    }
+
+    fn try_switch(&self, shard: ShardDescriptor) -> Next {
+        // A child that was split off before the switch needs a switch of its own.
+        if has_unknown_child(&self.at.cx.newest.state, &shard) {
+            return wait(format!("shard {} is being split", shard.name));
+        }
+        let (to, allowance) = self.goal(shard.group);
+        if runs(&shard, &to, &allowance) {
+            return match self.at.publish(&shard) {
+                Some(publish) => ask(publish).resume(Stage::Published(Box::new(shard))),
+                None => self.note_switched(&shard),
+            };
+        }
+        if let Some(reason) = why_missing(self.at.copy, shard.nodes.values(), &to) {
+            return wait(reason);
+        }
+        let trial = Call::try_switch(shard.group, &to, allowance, self.activate.terms.force);
+        ask(trial).resume(Stage::Trial(Box::new(shard)))
+    }
+
+    fn propose(&self, shard: &ShardDescriptor) -> Next {
+        let ((plugin, allowance), force) = (self.goal(shard.group), self.activate.terms.force);
+        let change = ShardChange::Activate { plugin, allowance, force, restores: None };
+        ask(flush(shard))
+            .then(Call::Failpoint("activate"))
+            .then(Call::change(shard, change))
+            .resume(Stage::Switched { name: shard.name.clone() })
+    }
+
+    /// Notes the index at which a shard's switch took effect.
+    fn note_switched(&self, shard: &ShardDescriptor) -> Next {
+        let (mut after, mut message) = (self.activate.clone(), self.at.operation.message.clone());
+        if let Some(switch) = after.switched.get_mut(&shard.group) {
+            switch.index = Some(shard.activated_at.max(1));
+            message = format!("switched: {}", describe(&shard.name, switch));
+        }
+        if let Some(canary) = &after.terms.canary
+            && canary.shard == shard.name
+            && canary.watch_ms > 0
+        {
+            let until_ms = self.at.cx.unix_ms.saturating_add(canary.watch_ms);
+            after.step = ActivateStep::Watch { until_ms };
+        }
+        changed(Operation { message, ..self.with(after) })
+    }
+
+    /// Undoes the next switch. Shards that have inherited it meanwhile are put on record to be switched
+    /// back as well.
+    fn revert_next(&self) -> Next {
+        let Some((&group, switch)) = self.activate.switched.first_key_value() else {
+            return undone(self.at.operation.why_undone());
+        };
+        let mut after = self.activate.clone();
+        after.switched.remove(&group);
+        add_heirs(&mut after, self.at.copy, group, switch);
+        let (to, allowed) = self.goal(group);
+        let is_same = switch.from == to && switch.allowance_before.has_limits_of(&allowed);
+        if self.at.copy.has_ended(group) || is_same {
+            return self.reverted(after, "");
+        }
+        look(group, Purpose::Revert(Box::new(after)))
+    }
+
+    fn revert(&self, mut after: Box<Activate>, shard: &ShardDescriptor) -> Next {
+        // The newest state has to know every split that the descriptor shows. A later split changes the
+        // epoch, and the step is then repeated.
+        let newest = &self.at.cx.newest.state;
+        if has_unknown_child(newest, shard) {
+            return wait(format!("shard {} is being split", shard.name));
+        }
+        let switch = &self.activate.switched[&shard.group];
+        add_heirs(&mut after, newest, shard.group, switch);
+        let (to, allowed) = self.goal(shard.group);
+        if !runs(shard, &to, &allowed) {
+            // The switch must not arrive after the plugin is deleted.
+            let asks = ask_each(self.at.publish(shard)).then(stop_changes(shard));
+            return asks.resume(Stage::Voided(after));
+        }
+        let (plugin, allowance) = (switch.from, switch.allowance_before);
+        let restores = Some(switch.previous_before);
+        let change = ShardChange::Activate { plugin, allowance, force: true, restores };
+        let stage = Stage::Reverted { after, name: shard.name.clone() };
+        ask(flush(shard)).then(Call::change(shard, change)).resume(stage)
+    }
+
+    /// Notes that a shard needs no further undoing. `remark` is appended to the reason for the rollback.
+    fn reverted(&self, after: Activate, remark: &str) -> Next {
+        let fault = Some(format!("{}{remark}", self.at.operation.why_undone()));
+        changed(Operation { fault, ..self.with(after) })
     }
 }
 
 /// The shards that have inherited a switch: they were split off its group, or rebuilt from it.
 fn heirs(copy: &MetaState, group: GroupId, switch: &Switch) -> Vec<GroupId> {
-    let slots = switch.slot_ranges();
     let is_heir = |shard: &&ShardDescriptor| {
         shard.group > group
-            && overlap(&slots, &shard.slots)
-            && id_of(&switch.to) == Some(shard.plugin)
-            && (switch.index == 0 || switch.index == shard.activated_at.max(1))
+            && overlap(&switch.slots_before, &shard.slots)
+            && switch.to == shard.plugin
+            && switch.index.is_none_or(|index| index == shard.activated_at.max(1))
     };
     copy.user_shards().filter(is_heir).map(|shard| shard.group).collect()
 }
 
-fn add_heirs(operation: &mut Operation, copy: &MetaState, group: GroupId, switch: &Switch) {
+fn add_heirs(activate: &mut Activate, copy: &MetaState, group: GroupId, switch: &Switch) {
     for heir in heirs(copy, group, switch) {
-        operation.switched.entry(heir.0).or_insert_with(|| switch.clone());
+        activate.switched.entry(heir).or_insert_with(|| switch.clone());
     }
 }
 
 /// Whether a shard has given slots to a child that the cluster has not heard of yet.
 fn has_unknown_child(copy: &MetaState, parent: &ShardDescriptor) -> bool {
-    copy.operations.values().any(|split| {
-        split.is_running()
-            && split.step() == OperationStep::Split
-            && split.group == parent.group.0
-            && !copy.shards.contains_key(&GroupId(split.child))
-            && !overlap(&split.slot_ranges(), &parent.slots)
+    let running = copy.operations.values().filter(|operation| operation.is_running());
+    let mut cuts = running.filter_map(|operation| match &operation.kind {
+        OperationKind::Split(split) => Some(Cut::from(split)),
+        OperationKind::Create(create) if create.step == CreateStep::Make => {
+            Cut::of_creation(create)
+        }
+        _ => None,
+    });
+    cuts.any(|cut| {
+        cut.parent == parent.group
+            && !copy.shards.contains_key(&cut.child)
+            && !overlap(&cut.slots, &parent.slots)
     })
-}
-
-/// Undoes what was done, and says why.
-fn give_up(operation: &Operation, reason: String) -> Attempt {
-    let mut after = operation.clone();
-    after.set_step(OperationStep::Revert);
-    after.message = format!("it is undone: {reason}");
-    after.fault = reason;
-    Attempt::Changed(Box::new(after))
 }
 
 /// A switch that has taken effect. One of limits alone has the index of the plugin's activation.
 fn describe(shard: &str, switch: &Switch) -> String {
     match switch.from == switch.to {
         true => format!("{shard} (limits changed)"),
-        false => format!("{shard} from index {}", switch.index),
+        false => format!("{shard} from index {}", switch.index.unwrap_or(0)),
     }
 }
 
-/// From which index on each shard runs it.
-fn summary(copy: &MetaState, operation: &Operation, label: &str) -> String {
-    let name = |group: &u64| copy.shards.get(&GroupId(*group)).map(|shard| shard.name.as_str());
-    let switched = operation.switched.iter();
-    let shards: Vec<String> =
-        switched.filter_map(|(group, switch)| Some(describe(name(group)?, switch))).collect();
-    let warned = operation.switched.values().find(|switch| !switch.warning.is_empty());
-    let warning =
-        warned.map_or_else(String::new, |switch| format!("; warning: {}", switch.warning));
-    match (shards.as_slice(), operation.task.kind()) {
+/// The message of an activation that is done: the index of each shard's switch.
+fn summary(copy: &MetaState, activate: &Activate) -> String {
+    let label = format!("{} {}", activate.terms.plugin, activate.terms.version);
+    let described = |(group, switch)| Some(describe(&copy.shards.get(group)?.name, switch));
+    let shards: Vec<String> = activate.switched.iter().filter_map(described).collect();
+    let warning = activate.switched.values().find_map(|switch| switch.warning.as_ref());
+    let warning = warning.map_or_else(String::new, |warning| format!("; warning: {warning}"));
+    match (shards.as_slice(), activate.direction) {
         ([], _) => format!("the shards ran {label} already"),
-        (shards, TaskKind::RollBackPlugin) => format!("rolled back: {}", shards.join(", ")),
-        (shards, _) => format!("{label}: {}{warning}", shards.join(", ")),
+        (shards, Direction::Back) => format!("rolled back: {}", shards.join(", ")),
+        (shards, Direction::Forward) => format!("{label}: {}{warning}", shards.join(", ")),
     }
 }
 
@@ -372,25 +379,12 @@ fn runs(shard: &ShardDescriptor, plugin: &PluginId, allowance: &Allowance) -> bo
     shard.plugin == *plugin && shard.allowance.has_limits_of(allowance)
 }
 
-fn allowance_of(operation: &Operation) -> Allowance {
-    let (fuel, memory_bytes) = (operation.task.fuel, operation.task.memory_bytes);
-    Allowance { fuel, memory_bytes, ..Allowance::default() }
-}
-
-/// What each command of a shard may use once it is switched.
-fn allowance_after(operation: &Operation, switch: &Switch) -> Allowance {
-    match operation.task.kind() {
-        TaskKind::RollBackPlugin => switch.previous_before().allowance,
-        _ => allowance_of(operation),
+/// The limits of a shard's commands after its switch.
+fn allowance_after(activate: &Activate, switch: &Switch) -> Allowance {
+    match activate.direction {
+        Direction::Forward => activate.terms.allowance(),
+        Direction::Back => switch.previous_before.allowance,
     }
-}
-
-fn bytes_of(plugin: &PluginId) -> Bytes {
-    Bytes::copy_from_slice(plugin)
-}
-
-fn id_of(bytes: &Bytes) -> Option<PluginId> {
-    bytes.as_ref().try_into().ok()
 }
 
 #[cfg(test)]
@@ -411,11 +405,17 @@ mod tests {
 
     #[test]
     fn an_undone_switch_leaves_instances_as_they_were() {
-        let switch = Switch { fresh_instances_before: true, fuel_before: 7, ..Switch::default() };
-        let mut back = Operation::default();
-        back.task.set_kind(TaskKind::RollBackPlugin);
-        let expected = Allowance { fuel: 7, fresh_instances: true, ..Allowance::default() };
-        assert_eq!(switch.allowance_before(), expected);
+        let allowance = Allowance { fuel: 7, fresh_instances: true, ..Allowance::default() };
+        let switch =
+            Switch::of(&ShardDescriptor { allowance, ..ShardDescriptor::default() }, [2; 32]);
+        let back = Activate {
+            terms: Default::default(),
+            direction: Direction::Back,
+            slots: Vec::new(),
+            switched: Default::default(),
+            step: ActivateStep::Activate,
+        };
+        assert_eq!(switch.allowance_before, allowance);
         assert_eq!(allowance_after(&back, &switch), Allowance::default());
     }
 }

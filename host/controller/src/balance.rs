@@ -13,27 +13,26 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    task::Poll,
     time::{Duration, Instant},
 };
 
 use raft_kv_formats::peer::{TransferOrder, order::Kind};
 use raft_kv_topology::{
     ShardDescriptor,
-    meta::{Begin, Change, MetaState, Operation, Task, TaskKind},
+    meta::{Begin, Change, MetaState, Operation, Origin, Request},
 };
 use raft_lite::GroupId;
 
 use crate::{
-    context::Context, observed::Observed, orders::FIND_WITHIN, patience::Patience, port::Event,
-    runtime::Spawned,
+    call::{Call, FIND_WITHIN},
+    context::Context,
+    exchange::{Exchange, Job, Metric, Reply},
+    observed::Observed,
+    patience::Patience,
 };
 
 use sizes::Load;
 
-/// Between two decisions.
-const DECIDE_EVERY: Duration = Duration::from_millis(250);
 /// Operations of its own that run at once.
 const AT_ONCE: usize = 2;
 /// An operation of which nothing comes for longer than a node may be silent takes up
@@ -78,22 +77,21 @@ impl BalancerConfig {
     }
 }
 
-/// See the module.
+/// The memory of the balancer between two decisions.
 pub(crate) struct Balancer {
     config: BalancerConfig,
-    decided: Option<Instant>,
     /// Something was seen since a leader was last asked to hand over.
     may_transfer: bool,
-    /// Since when each thing that is not as it should be is so.
+    /// The time at which each imbalance was first seen.
     since: BTreeMap<String, Instant>,
-    /// What was refused, and when: it is not asked for again at once.
+    /// The descriptions of refused requests, and when: they are not repeated at once.
     refused: BTreeMap<String, Instant>,
     loads: BTreeMap<GroupId, Load>,
-    /// What was decided and is being begun.
-    acting: Option<Spawned<Result<(), String>>>,
+    /// The decision that is being carried out.
+    acting: Option<Decision>,
 }
 
-/// What a decision goes by.
+/// The inputs of a decision.
 struct View<'a> {
     observed: &'a Observed,
     copy: &'a MetaState,
@@ -104,19 +102,21 @@ struct View<'a> {
     shards: Vec<&'a ShardDescriptor>,
 }
 
-/// Something to do.
-#[allow(clippy::large_enum_variant, reason = "there is one at a time")]
 #[derive(Debug, PartialEq)]
 enum Decision {
-    Begin(Task, &'static str, String),
-    Transfer { group: GroupId, shard: String, to: String },
+    /// A request, the name of the rule behind it, and the reason in words.
+    Begin(Request, &'static str, String),
+    Transfer {
+        group: GroupId,
+        shard: String,
+        to: String,
+    },
 }
 
 impl Balancer {
     pub(crate) fn new(config: BalancerConfig) -> Self {
         Balancer {
             config,
-            decided: None,
             may_transfer: false,
             since: BTreeMap::new(),
             refused: BTreeMap::new(),
@@ -131,25 +131,29 @@ impl Balancer {
         self.may_transfer = true;
     }
 
-    /// Has what is most urgent begun, unless it is still at that.
-    pub(crate) fn look_after(&mut self, cx: &Arc<Context>, copy: &MetaState) {
-        let now = cx.now();
-        if let Some(Poll::Ready(acted)) = self.acting.as_mut().map(Spawned::take_result) {
-            self.acting = None;
-            if let Some(Err(what)) = acted {
-                self.refused.insert(what, now);
+    /// Carries out the most urgent decision, unless it is busy with the last one.
+    pub(crate) fn review(&mut self, cx: &Context, exchange: &mut Exchange) {
+        if !cx.newest.state.balancer {
+            self.since.clear();
+        } else if self.acting.is_none() {
+            self.acting = self.decide(&cx.observed, &cx.newest.state, cx.now);
+            if let Some(decision) = &self.acting {
+                carry_out(decision, exchange);
             }
         }
-        if !copy.balancer {
-            self.since.clear();
-        } else if self.acting.is_none() && self.decided.is_none_or(|at| now >= at + DECIDE_EVERY) {
-            self.decided = Some(now);
-            let decision = self.decide(&cx.observed.read(), copy, now);
-            if let Some(decision) = decision {
-                let own = Arc::clone(cx);
-                let act = async move { carry_out_decision(&own, decision).await };
-                self.acting = Some(Spawned::new(&*cx.runtime, act));
+    }
+
+    /// Takes the reply to the last decision.
+    pub(crate) fn resume(&mut self, reply: Reply, now: Instant) {
+        match (self.acting.take(), reply.one()) {
+            (Some(Decision::Begin(request, ..)), Err(error)) => {
+                tracing::warn!("balancer: it does not begin: {error}");
+                self.refused.insert(request.to_string(), now);
             }
+            (Some(Decision::Transfer { shard, .. }), Err(error)) => {
+                tracing::info!("balancer: {shard} is not handed over: {}", error.cause());
+            }
+            _ => {}
         }
     }
 
@@ -181,7 +185,7 @@ impl Balancer {
             self.split_large(&view),
             self.merge_small(&view, &mut wrong),
         ];
-        // What is as it should be again begins anew.
+        // An imbalance that has ended counts from zero the next time.
         self.since.retain(|what, _| wrong.contains(what));
         decisions.into_iter().flatten().next().filter(|_| !is_busy)
     }
@@ -200,45 +204,29 @@ impl Balancer {
     }
 
     /// The decision to begin this, unless it was refused just now.
-    fn begin(&self, task: Task, reason: &'static str, why: String) -> Option<Decision> {
-        let is_refused = self.refused.contains_key(&description(&task));
-        (!is_refused).then_some(Decision::Begin(task, reason, why))
+    fn begin(&self, request: Request, reason: &'static str, why: String) -> Option<Decision> {
+        let is_refused = self.refused.contains_key(&request.to_string());
+        (!is_refused).then_some(Decision::Begin(request, reason, why))
     }
 }
 
-/// Begins what the balancer decided; if that is refused, says what it was.
-async fn carry_out_decision(cx: &Context, decision: Decision) -> Result<(), String> {
-    match decision {
-        Decision::Begin(task, reason, why) => {
-            let (kind, what) = (task.kind().name(), description(&task));
-            tracing::info!("balancer: {what}, because {why}");
-            cx.cluster.record(Event::Decision { kind, reason });
-            let begin = Begin { task, request_id: 0, reason: format!("balancer: {why}") };
-            cx.cluster.tell_meta(Change::Begin(begin)).await.map_err(|error| {
-                tracing::warn!("balancer: it does not begin: {error}");
-                what
-            })
+fn carry_out(decision: &Decision, exchange: &mut Exchange) {
+    let (call, kind, reason) = match decision {
+        Decision::Begin(request, reason, why) => {
+            tracing::info!("balancer: {request}, because {why}");
+            let begin = Begin::new(request.clone(), 0, &Origin::Balancer(why.clone()));
+            (Call::TellMeta(Change::Begin(begin)), request.name(), *reason)
         }
         Decision::Transfer { group, shard, to } => {
             tracing::info!("balancer: {to} takes over {shard}, because it leads the fewest");
-            cx.cluster.record(Event::Decision { kind: "transfer_leader", reason: "leaders" });
-            let kind = Kind::Transfer(TransferOrder { group: group.0, to });
-            if let Err(error) = cx.cluster.order_leader(group, kind, FIND_WITHIN).await {
-                tracing::info!("balancer: {shard} is not handed over: {error}");
-            }
-            Ok(())
+            let kind = Kind::Transfer(TransferOrder { group: group.0, to: to.clone() });
+            (
+                Call::OrderLeader { group: *group, kind, within: FIND_WITHIN },
+                "transfer_leader",
+                "leaders",
+            )
         }
-    }
-}
-
-fn description(task: &Task) -> String {
-    Operation { task: task.clone(), ..Operation::default() }.description()
-}
-
-/// Something to do with a shard's replicas.
-pub(crate) fn task(kind: TaskKind, shard: &str, from: &str, to: &str) -> Task {
-    let (shard, from, to) = (shard.to_owned(), from.to_owned(), to.to_owned());
-    let mut task = Task { shard, from, to, ..Task::default() };
-    task.set_kind(kind);
-    task
+    };
+    exchange.record(Metric::Decision { kind, reason });
+    exchange.call(Job::Balancer, call);
 }

@@ -1,47 +1,50 @@
-//! What the controller's tasks share.
+//! The facts that all decisions go by.
 
 use std::{
+    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use parking_lot::RwLock;
 use raft_kv_topology::{PluginId, meta::MetaState};
-use raft_lite::GroupId;
 
-use crate::{
-    balance::BalancerConfig,
-    observed::Observed,
-    port::ClusterPort,
-    runtime::Runtime,
-    survey::{Survey, survey},
-};
+use crate::{balance::BalancerConfig, observed::Observed};
 
-/// The first argument of every step.
+/// The time of an event.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// By a clock that never goes back.
+    pub instant: Instant,
+    /// The cluster's time, in milliseconds since 1970.
+    pub unix_ms: u64,
+}
+
+/// The cluster as the controller's node sees it, without asking another.
+#[derive(Clone, Debug, Default)]
+pub struct Observation {
+    /// The node's copy of meta's state. It may be behind.
+    pub state: Arc<MetaState>,
+    /// The node itself, and the nodes that it has a connection to.
+    pub reachable: BTreeSet<String>,
+}
+
 pub(crate) struct Context {
-    pub(crate) cluster: Arc<dyn ClusterPort>,
-    pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) balancer: BalancerConfig,
     /// The plugin that the cluster's first shards ran.
     pub(crate) default_plugin: PluginId,
-    /// What this node has seen of the others since it began to lead.
-    pub(crate) observed: RwLock<Observed>,
+    pub(crate) newest: Observation,
+    /// The nodes' reports since this node began to lead.
+    pub(crate) observed: Observed,
+    pub(crate) now: Instant,
+    pub(crate) unix_ms: u64,
 }
 
 impl Context {
-    pub(crate) fn now(&self) -> Instant {
-        self.runtime.now()
-    }
-
     pub(crate) fn since(&self, earlier: Instant) -> Duration {
-        self.now().saturating_duration_since(earlier)
+        self.now.saturating_duration_since(earlier)
     }
 
-    pub(crate) async fn sleep(&self, time: Duration) {
-        self.runtime.sleep_until(self.now() + time).await;
-    }
-
-    pub(crate) async fn survey(&self, copy: &MetaState, group: GroupId) -> Option<Survey> {
-        survey(&*self.cluster, &*self.runtime, copy, group).await
+    pub(crate) fn is_reachable(&self, node: &str) -> bool {
+        self.newest.reachable.contains(node)
     }
 }

@@ -1,57 +1,82 @@
-//! Creating a shard in slots that have no owner: it is founded closed, put on record, and then opened.
+//! Creating a shard. In slots without an owner it is founded closed, put on record, and then opened;
+//! otherwise it is split off another shard. Then its replicas move to their nodes.
 
 use raft_kv_topology::{
-    MergeId, ShardChange,
-    meta::{MetaState, Operation, OperationStep},
+    ShardChange,
+    meta::{Create, CreateStep, OperationKind},
     node_number,
 };
-use raft_lite::GroupId;
 
 use crate::{
-    context::Context,
-    error::{ControlError, failed},
-    orders::{self, FIND_WITHIN},
-    steps::Attempt,
+    attempt::{Attempt, Next, ask, ask_each, done, undone, wait},
+    call::Call,
+    exchange::Reply,
+    migrate::{migrate, next_spread, undo_move},
+    split::{self, Cut},
 };
 
-/// Has the first replica of a new shard made. It serves nobody before the cluster
-/// knows of it.
-pub(crate) async fn found(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    let known = copy.shards.get(&GroupId(operation.child));
-    if known.is_some_and(|known| !known.is_closed() || !operation.is_undone()) {
-        // On record before it is opened: what may have taken writes can not be undone.
-        return Ok(Attempt::Next(OperationStep::Move));
-    }
-    if operation.is_undone() {
-        // With that the shard ends, wherever it is.
-        return Attempt::undone(operation.why_undone());
-    }
-    let Some(node) = operation.task.nodes.first() else {
-        return Attempt::undone("there is no node to put it on");
-    };
-    let entry = copy.node_named(node)?;
-    let number = node_number(node);
-    let plugin = copy.user_shards().next().map_or(cx.default_plugin, |shard| shard.plugin);
-    let record = copy.to_be_founded(operation, node, plugin);
-    cx.cluster.order(number, orders::found(&record, entry.folder)).await.map_err(failed)?;
-    Attempt::wait(format!("node {node} is making the first replica"))
+pub(crate) enum Stage {
+    Opening,
 }
 
-/// Has a new shard take commands.
-pub(crate) async fn open(
-    cx: &Context,
-    group: GroupId,
-    merge: MergeId,
-) -> Result<Attempt, ControlError> {
-    cx.cluster.failpoint("create-open").await;
-    let look = cx.cluster.look(group, FIND_WITHIN).await.map_err(failed)?;
-    if look.record.is_closed() {
-        let (epoch, open) = (look.record.epoch, ShardChange::Unfreeze { merge });
-        cx.cluster.change_shard(group, epoch, &open, FIND_WITHIN).await.map_err(failed)?;
+pub(crate) fn begin(at: &Attempt<'_>, create: &Create) -> Next {
+    let to_move =
+        || at.step(OperationKind::Create(Create { step: CreateStep::Move, ..create.clone() }));
+    match (create.step, Cut::of_creation(create)) {
+        (CreateStep::Make, Some(cut)) => split::begin(at, cut, to_move()),
+        (CreateStep::Make, None) => found(at, create, to_move()),
+        (CreateStep::Move, _) => place(at, create),
     }
-    Attempt::wait("the cluster is being told of the new shard")
+}
+
+pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
+    match stage {
+        Stage::Opening => {
+            let shard = reply.look()?.record;
+            let open = ShardChange::Unfreeze { merge: at.operation.merge() };
+            ask_each(shard.is_closed().then(|| Call::change(&shard, open)))
+                .before(wait("the cluster is being told of the new shard"))
+        }
+    }
+}
+
+/// Has the first replica made. It serves nobody before meta knows of it.
+fn found(at: &Attempt<'_>, create: &Create, afterwards: Next) -> Next {
+    let Attempt { cx, copy, operation, .. } = at;
+    let known = copy.shards.get(&create.child);
+    if known.is_some_and(|known| !known.is_closed() || !operation.is_undone()) {
+        // The step is on record before the shard is opened: after a write there is no rollback.
+        return afterwards;
+    }
+    if operation.is_undone() {
+        // The rollback ends the group, wherever it is.
+        return undone(operation.why_undone());
+    }
+    let Some(node) = create.nodes.first() else {
+        return undone("there is no node to put it on");
+    };
+    let folder = copy.node_named(node)?.folder;
+    let plugin = copy.user_shards().next().map_or(cx.default_plugin, |shard| shard.plugin);
+    let shard = create.first_record(copy, operation.merge(), node, plugin);
+    ask(Call::found(node_number(node), &shard, folder))
+        .before(wait(format!("node {node} is making the first replica")))
+}
+
+/// Opens the shard, and moves its replicas to their nodes.
+fn place(at: &Attempt<'_>, create: &Create) -> Next {
+    let Some(shard) = at.copy.shards.get(&create.child) else {
+        return undone("the shard is gone");
+    };
+    if shard.is_closed() {
+        return ask(Call::Failpoint("create-open"))
+            .then(Call::look(shard.group))
+            .resume(Stage::Opening);
+    }
+    let Some(wanted) = next_spread(shard, &create.nodes) else { return done() };
+    if at.operation.is_undone() {
+        let (why, name) = (at.operation.why_undone(), &shard.name);
+        let nodes = shard.node_ids(&shard.membership.voters).join(", ");
+        return undo_move(shard, wanted, format!("{why}; shard {name} stays, on {nodes}"), done());
+    }
+    migrate(shard, &wanted, wait("the shard's replicas spread"))
 }

@@ -2,50 +2,56 @@
 
 use raft_kv_topology::{
     Phase, Refusal,
-    meta::{Change, EndShard, MetaState, Observe, Operation},
+    meta::{Change, Delete, EndShard},
 };
-use raft_lite::GroupId;
 
 use crate::{
-    context::Context,
-    error::{ControlError, failed},
-    orders::{ChangeOutcome, FIND_WITHIN},
-    steps::Attempt,
+    attempt::{Attempt, Next, ask, done, undone, wait},
+    call::{Call, ChangeOutcome, Look},
+    exchange::Reply,
 };
 
-pub(crate) async fn retire(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    let group = GroupId(operation.group);
-    if copy.has_ended(group) {
-        return Attempt::done();
+pub(crate) enum Stage {
+    Looking,
+    Retiring,
+}
+
+pub(crate) fn begin(at: &Attempt<'_>, delete: &Delete) -> Next {
+    if at.copy.has_ended(delete.group) {
+        return done();
     }
-    cx.cluster.failpoint("delete").await;
-    let look = cx.cluster.look(group, FIND_WITHIN).await.map_err(failed)?;
-    if look.record.phase == Phase::Retired {
-        cx.cluster.failpoint("delete-end").await;
-        // What it took in has ended, too.
-        let records = vec![look.record.encode().into()];
-        cx.cluster.tell_meta(Change::Observe(Observe { records })).await?;
-        let end = EndShard { group: group.0, last_index: look.last_index, deletion: None };
-        cx.cluster.tell_meta(Change::EndShard(end)).await?;
-        cx.cluster.failpoint("delete-ended").await;
-        return Attempt::done();
+    ask(Call::Failpoint("delete")).then(Call::look(delete.group)).resume(Stage::Looking)
+}
+
+pub(crate) fn resume(at: &Attempt<'_>, delete: &Delete, stage: Stage, reply: Reply) -> Next {
+    match stage {
+        Stage::Looking => match reply.look()? {
+            look if look.record.phase == Phase::Retired => end(&look),
+            look => {
+                let retire = Call::change(&look.record, delete.retirement(at.operation));
+                ask(retire).resume(Stage::Retiring)
+            }
+        },
+        Stage::Retiring => match reply.outcome()? {
+            ChangeOutcome::Applied(_) if at.operation.cancelled => undone("it was cancelled"),
+            ChangeOutcome::Applied(_) | ChangeOutcome::StaleEpoch => {
+                wait("the shard is being retired")
+            }
+            ChangeOutcome::Refused(Refusal::NotEmpty, _) => {
+                let name = &delete.shard;
+                undone(format!("shard {name} is not empty: delete it with force to lose its data"))
+            }
+            ChangeOutcome::Refused(refusal, _) => wait(refusal.to_string()),
+        },
     }
-    let (epoch, change) = (look.record.epoch, operation.retirement());
-    match cx.cluster.change_shard(group, epoch, &change, FIND_WITHIN).await.map_err(failed)? {
-        ChangeOutcome::Applied(_) if operation.cancelled => Attempt::undone("it was cancelled"),
-        ChangeOutcome::Applied(_) | ChangeOutcome::StaleEpoch => {
-            Attempt::wait("the shard is being retired")
-        }
-        ChangeOutcome::Refused(Refusal::NotEmpty, _) => {
-            let name = &operation.task.shard;
-            Attempt::undone(format!(
-                "shard {name} is not empty: delete it with force to lose its data"
-            ))
-        }
-        ChangeOutcome::Refused(refusal, _) => Attempt::wait(refusal.to_string()),
-    }
+}
+
+fn end(look: &Look) -> Next {
+    let end = EndShard { group: look.record.group.0, last_index: look.last_index, deletion: None };
+    ask(Call::Failpoint("delete-end"))
+        // The groups that it absorbed have ended, too.
+        .then(Call::observe(&look.record))
+        .then(Call::TellMeta(Change::EndShard(end)))
+        .then(Call::Failpoint("delete-ended"))
+        .before(done())
 }

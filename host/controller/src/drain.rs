@@ -4,82 +4,98 @@ use std::time::{Duration, Instant};
 
 use raft_kv_topology::{
     ShardDescriptor,
-    meta::{Begin, Change, MetaState, Operation, OperationStep, Outcome, Task, TaskKind},
+    meta::{
+        Begin, Change, MetaState, Movement, Operation, OperationKind, Origin, Outcome, RemoveNode,
+        RemoveNodeStep, Request,
+    },
     node_number,
 };
 
 use crate::{
-    balance::task, context::Context, error::ControlError, observed::Observed, orders,
-    steps::Attempt,
+    attempt::{Asks, Attempt, Next, ask, done, undone, wait},
+    call::Call,
+    error::ControlError,
+    exchange::Reply,
+    observed::Observed,
 };
 
 /// Operations that empty a node at once.
 const AT_ONCE: usize = 2;
-/// Before one that was undone is begun again.
+/// The pause before a move that was rolled back is begun again.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// Has a node's replicas moved away.
-pub(crate) async fn drain(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    let node = &operation.task.from;
-    if operation.cancelled {
-        return Attempt::undone("it was cancelled");
+pub(crate) enum Stage {
+    /// Meta lists no replica on the node; its own report is asked for.
+    Checking,
+    Leaving,
+}
+
+pub(crate) fn begin(at: &Attempt<'_>, removal: &RemoveNode) -> Next {
+    let node = &removal.node;
+    match removal.step {
+        RemoveNodeStep::Leave if !at.copy.nodes.contains_key(node) => done(),
+        _ if at.operation.cancelled => undone("it was cancelled"),
+        RemoveNodeStep::Drain => drain(at, node),
+        RemoveNodeStep::Leave => {
+            ask(Call::TellMeta(Change::DropNode(node.clone()))).resume(Stage::Leaving)
+        }
     }
+}
+
+pub(crate) fn resume(at: &Attempt<'_>, removal: &RemoveNode, stage: Stage, reply: Reply) -> Next {
+    let node = &removal.node;
+    let go_to = |step| at.step(OperationKind::RemoveNode(RemoveNode { node: node.clone(), step }));
+    match stage {
+        // Once the node is removed, nobody tells it to delete its replicas.
+        Stage::Checking => match reply.response().ok().and_then(|answer| answer.report) {
+            Some(report) if !report.replicas.is_empty() => {
+                wait(format!("node {node} is removing its replicas"))
+            }
+            _ => go_to(RemoveNodeStep::Leave),
+        },
+        Stage::Leaving => match reply.one() {
+            Ok(_) => done(),
+            // An earlier operation gave it a replica meanwhile.
+            Err(ControlError::Conflict(_)) => go_to(RemoveNodeStep::Drain),
+            Err(error) => Err(error),
+        },
+    }
+}
+
+/// Begins the next moves off the node.
+fn drain(at: &Attempt<'_>, node: &str) -> Next {
+    let Attempt { cx, copy, .. } = at;
     let left = copy.shards_on(node).count();
     if left == 0 {
-        cx.cluster.failpoint("drain-leave").await;
-        // Once it is forgotten nobody tells it that its replicas are to go.
-        if let Ok(answer) = cx.cluster.order(node_number(node), orders::report()).await
-            && answer.report.is_some_and(|report| !report.replicas.is_empty())
-        {
-            return Attempt::wait(format!("node {node} is removing its replicas"));
-        }
-        return Ok(Attempt::Next(OperationStep::Leave));
+        let report = Call::report(node_number(node));
+        return ask(Call::Failpoint("drain-leave")).then(report).resume(Stage::Checking);
     }
-    let (tasks, obstacle) =
-        cx.observed.read().next_drains(copy, operation, cx.balancer.patience().silence, cx.now());
-    let reason = format!("node {node} is to be removed");
-    for task in tasks {
-        if let Some(failure) = undone_lately(copy, &task.shard, &reason, cx.cluster.unix_ms()) {
-            return Attempt::wait(failure);
+    let (requests, obstacle) =
+        cx.observed.next_drains(copy, node, cx.balancer.patience().silence, cx.now);
+    let origin = Origin::Removal(node.to_owned());
+    let mut asks = Asks::default();
+    for request in requests {
+        if let Some(failure) = undone_lately(copy, &request, &origin, cx.unix_ms) {
+            return asks.before(wait(failure));
         }
-        let begin = Begin { task, request_id: 0, reason: reason.clone() };
-        cx.cluster.tell_meta(Change::Begin(begin)).await?;
+        asks = asks.then(Call::TellMeta(Change::Begin(Begin::new(request, 0, &origin))));
     }
     let obstacle = obstacle.map(|obstacle| format!(": {obstacle}")).unwrap_or_default();
-    Attempt::wait(format!("{left} replicas are left on node {node}{obstacle}"))
+    asks.before(wait(format!("{left} replicas are left on node {node}{obstacle}")))
 }
 
-/// Has a node without replicas forgotten.
-pub(crate) async fn leave(
-    cx: &Context,
+/// The reason for which a recent operation of this origin on the same shard was rolled back. The request
+/// would fare no better.
+fn undone_lately(
     copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    let node = &operation.task.from;
-    if !copy.nodes.contains_key(node) {
-        return Attempt::done();
-    }
-    if operation.cancelled {
-        return Attempt::undone("it was cancelled");
-    }
-    match cx.cluster.tell_meta(Change::DropNode(node.clone())).await {
-        Ok(()) => Attempt::done(),
-        // An operation begun before gave it a replica meanwhile.
-        Err(ControlError::Conflict(_)) => Ok(Attempt::Next(OperationStep::Drain)),
-        Err(error) => Err(error),
-    }
-}
-
-/// Why an operation on a shard that was begun for this reason was undone, if that is not long ago:
-/// it would be again.
-fn undone_lately(copy: &MetaState, shard: &str, reason: &str, now_ms: u64) -> Option<String> {
+    request: &Request,
+    origin: &Origin,
+    now_ms: u64,
+) -> Option<String> {
     let is_meant = |operation: &&Operation| {
-        operation.outcome() == Outcome::RolledBack
-            && (operation.task.shard.as_str(), operation.reason.as_str()) == (shard, reason)
+        operation.outcome == Outcome::RolledBack
+            && operation.origin == *origin
+            && operation.kind.request().shard() == request.shard()
             && operation.ended_ms + AGAIN_AFTER.as_millis() as u64 > now_ms
     };
     let undone = copy.operations.values().rfind(is_meant)?;
@@ -87,33 +103,35 @@ fn undone_lately(copy: &MetaState, shard: &str, reason: &str, now_ms: u64) -> Op
 }
 
 impl Observed {
-    /// What is to be begun now to empty a node, and what keeps the other replicas there, if
-    /// anything does. An operation of which nothing has come for so long takes up no other's place.
+    /// The moves off a node to begin now, and the obstacle to the others, if there is one. A move that is
+    /// stuck does not count against the limit.
     pub(crate) fn next_drains(
         &self,
         copy: &MetaState,
-        removal: &Operation,
+        node: &str,
         stuck_after: Duration,
         now: Instant,
-    ) -> (Vec<Task>, Option<String>) {
-        let node = &removal.task.from;
+    ) -> (Vec<Request>, Option<String>) {
         let is_under_way = |o: &&Operation| {
-            let is_other = o.id != removal.id && o.task.from == *node;
+            let is_removal = matches!(o.kind, OperationKind::RemoveNode(_));
+            let is_other = !is_removal && o.kind.source_node() == Some(node);
             is_other && o.is_running() && self.waits.idle(o.id, now) < stuck_after
         };
         let under_way = copy.operations.values().filter(is_under_way).count();
         let free = copy.shards_on(node).filter(|shard| copy.operation_on(shard.group).is_none());
-        let (mut tasks, mut obstacle) = (Vec::new(), None);
+        let (mut requests, mut obstacle) = (Vec::new(), None);
         for shard in free {
-            if under_way + tasks.len() >= AT_ONCE {
+            if under_way + requests.len() >= AT_ONCE {
                 break;
             }
             match self.drain_of(copy, shard, node, now) {
-                Ok(task) => tasks.push(task),
+                Ok(movement) => {
+                    requests.push(Request::Move { shard: shard.name.clone(), movement })
+                }
                 Err(reason) => obstacle = Some(reason),
             }
         }
-        (tasks, obstacle)
+        (requests, obstacle)
     }
 
     /// How a shard's replica leaves a node, or why it can not.
@@ -123,21 +141,21 @@ impl Observed {
         shard: &ShardDescriptor,
         node: &str,
         now: Instant,
-    ) -> Result<Task, String> {
+    ) -> Result<Movement, String> {
         let name = &shard.name;
         if !self.is_led(shard, now) {
             return Err(format!("{name} has no leader"));
         }
         if let Some(to) = self.best_node(copy, shard, now) {
-            return Ok(task(TaskKind::Migrate, name, node, &to));
+            return Ok(Movement::Migrate { from: node.to_owned(), to });
         }
-        // What a node has that is down is worth nothing.
+        // A replica on a node that is down is not worth waiting for.
         if !self.is_down(node, now) && self.may_take_later(copy, shard, now) {
             return Err(format!("no other node has room for a replica of {name}"));
         }
         match shard.membership.voters.len() {
             0 | 1 => Err(format!("no other node could take the only replica of {name}")),
-            _ => Ok(task(TaskKind::RemoveReplica, name, node, "")),
+            _ => Ok(Movement::Remove { from: node.to_owned() }),
         }
     }
 }

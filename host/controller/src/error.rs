@@ -27,7 +27,17 @@ impl From<MetaError> for ControlError {
     }
 }
 
-/// The error of a step whose order failed.
-pub(crate) fn failed(error: RequestError) -> ControlError {
-    ControlError::Unavailable(error)
+impl ControlError {
+    /// The error of a call that will never be answered.
+    pub(crate) fn lost() -> Self {
+        ControlError::Unavailable(RequestError::OutcomeUnknown("no answer came".to_owned()))
+    }
+
+    /// Its text, without saying that the shard is unavailable.
+    pub fn cause(&self) -> String {
+        match self {
+            ControlError::Unavailable(error) => error.to_string(),
+            other => other.to_string(),
+        }
+    }
 }

@@ -2,35 +2,37 @@
 //! from the majority is taken out of service at once and rebuilt; without a majority none of them
 //! serves any more, and people are told.
 //!
-//! What is compared is the rolling hash over everything applied (indexes, write sets, responses) at the
+//! It compares the rolling hash over everything applied (indexes, write sets, responses) at the
 //! same index. That finds commands whose outcome differs from replica to replica: a plugin that is not
 //! deterministic, or a defect of the host. It does not find a disk that changes what is stored.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
-use raft_kv_formats::peer::{FenceOrder, Order, order::Kind};
 use raft_kv_topology::{
-    Allowance, ShardChange, ShardDescriptor, ShardRecord, meta::MetaState, node_number,
+    Allowance, ShardChange, ShardDescriptor, ShardRecord,
+    meta::{Begin, Change, MetaState, Origin, Request},
+    node_number,
 };
 use raft_lite::{GroupId, Index, ReplicaId};
 
 use crate::{
+    call::{Call, ChangeOutcome},
     context::Context,
-    orders::ChangeOutcome,
-    port::Event,
-    repair::{Rebuilds, begin_rebuild, differed_lately},
+    error::ControlError,
+    exchange::{Exchange, Job, Metric, Reply},
+    repair::{Broken, Rebuilds, differed_lately, to_rebuild},
     reports::Seen,
 };
 
-/// How the reason begins that a differing replica is taken out of service for.
+/// The start of the reason for which a differing replica is fenced.
 pub(crate) const DIFFERS: &str = "its state at index";
-/// Within this a shard is changed.
+/// The time limit of the search for a shard's leader.
 const CHANGED_WITHIN: Duration = Duration::from_secs(5);
 
-/// What a replica said of its state.
+/// A replica's report of its state.
 #[derive(Debug)]
 struct Said {
     node: String,
@@ -49,8 +51,115 @@ struct Divergence {
     is_minority: bool,
 }
 
-/// Compares the replicas that reported, and acts on what differs.
-pub(crate) async fn compare_replicas(cx: &Context, copy: &MetaState, seen: &Seen) {
+/// A consequence of a round of reports.
+enum Duty {
+    /// Has each command of a shard run on an instance of its own, from one index on, so that nothing a
+    /// plugin remembers between commands can make a difference. It begins with a look at the shard.
+    StopReusing {
+        group: GroupId,
+        shard: String,
+        plugin: String,
+    },
+    /// The change that follows the look.
+    FreshInstances(Box<ShardDescriptor>),
+    Fence {
+        group: GroupId,
+        replica: ReplicaId,
+        of: Broken,
+    },
+    Rebuild(Broken),
+}
+
+/// The duties from the last round of reports that the guard took up. The first one is under way.
+#[derive(Default)]
+pub(crate) struct Guard(VecDeque<Duty>);
+
+impl Guard {
+    /// Takes up a round of reports, unless it is busy with an earlier one.
+    pub(crate) fn check(&mut self, seen: &Seen, cx: &Context, exchange: &mut Exchange) {
+        if self.0.is_empty() {
+            let copy = &cx.newest.state;
+            self.0.extend(compare_replicas(copy, seen, cx.unix_ms));
+            self.0.extend(to_rebuild(copy, seen, cx.unix_ms).into_iter().map(Duty::Rebuild));
+            self.begin_next(exchange);
+        }
+    }
+
+    /// Ends the duty under way. One that fails comes up again in a later round.
+    pub(crate) fn resume(&mut self, reply: Reply, exchange: &mut Exchange) {
+        let silent = |what: &str, name: &str, error: ControlError| {
+            tracing::warn!("guard: {what} {name} does not answer: {}", error.cause());
+        };
+        match self.0.pop_front() {
+            Some(Duty::StopReusing { shard, .. }) => match reply.look() {
+                Ok(look) => self.0.push_front(Duty::FreshInstances(Box::new(look.record))),
+                Err(error) => silent("shard", &shard, error),
+            },
+            Some(Duty::FreshInstances(shard)) => match reply.outcome() {
+                Ok(ChangeOutcome::Applied(_)) => {}
+                Ok(_) => tracing::warn!(
+                    "guard: shard {} is busy; its plugin goes on as it is",
+                    shard.name
+                ),
+                Err(error) => silent("shard", &shard.name, error),
+            },
+            Some(Duty::Fence { of, .. }) => {
+                if let Err(error) = reply.one() {
+                    silent("node", &of.node, error);
+                }
+            }
+            Some(Duty::Rebuild(_)) => {
+                if let Err(error) = reply.one() {
+                    tracing::warn!("guard: the replica is not rebuilt now: {error}");
+                }
+            }
+            None => {}
+        }
+        self.begin_next(exchange);
+    }
+
+    fn begin_next(&self, exchange: &mut Exchange) {
+        let within = CHANGED_WITHIN;
+        let call = match self.0.front() {
+            None => return,
+            Some(Duty::StopReusing { group, shard, plugin }) => {
+                tracing::error!(
+                    "guard: replicas of shard {shard} differed twice within an hour: {plugin} is not \
+                     deterministic. Each command gets an instance of its own from now on, which is slower. \
+                     Does the plugin keep anything in a static? `raft-kv-plugin test --determinism` finds it"
+                );
+                Call::Look { group: *group, within }
+            }
+            Some(Duty::FreshInstances(shard)) => {
+                let (plugin, allowance) =
+                    (shard.plugin, Allowance { fresh_instances: true, ..shard.allowance });
+                let change =
+                    ShardChange::Activate { plugin, allowance, force: true, restores: None };
+                Call::Change { group: shard.group, epoch: shard.epoch, change, within }
+            }
+            Some(Duty::Fence { group, replica, of: Broken { shard, node, reason } }) => {
+                tracing::error!(
+                    "guard: shard {shard} on node {node} is taken out of service: {reason}"
+                );
+                exchange.record(Metric::Fenced { shard: shard.clone() });
+                Call::fence(node_number(node), *group, *replica, reason.clone())
+            }
+            Some(Duty::Rebuild(Broken { shard, node, reason })) => {
+                tracing::info!("guard: the replica of {shard} on {node} is rebuilt: {reason}");
+                let request = Request::Rebuild { shard: shard.clone(), node: node.clone() };
+                Call::TellMeta(Change::Begin(Begin::new(
+                    request,
+                    0,
+                    &Origin::Guard(reason.clone()),
+                )))
+            }
+        };
+        exchange.call(Job::Guard, call);
+    }
+}
+
+/// Compares the replicas that reported.
+fn compare_replicas(copy: &MetaState, seen: &Seen, now_ms: u64) -> Vec<Duty> {
     let mut said: BTreeMap<GroupId, Vec<Said>> = BTreeMap::new();
     for (node, report) in &seen.nodes {
         for replica in report.replicas.iter().filter(|replica| replica.halted.is_empty()) {
@@ -60,22 +169,24 @@ pub(crate) async fn compare_replicas(cx: &Context, copy: &MetaState, seen: &Seen
             said.entry(record.group).or_default().push(one);
         }
     }
-    for shard in copy.user_shards() {
-        let Some(said) = said.get(&shard.group) else { continue };
-        if let Some(divergence) = compare(said, shard.membership.voters.len()) {
-            act_on(cx, copy, shard, divergence).await;
-        }
-    }
+    let duties = copy.user_shards().filter_map(|shard| {
+        let divergence = compare(said.get(&shard.group)?, shard.membership.voters.len())?;
+        Some(duties_of(copy, shard, divergence, now_ms))
+    });
+    duties.flatten().collect()
 }
 
-async fn act_on(cx: &Context, copy: &MetaState, shard: &ShardDescriptor, divergence: Divergence) {
+fn duties_of(
+    copy: &MetaState,
+    shard: &ShardDescriptor,
+    divergence: Divergence,
+    now_ms: u64,
+) -> Vec<Duty> {
     let Divergence { index, differ, is_minority } = divergence;
-    let (name, plugin) = (&shard.name, plugin_of(copy, shard));
-    if is_minority
-        && !shard.allowance.fresh_instances
-        && differed_lately(copy, name, cx.cluster.unix_ms())
-    {
-        stop_reusing(cx, shard, &plugin).await;
+    let (group, name, plugin) = (shard.group, &shard.name, plugin_of(copy, shard));
+    let mut duties = Vec::new();
+    if is_minority && !shard.allowance.fresh_instances && differed_lately(copy, name, now_ms) {
+        duties.push(Duty::StopReusing { group, shard: name.clone(), plugin: plugin.clone() });
     }
     for (node, replica) in differ {
         let reason = match is_minority {
@@ -86,43 +197,14 @@ async fn act_on(cx: &Context, copy: &MetaState, shard: &ShardDescriptor, diverge
                  the shard from it"
             ),
         };
-        tracing::error!("guard: shard {name} on node {node} is taken out of service: {reason}");
-        cx.cluster.record(Event::Fenced { shard: name });
-        let order = FenceOrder { group: shard.group.0, replica: replica.0, reason: reason.clone() };
-        let order = Order { kind: Some(Kind::Fence(order)) };
-        if let Err(error) = cx.cluster.order(node_number(&node), order).await {
-            tracing::warn!("guard: node {node} does not answer: {error}");
-        }
-        // If something else is under way, or it was rebuilt lately, that is done later (`repair`).
-        let may_begin = copy.operation_on(shard.group).is_none()
-            && Rebuilds::of(copy, name, &node, cx.cluster.unix_ms()).times == 0;
-        if is_minority && may_begin {
-            begin_rebuild(cx, name, &node, &reason).await;
-        }
+        // `repair` rebuilds it later if another operation is under way, or if it was rebuilt lately.
+        let may_begin = copy.operation_on(group).is_none()
+            && Rebuilds::of(copy, name, &node, now_ms).times == 0;
+        let broken = Broken { shard: name.clone(), node, reason };
+        duties.push(Duty::Fence { group, replica, of: broken.clone() });
+        duties.extend((is_minority && may_begin).then_some(Duty::Rebuild(broken)));
     }
-}
-
-/// Has each command of a shard run on an instance of its own, from one index on: what its plugin
-/// remembers from one command to the next can then make no difference.
-async fn stop_reusing(cx: &Context, shard: &ShardDescriptor, plugin: &str) {
-    let name = &shard.name;
-    tracing::error!(
-        "guard: replicas of shard {name} differed twice within an hour: {plugin} is not \
-         deterministic. Each command gets an instance of its own from now on, which is slower. \
-         Does the plugin keep anything in a static? `raft-kv-plugin test --determinism` finds it"
-    );
-    let changed = async {
-        let now = cx.cluster.look(shard.group, CHANGED_WITHIN).await?.record;
-        let allowance = Allowance { fresh_instances: true, ..now.allowance };
-        let change =
-            ShardChange::Activate { plugin: now.plugin, allowance, force: true, restores: None };
-        cx.cluster.change_shard(shard.group, now.epoch, &change, CHANGED_WITHIN).await
-    };
-    match changed.await {
-        Ok(ChangeOutcome::Applied(_)) => {}
-        Ok(_) => tracing::warn!("guard: shard {name} is busy; its plugin goes on as it is"),
-        Err(error) => tracing::warn!("guard: shard {name} does not answer: {error}"),
-    }
+    duties
 }
 
 /// Name and version of a shard's plugin, which this node may not have loaded.

@@ -1,52 +1,53 @@
 //! The control plane. It runs on the node that leads meta: it drives operations (create, split, merge,
 //! move, delete, drain, activate, rebuild) step by step, balances the cluster, and compares replicas.
 //!
-//! A node implements [`ClusterPort`] and [`Runtime`], and runs [`control()`]. The other exports are
-//! rules and queries that the node's own requests share with the controller.
+//! A driver feeds [`Event`]s to [`Controller::next`], and performs the [`Action`]s that it returns. The
+//! other exports are rules and queries that the node's own requests share with the controller.
 //!
 //! *Architecture invariant:* this crate decides what to do next, and never knows how it is done. It
-//! reads no clock, starts no thread, draws no random number and touches no disk or network; it never
-//! depends on tokio, tonic, RocksDB or wasmtime. Every effect goes through the two traits, so a test
-//! runs the code that serves in one thread and in virtual time.
+//! has no future and no task, reads no clock, draws no random number and touches no disk or network; it
+//! never depends on tokio, tonic, RocksDB or wasmtime. The same events at the same times give the same
+//! actions.
 
 #![forbid(unsafe_code)]
 
 mod activate;
+mod attempt;
 mod balance;
+mod call;
 mod context;
-mod control;
+mod controller;
 mod create;
 mod delete;
 mod drain;
 mod error;
+mod exchange;
 mod guard;
+mod leaderless;
 mod merge;
 mod migrate;
 mod moves;
 mod observed;
-mod orders;
 mod patience;
-mod port;
+mod progress;
 mod rebuild;
 mod refound;
 mod repair;
 mod reports;
-mod runtime;
 mod split;
-mod steps;
+mod spread;
 mod survey;
 #[cfg(test)]
 mod tests;
 
 pub use balance::BalancerConfig;
-pub use control::control;
+pub use call::{ANSWER_WITHIN, Answer, Call, ChangeOutcome, Look};
+pub use context::{Now, Observation};
+pub use controller::{Controller, Event};
 pub use error::ControlError;
+pub use exchange::{Action, CallId, Metric};
 pub use merge::MERGE_WITHIN;
 pub use moves::{Move, NextMove, next_move};
 pub use observed::Observed;
-pub use orders::{ChangeOutcome, Look, change_now, try_switch};
-pub use port::{ClusterPort, Event};
 pub use repair::Rebuilds;
-pub use reports::{reports, reports_within};
-pub use runtime::{Restartable, Runtime};
-pub use survey::{Found, Replica, Survey, survey, why_lost};
+pub use survey::{Found, Replica, Survey};

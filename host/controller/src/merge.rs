@@ -1,7 +1,7 @@
 //! The steps of a merge: the replicas of both shards on the same nodes, the target
 //! prepared, the source frozen everywhere, and taken in; or all of it undone.
 //!
-//! The target's log alone decides. What is undone is cancelled there first, and only then
+//! The target's log alone decides. A rollback cancels the merge there first, and only then
 //! does the source go on. Shards that are frozen for too long, or prepared for a merge which is over, are
 //! released by their own leaders (`host/src/service/agent/follow.rs`), whoever left them so.
 
@@ -10,319 +10,384 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raft_kv_formats::peer::OrderResponse;
 use raft_kv_topology::{
     MergeId, Phase, Refusal, ShardChange, ShardDescriptor,
-    meta::{MetaState, Operation, OperationStep, Outcome, why_no_merge},
+    meta::{Merge, MergeStep, Operation, OperationKind, why_no_merge},
 };
-use raft_lite::GroupId;
+use raft_lite::{GroupId, Index, NodeId};
 
 use crate::{
-    context::Context,
-    error::{ControlError, failed},
+    attempt::{Asks, Attempt, Next, ask, changed, done, flush, undone, wait},
+    call::{Call, ChangeOutcome, Look},
+    exchange::{Ask, Reply},
     migrate::{move_once, next_spread, undo_move},
-    orders::{self, ChangeOutcome, FIND_WITHIN, Look},
-    runtime::timeout_at,
-    steps::{Attempt, flush_nodes},
 };
 
-/// For so long a shard may be frozen for a merge.
+/// The longest time for which a shard may be frozen for a merge.
 pub const MERGE_WITHIN: Duration = Duration::from_secs(2);
 /// Attempts before a merge is given up.
 const ATTEMPTS: u64 = 8;
-/// For so long the replicas may take to be well, once both shards have them on the same nodes, before
-/// a merge is given up.
+/// A merge is given up if the aligned replicas are not all up within this time.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// A merged shard has the later of both times: keys of the other expire early by at most this.
 const LONGEST_TIME_GAP: Duration = Duration::from_millis(500);
 /// Between two looks at whether all replicas are frozen.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// What is waited for once the target has taken the source in.
+/// The message once the target has absorbed the source.
 const BEING_TOLD: &str = "the cluster is being told of the merge";
 
-fn ids(operation: &Operation) -> (GroupId, GroupId, MergeId) {
-    let source = operation.sources.first().copied().unwrap_or_default();
-    (GroupId(source), GroupId(operation.group), operation.merge())
+pub(crate) enum Stage {
+    Prepare(Preparing),
+    Freeze(Freezing),
+    RollBack(RollingBack),
 }
 
-fn nodes_of(record: &ShardDescriptor) -> BTreeSet<String> {
-    record.nodes.values().cloned().collect()
+/// Each stage is named after the reply that it waits for.
+pub(crate) enum Preparing {
+    Source,
+    Target { source: Box<Look> },
+    SourceTime(Box<Timing>),
+    TargetTime { timing: Box<Timing>, source_ms: u64 },
+    Prepared,
 }
 
-/// One attempt of a merge's next step, which it came to at `since`. Wherever it stands, a source
-/// that the cluster knows to be no more is merged.
-pub(crate) async fn merge(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-    since: Instant,
-) -> Result<Attempt, ControlError> {
-    let source = operation.sources.first();
-    if source.is_some_and(|source| copy.has_ended(GroupId(*source))) {
-        return Ok(next_source(operation));
-    }
-    match operation.step() {
-        OperationStep::Prepare => prepare(cx, operation, since).await,
-        OperationStep::Freeze | OperationStep::Absorb => freeze_and_absorb(cx, operation).await,
-        OperationStep::RollBack => roll_back(cx, operation).await,
-        _ => align(cx, copy, operation).await,
-    }
+/// A measurement of the gap between the times of two shards that are ready otherwise.
+pub(crate) struct Timing {
+    source_name: String,
+    target: ShardDescriptor,
+    began: Instant,
 }
 
-/// Moves the source's replicas to where the target's are.
-async fn align(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    let (source, target, _) = ids(operation);
-    if operation.sources.is_empty() {
-        return Attempt::done();
-    }
-    let (Some(from), Some(into)) = (copy.shards.get(&source), copy.shards.get(&target)) else {
-        return Attempt::undone("one of the shards is gone");
-    };
-    let nodes: Vec<String> = into.nodes.values().cloned().collect();
-    match next_spread(from, &nodes) {
-        Some(wanted) if operation.is_undone() => {
-            match undo_move(cx, copy, from, wanted, operation.why_undone()).await? {
-                // The move is, not the merge.
-                Attempt::Over(Outcome::Done, _) => Attempt::undone(operation.why_undone()),
-                attempt => Ok(attempt),
-            }
-        }
-        None if operation.is_undone() => Attempt::undone(operation.why_undone()),
-        None if from.settled_nodes().is_some() && into.settled_nodes().is_some() => {
-            cx.cluster.failpoint("merge-prepare").await;
-            Ok(Attempt::Next(OperationStep::Prepare))
-        }
-        None => Attempt::wait("the shards' replicas are changing"),
-        Some(wanted) => {
-            let message = move_once(cx, from, &wanted).await?;
-            Attempt::wait(message.unwrap_or_else(|| "the shards are being aligned".to_owned()))
-        }
-    }
+pub(crate) enum Freezing {
+    Target,
+    /// The time limit of the freeze begins after the failpoint.
+    Failpoint {
+        target: Box<ShardDescriptor>,
+    },
+    Source(Box<Freeze>),
+    Frozen(Box<Freeze>),
+    Replicas {
+        freeze: Box<Freeze>,
+        frozen_at: Index,
+    },
+    Absorbed,
 }
 
-async fn look_both(cx: &Context, operation: &Operation) -> Result<(Look, Look), ControlError> {
-    let (source, target, _) = ids(operation);
-    let from = cx.cluster.look(source, FIND_WITHIN).await.map_err(failed)?;
-    let into = cx.cluster.look(target, FIND_WITHIN).await.map_err(failed)?;
-    Ok((from, into))
-}
-
-/// How far the replicated times of both shards are apart, at least.
-async fn time_gap(cx: &Context, operation: &Operation) -> Result<Duration, ControlError> {
-    let (source, target, _) = ids(operation);
-    let began = cx.now();
-    for group in [source, target] {
-        // An idle shard shows the time of its last entry.
-        cx.cluster.move_time_on(group).await?;
-    }
-    let (from, into) = look_both(cx, operation).await?;
-    let gap = Duration::from_millis(from.time_ms.abs_diff(into.time_ms));
-    Ok(gap.saturating_sub(cx.since(began)))
-}
-
-/// Bars changes of the target.
-async fn prepare(
-    cx: &Context,
-    operation: &Operation,
-    since: Instant,
-) -> Result<Attempt, ControlError> {
-    if operation.cancelled {
-        return Ok(Attempt::Next(OperationStep::RollBack));
-    }
-    let (source, target, merge) = ids(operation);
-    let (from, into) = look_both(cx, operation).await?;
-    match into.record.phase {
-        Phase::Prepared { merge: known } if known == merge => {
-            return Ok(Attempt::Next(OperationStep::Freeze));
-        }
-        Phase::Prepared { merge: earlier } if earlier < merge => {
-            let cancel = ShardChange::Cancel { merge: earlier, source };
-            let epoch = into.record.epoch;
-            cx.cluster.change_shard(target, epoch, &cancel, FIND_WITHIN).await.map_err(failed)?;
-            return Attempt::wait("an earlier attempt is being undone");
-        }
-        _ => {}
-    }
-    if let Some(reason) = why_no_merge(&from.record, &into.record) {
-        return Attempt::undone(reason);
-    }
-    let nodes = nodes_of(&into.record);
-    if nodes_of(&from.record) != nodes
-        || from.record.settled_nodes().is_none()
-        || into.record.settled_nodes().is_none()
-    {
-        return Ok(Attempt::Next(OperationStep::Align));
-    }
-    if !from.all_caught_up || !into.all_caught_up {
-        // It would have to be undone at once.
-        if cx.since(since) >= READY_WITHIN {
-            return Attempt::undone("not all replicas of both shards are up");
-        }
-        return Attempt::wait("not all replicas of both shards are up");
-    }
-    let gap = time_gap(cx, operation).await?;
-    if gap > LONGEST_TIME_GAP {
-        let reason = format!(
-            "the times of shards {} and {} are {} ms apart, and keys would expire that much \
-             earlier: set both to the cluster's time first (raft-kv-client shard set-time SHARD)",
-            from.record.name,
-            into.record.name,
-            gap.as_millis()
-        );
-        // A shard catches up by a tenth of the time that passes.
-        let closes_soon = cx.since(since) + 10 * gap < READY_WITHIN;
-        return if closes_soon { Attempt::wait(reason) } else { Attempt::undone(reason) };
-    }
-    // What comes now has to be on the disk: let there be little of it.
-    flush_nodes(cx, &into.record).await;
-    let prepare = ShardChange::Prepare { merge, nodes };
-    let epoch = into.record.epoch;
-    match cx.cluster.change_shard(target, epoch, &prepare, FIND_WITHIN).await.map_err(failed)? {
-        ChangeOutcome::Applied(_) => {
-            cx.cluster.failpoint("merge-prepared").await;
-            Ok(Attempt::Next(OperationStep::Freeze))
-        }
-        ChangeOutcome::StaleEpoch => Attempt::wait("the target changed meanwhile"),
-        // Somebody has ended this attempt: the next one has another number.
-        ChangeOutcome::Refused(Refusal::Cancelled, _) => Ok(Attempt::Next(OperationStep::RollBack)),
-        ChangeOutcome::Refused(refusal, _) => Attempt::wait(refusal.to_string()),
-    }
-}
-
-/// Freezes the source, waits until all its replicas are, and has the target take it in.
-async fn freeze_and_absorb(cx: &Context, operation: &Operation) -> Result<Attempt, ControlError> {
-    let (source, target, merge) = ids(operation);
-    let into = cx.cluster.look(target, FIND_WITHIN).await.map_err(failed)?;
-    if into.record.absorbed.contains(&source) {
-        return Attempt::wait(BEING_TOLD);
-    }
-    if into.record.phase != (Phase::Prepared { merge }) || operation.cancelled {
-        return Ok(Attempt::Next(OperationStep::RollBack));
-    }
-    cx.cluster.failpoint("merge-freeze").await;
-    let deadline = cx.now() + MERGE_WITHIN;
-    let from = cx.cluster.look(source, FIND_WITHIN).await.map_err(failed)?;
-    // Neither record can change before the absorb. It must not be proposed only to be refused: a replica
-    // that applies it late would find the source unfrozen, and halt.
-    if why_no_merge(&from.record, &into.record).is_some() {
-        return Ok(Attempt::Next(OperationStep::RollBack));
-    }
-    let frozen = match from.record.phase {
-        Phase::Frozen(frozen) if frozen.merge == merge => frozen,
-        Phase::Serving => {
-            let nodes = nodes_of(&into.record);
-            let freeze = ShardChange::Freeze { merge, target, nodes };
-            let epoch = from.record.epoch;
-            let frozen = cx.cluster.change_shard(source, epoch, &freeze, FIND_WITHIN).await;
-            match frozen.map_err(failed)? {
-                ChangeOutcome::Applied(record) => match record.phase {
-                    Phase::Frozen(frozen) => frozen,
-                    _ => return Attempt::wait("the source changed meanwhile"),
-                },
-                ChangeOutcome::StaleEpoch => {
-                    return Attempt::wait("the source changed meanwhile");
-                }
-                ChangeOutcome::Refused(..) => {
-                    return Ok(Attempt::Next(OperationStep::RollBack));
-                }
-            }
-        }
-        _ => return Ok(Attempt::Next(OperationStep::RollBack)),
-    };
-    cx.cluster.failpoint("merge-frozen").await;
-    if !all_frozen(cx, &from.record, merge, deadline).await {
-        return Ok(Attempt::Next(OperationStep::RollBack));
-    }
-    cx.cluster.failpoint("merge-absorb").await;
-    let absorb = ShardChange::Absorb { merge, source, frozen_at: frozen.index };
-    let epoch = into.record.epoch;
-    match cx.cluster.change_shard(target, epoch, &absorb, FIND_WITHIN).await.map_err(failed)? {
-        ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Absorbed, _) => {
-            cx.cluster.failpoint("merge-absorbed").await;
-            Attempt::wait(BEING_TOLD)
-        }
-        ChangeOutcome::StaleEpoch => Attempt::wait("the target changed meanwhile"),
-        ChangeOutcome::Refused(..) => Ok(Attempt::Next(OperationStep::RollBack)),
-    }
-}
-
-/// Whether every replica of the source reports that it is frozen, before a deadline.
-async fn all_frozen(
-    cx: &Context,
-    source: &ShardDescriptor,
-    merge: MergeId,
+pub(crate) struct Freeze {
+    target: ShardDescriptor,
     deadline: Instant,
-) -> bool {
-    let mut left: BTreeSet<_> = source.nodes.keys().copied().collect();
-    loop {
-        let asked = left.iter().map(|node| async move {
-            let answer = cx.cluster.order(*node, orders::look_at(source.group)).await.ok()?;
-            let record = ShardDescriptor::decode(&answer.replica?.record).ok()?;
-            let is_frozen = matches!(record.phase, Phase::Frozen(f) if f.merge == merge);
-            is_frozen.then_some(*node)
-        });
-        let asked = futures::future::join_all(asked);
-        let Some(answers) = timeout_at(&*cx.runtime, deadline, asked).await else {
-            return false;
-        };
-        let frozen: BTreeSet<_> = answers.into_iter().flatten().collect();
-        left.retain(|node| !frozen.contains(node));
-        if left.is_empty() {
-            return true;
+    /// The source's nodes that have not reported the freeze yet.
+    left: Vec<NodeId>,
+}
+
+pub(crate) enum RollingBack {
+    Target,
+    Cancelled,
+    Source,
+    Unfrozen,
+}
+
+/// An attempt of a step with the merge's next source.
+struct Merging<'a> {
+    at: &'a Attempt<'a>,
+    merge: &'a Merge,
+    id: MergeId,
+    source: GroupId,
+}
+
+pub(crate) fn begin(at: &Attempt<'_>, merge: &Merge) -> Next {
+    let Some(merging) = Merging::of(at, merge) else { return done() };
+    // At any step, a source that has ended has been absorbed.
+    if at.copy.has_ended(merging.source) {
+        let (sources, step) = (merge.sources[1..].to_vec(), MergeStep::Align);
+        return at.step(OperationKind::Merge(Merge { sources, attempt: 0, step, ..merge.clone() }));
+    }
+    let (source, target) = (Call::look(merging.source), Call::look(merge.target));
+    match merge.step {
+        MergeStep::Align => merging.align(),
+        MergeStep::Prepare if at.operation.cancelled => merging.go_to(MergeStep::RollBack),
+        MergeStep::Prepare => ask(source).resume(Stage::Prepare(Preparing::Source)),
+        MergeStep::Freeze => ask(target).resume(Stage::Freeze(Freezing::Target)),
+        MergeStep::RollBack => {
+            let asks = ask(Call::Failpoint("merge-cancel")).then(target);
+            asks.resume(Stage::RollBack(RollingBack::Target))
         }
-        if cx.now() >= deadline {
-            return false;
-        }
-        cx.sleep(LOOK_EVERY).await;
     }
 }
 
-/// Undoes what was begun, and begins again unless that was often enough.
-async fn roll_back(cx: &Context, operation: &Operation) -> Result<Attempt, ControlError> {
-    let (source, target, merge) = ids(operation);
-    cx.cluster.failpoint("merge-cancel").await;
-    let into = cx.cluster.look(target, FIND_WITHIN).await.map_err(failed)?;
-    let cancel = ShardChange::Cancel { merge, source };
-    let epoch = into.record.epoch;
-    match cx.cluster.change_shard(target, epoch, &cancel, FIND_WITHIN).await.map_err(failed)? {
-        // It takes part in something else: then this merge is over there.
-        ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Busy, _) => {}
-        ChangeOutcome::Refused(Refusal::Absorbed, _) => return Attempt::wait(BEING_TOLD),
-        _ => return Attempt::wait("the target changed meanwhile"),
+pub(crate) fn resume(at: &Attempt<'_>, merge: &Merge, stage: Stage, reply: Reply) -> Next {
+    let Some(merging) = Merging::of(at, merge) else { return done() };
+    match stage {
+        Stage::Prepare(stage) => merging.prepare(stage, reply),
+        Stage::Freeze(stage) => merging.freeze_and_absorb(stage, reply),
+        Stage::RollBack(stage) => merging.roll_back(stage, reply),
     }
-    cx.cluster.failpoint("merge-unfreeze").await;
-    let from = cx.cluster.look(source, FIND_WITHIN).await.map_err(failed)?;
-    let unfreeze = ShardChange::Unfreeze { merge };
-    let epoch = from.record.epoch;
-    match cx.cluster.change_shard(source, epoch, &unfreeze, FIND_WITHIN).await.map_err(failed)? {
-        ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Busy, _) => {}
-        _ => return Attempt::wait("the source changed meanwhile"),
-    }
-    if operation.cancelled || operation.attempt + 1 >= ATTEMPTS {
-        let why = match operation.cancelled {
-            true => "it was cancelled",
-            false => "the replicas of the source could not all be frozen in time",
-        };
-        return Attempt::undone(why);
-    }
-    let mut again = operation.clone();
-    again.attempt += 1;
-    again.set_step(OperationStep::Align);
-    again.message = "not all replicas could be frozen in time: it begins again".to_owned();
-    Ok(Attempt::Changed(Box::new(again)))
 }
 
-/// The source is merged: the next one, or the end.
-fn next_source(operation: &Operation) -> Attempt {
-    let mut after = operation.clone();
-    if !after.sources.is_empty() {
-        after.sources.remove(0);
+/// Whether a merge is over at a shard after its cancellation or unfreeze. A busy shard takes part in
+/// something else by now.
+pub(crate) fn is_over_after(outcome: &ChangeOutcome) -> bool {
+    matches!(outcome, ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Busy, _))
+}
+
+fn nodes_of(shard: &ShardDescriptor) -> BTreeSet<String> {
+    shard.nodes.values().cloned().collect()
+}
+
+impl<'a> Merging<'a> {
+    fn of(at: &'a Attempt<'a>, merge: &'a Merge) -> Option<Self> {
+        Some(Merging { at, merge, id: at.operation.merge(), source: *merge.sources.first()? })
     }
-    after.attempt = 0;
-    after.message.clear();
-    after.set_step(OperationStep::Align);
-    Attempt::Changed(Box::new(after))
+
+    fn go_to(&self, step: MergeStep) -> Next {
+        self.at.step(OperationKind::Merge(Merge { step, ..self.merge.clone() }))
+    }
+
+    /// Moves the source's replicas to the target's nodes.
+    fn align(&self) -> Next {
+        let (shards, operation) = (&self.at.copy.shards, self.at.operation);
+        let (Some(from), Some(into)) = (shards.get(&self.source), shards.get(&self.merge.target))
+        else {
+            return undone("one of the shards is gone");
+        };
+        let nodes: Vec<String> = into.nodes.values().cloned().collect();
+        let why = operation.why_undone();
+        match next_spread(from, &nodes) {
+            // The merge is rolled back even if the move has to be completed.
+            Some(wanted) if operation.is_undone() => {
+                undo_move(from, wanted, why.to_owned(), undone(why))
+            }
+            Some(wanted) => move_once(from, &wanted, wait("the shards are being aligned")),
+            None if operation.is_undone() => undone(why),
+            None if from.settled_nodes().is_some() && into.settled_nodes().is_some() => {
+                ask(Call::Failpoint("merge-prepare")).before(self.go_to(MergeStep::Prepare))
+            }
+            None => wait("the shards' replicas are changing"),
+        }
+    }
+
+    /// Bars changes of the target.
+    fn prepare(&self, stage: Preparing, reply: Reply) -> Next {
+        let target = Call::look(self.merge.target);
+        match stage {
+            Preparing::Source => {
+                let source = Box::new(reply.look()?);
+                ask(target).resume(Stage::Prepare(Preparing::Target { source }))
+            }
+            Preparing::Target { source } => self.check_ready(*source, reply.look()?),
+            Preparing::SourceTime(timing) => {
+                let source_ms = reply.look()?.time_ms;
+                ask(target).resume(Stage::Prepare(Preparing::TargetTime { timing, source_ms }))
+            }
+            Preparing::TargetTime { timing, source_ms } => {
+                let gap = Duration::from_millis(source_ms.abs_diff(reply.look()?.time_ms));
+                self.check_gap(&timing, gap.saturating_sub(self.at.cx.since(timing.began)))
+            }
+            Preparing::Prepared => match reply.outcome()? {
+                ChangeOutcome::Applied(_) => {
+                    ask(Call::Failpoint("merge-prepared")).before(self.go_to(MergeStep::Freeze))
+                }
+                ChangeOutcome::StaleEpoch => wait("the target changed meanwhile"),
+                // This attempt was ended elsewhere. The next one has another number.
+                ChangeOutcome::Refused(Refusal::Cancelled, _) => self.go_to(MergeStep::RollBack),
+                ChangeOutcome::Refused(refusal, _) => wait(refusal.to_string()),
+            },
+        }
+    }
+
+    fn check_ready(&self, from: Look, into: Look) -> Next {
+        match into.record.phase {
+            Phase::Prepared { merge } if merge == self.id => return self.go_to(MergeStep::Freeze),
+            Phase::Prepared { merge: earlier } if earlier < self.id => {
+                let cancel = ShardChange::Cancel { merge: earlier, source: self.source };
+                return ask(Call::change(&into.record, cancel))
+                    .before(wait("an earlier attempt is being undone"));
+            }
+            _ => {}
+        }
+        if let Some(reason) = why_no_merge(&from.record, &into.record) {
+            return undone(reason);
+        }
+        if nodes_of(&from.record) != nodes_of(&into.record)
+            || from.record.settled_nodes().is_none()
+            || into.record.settled_nodes().is_none()
+        {
+            return self.go_to(MergeStep::Align);
+        }
+        if !from.all_caught_up || !into.all_caught_up {
+            // The freeze would time out.
+            let reason = "not all replicas of both shards are up";
+            let is_late = self.at.cx.since(self.at.since) >= READY_WITHIN;
+            return if is_late { undone(reason) } else { wait(reason) };
+        }
+        let timing =
+            Timing { source_name: from.record.name, target: into.record, began: self.at.cx.now };
+        // An idle shard shows the time of its last entry.
+        ask(Call::MoveTimeOn(self.source))
+            .then(Call::MoveTimeOn(self.merge.target))
+            .then(Call::look(self.source))
+            .resume(Stage::Prepare(Preparing::SourceTime(Box::new(timing))))
+    }
+
+    /// The replicated times of both shards are at least `gap` apart.
+    fn check_gap(&self, timing: &Timing, gap: Duration) -> Next {
+        let target = &timing.target;
+        if gap > LONGEST_TIME_GAP {
+            let reason = format!(
+                "the times of shards {} and {} are {} ms apart, and keys would expire that much \
+                 earlier: set both to the cluster's time first (raft-kv-client shard set-time SHARD)",
+                timing.source_name,
+                target.name,
+                gap.as_millis()
+            );
+            // A shard catches up by a tenth of the time that passes.
+            let closes_soon = self.at.cx.since(self.at.since) + 10 * gap < READY_WITHIN;
+            return if closes_soon { wait(reason) } else { undone(reason) };
+        }
+        let prepare = ShardChange::Prepare { merge: self.id, nodes: nodes_of(target) };
+        let asks = ask(flush(target)).then(Call::change(target, prepare));
+        asks.resume(Stage::Prepare(Preparing::Prepared))
+    }
+
+    /// Freezes the source, waits until all its replicas are frozen, and has the target absorb it.
+    fn freeze_and_absorb(&self, stage: Freezing, reply: Reply) -> Next {
+        match stage {
+            Freezing::Target => {
+                let target = Box::new(reply.look()?.record);
+                if target.absorbed.contains(&self.source) {
+                    return wait(BEING_TOLD);
+                }
+                if target.phase != (Phase::Prepared { merge: self.id })
+                    || self.at.operation.cancelled
+                {
+                    return self.go_to(MergeStep::RollBack);
+                }
+                ask(Call::Failpoint("merge-freeze"))
+                    .resume(Stage::Freeze(Freezing::Failpoint { target }))
+            }
+            Freezing::Failpoint { target } => {
+                reply.one()?;
+                let deadline = self.at.cx.now + MERGE_WITHIN;
+                let freeze = Box::new(Freeze { target: *target, deadline, left: Vec::new() });
+                ask(Call::look(self.source)).resume(Stage::Freeze(Freezing::Source(freeze)))
+            }
+            Freezing::Source(freeze) => self.freeze(freeze, &reply.look()?.record),
+            Freezing::Frozen(freeze) => match reply.outcome()? {
+                ChangeOutcome::Applied(source) if let Phase::Frozen(frozen) = source.phase => {
+                    self.poll(ask(Call::Failpoint("merge-frozen")), freeze, frozen.index)
+                }
+                ChangeOutcome::Refused(..) => self.go_to(MergeStep::RollBack),
+                _ => wait("the source changed meanwhile"),
+            },
+            Freezing::Replicas { mut freeze, frozen_at } => {
+                let answers = freeze.left.iter().zip(reply.responses());
+                let left = answers.filter_map(|(node, answer)| {
+                    (!answer.is_ok_and(|answer| self.shows_freeze(answer))).then_some(*node)
+                });
+                freeze.left = left.collect();
+                self.absorb(freeze, frozen_at)
+            }
+            Freezing::Absorbed => match reply.outcome()? {
+                ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Absorbed, _) => {
+                    ask(Call::Failpoint("merge-absorbed")).before(wait(BEING_TOLD))
+                }
+                ChangeOutcome::StaleEpoch => wait("the target changed meanwhile"),
+                ChangeOutcome::Refused(..) => self.go_to(MergeStep::RollBack),
+            },
+        }
+    }
+
+    fn freeze(&self, mut freeze: Box<Freeze>, source: &ShardDescriptor) -> Next {
+        // Neither shard can change before the absorb. It must not be proposed only to be refused: a
+        // replica that applies it late would find the source unfrozen, and halt.
+        if why_no_merge(source, &freeze.target).is_some() {
+            return self.go_to(MergeStep::RollBack);
+        }
+        freeze.left = source.nodes.keys().copied().collect();
+        match source.phase {
+            Phase::Frozen(frozen) if frozen.merge == self.id => {
+                self.poll(ask(Call::Failpoint("merge-frozen")), freeze, frozen.index)
+            }
+            Phase::Serving => {
+                let (merge, target, nodes) = (self.id, self.merge.target, nodes_of(&freeze.target));
+                let change = Call::change(source, ShardChange::Freeze { merge, target, nodes });
+                ask(change).resume(Stage::Freeze(Freezing::Frozen(freeze)))
+            }
+            _ => self.go_to(MergeStep::RollBack),
+        }
+    }
+
+    /// Asks the nodes that are left whether their replicas are frozen, after `first`.
+    fn poll(&self, first: Asks, freeze: Box<Freeze>, frozen_at: Index) -> Next {
+        let calls = freeze.left.iter().map(|node| Call::look_at(*node, self.source)).collect();
+        let asks = first.then(Ask::All(calls, Some(freeze.deadline)));
+        asks.resume(Stage::Freeze(Freezing::Replicas { freeze, frozen_at }))
+    }
+
+    fn shows_freeze(&self, answer: OrderResponse) -> bool {
+        let shard = answer.replica.and_then(|report| ShardDescriptor::decode(&report.record).ok());
+        shard.is_some_and(|shard| matches!(shard.phase, Phase::Frozen(f) if f.merge == self.id))
+    }
+
+    /// Has the target absorb the source once all its replicas are frozen.
+    fn absorb(&self, freeze: Box<Freeze>, frozen_at: Index) -> Next {
+        let now = self.at.cx.now;
+        if freeze.left.is_empty() {
+            let absorb = ShardChange::Absorb { merge: self.id, source: self.source, frozen_at };
+            ask(Call::Failpoint("merge-absorb"))
+                .then(Call::change(&freeze.target, absorb))
+                .resume(Stage::Freeze(Freezing::Absorbed))
+        } else if now < freeze.deadline {
+            self.poll(ask(Ask::Pause(now + LOOK_EVERY)), freeze, frozen_at)
+        } else {
+            self.go_to(MergeStep::RollBack)
+        }
+    }
+
+    /// Undoes an attempt, and begins another one unless there were enough.
+    fn roll_back(&self, stage: RollingBack, reply: Reply) -> Next {
+        let (merge, source) = (self.id, self.source);
+        match stage {
+            RollingBack::Target => {
+                let cancel = ShardChange::Cancel { merge, source };
+                let cancel = Call::change(&reply.look()?.record, cancel);
+                ask(cancel).resume(Stage::RollBack(RollingBack::Cancelled))
+            }
+            RollingBack::Cancelled => match reply.outcome()? {
+                outcome if is_over_after(&outcome) => ask(Call::Failpoint("merge-unfreeze"))
+                    .then(Call::look(source))
+                    .resume(Stage::RollBack(RollingBack::Source)),
+                ChangeOutcome::Refused(Refusal::Absorbed, _) => wait(BEING_TOLD),
+                _ => wait("the target changed meanwhile"),
+            },
+            RollingBack::Source => {
+                let unfreeze = Call::change(&reply.look()?.record, ShardChange::Unfreeze { merge });
+                ask(unfreeze).resume(Stage::RollBack(RollingBack::Unfrozen))
+            }
+            RollingBack::Unfrozen => match is_over_after(&reply.outcome()?) {
+                true => self.begin_again(),
+                false => wait("the source changed meanwhile"),
+            },
+        }
+    }
+
+    fn begin_again(&self) -> Next {
+        let attempt = self.merge.attempt + 1;
+        if self.at.operation.cancelled {
+            return undone("it was cancelled");
+        }
+        if attempt >= ATTEMPTS {
+            return undone("the replicas of the source could not all be frozen in time");
+        }
+        changed(Operation {
+            kind: OperationKind::Merge(Merge {
+                attempt,
+                step: MergeStep::Align,
+                ..self.merge.clone()
+            }),
+            message: "not all replicas could be frozen in time: it begins again".to_owned(),
+            ..self.at.operation.clone()
+        })
+    }
 }

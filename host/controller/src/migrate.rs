@@ -4,117 +4,98 @@
 use std::collections::BTreeSet;
 
 use raft_kv_formats::peer::{MoveOrder, order::Kind};
-use raft_kv_topology::{
-    ShardDescriptor,
-    meta::{MetaState, Operation, TaskKind},
-    node_number,
-};
-use raft_lite::{GroupId, Membership, NodeId, ReplicaId};
+use raft_kv_topology::{ShardDescriptor, meta::MoveReplica, node_number};
+use raft_lite::{GroupId, Membership};
 
 use crate::{
-    context::Context,
-    create::open,
-    error::{ControlError, failed},
+    attempt::{Attempt, Next, ask, ask_each, done, undone, wait},
+    call::{Call, FIND_WITHIN},
+    exchange::Reply,
     moves::Move,
-    orders::FIND_WITHIN,
-    steps::{Attempt, publish_record},
 };
 
-pub(crate) async fn move_replicas(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    let task = &operation.task;
-    let node = |node: &String| Some(node.clone()).filter(|node| !node.is_empty());
-    let (group, wanted) = match task.kind() {
-        TaskKind::Create => {
-            let group = GroupId(operation.child);
-            let Some(shard) = copy.shards.get(&group) else {
-                return Attempt::undone("the shard is gone");
-            };
-            if shard.is_closed() {
-                return open(cx, group, operation.merge()).await;
-            }
-            match next_spread(shard, &task.nodes) {
-                Some(wanted) => (group, wanted),
-                None => return Attempt::done(),
-            }
-        }
-        _ => {
-            let wanted = Move { from: node(&task.from), to: node(&task.to) };
-            (GroupId(operation.group), wanted)
-        }
+/// Each stage holds the rest of the attempt for the case that the move is complete.
+pub(crate) enum Stage {
+    /// `waiting` replaces the leader's reason for a move that is not complete.
+    Moving {
+        group: GroupId,
+        moved: Next,
+        waiting: Option<&'static str>,
+    },
+    Publishing {
+        moved: Next,
+    },
+    Undoing {
+        group: GroupId,
+        wanted: Move,
+        reason: String,
+        moved: Next,
+    },
+}
+
+pub(crate) fn begin(at: &Attempt<'_>, moved: &MoveReplica) -> Next {
+    let Some(shard) = at.copy.shards.get(&moved.group) else {
+        return undone("the shard is gone");
     };
-    let Some(shard) = copy.shards.get(&group) else {
-        return Attempt::undone("the shard is gone");
-    };
-    if operation.is_undone() {
-        let reason = match task.kind() {
-            TaskKind::Create => {
-                let (why, name) = (operation.why_undone(), &shard.name);
-                let nodes = shard.node_ids(&shard.membership.voters).join(", ");
-                format!("{why}; shard {name} stays, on {nodes}")
-            }
-            _ => operation.why_undone().to_owned(),
-        };
-        return undo_move(cx, copy, shard, wanted, &reason).await;
+    let (from, to) = (moved.movement.from(), moved.movement.to());
+    let wanted = Move { from: from.map(str::to_owned), to: to.map(str::to_owned) };
+    if at.operation.is_undone() {
+        return undo_move(shard, wanted, at.operation.why_undone().to_owned(), done());
     }
-    cx.cluster.failpoint("migrate").await;
-    let is_coming = |(_, on): (&ReplicaId, &NodeId)| {
-        wanted.to.as_ref().is_some_and(|to| node_number(to) == *on)
-    };
-    if shard.membership.learners.iter().any(is_coming) {
-        cx.cluster.failpoint("migrate-learner").await;
-    }
-    match move_once(cx, shard, &wanted).await? {
-        None if task.kind() == TaskKind::Create => Attempt::wait("the shard's replicas spread"),
-        None => {
-            cx.cluster.failpoint("migrate-moved").await;
-            Attempt::done()
+    migrate(shard, &wanted, ask(Call::Failpoint("migrate-moved")).before(done()))
+}
+
+pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
+    match stage {
+        Stage::Moving { group, moved, waiting } => {
+            let answer = reply.response()?.r#move.unwrap_or_default();
+            if !answer.done {
+                return wait(waiting.map_or(answer.message, str::to_owned));
+            }
+            ask(Call::look(group)).resume(Stage::Publishing { moved })
         }
-        Some(message) => Attempt::wait(message),
+        Stage::Publishing { moved } => ask_each(at.publish(&reply.look()?.record)).before(moved),
+        Stage::Undoing { group, wanted, reason, moved } => {
+            let (shard, look) = (&at.copy.shards[&group], reply.look().ok());
+            // Without a leader, meta's descriptor has to do.
+            let members = &look.as_ref().map_or(shard, |look| &look.record).membership;
+            let to = wanted.to.as_deref();
+            match to.and_then(|to| members.replica_on(node_number(to))) {
+                Some(replica) if !members.voters.contains_key(&replica) => {
+                    move_once(shard, &Move { from: wanted.to, to: None }, undone(reason))
+                }
+                Some(_) if !to.is_some_and(|to| at.copy.nodes.contains_key(to)) => {
+                    let waiting = "the shard's replicas are changing";
+                    order_move(shard, &wanted, wait(waiting), Some(waiting))
+                }
+                // It is too late to take the move back.
+                Some(_) => move_once(shard, &wanted, moved),
+                None if is_removed(members, &wanted) => move_once(shard, &wanted, moved),
+                None => undone(reason),
+            }
+        }
     }
 }
 
-/// Takes back a move, or completes it if its new replica has a vote. A removal is completed once its
-/// replica has left.
-pub(crate) async fn undo_move(
-    cx: &Context,
-    copy: &MetaState,
+/// [`move_once`], after the failpoints of a migration.
+pub(crate) fn migrate(shard: &ShardDescriptor, wanted: &Move, moved: Next) -> Next {
+    let to = wanted.to.as_deref().map(node_number);
+    let is_learning = shard.membership.learners.values().any(|on| Some(*on) == to);
+    ask(Call::Failpoint("migrate"))
+        .then_each(is_learning.then_some(Call::Failpoint("migrate-learner")))
+        .before(move_once(shard, wanted, moved))
+}
+
+/// Takes a move back, and then rolls the operation back for `reason`. A move whose new replica has a
+/// vote, or a removal whose replica has left, is completed instead and goes on with `moved`.
+pub(crate) fn undo_move(
     shard: &ShardDescriptor,
     wanted: Move,
-    reason: &str,
-) -> Result<Attempt, ControlError> {
-    // Without a leader what the cluster knows has to do.
-    let look = cx.cluster.look(shard.group, FIND_WITHIN).await.ok();
-    let members = &look.as_ref().map_or(shard, |look| &look.record).membership;
-    let coming = wanted.to.as_deref().and_then(|to| members.replica_on(node_number(to)));
-    match coming {
-        Some(replica) if members.voters.contains_key(&replica) => {
-            // Too late: it is completed.
-            let message = move_once(cx, shard, &wanted).await?;
-            if copy.nodes.contains_key(wanted.to.as_deref().unwrap_or_default()) {
-                return match message {
-                    None => Attempt::done(),
-                    Some(message) => Attempt::wait(message),
-                };
-            }
-            Attempt::wait("the shard's replicas are changing")
-        }
-        Some(_) => {
-            let back = Move { from: wanted.to, to: None };
-            match move_once(cx, shard, &back).await? {
-                None => Attempt::undone(reason),
-                Some(message) => Attempt::wait(message),
-            }
-        }
-        None if is_removed(members, &wanted) => match move_once(cx, shard, &wanted).await? {
-            None => Attempt::done(),
-            Some(message) => Attempt::wait(message),
-        },
-        None => Attempt::undone(reason),
-    }
+    reason: String,
+    moved: Next,
+) -> Next {
+    let group = shard.group;
+    ask(Call::look(group)).resume(Stage::Undoing { group, wanted, reason, moved })
 }
 
 /// Whether a move only removes a replica, and that replica is gone or among the outgoing voters only.
@@ -124,31 +105,30 @@ fn is_removed(members: &Membership, wanted: &Move) -> bool {
     !members.voters.values().chain(members.learners.values()).any(|on| *on == from)
 }
 
-/// One step of a move at the shard's leader; what it waits for, or nothing if it is
-/// done and meta has the shard's new record.
+/// Has the shard's leader take one step of a move. Goes on with `moved` if the move is complete, once
+/// meta has the new descriptor; waits otherwise.
 ///
-/// `shard` has to come from the same copy of meta as the operation. With a newer record, a deposed
+/// `shard` has to come from the same copy of meta as the operation. With a newer descriptor, a deposed
 /// controller could act on the replicas of a later step.
-pub(crate) async fn move_once(
-    cx: &Context,
+pub(crate) fn move_once(shard: &ShardDescriptor, wanted: &Move, moved: Next) -> Next {
+    order_move(shard, wanted, moved, None)
+}
+
+fn order_move(
     shard: &ShardDescriptor,
     wanted: &Move,
-) -> Result<Option<String>, ControlError> {
+    moved: Next,
+    waiting: Option<&'static str>,
+) -> Next {
     let group = shard.group;
-    let order = MoveOrder {
+    let kind = Kind::Move(MoveOrder {
         group: group.0,
         from: wanted.from.clone().unwrap_or_default(),
         to: wanted.to.clone().unwrap_or_default(),
         next_replica: shard.membership.next_replica.0,
-    };
-    let response = cx.cluster.order_leader(group, Kind::Move(order), FIND_WITHIN).await;
-    let answer = response.map_err(failed)?.r#move.unwrap_or_default();
-    if !answer.done {
-        return Ok(Some(answer.message));
-    }
-    let look = cx.cluster.look(group, FIND_WITHIN).await.map_err(failed)?;
-    publish_record(cx, &look.record).await?;
-    Ok(None)
+    });
+    let order = Call::OrderLeader { group, kind, within: FIND_WITHIN };
+    ask(order).resume(Stage::Moving { group, moved, waiting })
 }
 
 /// The next move that brings a shard's replicas to these nodes, if one is missing.

@@ -1,6 +1,5 @@
-//! What the node that drives the operations goes by: what the nodes said when they were last asked, and
-//! whether there is a connection to them. Decisions look at this and at the cluster's own state, and at
-//! nothing else, so that each can be tried without a cluster.
+//! The nodes' latest reports, and whether there is a connection to each node. Decisions depend on this,
+//! on meta's state and on the time only, so each can be tested without a cluster.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +21,7 @@ pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(12);
 
 /// The nodes' latest reports, and which nodes can be reached.
 pub struct Observed {
-    /// Since when it is looked.
+    /// The start of the observation.
     began: Instant,
     nodes: BTreeMap<String, NodeSeen>,
     /// Operations that wait, and for how long nothing has come of them.
@@ -150,7 +149,7 @@ impl Observed {
         self.report(node, now).is_some()
     }
 
-    /// Whether a node is down for certain: whoever has just begun to look has not heard of anybody yet.
+    /// Whether a node is down for certain. A new controller has not heard from any node yet.
     pub(crate) fn is_down(&self, node: &str, now: Instant) -> bool {
         let since = self.nodes.get(node).map_or(self.began, |seen| seen.first);
         !self.is_up(node, now) && now >= since + DOWN_AFTER
@@ -207,7 +206,7 @@ impl Observed {
         shard.nodes.values().any(leads)
     }
 
-    /// What grows as a node gets a replica of a group: what it has received, and applied.
+    /// The bytes that a node has received, and the index that its replica has applied.
     pub(crate) fn progress(&self, node: &str, group: GroupId) -> (u64, u64) {
         let report = self.nodes.get(node).and_then(|seen| seen.report.as_ref());
         let applied = report.and_then(|report| report.replicas.get(&group));
@@ -237,7 +236,7 @@ impl Observed {
         self.has_room(copy, node, self.bytes_of(shard, now).unwrap_or(0), now)
     }
 
-    /// What is on its way to a node already needs room as well.
+    /// Replicas that are on their way to the node need room as well.
     fn has_room(&self, copy: &MetaState, node: &str, bytes: u64, now: Instant) -> bool {
         let report = self.report(node, now).filter(|_| self.is_connected(node));
         report.is_some_and(|report| {
@@ -247,8 +246,9 @@ impl Observed {
 
     /// Bytes of the replicas that are on their way to a node.
     fn coming_to(&self, copy: &MetaState, node: &str, now: Instant) -> u64 {
-        let running = copy.operations.values().filter(|o| o.is_running() && o.task.to == node);
-        running.filter_map(|o| self.bytes_of(copy.shards.get(&GroupId(o.group))?, now)).sum()
+        let running = copy.operations.values().filter(|operation| operation.is_running());
+        let groups = running.filter_map(|operation| operation.kind.brings_to(node));
+        groups.filter_map(|group| self.bytes_of(copy.shards.get(&group)?, now)).sum()
     }
 
     /// Why a node has no room for a replica of a shard, or of a new one. `None` if it has, or is silent.
@@ -337,6 +337,6 @@ impl NodeSeen {
 
 /// How often a shard's replica could not be brought to a node lately.
 pub(crate) fn failures(copy: &MetaState, shard: &ShardDescriptor, node: &str) -> usize {
-    let to_node = copy.operations.values().filter(|o| o.task.to == node);
-    to_node.filter(|o| o.group == shard.group.0 && o.outcome() == Outcome::RolledBack).count()
+    let undone = copy.operations.values().filter(|o| o.outcome == Outcome::RolledBack);
+    undone.filter(|operation| operation.kind.brings_to(node) == Some(shard.group)).count()
 }

@@ -1,5 +1,5 @@
-//! Operations of which nothing comes. A replica that is to come to a node which is gone, or full, never
-//! does: the operation is undone then, so that it holds up neither its shard nor any other.
+//! Operations that make no progress. A replica never arrives at a node that is gone or full: its operation
+//! is rolled back, so that it holds up neither its shard nor any other.
 
 use std::{
     collections::BTreeMap,
@@ -7,7 +7,10 @@ use std::{
 };
 
 use raft_kv_topology::{
-    meta::{MetaState, Operation, OperationStep, TaskKind},
+    meta::{
+        Activate, ActivateStep, CreateStep, MergeStep, MetaState, Operation, OperationKind,
+        RebuildShardStep, RebuildStep,
+    },
     node_number,
 };
 use raft_lite::{Epoch, GroupId, ReplicaId};
@@ -23,27 +26,27 @@ pub(crate) struct Patience {
     pub(crate) idle: Duration,
 }
 
-/// How an operation stands: it gets on as long as this changes.
+/// An operation makes progress as long as this changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Mark {
-    step: i32,
+    step: &'static str,
     attempt: u64,
     left: usize,
     epochs: Vec<Option<Epoch>>,
     arrived: (u64, u64),
 }
 
-/// Since when each operation under way has stood where it stands.
+/// The mark of each running operation, and the time of its last change.
 #[derive(Debug, Default)]
 pub(crate) struct Waits(BTreeMap<u64, (Mark, Instant)>);
 
 impl Waits {
-    /// For how long nothing has come of an operation.
+    /// The time since an operation's last progress.
     pub(crate) fn idle(&self, operation: u64, now: Instant) -> Duration {
         self.0.get(&operation).map_or(Duration::ZERO, |(_, at)| now.saturating_duration_since(*at))
     }
 
-    /// Operations of which nothing has come for so long.
+    /// The number of operations without progress for this long.
     pub(crate) fn stuck(&self, least: Duration, now: Instant) -> usize {
         self.0.keys().filter(|operation| self.idle(**operation, now) >= least).count()
     }
@@ -54,7 +57,13 @@ impl Observed {
     pub(crate) fn note_operations(&mut self, copy: &MetaState, now: Instant) {
         let running = copy.operations.values().filter(|operation| operation.is_running());
         let before = std::mem::take(&mut self.waits.0);
-        let waits = running.filter(|o| o.step() != OperationStep::Watch).map(|operation| {
+        let is_watched = |operation: &Operation| {
+            matches!(
+                operation.kind,
+                OperationKind::Activate(Activate { step: ActivateStep::Watch { .. }, .. })
+            )
+        };
+        let waits = running.filter(|operation| !is_watched(operation)).map(|operation| {
             let mark = self.mark(copy, operation);
             let same = before.get(&operation.id).filter(|(known, _)| *known == mark);
             (operation.id, (mark, same.map_or(now, |(_, at)| *at)))
@@ -64,19 +73,24 @@ impl Observed {
 
     fn mark(&self, copy: &MetaState, operation: &Operation) -> Mark {
         let epoch = |group: GroupId| copy.shards.get(&group).map(|shard| shard.epoch);
-        let group = moved(operation);
+        let kind = &operation.kind;
+        let (attempt, left) = match kind {
+            OperationKind::Merge(merge) => (merge.attempt, merge.sources.len()),
+            OperationKind::Activate(activate) => {
+                (0, activate.switched.values().filter(|switch| switch.index.is_none()).count())
+            }
+            _ => (0, kind.source_node().map_or(0, |node| copy.shards_on(node).count())),
+        };
         Mark {
-            step: operation.step,
-            attempt: operation.attempt,
-            left: operation.sources.len()
-                + operation.switched.values().filter(|switch| switch.index == 0).count()
-                + copy.shards_on(&operation.task.from).count(),
-            epochs: operation.groups().map(epoch).collect(),
-            arrived: coming(copy, operation).map_or((0, 0), |node| self.progress(&node, group)),
+            step: kind.step_name(),
+            attempt,
+            left,
+            epochs: kind.groups().map(epoch).collect(),
+            arrived: coming(copy, kind).map_or((0, 0), |(group, node)| self.progress(&node, group)),
         }
     }
 
-    /// Why nothing will come of an operation, if so, and it can be undone.
+    /// Why an operation can not succeed, if so, and if it can be rolled back.
     pub(crate) fn hopeless(
         &self,
         copy: &MetaState,
@@ -84,24 +98,18 @@ impl Observed {
         patience: Patience,
         now: Instant,
     ) -> Option<String> {
-        use OperationStep::{Align, Expel, Found, Move, Readmit, Refound, Respread};
-        let may_end = [Found, Move, Align, Expel, Readmit, Refound, Respread];
-        if !may_end.contains(&operation.step()) {
+        if !may_be_given_up(copy, &operation.kind) {
             return None;
         }
-        if operation.step() == Respread && !copy.shards.contains_key(&moved(operation)) {
-            // It is being opened: nobody but its node knows whether it has taken writes.
-            return None;
-        }
-        if let Some(node) = coming(copy, operation) {
+        if let Some((group, node)) = coming(copy, &operation.kind) {
             let entry = copy.nodes.get(&node);
             let silence = self.silence(&node, now);
-            let replica = self.replica(&node, moved(operation), now);
-            let known = copy.shards.get(&moved(operation));
+            let replica = self.replica(&node, group, now);
+            let known = copy.shards.get(&group);
             let own = known.and_then(|shard| shard.membership.replica_on(node_number(&node)));
             // The one that a replica is rebuilt for may still be known: the new one is a learner.
             let is_meant = |own: &ReplicaId| {
-                operation.step() != Readmit
+                !matches!(operation.kind, OperationKind::Rebuild(_))
                     || known.is_some_and(|shard| shard.membership.learners.contains_key(own))
             };
             let own = own.filter(is_meant);
@@ -127,35 +135,49 @@ impl Observed {
     }
 }
 
-/// The group whose replicas an operation moves.
-fn moved(operation: &Operation) -> GroupId {
-    GroupId(match (operation.task.kind(), operation.sources.first()) {
-        (TaskKind::Create | TaskKind::RebuildShard, _) => operation.child,
-        (TaskKind::Merge, Some(source)) => *source,
-        _ => operation.group,
-    })
+/// Whether an operation is at a step that the controller may roll back by itself.
+fn may_be_given_up(copy: &MetaState, kind: &OperationKind) -> bool {
+    match kind {
+        OperationKind::Create(create) => create.is_founding() || create.step == CreateStep::Move,
+        OperationKind::Move(_) | OperationKind::Rebuild(_) => true,
+        OperationKind::Merge(merge) => merge.step == MergeStep::Align,
+        // While the new group is being opened, only its node knows whether it has taken writes.
+        OperationKind::RebuildShard(rebuild) => {
+            rebuild.step == RebuildShardStep::Refound || copy.shards.contains_key(&rebuild.child)
+        }
+        OperationKind::Split(_)
+        | OperationKind::Delete(_)
+        | OperationKind::RemoveNode(_)
+        | OperationKind::AddPlugin(_)
+        | OperationKind::Activate(_) => false,
+    }
 }
 
-/// The node that an operation is about to bring a replica to.
-fn coming(copy: &MetaState, operation: &Operation) -> Option<String> {
-    let task = &operation.task;
-    let shard = copy.shards.get(&moved(operation));
-    match operation.step() {
-        OperationStep::Found => task.nodes.first().cloned(),
-        OperationStep::Move if task.kind() == TaskKind::Create => {
-            next_spread(shard?, &task.nodes)?.to
+/// The group that an operation is about to give a replica, and the node of that replica.
+fn coming(copy: &MetaState, kind: &OperationKind) -> Option<(GroupId, String)> {
+    let towards =
+        |group, nodes: &[String]| Some((group, next_spread(copy.shards.get(&group)?, nodes)?.to?));
+    match kind {
+        OperationKind::Create(create) if create.is_founding() => {
+            Some((create.child, create.nodes.first()?.clone()))
         }
-        OperationStep::Align => {
-            let target = copy.shards.get(&GroupId(operation.group))?;
-            let nodes: Vec<String> = target.nodes.values().cloned().collect();
-            next_spread(shard?, &nodes)?.to
+        OperationKind::Create(create) if create.step == CreateStep::Move => {
+            towards(create.child, &create.nodes)
         }
-        OperationStep::Readmit => Some(task.from.clone()),
-        // Nodes that can not be reached get none there: only one that was begun is waited for.
-        OperationStep::Respread => {
-            let shard = shard?;
-            shard.node_ids(&shard.membership.learners).into_iter().next()
+        OperationKind::Move(moved) => Some((moved.group, moved.movement.to()?.to_owned())),
+        OperationKind::Merge(merge) if merge.step == MergeStep::Align => {
+            let nodes: Vec<String> =
+                copy.shards.get(&merge.target)?.nodes.values().cloned().collect();
+            towards(*merge.sources.first()?, &nodes)
         }
-        _ => Some(task.to.clone()).filter(|node| !node.is_empty()),
+        OperationKind::Rebuild(rebuild) if rebuild.step == RebuildStep::Readmit => {
+            Some((rebuild.group, rebuild.node.clone()))
+        }
+        // Unreachable nodes get no replica in this step: it only waits for one that was begun.
+        OperationKind::RebuildShard(rebuild) if rebuild.step == RebuildShardStep::Respread => {
+            let shard = copy.shards.get(&rebuild.child)?;
+            Some((rebuild.child, shard.node_ids(&shard.membership.learners).into_iter().next()?))
+        }
+        _ => None,
     }
 }

@@ -1,91 +1,76 @@
 //! Rebuilding a replica from the others: it leaves the shard, and its node gets another one, with a
 //! snapshot of those that agree.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use raft_kv_topology::meta::{MetaState, Operation, OperationStep};
-use raft_lite::GroupId;
+use raft_kv_topology::meta::{MetaState, OperationKind, Rebuild, RebuildStep};
 
 use crate::{
-    context::Context,
-    error::ControlError,
+    attempt::{Attempt, Next, ask, done, undone},
+    call::Call,
     migrate::{move_once, undo_move},
     moves::Move,
-    steps::Attempt,
 };
 
 /// A node that can not be reached so long after the operation was taken up gets no new replica: the
 /// shard is free again for others to get one.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
-/// What is to be done next.
 #[derive(Debug, PartialEq, Eq)]
-enum Next {
+enum Course {
     /// The replica leaves the shard.
     Expel,
     /// The node gets another.
     Readmit,
     /// The node gets none, or loses the one that is coming.
     TakeBack(&'static str),
-    /// Nothing.
+    /// The operation is rolled back.
     Undone(&'static str),
 }
 
-/// Decides by the operation and by how its node is.
-fn next(copy: &MetaState, operation: &Operation, is_out_of_reach: bool) -> Next {
+fn course(copy: &MetaState, rebuild: &Rebuild, is_undone: bool, is_out_of_reach: bool) -> Course {
     const CANCELLED: &str = "it was cancelled";
-    let node = copy.nodes.get(&operation.task.from);
-    match operation.step() {
-        OperationStep::Expel if operation.is_undone() => Next::Undone(CANCELLED),
-        OperationStep::Expel => Next::Expel,
-        _ if operation.is_undone() => Next::TakeBack(CANCELLED),
+    let node = copy.nodes.get(&rebuild.node);
+    match rebuild.step {
+        RebuildStep::Expel if is_undone => Course::Undone(CANCELLED),
+        RebuildStep::Expel => Course::Expel,
+        _ if is_undone => Course::TakeBack(CANCELLED),
         _ if node.is_none_or(|node| node.draining) => {
-            Next::TakeBack("the replica is gone, and its node is being removed: it gets no other")
+            Course::TakeBack("the replica is gone, and its node is being removed: it gets no other")
         }
         _ if is_out_of_reach => {
-            Next::TakeBack("the replica is gone, and its node can not be reached to get another")
+            Course::TakeBack("the replica is gone, and its node can not be reached to get another")
         }
-        _ => Next::Readmit,
+        RebuildStep::Readmit => Course::Readmit,
     }
 }
 
-/// One attempt of the next step.
-pub(crate) async fn rebuild(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-    started: Instant,
-) -> Result<Attempt, ControlError> {
-    let (group, node) = (GroupId(operation.group), &operation.task.from);
-    let is_out_of_reach = cx.since(started) >= GIVE_UP_AFTER && !cx.cluster.is_reachable(node);
+pub(crate) fn begin(at: &Attempt<'_>, rebuild: &Rebuild) -> Next {
+    let Attempt { cx, copy, operation, since } = at;
+    let is_out_of_reach = cx.since(*since) >= GIVE_UP_AFTER && !cx.is_reachable(&rebuild.node);
     let why = |reason| if operation.is_undone() { operation.why_undone() } else { reason };
-    let Some(shard) = copy.shards.get(&group) else {
-        return Attempt::undone(why("the shard is gone"));
+    let Some(shard) = copy.shards.get(&rebuild.group) else {
+        return undone(why("the shard is gone"));
     };
-    let (wanted, then) = match next(copy, operation, is_out_of_reach) {
-        Next::Undone(reason) => return Attempt::undone(why(reason)),
-        Next::TakeBack(reason) => {
-            let wanted = Move { from: None, to: Some(node.clone()) };
-            return undo_move(cx, copy, shard, wanted, why(reason)).await;
+    let node = Some(rebuild.node.clone());
+    let (wanted, moved) = match course(copy, rebuild, operation.is_undone(), is_out_of_reach) {
+        Course::Undone(reason) => return undone(why(reason)),
+        Course::TakeBack(reason) => {
+            return undo_move(shard, Move { from: None, to: node }, why(reason).to_owned(), done());
         }
-        Next::Expel => {
-            let wanted = Move { from: Some(node.clone()), to: None };
-            (wanted, Ok(Attempt::Next(OperationStep::Readmit)))
+        Course::Expel => {
+            let readmit = Rebuild { step: RebuildStep::Readmit, ..rebuild.clone() };
+            (Move { from: node, to: None }, at.step(OperationKind::Rebuild(readmit)))
         }
-        Next::Readmit => (Move { from: None, to: Some(node.clone()) }, Attempt::done()),
+        Course::Readmit => (Move { from: None, to: node }, done()),
     };
-    match move_once(cx, shard, &wanted).await? {
-        Some(message) => Attempt::wait(message),
-        None => {
-            cx.cluster.failpoint("rebuild").await;
-            then
-        }
-    }
+    move_once(shard, &wanted, ask(Call::Failpoint("rebuild")).before(moved))
 }
 
 #[cfg(test)]
 mod tests {
     use raft_kv_topology::meta::NodeEntry;
+    use raft_lite::GroupId;
 
     use super::*;
 
@@ -96,36 +81,33 @@ mod tests {
         }
     }
 
-    fn operation(step: OperationStep, cancelled: bool) -> Operation {
-        let mut operation = Operation { group: 1, cancelled, ..Operation::default() };
-        operation.task.from = "node3".to_owned();
-        operation.set_step(step);
-        operation
+    fn at(step: RebuildStep) -> Rebuild {
+        Rebuild { shard: "shard_0".to_owned(), group: GroupId(1), node: "node3".to_owned(), step }
     }
 
     #[test]
     fn each_step_goes_on_or_can_be_cancelled() {
         let copy = state(false);
         for (step, goes_on) in
-            [(OperationStep::Expel, Next::Expel), (OperationStep::Readmit, Next::Readmit)]
+            [(RebuildStep::Expel, Course::Expel), (RebuildStep::Readmit, Course::Readmit)]
         {
-            assert_eq!(next(&copy, &operation(step, false), false), goes_on);
+            assert_eq!(course(&copy, &at(step), false, false), goes_on);
         }
-        let expel = next(&copy, &operation(OperationStep::Expel, true), false);
-        assert!(matches!(expel, Next::Undone(_)), "{expel:?}");
-        let readmit = next(&copy, &operation(OperationStep::Readmit, true), false);
-        assert!(matches!(readmit, Next::TakeBack(_)), "{readmit:?}");
+        let expel = course(&copy, &at(RebuildStep::Expel), true, false);
+        assert!(matches!(expel, Course::Undone(_)), "{expel:?}");
+        let readmit = course(&copy, &at(RebuildStep::Readmit), true, false);
+        assert!(matches!(readmit, Course::TakeBack(_)), "{readmit:?}");
     }
 
     #[test]
     fn a_node_that_leaves_or_is_away_gets_no_new_replica() {
-        let readmit = operation(OperationStep::Readmit, false);
+        let readmit = at(RebuildStep::Readmit);
         let gone = MetaState { nodes: Default::default(), ..state(false) };
         for (copy, is_out_of_reach) in [(state(true), false), (gone, false), (state(false), true)] {
-            let next = next(&copy, &readmit, is_out_of_reach);
-            assert!(matches!(next, Next::TakeBack(_)), "{next:?}");
+            let next = course(&copy, &readmit, false, is_out_of_reach);
+            assert!(matches!(next, Course::TakeBack(_)), "{next:?}");
         }
         // Its old replica goes all the same.
-        assert_eq!(next(&state(true), &operation(OperationStep::Expel, false), true), Next::Expel);
+        assert_eq!(course(&state(true), &at(RebuildStep::Expel), false, true), Course::Expel);
     }
 }

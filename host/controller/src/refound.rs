@@ -9,275 +9,218 @@
 //! the old replica. From then on that group may have taken writes which nobody else knows of, and only an
 //! operator can give it up.
 
-use raft_kv_formats::peer::{ChangeOrder, FenceOrder, Order, order::Kind};
+use raft_kv_formats::peer::{ChangeOrder, ReplicaReport, order::Kind};
 use raft_kv_topology::{
-    Phase, Refusal, ShardChange, ShardDescriptor, ShardRecord, first_replica,
-    meta::{
-        Change, EPOCHS_SKIPPED, EndShard, MetaState, Observe, Operation, OperationStep, Outcome,
-        TaskKind,
-    },
+    Frozen, Phase, Refusal, ShardChange, ShardDescriptor, ShardRecord, first_replica,
+    meta::{EPOCHS_SKIPPED, OperationKind, RebuildShard, RebuildShardStep},
     node_number,
 };
-use raft_lite::{GroupId, Membership};
+use raft_lite::Membership;
 
 use crate::{
-    context::Context,
-    error::{ControlError, failed},
+    attempt::{Attempt, Next, ask, done, done_with, undone, wait},
+    call::{Call, ChangeOutcome},
+    exchange::{Ask, Reply},
+    leaderless::is_given_up,
+    merge::is_over_after,
     migrate::{move_once, next_spread},
-    orders::{self, ChangeOutcome, change_now},
-    steps::Attempt,
-    survey::{Replica, Survey},
+    survey::{self, Replica, Survey},
 };
 
 /// By how much indexes go beyond those of all replicas that were asked, as plugins see them: others
 /// may have had more. At a million entries a second it takes an hour to write so many.
-const INDEXES_SKIPPED: u64 = 1 << 32;
+pub(crate) const INDEXES_SKIPPED: u64 = 1 << 32;
 
-/// Founds the new group.
-pub(crate) async fn refound(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    let (old, new) = (GroupId(operation.group), GroupId(operation.child));
-    if operation.is_undone() {
-        let why = operation.why_undone();
-        return Attempt::undone(format!("{why}; the shard's replicas stay out of service"));
-    }
-    let node = node_number(&operation.task.from);
-    let look = cx.cluster.order(node, orders::look_at(new)).await.map_err(failed)?;
-    if look.replica.is_some() {
-        // On record before it is opened: what may have taken writes can not be undone.
-        return Ok(Attempt::Next(OperationStep::Respread));
-    }
-    let Some(survey) = cx.survey(copy, old).await else {
-        return Attempt::undone("the shard is gone");
-    };
-    found_anew(cx, copy, operation, &survey).await
+/// The message while the old group is the frozen source of a merge.
+const STILL_MERGING: &str = "its merge into another shard can not be cancelled yet";
+
+/// Each stage is named after the reply that it waits for.
+pub(crate) enum Stage {
+    /// The node's replica of the new group, before the step that opens it.
+    Founded,
+    Survey,
+    /// The target of the merge that the old group is frozen for.
+    Target(Box<Founding>, Frozen),
+    Cancelled(Box<Founding>),
+    Fenced(Box<Founding>),
+    /// The node's replica of the new group, in the step that opens it.
+    Opened {
+        is_draining: bool,
+    },
+    /// The nodes that get a replica are chosen after the failpoint.
+    Failpoint,
 }
 
-async fn found_anew(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-    survey: &Survey,
-) -> Result<Attempt, ControlError> {
-    let from = &operation.task.from;
-    let source = match (survey.check(from, operation.task.force), survey.on(from)) {
-        (Ok(()), Some(source)) => source,
-        (refused, None) => return Attempt::wait(refused.err().unwrap_or_default()),
-        (Err(reason), Some(_)) => return Attempt::undone(reason),
-    };
-    if let Phase::Frozen(frozen) = source.record.phase
-        && copy.shards.contains_key(&frozen.target)
-    {
-        // The log of the shard that it was to be merged into decides.
-        let cancel = ShardChange::Cancel { merge: frozen.merge, source: source.record.group };
-        match change_now(&*cx.cluster, frozen.target, &cancel).await {
-            // It takes part in something else: then this merge is over there.
-            Some(ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Busy, _)) => {}
-            Some(ChangeOutcome::Refused(Refusal::Absorbed, reason)) => {
-                return Attempt::undone(reason);
-            }
-            _ => return Attempt::wait("its merge into another shard can not be cancelled yet"),
+/// The old group's replicas, and the one that the new group begins with.
+pub(crate) struct Founding {
+    survey: Survey,
+    source: Replica,
+}
+
+pub(crate) fn begin(at: &Attempt<'_>, rebuild: &RebuildShard) -> Next {
+    let (child, from) = (rebuild.child, &rebuild.from);
+    let look = ask(Call::look_at(node_number(from), child));
+    match rebuild.step {
+        RebuildShardStep::Refound if at.operation.is_undone() => {
+            let why = at.operation.why_undone();
+            undone(format!("{why}; the shard's replicas stay out of service"))
         }
+        RebuildShardStep::Refound => look.resume(Stage::Founded),
+        _ if at.copy.shards.contains_key(&child) => {
+            ask(Call::Failpoint("respread")).resume(Stage::Failpoint)
+        }
+        _ if at.copy.has_ended(child) => done(),
+        _ => match at.copy.nodes.get(from).filter(|entry| !entry.may_have_lost(child)) {
+            Some(entry) => look.resume(Stage::Opened { is_draining: entry.draining }),
+            None => undone(format!(
+                "node {from} has lost its data folder: rebuild the shard from another replica"
+            )),
+        },
     }
-    fence_all(cx, survey, from).await?;
-    cx.cluster.failpoint("refound").await;
-    let record = founded_anew(copy, operation, survey, source);
-    let folder = copy.node_named(from)?.folder;
-    let found = orders::found(&record, folder);
-    cx.cluster.order(node_number(from), found).await.map_err(failed)?;
-    cx.cluster.failpoint("refounded").await;
-    Attempt::wait(format!("node {from} is founding the shard anew"))
 }
 
-/// Takes all replicas that can be reached out of service, for good: none of them may come to
-/// lead beside the new group.
-async fn fence_all(cx: &Context, survey: &Survey, from: &str) -> Result<(), ControlError> {
-    let rebuilt = format!("the shard is being rebuilt from its replica on {from}");
-    let fences = survey.found().map(|(node, replica)| {
+pub(crate) fn resume(at: &Attempt<'_>, rebuild: &RebuildShard, stage: Stage, reply: Reply) -> Next {
+    let from = &rebuild.from;
+    match stage {
+        Stage::Founded => match (reply.response()?.replica, at.copy.shards.get(&rebuild.group)) {
+            // The step is on record before the group is opened: after a write there is no rollback.
+            (Some(_), _) => go_to(at, rebuild, RebuildShardStep::Respread),
+            (None, Some(old)) => ask(survey::ask(old, at.cx.now)).resume(Stage::Survey),
+            (None, None) => undone("the shard is gone"),
+        },
+        Stage::Survey => check(at, rebuild, survey::of_reply(at.copy, rebuild.group, reply)),
+        Stage::Target(founding, frozen) => {
+            let Ok(target) = reply.look() else { return wait(STILL_MERGING) };
+            let cancel = ShardChange::Cancel { merge: frozen.merge, source: rebuild.group };
+            ask(Call::change(&target.record, cancel)).resume(Stage::Cancelled(founding))
+        }
+        Stage::Cancelled(founding) => match reply.outcome() {
+            Ok(outcome) if is_over_after(&outcome) => fence_all(founding, from),
+            Ok(ChangeOutcome::Refused(Refusal::Absorbed, reason)) => undone(reason),
+            _ => wait(STILL_MERGING),
+        },
+        Stage::Fenced(founding) => {
+            reply.responses().try_for_each(|fenced| fenced.map(drop))?;
+            let (shard, folder) =
+                (founded_anew(at, rebuild, &founding), at.copy.node_named(from)?.folder);
+            ask(Call::Failpoint("refound"))
+                .then(Call::found(node_number(from), &shard, folder))
+                .then(Call::Failpoint("refounded"))
+                .before(wait(format!("node {from} is founding the shard anew")))
+        }
+        Stage::Opened { is_draining } => match reply.response() {
+            Ok(response) => open(at, rebuild, response.replica),
+            // The earlier step rolls it back.
+            Err(_) if is_draining && is_given_up(at) => {
+                go_to(at, rebuild, RebuildShardStep::Refound)
+            }
+            Err(error) => wait(format!(
+                "node {from}, which alone has the rebuilt shard, can not be reached ({}); if \
+                 it is gone for good, begin to remove it and cancel this operation",
+                error.cause()
+            )),
+        },
+        Stage::Failpoint => reply.one().and_then(|_| respread(at, rebuild)),
+    }
+}
+
+fn go_to(at: &Attempt<'_>, rebuild: &RebuildShard, step: RebuildShardStep) -> Next {
+    at.step(OperationKind::RebuildShard(RebuildShard { step, ..rebuild.clone() }))
+}
+
+/// Checks that the shard may be rebuilt from the chosen replica.
+fn check(at: &Attempt<'_>, rebuild: &RebuildShard, survey: Survey) -> Next {
+    let from = &rebuild.from;
+    let source = match (survey.check(from, rebuild.force), survey.on(from)) {
+        (Ok(()), Some(source)) => source.clone(),
+        (refused, None) => return wait(refused.err().unwrap_or_default()),
+        (Err(reason), Some(_)) => return undone(reason),
+    };
+    let founding = Box::new(Founding { survey, source });
+    match founding.source.record.phase {
+        // The log of the merge's target decides.
+        Phase::Frozen(frozen) if at.copy.shards.contains_key(&frozen.target) => {
+            ask(Call::look(frozen.target)).resume(Stage::Target(founding, frozen))
+        }
+        _ => fence_all(founding, from),
+    }
+}
+
+/// Takes all replicas that can be reached out of service for good, so that none of them leads beside the
+/// new group.
+fn fence_all(founding: Box<Founding>, from: &str) -> Next {
+    let fences = founding.survey.found().map(|(node, replica)| {
         let reason = match replica.halted.as_str() {
-            "" => rebuilt.clone(),
+            "" => format!("the shard is being rebuilt from its replica on {from}"),
             halted => halted.to_owned(),
         };
-        cx.cluster.order(node_number(node), fence(&replica.record, reason))
+        fence(node, &replica.record, reason)
     });
-    let fenced = futures::future::join_all(fences).await;
-    fenced.into_iter().try_for_each(|fenced| fenced.map(drop)).map_err(failed)
+    let fences: Vec<Call> = fences.collect();
+    ask(Ask::All(fences, None)).resume(Stage::Fenced(founding))
 }
 
-/// Has the new group take commands, and tells the cluster. It is given up only if
-/// its one replica is lost, never worked, or is on a node that an operator removes.
-async fn open_anew(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    let (group, from) = (GroupId(operation.child), &operation.task.from);
-    let entry = copy.nodes.get(from).filter(|entry| !entry.may_have_lost(group));
-    let Some(entry) = entry else {
-        return Attempt::undone(format!(
-            "node {from} has lost its data folder: rebuild the shard from another replica"
-        ));
-    };
-    let node = node_number(from);
-    let found = match cx.cluster.order(node, orders::look_at(group)).await {
-        Ok(look) => look.replica,
-        // A step back: there it is undone.
-        Err(_) if entry.draining && is_given_up(cx, operation) => {
-            return Ok(Attempt::Next(OperationStep::Refound));
-        }
-        Err(error) => {
-            return Attempt::wait(format!(
-                "node {from}, which alone has the rebuilt shard, can not be reached ({error}); if \
-                 it is gone for good, begin to remove it and cancel this operation"
-            ));
-        }
-    };
+/// Opens the new group, and tells meta. The group is given up only if its one replica is lost, never
+/// worked, or is on a node that an operator removes.
+fn open(at: &Attempt<'_>, rebuild: &RebuildShard, found: Option<ReplicaReport>) -> Next {
+    let from = &rebuild.from;
     let founded = found
         .and_then(|replica| Some((ShardRecord::decode(&replica.record).ok()?, replica.halted)));
     let Some((record, halted)) = founded else {
-        return Attempt::wait(format!("node {from} does not show the new group"));
+        return wait(format!("node {from} does not show the new group"));
     };
     if !record.is_closed() {
-        // Its leader may have halted before it could say so.
-        let records = vec![record.encode().into()];
-        cx.cluster.tell_meta(Change::Observe(Observe { records })).await?;
-        return Attempt::wait("the cluster is being told of the new group");
+        // Its leader may have halted before it could tell meta.
+        return ask(Call::observe(&record))
+            .before(wait("the cluster is being told of the new group"));
     }
     if !halted.is_empty() {
-        if !operation.cancelled {
-            return Attempt::wait(format!(
+        if !at.operation.cancelled {
+            return wait(format!(
                 "the rebuilt shard does not work on node {from} ({halted}); cancel this operation \
                  to rebuild it from another replica"
             ));
         }
-        // It took nothing, and must not begin to when its node starts again.
-        cx.cluster.order(node, fence(&record, halted)).await.map_err(failed)?;
-        return Ok(Attempt::Next(OperationStep::Refound));
+        // It took no write, and must not begin to when its node restarts.
+        return ask(fence(from, &record, halted)).before(go_to(
+            at,
+            rebuild,
+            RebuildShardStep::Refound,
+        ));
     }
-    cx.cluster.failpoint("refound-open").await;
-    let change = ShardChange::Unfreeze { merge: operation.merge() }.encode();
-    let order = ChangeOrder { group: group.0, epoch: record.epoch.0, change };
-    cx.cluster.order(node, Order { kind: Some(Kind::Change(order)) }).await.map_err(failed)?;
-    Attempt::wait("the shard is being opened")
+    let change = ShardChange::Unfreeze { merge: at.operation.merge() }.encode();
+    let kind = Kind::Change(ChangeOrder { group: rebuild.child.0, epoch: record.epoch.0, change });
+    ask(Call::Failpoint("refound-open"))
+        .then(Call::Order { node: node_number(from), kind })
+        .before(wait("the shard is being opened"))
 }
 
-/// Opens the new group, and brings it to the other nodes that had a replica, as far as they can be
-/// reached.
-pub(crate) async fn respread(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    let group = GroupId(operation.child);
-    let Some(shard) = copy.shards.get(&group) else {
-        return match copy.has_ended(group) {
-            true => Attempt::done(),
-            false => open_anew(cx, copy, operation).await,
-        };
-    };
-    cx.cluster.failpoint("respread").await;
+/// Brings the new group to the other nodes that had a replica, as far as they can be reached.
+fn respread(at: &Attempt<'_>, rebuild: &RebuildShard) -> Next {
+    let shard = &at.copy.shards[&rebuild.child];
     let could = |node: &&String| {
-        !operation.is_undone()
-            && copy.nodes.get(*node).is_some_and(|entry| !entry.draining)
-            && cx.cluster.is_reachable(node)
+        !at.operation.is_undone()
+            && at.copy.nodes.get(*node).is_some_and(|entry| !entry.draining)
+            && at.cx.is_reachable(node)
     };
-    let mut nodes: Vec<String> = operation.task.nodes.iter().filter(could).cloned().collect();
+    let mut nodes: Vec<String> = rebuild.nodes.iter().filter(could).cloned().collect();
     nodes.extend(shard.node_ids(&shard.membership.voters));
-    let Some(wanted) = next_spread(shard, &nodes) else {
-        let has = shard.membership.voters.len();
-        let message = match has >= operation.task.nodes.len() {
-            true => String::new(),
-            false => format!("it has {has} replicas; the balancer adds the others"),
-        };
-        return Ok(Attempt::Over(Outcome::Done, message));
-    };
-    let message = match move_once(cx, shard, &wanted).await {
-        Err(_) if is_given_up(cx, operation) => {
-            let message = "the rebuilt shard has lost its leader again".to_owned();
-            return Ok(Attempt::Over(Outcome::Done, message));
-        }
-        moved => moved?,
-    };
-    Attempt::wait(message.unwrap_or_else(|| "the shard's other replicas are coming".to_owned()))
-}
-
-/// Whether an operation that is to be undone waits no longer for nodes which are out of reach.
-fn is_given_up(cx: &Context, operation: &Operation) -> bool {
-    let idle = cx.observed.read().waits.idle(operation.id, cx.now());
-    operation.is_undone() && idle >= cx.balancer.patience().silence
-}
-
-/// How an operation ends that needs the leader of a shard which can get none: at once, with the
-/// reason, unless it can be done without.
-pub(crate) async fn end_without_leader(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Option<Attempt> {
-    let kind = operation.task.kind();
-    if kind == TaskKind::RebuildShard || operation.changes_plugins() {
-        return None;
+    let has = shard.membership.voters.len();
+    match next_spread(shard, &nodes) {
+        Some(wanted) => move_once(shard, &wanted, wait("the shard's other replicas are coming")),
+        None if has >= rebuild.nodes.len() => done(),
+        None => done_with(format!("it has {has} replicas; the balancer adds the others")),
     }
-    // What it began may yet take effect if the nodes come back. That must not cost data.
-    let may_cost_data = kind == TaskKind::Delete && operation.task.force;
-    let is_given_up = is_given_up(cx, operation);
-    for group in operation.groups() {
-        let Some(survey) = cx.survey(copy, group).await else { continue };
-        if may_cost_data && !operation.cancelled && survey.is_lost(true) {
-            let ends = survey.found().map(|(_, replica)| replica.end_of_indexes());
-            let last_index = ends.max().unwrap_or(0) + INDEXES_SKIPPED;
-            let end = EndShard { group: group.0, last_index, deletion: Some(operation.id) };
-            cx.cluster.tell_meta(Change::EndShard(end)).await.ok()?;
-            let message = "it had no leader: its replicas are removed as they are".to_owned();
-            return Some(Attempt::Over(Outcome::Done, message));
-        }
-        let stays = |node: &&String| copy.nodes.get(*node).is_some_and(|entry| !entry.draining);
-        if may_cost_data
-            && !survey.is_lost(false)
-            && survey.is_lost(is_given_up)
-            && let Some(node) = survey.unreachable().find(stays)
-        {
-            return Some(Attempt::Wait(format!(
-                "node {node} can not be reached, and its log may hold the deletion: start it, \
-                 or begin to remove it if it is gone for good"
-            )));
-        }
-        if !survey.is_lost(is_given_up) {
-            continue;
-        }
-        let target = GroupId(operation.group);
-        if kind == TaskKind::Merge && group != target {
-            // Else the other shard would wait for it.
-            let cancel = ShardChange::Cancel { merge: operation.merge(), source: group };
-            let cancelled = change_now(&*cx.cluster, target, &cancel).await;
-            let Some(ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Busy, _)) =
-                cancelled
-            else {
-                return None;
-            };
-        }
-        return Some(Attempt::Over(Outcome::RolledBack, survey.why()));
-    }
-    None
 }
 
-/// The order to take a replica out of service for good.
-fn fence(record: &ShardRecord, reason: String) -> Order {
-    let (group, replica) = (record.group.0, record.local.replica.0);
-    Order { kind: Some(Kind::Fence(FenceOrder { group, replica, reason })) }
+fn fence(node: &str, record: &ShardRecord, reason: String) -> Call {
+    Call::fence(node_number(node), record.group, record.local.replica, reason)
 }
 
-/// The record of the new group. It is closed until the cluster can not do without it any more.
-fn founded_anew(
-    copy: &MetaState,
-    operation: &Operation,
-    survey: &Survey,
-    source: &Replica,
-) -> ShardDescriptor {
-    let (group, node) = (GroupId(operation.child), &operation.task.from);
+/// The descriptor of the new group. It is closed until its opening is on record.
+fn founded_anew(at: &Attempt<'_>, rebuild: &RebuildShard, founding: &Founding) -> ShardDescriptor {
+    let (Attempt { copy, operation, .. }, Founding { survey, source }) = (at, founding);
+    let (group, node) = (rebuild.child, &rebuild.from);
     let number = node_number(node);
     let known = copy.shards.values().map(|shard| shard.epoch);
     let epochs = known.chain(survey.found().map(|(_, replica)| replica.record.epoch));

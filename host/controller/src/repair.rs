@@ -13,11 +13,11 @@ use std::{collections::BTreeMap, time::Duration};
 use raft_kv_formats::peer::ReplicaReport;
 use raft_kv_topology::{
     ShardRecord,
-    meta::{Begin, Change, MetaState, Operation, Task, TaskKind},
+    meta::{MetaState, Operation, OperationKind, Origin},
 };
 use raft_lite::{GroupId, ReplicaId};
 
-use crate::{context::Context, guard::DIFFERS, reports::Seen};
+use crate::{guard::DIFFERS, reports::Seen};
 
 /// Replicas that are rebuilt at the same time.
 const AT_ONCE: usize = 4;
@@ -40,8 +40,7 @@ impl Rebuilds {
     pub fn of(copy: &MetaState, shard: &str, node: &str, now_ms: u64) -> Self {
         let longest = LONGEST_DELAY.as_millis() as u64;
         let is_meant = |operation: &&Operation| {
-            operation.task.kind() == TaskKind::Rebuild
-                && (operation.task.shard.as_str(), operation.task.from.as_str()) == (shard, node)
+            matches!(&operation.kind, OperationKind::Rebuild(it) if it.shard == shard && it.node == node)
                 && !operation.is_running()
                 && operation.ended_ms + 2 * longest > now_ms
         };
@@ -56,18 +55,11 @@ impl Rebuilds {
 }
 
 /// A replica that does not work, and why.
-#[derive(Debug, PartialEq, Eq)]
-struct Broken {
-    shard: String,
-    node: String,
-    reason: String,
-}
-
-/// Has replicas rebuilt that do not work.
-pub(crate) async fn repair(cx: &Context, copy: &MetaState, seen: &Seen) {
-    for Broken { shard, node, reason } in to_rebuild(copy, seen, cx.cluster.unix_ms()) {
-        begin_rebuild(cx, &shard, &node, &reason).await;
-    }
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Broken {
+    pub(crate) shard: String,
+    pub(crate) node: String,
+    pub(crate) reason: String,
 }
 
 /// Whether a replica of a shard was rebuilt within the hour because its state differed. One that is
@@ -75,29 +67,16 @@ pub(crate) async fn repair(cx: &Context, copy: &MetaState, seen: &Seen) {
 pub(crate) fn differed_lately(copy: &MetaState, shard: &str, now_ms: u64) -> bool {
     let hour = LONGEST_DELAY.as_millis() as u64;
     copy.operations.values().any(|operation| {
-        operation.task.kind() == TaskKind::Rebuild
-            && operation.task.shard == shard
-            && operation.reason.starts_with(&format!("guard: {DIFFERS}"))
+        matches!(&operation.kind, OperationKind::Rebuild(rebuild) if rebuild.shard == shard)
+            && matches!(&operation.origin, Origin::Guard(reason) if reason.starts_with(DIFFERS))
             && !operation.is_running()
             && operation.ended_ms + hour > now_ms
     })
 }
 
-/// Has a replica rebuilt from the others.
-pub(crate) async fn begin_rebuild(cx: &Context, shard: &str, node: &str, reason: &str) {
-    tracing::info!("guard: the replica of {shard} on {node} is rebuilt: {reason}");
-    let (shard, from) = (shard.to_owned(), node.to_owned());
-    let mut task = Task { shard, from, ..Task::default() };
-    task.set_kind(TaskKind::Rebuild);
-    let begin = Begin { task, request_id: 0, reason: format!("guard: {reason}") };
-    if let Err(error) = cx.cluster.tell_meta(Change::Begin(begin)).await {
-        tracing::warn!("guard: the replica is not rebuilt now: {error}");
-    }
-}
-
 /// The replicas that are to be rebuilt now: of shards that have a leader, and on which nothing else
 /// is under way.
-fn to_rebuild(copy: &MetaState, seen: &Seen, now_ms: u64) -> Vec<Broken> {
+pub(crate) fn to_rebuild(copy: &MetaState, seen: &Seen, now_ms: u64) -> Vec<Broken> {
     // One whose log contradicts another's may hold the only copy of acknowledged writes.
     let is_halted = |replica: &ReplicaReport| !replica.halted.is_empty() && !replica.disputed;
     let mut broken: BTreeMap<GroupId, Vec<(&str, ReplicaId, &ReplicaReport)>> = BTreeMap::new();
@@ -115,7 +94,7 @@ fn to_rebuild(copy: &MetaState, seen: &Seen, now_ms: u64) -> Vec<Broken> {
             }
         }
     }
-    let is_rebuild = |o: &&Operation| o.is_running() && o.task.kind() == TaskKind::Rebuild;
+    let is_rebuild = |o: &&Operation| o.is_running() && matches!(o.kind, OperationKind::Rebuild(_));
     let room = AT_ONCE.saturating_sub(copy.operations.values().filter(is_rebuild).count());
     let one_of = |(group, broken): (GroupId, Vec<(&str, ReplicaId, &ReplicaReport)>)| {
         let shard = copy.shards.get(&group).filter(|shard| shard.may_change())?;
@@ -144,7 +123,7 @@ mod tests {
     use raft_kv_formats::peer::NodeReport;
     use raft_kv_topology::{
         ShardDescriptor,
-        meta::{NodeEntry, Outcome},
+        meta::{NodeEntry, Outcome, Rebuild, RebuildStep},
         node_number,
     };
     use raft_lite::Membership;
@@ -203,12 +182,11 @@ mod tests {
     }
 
     fn rebuilt(id: u64, ended_ms: u64) -> (u64, Operation) {
-        let mut operation = Operation { id, ended_ms, ..Operation::default() };
-        operation.task.shard = "shard_1".to_owned();
-        operation.task.from = "node3".to_owned();
-        operation.task.set_kind(TaskKind::Rebuild);
-        operation.set_outcome(if ended_ms == 0 { Outcome::Running } else { Outcome::Done });
-        (id, operation)
+        let (shard, node) = ("shard_1".to_owned(), "node3".to_owned());
+        let rebuild = Rebuild { shard, group: GroupId(1), node, step: RebuildStep::Expel };
+        let operation = Operation::new(id, OperationKind::Rebuild(rebuild), Origin::Operator);
+        let outcome = if ended_ms == 0 { Outcome::Running } else { Outcome::Done };
+        (id, Operation { ended_ms, outcome, ..operation })
     }
 
     #[test]
@@ -247,8 +225,7 @@ mod tests {
         let mut copy = state(9);
         let all: Vec<(u64, &str)> = (0..9).map(|group| (group, "node3")).collect();
         assert_eq!(to_rebuild(&copy, &seen(&copy, &all), 0).len(), AT_ONCE);
-        let (id, mut running) = rebuilt(1, 0);
-        running.group = 1;
+        let (id, running) = rebuilt(1, 0);
         copy.operations.insert(id, running);
         let found = names(to_rebuild(&copy, &seen(&copy, &all), 0));
         assert_eq!(found.len(), AT_ONCE - 1);
@@ -259,13 +236,13 @@ mod tests {
     fn a_state_that_differs_counts_once_its_replica_was_rebuilt() {
         let mut copy = state(2);
         let (id, mut operation) = rebuilt(1, 0);
-        operation.reason = format!("guard: {DIFFERS} 64 is not that of the other replicas");
+        operation.origin = Origin::Guard(format!("{DIFFERS} 64 is not that of the other replicas"));
         copy.operations.insert(id, operation);
         let differed = |copy: &MetaState, at| differed_lately(copy, "shard_1", at);
         assert!(!differed(&copy, 1000), "it is the same one still");
         let operation = copy.operations.get_mut(&id).unwrap();
         operation.ended_ms = 1000;
-        operation.set_outcome(Outcome::Done);
+        operation.outcome = Outcome::Done;
         assert!(differed(&copy, 2000));
         assert!(!differed(&copy, 1000 + LONGEST_DELAY.as_millis() as u64));
     }

@@ -1,71 +1,90 @@
 //! Splitting a shard: one entry in the parent's log gives slots to a child on the same nodes.
 
 use raft_kv_topology::{
-    Refusal, ShardChange, ShardDescriptor,
-    meta::{MetaState, Operation, OperationStep, TaskKind},
+    Refusal, ShardChange, ShardDescriptor, SlotRange,
+    meta::{Create, Split},
     overlap, without,
 };
 use raft_lite::GroupId;
 
 use crate::{
-    context::Context,
-    error::{ControlError, failed},
-    orders::{ChangeOutcome, FIND_WITHIN},
-    steps::{Attempt, flush_nodes, stop_changes},
+    attempt::{Attempt, Next, ask, flush, stop_changes, undone, wait},
+    call::{Call, ChangeOutcome},
+    exchange::Reply,
 };
 
-pub(crate) async fn split(
-    cx: &Context,
-    copy: &MetaState,
-    operation: &Operation,
-) -> Result<Attempt, ControlError> {
-    let (parent, child) = (GroupId(operation.group), GroupId(operation.child));
-    if copy.shards.contains_key(&child) {
-        return match operation.task.kind() {
-            TaskKind::Create => Ok(Attempt::Next(OperationStep::Move)),
-            _ => Attempt::done(),
-        };
-    }
-    let look = cx.cluster.look(parent, FIND_WITHIN).await.map_err(failed)?;
-    let slots = operation.slot_ranges();
-    let still_owns = without(&slots, &look.record.slots).is_empty();
-    // A split that was undone may have taken effect late, and have taken them.
-    let mut others = copy.shards.values().filter(|shard| shard.group != parent);
-    let are_taken =
-        overlap(&slots, &look.record.slots) || others.any(|shard| overlap(&slots, &shard.slots));
-    if !still_owns && are_taken {
-        return Attempt::undone("the shard does not own these slots any more");
-    }
-    if !still_owns {
-        // It is split: its leader is about to say so.
-        return Attempt::wait("the new shard is coming into service");
-    }
-    if operation.cancelled {
-        return cancelled_at(cx, &look.record).await;
-    }
-    if look.record.settled_nodes().is_none() {
-        return Attempt::wait("the shard's replicas are changing");
-    }
-    flush_nodes(cx, &look.record).await;
-    cx.cluster.failpoint("split").await;
-    let name = operation.task.new_shard.clone();
-    let split = ShardChange::Split { child, name, slots };
-    let epoch = look.record.epoch;
-    match cx.cluster.change_shard(parent, epoch, &split, FIND_WITHIN).await.map_err(failed)? {
-        ChangeOutcome::Applied(_) => Attempt::wait("the new shard is coming into service"),
-        ChangeOutcome::StaleEpoch => Attempt::wait("the shard changed meanwhile"),
-        // These stay so, whatever is waited for.
-        ChangeOutcome::Refused(refusal @ (Refusal::WrongSlots | Refusal::OldGroup), _) => {
-            Attempt::undone(refusal.to_string())
-        }
-        ChangeOutcome::Refused(refusal, _) => Attempt::wait(refusal.to_string()),
+/// A split, by itself or as the first step of a creation.
+pub(crate) struct Cut {
+    pub(crate) parent: GroupId,
+    pub(crate) child: GroupId,
+    name: String,
+    pub(crate) slots: Vec<SlotRange>,
+}
+
+impl From<&Split> for Cut {
+    fn from(split: &Split) -> Self {
+        let (name, slots) = (split.new_shard.clone(), split.slots.clone());
+        Cut { parent: split.parent, child: split.child, name, slots }
     }
 }
 
-/// An operation is undone that has not changed a shard, and never will.
-async fn cancelled_at(cx: &Context, record: &ShardDescriptor) -> Result<Attempt, ControlError> {
-    match stop_changes(cx, record).await? {
-        true => Attempt::undone("it was cancelled"),
-        false => Attempt::wait("the shard changed meanwhile"),
+impl Cut {
+    pub(crate) fn of_creation(create: &Create) -> Option<Self> {
+        let (name, slots) = (create.shard.clone(), create.slots.clone());
+        Some(Cut { parent: create.parent?, child: create.child, name, slots })
     }
+}
+
+pub(crate) enum Stage {
+    Looking(Cut),
+    Splitting,
+    Voiding,
+}
+
+/// Goes on with `afterwards` once meta knows the child.
+pub(crate) fn begin(at: &Attempt<'_>, cut: Cut, afterwards: Next) -> Next {
+    if at.copy.shards.contains_key(&cut.child) {
+        return afterwards;
+    }
+    ask(Call::look(cut.parent)).resume(Stage::Looking(cut))
+}
+
+pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
+    match stage {
+        Stage::Looking(cut) => split(at, cut, &reply.look()?.record),
+        Stage::Splitting => match reply.outcome()? {
+            ChangeOutcome::Applied(_) => wait("the new shard is coming into service"),
+            ChangeOutcome::StaleEpoch => wait("the shard changed meanwhile"),
+            // These refusals are final.
+            ChangeOutcome::Refused(refusal @ (Refusal::WrongSlots | Refusal::OldGroup), _) => {
+                undone(refusal.to_string())
+            }
+            ChangeOutcome::Refused(refusal, _) => wait(refusal.to_string()),
+        },
+        Stage::Voiding => match reply.outcome()? {
+            ChangeOutcome::StaleEpoch => wait("the shard changed meanwhile"),
+            _ => undone("it was cancelled"),
+        },
+    }
+}
+
+fn split(at: &Attempt<'_>, cut: Cut, parent: &ShardDescriptor) -> Next {
+    let Cut { child, name, slots, .. } = cut;
+    if !without(&slots, &parent.slots).is_empty() {
+        // A split that was rolled back may have taken effect late, and have taken the slots.
+        let mut others = at.copy.shards.values().filter(|shard| shard.group != parent.group);
+        if overlap(&slots, &parent.slots) || others.any(|shard| overlap(&slots, &shard.slots)) {
+            return undone("the shard does not own these slots any more");
+        }
+        // It is split, and its leader is about to tell meta.
+        return wait("the new shard is coming into service");
+    }
+    if at.operation.cancelled {
+        return ask(stop_changes(parent)).resume(Stage::Voiding);
+    }
+    if parent.settled_nodes().is_none() {
+        return wait("the shard's replicas are changing");
+    }
+    let split = Call::change(parent, ShardChange::Split { child, name, slots });
+    ask(flush(parent)).then(Call::Failpoint("split")).then(split).resume(Stage::Splitting)
 }

@@ -1,20 +1,17 @@
 //! How the replicas of a shard are, asked one by one. That is for shards without a leader: whether one
 //! can come, what a replica holds that the shard may be rebuilt from, and what would be lost.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, time::Instant};
 
-use raft_kv_formats::peer::ReplicaReport;
+use raft_kv_formats::peer::{OrderResponse, ReplicaReport};
 use raft_kv_topology::{ShardDescriptor, ShardRecord, meta::MetaState, without};
 use raft_lite::{GroupId, NodeId, ReplicaId};
 
 use crate::{
-    orders::look_at,
-    port::ClusterPort,
-    runtime::{Runtime, timeout},
+    call::{ANSWER_WITHIN, Call},
+    exchange::{Ask, Reply},
 };
 
-/// Within this a node answers, or is not reached.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// Characters of a reason that are shown of each replica.
 const REASON_CHARS: usize = 200;
 
@@ -77,42 +74,46 @@ impl Replica {
     }
 }
 
-/// Asks all nodes with a replica of a shard how it is.
-pub async fn survey(
-    cluster: &dyn ClusterPort,
-    runtime: &dyn Runtime,
-    copy: &MetaState,
-    group: GroupId,
-) -> Option<Survey> {
-    let shard = copy.shards.get(&group)?;
-    let asked = shard.nodes.iter().map(|(number, node)| async {
-        let is_lost = copy.nodes.get(node).is_none_or(|entry| entry.may_have_lost(group));
-        let asked = cluster.order(*number, look_at(group));
-        let found = match timeout(runtime, ANSWER_WITHIN, asked).await {
-            Some(Ok(answer)) => match answer.replica.and_then(Replica::of) {
-                Some(replica) => Found::Here(Box::new(replica)),
-                None => Found::Missing { is_lost },
-            },
-            _ => Found::Unreachable,
-        };
-        (node.clone(), found)
-    });
-    let replicas = futures::future::join_all(asked).await.into_iter().collect();
-    Some(Survey::new(shard, replicas))
+/// The ask for a shard's survey.
+pub(crate) fn ask(shard: &ShardDescriptor, now: Instant) -> Ask {
+    Ask::All(Survey::calls(shard), Some(now + ANSWER_WITHIN))
 }
 
-/// Why a shard can have no leader any more, if so, and the ways out.
-pub async fn why_lost(
-    cluster: &dyn ClusterPort,
-    runtime: &dyn Runtime,
-    copy: &MetaState,
-    group: GroupId,
-) -> Option<String> {
-    let survey = survey(cluster, runtime, copy, group).await?;
-    survey.is_lost(false).then(|| survey.why())
+/// The survey from the reply to [`ask`], for a shard in the same copy of meta.
+pub(crate) fn of_reply(copy: &MetaState, group: GroupId, reply: Reply) -> Survey {
+    Survey::of(copy, &copy.shards[&group], reply.responses().map(Result::ok))
 }
 
 impl Survey {
+    /// The calls that ask each node of a shard for the state of its replica.
+    pub fn calls(shard: &ShardDescriptor) -> Vec<Call> {
+        shard.nodes.keys().map(|node| Call::look_at(*node, shard.group)).collect()
+    }
+
+    /// The survey from the responses to [`Survey::calls`], in their order; `None` stands for a call that
+    /// failed or took longer than [`ANSWER_WITHIN`].
+    pub fn of(
+        copy: &MetaState,
+        shard: &ShardDescriptor,
+        responses: impl IntoIterator<Item = Option<OrderResponse>>,
+    ) -> Self {
+        let replicas = shard.nodes.values().zip(responses).map(|(node, response)| {
+            let is_lost = copy.nodes.get(node).is_none_or(|entry| entry.may_have_lost(shard.group));
+            let found = match response.map(|response| response.replica.and_then(Replica::of)) {
+                Some(Some(replica)) => Found::Here(Box::new(replica)),
+                Some(None) => Found::Missing { is_lost },
+                None => Found::Unreachable,
+            };
+            (node.clone(), found)
+        });
+        Survey::new(shard, replicas.collect())
+    }
+
+    /// Why the shard can have no leader any more, if so, and the ways out.
+    pub fn why_lost(&self) -> Option<String> {
+        self.is_lost(false).then(|| self.why())
+    }
+
     fn new(known: &ShardDescriptor, replicas: BTreeMap<String, Found>) -> Self {
         let records = replicas.values().filter_map(|found| match found {
             Found::Here(replica) => Some(&replica.record.shard),
@@ -294,7 +295,7 @@ mod tests {
         assert!(survey([works(), halted(), Found::Missing { is_lost: true }]).is_lost(false));
         // One that a split is about to make will come.
         assert!(!survey([works(), halted(), Found::Missing { is_lost: false }]).is_lost(true));
-        // Who can not be reached may lead; whoever knows better says so.
+        // An unreachable node may lead, unless the operator rules that out.
         let away = survey([works(), Found::Unreachable, Found::Unreachable]);
         assert!(!away.is_lost(false) && away.is_lost(true));
         assert!(away.check("node1", false).unwrap_err().contains("force"));

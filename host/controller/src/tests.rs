@@ -1,11 +1,11 @@
 //! Black-box tests of the controller: a test begins an operation, lets virtual time pass, and looks at
-//! the cluster. Only `harness` knows how the controller is started, and only `port` how it calls.
+//! the cluster. Only `driver` and `events` know its events and actions.
 //!
 //! - `harness`: what a test uses. Start with `Harness`, and with `sweep` for faults.
 //! - `cluster`: nodes, shards and meta in memory, changed by the rules of `raft-kv-topology`.
 //! - `duties`: what nodes do without the controller, and the invariants that are checked.
-//! - `port`: the controller's calls, and the faults that a call can meet.
-//! - `executor`: tasks and the clock.
+//! - `world`: the controller's calls, and the faults that a call can meet.
+//! - `driver`: runs one controller in virtual time.
 //! - The other modules hold the tests of one operation each, of the balancer and of the guard.
 //!
 //! A run has one thread and no randomness: the same test makes the same calls each time.
@@ -16,14 +16,15 @@ mod cluster;
 mod create;
 mod delete;
 mod drain;
+mod driver;
 mod duties;
-mod executor;
+mod events;
 mod guard;
 mod harness;
 mod merge;
 mod migrate;
-mod port;
 mod rebuild;
 mod refound;
 mod replicas;
 mod split;
+mod world;

@@ -1,8 +1,9 @@
 //! The node agent: owns this node's part in the control plane.
 //!
 //! It carries out orders, sends orders to other nodes, keeps the node's replicas in line with the cluster's
-//! state, and is the controller's port.
+//! state, and runs the controller.
 
+mod driver;
 mod follow;
 mod moves;
 mod orders;
@@ -22,7 +23,6 @@ use super::{
 use crate::{machine::Machine, metrics::Metrics, network::Network};
 
 pub use follow::COPY_FILE;
-pub(super) use port::Tokio;
 
 /// A node's agent. See the module.
 pub struct NodeAgent {

@@ -22,6 +22,7 @@ mod command;
 mod node;
 mod operation;
 mod plugin;
+mod request;
 mod state;
 mod stored;
 #[cfg(test)]
@@ -35,9 +36,15 @@ pub use command::{
     PutNode, PutPlugin, Step,
 };
 pub use node::{FolderId, NodeEntry};
-pub use operation::{Operation, OperationStep, Outcome, Switch, Task, TaskKind};
+pub use operation::{
+    Activate, ActivateStep, AddPlugin, Create, CreateStep, Delete, Direction, Merge, MergeStep,
+    MoveReplica, Operation, OperationKind, Origin, Outcome, Rebuild, RebuildShard,
+    RebuildShardStep, RebuildStep, RemoveNode, RemoveNodeStep, Split, Switch,
+};
 pub use plugin::{PluginDescription, PluginEntry};
+pub use request::{Activation, Canary, Movement, Request};
 pub use state::{EPOCHS_SKIPPED, MetaState};
+pub use stored::{StoredOperation, StoredRequest, StoredSwitch};
 
 /// The group that keeps this.
 pub const META_GROUP: GroupId = GroupId(0);

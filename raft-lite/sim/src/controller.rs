@@ -10,8 +10,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use raft_kv_topology::{
     MergeId, Phase, Refusal, ShardChange, ShardDescriptor, ShardRecord, first_replica,
     meta::{
-        Begin, Change, EndShard, MetaState, Observe, Operation, OperationStep, Outcome, Step, Task,
-        TaskKind, why_no_merge,
+        Begin, Change, Create, CreateStep, Delete, EndShard, Merge, MergeStep, MetaState, Observe,
+        Operation, OperationKind, Origin, Outcome, Request, Step, why_no_merge,
     },
     node_number, overlap, without,
 };
@@ -48,9 +48,8 @@ type Found = (NodeId, Arc<ShardRecord>);
 /// What comes of a step.
 enum Attempt {
     Wait,
-    Next(OperationStep),
     /// The operation after the step.
-    Changed(Box<Operation>),
+    Next(Box<OperationKind>),
     Over(Outcome),
 }
 
@@ -61,8 +60,22 @@ pub(crate) enum Undone {
     Merged,
 }
 
-fn task(kind: TaskKind) -> Task {
-    Task { kind: kind as i32, ..Task::default() }
+fn to_move(create: &Create) -> Attempt {
+    Attempt::Next(Box::new(OperationKind::Create(Create {
+        step: CreateStep::Move,
+        ..create.clone()
+    })))
+}
+
+fn merge_at(merge: &Merge, step: MergeStep) -> Attempt {
+    Attempt::Next(Box::new(OperationKind::Merge(Merge { step, ..merge.clone() })))
+}
+
+/// The parent and the change, if an operation splits a shard.
+fn split_of(kind: &OperationKind) -> Option<(GroupId, ShardChange)> {
+    let (name, slots) = kind.new_shard()?;
+    let (name, slots) = (name.to_owned(), slots.to_vec());
+    Some((kind.group()?, ShardChange::Split { child: kind.child()?, name, slots }))
 }
 
 fn nodes_of(record: &ShardDescriptor) -> BTreeSet<String> {
@@ -107,38 +120,45 @@ impl Sim {
             // It may be too late.
             let _ = self.tell_meta(Change::Cancel(operation.id));
         }
-        let attempt = match operation.step() {
-            OperationStep::Found => self.found(view, operation),
-            OperationStep::Split => self.split(id, view, operation),
-            OperationStep::Move => self.spread_new(id, view, operation),
-            OperationStep::Retire => self.retire(id, view, operation),
-            _ => self.merge(id, view, operation),
+        let attempt = match &operation.kind {
+            OperationKind::Create(create) if create.is_founding() => {
+                self.found(view, operation, create)
+            }
+            OperationKind::Create(create) if create.step == CreateStep::Move => {
+                self.spread_new(id, view, operation, create)
+            }
+            OperationKind::Create(create) => self.split(id, view, operation, to_move(create)),
+            OperationKind::Split(_) => {
+                self.split(id, view, operation, Attempt::Over(Outcome::Done))
+            }
+            OperationKind::Delete(delete) => self.retire(id, view, operation, delete),
+            OperationKind::Merge(merge) => self.merge(id, view, operation, merge),
+            other => unreachable!("the simulator does not begin {other:?}"),
         };
         let mut after = operation.clone();
         match attempt {
             Attempt::Wait => return,
-            Attempt::Next(step) => after.set_step(step),
-            Attempt::Changed(changed) => after = *changed,
-            Attempt::Over(outcome) => after.set_outcome(outcome),
+            Attempt::Next(kind) => after.kind = *kind,
+            Attempt::Over(outcome) => after.outcome = outcome,
         }
         // It has gone on meanwhile, if this is refused.
-        let _ = self.tell_meta(Change::Step(Step { operation: after, after: operation.steps }));
+        let _ = self.tell_meta(Change::Step(Step::to(&after)));
     }
 
     /// Has the first replica of a new shard made, which is closed.
-    fn found(&mut self, view: &MetaState, operation: &Operation) -> Attempt {
-        let is_known = view.shards.contains_key(&GroupId(operation.child));
+    fn found(&mut self, view: &MetaState, operation: &Operation, create: &Create) -> Attempt {
+        let is_known = view.shards.contains_key(&create.child);
         if operation.is_undone() {
             return Attempt::Over(Outcome::RolledBack);
         }
         if is_known {
             // On record before it is opened: what may have taken writes can not be undone.
-            return Attempt::Next(OperationStep::Move);
+            return to_move(create);
         }
-        let node = &operation.task.nodes[0];
+        let node = &create.nodes[0];
         let plugin = view.user_shards().next().map(|shard| shard.plugin).unwrap_or_default();
-        let shard = view.to_be_founded(operation, node, plugin);
-        let record = shard.into_record(first_replica(GroupId(operation.child)));
+        let shard = create.first_record(view, operation.merge(), node, plugin);
+        let record = shard.into_record(first_replica(create.child));
         let node = node_number(node);
         if self.nodes[&node].is_at_work()
             && let Some(descriptor) = self.nodes[&node].machine.found(record, operation.started_ms)
@@ -153,19 +173,24 @@ impl Sim {
         Attempt::Wait
     }
 
-    fn split(&mut self, id: NodeId, view: &MetaState, operation: &Operation) -> Attempt {
-        let (parent, child) = (GroupId(operation.group), GroupId(operation.child));
+    fn split(
+        &mut self,
+        id: NodeId,
+        view: &MetaState,
+        operation: &Operation,
+        afterwards: Attempt,
+    ) -> Attempt {
+        let Some((parent, ShardChange::Split { child, name, slots })) = split_of(&operation.kind)
+        else {
+            unreachable!("{operation:?} splits no shard");
+        };
         if view.shards.contains_key(&child) {
-            return match operation.task.kind() {
-                TaskKind::Create => Attempt::Next(OperationStep::Move),
-                _ => Attempt::Over(Outcome::Done),
-            };
+            return afterwards;
         }
         if view.has_ended(parent) || view.has_ended(child) {
             return Attempt::Over(Outcome::RolledBack);
         }
         let Some((leader, record)) = self.inspect(parent) else { return Attempt::Wait };
-        let slots = operation.slot_ranges();
         if !without(&slots, &record.slots).is_empty() {
             // It is split, if nobody else has any of them: its leader is about to say so.
             let mut others = view.shards.values().filter(|shard| shard.group != parent);
@@ -186,28 +211,39 @@ impl Sim {
             return Attempt::Wait;
         }
         if self.settle_members(&record) {
-            let name = operation.task.new_shard.clone();
             self.order(None, leader, &record, &ShardChange::Split { child, name, slots });
         }
         Attempt::Wait
     }
 
     /// Opens a new shard, and brings it to the nodes that it is to be on.
-    fn spread_new(&mut self, id: NodeId, view: &MetaState, operation: &Operation) -> Attempt {
-        let (group, merge) = (GroupId(operation.child), operation.merge());
+    fn spread_new(
+        &mut self,
+        id: NodeId,
+        view: &MetaState,
+        operation: &Operation,
+        create: &Create,
+    ) -> Attempt {
+        let (group, merge) = (create.child, operation.merge());
         if view.shards.get(&group).is_some_and(|shard| shard.is_closed()) {
             self.change_now(id, group, &ShardChange::Unfreeze { merge });
             return Attempt::Wait;
         }
-        let nodes = operation.task.nodes.iter().map(|node| node_number(node)).collect();
+        let nodes = create.nodes.iter().map(|node| node_number(node)).collect();
         match view.has_ended(group) || self.spread(group, &nodes) {
             true => Attempt::Over(Outcome::Done),
             false => Attempt::Wait,
         }
     }
 
-    fn retire(&mut self, id: NodeId, view: &MetaState, operation: &Operation) -> Attempt {
-        let group = GroupId(operation.group);
+    fn retire(
+        &mut self,
+        id: NodeId,
+        view: &MetaState,
+        operation: &Operation,
+        delete: &Delete,
+    ) -> Attempt {
+        let group = delete.group;
         if view.has_ended(group) {
             return Attempt::Over(Outcome::Done);
         }
@@ -225,7 +261,7 @@ impl Sim {
             }));
             return Attempt::Wait;
         }
-        let change = operation.retirement();
+        let change = delete.retirement(operation);
         let undone =
             if operation.cancelled { Answer::Applied } else { Answer::Refused(Refusal::NotEmpty) };
         if self.orders.answer(id, group, &change) == Some(undone) {
@@ -237,46 +273,49 @@ impl Sim {
         Attempt::Wait
     }
 
-    fn merge(&mut self, id: NodeId, view: &MetaState, operation: &Operation) -> Attempt {
-        let Some(source) = operation.sources.first().copied().map(GroupId) else {
+    fn merge(
+        &mut self,
+        id: NodeId,
+        view: &MetaState,
+        operation: &Operation,
+        merging: &Merge,
+    ) -> Attempt {
+        let Some(&source) = merging.sources.first() else {
             return Attempt::Over(Outcome::Done);
         };
         if view.has_ended(source) {
-            let mut after = operation.clone();
-            after.sources.remove(0);
-            return Attempt::Changed(Box::new(after));
+            let after = Merge { sources: merging.sources[1..].to_vec(), ..merging.clone() };
+            return merge_at(&after, merging.step);
         }
-        let (target, merge) = (GroupId(operation.group), operation.merge());
+        let (target, merge) = (merging.target, operation.merge());
         if view.has_ended(target) {
             return Attempt::Over(Outcome::RolledBack);
         }
-        if operation.step() == OperationStep::RollBack {
+        if merging.step == MergeStep::RollBack {
             return match self.undo_merge(id, merge, source, target) {
                 Some(Undone::Cancelled)
-                    if operation.cancelled || operation.attempt + 1 >= ATTEMPTS =>
+                    if operation.cancelled || merging.attempt + 1 >= ATTEMPTS =>
                 {
                     Attempt::Over(Outcome::RolledBack)
                 }
-                Some(Undone::Cancelled) => {
-                    let mut again = operation.clone();
-                    again.attempt += 1;
-                    again.set_step(OperationStep::Align);
-                    Attempt::Changed(Box::new(again))
-                }
+                Some(Undone::Cancelled) => merge_at(
+                    &Merge { attempt: merging.attempt + 1, ..merging.clone() },
+                    MergeStep::Align,
+                ),
                 Some(Undone::Merged) | None => Attempt::Wait,
             };
         }
         let Some(into) = self.inspect(target) else { return Attempt::Wait };
         let Some(from) = self.inspect(source) else { return Attempt::Wait };
-        match operation.step() {
-            OperationStep::Prepare => self.prepare(id, operation, &from, &into),
-            OperationStep::Freeze => self.freeze_and_absorb(id, operation, &from, &into),
+        match merging.step {
+            MergeStep::Prepare => self.prepare(id, (operation, merging), &from, &into),
+            MergeStep::Freeze => self.freeze_and_absorb(id, (operation, merging), &from, &into),
             _ if operation.cancelled => Attempt::Over(Outcome::RolledBack),
             _ => {
                 let (_, into) = into;
                 let nodes = into.membership.voters.values().copied().collect();
                 match self.settle_members(&into) && self.spread(source, &nodes) {
-                    true => Attempt::Next(OperationStep::Prepare),
+                    true => merge_at(merging, MergeStep::Prepare),
                     false => Attempt::Wait,
                 }
             }
@@ -287,14 +326,14 @@ impl Sim {
     fn prepare(
         &mut self,
         id: NodeId,
-        operation: &Operation,
+        (operation, merging): (&Operation, &Merge),
         (_, from): &Found,
         (at_target, into): &Found,
     ) -> Attempt {
         let merge = operation.merge();
         match into.phase {
             Phase::Prepared { merge: known } if known == merge => {
-                return Attempt::Next(OperationStep::Freeze);
+                return merge_at(merging, MergeStep::Freeze);
             }
             // By a controller that has not heard that the attempt is over.
             Phase::Prepared { merge: earlier } if earlier < merge => {
@@ -305,18 +344,18 @@ impl Sim {
             _ => {}
         }
         if operation.cancelled || why_no_merge(from, into).is_some() {
-            return Attempt::Next(OperationStep::RollBack);
+            return merge_at(merging, MergeStep::RollBack);
         }
         let nodes = nodes_of(into);
         let are_settled = from.settled_nodes().is_some() && into.settled_nodes().is_some();
         if nodes_of(from) != nodes || !are_settled {
-            return Attempt::Next(OperationStep::Align);
+            return merge_at(merging, MergeStep::Align);
         }
         let prepare = ShardChange::Prepare { merge, nodes };
         // An attempt that was ended begins again under another number.
         if self.orders.answer(id, into.group, &prepare) == Some(Answer::Refused(Refusal::Cancelled))
         {
-            return Attempt::Next(OperationStep::RollBack);
+            return merge_at(merging, MergeStep::RollBack);
         }
         // A node without the target's replica would remove the source's before it is taken in there.
         let members = self.progress(into.group);
@@ -330,7 +369,7 @@ impl Sim {
     fn freeze_and_absorb(
         &mut self,
         id: NodeId,
-        operation: &Operation,
+        (operation, merging): (&Operation, &Merge),
         (at_source, from): &Found,
         (at_target, into): &Found,
     ) -> Attempt {
@@ -346,7 +385,7 @@ impl Sim {
         let is_prepared = into.phase == (Phase::Prepared { merge });
         let differ = why_no_merge(from, into).is_some();
         if (!is_prepared && looks) || operation.cancelled || wavers || differ {
-            return Attempt::Next(OperationStep::RollBack);
+            return merge_at(merging, MergeStep::RollBack);
         }
         let (at, record, change) = match from.phase {
             Phase::Serving => {
@@ -360,10 +399,10 @@ impl Sim {
                 let frozen_at = frozen.index;
                 (at_target, into, ShardChange::Absorb { merge, source, frozen_at })
             }
-            _ => return Attempt::Next(OperationStep::RollBack),
+            _ => return merge_at(merging, MergeStep::RollBack),
         };
         if let Some(Answer::Refused(_)) = self.orders.answer(id, record.group, &change) {
-            return Attempt::Next(OperationStep::RollBack);
+            return merge_at(merging, MergeStep::RollBack);
         }
         self.order(Some(id), *at, record, &change);
         Attempt::Wait
@@ -410,13 +449,17 @@ impl Sim {
 
     /// Asks for an operation. It is refused while another one is under way with the same shards, and
     /// then mostly not asked for: some storms would ask in nearly every step.
-    fn begin(&mut self, task: Task) {
-        let is_busy = task.sources.iter().chain([&task.shard]).any(|name| {
+    fn begin(&mut self, request: Request) {
+        let sources = match &request {
+            Request::Merge { sources, .. } => sources.as_slice(),
+            _ => &[],
+        };
+        let is_busy = sources.iter().map(String::as_str).chain(request.shard()).any(|name| {
             let shard = self.meta.shard_named(name);
             shard.is_ok_and(|shard| self.meta.operation_on(shard.group).is_some())
         });
         if !is_busy || self.chance(0.1) {
-            let begin = Begin { task, request_id: 0, reason: "user".to_owned() };
+            let begin = Begin::new(request, 0, &Origin::Operator);
             let _ = self.tell_meta(Change::Begin(begin));
         }
     }
@@ -434,7 +477,7 @@ impl Sim {
     pub(crate) fn begin_split(&mut self) {
         let new_shard = format!("s{}", self.meta.next_group);
         if let Some(shard) = self.random_shard().filter(|_| self.has_room()) {
-            self.begin(Task { shard, new_shard, ..task(TaskKind::Split) });
+            self.begin(Request::Split { shard, new_shard });
         }
     }
 
@@ -446,16 +489,12 @@ impl Sim {
             return;
         }
         let operation = pick(&mut self.rng, &over);
-        let group = GroupId(operation.group);
-        let changes = match operation.task.kind() {
-            TaskKind::Merge => self.changes_of_merge(operation),
-            TaskKind::Split => {
-                let (child, slots) = (GroupId(operation.child), operation.slot_ranges());
-                let name = operation.task.new_shard.clone();
-                vec![(group, ShardChange::Split { child, name, slots })]
-            }
-            TaskKind::Delete if operation.task.force => {
-                vec![(group, Operation { cancelled: false, ..operation.clone() }.retirement())]
+        let changes = match &operation.kind {
+            OperationKind::Merge(merge) => self.changes_of_merge(operation.id, merge),
+            OperationKind::Split(_) => Vec::from_iter(split_of(&operation.kind)),
+            OperationKind::Delete(delete) if delete.force => {
+                let wanted = Operation { cancelled: false, ..operation.clone() };
+                vec![(delete.group, delete.retirement(&wanted))]
             }
             _ => return,
         };
@@ -466,15 +505,12 @@ impl Sim {
     }
 
     /// What a merge that is over asked for, with the number that it had then.
-    fn changes_of_merge(&self, operation: &Operation) -> Vec<(GroupId, ShardChange)> {
-        // The number counts the sources that were taken in.
-        let sources = vec![0; operation.task.sources.len()];
-        let merge = Operation { sources, ..operation.clone() }.merge();
-        let target = GroupId(operation.group);
+    fn changes_of_merge(&self, operation: u64, merging: &Merge) -> Vec<(GroupId, ShardChange)> {
+        let (merge, target) = (MergeId::new(operation, 0, merging.attempt), merging.target);
         let nodes = self.meta.shards.get(&target).map(nodes_of).unwrap_or_default();
         let mut changes = vec![(target, ShardChange::Prepare { merge, nodes: nodes.clone() })];
         // One that was taken in is not there any more.
-        let name = operation.task.sources.first();
+        let name = merging.source_names.first();
         if let Some(source) = name.and_then(|name| self.meta.shard_named(name).ok()) {
             let source = source.group;
             changes.extend([
@@ -494,7 +530,7 @@ impl Sim {
         let beside = self.meta.user_shards().find(fits).map(|other| other.name.clone());
         let source = beside.filter(|_| self.rng.random_bool(0.8)).or_else(|| self.random_shard());
         if let Some(source) = source {
-            self.begin(Task { shard, sources: vec![source], ..task(TaskKind::Merge) });
+            self.begin(Request::Merge { shard, sources: vec![source] });
         }
     }
 
@@ -502,7 +538,7 @@ impl Sim {
     pub(crate) fn begin_delete(&mut self) {
         let force = self.chance(0.8);
         if let Some(shard) = self.random_shard().filter(|_| self.has_room()) {
-            self.begin(Task { shard, force, ..task(TaskKind::Delete) });
+            self.begin(Request::Delete { shard, force });
         }
     }
 
@@ -518,6 +554,6 @@ impl Sim {
         }
         let new_shard = format!("s{}", self.meta.next_group);
         let nodes = nodes.into_iter().collect();
-        self.begin(Task { new_shard, nodes, ..task(TaskKind::Create) });
+        self.begin(Request::Create { shard: new_shard, nodes });
     }
 }

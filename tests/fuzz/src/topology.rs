@@ -5,7 +5,7 @@ use prost::Message;
 use raft_kv_topology::{
     ApplyState, Changed, Frozen, MergeId, Phase, ShardChange, ShardDescriptor, ShardRecord, Slot,
     SlotRange, Surroundings, count,
-    meta::{Begin, Change, FolderId, MetaState, NodeEntry, Observe, Task, TaskKind},
+    meta::{Begin, Change, FolderId, MetaState, NodeEntry, Observe, StoredRequest},
     node_number, overlap,
 };
 use raft_lite::{Epoch, GroupId, Index, Membership, MembershipChange, NewReplica, ReplicaId};
@@ -16,6 +16,8 @@ use crate::{
 };
 
 const NODES: [&str; 2] = ["node1", "node2"];
+/// The stored number of a request to split.
+const SPLIT: i32 = 2;
 
 /// A shard that the golden changes apply to.
 fn serving(group: u64, start: u32) -> ShardRecord {
@@ -180,9 +182,10 @@ pub(crate) fn meta_seeds() -> Seeds {
     .encode();
     let newer = ShardDescriptor { epoch: Epoch(2), ..serving(1, 5).shard }.encode();
     let observe = Change::Observe(Observe { records: vec![newer.into()] }).to_bytes();
-    let tasks = (0..32_i32).filter(|kind| TaskKind::try_from(*kind).is_ok());
-    let mut seeds: Seeds = tasks.map(|kind| joined(&[&idle, &begin(kind), &observe])).collect();
-    let (busy, split) = (golden("stored", "meta ").remove(0), begin(TaskKind::Split as i32));
+    // The numbers of all kinds of request.
+    let kinds = 0..=14;
+    let mut seeds: Seeds = kinds.map(|kind| joined(&[&idle, &begin(kind), &observe])).collect();
+    let (busy, split) = (golden("stored", "meta ").remove(0), begin(SPLIT));
     for command in golden("stored", "meta:") {
         seeds.extend([joined(&[&busy, &command]), joined(&[&idle, &split, &command])]);
     }
@@ -190,7 +193,7 @@ pub(crate) fn meta_seeds() -> Seeds {
 }
 
 fn begin(kind: i32) -> Bytes {
-    let task = Task {
+    let request = StoredRequest {
         kind,
         shard: "shard_1".into(),
         new_shard: "new".into(),
@@ -198,7 +201,7 @@ fn begin(kind: i32) -> Bytes {
         to: "node3".into(),
         nodes: vec!["node3".into()],
         sources: vec!["shard_2".into()],
-        ..Task::default()
+        ..StoredRequest::default()
     };
-    Change::Begin(Begin { task, request_id: 1, reason: "user".into() }).to_bytes()
+    Change::Begin(Begin { request, request_id: 1, reason: "user".into() }).to_bytes()
 }

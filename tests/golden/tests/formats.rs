@@ -19,7 +19,8 @@ use raft_kv_topology::{
     ShardDescriptor, ShardRecord, Slot, SlotRange,
     meta::{
         Begin, Change, EndShard, FolderId, HavePlugin, MetaState, NodeEntry, Observe, Operation,
-        PluginDescription, PluginEntry, PutNode, PutPlugin, Step, Switch, Task,
+        OperationKind, Origin, PluginDescription, PluginEntry, PutNode, PutPlugin, Split, Step,
+        StoredOperation, StoredRequest, StoredSwitch,
     },
     node_number,
 };
@@ -94,8 +95,8 @@ fn changes() -> [(&'static str, ShardChange); 11] {
     ]
 }
 
-fn task() -> Task {
-    Task {
+fn request() -> StoredRequest {
+    StoredRequest {
         kind: 2,
         shard: "a".into(),
         new_shard: "b".into(),
@@ -113,8 +114,8 @@ fn task() -> Task {
     }
 }
 
-fn operation() -> Operation {
-    let switch = Switch {
+fn operation() -> StoredOperation {
+    let switch = StoredSwitch {
         from: vec![1].into(),
         to: vec![2].into(),
         index: 3,
@@ -128,10 +129,10 @@ fn operation() -> Operation {
         warning: "a".into(),
         previous: vec![10].into(),
     };
-    Operation {
+    StoredOperation {
         id: 1,
         request_id: 2,
-        task: task(),
+        request: request(),
         group: 7,
         child: 8,
         sources: vec![3],
@@ -176,7 +177,10 @@ fn meta_commands() -> [(&'static str, Change); 11] {
     let have = HavePlugin { plugin: bytes(), node: node(), folder: 2, refusal: "a".into() };
     [
         ("meta: observe", Change::Observe(Observe { records: vec![bytes()] })),
-        ("meta: begin", Change::Begin(Begin { task: task(), request_id: 6, reason: "a".into() })),
+        (
+            "meta: begin",
+            Change::Begin(Begin { request: request(), request_id: 6, reason: "a".into() }),
+        ),
         ("meta: step", Change::Step(Step { operation: operation(), after: 2 })),
         ("meta: put node", Change::PutNode(put_node)),
         ("meta: drop node", Change::DropNode(node())),
@@ -267,6 +271,13 @@ fn meta() -> MetaState {
         fresh_from: GroupId(3),
     };
     let plugin = PluginEntry::held_by(description(), [("node1".to_owned(), 4)].into());
+    let split = Split {
+        shard: "a".into(),
+        new_shard: "b".into(),
+        parent: GroupId(7),
+        child: GroupId(8),
+        slots: vec![SlotRange { start: Slot(4), end: Slot(5) }],
+    };
     MetaState {
         version: 5,
         slots: 64,
@@ -278,7 +289,7 @@ fn meta() -> MetaState {
         unborn: [GroupId(8)].into(),
         last_index: 10,
         last_epoch: Epoch(11),
-        operations: [(1, operation())].into(),
+        operations: [(1, Operation::new(1, OperationKind::Split(split), Origin::Operator))].into(),
         plugins: [(plugin.id(), plugin)].into(),
         split_off: [(GroupId(8), GroupId(7))].into(),
     }

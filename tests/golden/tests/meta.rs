@@ -10,8 +10,8 @@ use goldenscript::{Context, Runner};
 use raft_kv_topology::{
     ShardDescriptor, Slot, SlotRange,
     meta::{
-        Begin, Change, EndShard, MetaState, NodeEntry, Observe, Operation, OperationStep, Outcome,
-        PutNode, Step, Task, TaskKind,
+        Begin, Change, CreateStep, EndShard, MergeStep, MetaState, NodeEntry, Observe, Operation,
+        OperationKind, Origin, Outcome, PutNode, Request, Step,
     },
 };
 use raft_lite::{Epoch, GroupId};
@@ -86,8 +86,16 @@ fn shard(group: u64, epoch: u64, slots: Vec<SlotRange>) -> ShardDescriptor {
     }
 }
 
-fn steps() -> impl Iterator<Item = OperationStep> {
-    (0..).map_while(|number| OperationStep::try_from(number).ok())
+/// An operation at the step of this name, if a script may take it there.
+fn at_step(mut kind: OperationKind, name: &str) -> Option<OperationKind> {
+    match (&mut kind, name) {
+        (OperationKind::Create(create), "move") => create.step = CreateStep::Move,
+        (OperationKind::Merge(merge), "prepare") => merge.step = MergeStep::Prepare,
+        (OperationKind::Merge(merge), "freeze") => merge.step = MergeStep::Freeze,
+        (OperationKind::Merge(merge), "roll back") => merge.step = MergeStep::RollBack,
+        _ => return None,
+    }
+    Some(kind)
 }
 
 impl Cluster {
@@ -115,14 +123,11 @@ impl Cluster {
         let found = self.0.operations.get(&id).ok_or("there is no such operation")?;
         let mut operation = found.clone();
         change(&mut operation);
-        Ok(Change::Step(Step { operation, after: after.unwrap_or(found.steps) }))
+        Ok(Change::Step(Step { after: after.unwrap_or(found.steps), ..Step::to(&operation) }))
     }
 
     fn change(&self, command: &Command) -> Result<Change, String> {
-        let begin = |kind: TaskKind, task: Task| {
-            let task = Task { kind: kind as i32, ..task };
-            Change::Begin(Begin { task, request_id: 0, reason: "user".to_owned() })
-        };
+        let begin = |request| Change::Begin(Begin::new(request, 0, &Origin::Operator));
         Ok(match command {
             Command::Observe { group, epoch, start, end, absorbed } => {
                 let record = shard(*group, *epoch, range(*start, *end));
@@ -132,27 +137,27 @@ impl Cluster {
             }
             Command::Split { shard, new } => {
                 let (shard, new_shard) = (shard.clone(), new.clone());
-                begin(TaskKind::Split, Task { shard, new_shard, ..Task::default() })
+                begin(Request::Split { shard, new_shard })
             }
             Command::Merge { shard, source } => {
                 let (shard, sources) = (shard.clone(), vec![source.clone()]);
-                begin(TaskKind::Merge, Task { shard, sources, ..Task::default() })
+                begin(Request::Merge { shard, sources })
             }
             Command::Create { new, nodes } => {
-                let (new_shard, nodes) = (new.clone(), nodes.clone());
-                begin(TaskKind::Create, Task { new_shard, nodes, ..Task::default() })
+                begin(Request::Create { shard: new.clone(), nodes: nodes.clone() })
             }
             Command::Delete { shard } => {
-                begin(TaskKind::Delete, Task { shard: shard.clone(), ..Task::default() })
+                begin(Request::Delete { shard: shard.clone(), force: false })
             }
             Command::Cancel { operation } => Change::Cancel(*operation),
             Command::Step { operation, to, after } => {
-                let step = steps().find(|step| step.name() == to).ok_or("there is no such step")?;
-                self.step(*operation, *after, |operation| operation.set_step(step))?
+                let found = self.0.operations.get(operation).ok_or("there is no such operation")?;
+                let kind = at_step(found.kind.clone(), to).ok_or("there is no such step")?;
+                self.step(*operation, *after, |operation| operation.kind = kind)?
             }
             Command::Finish { operation, undone } => {
                 let outcome = if *undone { Outcome::RolledBack } else { Outcome::Done };
-                self.step(*operation, None, |operation| operation.set_outcome(outcome))?
+                self.step(*operation, None, |operation| operation.outcome = outcome)?
             }
             Command::End { group, last_index } => Change::EndShard(EndShard {
                 group: *group,
@@ -180,8 +185,8 @@ impl Cluster {
         }
         writeln!(shown, "unowned: {}", line(&self.0.unowned())).unwrap();
         for operation in self.0.operations.values() {
-            let (id, step) = (operation.id, operation.step().name());
-            let (what, outcome) = (operation.description(), operation.outcome().name());
+            let (id, step) = (operation.id, operation.kind.step_name());
+            let (what, outcome) = (operation.description(), operation.outcome.name());
             writeln!(shown, "operation {id}, {what}: {outcome}, {step}").unwrap();
         }
         shown

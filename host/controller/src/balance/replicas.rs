@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft_kv_topology::{
     ShardDescriptor,
-    meta::{META_GROUP, META_NAME, META_REPLICAS, REPLICAS, TaskKind},
+    meta::{META_GROUP, META_NAME, META_REPLICAS, Movement, REPLICAS, Request},
     node_number,
 };
 
-use super::{Balancer, Decision, View, task};
+use super::{Balancer, Decision, View};
 use crate::observed::failures;
 
 impl Balancer {
@@ -28,9 +28,9 @@ impl Balancer {
             let what = format!("{META_NAME} on {node}");
             if self.lasts(what, wrong, self.config.replace_after, view.now) {
                 let why = format!("node {node} is gone");
-                let kind = if best.is_some() { TaskKind::Migrate } else { TaskKind::RemoveReplica };
-                let to = best.unwrap_or_default();
-                return self.begin(task(kind, META_NAME, node, &to), "gone", why);
+                let request = best
+                    .map_or_else(|| remove(META_NAME, node), |to| migrate(META_NAME, node, &to));
+                return self.begin(request, "gone", why);
             }
         }
         let wanted = match view.up.len() {
@@ -42,7 +42,7 @@ impl Balancer {
         let is_short = meta.membership.voters.len() < wanted;
         if is_short && self.lasts(format!("{META_NAME} is short"), wrong, settle, view.now) {
             let why = format!("{wanted} nodes should replicate the cluster's own group");
-            return self.begin(task(TaskKind::AddReplica, META_NAME, "", &to), "short", why);
+            return self.begin(add(META_NAME, &to), "short", why);
         }
         None
     }
@@ -62,8 +62,7 @@ impl Balancer {
                 && let Some(to) = view.observed.best_node(view.copy, shard, view.now)
             {
                 let why = format!("node {node} has been gone for too long");
-                let task = task(TaskKind::Migrate, &shard.name, node, &to);
-                decision = self.begin(task, "gone", why);
+                decision = self.begin(migrate(&shard.name, node, &to), "gone", why);
             }
         }
         decision
@@ -92,8 +91,7 @@ impl Balancer {
                 let voters = &shard.membership.voters;
                 let is_last = voters.len() <= 1 && voters.contains_key(&replica);
                 if lasts && was_seen_since && !is_last && decision.is_none() {
-                    let task = task(TaskKind::RemoveReplica, &shard.name, node, "");
-                    decision = self.begin(task, "lost", why);
+                    decision = self.begin(remove(&shard.name, node), "lost", why);
                 }
             }
         }
@@ -118,8 +116,7 @@ impl Balancer {
                 && let Some(to) = view.observed.best_node(view.copy, shard, view.now)
             {
                 let why = format!("it has {has} replicas and should have {wanted}");
-                let task = task(TaskKind::AddReplica, &shard.name, "", &to);
-                decision = self.begin(task, "short", why);
+                decision = self.begin(add(&shard.name, &to), "short", why);
             }
         }
         decision
@@ -152,8 +149,21 @@ impl Balancer {
             return None;
         }
         let why = format!("{most} has {high} replicas and {least} has {low}");
-        self.begin(task(TaskKind::Migrate, &shard.name, most, least), "replicas", why)
+        self.begin(migrate(&shard.name, most, least), "replicas", why)
     }
+}
+
+pub(super) fn migrate(shard: &str, from: &str, to: &str) -> Request {
+    let movement = Movement::Migrate { from: from.to_owned(), to: to.to_owned() };
+    Request::Move { shard: shard.to_owned(), movement }
+}
+
+fn add(shard: &str, to: &str) -> Request {
+    Request::Move { shard: shard.to_owned(), movement: Movement::Add { to: to.to_owned() } }
+}
+
+fn remove(shard: &str, from: &str) -> Request {
+    Request::Move { shard: shard.to_owned(), movement: Movement::Remove { from: from.to_owned() } }
 }
 
 /// A node with a replica of the shard that is down, or does not belong to the cluster any more.

@@ -7,11 +7,11 @@ use std::{collections::BTreeSet, time::Instant};
 
 use raft_kv_topology::{
     ShardDescriptor, count,
-    meta::{MetaState, Task, TaskKind},
+    meta::{MetaState, Request},
 };
 use raft_lite::Epoch;
 
-use super::{Balancer, Decision, View, task};
+use super::{Balancer, Decision, View};
 use crate::observed::Observed;
 
 /// A load must last for so many looks.
@@ -62,8 +62,8 @@ impl Balancer {
             let stem = shard.name.split(CHILD_MARK).next().unwrap_or_default();
             let stem: String = stem.chars().take(STEM_CHARS).collect();
             let new_shard = format!("{stem}{CHILD_MARK}{}", view.copy.next_group);
-            let task = Task { new_shard, ..task(TaskKind::Split, &shard.name, "", "") };
-            self.begin(task, reason, why)
+            let request = Request::Split { shard: shard.name.clone(), new_shard };
+            self.begin(request, reason, why)
         })
     }
 
@@ -84,8 +84,8 @@ impl Balancer {
             let least = self.config.settle * SMALL_FOR;
             if self.lasts(what, wrong, least, view.now) && decision.is_none() {
                 let sources = vec![source.name.clone()];
-                let task = Task { sources, ..task(TaskKind::Merge, &target.name, "", "") };
-                decision = self.begin(task, "small", "both shards are small".to_owned());
+                let request = Request::Merge { shard: target.name.clone(), sources };
+                decision = self.begin(request, "small", "both shards are small".to_owned());
             }
         }
         decision

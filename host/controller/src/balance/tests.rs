@@ -1,12 +1,14 @@
 use raft_kv_formats::peer::{NodeReport, ReplicaReport};
 use raft_kv_topology::{
     Slot, SlotRange,
-    meta::{META_GROUP, META_NAME, NodeEntry, OperationStep, Outcome},
+    meta::{
+        META_GROUP, META_NAME, NodeEntry, OperationKind, Outcome, RebuildShardStep, RebuildStep,
+    },
     node_number, without,
 };
 use raft_lite::{Epoch, Membership, ReplicaId};
 
-use super::*;
+use super::{replicas::migrate, *};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Every node reports so often.
@@ -156,15 +158,15 @@ impl Scene {
             let decision = self.decide();
             self.round();
             decision.map(|decision| match decision {
-                Decision::Begin(task, ..) => description(&task),
+                Decision::Begin(request, ..) => request.to_string(),
                 Decision::Transfer { shard, to, .. } => format!("{to} leads {shard}"),
             })
         })
     }
 
     /// An operation is under way.
-    fn begin(&mut self, task: Task, reason: &str) -> u64 {
-        let begin = Begin { task, request_id: 0, reason: reason.to_owned() };
+    fn begin(&mut self, request: Request, origin: Origin) -> u64 {
+        let begin = Begin::new(request, 0, &origin);
         let reply = self.copy.apply(&Change::Begin(begin).to_bytes(), 0).checked();
         reply.unwrap().operation
     }
@@ -175,19 +177,18 @@ impl Scene {
     }
 
     /// A shard is split as its logs would have it, at the balancer's wish or a user's.
-    fn split(&mut self, parent: u64, reason: &str) {
+    fn split(&mut self, parent: u64, origin: Origin) {
         let child = self.copy.next_group.0;
         let name = self.copy.shards[&GroupId(parent)].name.clone();
         let new_shard = format!("{name}-part{child}");
-        let task = Task { new_shard, ..task(TaskKind::Split, &name, "", "") };
-        let id = self.begin(task.clone(), reason);
+        let id = self.begin(Request::Split { shard: name, new_shard: new_shard.clone() }, origin);
         let operation = self.copy.operations.get_mut(&id).unwrap();
-        let slots = operation.slot_ranges();
-        operation.set_outcome(Outcome::Done);
+        let slots = operation.kind.new_shard().unwrap().1.to_vec();
+        operation.outcome = Outcome::Done;
         let before = self.copy.shards.get_mut(&GroupId(parent)).unwrap();
         before.epoch = before.epoch.next();
         before.slots = without(&before.slots, &slots);
-        let (name, group) = (task.new_shard, GroupId(child));
+        let (name, group) = (new_shard, GroupId(child));
         let after = ShardDescriptor { group, name, slots, ..before.clone() };
         self.leaders.insert(child, leader_of(&after));
         self.copy.shards.insert(group, after);
@@ -204,8 +205,8 @@ fn a_cluster_that_is_well_is_left_alone() {
 fn operations_that_nothing_comes_of_keep_the_balancer_from_nothing() {
     let mut scene = Scene::new(5, &[&[1, 2, 3], &[1, 2, 3], &[1, 2, 4]]);
     for shard in ["shard_0", "shard_1"] {
-        let task = task(TaskKind::Migrate, shard, "node1", "node5");
-        scene.begin(task, "balancer: node1 has more");
+        let request = migrate(shard, "node1", "node5");
+        scene.begin(request, Origin::Balancer("node1 has more".into()));
     }
     scene.round();
     assert_eq!(scene.decide(), None, "two at once are enough");
@@ -223,7 +224,7 @@ fn a_node_that_is_gone_is_replaced_everywhere_without_waiting_again() {
     scene.balancer.config.replace_after = 300 * SECOND;
     scene.dead = vec![node(3)];
     assert_eq!(scene.first_within(100).as_deref(), Some("migrate meta from node3 to node4"));
-    scene.begin(task(TaskKind::Migrate, META_NAME, "node3", "node4"), "user");
+    scene.begin(migrate(META_NAME, "node3", "node4"), Origin::Operator);
     assert_eq!(scene.first_within(1).as_deref(), Some("migrate shard_0 from node3 to node4"));
 }
 
@@ -231,7 +232,7 @@ fn a_node_that_is_gone_is_replaced_everywhere_without_waiting_again() {
 fn a_move_to_a_node_that_is_gone_leaving_or_full_is_undone() {
     let scene = || {
         let mut scene = Scene::new(5, &[&[1, 2, 3]]);
-        let id = scene.begin(task(TaskKind::Migrate, "shard_0", "node1", "node5"), "user");
+        let id = scene.begin(migrate("shard_0", "node1", "node5"), Origin::Operator);
         scene.round();
         assert_eq!(scene.hopeless(id), None);
         (scene, id)
@@ -245,7 +246,7 @@ fn a_move_to_a_node_that_is_gone_leaving_or_full_is_undone() {
     assert!(why.starts_with("node node5 has been out of reach for 3"), "{why}");
 
     let (mut leaving, id) = scene();
-    leaving.begin(task(TaskKind::RemoveNode, "", "node5", ""), "user");
+    leaving.begin(Request::RemoveNode { node: "node5".into() }, Origin::Operator);
     assert_eq!(leaving.hopeless(id).as_deref(), Some("node node5 is being removed"));
 
     let (mut full, id) = scene();
@@ -254,11 +255,17 @@ fn a_move_to_a_node_that_is_gone_leaving_or_full_is_undone() {
     assert_eq!(full.hopeless(id).as_deref(), Some("the disk of node node5 is nearly full"));
 
     let mut rebuilt = Scene::new(3, &[&[1, 2, 3]]);
-    let id = rebuilt.begin(task(TaskKind::Rebuild, "shard_0", "node3", ""), "guard: it differs");
+    let id = rebuilt.begin(
+        Request::Rebuild { shard: "shard_0".into(), node: node(3) },
+        Origin::Guard("it differs".into()),
+    );
     rebuilt.full = vec![node(3)];
     rebuilt.round();
     assert_eq!(rebuilt.hopeless(id), None, "its replica goes all the same");
-    rebuilt.copy.operations.get_mut(&id).unwrap().set_step(OperationStep::Readmit);
+    if let OperationKind::Rebuild(rebuild) = &mut rebuilt.copy.operations.get_mut(&id).unwrap().kind
+    {
+        rebuild.step = RebuildStep::Readmit;
+    }
     assert_eq!(rebuilt.hopeless(id).as_deref(), Some("the disk of node node3 is nearly full"));
 
     let (mut idle, id) = scene();
@@ -271,10 +278,17 @@ fn a_move_to_a_node_that_is_gone_leaving_or_full_is_undone() {
 #[test]
 fn a_rebuild_that_nothing_comes_of_is_undone_unless_the_new_group_may_have_taken_writes() {
     let mut scene = Scene::new(3, &[&[1, 2, 3]]);
-    let id = scene.begin(task(TaskKind::RebuildShard, "shard_0", "node3", ""), "user");
+    let id = scene.begin(
+        Request::RebuildShard { shard: "shard_0".into(), from: node(3), force: false },
+        Origin::Operator,
+    );
     (0..122).for_each(|_| scene.round());
     assert!(scene.hopeless(id).unwrap().starts_with("nothing has come of it for 10 min"));
-    scene.copy.operations.get_mut(&id).unwrap().set_step(OperationStep::Respread);
+    if let OperationKind::RebuildShard(rebuild) =
+        &mut scene.copy.operations.get_mut(&id).unwrap().kind
+    {
+        rebuild.step = RebuildShardStep::Respread;
+    }
     (0..122).for_each(|_| scene.round());
     assert_eq!(scene.hopeless(id), None);
 }
@@ -315,7 +329,7 @@ fn a_node_that_a_user_names_needs_room_for_the_shard_and_for_those_on_their_way(
     };
     assert_eq!(why(&scene, 2), None);
     assert!(why(&scene, 3).unwrap().contains("need 101 MiB"));
-    scene.begin(task(TaskKind::Migrate, "shard_0", "node3", "node4"), "user");
+    scene.begin(migrate("shard_0", "node3", "node4"), Origin::Operator);
     assert!(why(&scene, 2).unwrap().contains("need 120 MiB"));
 }
 
@@ -333,7 +347,7 @@ fn replicas_go_only_where_there_is_room() {
     scene.round();
     assert_eq!(scene.first_within(30).as_deref(), Some("migrate shard_0 from node3 to node4"));
     // What is on its way needs room, too.
-    scene.begin(task(TaskKind::Migrate, "shard_0", "node3", "node4"), "user");
+    scene.begin(migrate("shard_0", "node3", "node4"), Origin::Operator);
     scene.sizes = [(1, 60 * MIB), (2, 60 * MIB)].into();
     scene.round();
     assert_eq!(scene.first_within(30), None);
@@ -362,7 +376,7 @@ fn a_shard_is_split_once_for_one_reason() {
         scene.first_within(1).as_deref(),
         Some("split shard_0 into shard_0 and shard_0-part2")
     );
-    scene.split(1, "balancer: it has 10485760 bytes");
+    scene.split(1, Origin::Balancer("it has 10485760 bytes".into()));
     assert_eq!(scene.decide(), None, "nobody has said how large it is now");
     scene.sizes = [(1, 5 * MIB), (2, 5 * MIB)].into();
     assert_eq!(scene.first_within(20), None);
@@ -375,7 +389,7 @@ fn a_busy_shard_is_split_and_stays_so_until_both_are_idle() {
     scene.load = [(1, 500)].into();
     let decided = scene.first_within(10);
     assert_eq!(decided.as_deref(), Some("split shard_0 into shard_0 and shard_0-part2"));
-    scene.split(1, "balancer: it answers many operations");
+    scene.split(1, Origin::Balancer("it answers many operations".into()));
     scene.load = [(1, 250), (2, 250)].into();
     assert_eq!(scene.first_within(500), None);
     scene.load.clear();
@@ -386,7 +400,7 @@ fn a_busy_shard_is_split_and_stays_so_until_both_are_idle() {
 #[test]
 fn shards_that_users_made_are_never_merged_for_their_names() {
     let mut scene = Scene::new(3, &[&[1, 2, 3]]);
-    scene.split(1, "user");
+    scene.split(1, Origin::Operator);
     assert!(scene.copy.shard_named("shard_0-part2").is_ok());
     assert_eq!(scene.first_within(500), None);
 }
@@ -413,11 +427,11 @@ fn replicas_that_nobody_brings_along_go() {
 #[test]
 fn a_node_is_emptied_without_giving_up_replicas_that_have_a_place() {
     let drains = |scene: &mut Scene| {
-        let id = scene.begin(task(TaskKind::RemoveNode, "", "node1", ""), "user");
+        scene.begin(Request::RemoveNode { node: "node1".into() }, Origin::Operator);
         let (copy, stuck_after) = (&scene.copy, 30 * SECOND);
-        let (tasks, obstacle) =
-            scene.observed.next_drains(copy, &copy.operations[&id], stuck_after, scene.now);
-        (tasks.iter().map(description).collect::<Vec<_>>(), obstacle)
+        let (requests, obstacle) =
+            scene.observed.next_drains(copy, "node1", stuck_after, scene.now);
+        (requests.iter().map(Request::to_string).collect::<Vec<_>>(), obstacle)
     };
     let shards: &[&[u64]] = &[&[1, 2, 3], &[1, 2, 3], &[1, 2, 3]];
     let mut scene = Scene::new(4, shards);
@@ -427,8 +441,8 @@ fn a_node_is_emptied_without_giving_up_replicas_that_have_a_place() {
     let mut full = Scene::new(4, shards);
     full.full = vec![node(4)];
     full.round();
-    let (tasks, obstacle) = drains(&mut full);
-    assert_eq!(tasks, [""; 0]);
+    let (requests, obstacle) = drains(&mut full);
+    assert_eq!(requests, [""; 0]);
     assert_eq!(obstacle.as_deref(), Some("no other node has room for a replica of shard_2"));
 
     // There is no fourth node, and will be none.

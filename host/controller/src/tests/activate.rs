@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     PluginId,
-    meta::{Outcome, Task, TaskKind},
+    meta::{Activation, Canary, Outcome, Request},
 };
 
 use super::{
@@ -18,14 +18,11 @@ const CANARY_MS: u64 = 200;
 fn begin(canary: &str) -> (Harness, u64) {
     let mut harness = Harness::new(3, 2);
     harness.cluster().add_plugin(NEW_PLUGIN, "2");
-    let task = Task {
-        plugin: "kv".into(),
-        version: "2".into(),
-        canary: canary.into(),
-        canary_ms: if canary.is_empty() { 0 } else { CANARY_MS },
-        ..Task::default()
-    };
-    let id = harness.begin(TaskKind::ActivatePlugin, task);
+    let canary = (!canary.is_empty()).then(|| Canary { shard: canary.into(), watch_ms: CANARY_MS });
+    let terms =
+        Activation { plugin: "kv".into(), version: "2".into(), canary, ..Activation::default() };
+    let request = Request::ActivatePlugin(terms);
+    let id = harness.begin(request);
     (harness, id)
 }
 
@@ -74,7 +71,7 @@ fn a_canary_that_fails_is_switched_back_and_spares_the_others_whatever_fault_any
         (harness, id)
     };
     sweep(begin_failing, |cluster, operation, _| {
-        assert_eq!(operation.outcome(), Outcome::RolledBack);
+        assert_eq!(operation.outcome, Outcome::RolledBack);
         assert!(
             operation.cancelled || operation.message.contains("on the canary"),
             "{operation:?}"
@@ -89,8 +86,9 @@ fn a_rollback_switches_all_shards_back_or_none_whatever_fault_any_call_meets() {
     let begin_rollback = || {
         let (mut harness, id) = begin("");
         harness.end_as(id, Outcome::Done);
-        let task = Task { plugin: "kv".into(), ..Task::default() };
-        let id = harness.begin(TaskKind::RollBackPlugin, task);
+        let request =
+            Request::RollBackPlugin { plugin: "kv".into(), shards: Vec::new(), force: false };
+        let id = harness.begin(request);
         (harness, id)
     };
     sweep(begin_rollback, |cluster, operation, _| {
@@ -113,8 +111,8 @@ fn a_shard_that_refuses_the_trial_has_the_others_switched_back() {
     harness.cluster().named_mut("shard_1").trial.refusal = "its migration fails".to_owned();
     harness.end_as(id, Outcome::RolledBack);
     let cluster = harness.cluster();
-    assert_eq!(switches(&cluster, "shard_0"), [NEW_PLUGIN, FIRST_PLUGIN]);
-    assert!(switches(&cluster, "shard_1").is_empty());
+    assert_eq!(switches(cluster, "shard_0"), [NEW_PLUGIN, FIRST_PLUGIN]);
+    assert!(switches(cluster, "shard_1").is_empty());
 }
 
 #[test]
@@ -122,5 +120,5 @@ fn a_cancelled_activation_does_not_take_effect_when_its_entry_arrives_late() {
     let (mut harness, id) = with_late_call(|| begin(""), ": Activate {");
     harness.cancel(id);
     harness.end_as(id, Outcome::RolledBack);
-    check(&harness.cluster(), false);
+    check(harness.cluster(), false);
 }

@@ -18,13 +18,13 @@ fn leaders(cluster: &Cluster) -> Vec<String> {
 /// The balancer has needed this many operations, and changes nothing for another minute.
 fn check_rests_after(harness: &mut Harness, operations: usize) {
     harness.settle();
-    let before = leaders(&harness.cluster());
+    let before = leaders(harness.cluster());
     for _ in 0..60 {
         harness.run_for(1);
-        assert_eq!(leaders(&harness.cluster()), before);
+        assert_eq!(leaders(harness.cluster()), before);
     }
     let cluster = harness.cluster();
-    let outcomes: Vec<Outcome> = cluster.meta.operations.values().map(|o| o.outcome()).collect();
+    let outcomes: Vec<Outcome> = cluster.meta.operations.values().map(|o| o.outcome).collect();
     assert_eq!(outcomes, vec![Outcome::Done; operations]);
     assert!(cluster.has_kept_voters(3));
 }
@@ -37,7 +37,7 @@ fn the_balancer_spreads_replicas_and_leaders_to_an_empty_node_and_then_rests() {
     let cluster = harness.cluster();
     let nodes = ["node1", "node2", "node3", "node4"];
     assert_eq!(nodes.map(|node| cluster.meta.replicas_on(node)), [3; 4]);
-    let mut leaders = leaders(&cluster);
+    let mut leaders = leaders(cluster);
     leaders.sort();
     assert_eq!(leaders, nodes);
 }

@@ -2,20 +2,20 @@
 
 use raft_kv_topology::{
     count,
-    meta::{Operation, Outcome, Task, TaskKind},
+    meta::{Operation, Outcome, Request},
 };
 
 use super::{
     cluster::{Cluster, SHARD_SLOTS},
-    harness::{Harness, is_done, on, sweep},
+    harness::{Harness, is_done, sweep},
 };
 
 const NODES: [&str; 3] = ["node2", "node3", "node4"];
 
 fn begin(mut harness: Harness) -> (Harness, u64) {
     let nodes = NODES.map(str::to_owned).to_vec();
-    let task = Task { new_shard: "new".into(), nodes, ..Task::default() };
-    let id = harness.begin(TaskKind::Create, task);
+    let request = Request::Create { shard: "new".into(), nodes };
+    let id = harness.begin(request);
     (harness, id)
 }
 
@@ -35,7 +35,7 @@ fn exists(cluster: &Cluster, operation: &Operation) -> bool {
 fn a_new_shard_takes_the_slots_of_a_deleted_one_whatever_fault_any_call_meets() {
     let after_deletion = || {
         let mut harness = Harness::new(4, 2);
-        let id = harness.begin(TaskKind::Delete, on("shard_1"));
+        let id = harness.begin(Request::Delete { shard: "shard_1".into(), force: false });
         harness.end_as(id, Outcome::Done);
         begin(harness)
     };

@@ -2,12 +2,12 @@
 
 use raft_kv_topology::{
     count,
-    meta::{Outcome, Task, TaskKind},
+    meta::{Outcome, Request},
 };
 
 use super::{
     cluster::{Cluster, SHARD_SLOTS},
-    harness::{Harness, is_done, on, sweep, with_late_call},
+    harness::{Harness, is_done, sweep, with_late_call},
 };
 
 #[derive(Clone, Copy, PartialEq)]
@@ -20,8 +20,8 @@ enum Case {
 fn begin(case: Case) -> (Harness, u64) {
     let mut harness = Harness::new(3, 2);
     harness.cluster().named_mut("shard_1").has_data = case != Case::Empty;
-    let task = Task { force: case == Case::WithDataByForce, ..on("shard_1") };
-    let id = harness.begin(TaskKind::Delete, task);
+    let request = Request::Delete { shard: "shard_1".into(), force: case == Case::WithDataByForce };
+    let id = harness.begin(request);
     (harness, id)
 }
 
@@ -45,7 +45,7 @@ fn a_shard_with_data_is_not_deleted_without_force_whatever_fault_any_call_meets(
     sweep(
         || begin(Case::WithData),
         |cluster, operation, _| {
-            assert_eq!(operation.outcome(), Outcome::RolledBack);
+            assert_eq!(operation.outcome, Outcome::RolledBack);
             assert!(
                 operation.cancelled || operation.message.contains("not empty"),
                 "{operation:?}"
@@ -60,5 +60,5 @@ fn a_cancelled_deletion_does_not_take_effect_when_its_entry_arrives_late() {
     let (mut harness, id) = with_late_call(|| begin(Case::WithDataByForce), ": Retire {");
     harness.cancel(id);
     harness.end_as(id, Outcome::RolledBack);
-    check(&harness.cluster(), false);
+    check(harness.cluster(), false);
 }

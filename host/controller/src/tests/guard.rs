@@ -6,7 +6,7 @@ use super::harness::Harness;
 
 /// Has a node's replica report another state; gives the replica.
 fn diverge(harness: &mut Harness, node: &str, state_hash: u64) -> ReplicaId {
-    let mut cluster = harness.cluster();
+    let cluster = harness.cluster();
     let shard = cluster.named_mut("shard_0");
     let replica = shard.replica_on(node).unwrap();
     shard.hashes.insert(replica, state_hash);

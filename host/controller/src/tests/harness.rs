@@ -1,17 +1,19 @@
 //! A cluster with a running controller, and the sweep of an operation over all faults.
 
-use std::{mem::take, sync::Arc, time::Duration};
+use std::{
+    mem::take,
+    time::{Duration, Instant},
+};
 
-use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use raft_kv_topology::meta::{Begin, Change, Operation, Outcome, Task, TaskKind};
+use raft_kv_topology::meta::{Begin, Change, Movement, Operation, Origin, Outcome, Request};
 
 use super::{
-    cluster::{Cluster, FIRST_PLUGIN},
-    executor::{Executor, TICK},
-    port::{Fault, Port, World},
+    cluster::Cluster,
+    driver::Driver,
+    world::{Fault, World},
 };
-use crate::{BalancerConfig, Runtime, control};
 
+const TICK: Duration = Duration::from_millis(1);
 /// A test fails if what it waits for takes more virtual time than this.
 const DEADLINE: Duration = Duration::from_secs(900);
 /// Between two rounds of the nodes' own duties.
@@ -19,8 +21,9 @@ const DUTIES_EVERY_MS: u64 = 20;
 
 /// Virtual time passes only in the methods that say so.
 pub(super) struct Harness {
-    world: Arc<Mutex<World>>,
-    executor: Arc<Executor>,
+    world: World,
+    now: Instant,
+    drivers: Vec<Driver>,
     /// The number of the controller that was started last.
     started: Option<u64>,
 }
@@ -29,22 +32,17 @@ impl Harness {
     /// The cluster of [`Cluster::new`]. Its controller starts with the first tick.
     pub(super) fn new(nodes: u64, shards: u32) -> Self {
         let world = World { cluster: Cluster::new(nodes, shards), ..World::default() };
-        Harness {
-            world: Arc::new(Mutex::new(world)),
-            executor: Arc::new(Executor::new()),
-            started: None,
-        }
+        Harness { world, now: Instant::now(), drivers: Vec::new(), started: None }
     }
 
-    /// The cluster, to look at or to change. The exclusive borrow keeps a test from locking it twice.
-    pub(super) fn cluster(&mut self) -> MappedMutexGuard<'_, Cluster> {
-        MutexGuard::map(self.world.lock(), |world| &mut world.cluster)
+    /// The cluster, to look at or to change.
+    pub(super) fn cluster(&mut self) -> &mut Cluster {
+        &mut self.world.cluster
     }
 
-    /// Begins an operation as a user does; gives its id.
-    pub(super) fn begin(&mut self, kind: TaskKind, mut task: Task) -> u64 {
-        task.set_kind(kind);
-        let begin = Begin { task, request_id: 0, reason: "user".to_owned() };
+    /// Begins an operation as an operator does; gives its id.
+    pub(super) fn begin(&mut self, request: Request) -> u64 {
+        let begin = Begin::new(request, 0, &Origin::Operator);
         self.cluster().tell_meta(Change::Begin(begin)).unwrap().operation
     }
 
@@ -54,14 +52,14 @@ impl Harness {
 
     /// Has a call meet a fault: the next one if `skipped` is 0. The periodic reports count as calls.
     fn inject(&mut self, skipped: usize, fault: Fault) {
-        let mut world = self.world.lock();
+        let world = &mut self.world;
         let place = world.calls.len() + skipped;
         world.faults.insert(place, fault);
     }
 
     /// All calls so far, in words.
     fn calls(&self) -> Vec<String> {
-        self.world.lock().calls.clone()
+        self.world.calls.clone()
     }
 
     /// Lets time pass until the condition holds.
@@ -93,15 +91,15 @@ impl Harness {
     /// Lets time pass until an operation has ended and the cluster has settled. Checks the outcome.
     pub(super) fn end_as(&mut self, id: u64, outcome: Outcome) {
         let operation = self.finish(id);
-        assert_eq!(operation.outcome(), outcome, "{operation:?}");
+        assert_eq!(operation.outcome, outcome, "{operation:?}");
         self.settle();
     }
 
     fn run(&mut self, what: &str, condition: impl Fn(&World) -> bool) {
-        let deadline = self.executor.now() + DEADLINE;
-        while !condition(&self.world.lock()) {
-            if self.executor.now() >= deadline {
-                let world = self.world.lock();
+        let deadline = self.now + DEADLINE;
+        while !condition(&self.world) {
+            if self.now >= deadline {
+                let world = &self.world;
                 panic!("waited in vain for {what}: {:#?}", world.cluster.meta.operations);
             }
             self.tick();
@@ -110,8 +108,11 @@ impl Harness {
 
     fn tick(&mut self) {
         self.start_controller();
-        self.executor.tick();
-        let mut world = self.world.lock();
+        self.now += TICK;
+        for driver in &mut self.drivers {
+            driver.tick(&mut self.world, self.now);
+        }
+        let world = &mut self.world;
         world.cluster.now_ms += TICK.as_millis() as u64;
         let now_ms = world.cluster.now_ms;
         let due: Vec<_> = world.delayed.extract_if(.., |(at, _)| *at <= now_ms).collect();
@@ -126,24 +127,13 @@ impl Harness {
 
     /// Starts the controller that is to lead, unless it runs.
     fn start_controller(&mut self) {
-        let mut world = self.world.lock();
-        if take(&mut world.crashed) {
-            self.executor.clear();
+        if take(&mut self.world.crashed) {
+            self.drivers.clear();
         }
-        let term = world.term;
+        let term = self.world.term;
         if self.started.replace(term) != Some(term) {
-            let (world, executor) = (Arc::clone(&self.world), Arc::clone(&self.executor));
-            let port = Arc::new(Port { world, executor: Arc::clone(&executor), term });
-            let controller = control(port, executor, BalancerConfig::default(), FIRST_PLUGIN);
-            self.executor.spawn(Box::pin(controller));
+            self.drivers.push(Driver::new(term, self.now));
         }
-    }
-}
-
-impl Drop for Harness {
-    /// The tasks refer to their executor.
-    fn drop(&mut self) {
-        self.executor.clear();
     }
 }
 
@@ -163,9 +153,9 @@ pub(super) fn sweep(
         }
         let operation = harness.finish(id);
         let calls = harness.calls().split_off(before);
-        assert!(harness.world.lock().faults.is_empty(), "the run was not repeatable");
+        assert!(harness.world.faults.is_empty(), "the run was not repeatable");
         harness.settle();
-        check(&harness.cluster(), &operation, case.map(|(_, fault)| fault));
+        check(harness.cluster(), &operation, case.map(|(_, fault)| fault));
         calls
     };
     for (place, call) in run(None).iter().enumerate() {
@@ -191,12 +181,12 @@ pub(super) fn with_late_call(begin: impl Fn() -> (Harness, u64), words: &str) ->
 
 /// Whether an operation of a sweep is done. Panics if it is rolled back without having been cancelled.
 pub(super) fn is_done(operation: &Operation) -> bool {
-    let is_done = operation.outcome() == Outcome::Done;
+    let is_done = operation.outcome == Outcome::Done;
     assert!(is_done || operation.cancelled, "{operation:?}");
     is_done
 }
 
-/// A task on a shard, for `..on("shard_0")`.
-pub(super) fn on(shard: &str) -> Task {
-    Task { shard: shard.to_owned(), ..Task::default() }
+/// A request to move, add or remove a replica of `shard_0`.
+pub(super) fn moving(movement: Movement) -> Request {
+    Request::Move { shard: "shard_0".to_owned(), movement }
 }

@@ -2,12 +2,12 @@
 
 use raft_kv_topology::{
     Phase,
-    meta::{Operation, Outcome, Task, TaskKind},
+    meta::{Operation, Outcome, Request},
 };
 
 use super::{
     cluster::Cluster,
-    harness::{Harness, is_done, on, sweep, with_late_call},
+    harness::{Harness, is_done, sweep, with_late_call},
 };
 
 /// Merges `shard_0`, which has data and is on the first three nodes, into `shard_1` on these nodes.
@@ -15,8 +15,8 @@ fn begin_into(nodes: &[&str]) -> (Harness, u64) {
     let mut harness = Harness::new(4, 2);
     harness.cluster().place("shard_1", nodes);
     harness.cluster().named_mut("shard_0").has_data = true;
-    let task = Task { sources: vec!["shard_0".into()], ..on("shard_1") };
-    let id = harness.begin(TaskKind::Merge, task);
+    let request = Request::Merge { shard: "shard_1".into(), sources: vec!["shard_0".into()] };
+    let id = harness.begin(request);
     (harness, id)
 }
 

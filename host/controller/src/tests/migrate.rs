@@ -1,8 +1,8 @@
 //! Moves of a replica from one node to another, under faults.
 
-use raft_kv_topology::meta::{Change, Outcome, Task, TaskKind};
+use raft_kv_topology::meta::{Change, Movement, Outcome};
 
-use super::harness::{Harness, is_done, on, sweep, with_late_call};
+use super::harness::{Harness, is_done, moving, sweep, with_late_call};
 
 const BEFORE: [&str; 3] = ["node1", "node2", "node3"];
 const AFTER: [&str; 3] = ["node2", "node3", "node4"];
@@ -11,8 +11,8 @@ const AFTER: [&str; 3] = ["node2", "node3", "node4"];
 fn begin(nodes: &[&str]) -> (Harness, u64) {
     let mut harness = Harness::new(4, 1);
     harness.cluster().place("shard_0", nodes);
-    let task = Task { from: "node1".into(), to: "node4".into(), ..on("shard_0") };
-    let id = harness.begin(TaskKind::Migrate, task);
+    let request = moving(Movement::Migrate { from: "node1".into(), to: "node4".into() });
+    let id = harness.begin(request);
     (harness, id)
 }
 

@@ -1,10 +1,10 @@
 //! Rebuilds of a replica from the others, under faults.
 
-use raft_kv_topology::meta::{Outcome, Task, TaskKind};
+use raft_kv_topology::meta::{Outcome, Request};
 
 use super::{
     cluster::Cluster,
-    harness::{Harness, is_done, on, sweep, with_late_call},
+    harness::{Harness, is_done, sweep, with_late_call},
 };
 
 fn with_halted_replica() -> Harness {
@@ -15,7 +15,7 @@ fn with_halted_replica() -> Harness {
 
 fn begin() -> (Harness, u64) {
     let mut harness = with_halted_replica();
-    let id = harness.begin(TaskKind::Rebuild, Task { from: "node3".into(), ..on("shard_0") });
+    let id = harness.begin(Request::Rebuild { shard: "shard_0".into(), node: "node3".into() });
     (harness, id)
 }
 
@@ -45,7 +45,7 @@ fn a_halted_replica_is_rebuilt_without_being_asked_for() {
     harness.run_for(30);
     harness.settle();
     let cluster = harness.cluster();
-    assert_eq!(working(&cluster), ["node1", "node2", "node3"]);
+    assert_eq!(working(cluster), ["node1", "node2", "node3"]);
     assert_eq!(cluster.meta.operations.len(), 1);
 }
 
@@ -53,5 +53,5 @@ fn a_halted_replica_is_rebuilt_without_being_asked_for() {
 fn a_late_order_to_remove_the_old_replica_spares_the_new_one() {
     let (mut harness, id) = with_late_call(begin, ": Move(");
     harness.end_as(id, Outcome::Done);
-    assert_eq!(working(&harness.cluster()), ["node1", "node2", "node3"]);
+    assert_eq!(working(harness.cluster()), ["node1", "node2", "node3"]);
 }

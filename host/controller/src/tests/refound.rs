@@ -1,11 +1,11 @@
 //! Rebuilds of a shard from one of its replicas, under faults.
 
-use raft_kv_topology::meta::{Outcome, Task, TaskKind};
+use raft_kv_topology::meta::{Outcome, Request};
 use raft_lite::GroupId;
 
 use super::{
-    harness::{Harness, is_done, on, sweep},
-    port::Fault,
+    harness::{Harness, is_done, sweep},
+    world::Fault,
 };
 
 /// The shard's group before the rebuild.
@@ -18,8 +18,9 @@ fn begin(halted: &[&str]) -> (Harness, u64) {
     for node in halted {
         harness.cluster().halt("shard_0", node, "its disk broke");
     }
-    let task = Task { from: "node1".into(), force: true, ..on("shard_0") };
-    let id = harness.begin(TaskKind::RebuildShard, task);
+    let request =
+        Request::RebuildShard { shard: "shard_0".into(), from: "node1".into(), force: true };
+    let id = harness.begin(request);
     (harness, id)
 }
 

@@ -1,21 +1,21 @@
 //! Additions and removals of a replica, under faults.
 
-use raft_kv_topology::meta::{Outcome, Task, TaskKind};
+use raft_kv_topology::meta::{Movement, Outcome};
 
-use super::harness::{Harness, is_done, on, sweep};
+use super::harness::{Harness, is_done, moving, sweep};
 
 const NODES: [&str; 4] = ["node1", "node2", "node3", "node4"];
 
 fn begin_addition() -> (Harness, u64) {
     let mut harness = Harness::new(4, 1);
-    let id = harness.begin(TaskKind::AddReplica, Task { to: "node4".into(), ..on("shard_0") });
+    let id = harness.begin(moving(Movement::Add { to: "node4".into() }));
     (harness, id)
 }
 
 /// Removes the leader's replica.
 fn begin_removal() -> (Harness, u64) {
     let mut harness = Harness::new(3, 1);
-    let id = harness.begin(TaskKind::RemoveReplica, Task { from: "node1".into(), ..on("shard_0") });
+    let id = harness.begin(moving(Movement::Remove { from: "node1".into() }));
     (harness, id)
 }
 

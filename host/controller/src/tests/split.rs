@@ -2,17 +2,17 @@
 
 use raft_kv_topology::{
     count,
-    meta::{Outcome, Task, TaskKind},
+    meta::{Outcome, Request},
 };
 
 use super::{
     cluster::SHARD_SLOTS,
-    harness::{Harness, is_done, on, sweep, with_late_call},
+    harness::{Harness, is_done, sweep, with_late_call},
 };
 
 fn begin() -> (Harness, u64) {
     let mut harness = Harness::new(3, 1);
-    let id = harness.begin(TaskKind::Split, Task { new_shard: "half".into(), ..on("shard_0") });
+    let id = harness.begin(Request::Split { shard: "shard_0".into(), new_shard: "half".into() });
     (harness, id)
 }
 

@@ -5,9 +5,8 @@ use serde::Serialize;
 
 use super::AdminFront;
 use crate::{
-    meta::{Task, TaskKind},
+    meta::{self, Canary},
     service::ServiceError,
-    storage::Allowance,
 };
 
 /// How long a canary is watched unless the request says otherwise.
@@ -35,16 +34,13 @@ pub struct Activation {
 }
 
 impl Activation {
-    pub(super) fn task(self) -> Task {
-        let Activation { name, version, shards, canary, canary_ms, .. } = self;
-        let mut task = Task { plugin: name, version, canary, canary_ms, ..Task::default() };
-        if !task.canary.is_empty() && canary_ms == 0 {
-            task.canary_ms = DEFAULT_CANARY_MS;
-        }
-        task.sources = shards;
-        (task.fuel, task.memory_bytes, task.force) = (self.fuel, self.memory_bytes, self.force);
-        task.set_kind(TaskKind::ActivatePlugin);
-        task
+    /// The terms that meta keeps, with the default for the canary's time.
+    pub(super) fn terms(self) -> meta::Activation {
+        let Activation { name, version, shards, canary, canary_ms, fuel, memory_bytes, force } =
+            self;
+        let watch_ms = if canary_ms == 0 { DEFAULT_CANARY_MS } else { canary_ms };
+        let canary = (!canary.is_empty()).then_some(Canary { shard: canary, watch_ms });
+        meta::Activation { plugin: name, version, shards, canary, fuel, memory_bytes, force }
     }
 }
 
@@ -78,17 +74,15 @@ impl AdminFront {
         activation: Activation,
     ) -> Result<Vec<ShardTrial>, ServiceError> {
         let copy = self.meta.copy().clone();
-        let (fuel, memory_bytes) = (activation.fuel, activation.memory_bytes);
-        let allowance = Allowance { fuel, memory_bytes, ..Allowance::default() };
         let (plugin, _) = copy.plugin_named(&activation.name, &activation.version)?;
         for name in &activation.shards {
             copy.shard_named(name)?;
         }
-        let force = activation.force;
-        let task = activation.task();
-        task.check_limits()?;
+        let terms = activation.terms();
+        terms.check_limits()?;
+        let (allowance, force) = (terms.allowance(), terms.force);
         let mut trials = Vec::new();
-        for shard in copy.shards_of(&task) {
+        for shard in copy.shards_of(&terms.shards) {
             let tried = self.agent.try_switch(shard, &plugin, allowance, force).await?;
             let SwitchTrial { refusal, slots, rows, bytes, fuel, micros } = tried;
             let shard_id = shard.name.clone();

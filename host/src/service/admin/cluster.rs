@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_controller::{Observed, Rebuilds, why_lost};
+use raft_kv_controller::{Observed, Rebuilds};
 use raft_kv_proto::v1::{ReplicaReport, TransferOrder};
 use raft_lite::{GroupId, NodeId};
 
@@ -19,10 +19,10 @@ use super::{
 };
 use crate::{
     meta::{
-        Begin, Change, META_GROUP, META_NAME, MetaState, Operation, PutNode, REPLICAS, Task,
-        TaskKind, check_node_id,
+        Begin, Change, META_GROUP, META_NAME, MetaState, Movement, Operation, Origin, PutNode,
+        REPLICAS, Request, check_node_id,
     },
-    service::{ServiceError, agent::Tokio, caller, plugins::Plugin},
+    service::{ServiceError, caller, plugins::Plugin},
     storage::{Phase, ShardDescriptor, ShardRecord, node_number},
     wasm::ModuleHash,
 };
@@ -249,8 +249,8 @@ impl AdminFront {
         request: OperationRequest,
         request_id: u64,
     ) -> Result<u64, ServiceError> {
-        let mut task = task_of(request)?;
-        if task.shard == META_NAME {
+        let mut request = request_of(request)?;
+        if request.shard() == Some(META_NAME) {
             let message =
                 format!("{META_NAME} keeps the cluster itself, and is looked after by it");
             return Err(ServiceError::invalid("shard_id", "a shard", &message));
@@ -258,15 +258,18 @@ impl AdminFront {
         let is_known = |operation: &Operation| operation.request_id == request_id;
         let is_repeated = request_id != 0 && self.meta.copy().operations.values().any(is_known);
         if !is_repeated {
-            self.check_target_disk(&task).await?;
+            self.check_target_disk(&request).await?;
         }
-        if task.kind() == TaskKind::Create && task.nodes.is_empty() {
-            task.nodes = self.nodes_of_new().await?;
+        match &mut request {
+            Request::Create { nodes, .. } if nodes.is_empty() => {
+                *nodes = self.nodes_of_new().await?;
+            }
+            Request::RebuildShard { shard, from, force } if !is_repeated => {
+                self.try_rebuild(shard, from, *force).await?;
+            }
+            _ => {}
         }
-        if task.kind() == TaskKind::RebuildShard && !is_repeated {
-            self.try_rebuild(&task.shard, &task.from, task.force).await?;
-        }
-        let begin = Begin { task, request_id, reason: "user".to_owned() };
+        let begin = Begin::new(request, request_id, &Origin::Operator);
         self.router.begin_in_meta(begin).await
     }
 
@@ -384,10 +387,13 @@ impl AdminFront {
         let order = TransferOrder { group: route.group.0, to: node.to_owned() };
         match self.agent.call_leader(route.group, order, HAND_OVER_WITHIN).await {
             Ok(()) => Ok(replica.0),
-            Err(error) => match why_lost(&*self.agent, &Tokio, &copy, route.group).await {
-                Some(message) => Err(ServiceError::Conflict { message }),
-                None => Err(self.routing.request_error(error, route)),
-            },
+            Err(error) => {
+                let survey = self.agent.survey(&copy, route.group).await;
+                match survey.and_then(|survey| survey.why_lost()) {
+                    Some(message) => Err(ServiceError::Conflict { message }),
+                    None => Err(self.routing.request_error(error, route)),
+                }
+            }
         }
     }
 }
@@ -396,24 +402,15 @@ fn no_operation(id: u64) -> ServiceError {
     ServiceError::NotFound { what: "operation".to_owned(), name: id.to_string() }
 }
 
-fn task_of(request: OperationRequest) -> Result<Task, ServiceError> {
-    let mut task = Task::default();
-    let kind = match request {
-        OperationRequest::CreateShard { shard, nodes } => {
-            (task.new_shard, task.nodes) = (shard, nodes);
-            TaskKind::Create
-        }
-        OperationRequest::DeleteShard { shard, force } => {
-            (task.shard, task.force) = (shard, force);
-            TaskKind::Delete
-        }
+fn request_of(request: OperationRequest) -> Result<Request, ServiceError> {
+    Ok(match request {
+        OperationRequest::CreateShard { shard, nodes } => Request::Create { shard, nodes },
+        OperationRequest::DeleteShard { shard, force } => Request::Delete { shard, force },
         OperationRequest::RebuildShard { shard, from, force } => {
-            (task.shard, task.from, task.force) = (shard, from, force);
-            TaskKind::RebuildShard
+            Request::RebuildShard { shard, from, force }
         }
         OperationRequest::Migrate { shard, from, to } => {
-            (task.shard, task.from, task.to) = (shard, from, to);
-            TaskKind::Migrate
+            Request::Move { shard, movement: Movement::Migrate { from, to } }
         }
         OperationRequest::Split { shard, new_shards } => {
             let others: Vec<&String> = new_shards.iter().filter(|name| **name != shard).collect();
@@ -426,52 +423,40 @@ fn task_of(request: OperationRequest) -> Result<Task, ServiceError> {
                 let message = format!("new_shards has to hold two names: {shard} and a new one");
                 return Err(ServiceError::invalid("new_shards", "two names", &message));
             }
-            task.new_shard = (*new_shard).clone();
-            task.shard = shard;
-            TaskKind::Split
+            let new_shard = (*new_shard).clone();
+            Request::Split { shard, new_shard }
         }
-        OperationRequest::Merge { sources, target } => {
-            (task.sources, task.shard) = (sources, target);
-            TaskKind::Merge
-        }
+        OperationRequest::Merge { sources, target } => Request::Merge { shard: target, sources },
         OperationRequest::AddReplica { shard, node } => {
-            (task.shard, task.to) = (shard, node);
-            TaskKind::AddReplica
+            Request::Move { shard, movement: Movement::Add { to: node } }
         }
         OperationRequest::RemoveReplica { shard, node } => {
-            (task.shard, task.from) = (shard, node);
-            TaskKind::RemoveReplica
+            Request::Move { shard, movement: Movement::Remove { from: node } }
         }
-        OperationRequest::RemoveNode { node } => {
-            task.from = node;
-            TaskKind::RemoveNode
+        OperationRequest::RemoveNode { node } => Request::RemoveNode { node },
+        OperationRequest::AddNode { .. } => {
+            return Err(ServiceError::invalid(
+                "request",
+                "an operation",
+                "nodes are added at once",
+            ));
         }
-        OperationRequest::AddNode { node, .. } => {
-            task.to = node;
-            TaskKind::AddNode
-        }
-        OperationRequest::ActivatePlugin(activation) => {
-            task = activation.task();
-            TaskKind::ActivatePlugin
-        }
+        OperationRequest::ActivatePlugin(activation) => Request::ActivatePlugin(activation.terms()),
         OperationRequest::RollBackPlugin { name, shards, force } => {
-            (task.plugin, task.sources, task.force) = (name, shards, force);
-            TaskKind::RollBackPlugin
+            Request::RollBackPlugin { plugin: name, shards, force }
         }
-    };
-    task.set_kind(kind);
-    Ok(task)
+    })
 }
 
 fn operation_view(operation: &Operation) -> OperationView {
     OperationView {
         id: operation.id,
-        kind: operation.task.kind().name().to_owned(),
+        kind: operation.kind.request().name().to_owned(),
         description: operation.description(),
-        state: operation.outcome().name().to_owned(),
-        step: operation.step().name().to_owned(),
+        state: operation.outcome.name().to_owned(),
+        step: operation.kind.step_name().to_owned(),
         message: operation.message.clone(),
-        reason: operation.reason.clone(),
+        reason: operation.origin.to_string(),
         started_unix_ms: operation.started_ms,
         ended_unix_ms: Some(operation.ended_ms).filter(|ended| *ended != 0),
     }
@@ -480,7 +465,7 @@ fn operation_view(operation: &Operation) -> OperationView {
 fn node_added(node: &str) -> OperationView {
     OperationView {
         id: 0,
-        kind: TaskKind::AddNode.name().to_owned(),
+        kind: "add_node".to_owned(),
         description: format!("add {node}"),
         state: "done".to_owned(),
         step: String::new(),

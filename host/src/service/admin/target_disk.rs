@@ -2,13 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use raft_kv_controller::{Observed, reports_within};
+use raft_kv_controller::Observed;
 
 use super::AdminFront;
-use crate::{
-    meta::Task,
-    service::{ServiceError, agent::Tokio},
-};
+use crate::{meta::Request, service::ServiceError};
 
 /// Time for the nodes to report on their disks and shards.
 const REPORT_WITHIN: Duration = Duration::from_millis(500);
@@ -16,19 +13,25 @@ const REPORT_WITHIN: Duration = Duration::from_millis(500);
 impl AdminFront {
     /// Refuses a new replica on a node that reports too little room for it. A silent node passes: the
     /// operation is rolled back if it turns out to be full.
-    pub(super) async fn check_target_disk(&self, task: &Task) -> Result<(), ServiceError> {
+    pub(super) async fn check_target_disk(&self, request: &Request) -> Result<(), ServiceError> {
         let copy = self.meta.copy().clone();
-        let shard = copy.user_shards().find(|shard| shard.name == task.shard);
-        // Meta refuses wrong names, and a second replica on one node.
-        let is_new = shard.is_some_and(|shard| !shard.nodes.values().any(|on| *on == task.to));
-        let mut targets: Vec<&String> =
-            task.nodes.iter().chain(is_new.then_some(&task.to)).collect();
+        let shard = request.shard().and_then(|name| copy.shard_named(name).ok());
+        let mut targets: Vec<&str> = match (request, shard) {
+            (Request::Create { nodes, .. }, _) => nodes.iter().map(String::as_str).collect(),
+            // Meta refuses wrong names, and a second replica on one node.
+            (Request::Move { movement, .. }, Some(shard)) => {
+                let to =
+                    movement.to().filter(|to| !shard.nodes.values().any(|on| on.as_str() == *to));
+                to.into_iter().collect()
+            }
+            _ => Vec::new(),
+        };
         targets.retain(|node| copy.nodes.contains_key(*node) && self.routing.is_reachable(node));
         if targets.is_empty() {
             return Ok(());
         }
         let now = Instant::now();
-        let reports = reports_within(&*self.agent, &Tokio, REPORT_WITHIN).await;
+        let reports = self.agent.reports_within(REPORT_WITHIN).await;
         let mut observed = Observed::new(now);
         observed.note_reports(&reports, now);
         match targets.into_iter().find_map(|node| observed.why_no_room(&copy, node, shard, now)) {

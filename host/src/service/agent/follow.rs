@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_controller::{ChangeOutcome, MERGE_WITHIN, change_now};
+use raft_kv_controller::{ChangeOutcome, MERGE_WITHIN};
 use raft_lite::GroupId;
 use tokio::{
     task::spawn_blocking,
@@ -249,7 +249,7 @@ impl NodeAgent {
             }
             Phase::Creating { creation: merge } => {
                 if copy.is_left_closed(record) {
-                    change_now(self, group, &ShardChange::Unfreeze { merge }).await;
+                    self.change_now(group, ShardChange::Unfreeze { merge }).await;
                 }
                 return;
             }
@@ -268,7 +268,7 @@ impl NodeAgent {
                 group = group.0,
                 "the shard has been frozen for too long: its merge into group {target} is cancelled",
             );
-            match change_now(self, target, &ShardChange::Cancel { merge, source: group }).await {
+            match self.change_now(target, ShardChange::Cancel { merge, source: group }).await {
                 // It takes part in something else: then this merge is over there.
                 Some(ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Busy, _)) => {}
                 outcome => {
@@ -277,7 +277,7 @@ impl NodeAgent {
                 }
             }
         }
-        change_now(self, group, &ShardChange::Unfreeze { merge }).await;
+        self.change_now(group, ShardChange::Unfreeze { merge }).await;
     }
 }
 

@@ -1,59 +1,114 @@
-//! The node as the controller (`raft-kv-controller`) sees it: the cluster, the clock and tasks.
+//! Performs the controller's calls, for its driver and for the node's own requests.
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, time::Duration};
 
-use futures::future::BoxFuture;
-use raft_kv_controller::{
-    self as controller, ChangeOutcome, ClusterPort, ControlError, Event, Look, Restartable, Runtime,
-};
-use raft_kv_proto::v1::{NodeReport, Order, OrderResponse, SwitchTrial, order::Kind};
-use raft_lite::{Epoch, GroupId, NodeId, RequestError};
+use futures::future::{BoxFuture, join_all};
+use raft_kv_controller::{ANSWER_WITHIN, Answer, Call, ChangeOutcome, ControlError, Survey};
+use raft_kv_proto::v1::{NodeReport, Order, OrderResponse, SwitchTrial};
+use raft_lite::GroupId;
+use tokio::time::timeout;
 
 use super::NodeAgent;
 use crate::{
     failpoint,
     machine::ShardChange,
-    meta::{Change, META_GROUP, MetaState},
+    meta::MetaState,
     service::{CallOptions, ServiceError},
-    storage::{Allowance, PluginId, ShardDescriptor},
-    supervisor::supervise,
+    storage::{Allowance, PluginId, ShardDescriptor, node_number},
 };
 
-/// The real clock, and the runtime that the caller runs on.
-pub(in crate::service) struct Tokio;
-
-impl Runtime for Tokio {
-    fn now(&self) -> Instant {
-        Instant::now()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> BoxFuture<'static, ()> {
-        Box::pin(tokio::time::sleep_until(deadline.into()))
-    }
-
-    fn spawn(&self, task: BoxFuture<'static, ()>) {
-        tokio::spawn(task);
-    }
-
-    fn supervise(&self, name: &'static str, task: Restartable) -> BoxFuture<'static, ()> {
-        Box::pin(supervise(name, task))
-    }
-}
-
 impl NodeAgent {
-    /// Drives operations whenever this node leads meta.
-    pub(crate) fn control(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        let (balancer, default_plugin) = (self.balancer, self.info.default_plugin);
-        Box::pin(controller::control(self, Arc::new(Tokio), balancer, default_plugin))
+    pub(super) fn perform(&self, call: Call) -> BoxFuture<'_, Result<Answer, ControlError>> {
+        // On the heap: it is large.
+        Box::pin(self.perform_kind(call))
+    }
+
+    async fn perform_kind(&self, call: Call) -> Result<Answer, ControlError> {
+        Ok(match call {
+            Call::TellMeta(change) => {
+                self.router.tell_meta(change).await.map_err(for_controller)?;
+                Answer::Done
+            }
+            Call::Order { node, kind } => {
+                let response = self.order(node, Order { kind: Some(kind) }).await;
+                Answer::Response(Box::new(response.map_err(ControlError::Unavailable)?))
+            }
+            Call::OrderLeader { group, kind, within } => {
+                let response = self.order_leader(group, Order { kind: Some(kind) }, within).await;
+                Answer::Response(Box::new(response.map_err(ControlError::Unavailable)?))
+            }
+            Call::Look { group, within } => {
+                let look = self.look(group, within).await;
+                Answer::Look(Box::new(look.map_err(ControlError::Unavailable)?))
+            }
+            Call::Change { group, epoch, change, within } => {
+                let outcome = self.change_shard(group, epoch, &change, within).await;
+                Answer::Changed(outcome.map_err(ControlError::Unavailable)?)
+            }
+            Call::MoveTimeOn(group) => {
+                let route = self.routing.route_of(group).map_err(ControlError::Unavailable)?;
+                let moved = self.router.move_time_on(&route, CallOptions::default()).await;
+                moved.map_err(for_controller)?;
+                Answer::Done
+            }
+            Call::DeletePlugin { name, version } => {
+                self.delete_plugin(&name, &version).await.map_err(for_controller)?;
+                Answer::Done
+            }
+            Call::Failpoint(name) => {
+                failpoint::hit(name).await;
+                Answer::Done
+            }
+        })
+    }
+
+    /// The responses to concurrent orders; `None` for one that fails or takes longer.
+    async fn order_all(&self, calls: Vec<Call>, within: Duration) -> Vec<Option<OrderResponse>> {
+        let mut asked = Vec::new();
+        for call in calls {
+            asked.push(timeout(within, self.perform(call)));
+        }
+        let answers = join_all(asked).await;
+        answers.into_iter().map(|answer| answer.ok()?.ok()?.into_response().ok()).collect()
     }
 
     /// The reports of all nodes that can be reached.
     pub(in crate::service) async fn reports(&self) -> BTreeMap<String, NodeReport> {
-        controller::reports(self, &Tokio).await
+        self.reports_within(ANSWER_WITHIN).await
+    }
+
+    /// The reports of the nodes that answer within this time.
+    pub(in crate::service) async fn reports_within(
+        &self,
+        within: Duration,
+    ) -> BTreeMap<String, NodeReport> {
+        let mut nodes: Vec<String> = self.meta.copy().nodes.keys().cloned().collect();
+        nodes.retain(|node| self.routing.is_reachable(node));
+        let calls = nodes.iter().map(|node| Call::report(node_number(node))).collect();
+        let responses = self.order_all(calls, within).await;
+        let answered = nodes.into_iter().zip(responses);
+        answered.filter_map(|(node, response)| Some((node, response?.report?))).collect()
+    }
+
+    /// The state of each replica of a shard; `None` if there is no such shard.
+    pub(in crate::service) async fn survey(
+        &self,
+        copy: &MetaState,
+        group: GroupId,
+    ) -> Option<Survey> {
+        let shard = copy.shards.get(&group)?;
+        let responses = self.order_all(Survey::calls(shard), ANSWER_WITHIN).await;
+        Some(Survey::of(copy, shard, responses))
+    }
+
+    /// Changes a shard at its current epoch; `None` if its leader does not answer.
+    pub(super) async fn change_now(
+        &self,
+        group: GroupId,
+        change: ShardChange,
+    ) -> Option<ChangeOutcome> {
+        let look = self.perform(Call::look(group)).await.ok()?.into_look().ok()?;
+        self.perform(Call::change(&look.record, change)).await.ok()?.into_outcome().ok()
     }
 
     /// What switching a shard would do, tried at its leader.
@@ -64,102 +119,13 @@ impl NodeAgent {
         allowance: Allowance,
         force: bool,
     ) -> Result<SwitchTrial, ServiceError> {
-        let tried = controller::try_switch(self, shard.group, plugin, allowance, force).await;
-        tried.map_err(|error| ServiceError::ShardUnavailable {
-            shard: shard.name.clone(),
-            reason: error.to_string(),
-        })
-    }
-}
-
-// `NodeAgent::name` is the inherent method wherever the trait has one of the same name.
-impl ClusterPort for NodeAgent {
-    fn state(&self) -> Arc<MetaState> {
-        self.meta.copy().clone()
-    }
-
-    fn state_changed(&self) -> BoxFuture<'_, ()> {
-        let mut changes = self.meta.subscribe();
-        Box::pin(async move {
-            // The sender lives as long as the meta watch.
-            let _ = changes.changed().await;
-        })
-    }
-
-    fn leads_meta(&self) -> bool {
-        self.raft.leads_settled(META_GROUP)
-    }
-
-    fn unix_ms(&self) -> u64 {
-        self.routing.unix_ms()
-    }
-
-    fn is_reachable(&self, node: &str) -> bool {
-        self.routing.is_reachable(node)
-    }
-
-    fn tell_meta(&self, change: Change) -> BoxFuture<'_, Result<(), ControlError>> {
-        let told = self.router.tell_meta(change);
-        Box::pin(async move { told.await.map(drop).map_err(for_controller) })
-    }
-
-    fn order(
-        &self,
-        node: NodeId,
-        order: Order,
-    ) -> BoxFuture<'_, Result<OrderResponse, RequestError>> {
-        Box::pin(NodeAgent::order(self, node, order))
-    }
-
-    fn order_leader(
-        &self,
-        group: GroupId,
-        kind: Kind,
-        within: Duration,
-    ) -> BoxFuture<'_, Result<OrderResponse, RequestError>> {
-        NodeAgent::order_leader(self, group, Order { kind: Some(kind) }, within)
-    }
-
-    fn look(&self, group: GroupId, within: Duration) -> BoxFuture<'_, Result<Look, RequestError>> {
-        Box::pin(NodeAgent::look(self, group, within))
-    }
-
-    fn change_shard<'a>(
-        &'a self,
-        group: GroupId,
-        epoch: Epoch,
-        change: &'a ShardChange,
-        within: Duration,
-    ) -> BoxFuture<'a, Result<ChangeOutcome, RequestError>> {
-        Box::pin(NodeAgent::change_shard(self, group, epoch, change, within))
-    }
-
-    fn move_time_on(&self, group: GroupId) -> BoxFuture<'_, Result<(), ControlError>> {
-        Box::pin(async move {
-            let route = self.routing.route_of(group).map_err(ControlError::Unavailable)?;
-            let moved = self.router.move_time_on(&route, CallOptions::default()).await;
-            moved.map_err(for_controller)
-        })
-    }
-
-    fn delete_plugin<'a>(
-        &'a self,
-        name: &'a str,
-        version: &'a str,
-    ) -> BoxFuture<'a, Result<(), ControlError>> {
-        let deleted = NodeAgent::delete_plugin(self, name, version);
-        Box::pin(async move { deleted.await.map_err(for_controller) })
-    }
-
-    fn failpoint(&self, name: &'static str) -> BoxFuture<'_, ()> {
-        Box::pin(failpoint::hit(name))
-    }
-
-    fn record(&self, event: Event<'_>) {
-        match event {
-            Event::Decision { kind, reason } => self.metrics.count_decision(kind, reason),
-            Event::Fenced { shard } => self.metrics.count_fenced(shard),
-            Event::StuckOperations(count) => self.metrics.set_stuck_operations(count),
+        let tried = self.perform(Call::try_switch(shard.group, plugin, allowance, force)).await;
+        match tried.and_then(Answer::into_response) {
+            Ok(response) => Ok(response.trial.unwrap_or_default()),
+            Err(error) => Err(ServiceError::ShardUnavailable {
+                shard: shard.name.clone(),
+                reason: error.cause(),
+            }),
         }
     }
 }

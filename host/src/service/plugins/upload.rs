@@ -19,7 +19,7 @@ use super::{PluginKeeper, Refused, view::Plugin};
 use crate::{
     bounds::Bound,
     machine::PluginFileError,
-    meta::{Begin, Task, TaskKind},
+    meta::{Begin, Origin, Request},
     service::{CallOptions, ServiceError, admission::timed},
     storage::PluginId,
     wasm::{MAX_MODULE_BYTES, PluginModule},
@@ -92,9 +92,8 @@ impl PluginKeeper {
         drop(turn);
         let plugin = Plugin::of(&compiled);
         let (name, version) = (plugin.name.clone(), plugin.version.clone());
-        let mut task = Task { plugin: name, version, ..Task::default() };
-        task.set_kind(TaskKind::AddPlugin);
-        let begin = Begin { task, request_id, reason: "user".to_owned() };
+        let request = Request::AddPlugin { plugin: name, version };
+        let begin = Begin::new(request, request_id, &Origin::Operator);
         let operation = self.router.begin_in_meta(begin).await?;
         Ok((operation, plugin))
     }

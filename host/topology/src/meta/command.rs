@@ -5,8 +5,10 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    operation::{Operation, Task},
+    operation::{Operation, Origin},
     plugin::PluginDescription,
+    request::Request,
+    stored::{StoredOperation, StoredRequest},
 };
 
 /// Why a command has no effect.
@@ -139,13 +141,20 @@ pub struct Observe {
 pub struct Begin {
     /// What is to be done.
     #[prost(message, required, tag = "1")]
-    pub task: Task,
+    pub request: StoredRequest,
     /// Asked twice with the same number it begins once; 0 for none.
     #[prost(uint64, tag = "2")]
     pub request_id: u64,
-    /// Who asks, and why.
+    /// The [`Origin`], as it is displayed.
     #[prost(string, tag = "3")]
     pub reason: String,
+}
+
+impl Begin {
+    /// The command that begins an operation.
+    pub fn new(request: Request, request_id: u64, origin: &Origin) -> Self {
+        Begin { request: request.into(), request_id, reason: origin.to_string() }
+    }
 }
 
 /// See [`Change::Step`]. It takes effect only if as many steps were taken before as
@@ -154,10 +163,17 @@ pub struct Begin {
 pub struct Step {
     /// The operation after the step; of it counts what steps may change.
     #[prost(message, required, tag = "1")]
-    pub operation: Operation,
+    pub operation: StoredOperation,
     /// Steps taken before.
     #[prost(uint64, tag = "2")]
     pub after: u64,
+}
+
+impl Step {
+    /// The step to this changed copy of an operation on record.
+    pub fn to(operation: &Operation) -> Self {
+        Step { operation: operation.into(), after: operation.steps }
+    }
 }
 
 /// See [`Change::PutNode`].

@@ -1,203 +1,88 @@
-//! Operations: what somebody asked for that takes several steps.
+//! Operations: changes of the cluster that take several steps. This module has the parts that all
+//! operations share; `kinds` has the fields and steps of each kind.
 
-use std::collections::BTreeMap;
+mod kinds;
 
-use bytes::Bytes;
-use prost::Message;
+use std::fmt;
+
 use raft_lite::GroupId;
 
-use crate::{Allowance, MergeId, PluginId, Previous, ShardChange, Slot, SlotRange};
+use super::request::Request;
+use crate::{MergeId, SlotRange};
 
-/// What is to be done.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
-#[repr(i32)]
-pub enum TaskKind {
-    /// Nothing.
-    Nothing = 0,
-    /// A new shard, of slots that no shard owns or of half of another's.
-    Create = 1,
-    /// A shard in two.
-    Split = 2,
-    /// A replica from one node to another.
-    Migrate = 3,
-    /// Shards into one of them.
-    Merge = 4,
-    /// A shard, and what is in it, goes.
-    Delete = 5,
-    /// A replica more.
-    AddReplica = 6,
-    /// A replica less.
-    RemoveReplica = 7,
-    /// A node gives up all its replicas, and goes.
-    RemoveNode = 8,
-    /// A node more.
-    AddNode = 9,
-    /// A plugin comes to all nodes.
-    AddPlugin = 10,
-    /// Shards run another plugin.
-    ActivatePlugin = 11,
-    /// Shards run the plugin again that they ran before.
-    RollBackPlugin = 12,
-    /// A replica that does not work, or differs from the others, is rebuilt from them.
-    Rebuild = 13,
-    /// A shard that can have no leader any more is rebuilt from one of its replicas.
-    RebuildShard = 14,
+pub use kinds::{
+    Activate, ActivateStep, AddPlugin, Create, CreateStep, Delete, Direction, Merge, MergeStep,
+    MoveReplica, Rebuild, RebuildShard, RebuildShardStep, RebuildStep, RemoveNode, RemoveNodeStep,
+    Split, Switch,
+};
+
+/// An operation on record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Operation {
+    pub id: u64,
+    /// The caller's number for the request, or 0. A request with the same number begins nothing.
+    pub request_id: u64,
+    pub origin: Origin,
+    pub kind: OperationKind,
+    /// The number of steps taken.
+    pub steps: u64,
+    /// Its state, for people.
+    pub message: String,
+    /// Milliseconds since 1970.
+    pub started_ms: u64,
+    /// Milliseconds since 1970; 0 while it runs.
+    pub ended_ms: u64,
+    pub outcome: Outcome,
+    /// An operator has asked for its rollback.
+    pub cancelled: bool,
+    /// The reason for which the controller rolls it back.
+    pub fault: Option<String>,
 }
 
-impl TaskKind {
-    /// Its name, for people and programs.
-    pub fn name(self) -> &'static str {
+/// The kinds of operation, each with its own fields and its next step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OperationKind {
+    Create(Create),
+    Split(Split),
+    Move(MoveReplica),
+    Merge(Merge),
+    Delete(Delete),
+    RemoveNode(RemoveNode),
+    AddPlugin(AddPlugin),
+    Activate(Activate),
+    Rebuild(Rebuild),
+    RebuildShard(RebuildShard),
+}
+
+/// The party that began an operation. It is displayed as the operation's reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Origin {
+    Operator,
+    /// The balancer, for this reason.
+    Balancer(String),
+    /// The guard, for a replica that is out of service for this reason.
+    Guard(String),
+    /// The removal of this node.
+    Removal(String),
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            TaskKind::Nothing => "nothing",
-            TaskKind::Create => "create",
-            TaskKind::Split => "split",
-            TaskKind::Migrate => "migrate",
-            TaskKind::Merge => "merge",
-            TaskKind::Delete => "delete",
-            TaskKind::AddReplica => "add_replica",
-            TaskKind::RemoveReplica => "remove_replica",
-            TaskKind::RemoveNode => "remove_node",
-            TaskKind::AddNode => "add_node",
-            TaskKind::AddPlugin => "add_plugin",
-            TaskKind::ActivatePlugin => "activate_plugin",
-            TaskKind::RollBackPlugin => "roll_back_plugin",
-            TaskKind::Rebuild => "rebuild",
-            TaskKind::RebuildShard => "rebuild_shard",
+            Origin::Operator => write!(f, "user"),
+            Origin::Balancer(reason) => write!(f, "balancer: {reason}"),
+            Origin::Guard(reason) => write!(f, "guard: {reason}"),
+            Origin::Removal(node) => write!(f, "node {node} is to be removed"),
         }
     }
 }
 
-/// What was asked for, by names.
-#[derive(Clone, PartialEq, Message)]
-pub struct Task {
-    /// What is to be done.
-    #[prost(enumeration = "TaskKind", tag = "1")]
-    pub kind: i32,
-    /// The shard: to split, migrate, delete, or merge into.
-    #[prost(string, tag = "2")]
-    pub shard: String,
-    /// Name of the shard that comes to be.
-    #[prost(string, tag = "3")]
-    pub new_shard: String,
-    /// The node that gives a replica up, or goes.
-    #[prost(string, tag = "4")]
-    pub from: String,
-    /// The node that gets a replica.
-    #[prost(string, tag = "5")]
-    pub to: String,
-    /// The nodes that a new shard is to be on.
-    #[prost(string, repeated, tag = "6")]
-    pub nodes: Vec<String>,
-    /// The shards to merge; those whose plugin changes, all if there are none.
-    #[prost(string, repeated, tag = "7")]
-    pub sources: Vec<String>,
-    /// Whether data may be lost.
-    #[prost(bool, tag = "8")]
-    pub force: bool,
-    /// What the plugin is called that comes, or that shards are to run.
-    #[prost(string, tag = "9")]
-    pub plugin: String,
-    /// Its version.
-    #[prost(string, tag = "10")]
-    pub version: String,
-    /// The shard that is to run it first, and alone for a while; empty if none is.
-    #[prost(string, tag = "11")]
-    pub canary: String,
-    /// For how long, in milliseconds.
-    #[prost(uint64, tag = "12")]
-    pub canary_ms: u64,
-    /// Fuel for each command; 0 for what every shard has unless it says otherwise.
-    #[prost(uint64, tag = "13")]
-    pub fuel: u64,
-    /// Bytes of memory of an instance; 0 as above.
-    #[prost(uint64, tag = "14")]
-    pub memory_bytes: u64,
-}
-
-/// How far an operation has come: what is to be done next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
-#[repr(i32)]
-pub enum OperationStep {
-    /// Not begun.
-    Begin = 0,
-    /// The first replica of a new shard is to be made.
-    Found = 1,
-    /// The shard is to be split.
-    Split = 2,
-    /// The shard's replicas are to be moved to where they belong.
-    Move = 3,
-    /// The replicas of a shard are to be moved to where the target's are.
-    Align = 4,
-    /// The target of a merge is to be told.
-    Prepare = 5,
-    /// The source of a merge is to be frozen.
-    Freeze = 6,
-    /// The source is to be taken in.
-    Absorb = 7,
-    /// What was begun is to be undone.
-    RollBack = 8,
-    /// The shard is to be retired.
-    Retire = 9,
-    /// A node's replicas are to be moved away.
-    Drain = 10,
-    /// The node is to be forgotten.
-    Leave = 11,
-    /// All nodes are to get the plugin.
-    Spread = 12,
-    /// The next shard is to run the plugin.
-    Activate = 13,
-    /// The first shard that runs it is watched.
-    Watch = 14,
-    /// The shards that run it are to run what they ran before.
-    Revert = 15,
-    /// A node's replica is to leave the shard.
-    Expel = 16,
-    /// It is to get a new one.
-    Readmit = 17,
-    /// A new group is to take the place of the shard's, on one node.
-    Refound = 18,
-    /// The new group is to come to the other nodes.
-    Respread = 19,
-}
-
-impl OperationStep {
-    /// Its name, for people.
-    pub fn name(self) -> &'static str {
-        match self {
-            OperationStep::Begin => "begin",
-            OperationStep::Found => "found",
-            OperationStep::Split => "split",
-            OperationStep::Move => "move",
-            OperationStep::Align => "align",
-            OperationStep::Prepare => "prepare",
-            OperationStep::Freeze => "freeze",
-            OperationStep::Absorb => "absorb",
-            OperationStep::RollBack => "roll back",
-            OperationStep::Retire => "retire",
-            OperationStep::Drain => "drain",
-            OperationStep::Leave => "leave",
-            OperationStep::Spread => "spread",
-            OperationStep::Activate => "activate",
-            OperationStep::Watch => "watch",
-            OperationStep::Revert => "revert",
-            OperationStep::Expel => "expel",
-            OperationStep::Readmit => "readmit",
-            OperationStep::Refound => "found anew",
-            OperationStep::Respread => "spread",
-        }
-    }
-}
-
-/// How an operation stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
-#[repr(i32)]
+/// Whether an operation has ended, and how.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is under way.
-    Running = 0,
-    /// It is done.
-    Done = 1,
-    /// What it had begun was undone.
-    RolledBack = 2,
+    Running,
+    Done,
+    RolledBack,
 }
 
 impl Outcome {
@@ -211,238 +96,221 @@ impl Outcome {
     }
 }
 
-/// An operation on record.
-#[derive(Clone, PartialEq, Message)]
-pub struct Operation {
-    /// Its number.
-    #[prost(uint64, tag = "1")]
-    pub id: u64,
-    /// The number that whoever asked gave it: asked again, it is the same operation.
-    #[prost(uint64, tag = "2")]
-    pub request_id: u64,
-    /// What was asked for.
-    #[prost(message, required, tag = "3")]
-    pub task: Task,
-    /// The group it is about.
-    #[prost(uint64, tag = "4")]
-    pub group: u64,
-    /// The group that comes to be.
-    #[prost(uint64, tag = "5")]
-    pub child: u64,
-    /// The groups that are still to be merged, the next one first.
-    #[prost(uint64, repeated, tag = "6")]
-    pub sources: Vec<u64>,
-    /// The slots of the shard that comes to be, or of those named to change their plugin: starts and
-    /// ends, in turn.
-    #[prost(uint32, repeated, tag = "7")]
-    pub slots: Vec<u32>,
-    /// What is to be done next.
-    #[prost(enumeration = "OperationStep", tag = "8")]
-    pub step: i32,
-    /// How many steps were taken.
-    #[prost(uint64, tag = "9")]
-    pub steps: u64,
-    /// How it stands, for people.
-    #[prost(string, tag = "10")]
-    pub message: String,
-    /// Who asked for it, and why.
-    #[prost(string, tag = "11")]
-    pub reason: String,
-    /// When it began, milliseconds since 1970.
-    #[prost(uint64, tag = "12")]
-    pub started_ms: u64,
-    /// When it ended; 0 before.
-    #[prost(uint64, tag = "13")]
-    pub ended_ms: u64,
-    /// How it ended.
-    #[prost(enumeration = "Outcome", tag = "14")]
-    pub outcome: i32,
-    /// Somebody wants it undone.
-    #[prost(bool, tag = "15")]
-    pub cancelled: bool,
-    /// What to change of a shard's replicas: the node each comes from, the node it goes to.
-    #[prost(uint64, tag = "16")]
-    pub attempt: u64,
-    /// The groups whose plugin it changes or has changed.
-    #[prost(btree_map = "uint64, message", tag = "17")]
-    pub switched: BTreeMap<u64, Switch>,
-    /// When the watching of the canary ends, milliseconds since 1970.
-    #[prost(uint64, tag = "18")]
-    pub watched_until_ms: u64,
-    // Tag 19 is reserved.
-    /// Why it is being undone; empty if it is not.
-    #[prost(string, tag = "20")]
-    pub fault: String,
-}
-
-/// A change of a shard's plugin that is part of an operation.
-#[derive(Clone, PartialEq, Message)]
-pub struct Switch {
-    /// SHA-256 of the plugin that it ran before.
-    #[prost(bytes = "bytes", tag = "1")]
-    pub from: Bytes,
-    /// SHA-256 of the plugin that it is to run.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub to: Bytes,
-    /// The index from which on it does, as plugins see indexes; 0 until then.
-    #[prost(uint64, tag = "3")]
-    pub index: u64,
-    /// Fuel that each command had before, as in [`Allowance`].
-    #[prost(uint64, tag = "4")]
-    pub fuel_before: u64,
-    /// Bytes of memory that an instance had before.
-    #[prost(uint64, tag = "5")]
-    pub memory_bytes_before: u64,
-    /// Whether each command had an instance of its own.
-    #[prost(bool, tag = "6")]
-    pub fresh_instances_before: bool,
-    /// The fuel that a rollback restores.
-    #[prost(uint64, tag = "7")]
-    pub previous_fuel: u64,
-    /// The bytes of memory that a rollback restores.
-    #[prost(uint64, tag = "8")]
-    pub previous_memory_bytes: u64,
-    /// Whether a rollback returns to a plugin that ran on fresh instances.
-    #[prost(bool, tag = "9")]
-    pub previous_fresh_instances: bool,
-    /// The shard's slots before the switch: starts and ends, in turn.
-    #[prost(uint32, repeated, tag = "10")]
-    pub slots: Vec<u32>,
-    /// The shard was the canary, and passed without proving much: why. Empty otherwise.
-    #[prost(string, tag = "11")]
-    pub warning: String,
-    /// SHA-256 of the target of a rollback before the switch; empty if there was none.
-    #[prost(bytes = "bytes", tag = "12")]
-    pub previous: Bytes,
-}
-
-impl Switch {
-    /// The shard's slots before the switch.
-    pub fn slot_ranges(&self) -> Vec<SlotRange> {
-        let range = |[start, end]: &[u32; 2]| SlotRange { start: Slot(*start), end: Slot(*end) };
-        self.slots.as_chunks::<2>().0.iter().map(range).collect()
-    }
-
-    /// The target of a rollback before the switch.
-    pub fn previous_before(&self) -> Previous {
-        let allowance = Allowance {
-            fuel: self.previous_fuel,
-            memory_bytes: self.previous_memory_bytes,
-            fresh_instances: self.previous_fresh_instances,
-        };
-        Previous { plugin: self.previous[..].try_into().ok(), allowance }
-    }
-
-    /// What each command could use before.
-    pub fn allowance_before(&self) -> Allowance {
-        Allowance {
-            fuel: self.fuel_before,
-            memory_bytes: self.memory_bytes_before,
-            fresh_instances: self.fresh_instances_before,
+impl Operation {
+    /// An operation before its first step, without a request id or a time.
+    pub fn new(id: u64, kind: OperationKind, origin: Origin) -> Self {
+        Operation {
+            id,
+            request_id: 0,
+            origin,
+            kind,
+            steps: 0,
+            message: String::new(),
+            started_ms: 0,
+            ended_ms: 0,
+            outcome: Outcome::Running,
+            cancelled: false,
+            fault: None,
         }
     }
-}
 
-impl Operation {
-    /// Whether it is under way.
     pub fn is_running(&self) -> bool {
-        self.outcome() == Outcome::Running
+        self.outcome == Outcome::Running
     }
 
     /// Whether the balancer began it.
     pub fn is_automatic(&self) -> bool {
-        self.reason.starts_with("balancer")
+        matches!(self.origin, Origin::Balancer(_))
     }
 
-    /// Whether somebody wants it undone, or nothing would come of it.
+    /// Whether it is to be rolled back.
     pub fn is_undone(&self) -> bool {
-        self.cancelled || !self.fault.is_empty()
+        self.cancelled || self.fault.is_some()
     }
 
-    /// Why it is undone.
+    /// The reason for its rollback.
     pub fn why_undone(&self) -> &str {
-        if self.fault.is_empty() { "it was cancelled" } else { &self.fault }
+        self.fault.as_deref().unwrap_or("it was cancelled")
     }
 
-    /// The groups that no other operation may touch meanwhile.
-    pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
-        // The cluster's own group has the number 0: it is meant only if it is named.
-        let own = Some(self.group).filter(|group| *group != 0 || !self.task.shard.is_empty());
-        let child = Some(self.child).filter(|child| *child != 0);
-        let own = own.into_iter().chain(child).filter(|_| self.holds_groups());
-        own.chain(self.sources.iter().copied()).map(GroupId)
-    }
-
-    fn holds_groups(&self) -> bool {
-        !matches!(self.task.kind(), TaskKind::Nothing | TaskKind::RemoveNode | TaskKind::AddNode)
-            && !self.changes_plugins()
-    }
-
-    /// Whether it is about plugins: other operations on its shards may run meanwhile, since each
-    /// change of a shard is valid for one epoch.
-    pub fn changes_plugins(&self) -> bool {
-        matches!(
-            self.task.kind(),
-            TaskKind::AddPlugin | TaskKind::ActivatePlugin | TaskKind::RollBackPlugin
-        )
-    }
-
-    /// The ranges of [`Operation::slots`].
-    pub fn slot_ranges(&self) -> Vec<SlotRange> {
-        let (pairs, _) = self.slots.as_chunks::<2>();
-        pairs.iter().map(|[a, b]| SlotRange { start: Slot(*a), end: Slot(*b) }).collect()
-    }
-
-    /// Whether it switches shards from or to a plugin, or its undo would restore that as the target of
-    /// a rollback.
-    pub fn switches(&self, plugin: &PluginId) -> bool {
-        let is_it = |id: &Bytes| id[..] == plugin[..];
-        self.switched
-            .values()
-            .any(|switch| is_it(&switch.from) || is_it(&switch.to) || is_it(&switch.previous))
-    }
-
-    /// The merge under way: each source has a number of its own, and so has each attempt, higher
-    /// than those before.
+    /// The number under which it freezes, closes or retires a shard. In a merge each source and each
+    /// attempt has a number of its own, higher than those before.
     pub fn merge(&self) -> MergeId {
-        let merged = self.task.sources.len().saturating_sub(self.sources.len());
-        MergeId::new(self.id, merged as u64, self.attempt)
-    }
-
-    /// The change that a deletion asks of its shard. Once it is cancelled, that is the change which
-    /// voids any `Retire` of a controller that lags behind.
-    pub fn retirement(&self) -> ShardChange {
-        match self.cancelled {
-            true => ShardChange::Unfreeze { merge: self.merge() },
-            false => ShardChange::Retire { deletion: self.merge(), force: self.task.force },
+        match &self.kind {
+            OperationKind::Merge(merge) => {
+                let merged = merge.source_names.len().saturating_sub(merge.sources.len());
+                MergeId::new(self.id, merged as u64, merge.attempt)
+            }
+            _ => MergeId::new(self.id, 0, 0),
         }
     }
 
-    /// What it does, in a few words.
+    /// Its purpose, in a few words.
     pub fn description(&self) -> String {
-        let Task { shard, new_shard, from, to, nodes, sources, force, plugin, version, .. } =
-            &self.task;
-        let on = match sources.as_slice() {
-            [] => "all shards".to_owned(),
-            some => some.join(", "),
-        };
-        match self.task.kind() {
-            TaskKind::Nothing => String::new(),
-            TaskKind::Create => format!("create {new_shard} on {}", nodes.join(", ")),
-            TaskKind::Split => format!("split {shard} into {shard} and {new_shard}"),
-            TaskKind::Migrate => format!("migrate {shard} from {from} to {to}"),
-            TaskKind::Merge => format!("merge {} into {shard}", sources.join(", ")),
-            TaskKind::Delete if *force => format!("delete {shard} with its data"),
-            TaskKind::Delete => format!("delete {shard}"),
-            TaskKind::AddReplica => format!("add a replica of {shard} on {to}"),
-            TaskKind::RemoveReplica => format!("remove the replica of {shard} on {from}"),
-            TaskKind::RemoveNode => format!("remove {from}"),
-            TaskKind::AddNode => format!("add {to}"),
-            TaskKind::AddPlugin => format!("add plugin {plugin} {version}"),
-            TaskKind::ActivatePlugin => format!("activate plugin {plugin} {version} on {on}"),
-            TaskKind::RollBackPlugin => format!("roll back plugin {plugin} on {on}"),
-            TaskKind::Rebuild => format!("rebuild the replica of {shard} on {from}"),
-            TaskKind::RebuildShard => format!("rebuild {shard} from its replica on {from}"),
+        self.kind.request().to_string()
+    }
+}
+
+impl OperationKind {
+    /// The request that began it.
+    pub fn request(&self) -> Request {
+        match self {
+            Self::Create(Create { shard, nodes, .. }) => {
+                Request::Create { shard: shard.clone(), nodes: nodes.clone() }
+            }
+            Self::Split(Split { shard, new_shard, .. }) => {
+                Request::Split { shard: shard.clone(), new_shard: new_shard.clone() }
+            }
+            Self::Move(MoveReplica { shard, movement, .. }) => {
+                Request::Move { shard: shard.clone(), movement: movement.clone() }
+            }
+            Self::Merge(Merge { shard, source_names, .. }) => {
+                Request::Merge { shard: shard.clone(), sources: source_names.clone() }
+            }
+            Self::Delete(Delete { shard, force, .. }) => {
+                Request::Delete { shard: shard.clone(), force: *force }
+            }
+            Self::RemoveNode(RemoveNode { node, .. }) => Request::RemoveNode { node: node.clone() },
+            Self::AddPlugin(AddPlugin { plugin, version }) => {
+                Request::AddPlugin { plugin: plugin.clone(), version: version.clone() }
+            }
+            Self::Activate(Activate { terms, direction: Direction::Forward, .. }) => {
+                Request::ActivatePlugin(terms.clone())
+            }
+            Self::Activate(Activate { terms, direction: Direction::Back, .. }) => {
+                let (plugin, shards) = (terms.plugin.clone(), terms.shards.clone());
+                Request::RollBackPlugin { plugin, shards, force: terms.force }
+            }
+            Self::Rebuild(Rebuild { shard, node, .. }) => {
+                Request::Rebuild { shard: shard.clone(), node: node.clone() }
+            }
+            Self::RebuildShard(RebuildShard { shard, from, force, .. }) => {
+                Request::RebuildShard { shard: shard.clone(), from: from.clone(), force: *force }
+            }
         }
+    }
+
+    /// The name of its next step, for people. The steps of one kind have different names.
+    pub fn step_name(&self) -> &'static str {
+        match self {
+            Self::Create(create) => match (create.step, create.parent) {
+                (CreateStep::Make, None) => "found",
+                (CreateStep::Make, Some(_)) => "split",
+                (CreateStep::Move, _) => "move",
+            },
+            Self::Split(_) => "split",
+            Self::Move(_) => "move",
+            Self::Merge(merge) => match merge.step {
+                MergeStep::Align => "align",
+                MergeStep::Prepare => "prepare",
+                MergeStep::Freeze => "freeze",
+                MergeStep::RollBack => "roll back",
+            },
+            Self::Delete(_) => "retire",
+            Self::RemoveNode(removal) => match removal.step {
+                RemoveNodeStep::Drain => "drain",
+                RemoveNodeStep::Leave => "leave",
+            },
+            Self::AddPlugin(_) => "spread",
+            Self::Activate(activate) => match activate.step {
+                ActivateStep::Spread => "spread",
+                ActivateStep::Activate => "activate",
+                ActivateStep::Watch { .. } => "watch",
+                ActivateStep::Revert => "revert",
+            },
+            Self::Rebuild(rebuild) => match rebuild.step {
+                RebuildStep::Expel => "expel",
+                RebuildStep::Readmit => "readmit",
+            },
+            Self::RebuildShard(rebuild) => match rebuild.step {
+                RebuildShardStep::Refound => "found anew",
+                RebuildShardStep::Respread => "spread",
+            },
+        }
+    }
+
+    /// The one existing group that it changes: for a merge, the target.
+    pub fn group(&self) -> Option<GroupId> {
+        match self {
+            Self::Create(create) => create.parent,
+            Self::Split(Split { parent: group, .. })
+            | Self::Move(MoveReplica { group, .. })
+            | Self::Merge(Merge { target: group, .. })
+            | Self::Delete(Delete { group, .. })
+            | Self::Rebuild(Rebuild { group, .. })
+            | Self::RebuildShard(RebuildShard { group, .. }) => Some(*group),
+            Self::RemoveNode(_) | Self::AddPlugin(_) | Self::Activate(_) => None,
+        }
+    }
+
+    /// The group that it creates.
+    pub fn child(&self) -> Option<GroupId> {
+        match self {
+            Self::Create(Create { child, .. })
+            | Self::Split(Split { child, .. })
+            | Self::RebuildShard(RebuildShard { child, .. }) => Some(*child),
+            _ => None,
+        }
+    }
+
+    /// The groups that no other operation may touch meanwhile. An operation on plugins holds none:
+    /// each of its changes is valid at one epoch.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
+        let sources = match self {
+            Self::Merge(merge) => merge.sources.as_slice(),
+            _ => &[],
+        };
+        self.group().into_iter().chain(self.child()).chain(sources.iter().copied())
+    }
+
+    /// The name and the slots of the shard that it adds.
+    pub fn new_shard(&self) -> Option<(&str, &[SlotRange])> {
+        match self {
+            Self::Create(Create { shard: name, slots, .. })
+            | Self::Split(Split { new_shard: name, slots, .. }) => Some((name, slots)),
+            _ => None,
+        }
+    }
+
+    /// The node whose replicas it removes, rebuilds, or rebuilds a shard from.
+    pub fn source_node(&self) -> Option<&str> {
+        match self {
+            Self::Move(moved) => moved.movement.from(),
+            Self::RemoveNode(RemoveNode { node, .. })
+            | Self::Rebuild(Rebuild { node, .. })
+            | Self::RebuildShard(RebuildShard { from: node, .. }) => Some(node),
+            _ => None,
+        }
+    }
+
+    /// The group of which it moves or adds a replica to this node.
+    pub fn brings_to(&self, node: &str) -> Option<GroupId> {
+        match self {
+            Self::Move(moved) if moved.movement.to() == Some(node) => Some(moved.group),
+            _ => None,
+        }
+    }
+
+    /// Takes over the fields that a step may change. False, with no effect, if `after` is of another
+    /// kind.
+    pub(super) fn advance(&mut self, after: Self) -> bool {
+        match (self, after) {
+            (Self::Create(own), Self::Create(after)) => own.step = after.step,
+            (Self::Merge(own), Self::Merge(after)) => {
+                (own.step, own.sources, own.attempt) = (after.step, after.sources, after.attempt);
+            }
+            (Self::RemoveNode(own), Self::RemoveNode(after)) => own.step = after.step,
+            (Self::Activate(own), Self::Activate(after)) => {
+                (own.step, own.switched) = (after.step, after.switched);
+            }
+            (Self::Rebuild(own), Self::Rebuild(after)) => own.step = after.step,
+            (Self::RebuildShard(own), Self::RebuildShard(after)) => own.step = after.step,
+            (Self::Split(_), Self::Split(_))
+            | (Self::Move(_), Self::Move(_))
+            | (Self::Delete(_), Self::Delete(_))
+            | (Self::AddPlugin(_), Self::AddPlugin(_)) => {}
+            _ => return false,
+        }
+        true
     }
 }

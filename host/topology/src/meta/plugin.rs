@@ -1,6 +1,6 @@
 //! The plugins that the cluster knows: what they are called, and which nodes have them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
@@ -9,15 +9,10 @@ use super::{
     begin::{conflict, invalid},
     command::{HavePlugin, MetaError, PutPlugin},
     node::FolderId,
-    operation::{Operation, OperationStep, Task, TaskKind},
+    operation::{Activate, Operation, OperationKind},
     state::MetaState,
 };
-use crate::{PluginId, ShardDescriptor, flattened, normalized, without};
-
-/// The most fuel that shards can give each command: forty times the default, a few seconds.
-const MAX_FUEL_PER_COMMAND: u64 = 4_000_000_000;
-/// The most memory that shards can give an instance: sixteen times the default.
-const MAX_INSTANCE_BYTES: u64 = 1 << 30;
+use crate::{PluginId, ShardDescriptor, without};
 
 /// What a module says of itself.
 #[derive(Clone, PartialEq, Message)]
@@ -81,24 +76,6 @@ fn id_of(bytes: &[u8]) -> Option<PluginId> {
     bytes.try_into().ok()
 }
 
-impl Task {
-    /// Checks the fuel and memory that an activation asks for.
-    ///
-    /// # Errors
-    /// If one of them is above its ceiling.
-    pub fn check_limits(&self) -> Result<(), MetaError> {
-        // Other shards wait while a command runs, and nothing but its fuel ends it.
-        let limits = [
-            ("fuel", self.fuel, MAX_FUEL_PER_COMMAND),
-            ("memory_bytes", self.memory_bytes, MAX_INSTANCE_BYTES),
-        ];
-        if let Some((field, asked, most)) = limits.into_iter().find(|(_, n, most)| n > most) {
-            return invalid(field, format!("{field} is {asked}, and can be at most {most}"));
-        }
-        Ok(())
-    }
-}
-
 impl MetaState {
     pub(super) fn put_plugin(&mut self, put: PutPlugin, now_ms: u64) -> Result<bool, MetaError> {
         let PutPlugin { description, node, folder } = put;
@@ -153,7 +130,13 @@ impl MetaState {
                 format!("shard {} ran it before, and may have to be rolled back to it", shard.name);
             return conflict(message);
         }
-        if let Some(other) = self.operations.values().find(|o| o.is_running() && o.switches(&id)) {
+        let needs_it = |operation: &&Operation| match &operation.kind {
+            OperationKind::Activate(activate) if operation.is_running() => {
+                activate.switched.values().any(|switch| switch.needs(&id))
+            }
+            _ => false,
+        };
+        if let Some(other) = self.operations.values().find(needs_it) {
             return conflict(format!(
                 "operation {} is under way: {}",
                 other.id,
@@ -191,102 +174,24 @@ impl MetaState {
         self.nodes.keys().filter(|node| self.has_plugin(node, plugin)).cloned().collect()
     }
 
-    /// The shards that an operation on plugins is about.
-    pub fn shards_of<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = &'a ShardDescriptor> {
-        let is_meant = |shard: &&ShardDescriptor| {
-            task.sources.is_empty() || task.sources.contains(&shard.name)
-        };
-        self.user_shards().filter(is_meant)
+    /// The shards with these names; all if there are none.
+    pub fn shards_of<'a>(
+        &'a self,
+        names: &'a [String],
+    ) -> impl Iterator<Item = &'a ShardDescriptor> {
+        self.user_shards().filter(|shard| names.is_empty() || names.contains(&shard.name))
     }
 
-    /// The shards that an operation on plugins is about by now: those that it names, and those split
-    /// off them since it began.
+    /// The shards that an activation is about by now: those that it names, and those split off them
+    /// since it began.
     pub fn shards_to_switch<'a>(
         &'a self,
-        operation: &'a Operation,
+        activate: &'a Activate,
     ) -> impl Iterator<Item = &'a ShardDescriptor> {
-        let (names, slots) = (&operation.task.sources, operation.slot_ranges());
+        let (names, slots) = (&activate.terms.shards, &activate.slots);
         self.user_shards().filter(move |shard| {
-            let is_part = !shard.slots.is_empty() && without(&shard.slots, &slots).is_empty();
+            let is_part = !shard.slots.is_empty() && without(&shard.slots, slots).is_empty();
             names.is_empty() || names.contains(&shard.name) || is_part
         })
-    }
-
-    /// The slots of the shards that a task names: starts and ends, in turn.
-    pub(super) fn slots_named(&self, task: &Task) -> Vec<u32> {
-        let named = self.user_shards().filter(|shard| task.sources.contains(&shard.name));
-        flattened(&normalized(named.flat_map(|shard| shard.slots.iter().copied())))
-    }
-
-    pub(super) fn begin_activate(&self, task: &Task) -> Result<OperationStep, MetaError> {
-        task.check_limits()?;
-        self.plugin_named(&task.plugin, &task.version)?;
-        self.check_shards(task)?;
-        if !task.canary.is_empty() && !self.shards_of(task).any(|s| s.name == task.canary) {
-            let message = format!("{} is none of the shards that are to be switched", task.canary);
-            return invalid("canary", message);
-        }
-        Ok(OperationStep::Spread)
-    }
-
-    pub(super) fn begin_roll_back(&self, task: &Task) -> Result<OperationStep, MetaError> {
-        self.check_shards(task)?;
-        let runs_it = |shard: &ShardDescriptor| {
-            self.plugins
-                .get(&shard.plugin)
-                .is_some_and(|plugin| plugin.description.name == task.plugin)
-        };
-        let mut shards = self.shards_of(task).filter(|shard| runs_it(shard)).peekable();
-        if shards.peek().is_none() {
-            let name = task.plugin.clone();
-            return match self.plugins.values().any(|plugin| plugin.description.name == name) {
-                true => conflict(format!("none of these shards runs plugin {name}")),
-                false => Err(MetaError::NotFound { what: "plugin", name }),
-            };
-        }
-        if let Some(first) = shards.find(|shard| shard.previous.is_none()) {
-            let name = &first.name;
-            return conflict(format!("shard {name} ran no other plugin before: activate one"));
-        }
-        Ok(OperationStep::Activate)
-    }
-
-    /// The version of a plugin that the shards meant by a task run.
-    ///
-    /// # Errors
-    /// If they run several.
-    pub(super) fn version_run(&self, task: &Task) -> Result<String, MetaError> {
-        let run = self.shards_of(task).filter_map(|shard| self.plugins.get(&shard.plugin));
-        let run = run.map(|plugin| &plugin.description).filter(|run| run.name == task.plugin);
-        let versions: BTreeSet<&str> = run.map(|run| run.version.as_str()).collect();
-        match versions.first() {
-            Some(version) if versions.len() == 1 => Ok((*version).to_owned()),
-            _ => {
-                let versions: Vec<&str> = versions.into_iter().collect();
-                let message = format!(
-                    "the shards run several versions of {}, {}: name the shards",
-                    task.plugin,
-                    versions.join(", ")
-                );
-                invalid("shards", message)
-            }
-        }
-    }
-
-    /// Checks that the shards named exist, and that nobody else is changing plugins.
-    fn check_shards(&self, task: &Task) -> Result<(), MetaError> {
-        for name in &task.sources {
-            self.user_shard(name)?;
-        }
-        let changes = |kind| matches!(kind, TaskKind::ActivatePlugin | TaskKind::RollBackPlugin);
-        let running = self.operations.values().filter(|operation| operation.is_running());
-        match running.into_iter().find(|operation| changes(operation.task.kind())) {
-            Some(other) => conflict(format!(
-                "operation {} is under way: {}; wait for it, or cancel it",
-                other.id,
-                other.description()
-            )),
-            None => Ok(()),
-        }
     }
 }

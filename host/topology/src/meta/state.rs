@@ -8,14 +8,17 @@ use raft_lite::{Epoch, GroupId, NodeId, planted};
 
 use super::{
     META_GROUP,
+    begin::{begin, invalid},
     command::{Change, EndShard, MetaCommand, MetaError, MetaReply, Observe, Step},
     node::NodeEntry,
-    operation::{Operation, OperationStep, Outcome, TaskKind},
+    operation::{
+        Create, MoveReplica, Operation, OperationKind, Outcome, RebuildShard, RebuildShardStep,
+    },
     plugin::PluginEntry,
 };
 use crate::{
-    Frozen, MergeId, Phase, PluginId, ShardDescriptor, ShardRecord, Slot, SlotRange, flattened,
-    normalized, ownership::enter, without,
+    Frozen, MergeId, Phase, PluginId, ShardDescriptor, ShardRecord, Slot, SlotRange, normalized,
+    ownership::enter, without,
 };
 
 /// Operations that ended and are still shown. Replicas that were rebuilt count apart: how often
@@ -89,18 +92,18 @@ impl MetaState {
                 // Those of higher epochs take slots from the others, in whatever order.
                 records.map(|record| self.observe(record)).filter(|is_news| *is_news).count() > 0
             }
-            Change::Begin(begin) => {
+            Change::Begin(asked) => {
                 let known = self
                     .operations
                     .values()
-                    .find(|o| begin.request_id != 0 && o.request_id == begin.request_id);
+                    .find(|o| asked.request_id != 0 && o.request_id == asked.request_id);
                 match known.map(|operation| operation.id) {
                     Some(id) => {
                         operation = id;
                         false
                     }
                     None => {
-                        operation = self.begin(begin, now_ms)?;
+                        operation = begin(self, asked, now_ms)?;
                         true
                     }
                 }
@@ -116,7 +119,7 @@ impl MetaState {
             Change::Cancel(id) => {
                 let not_found = MetaError::NotFound { what: "operation", name: id.to_string() };
                 let operation = self.operations.get_mut(&id).ok_or(not_found)?;
-                match operation.outcome() {
+                match operation.outcome {
                     Outcome::Running => !std::mem::replace(&mut operation.cancelled, true),
                     Outcome::RolledBack => false,
                     Outcome::Done => {
@@ -170,8 +173,10 @@ impl MetaState {
             self.last_epoch = self.last_epoch.max(shard.epoch.after(unheard));
             // A new shard in these slots was not split off one that an activation names.
             let running = self.operations.values_mut().filter(|operation| operation.is_running());
-            for operation in running.filter(|operation| operation.changes_plugins()) {
-                operation.slots = flattened(&without(&operation.slot_ranges(), &shard.slots));
+            for operation in running {
+                if let OperationKind::Activate(activate) = &mut operation.kind {
+                    activate.slots = without(&activate.slots, &shard.slots);
+                }
             }
         }
         Ok(self.end(GroupId(end.group), None) || is_higher)
@@ -204,7 +209,9 @@ impl MetaState {
     pub fn is_left_closed(&self, record: &ShardDescriptor) -> bool {
         record.is_closed()
             && self.shards.contains_key(&record.group)
-            && self.operation_on(record.group).is_none_or(|other| other.child != record.group.0)
+            && self
+                .operation_on(record.group)
+                .is_none_or(|other| other.kind.child() != Some(record.group))
     }
 
     /// Whether nobody needs a node's replica of a group that has ended, given all replicas that are
@@ -254,63 +261,76 @@ impl MetaState {
     }
 
     fn step(&mut self, step: Step, now_ms: u64) -> Result<bool, MetaError> {
-        let Step { operation: after, after: steps } = step;
+        let after = step.operation.read().or_else(|message| invalid("request", message))?;
         let not_found = MetaError::NotFound { what: "operation", name: after.id.to_string() };
-        let operation = self.operations.get_mut(&after.id).ok_or(not_found)?;
-        if operation.steps != steps || !operation.is_running() {
+        let mut operation = self.operations.get(&after.id).ok_or(not_found)?.clone();
+        if operation.steps != step.after || !operation.is_running() {
             return Err(MetaError::Conflict("the operation has gone on meanwhile".to_owned()));
         }
-        let (group, node) = (GroupId(operation.child), self.nodes.get(&operation.task.from));
-        let known = self.shards.get(&group);
-        let may_serve = match operation.step() {
-            OperationStep::Found => known.is_some_and(|shard| !shard.is_closed()),
-            // It is opened before the cluster hears of it.
-            OperationStep::Respread => {
-                known.is_none() && node.is_some_and(|node| !node.may_have_lost(group))
-            }
-            _ => false,
-        };
-        if may_serve && after.outcome() == Outcome::RolledBack {
+        if after.outcome == Outcome::RolledBack && self.may_serve(&operation.kind) {
             return Err(MetaError::Conflict("the new shard may be in service".to_owned()));
         }
-        operation.step = after.step;
-        operation.sources = after.sources;
-        operation.switched = after.switched;
-        operation.watched_until_ms = after.watched_until_ms;
+        if !operation.kind.advance(after.kind) {
+            return invalid("request", format!("operation {} is of another kind", after.id));
+        }
         operation.fault = after.fault;
-        operation.attempt = after.attempt;
         operation.message = after.message;
         operation.outcome = after.outcome;
         operation.steps = operation.steps.saturating_add(1);
         if !operation.is_running() {
             operation.ended_ms = now_ms;
-            let is_undone = operation.outcome() == Outcome::RolledBack;
-            let (kind, child) = (operation.task.kind(), GroupId(operation.child));
-            let is_founding = operation.step() == OperationStep::Found
-                || (kind == TaskKind::RebuildShard && !self.shards.contains_key(&child));
-            if is_undone {
-                self.split_off.remove(&child);
-            }
-            if is_undone
-                && kind == TaskKind::RemoveNode
-                && let Some(node) = self.nodes.get_mut(&operation.task.from)
-            {
-                node.draining = false;
-            }
-            if is_undone && is_founding {
-                // Its node may have founded it, or do so yet: it goes again.
-                self.end(child, None);
-            }
         }
+        if operation.outcome == Outcome::RolledBack {
+            self.roll_back(&operation.kind);
+        }
+        self.operations.insert(after.id, operation);
         self.forget_operations();
         Ok(true)
+    }
+
+    /// Whether the group that an operation founds may have taken writes that a rollback would lose.
+    fn may_serve(&self, kind: &OperationKind) -> bool {
+        match kind {
+            OperationKind::Create(create) if create.is_founding() => {
+                self.shards.get(&create.child).is_some_and(|shard| !shard.is_closed())
+            }
+            // It is opened before the cluster hears of it.
+            OperationKind::RebuildShard(rebuild) if rebuild.step == RebuildShardStep::Respread => {
+                let node = self.nodes.get(&rebuild.from);
+                !self.shards.contains_key(&rebuild.child)
+                    && node.is_some_and(|node| !node.may_have_lost(rebuild.child))
+            }
+            _ => false,
+        }
+    }
+
+    /// Takes back the effects on meta of an operation that is rolled back.
+    fn roll_back(&mut self, kind: &OperationKind) {
+        match kind {
+            OperationKind::Split(split) => {
+                self.split_off.remove(&split.child);
+            }
+            OperationKind::RemoveNode(removal) => {
+                if let Some(node) = self.nodes.get_mut(&removal.node) {
+                    node.draining = false;
+                }
+            }
+            // Its node may have founded the group, or may still do so: the group ends.
+            OperationKind::Create(create) if create.is_founding() => {
+                self.end(create.child, None);
+            }
+            OperationKind::RebuildShard(rebuild) if !self.shards.contains_key(&rebuild.child) => {
+                self.end(rebuild.child, None);
+            }
+            _ => {}
+        }
     }
 
     /// Forgets the operations that ended first, if there are many.
     fn forget_operations(&mut self) {
         for of_rebuilds in [false, true] {
             let counts = |operation: &Operation| {
-                let is_rebuild = operation.task.kind() == TaskKind::Rebuild;
+                let is_rebuild = matches!(operation.kind, OperationKind::Rebuild(_));
                 !operation.is_running() && is_rebuild == of_rebuilds
             };
             let mut surplus = self.operations.values().filter(|o| counts(o)).count();
@@ -352,7 +372,7 @@ impl MetaState {
     /// The operation under way that a group takes part in.
     pub fn operation_on(&self, group: GroupId) -> Option<&Operation> {
         let mut running = self.operations.values().filter(|operation| operation.is_running());
-        running.find(|operation| operation.groups().any(|other| other == group))
+        running.find(|operation| operation.kind.groups().any(|other| other == group))
     }
 
     /// The slots that no shard owns.
@@ -367,14 +387,21 @@ impl MetaState {
     pub fn replicas_on(&self, node: &str) -> usize {
         let mut groups: BTreeSet<GroupId> = self.shards_on(node).map(|shard| shard.group).collect();
         for operation in self.operations.values().filter(|operation| operation.is_running()) {
-            let task = &operation.task;
-            let leaves = matches!(task.kind(), TaskKind::Migrate | TaskKind::RemoveReplica);
-            if task.to == node {
-                groups.insert(GroupId(operation.group));
-            } else if task.nodes.iter().any(|on| on == node) {
-                groups.insert(GroupId(operation.child));
-            } else if leaves && task.from == node {
-                groups.remove(&GroupId(operation.group));
+            match &operation.kind {
+                OperationKind::Move(MoveReplica { group, movement, .. }) => {
+                    if movement.to() == Some(node) {
+                        groups.insert(*group);
+                    } else if movement.from() == Some(node) {
+                        groups.remove(group);
+                    }
+                }
+                OperationKind::Create(Create { nodes, child, .. })
+                | OperationKind::RebuildShard(RebuildShard { nodes, child, .. })
+                    if nodes.iter().any(|on| on == node) =>
+                {
+                    groups.insert(*child);
+                }
+                _ => {}
             }
         }
         groups.remove(&META_GROUP);

@@ -1,5 +1,8 @@
 //! The state's encoding.
 
+mod messages;
+mod operation;
+
 use std::collections::BTreeMap;
 
 use prost::Message;
@@ -7,11 +10,12 @@ use raft_lite::{Epoch, GroupId};
 
 use super::{
     node::{FolderId, NodeEntry},
-    operation::Operation,
     plugin::PluginEntry,
     state::MetaState,
 };
 use crate::ShardDescriptor;
+
+pub use messages::{StoredOperation, StoredRequest, StoredSwitch};
 
 /// [`MetaState`] as it is stored and sent.
 #[derive(Clone, PartialEq, Message)]
@@ -35,7 +39,7 @@ struct StoredState {
     #[prost(uint64, tag = "9")]
     last_index: u64,
     #[prost(message, repeated, tag = "10")]
-    operations: Vec<Operation>,
+    operations: Vec<StoredOperation>,
     #[prost(message, repeated, tag = "11")]
     plugins: Vec<PluginEntry>,
     #[prost(btree_map = "uint64, uint64", tag = "12")]
@@ -88,7 +92,7 @@ impl MetaState {
             balancer_off: !self.balancer,
             nodes: self.nodes.iter().map(|(id, node)| (id.clone(), StoredNode::of(node))).collect(),
             shards: self.shards.values().map(ShardDescriptor::encode).collect(),
-            operations: self.operations.values().cloned().collect(),
+            operations: self.operations.values().map(StoredOperation::from).collect(),
             plugins: self.plugins.values().cloned().collect(),
             unborn: self.unborn.iter().map(|group| group.0).collect(),
             last_index: self.last_index,
@@ -109,6 +113,10 @@ impl MetaState {
             let record = ShardDescriptor::decode(&shard)?;
             shards.insert(record.group, record);
         }
+        let mut operations = BTreeMap::new();
+        for operation in stored.operations {
+            operations.insert(operation.id, operation.read()?);
+        }
         Ok(MetaState {
             version: stored.version,
             slots: stored.slots,
@@ -120,7 +128,7 @@ impl MetaState {
             unborn: stored.unborn.into_iter().map(GroupId).collect(),
             last_index: stored.last_index,
             last_epoch: Epoch(stored.last_epoch),
-            operations: stored.operations.into_iter().map(|o| (o.id, o)).collect(),
+            operations,
             plugins: stored.plugins.into_iter().map(|plugin| (plugin.id(), plugin)).collect(),
             split_off: stored
                 .split_off

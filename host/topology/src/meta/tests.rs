@@ -60,22 +60,45 @@ fn end(group: u64) -> Change {
     Change::EndShard(EndShard { group, last_index: 0, deletion: None })
 }
 
-fn begin(state: &mut MetaState, task: Task) -> Result<u64, MetaError> {
-    let begin = Begin { task, request_id: 0, reason: "user".into() };
-    Ok(tell(state, Change::Begin(begin))?.operation)
+fn begin(state: &mut MetaState, request: Request) -> Result<u64, MetaError> {
+    Ok(tell(state, Change::Begin(Begin::new(request, 0, &Origin::Operator)))?.operation)
 }
 
-fn split(shard: &str, new_shard: &str) -> Task {
-    let mut task = Task { shard: shard.into(), new_shard: new_shard.into(), ..Task::default() };
-    task.set_kind(TaskKind::Split);
-    task
+fn split(shard: &str, new_shard: &str) -> Request {
+    Request::Split { shard: shard.into(), new_shard: new_shard.into() }
 }
 
-fn migrate(shard: &str, from: &str, to: &str) -> Task {
-    let mut task =
-        Task { shard: shard.into(), from: from.into(), to: to.into(), ..Task::default() };
-    task.set_kind(TaskKind::Migrate);
-    task
+fn migrate(shard: &str, from: &str, to: &str) -> Request {
+    let movement = Movement::Migrate { from: from.into(), to: to.into() };
+    Request::Move { shard: shard.into(), movement }
+}
+
+fn merge(shard: &str, source: &str) -> Request {
+    Request::Merge { shard: shard.into(), sources: vec![source.into()] }
+}
+
+fn create(shard: &str, nodes: &[&str]) -> Request {
+    Request::Create { shard: shard.into(), nodes: nodes.iter().map(|&node| node.into()).collect() }
+}
+
+fn delete(shard: &str) -> Request {
+    Request::Delete { shard: shard.into(), force: false }
+}
+
+/// The fields of an operation whose kind the test knows.
+macro_rules! fields {
+    ($kind:ident, $of:expr) => {
+        match $of {
+            OperationKind::$kind(fields) => fields,
+            other => panic!("{other:?}"),
+        }
+    };
+}
+
+fn first_record(state: &MetaState, id: u64) -> ShardDescriptor {
+    let operation = &state.operations[&id];
+    let create = fields!(Create, &operation.kind);
+    create.first_record(state, operation.merge(), "node4", Default::default())
 }
 
 #[test]
@@ -149,8 +172,8 @@ fn operations_on_the_same_shard_wait_for_each_other() {
     assert!(matches!(busy, Err(MetaError::Conflict(_))), "{busy:?}");
     begin(&mut state, migrate("shard_1", "node1", "node4")).unwrap();
     let mut operation = state.operations[&id].clone();
-    operation.set_outcome(Outcome::Done);
-    let step = Step { after: operation.steps, operation };
+    operation.outcome = Outcome::Done;
+    let step = Step::to(&operation);
     tell(&mut state, Change::Step(step.clone())).unwrap();
     assert!(tell(&mut state, Change::Step(step)).is_err(), "a step is taken once");
     begin(&mut state, migrate("shard_0", "node1", "node4")).unwrap();
@@ -159,15 +182,14 @@ fn operations_on_the_same_shard_wait_for_each_other() {
 #[test]
 fn a_rebuilt_replica_is_remembered_however_many_other_operations_end() {
     let mut state = state();
-    let mut end = |task: Task| {
-        let id = begin(&mut state, task).unwrap();
+    let mut end = |request: Request| {
+        let id = begin(&mut state, request).unwrap();
         let mut operation = state.operations[&id].clone();
-        operation.set_outcome(Outcome::Done);
-        tell(&mut state, Change::Step(Step { after: operation.steps, operation })).unwrap();
+        operation.outcome = Outcome::Done;
+        tell(&mut state, Change::Step(Step::to(&operation))).unwrap();
         (id, state.operations.keys().copied().collect::<Vec<_>>())
     };
-    let mut rebuild = Task { shard: "shard_0".into(), from: "node3".into(), ..Task::default() };
-    rebuild.set_kind(TaskKind::Rebuild);
+    let rebuild = Request::Rebuild { shard: "shard_0".into(), node: "node3".into() };
     let (rebuilt, _) = end(rebuild);
     let (_, kept) = (0..150).map(|_| end(migrate("shard_1", "node1", "node4"))).last().unwrap();
     assert_eq!((kept.len(), kept[0]), (101, rebuilt));
@@ -187,21 +209,19 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
         migrate("shard_0", "node1", "nosuch"),
         migrate("nosuch", "node1", "node4"),
     ];
-    for task in refused {
-        let answer = begin(&mut state, task.clone());
-        assert!(answer.is_err(), "{task:?}");
+    for request in refused {
+        let answer = begin(&mut state, request.clone());
+        assert!(answer.is_err(), "{request:?}");
     }
-    let mut merge = Task { shard: "shard_0".into(), ..Task::default() };
-    merge.set_kind(TaskKind::Merge);
-    merge.sources = vec!["shard_0".into()];
-    assert!(matches!(begin(&mut state, merge), Err(MetaError::Invalid { .. })));
+    let into_itself = begin(&mut state, merge("shard_0", "shard_0"));
+    assert!(matches!(into_itself, Err(MetaError::Invalid { .. })));
     assert_eq!(state, before);
 }
 
 #[test]
 fn a_request_that_is_repeated_begins_one_operation() {
     let mut state = state();
-    let begin = Begin { task: split("shard_0", "s"), request_id: 5, reason: String::new() };
+    let begin = Begin::new(split("shard_0", "s"), 5, &Origin::Operator);
     let first = tell(&mut state, Change::Begin(begin.clone())).unwrap().operation;
     assert_eq!(tell(&mut state, Change::Begin(begin)).unwrap().operation, first);
     assert_eq!(state.operations.len(), 1);
@@ -210,33 +230,30 @@ fn a_request_that_is_repeated_begins_one_operation() {
 #[test]
 fn a_new_shard_takes_free_slots_or_half_of_the_largest() {
     let mut state = state();
-    let mut create = Task { new_shard: "new".into(), ..Task::default() };
-    create.set_kind(TaskKind::Create);
-    assert!(begin(&mut state, create.clone()).is_err(), "who knows which nodes are up names them");
-    create.nodes = vec!["node4".into()];
-    let id = begin(&mut state, create.clone()).unwrap();
-    let operation = &state.operations[&id];
-    assert_eq!((operation.step(), operation.group, operation.child), (OperationStep::Split, 1, 3));
-    assert_eq!(operation.slot_ranges(), [range(4, 8)]);
+    assert!(begin(&mut state, create("new", &[])).is_err(), "the caller has to name nodes");
+    let id = begin(&mut state, create("new", &["node4"])).unwrap();
+    let kind = &state.operations[&id].kind;
+    assert_eq!((kind.step_name(), kind.group()), ("split", Some(GroupId(1))));
+    assert_eq!(kind.child(), Some(GroupId(3)));
+    assert_eq!(fields!(Create, kind).slots, [range(4, 8)]);
     tell(&mut state, end(2)).unwrap();
-    create.new_shard = "other".into();
-    let id = begin(&mut state, create).unwrap();
-    let operation = &state.operations[&id];
-    assert_eq!((operation.step(), operation.child), (OperationStep::Found, 4));
-    assert_eq!(operation.slot_ranges(), [range(8, 16)]);
+    let id = begin(&mut state, create("other", &["node4"])).unwrap();
+    let kind = &state.operations[&id].kind;
+    assert_eq!((kind.step_name(), kind.child()), ("found", Some(GroupId(4))));
+    assert_eq!(fields!(Create, kind).slots, [range(8, 16)]);
 }
 
 #[test]
 fn what_the_balancer_split_is_known_until_it_is_no_more() {
     let mut state = state();
-    let mut begin = |shard: &str, new_shard: &str, reason: &str| {
-        let begin = Begin { task: split(shard, new_shard), request_id: 0, reason: reason.into() };
+    let mut begin = |shard: &str, new_shard: &str, origin: Origin| {
+        let begin = Begin::new(split(shard, new_shard), 0, &origin);
         let id = tell(&mut state, Change::Begin(begin)).unwrap().operation;
-        state.operations.get_mut(&id).unwrap().set_outcome(Outcome::Done);
+        state.operations.get_mut(&id).unwrap().outcome = Outcome::Done;
     };
-    begin("shard_0", "own", "user");
-    begin("shard_0", "large", "balancer: it has 5 bytes");
-    begin("shard_1", "busy", "balancer: it answers many operations");
+    begin("shard_0", "own", Origin::Operator);
+    begin("shard_0", "large", Origin::Balancer("it has 5 bytes".into()));
+    begin("shard_1", "busy", Origin::Balancer("it answers many operations".into()));
     let known = |state: &MetaState| -> Vec<(u64, u64)> {
         state.split_off.iter().map(|(child, of)| (child.0, of.0)).collect()
     };
@@ -316,10 +333,8 @@ fn a_folder_that_was_replaced_or_removed_does_not_come_back_by_itself() {
     tell(&mut state, Change::PutNode(joins)).unwrap();
 }
 
-fn rebuild(shard: &str, from: &str) -> Task {
-    let mut task = Task { shard: shard.into(), from: from.into(), ..Task::default() };
-    task.set_kind(TaskKind::RebuildShard);
-    task
+fn rebuild(shard: &str, from: &str) -> Request {
+    Request::RebuildShard { shard: shard.into(), from: from.into(), force: false }
 }
 
 /// The group that takes the place of group 1.
@@ -332,7 +347,7 @@ fn heir(phase: Phase) -> ShardDescriptor {
 fn a_rebuilt_shard_takes_the_place_of_the_old_group_once_it_is_open() {
     let mut state = state();
     let id = begin(&mut state, rebuild("shard_0", "node2")).unwrap();
-    assert_eq!(state.operations[&id].task.nodes.len(), 3);
+    assert_eq!(fields!(RebuildShard, &state.operations[&id].kind).nodes.len(), 3);
     assert!(begin(&mut state, split("shard_0", "shard_9")).is_err());
     observe(&mut state, &[heir(Phase::Creating { creation: MergeId(1) })]);
     assert!(state.shards.contains_key(&GroupId(1)) && !state.shards.contains_key(&GroupId(3)));
@@ -349,15 +364,15 @@ fn a_rebuild_that_is_undone_never_takes_the_place_of_the_old_group() {
     let mut state = state();
     let id = begin(&mut state, rebuild("shard_0", "node2")).unwrap();
     let mut undone = state.operations[&id].clone();
-    undone.set_outcome(Outcome::RolledBack);
-    tell(&mut state, Change::Step(Step { operation: undone, after: 0 })).unwrap();
+    undone.outcome = Outcome::RolledBack;
+    tell(&mut state, Change::Step(Step::to(&undone))).unwrap();
     // Its node may found the group yet, and open it.
     observe(&mut state, &[heir(Phase::Serving)]);
     assert!(state.has_ended(GroupId(3)));
     assert_eq!(state.shards[&GroupId(1)].slots, [range(0, 8)]);
     // It can be begun again, with another number.
     let again = begin(&mut state, rebuild("shard_0", "node1")).unwrap();
-    assert_eq!(state.operations[&again].child, 4);
+    assert_eq!(state.operations[&again].kind.child(), Some(GroupId(4)));
 }
 
 #[test]
@@ -365,11 +380,11 @@ fn a_rebuild_whose_new_group_may_have_taken_writes_is_undone_only_once_these_are
     let mut state = state();
     let id = begin(&mut state, rebuild("shard_0", "node2")).unwrap();
     let mut opening = state.operations[&id].clone();
-    opening.set_step(OperationStep::Respread);
-    tell(&mut state, Change::Step(Step { operation: opening, after: 0 })).unwrap();
+    fields!(RebuildShard, &mut opening.kind).step = RebuildShardStep::Respread;
+    tell(&mut state, Change::Step(Step::to(&opening))).unwrap();
     let mut undone = state.operations[&id].clone();
-    undone.set_outcome(Outcome::RolledBack);
-    let undo = || Change::Step(Step { operation: undone.clone(), after: 1 });
+    undone.outcome = Outcome::RolledBack;
+    let undo = || Change::Step(Step::to(&undone));
     let refused = tell(&mut state, undo());
     assert!(matches!(refused, Err(MetaError::Conflict(_))), "{refused:?}");
     assert!(!state.has_ended(GroupId(3)));
@@ -399,7 +414,7 @@ fn a_group_that_ended_stays_so_however_many_ended_before_it() {
 fn a_child_is_taken_note_of_though_its_split_was_given_up() {
     let mut state = state();
     let id = begin(&mut state, split("shard_0", "shard_9")).unwrap();
-    let child = GroupId(state.operations[&id].child);
+    let child = state.operations[&id].kind.child().unwrap();
     undo(&mut state, id);
     // The entry was on its way in the parent's log.
     assert!(!state.has_ended(child));
@@ -416,9 +431,7 @@ fn a_child_is_taken_note_of_though_its_split_was_given_up() {
 fn a_shard_whose_creation_is_undone_ends_wherever_it_is() {
     let mut state = state();
     tell(&mut state, end(2)).unwrap();
-    let nodes = vec!["node4".into()];
-    let mut create = Task { new_shard: "new".into(), nodes, ..Task::default() };
-    create.set_kind(TaskKind::Create);
+    let create = create("new", &["node4"]);
     let id = begin(&mut state, create.clone()).unwrap();
     undo(&mut state, id);
     observe(&mut state, &[record(3, 2, &[(8, 16)])]);
@@ -427,8 +440,8 @@ fn a_shard_whose_creation_is_undone_ends_wherever_it_is() {
     let id = begin(&mut state, create).unwrap();
     observe(&mut state, &[record(4, 2, &[(8, 16)])]);
     let mut operation = state.operations[&id].clone();
-    operation.set_outcome(Outcome::RolledBack);
-    let undone = tell(&mut state, Change::Step(Step { after: operation.steps, operation }));
+    operation.outcome = Outcome::RolledBack;
+    let undone = tell(&mut state, Change::Step(Step::to(&operation)));
     assert!(matches!(undone, Err(MetaError::Conflict(_))), "{undone:?}");
     assert!(state.shards.contains_key(&GroupId(4)));
 }
@@ -437,20 +450,18 @@ fn a_shard_whose_creation_is_undone_ends_wherever_it_is() {
 fn a_new_shard_is_opened_by_its_leader_only_once_nobody_else_is_at_it() {
     let mut state = state();
     tell(&mut state, end(2)).unwrap();
-    let nodes = vec!["node4".into()];
-    let mut create = Task { new_shard: "new".into(), nodes, ..Task::default() };
-    create.set_kind(TaskKind::Create);
+    let create = create("new", &["node4"]);
     let id = begin(&mut state, create).unwrap();
-    let record = state.to_be_founded(&state.operations[&id], "node4", Default::default());
+    let record = first_record(&state, id);
     assert!(!state.is_left_closed(&record), "it may yet be undone");
     observe(&mut state, std::slice::from_ref(&record));
     assert!(!state.is_left_closed(&record));
     let mut operation = state.operations[&id].clone();
-    operation.set_step(OperationStep::Move);
-    tell(&mut state, Change::Step(Step { after: 0, operation })).unwrap();
+    fields!(Create, &mut operation.kind).step = CreateStep::Move;
+    tell(&mut state, Change::Step(Step::to(&operation))).unwrap();
     undo(&mut state, id);
     assert!(state.is_left_closed(&record));
-    let delete = Task { kind: TaskKind::Delete as i32, shard: "new".into(), ..Task::default() };
+    let delete = delete("new");
     begin(&mut state, delete).unwrap();
     assert!(state.is_left_closed(&record), "the deletion waits for it to open");
     assert!(!state.is_left_closed(&ShardDescriptor { phase: Phase::Serving, ..record }));
@@ -458,8 +469,8 @@ fn a_new_shard_is_opened_by_its_leader_only_once_nobody_else_is_at_it() {
 
 fn undo(state: &mut MetaState, id: u64) {
     let mut operation = state.operations[&id].clone();
-    operation.set_outcome(Outcome::RolledBack);
-    tell(state, Change::Step(Step { after: operation.steps, operation })).unwrap();
+    operation.outcome = Outcome::RolledBack;
+    tell(state, Change::Step(Step::to(&operation))).unwrap();
 }
 
 #[test]
@@ -485,9 +496,7 @@ fn shards_whose_commands_have_different_limits_are_not_merged() {
     let mut state = state();
     let allowance = Allowance { fuel: 7, ..Allowance::default() };
     observe(&mut state, &[ShardDescriptor { allowance, ..record(2, 2, &[(8, 16)]) }]);
-    let mut merge = Task { shard: "shard_0".into(), ..Task::default() };
-    merge.set_kind(TaskKind::Merge);
-    merge.sources = vec!["shard_1".into()];
+    let merge = merge("shard_0", "shard_1");
     let refused = begin(&mut state, merge.clone());
     let Err(MetaError::Conflict(reason)) = refused else { panic!("it began") };
     assert!(reason.contains("limits"), "{reason}");
@@ -500,17 +509,15 @@ fn shards_whose_commands_have_different_limits_are_not_merged() {
 #[test]
 fn a_merge_is_over_once_its_operation_is_and_later_attempts_have_higher_numbers() {
     let mut state = state();
-    let mut merge = Task { shard: "shard_0".into(), ..Task::default() };
-    merge.set_kind(TaskKind::Merge);
-    merge.sources = vec!["shard_1".into()];
+    let merge = merge("shard_0", "shard_1");
     let id = begin(&mut state, merge).unwrap();
     let mut operation = state.operations[&id].clone();
     let first = operation.merge();
     assert!(!state.is_over(first));
-    operation.attempt += 1;
+    fields!(Merge, &mut operation.kind).attempt += 1;
     let second = operation.merge();
-    operation.sources.clear();
-    operation.attempt = 0;
+    fields!(Merge, &mut operation.kind).sources.clear();
+    fields!(Merge, &mut operation.kind).attempt = 0;
     assert!(first < second && second < operation.merge());
     undo(&mut state, id);
     assert!(state.is_over(second));
@@ -547,12 +554,12 @@ fn what_a_node_said_of_a_plugin_counts_as_long_as_it_is_a_member() {
 fn limits_that_a_node_can_not_afford_are_refused_by_name() {
     let mut state = state();
     let activate = |fuel, memory_bytes| {
-        let mut task = Task { fuel, memory_bytes, ..Task::default() };
-        task.set_kind(TaskKind::ActivatePlugin);
-        task
+        Request::ActivatePlugin(Activation { fuel, memory_bytes, ..Activation::default() })
     };
-    for (task, name) in [(activate(u64::MAX, 0), "fuel"), (activate(0, u64::MAX), "memory_bytes")] {
-        let refused = begin(&mut state, task);
+    for (request, name) in
+        [(activate(u64::MAX, 0), "fuel"), (activate(0, u64::MAX), "memory_bytes")]
+    {
+        let refused = begin(&mut state, request);
         assert!(matches!(&refused, Err(MetaError::Invalid { field, .. }) if *field == name));
     }
     // This one is asked for a plugin that there is not.
@@ -567,9 +574,8 @@ fn a_late_child_of_a_deleted_shard_takes_no_slots_from_its_successor() {
     let id = begin(&mut state, split("shard_0", "shard_9")).unwrap();
     undo(&mut state, id);
     tell(&mut state, end(1)).unwrap();
-    let (kind, nodes) = (TaskKind::Create as i32, vec!["node4".into()]);
-    let id = begin(&mut state, Task { kind, new_shard: "new".into(), nodes, ..Task::default() });
-    let new = state.to_be_founded(&state.operations[&id.unwrap()], "node4", Default::default());
+    let id = begin(&mut state, create("new", &["node4"])).unwrap();
+    let new = first_record(&state, id);
     observe(&mut state, &[new, record(3, 51, &[(4, 8)])]);
     assert_eq!(state.shard_named("new").unwrap().slots, [range(0, 8)]);
 }
@@ -577,7 +583,7 @@ fn a_late_child_of_a_deleted_shard_takes_no_slots_from_its_successor() {
 #[test]
 fn a_deletion_that_was_cancelled_ends_no_shard_without_a_leader() {
     let mut state = state();
-    let delete = Task { kind: TaskKind::Delete as i32, shard: "shard_0".into(), ..Task::default() };
+    let delete = delete("shard_0");
     let id = begin(&mut state, delete).unwrap();
     tell(&mut state, Change::Cancel(id)).unwrap();
     let late = EndShard { group: 1, last_index: 0, deletion: Some(id) };
@@ -609,17 +615,17 @@ fn begin_activation(state: &mut MetaState, shard: &str) -> u64 {
     };
     let put = PutPlugin { description, node: "node1".into(), folder: 1 };
     tell(state, Change::PutPlugin(put)).unwrap();
-    let mut task = Task { plugin, version, sources: vec![shard.into()], ..Task::default() };
-    task.set_kind(TaskKind::ActivatePlugin);
-    begin(state, task).unwrap()
+    let terms = Activation { plugin, version, shards: vec![shard.into()], ..Activation::default() };
+    begin(state, Request::ActivatePlugin(terms)).unwrap()
 }
 
 #[test]
 fn a_plugin_that_an_undo_would_restore_as_the_target_of_a_rollback_is_not_dropped() {
     let mut state = state();
     let id = begin_activation(&mut state, "shard_0");
-    let switch = Switch { previous: vec![8; 32].into(), ..Switch::default() };
-    state.operations.get_mut(&id).unwrap().switched.insert(1, switch);
+    let shard = ShardDescriptor { previous: Some([8; 32]), ..record(1, 1, &[(0, 8)]) };
+    let activate = fields!(Activate, &mut state.operations.get_mut(&id).unwrap().kind);
+    activate.switched.insert(GroupId(1), Switch::of(&shard, [7; 32]));
     let dropped = tell(&mut state, Change::DropPlugin(vec![8; 32].into()));
     assert!(matches!(dropped, Err(MetaError::Conflict(_))), "{dropped:?}");
 }
@@ -630,7 +636,7 @@ fn an_activation_is_about_the_shards_split_off_those_it_names() {
     let id = begin_activation(&mut state, "shard_0");
     begin(&mut state, split("shard_0", "shard_2")).unwrap();
     observe(&mut state, &[record(1, 2, &[(0, 4)]), record(3, 2, &[(4, 8)])]);
-    let meant = state.shards_to_switch(&state.operations[&id]);
+    let meant = state.shards_to_switch(fields!(Activate, &state.operations[&id].kind));
     assert_eq!(meant.map(|shard| shard.group.0).collect::<Vec<_>>(), [1, 3]);
 }
 
@@ -639,10 +645,62 @@ fn an_activation_gives_up_the_slots_of_a_shard_that_was_deleted() {
     let mut state = state();
     let activation = begin_activation(&mut state, "shard_1");
     tell(&mut state, end(2)).unwrap();
-    let nodes = vec!["node1".to_owned()];
-    let mut create = Task { new_shard: "new".into(), nodes, ..Task::default() };
-    create.set_kind(TaskKind::Create);
+    let create = create("new", &["node1"]);
     let id = begin(&mut state, create).unwrap();
-    assert_eq!(state.operations[&id].slot_ranges(), [range(8, 16)]);
-    assert_eq!(state.operations[&activation].slot_ranges(), []);
+    assert_eq!(fields!(Create, &state.operations[&id].kind).slots, [range(8, 16)]);
+    assert_eq!(fields!(Activate, &state.operations[&activation].kind).slots, []);
+}
+
+#[test]
+fn each_kind_of_operation_and_each_origin_survives_storage() {
+    let (shard, node) = (|| "shard_0".to_owned(), || "node1".to_owned());
+    let requests = [
+        create("new", &["node4"]),
+        split("shard_0", "new"),
+        migrate("shard_0", "node1", "node4"),
+        Request::Move { shard: shard(), movement: Movement::Add { to: "node4".into() } },
+        Request::Move { shard: shard(), movement: Movement::Remove { from: node() } },
+        merge("shard_0", "shard_1"),
+        Request::Delete { shard: shard(), force: true },
+        Request::RemoveNode { node: node() },
+        Request::AddPlugin { plugin: "p".into(), version: "1.0.0".into() },
+        Request::Rebuild { shard: shard(), node: node() },
+        rebuild("shard_0", "node1"),
+    ];
+    let origins = [
+        Origin::Operator,
+        Origin::Balancer("a".into()),
+        Origin::Guard("b".into()),
+        Origin::Removal(node()),
+    ];
+    for (request, origin) in requests.into_iter().zip(origins.iter().cycle()) {
+        let mut state = state();
+        let id = begin_activation(&mut state, "shard_1");
+        let activate = fields!(Activate, &mut state.operations.get_mut(&id).unwrap().kind);
+        let switch = Switch { index: Some(5), ..Switch::of(&record(2, 1, &[(8, 16)]), [7; 32]) };
+        activate.switched.insert(GroupId(2), switch);
+        activate.terms.canary = Some(Canary { shard: "shard_1".into(), watch_ms: 3 });
+        activate.step = ActivateStep::Watch { until_ms: 9 };
+        let begin = Change::Begin(Begin::new(request.clone(), 0, origin));
+        let id = tell(&mut state, begin).unwrap().operation;
+        let operation = &state.operations[&id];
+        assert_eq!((operation.kind.request(), &operation.origin), (request, origin));
+        assert_eq!(MetaState::decode(&state.encode()), Ok(state));
+    }
+}
+
+#[test]
+fn a_step_of_another_kind_of_operation_is_refused() {
+    let mut state = state();
+    let id = begin(&mut state, split("shard_0", "shard_9")).unwrap();
+    let other = begin(&mut state, delete("shard_1")).unwrap();
+    let before = state.clone();
+    let of_deletion = Step::to(&Operation { id, ..state.operations[&other].clone() });
+    let mut mixed = Step::to(&state.operations[&id]);
+    mixed.operation.step = of_deletion.operation.step;
+    for step in [of_deletion, mixed] {
+        let refused = tell(&mut state, Change::Step(step));
+        assert!(matches!(refused, Err(MetaError::Invalid { .. })), "{refused:?}");
+    }
+    assert_eq!(state, before);
 }

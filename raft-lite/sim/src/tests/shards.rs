@@ -118,8 +118,9 @@ fn change(sim: &mut Sim, group: GroupId, change: &ShardChange) {
 fn split(sim: &mut Sim) -> GroupId {
     sim.begin_split();
     let operation = sim.meta.operations.values().next_back().unwrap();
-    let (child, slots) = (GroupId(operation.child), operation.slot_ranges());
-    let name = operation.task.new_shard.clone();
+    let (child, (name, slots)) =
+        (operation.kind.child().unwrap(), operation.kind.new_shard().unwrap());
+    let (name, slots) = (name.to_owned(), slots.to_vec());
     change(sim, sim.groups[0], &ShardChange::Split { child, name, slots });
     child
 }

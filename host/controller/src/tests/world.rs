@@ -1,26 +1,19 @@
 //! The controller's calls to the cluster in memory, and the faults that a call can meet.
 //!
-//! A call takes one tick to arrive and one to return. It fails at once where the real port would search
-//! for a leader first. The controller runs on no particular node: it outlives each of them.
+//! A call fails at once where a node would search for a leader first.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use parking_lot::Mutex;
-use raft_kv_formats::peer::{Order, OrderResponse, order::Kind};
+use raft_kv_formats::peer::order::Kind;
 use raft_kv_topology::{
-    ShardChange,
-    meta::{Change, META_GROUP, MetaState},
+    meta::{Change, META_GROUP},
     node_number,
 };
-use raft_lite::{Epoch, GroupId, NodeId, RequestError};
+use raft_lite::{GroupId, NodeId, RequestError};
 
-use super::{
-    cluster::Cluster,
-    executor::{Executor, TICK, until},
-};
-use crate::{ChangeOutcome, ClusterPort, ControlError, Event, Look, Runtime};
+use super::cluster::Cluster;
+use crate::{Answer, Call, ChangeOutcome, ControlError, Look};
 
 /// The delay of a call that meets [`Fault::Late`]: long enough for several further attempts.
 const LATE_BY_MS: u64 = 500;
@@ -67,7 +60,7 @@ enum Target {
     LeaderOf(GroupId),
 }
 
-type Delayed = Box<dyn FnOnce(&mut Cluster) + Send>;
+type Delayed = Box<dyn FnOnce(&mut Cluster)>;
 
 /// The cluster, and what stands between it and its controllers.
 #[derive(Default)]
@@ -101,7 +94,7 @@ impl World {
         &mut self,
         target: Target,
         what: &str,
-        effect: impl FnOnce(&mut Cluster, &str) -> Result<T, RequestError> + Send + 'static,
+        effect: impl FnOnce(&mut Cluster, &str) -> Result<T, RequestError> + 'static,
     ) -> Result<T, RequestError> {
         let fault = self.faults.remove(&self.calls.len());
         self.calls.push(format!("{target:?}: {what}"));
@@ -152,143 +145,58 @@ impl World {
         effect(&mut self.cluster, &node)
     }
 
-    fn delay(&mut self, by_ms: u64, event: impl FnOnce(&mut Cluster) + Send + 'static) {
+    fn delay(&mut self, by_ms: u64, event: impl FnOnce(&mut Cluster) + 'static) {
         self.delayed.push((self.cluster.now_ms + by_ms, Box::new(event)));
     }
-}
 
-/// One controller's way to the world.
-pub(super) struct Port {
-    pub(super) world: Arc<Mutex<World>>,
-    pub(super) executor: Arc<Executor>,
-    pub(super) term: u64,
-}
-
-impl Port {
-    fn call<T: Send + 'static>(
-        &self,
-        target: Target,
-        what: String,
-        effect: impl FnOnce(&mut Cluster, &str) -> Result<T, RequestError> + Send + 'static,
-    ) -> BoxFuture<'_, Result<T, RequestError>> {
-        Box::pin(async move {
-            self.travel().await;
-            let answer = self.world.lock().arrive(target, &what, effect);
-            self.travel().await;
-            answer
-        })
-    }
-
-    fn travel(&self) -> BoxFuture<'static, ()> {
-        self.executor.sleep_until(self.executor.now() + TICK)
-    }
-
-    fn send(
-        &self,
-        target: Target,
-        kind: Kind,
-    ) -> BoxFuture<'_, Result<OrderResponse, RequestError>> {
-        let what = format!("{kind:?}");
-        self.call(target, what, move |cluster, node| cluster.order(node, kind))
-    }
-}
-
-impl ClusterPort for Port {
-    fn state(&self) -> Arc<MetaState> {
-        Arc::new(self.world.lock().cluster.meta.clone())
-    }
-
-    fn state_changed(&self) -> BoxFuture<'_, ()> {
-        let version = self.world.lock().cluster.meta.version;
-        until(move || self.world.lock().cluster.meta.version != version)
-    }
-
-    fn leads_meta(&self) -> bool {
-        let world = self.world.lock();
-        world.term == self.term && world.cluster.leader(META_GROUP).is_ok()
-    }
-
-    fn unix_ms(&self) -> u64 {
-        self.world.lock().cluster.now_ms
-    }
-
-    fn is_reachable(&self, node: &str) -> bool {
-        !self.world.lock().cluster.dead.contains(node)
-    }
-
-    fn tell_meta(&self, change: Change) -> BoxFuture<'_, Result<(), ControlError>> {
-        let (target, what) = (Target::LeaderOf(META_GROUP), format!("{change:?}"));
-        let told = self.call(target, what, move |cluster, _| Ok(cluster.tell_meta(change)));
-        Box::pin(async move {
-            let reply = told.await.map_err(ControlError::Unavailable)?;
-            reply.map(drop).map_err(ControlError::from)
-        })
-    }
-
-    fn order(
-        &self,
-        node: NodeId,
-        order: Order,
-    ) -> BoxFuture<'_, Result<OrderResponse, RequestError>> {
-        self.send(Target::Node(node), order.kind.unwrap())
-    }
-
-    fn order_leader(
-        &self,
-        group: GroupId,
-        kind: Kind,
-        _: Duration,
-    ) -> BoxFuture<'_, Result<OrderResponse, RequestError>> {
-        self.send(Target::LeaderOf(group), kind)
-    }
-
-    fn look(&self, group: GroupId, _: Duration) -> BoxFuture<'_, Result<Look, RequestError>> {
-        self.call(Target::LeaderOf(group), "Look".to_owned(), move |cluster, node| {
-            let look = cluster.report(group, node).and_then(Look::of);
-            look.ok_or(RequestError::NotLeader { leader: None })
-        })
-    }
-
-    fn change_shard<'a>(
-        &'a self,
-        group: GroupId,
-        epoch: Epoch,
-        change: &'a ShardChange,
-        _: Duration,
-    ) -> BoxFuture<'a, Result<ChangeOutcome, RequestError>> {
-        let (what, change) = (format!("{change:?} at epoch {epoch}"), change.clone());
-        let changed = self.call(Target::LeaderOf(group), what, move |cluster, _| {
-            cluster.change(group, epoch, &change)
-        });
-        Box::pin(async move {
-            match changed.await {
-                // The group is gone.
-                Err(RequestError::Refused(_)) => Ok(ChangeOutcome::StaleEpoch),
-                outcome => outcome,
+    /// Carries out a call that has arrived.
+    pub(super) fn perform(&mut self, call: Call) -> Result<Answer, ControlError> {
+        let answer = match call {
+            Call::TellMeta(change) => return self.tell_meta(change),
+            Call::DeletePlugin { name, version } => {
+                let id = self.cluster.meta.plugin_named(&name, &version)?.0;
+                return self.tell_meta(Change::DropPlugin(Bytes::copy_from_slice(&id)));
             }
+            Call::Order { node, kind } => self.order(Target::Node(node), kind),
+            Call::OrderLeader { group, kind, .. } => self.order(Target::LeaderOf(group), kind),
+            Call::Look { group, .. } => {
+                self.arrive(Target::LeaderOf(group), "Look", move |cluster, node| {
+                    let look = cluster.report(group, node).and_then(Look::of);
+                    let look = look.ok_or(RequestError::NotLeader { leader: None })?;
+                    Ok(Answer::Look(Box::new(look)))
+                })
+            }
+            Call::Change { group, epoch, change, .. } => {
+                let what = format!("{change:?} at epoch {epoch}");
+                let changed = self.arrive(Target::LeaderOf(group), &what, move |cluster, _| {
+                    cluster.change(group, epoch, &change)
+                });
+                match changed {
+                    // The group is gone.
+                    Err(RequestError::Refused(_)) => Ok(Answer::Changed(ChangeOutcome::StaleEpoch)),
+                    outcome => outcome.map(Answer::Changed),
+                }
+            }
+            Call::MoveTimeOn(group) => {
+                self.arrive(Target::LeaderOf(group), "an empty entry", move |cluster, _| {
+                    cluster.append(group).map(|_| Answer::Done)
+                })
+            }
+            Call::Failpoint(_) => Ok(Answer::Done),
+        };
+        answer.map_err(ControlError::Unavailable)
+    }
+
+    fn tell_meta(&mut self, change: Change) -> Result<Answer, ControlError> {
+        let (target, what) = (Target::LeaderOf(META_GROUP), format!("{change:?}"));
+        let told = self.arrive(target, &what, move |cluster, _| Ok(cluster.tell_meta(change)));
+        told.map_err(ControlError::Unavailable)??;
+        Ok(Answer::Done)
+    }
+
+    fn order(&mut self, target: Target, kind: Kind) -> Result<Answer, RequestError> {
+        self.arrive(target, &format!("{kind:?}"), move |cluster, node| {
+            Ok(Answer::Response(Box::new(cluster.order(node, kind)?)))
         })
     }
-
-    fn move_time_on(&self, group: GroupId) -> BoxFuture<'_, Result<(), ControlError>> {
-        let (target, what) = (Target::LeaderOf(group), "an empty entry".to_owned());
-        let moved = self.call(target, what, move |cluster, _| cluster.append(group));
-        Box::pin(async move { moved.await.map(drop).map_err(ControlError::Unavailable) })
-    }
-
-    fn delete_plugin<'a>(
-        &'a self,
-        name: &'a str,
-        version: &'a str,
-    ) -> BoxFuture<'a, Result<(), ControlError>> {
-        Box::pin(async move {
-            let id = self.state().plugin_named(name, version)?.0;
-            self.tell_meta(Change::DropPlugin(Bytes::copy_from_slice(&id))).await
-        })
-    }
-
-    fn failpoint(&self, _: &'static str) -> BoxFuture<'_, ()> {
-        until(|| true)
-    }
-
-    fn record(&self, _: Event<'_>) {}
 }

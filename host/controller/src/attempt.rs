@@ -1,0 +1,218 @@
+//! One attempt of an operation's step.
+//!
+//! Each operation's module has `begin`, which starts an attempt, and `resume`, which goes on from a
+//! `Stage` with a reply. Both give a [`Plan`]: some asks, then another stage or the verdict.
+//!
+//! ```text
+//! ask(flush(&record)).then(Call::Failpoint("split")).then(split).resume(Stage::Splitting)
+//! ```
+//!
+//! The asks are made one after the other, and the stage gets the reply to the last one. Any other single
+//! call that fails ends the attempt with its error.
+
+use std::{collections::VecDeque, time::Instant};
+
+use raft_kv_topology::{
+    MergeId, ShardChange, ShardDescriptor,
+    meta::{MetaState, Operation, OperationKind, Outcome},
+};
+
+use crate::{
+    activate,
+    call::Call,
+    context::Context,
+    create, delete, drain,
+    error::ControlError,
+    exchange::{Ask, Reply},
+    leaderless, merge, migrate, rebuild, refound, split, spread,
+};
+
+/// The inputs of an attempt.
+pub(crate) struct Attempt<'a> {
+    pub(crate) cx: &'a Context,
+    /// Meta as the attempt found it when it began. `operation` is part of it.
+    pub(crate) copy: &'a MetaState,
+    pub(crate) operation: &'a Operation,
+    /// When the operation came to its step.
+    pub(crate) since: Instant,
+}
+
+/// The point at which an attempt waits for a reply.
+pub(crate) enum Stage {
+    Activate(activate::Stage),
+    Create(create::Stage),
+    Delete(delete::Stage),
+    Drain(drain::Stage),
+    Leaderless(leaderless::Stage),
+    Merge(merge::Stage),
+    Migrate(migrate::Stage),
+    Refound(refound::Stage),
+    Split(split::Stage),
+    Spread(spread::Stage),
+}
+
+/// The result of an attempt.
+pub(crate) enum Verdict {
+    /// The step is tried again, for this reason.
+    Wait(String),
+    /// The operation goes on record like this.
+    Changed(Box<Operation>),
+    /// The operation ends, with this message.
+    Over(Outcome, String),
+}
+
+pub(crate) struct Plan {
+    pub(crate) asks: VecDeque<Ask>,
+    pub(crate) then: Then,
+}
+
+pub(crate) enum Then {
+    Resume(Box<Stage>),
+    End(Verdict),
+}
+
+/// The rest of an attempt. After an error the step is tried again, and the error is its message.
+pub(crate) type Next = Result<Plan, ControlError>;
+
+impl Attempt<'_> {
+    pub(crate) fn begin(&self) -> Next {
+        match &self.operation.kind {
+            OperationKind::Create(create) => create::begin(self, create),
+            OperationKind::Split(split) => split::begin(self, split.into(), done()),
+            OperationKind::Move(moved) => migrate::begin(self, moved),
+            OperationKind::Merge(merge) => merge::begin(self, merge),
+            OperationKind::Delete(delete) => delete::begin(self, delete),
+            OperationKind::RemoveNode(removal) => drain::begin(self, removal),
+            OperationKind::AddPlugin(added) => spread::begin(self, added),
+            OperationKind::Activate(activate) => activate::begin(self, activate),
+            OperationKind::Rebuild(rebuild) => rebuild::begin(self, rebuild),
+            OperationKind::RebuildShard(rebuild) => refound::begin(self, rebuild),
+        }
+    }
+
+    pub(crate) fn resume(&self, stage: Stage, reply: Reply) -> Next {
+        use OperationKind as Kind;
+        match (stage, &self.operation.kind) {
+            (Stage::Activate(stage), Kind::Activate(of)) => {
+                activate::resume(self, of, stage, reply)
+            }
+            (Stage::Delete(stage), Kind::Delete(of)) => delete::resume(self, of, stage, reply),
+            (Stage::Drain(stage), Kind::RemoveNode(of)) => drain::resume(self, of, stage, reply),
+            (Stage::Merge(stage), Kind::Merge(of)) => merge::resume(self, of, stage, reply),
+            (Stage::Refound(stage), Kind::RebuildShard(of)) => {
+                refound::resume(self, of, stage, reply)
+            }
+            (Stage::Create(stage), _) => create::resume(self, stage, reply),
+            (Stage::Leaderless(stage), _) => Ok(leaderless::resume(self, stage, reply)),
+            (Stage::Migrate(stage), _) => migrate::resume(self, stage, reply),
+            (Stage::Split(stage), _) => split::resume(self, stage, reply),
+            (Stage::Spread(stage), _) => spread::resume(stage, reply),
+            (_, kind) => unreachable!("{kind:?} is at a stage of another kind of operation"),
+        }
+    }
+
+    /// Ends the attempt with the operation at another step, and without a message.
+    pub(crate) fn step(&self, kind: OperationKind) -> Next {
+        changed(Operation { kind, message: String::new(), ..self.operation.clone() })
+    }
+
+    /// Gives meta a shard's descriptor unless it has it. The shard's leader does so too, but possibly
+    /// after the operation has ended, and the next request would then go by the old one.
+    pub(crate) fn publish(&self, shard: &ShardDescriptor) -> Option<Call> {
+        let known = self.cx.newest.state.shards.get(&shard.group)?;
+        (known.epoch < shard.epoch).then(|| Call::observe(shard))
+    }
+}
+
+impl From<Verdict> for Plan {
+    fn from(verdict: Verdict) -> Self {
+        Plan { asks: VecDeque::new(), then: Then::End(verdict) }
+    }
+}
+
+pub(crate) fn wait(reason: impl Into<String>) -> Next {
+    Ok(Verdict::Wait(reason.into()).into())
+}
+
+pub(crate) fn changed(operation: Operation) -> Next {
+    Ok(Verdict::Changed(Box::new(operation)).into())
+}
+
+pub(crate) fn done() -> Next {
+    done_with("")
+}
+
+pub(crate) fn done_with(message: impl Into<String>) -> Next {
+    Ok(Verdict::Over(Outcome::Done, message.into()).into())
+}
+
+pub(crate) fn undone(reason: impl Into<String>) -> Next {
+    Ok(Verdict::Over(Outcome::RolledBack, reason.into()).into())
+}
+
+/// The asks at the start of a plan.
+#[derive(Default)]
+pub(crate) struct Asks(VecDeque<Ask>);
+
+pub(crate) fn ask(first: impl Into<Ask>) -> Asks {
+    Asks::default().then(first)
+}
+
+/// Any number of calls, none included.
+pub(crate) fn ask_each(calls: impl IntoIterator<Item = Call>) -> Asks {
+    Asks::default().then_each(calls)
+}
+
+impl Asks {
+    pub(crate) fn then(mut self, ask: impl Into<Ask>) -> Self {
+        self.0.push_back(ask.into());
+        self
+    }
+
+    pub(crate) fn then_each(mut self, calls: impl IntoIterator<Item = Call>) -> Self {
+        self.0.extend(calls.into_iter().map(Ask::from));
+        self
+    }
+
+    /// Goes on at a stage, with the reply to the last ask. There has to be one.
+    pub(crate) fn plan(self, stage: impl Into<Stage>) -> Plan {
+        Plan { asks: self.0, then: Then::Resume(Box::new(stage.into())) }
+    }
+
+    pub(crate) fn resume(self, stage: impl Into<Stage>) -> Next {
+        Ok(self.plan(stage))
+    }
+
+    /// Goes on with another plan.
+    pub(crate) fn before(mut self, next: Next) -> Next {
+        let Plan { mut asks, then } = next?;
+        self.0.append(&mut asks);
+        Ok(Plan { asks: self.0, then })
+    }
+}
+
+/// Voids every change of a shard that is on its way to or in the log: the shard stays as it is described.
+/// The outcome is a stale epoch if it has changed already.
+pub(crate) fn stop_changes(shard: &ShardDescriptor) -> Call {
+    // Only the epoch changes. The number is that of no merge, so no other operation's merge is ended.
+    Call::change(shard, ShardChange::Unfreeze { merge: MergeId::default() })
+}
+
+/// Has all nodes of a shard flush their state, so that the flush for the next change is short. A node
+/// that fails to only makes that change slower.
+pub(crate) fn flush(shard: &ShardDescriptor) -> Ask {
+    Ask::All(shard.nodes.keys().copied().map(Call::flush).collect(), None)
+}
+
+macro_rules! stages {
+    ($($variant:ident: $module:ident),*) => {$(
+        impl From<$module::Stage> for Stage {
+            fn from(stage: $module::Stage) -> Self {
+                Stage::$variant(stage)
+            }
+        }
+    )*};
+}
+
+stages!(Activate: activate, Create: create, Delete: delete, Drain: drain, Leaderless: leaderless);
+stages!(Merge: merge, Migrate: migrate, Refound: refound, Split: split, Spread: spread);

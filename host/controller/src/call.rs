@@ -1,0 +1,198 @@
+//! The calls that the controller has its driver make, and their answers.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_kv_formats::peer::{
+    FenceOrder, FlushOrder, FoundOrder, LookOrder, OrderResponse, ReplicaReport, ReportOrder,
+    TrySwitchOrder, order::Kind,
+};
+use raft_kv_topology::{
+    Allowance, PluginId, Refusal, ShardChange, ShardDescriptor,
+    meta::{Change, FolderId, Observe},
+};
+use raft_lite::{Epoch, GroupId, Index, NodeId, ReplicaId};
+
+use crate::error::ControlError;
+
+/// A node that is asked for a report answers within this time, or counts as unreachable.
+pub const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// The time limit of the search for a leader within one attempt.
+pub(crate) const FIND_WITHIN: Duration = Duration::from_secs(2);
+/// The same for a trial of a plugin.
+const TRY_WITHIN: Duration = Duration::from_secs(30);
+
+/// An effect on the cluster, or a question to it.
+///
+/// - A call that fails, is lost or is abandoned may have taken effect, or may do so later.
+/// - `within` bounds the search for a leader, not the wait for its answer. The search repeats an order
+///   only if it certainly had no effect.
+#[allow(clippy::large_enum_variant, reason = "actions hold it in a box")]
+#[derive(Clone, Debug)]
+pub enum Call {
+    /// Proposes a change to meta. On success it waits, for a bounded time, until the node's copy shows
+    /// the change. [`Answer::Done`].
+    TellMeta(Change),
+    /// Gives an order to a node, which may be the controller's own. [`Answer::Response`].
+    Order { node: NodeId, kind: Kind },
+    /// Gives an order to the leader of a group. [`Answer::Response`].
+    OrderLeader { group: GroupId, kind: Kind, within: Duration },
+    /// Asks a shard's leader for the shard's state. [`Answer::Look`].
+    Look { group: GroupId, within: Duration },
+    /// Proposes a change that is valid at `epoch` only. [`Answer::Changed`]; an unknown outcome is an
+    /// error.
+    Change { group: GroupId, epoch: Epoch, change: ShardChange, within: Duration },
+    /// Proposes an empty entry, which advances the replicated time of an idle shard. [`Answer::Done`].
+    MoveTimeOn(GroupId),
+    /// Removes a plugin from the cluster, unless a replica needs it. [`Answer::Done`].
+    DeletePlugin { name: String, version: String },
+    /// Marks a point at which a test can delay or stop the operation. [`Answer::Done`].
+    Failpoint(&'static str),
+}
+
+/// The answer to a [`Call`] that has succeeded.
+#[derive(Clone, Debug)]
+pub enum Answer {
+    Done,
+    Response(Box<OrderResponse>),
+    Look(Box<Look>),
+    Changed(ChangeOutcome),
+}
+
+/// The state of a shard, as its leader reports it.
+#[derive(Clone, Debug)]
+pub struct Look {
+    /// The shard.
+    pub record: ShardDescriptor,
+    /// The highest index that its plugin was shown.
+    pub last_index: u64,
+    /// Whether every member is heard of and has all but a few entries.
+    pub all_caught_up: bool,
+    /// Commands that failed there by the plugin's fault since the last activation.
+    pub plugin_faults: u64,
+    /// All commands that ran there since the last activation.
+    pub plugin_commands: u64,
+    /// The kind and message of the first fault.
+    pub plugin_first_fault: String,
+    /// Describes a failure code that is much more frequent than before; empty if none is.
+    pub plugin_regression: String,
+    /// Describes failures that too few commands ran to judge; empty if there are none.
+    pub plugin_warning: String,
+    /// Its time after the last entry applied, milliseconds since 1970.
+    pub time_ms: u64,
+}
+
+impl Look {
+    /// Reads a leader's report; `None` if it holds no valid record.
+    pub fn of(report: ReplicaReport) -> Option<Self> {
+        let record = ShardDescriptor::decode(&report.record).ok()?;
+        let all_caught_up = report.members.iter().all(|member| member.is_caught_up);
+        let last_index = record.shown_index(Index(report.applied_index));
+        Some(Look {
+            record,
+            last_index,
+            all_caught_up,
+            plugin_faults: report.plugin_faults,
+            plugin_commands: report.plugin_commands,
+            plugin_first_fault: report.plugin_first_fault,
+            plugin_regression: report.plugin_regression,
+            plugin_warning: report.plugin_warning,
+            time_ms: report.time_ms,
+        })
+    }
+}
+
+/// The outcome of a change of a shard.
+#[derive(Clone, Debug)]
+pub enum ChangeOutcome {
+    /// It took effect: the record after it.
+    Applied(Box<ShardDescriptor>),
+    /// It has no effect, for good: which reason, and in words.
+    Refused(Refusal, String),
+    /// The shard changed meanwhile.
+    StaleEpoch,
+}
+
+impl Call {
+    /// Asks a shard's leader for the shard's state.
+    pub fn look(group: GroupId) -> Self {
+        Call::Look { group, within: FIND_WITHIN }
+    }
+
+    /// Changes a shard if it still is as described.
+    pub fn change(shard: &ShardDescriptor, change: ShardChange) -> Self {
+        Call::Change { group: shard.group, epoch: shard.epoch, change, within: FIND_WITHIN }
+    }
+
+    /// Has a shard's leader try a switch to another plugin. Nothing changes.
+    pub fn try_switch(
+        group: GroupId,
+        plugin: &PluginId,
+        allowance: Allowance,
+        force: bool,
+    ) -> Self {
+        let Allowance { fuel, memory_bytes, .. } = allowance;
+        let plugin = Bytes::copy_from_slice(plugin);
+        let order = TrySwitchOrder { group: group.0, plugin, fuel, memory_bytes, force };
+        Call::OrderLeader { group, kind: Kind::TrySwitch(order), within: TRY_WITHIN }
+    }
+
+    /// Asks a node for its report.
+    pub fn report(node: NodeId) -> Self {
+        Call::Order { node, kind: Kind::Report(ReportOrder {}) }
+    }
+
+    /// Asks a node for the state of its replica, whether or not that leads.
+    pub(crate) fn look_at(node: NodeId, group: GroupId) -> Self {
+        Call::Order { node, kind: Kind::Look(LookOrder { group: group.0, anywhere: true }) }
+    }
+
+    pub(crate) fn flush(node: NodeId) -> Self {
+        Call::Order { node, kind: Kind::Flush(FlushOrder {}) }
+    }
+
+    /// Has a node make the first replica of a shard, in this data folder only.
+    pub(crate) fn found(node: NodeId, shard: &ShardDescriptor, folder: Option<FolderId>) -> Self {
+        let order = FoundOrder { record: shard.encode().into(), folder: FolderId::to_wire(folder) };
+        Call::Order { node, kind: Kind::Found(order) }
+    }
+
+    /// Takes a replica out of service for good.
+    pub(crate) fn fence(node: NodeId, group: GroupId, replica: ReplicaId, reason: String) -> Self {
+        let order = FenceOrder { group: group.0, replica: replica.0, reason };
+        Call::Order { node, kind: Kind::Fence(order) }
+    }
+
+    /// Gives meta a shard's descriptor.
+    pub(crate) fn observe(shard: &ShardDescriptor) -> Self {
+        Call::TellMeta(Change::Observe(Observe { records: vec![shard.encode().into()] }))
+    }
+}
+
+/// Each method fails if the answer is of another kind.
+impl Answer {
+    pub fn into_response(self) -> Result<OrderResponse, ControlError> {
+        match self {
+            Answer::Response(response) => Ok(*response),
+            _ => Err(mismatch()),
+        }
+    }
+
+    pub fn into_look(self) -> Result<Look, ControlError> {
+        match self {
+            Answer::Look(look) => Ok(*look),
+            _ => Err(mismatch()),
+        }
+    }
+
+    pub fn into_outcome(self) -> Result<ChangeOutcome, ControlError> {
+        match self {
+            Answer::Changed(outcome) => Ok(outcome),
+            _ => Err(mismatch()),
+        }
+    }
+}
+
+fn mismatch() -> ControlError {
+    ControlError::Other("the answer does not fit the call".to_owned())
+}

@@ -1,0 +1,167 @@
+//! The controller as a whole: it routes events to its jobs. Each running operation is a job, and so are
+//! the rounds of reports, the guard and the balancer.
+//!
+//! For a moment two nodes may both run a controller. That does no harm: every change of a shard is valid
+//! at one epoch, and meta takes every step once.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    time::{Duration, Instant},
+};
+
+use raft_kv_topology::PluginId;
+
+use crate::{
+    balance::{Balancer, BalancerConfig},
+    call::Answer,
+    context::{Context, Now, Observation},
+    error::ControlError,
+    exchange::{Action, CallId, Exchange, Job, Metric, Reply, Timer},
+    guard::Guard,
+    observed::Observed,
+    progress::Progress,
+    reports::Reports,
+};
+
+/// Between two reviews of nodes and operations. The balancer decides once in each.
+const REVIEW_EVERY: Duration = Duration::from_millis(250);
+/// A gap this long between two reviews means that the node itself stood still.
+const STOOD_STILL_FOR: Duration = Duration::from_secs(2);
+
+/// An input of [`Controller::next`].
+#[derive(Debug)]
+pub enum Event {
+    /// The node's view has changed. A driver reports that before any other event, so that the answer to a
+    /// change of meta comes after the state that shows it.
+    Observed(Observation),
+    /// A call has ended.
+    Answer(CallId, Result<Answer, ControlError>),
+    /// A call will never be answered. It may have taken effect, or may do so later.
+    Lost(CallId),
+    /// The time of [`Controller::wake_at`] has come. An early tick does no harm.
+    Tick,
+}
+
+/// The controller for one term as the leader of meta. Its driver drops it, with all its open calls, when
+/// the node stops leading.
+pub struct Controller {
+    cx: Context,
+    exchange: Exchange,
+    operations: BTreeMap<u64, Progress>,
+    reports: Reports,
+    guard: Guard,
+    balancer: Balancer,
+    reviewed: Option<Instant>,
+}
+
+impl Controller {
+    /// A controller whose first event has to be [`Event::Observed`]. A shard that is created while there
+    /// is no other one runs `default_plugin`.
+    pub fn new(balancer: BalancerConfig, default_plugin: PluginId, now: Now) -> Self {
+        let cx = Context {
+            balancer,
+            default_plugin,
+            newest: Observation::default(),
+            observed: Observed::new(now.instant),
+            now: now.instant,
+            unix_ms: now.unix_ms,
+        };
+        Controller {
+            cx,
+            exchange: Exchange::default(),
+            operations: BTreeMap::new(),
+            reports: Reports::default(),
+            guard: Guard::default(),
+            balancer: Balancer::new(balancer),
+            reviewed: None,
+        }
+    }
+
+    /// Takes an event, and gives the actions that follow from it.
+    pub fn next(&mut self, event: Event, now: Now) -> Vec<Action> {
+        (self.cx.now, self.cx.unix_ms) = (now.instant, now.unix_ms);
+        if self.reviewed.take_if(|at| now.instant >= *at + STOOD_STILL_FOR).is_some() {
+            // The silence of the other nodes meanwhile says nothing about them.
+            self.cx.observed = Observed::new(now.instant);
+        }
+        match event {
+            Event::Observed(observation) => self.observe(observation),
+            Event::Answer(id, answer) => self.answer(id, answer),
+            Event::Lost(id) => self.answer(id, Err(ControlError::lost())),
+            Event::Tick => {
+                for timer in self.exchange.take_due(now.instant) {
+                    self.fire(timer);
+                }
+            }
+        }
+        self.exchange.take_actions()
+    }
+
+    /// The time of the next [`Event::Tick`]. It changes with each event.
+    pub fn wake_at(&self) -> Instant {
+        self.exchange.first_timer().unwrap_or(self.cx.now)
+    }
+
+    fn observe(&mut self, observation: Observation) {
+        self.cx.newest = observation;
+        if self.reviewed.is_none() {
+            self.review();
+        }
+        let Controller { cx, exchange, operations, .. } = self;
+        for operation in cx.newest.state.operations.values().filter(|o| o.is_running()) {
+            if let Entry::Vacant(entry) = operations.entry(operation.id) {
+                entry.insert(Progress::begin(operation, cx, exchange));
+            }
+        }
+    }
+
+    fn answer(&mut self, id: CallId, answer: Result<Answer, ControlError>) {
+        if let Some((job, reply)) = self.exchange.answer(id, answer) {
+            self.resume(job, reply);
+        }
+    }
+
+    fn fire(&mut self, timer: Timer) {
+        match timer {
+            Timer::Review => self.review(),
+            Timer::Deadline(job) => {
+                if let Some(reply) = self.exchange.close(job) {
+                    self.resume(job, reply);
+                }
+            }
+        }
+    }
+
+    fn resume(&mut self, job: Job, reply: Reply) {
+        let Controller { cx, exchange, operations, .. } = self;
+        match job {
+            Job::Operation(id) => {
+                let progress = operations.remove(&id);
+                let progress = progress.and_then(|progress| progress.resume(reply, cx, exchange));
+                operations.extend(progress.map(|progress| (id, progress)));
+            }
+            Job::Reports => {
+                let Some(seen) = self.reports.finish(reply) else { return };
+                cx.observed.note_reports(&seen.nodes, seen.at);
+                self.balancer.note(&cx.observed, &cx.newest.state, cx.now);
+                self.guard.check(&seen, cx, exchange);
+            }
+            Job::Guard => self.guard.resume(reply, exchange),
+            Job::Balancer => self.balancer.resume(reply, cx.now),
+        }
+    }
+
+    /// Notes which nodes can be reached and which operations make progress, and runs the periodic jobs.
+    fn review(&mut self) {
+        let Controller { cx, exchange, .. } = self;
+        let Observation { state, reachable } = &cx.newest;
+        self.reviewed = Some(cx.now);
+        exchange.set_timer(Timer::Review, cx.now + REVIEW_EVERY);
+        cx.observed.note_links(state, |node| reachable.contains(node), cx.now);
+        cx.observed.note_operations(state, cx.now);
+        let stuck = cx.observed.waits.stuck(cx.balancer.patience().silence, cx.now);
+        exchange.record(Metric::StuckOperations(stuck));
+        self.reports.begin_if_due(cx, exchange);
+        self.balancer.review(cx, exchange);
+    }
+}

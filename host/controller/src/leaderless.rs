@@ -1,0 +1,139 @@
+//! The end of an attempt that has failed. Its operation may need the leader of a shard that can get none:
+//! then the operation ends at once, with the reason. Otherwise it waits, with the error as its message.
+
+use std::collections::VecDeque;
+
+use raft_kv_topology::{
+    ShardChange,
+    meta::{Change, Delete, EndShard, OperationKind, Outcome, RebuildShardStep},
+};
+use raft_lite::GroupId;
+
+use crate::{
+    attempt::{Attempt, Plan, Verdict, ask},
+    call::Call,
+    error::ControlError,
+    exchange::Reply,
+    merge::is_over_after,
+    refound::INDEXES_SKIPPED,
+    survey::{self, Survey},
+};
+
+pub(crate) struct Stage {
+    inquiry: Inquiry,
+    waiting: Waiting,
+}
+
+struct Inquiry {
+    error: String,
+    is_given_up: bool,
+    /// The operation's groups that are still to be surveyed.
+    groups: VecDeque<GroupId>,
+}
+
+enum Waiting {
+    Survey(GroupId),
+    /// For meta to end the shard of a forced deletion.
+    End,
+    /// For the target of a merge whose source is lost, for this reason.
+    Target {
+        source: GroupId,
+        reason: String,
+    },
+    Cancel {
+        reason: String,
+    },
+}
+
+/// Whether an operation that is to be rolled back no longer waits for nodes that are out of reach.
+pub(crate) fn is_given_up(at: &Attempt<'_>) -> bool {
+    let idle = at.cx.observed.waits.idle(at.operation.id, at.cx.now);
+    at.operation.is_undone() && idle >= at.cx.balancer.patience().silence
+}
+
+pub(crate) fn begin(at: &Attempt<'_>, error: &ControlError) -> Plan {
+    let (error, is_given_up) = (error.to_string(), is_given_up(at));
+    match &at.operation.kind {
+        OperationKind::RebuildShard(rebuild)
+            if is_given_up
+                && rebuild.step == RebuildShardStep::Respread
+                && at.copy.shards.contains_key(&rebuild.child) =>
+        {
+            let message = "the rebuilt shard has lost its leader again".to_owned();
+            Verdict::Over(Outcome::Done, message).into()
+        }
+        OperationKind::RebuildShard(_) => Verdict::Wait(error).into(),
+        kind => survey_next(at, Inquiry { error, is_given_up, groups: kind.groups().collect() }),
+    }
+}
+
+pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Plan {
+    let Stage { inquiry, waiting } = stage;
+    let verdict = match waiting {
+        Waiting::Survey(group) => {
+            return judge(at, inquiry, &survey::of_reply(at.copy, group, reply));
+        }
+        Waiting::End => reply.one().ok().map(|_| {
+            let message = "it had no leader: its replicas are removed as they are".to_owned();
+            Verdict::Over(Outcome::Done, message)
+        }),
+        Waiting::Target { source, reason } => match reply.look() {
+            Ok(target) => {
+                let cancel = ShardChange::Cancel { merge: at.operation.merge(), source };
+                let stage = Stage { inquiry, waiting: Waiting::Cancel { reason } };
+                return ask(Call::change(&target.record, cancel)).plan(stage);
+            }
+            Err(_) => None,
+        },
+        Waiting::Cancel { reason } => {
+            let is_over = reply.outcome().is_ok_and(|outcome| is_over_after(&outcome));
+            is_over.then_some(Verdict::Over(Outcome::RolledBack, reason))
+        }
+    };
+    verdict.unwrap_or(Verdict::Wait(inquiry.error)).into()
+}
+
+fn survey_next(at: &Attempt<'_>, mut inquiry: Inquiry) -> Plan {
+    while let Some(group) = inquiry.groups.pop_front() {
+        if let Some(shard) = at.copy.shards.get(&group) {
+            let stage = Stage { inquiry, waiting: Waiting::Survey(group) };
+            return ask(survey::ask(shard, at.cx.now)).plan(stage);
+        }
+    }
+    Verdict::Wait(inquiry.error).into()
+}
+
+fn judge(at: &Attempt<'_>, inquiry: Inquiry, survey: &Survey) -> Plan {
+    let (operation, group) = (at.operation, survey.shard.group);
+    // A forced deletion may still take effect if the nodes come back. That must not cost data.
+    let may_cost_data = matches!(operation.kind, OperationKind::Delete(Delete { force: true, .. }));
+    if may_cost_data && !operation.cancelled && survey.is_lost(true) {
+        let ends = survey.found().map(|(_, replica)| replica.end_of_indexes());
+        let last_index = ends.max().unwrap_or(0) + INDEXES_SKIPPED;
+        let end = EndShard { group: group.0, last_index, deletion: Some(operation.id) };
+        let stage = Stage { inquiry, waiting: Waiting::End };
+        return ask(Call::TellMeta(Change::EndShard(end))).plan(stage);
+    }
+    if !survey.is_lost(inquiry.is_given_up) {
+        return survey_next(at, inquiry);
+    }
+    let stays = |node: &&String| at.copy.nodes.get(*node).is_some_and(|entry| !entry.draining);
+    if may_cost_data
+        && !survey.is_lost(false)
+        && let Some(node) = survey.unreachable().find(stays)
+    {
+        let reason = format!(
+            "node {node} can not be reached, and its log may hold the deletion: start it, \
+             or begin to remove it if it is gone for good"
+        );
+        return Verdict::Wait(reason).into();
+    }
+    match &operation.kind {
+        // Without a cancellation the target would go on waiting for its source.
+        OperationKind::Merge(merge) if group != merge.target => {
+            let waiting = Waiting::Target { source: group, reason: survey.why() };
+            ask(Call::look(merge.target)).plan(Stage { inquiry, waiting })
+        }
+        _ => Verdict::Over(Outcome::RolledBack, survey.why()).into(),
+    }
+}

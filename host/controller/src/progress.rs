@@ -1,0 +1,159 @@
+//! The progress of one operation: attempt a step, put the verdict on record or pause, and attempt again.
+//!
+//! Only the record in meta lasts. A step looks at the cluster and does what is missing, so a new
+//! controller takes up each operation where it stands.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use raft_kv_topology::meta::{Change, MetaState, Operation, Step};
+
+use crate::{
+    attempt::{Attempt, Next, Plan, Then, Verdict},
+    call::Call,
+    context::Context,
+    exchange::{Ask, Exchange, Job, Reply},
+    leaderless,
+};
+
+/// Between two attempts of a step. It grows with the failures in a row, up to tenfold.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The least time between two notes of what an operation waits for.
+const NOTE_EVERY: Duration = Duration::from_secs(1);
+
+pub(crate) struct Progress {
+    id: u64,
+    /// The step on record, and when this controller first saw it.
+    step: (&'static str, Instant),
+    /// Meta as the current attempt found it. The operation in it is running.
+    copy: Arc<MetaState>,
+    /// Attempts in a row that have failed.
+    failures: u32,
+    has_failed: bool,
+    noted: Instant,
+    waiting: Waiting,
+}
+
+enum Waiting {
+    /// For the reply to an ask of an attempt. The plan is the rest of it.
+    Reply {
+        plan: Plan,
+        is_single: bool,
+    },
+    /// For meta to take a step.
+    Note,
+    Pause,
+}
+
+impl Progress {
+    /// Takes up an operation that is running in the newest state.
+    pub(crate) fn begin(operation: &Operation, cx: &Context, exchange: &mut Exchange) -> Self {
+        let mut progress = Progress {
+            id: operation.id,
+            step: (operation.kind.step_name(), cx.now),
+            copy: Arc::clone(&cx.newest.state),
+            failures: 0,
+            has_failed: false,
+            noted: cx.now,
+            waiting: Waiting::Pause,
+        };
+        progress.follow(progress.attempt(cx).begin(), cx, exchange);
+        progress
+    }
+
+    /// Goes on after a reply; `None` once the operation has ended.
+    pub(crate) fn resume(
+        mut self,
+        reply: Reply,
+        cx: &Context,
+        exchange: &mut Exchange,
+    ) -> Option<Self> {
+        let next = match std::mem::replace(&mut self.waiting, Waiting::Pause) {
+            Waiting::Reply { plan, is_single } => match plan {
+                Plan { asks, then: Then::Resume(stage) } if asks.is_empty() => {
+                    self.attempt(cx).resume(*stage, reply)
+                }
+                plan if is_single => reply.one().map(|_| plan),
+                plan => Ok(plan),
+            },
+            Waiting::Note if let Err(error) = reply.one() => {
+                tracing::debug!(operation = self.id, "a step is not noted: {error}");
+                self.pause(PAUSE, cx, exchange);
+                return Some(self);
+            }
+            Waiting::Note | Waiting::Pause => {
+                let operation = cx.newest.state.operations.get(&self.id);
+                let step = operation.filter(|operation| operation.is_running())?.kind.step_name();
+                if step != self.step.0 {
+                    self.step = (step, cx.now);
+                }
+                (self.copy, self.has_failed) = (Arc::clone(&cx.newest.state), false);
+                self.attempt(cx).begin()
+            }
+        };
+        self.follow(next, cx, exchange);
+        Some(self)
+    }
+
+    fn attempt<'a>(&'a self, cx: &'a Context) -> Attempt<'a> {
+        let operation = &self.copy.operations[&self.id];
+        Attempt { cx, copy: &self.copy, operation, since: self.step.1 }
+    }
+
+    /// Makes the next ask of a plan, or acts on its verdict.
+    fn follow(&mut self, next: Next, cx: &Context, exchange: &mut Exchange) {
+        let mut plan = next.unwrap_or_else(|error| {
+            self.has_failed = true;
+            leaderless::begin(&self.attempt(cx), &error)
+        });
+        match (plan.asks.pop_front(), plan) {
+            (Some(ask), plan) => {
+                self.waiting = Waiting::Reply { plan, is_single: matches!(ask, Ask::One(_)) };
+                exchange.ask(Job::Operation(self.id), ask, cx.now);
+            }
+            (None, Plan { then: Then::End(verdict), .. }) => self.conclude(verdict, cx, exchange),
+            (None, _) => unreachable!("a stage follows an ask"),
+        }
+    }
+
+    fn conclude(&mut self, verdict: Verdict, cx: &Context, exchange: &mut Exchange) {
+        self.failures = if self.has_failed { self.failures.saturating_add(1) } else { 0 };
+        let operation = &self.copy.operations[&self.id];
+        let mut after = operation.clone();
+        match verdict {
+            Verdict::Changed(changed) => after = *changed,
+            Verdict::Over(outcome, message) => {
+                let (what, how) = (operation.description(), outcome.name());
+                tracing::info!(operation = self.id, "{what}: {how} {message}");
+                (after.outcome, after.message) = (outcome, message);
+            }
+            Verdict::Wait(_) if let Some(reason) = hopeless(cx, &self.copy, operation) => {
+                let what = operation.description();
+                tracing::warn!(operation = self.id, "{what}: it is undone: {reason}");
+                after.message = format!("it is undone: {reason}");
+                after.fault = Some(reason);
+            }
+            Verdict::Wait(reason) => {
+                if cx.since(self.noted) < NOTE_EVERY || reason == after.message {
+                    return self.pause(PAUSE * (1 + self.failures.min(9)), cx, exchange);
+                }
+                (self.noted, after.message) = (cx.now, reason);
+            }
+        }
+        self.waiting = Waiting::Note;
+        exchange.call(Job::Operation(self.id), Call::TellMeta(Change::Step(Step::to(&after))));
+    }
+
+    fn pause(&mut self, time: Duration, cx: &Context, exchange: &mut Exchange) {
+        self.waiting = Waiting::Pause;
+        exchange.ask(Job::Operation(self.id), Ask::Pause(cx.now + time), cx.now);
+    }
+}
+
+/// The reason to roll back an operation that waits, unless that is under way.
+fn hopeless(cx: &Context, copy: &MetaState, operation: &Operation) -> Option<String> {
+    let reason = || cx.observed.hopeless(copy, operation, cx.balancer.patience(), cx.now);
+    (!operation.is_undone()).then(reason).flatten()
+}

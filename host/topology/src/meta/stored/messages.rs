@@ -1,0 +1,118 @@
+//! Requests and operations as they are stored and sent: one message for all kinds, with defaults in the
+//! fields that a kind does not have.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message;
+
+/// A [`Request`](crate::meta::Request) as it is stored and sent.
+#[derive(Clone, PartialEq, Message)]
+pub struct StoredRequest {
+    #[prost(int32, tag = "1")]
+    pub kind: i32,
+    #[prost(string, tag = "2")]
+    pub shard: String,
+    #[prost(string, tag = "3")]
+    pub new_shard: String,
+    #[prost(string, tag = "4")]
+    pub from: String,
+    #[prost(string, tag = "5")]
+    pub to: String,
+    #[prost(string, repeated, tag = "6")]
+    pub nodes: Vec<String>,
+    /// The shards to merge, or those whose plugin changes.
+    #[prost(string, repeated, tag = "7")]
+    pub sources: Vec<String>,
+    #[prost(bool, tag = "8")]
+    pub force: bool,
+    #[prost(string, tag = "9")]
+    pub plugin: String,
+    #[prost(string, tag = "10")]
+    pub version: String,
+    #[prost(string, tag = "11")]
+    pub canary: String,
+    #[prost(uint64, tag = "12")]
+    pub canary_ms: u64,
+    #[prost(uint64, tag = "13")]
+    pub fuel: u64,
+    #[prost(uint64, tag = "14")]
+    pub memory_bytes: u64,
+}
+
+/// An [`Operation`](crate::meta::Operation) as it is stored and sent.
+#[derive(Clone, PartialEq, Message)]
+pub struct StoredOperation {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub request_id: u64,
+    #[prost(message, required, tag = "3")]
+    pub request: StoredRequest,
+    #[prost(uint64, tag = "4")]
+    pub group: u64,
+    #[prost(uint64, tag = "5")]
+    pub child: u64,
+    #[prost(uint64, repeated, tag = "6")]
+    pub sources: Vec<u64>,
+    /// Starts and ends, in turn.
+    #[prost(uint32, repeated, tag = "7")]
+    pub slots: Vec<u32>,
+    #[prost(int32, tag = "8")]
+    pub step: i32,
+    #[prost(uint64, tag = "9")]
+    pub steps: u64,
+    #[prost(string, tag = "10")]
+    pub message: String,
+    /// The [`Origin`](crate::meta::Origin), as it is displayed.
+    #[prost(string, tag = "11")]
+    pub reason: String,
+    #[prost(uint64, tag = "12")]
+    pub started_ms: u64,
+    #[prost(uint64, tag = "13")]
+    pub ended_ms: u64,
+    /// 0 running, 1 done, 2 rolled back.
+    #[prost(int32, tag = "14")]
+    pub outcome: i32,
+    #[prost(bool, tag = "15")]
+    pub cancelled: bool,
+    #[prost(uint64, tag = "16")]
+    pub attempt: u64,
+    #[prost(btree_map = "uint64, message", tag = "17")]
+    pub switched: BTreeMap<u64, StoredSwitch>,
+    #[prost(uint64, tag = "18")]
+    pub watched_until_ms: u64,
+    // Tag 19 is reserved.
+    #[prost(string, tag = "20")]
+    pub fault: String,
+}
+
+/// A [`Switch`](crate::meta::Switch) as it is stored and sent.
+#[derive(Clone, PartialEq, Message)]
+pub struct StoredSwitch {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub from: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub to: Bytes,
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+    #[prost(uint64, tag = "4")]
+    pub fuel_before: u64,
+    #[prost(uint64, tag = "5")]
+    pub memory_bytes_before: u64,
+    #[prost(bool, tag = "6")]
+    pub fresh_instances_before: bool,
+    #[prost(uint64, tag = "7")]
+    pub previous_fuel: u64,
+    #[prost(uint64, tag = "8")]
+    pub previous_memory_bytes: u64,
+    #[prost(bool, tag = "9")]
+    pub previous_fresh_instances: bool,
+    /// Starts and ends, in turn.
+    #[prost(uint32, repeated, tag = "10")]
+    pub slots: Vec<u32>,
+    #[prost(string, tag = "11")]
+    pub warning: String,
+    #[prost(bytes = "bytes", tag = "12")]
+    pub previous: Bytes,
+}
