@@ -23,6 +23,7 @@ use super::{
 use crate::{machine::Machine, metrics::Metrics, network::Network};
 
 pub use follow::COPY_FILE;
+pub(super) use port::{reports_within, survey};
 
 /// A node's agent. See the module.
 pub struct NodeAgent {

@@ -22,7 +22,7 @@ use crate::{
         Begin, Change, META_GROUP, META_NAME, MetaState, Movement, Operation, Origin, PutNode,
         REPLICAS, Request, check_node_id,
     },
-    service::{ServiceError, caller, plugins::Plugin},
+    service::{ServiceError, agent::survey, caller, plugins::Plugin},
     storage::{Phase, ShardDescriptor, ShardRecord, node_number},
     wasm::ModuleHash,
 };
@@ -388,7 +388,7 @@ impl AdminFront {
         match self.agent.call_leader(route.group, order, HAND_OVER_WITHIN).await {
             Ok(()) => Ok(replica.0),
             Err(error) => {
-                let survey = self.agent.survey(&copy, route.group).await;
+                let survey = survey(&self.agent, &copy, route.group).await;
                 match survey.and_then(|survey| survey.why_lost()) {
                     Some(message) => Err(ServiceError::Conflict { message }),
                     None => Err(self.routing.request_error(error, route)),

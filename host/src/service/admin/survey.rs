@@ -4,7 +4,7 @@ use raft_kv_controller::{Found, Replica, Survey};
 use serde::Serialize;
 
 use super::AdminFront;
-use crate::service::ServiceError;
+use crate::service::{ServiceError, agent::survey};
 
 /// What rebuilding a shard from one of its replicas would start from, and what would be lost.
 #[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
@@ -55,7 +55,7 @@ impl AdminFront {
         let group = copy.shard_named(shard)?.group;
         copy.node_named(from)?;
         let gone = || ServiceError::NotFound { what: "shard".to_owned(), name: shard.to_owned() };
-        let survey = self.agent.survey(&copy, group).await.ok_or_else(gone)?;
+        let survey = survey(&self.agent, &copy, group).await.ok_or_else(gone)?;
         let refused = survey.check(from, force);
         refused.map_err(|message| ServiceError::Conflict { message })?;
         Ok(preview(&survey, from))

@@ -5,7 +5,10 @@ use std::time::{Duration, Instant};
 use raft_kv_controller::Observed;
 
 use super::AdminFront;
-use crate::{meta::Request, service::ServiceError};
+use crate::{
+    meta::Request,
+    service::{ServiceError, agent::reports_within},
+};
 
 /// Time for the nodes to report on their disks and shards.
 const REPORT_WITHIN: Duration = Duration::from_millis(500);
@@ -31,7 +34,7 @@ impl AdminFront {
             return Ok(());
         }
         let now = Instant::now();
-        let reports = self.agent.reports_within(REPORT_WITHIN).await;
+        let reports = reports_within(&self.agent, REPORT_WITHIN).await;
         let mut observed = Observed::new(now);
         observed.note_reports(&reports, now);
         match targets.into_iter().find_map(|node| observed.why_no_room(&copy, node, shard, now)) {

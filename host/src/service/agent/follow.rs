@@ -14,7 +14,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::NodeAgent;
+use super::{NodeAgent, port::change_now};
 use crate::{
     machine::{Refusal, ShardChange},
     meta::{Change, EndShard, MetaState, Observe, PutNode},
@@ -249,7 +249,7 @@ impl NodeAgent {
             }
             Phase::Creating { creation: merge } => {
                 if copy.is_left_closed(record) {
-                    self.change_now(group, ShardChange::Unfreeze { merge }).await;
+                    change_now(self, group, ShardChange::Unfreeze { merge }).await;
                 }
                 return;
             }
@@ -268,7 +268,7 @@ impl NodeAgent {
                 group = group.0,
                 "the shard has been frozen for too long: its merge into group {target} is cancelled",
             );
-            match self.change_now(target, ShardChange::Cancel { merge, source: group }).await {
+            match change_now(self, target, ShardChange::Cancel { merge, source: group }).await {
                 // It takes part in something else: then this merge is over there.
                 Some(ChangeOutcome::Applied(_) | ChangeOutcome::Refused(Refusal::Busy, _)) => {}
                 outcome => {
@@ -277,7 +277,7 @@ impl NodeAgent {
                 }
             }
         }
-        self.change_now(group, ShardChange::Unfreeze { merge }).await;
+        change_now(self, group, ShardChange::Unfreeze { merge }).await;
     }
 }
 

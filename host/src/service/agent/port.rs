@@ -20,95 +20,12 @@ use crate::{
 impl NodeAgent {
     pub(super) fn perform(&self, call: Call) -> BoxFuture<'_, Result<Answer, ControlError>> {
         // On the heap: it is large.
-        Box::pin(self.perform_kind(call))
-    }
-
-    async fn perform_kind(&self, call: Call) -> Result<Answer, ControlError> {
-        Ok(match call {
-            Call::TellMeta(change) => {
-                self.router.tell_meta(change).await.map_err(for_controller)?;
-                Answer::Done
-            }
-            Call::Order { node, kind } => {
-                let response = self.order(node, Order { kind: Some(kind) }).await;
-                Answer::Response(Box::new(response.map_err(ControlError::Unavailable)?))
-            }
-            Call::OrderLeader { group, kind, within } => {
-                let response = self.order_leader(group, Order { kind: Some(kind) }, within).await;
-                Answer::Response(Box::new(response.map_err(ControlError::Unavailable)?))
-            }
-            Call::Look { group, within } => {
-                let look = self.look(group, within).await;
-                Answer::Look(Box::new(look.map_err(ControlError::Unavailable)?))
-            }
-            Call::Change { group, epoch, change, within } => {
-                let outcome = self.change_shard(group, epoch, &change, within).await;
-                Answer::Changed(outcome.map_err(ControlError::Unavailable)?)
-            }
-            Call::MoveTimeOn(group) => {
-                let route = self.routing.route_of(group).map_err(ControlError::Unavailable)?;
-                let moved = self.router.move_time_on(&route, CallOptions::default()).await;
-                moved.map_err(for_controller)?;
-                Answer::Done
-            }
-            Call::DeletePlugin { name, version } => {
-                self.delete_plugin(&name, &version).await.map_err(for_controller)?;
-                Answer::Done
-            }
-            Call::Failpoint(name) => {
-                failpoint::hit(name).await;
-                Answer::Done
-            }
-        })
-    }
-
-    /// The responses to concurrent orders; `None` for one that fails or takes longer.
-    async fn order_all(&self, calls: Vec<Call>, within: Duration) -> Vec<Option<OrderResponse>> {
-        let mut asked = Vec::new();
-        for call in calls {
-            asked.push(timeout(within, self.perform(call)));
-        }
-        let answers = join_all(asked).await;
-        answers.into_iter().map(|answer| answer.ok()?.ok()?.into_response().ok()).collect()
+        Box::pin(perform_kind(self, call))
     }
 
     /// The reports of all nodes that can be reached.
     pub(in crate::service) async fn reports(&self) -> BTreeMap<String, NodeReport> {
-        self.reports_within(ANSWER_WITHIN).await
-    }
-
-    /// The reports of the nodes that answer within this time.
-    pub(in crate::service) async fn reports_within(
-        &self,
-        within: Duration,
-    ) -> BTreeMap<String, NodeReport> {
-        let mut nodes: Vec<String> = self.meta.copy().nodes.keys().cloned().collect();
-        nodes.retain(|node| self.routing.is_reachable(node));
-        let calls = nodes.iter().map(|node| Call::report(node_number(node))).collect();
-        let responses = self.order_all(calls, within).await;
-        let answered = nodes.into_iter().zip(responses);
-        answered.filter_map(|(node, response)| Some((node, response?.report?))).collect()
-    }
-
-    /// The state of each replica of a shard; `None` if there is no such shard.
-    pub(in crate::service) async fn survey(
-        &self,
-        copy: &MetaState,
-        group: GroupId,
-    ) -> Option<Survey> {
-        let shard = copy.shards.get(&group)?;
-        let responses = self.order_all(Survey::calls(shard), ANSWER_WITHIN).await;
-        Some(Survey::of(copy, shard, responses))
-    }
-
-    /// Changes a shard at its current epoch; `None` if its leader does not answer.
-    pub(super) async fn change_now(
-        &self,
-        group: GroupId,
-        change: ShardChange,
-    ) -> Option<ChangeOutcome> {
-        let look = self.perform(Call::look(group)).await.ok()?.into_look().ok()?;
-        self.perform(Call::change(&look.record, change)).await.ok()?.into_outcome().ok()
+        reports_within(self, ANSWER_WITHIN).await
     }
 
     /// What switching a shard would do, tried at its leader.
@@ -128,6 +45,93 @@ impl NodeAgent {
             }),
         }
     }
+}
+
+async fn perform_kind(agent: &NodeAgent, call: Call) -> Result<Answer, ControlError> {
+    Ok(match call {
+        Call::TellMeta(change) => {
+            agent.router.tell_meta(change).await.map_err(for_controller)?;
+            Answer::Done
+        }
+        Call::Order { node, kind } => {
+            let response = agent.order(node, Order { kind: Some(kind) }).await;
+            Answer::Response(Box::new(response.map_err(ControlError::Unavailable)?))
+        }
+        Call::OrderLeader { group, kind, within } => {
+            let response = agent.order_leader(group, Order { kind: Some(kind) }, within).await;
+            Answer::Response(Box::new(response.map_err(ControlError::Unavailable)?))
+        }
+        Call::Look { group, within } => {
+            let look = agent.look(group, within).await;
+            Answer::Look(Box::new(look.map_err(ControlError::Unavailable)?))
+        }
+        Call::Change { group, epoch, change, within } => {
+            let outcome = agent.change_shard(group, epoch, &change, within).await;
+            Answer::Changed(outcome.map_err(ControlError::Unavailable)?)
+        }
+        Call::MoveTimeOn(group) => {
+            let route = agent.routing.route_of(group).map_err(ControlError::Unavailable)?;
+            let moved = agent.router.move_time_on(&route, CallOptions::default()).await;
+            moved.map_err(for_controller)?;
+            Answer::Done
+        }
+        Call::DeletePlugin { name, version } => {
+            agent.delete_plugin(&name, &version).await.map_err(for_controller)?;
+            Answer::Done
+        }
+        Call::Failpoint(name) => {
+            failpoint::hit(name).await;
+            Answer::Done
+        }
+    })
+}
+
+/// The responses to concurrent orders; `None` for one that fails or takes longer.
+async fn order_all(
+    agent: &NodeAgent,
+    calls: Vec<Call>,
+    within: Duration,
+) -> Vec<Option<OrderResponse>> {
+    let mut asked = Vec::new();
+    for call in calls {
+        asked.push(timeout(within, agent.perform(call)));
+    }
+    let answers = join_all(asked).await;
+    answers.into_iter().map(|answer| answer.ok()?.ok()?.into_response().ok()).collect()
+}
+
+/// The reports of the nodes that answer within this time.
+pub(in crate::service) async fn reports_within(
+    agent: &NodeAgent,
+    within: Duration,
+) -> BTreeMap<String, NodeReport> {
+    let mut nodes: Vec<String> = agent.meta.copy().nodes.keys().cloned().collect();
+    nodes.retain(|node| agent.routing.is_reachable(node));
+    let calls = nodes.iter().map(|node| Call::report(node_number(node))).collect();
+    let responses = order_all(agent, calls, within).await;
+    let answered = nodes.into_iter().zip(responses);
+    answered.filter_map(|(node, response)| Some((node, response?.report?))).collect()
+}
+
+/// The state of each replica of a shard; `None` if there is no such shard.
+pub(in crate::service) async fn survey(
+    agent: &NodeAgent,
+    copy: &MetaState,
+    group: GroupId,
+) -> Option<Survey> {
+    let shard = copy.shards.get(&group)?;
+    let responses = order_all(agent, Survey::calls(shard), ANSWER_WITHIN).await;
+    Some(Survey::of(copy, shard, responses))
+}
+
+/// Changes a shard at its current epoch; `None` if its leader does not answer.
+pub(super) async fn change_now(
+    agent: &NodeAgent,
+    group: GroupId,
+    change: ShardChange,
+) -> Option<ChangeOutcome> {
+    let look = agent.perform(Call::look(group)).await.ok()?.into_look().ok()?;
+    agent.perform(Call::change(&look.record, change)).await.ok()?.into_outcome().ok()
 }
 
 /// Keeps the text, which users see as an operation's message.
