@@ -16,7 +16,7 @@ mod slots;
 pub const STORED_FORMAT: u32 = 8;
 
 /// Version of what nodes say to each other; only equals talk.
-pub const PROTOCOL: u32 = 9;
+pub const PROTOCOL: u32 = 10;
 
 /// What nodes tell each other. Generated from `proto/raftkv/peer.proto`; see there.
 #[allow(unused_qualifications, clippy::all, clippy::pedantic)]
