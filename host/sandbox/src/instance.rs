@@ -95,7 +95,7 @@ impl Instance {
     pub(super) fn set_limits(&mut self, limits: Limits) {
         let state = self.store.data_mut();
         state.fuel_per_command = limits.fuel_per_command;
-        state.limiter.memory_bytes = limits.memory_bytes;
+        state.limiter.limit_bytes = limits.memory_bytes;
     }
 
     /// Enters the export once with the rest of the job, and takes back what is left.

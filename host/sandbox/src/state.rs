@@ -218,7 +218,7 @@ impl GuestState {
             job: Job::none(),
             phase: Phase::Over,
             fuel_per_command: limits.fuel_per_command,
-            limiter: MemoryLimiter { memory_bytes: limits.memory_bytes, granted_bytes: 0 },
+            limiter: MemoryLimiter { limit_bytes: limits.memory_bytes, granted_bytes: 0 },
             scratch: Vec::new(),
             response: Bytes::new(),
             failure: None,
@@ -368,7 +368,7 @@ impl GuestState {
 /// Growth never fails softly with −1: a plugin that leaks would see it or not depending on what its
 /// instance did before, and could answer accordingly.
 pub(super) struct MemoryLimiter {
-    pub(super) memory_bytes: usize,
+    pub(super) limit_bytes: usize,
     /// The size of the one memory that a module has. Asking wasmtime for it is slower.
     pub(super) granted_bytes: usize,
 }
@@ -400,7 +400,7 @@ impl ResourceLimiter for MemoryLimiter {
         desired: usize,
         maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        MemoryLimiter::check("memory (in bytes)", desired, self.memory_bytes, maximum)?;
+        MemoryLimiter::check("memory (in bytes)", desired, self.limit_bytes, maximum)?;
         self.granted_bytes = desired;
         Ok(true)
     }
