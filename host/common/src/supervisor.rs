@@ -28,6 +28,11 @@ static RESTARTS: LazyLock<IntCounterVec> = LazyLock::new(|| {
         .expect("the name is valid and used once")
 });
 
+/// Counts the restart of a task that recovers from panics by itself.
+pub fn count_restart(name: &str) {
+    RESTARTS.with_label_values(&[name]).inc();
+}
+
 /// Runs the task that `begin` begins until it ends by itself, and anew each time it panics. Its
 /// state is lost then, so it has to find all it needs when it begins.
 pub async fn supervise<F>(name: &'static str, mut begin: impl FnMut() -> F)
@@ -44,7 +49,7 @@ where
         if AssertUnwindSafe(run).catch_unwind().await.is_ok() {
             return;
         }
-        RESTARTS.with_label_values(&[name]).inc();
+        count_restart(name);
         if began.elapsed() >= IN_ORDER_AFTER {
             pause = SHORTEST_PAUSE;
         }

@@ -5,7 +5,7 @@
 //! at one epoch, and meta takes every step once.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::BTreeMap,
     time::{Duration, Instant},
 };
 
@@ -109,8 +109,11 @@ impl Controller {
         }
         let Controller { cx, exchange, operations, .. } = self;
         for operation in cx.newest.state.operations.values().filter(|o| o.is_running()) {
-            if let Entry::Vacant(entry) = operations.entry(operation.id) {
-                entry.insert(Progress::begin(operation, cx, exchange));
+            if !operations.contains_key(&operation.id) {
+                let progress = Progress::isolated(operation.id, cx, exchange, |exchange| {
+                    Some(Progress::begin(operation, cx, exchange))
+                });
+                operations.extend(progress.map(|progress| (operation.id, progress)));
             }
         }
     }
@@ -136,8 +139,9 @@ impl Controller {
         let Controller { cx, exchange, operations, .. } = self;
         match job {
             Job::Operation(id) => {
-                let progress = operations.remove(&id);
-                let progress = progress.and_then(|progress| progress.resume(reply, cx, exchange));
+                let progress = Progress::isolated(id, cx, exchange, |exchange| {
+                    operations.remove(&id)?.resume(reply, cx, exchange)
+                });
                 operations.extend(progress.map(|progress| (id, progress)));
             }
             Job::Reports => {

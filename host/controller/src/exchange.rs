@@ -30,6 +30,8 @@ pub enum Metric {
     Fenced { shard: String },
     /// The number of operations that make no progress now.
     StuckOperations(usize),
+    /// A step of an operation panicked, and will be retried.
+    OperationRestarted,
 }
 
 /// Identifies a call among those of one [`Controller`](crate::Controller).

@@ -4,6 +4,7 @@
 //! controller takes up each operation where it stands.
 
 use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -14,7 +15,7 @@ use crate::{
     attempt::{Attempt, Next, Plan, Then, Verdict},
     call::Call,
     context::Context,
-    exchange::{Ask, Exchange, Job, Reply},
+    exchange::{Ask, Exchange, Job, Metric, Reply},
     leaderless,
 };
 
@@ -22,6 +23,8 @@ use crate::{
 const PAUSE: Duration = Duration::from_millis(50);
 /// The least time between two notes of what an operation waits for.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
+/// The pause of an operation whose step has panicked.
+const PAUSE_AFTER_PANIC: Duration = Duration::from_secs(5);
 
 pub(crate) struct Progress {
     id: u64,
@@ -48,19 +51,44 @@ enum Waiting {
 }
 
 impl Progress {
-    /// Takes up an operation that is running in the newest state.
-    pub(crate) fn begin(operation: &Operation, cx: &Context, exchange: &mut Exchange) -> Self {
-        let mut progress = Progress {
-            id: operation.id,
-            step: (operation.kind.step_name(), cx.now),
+    fn new(id: u64, step: &'static str, cx: &Context) -> Self {
+        Progress {
+            id,
+            step: (step, cx.now),
             copy: Arc::clone(&cx.newest.state),
             failures: 0,
             has_failed: false,
             noted: cx.now,
             waiting: Waiting::Pause,
-        };
+        }
+    }
+
+    /// Takes up an operation that is running in the newest state.
+    pub(crate) fn begin(operation: &Operation, cx: &Context, exchange: &mut Exchange) -> Self {
+        let mut progress = Progress::new(operation.id, operation.kind.step_name(), cx);
         progress.follow(progress.attempt(cx).begin(), cx, exchange);
         progress
+    }
+
+    /// Runs `work` for an operation. If it panics, this operation alone starts again from its record,
+    /// after a pause: a defect in one step must not stall the repair of other shards.
+    pub(crate) fn isolated(
+        id: u64,
+        cx: &Context,
+        exchange: &mut Exchange,
+        work: impl FnOnce(&mut Exchange) -> Option<Self>,
+    ) -> Option<Self> {
+        catch_unwind(AssertUnwindSafe(|| work(exchange))).unwrap_or_else(|_| {
+            tracing::error!(
+                operation = id,
+                "a step panicked; it is retried in {PAUSE_AFTER_PANIC:?}"
+            );
+            exchange.close(Job::Operation(id));
+            exchange.record(Metric::OperationRestarted);
+            let mut progress = Progress::new(id, "restart", cx);
+            progress.pause(PAUSE_AFTER_PANIC, cx, exchange);
+            Some(progress)
+        })
     }
 
     /// Goes on after a reply; `None` once the operation has ended.
@@ -156,4 +184,36 @@ impl Progress {
 fn hopeless(cx: &Context, copy: &MetaState, operation: &Operation) -> Option<String> {
     let reason = || cx.observed.hopeless(copy, operation, cx.balancer.patience(), cx.now);
     (!operation.is_undone()).then(reason).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        balance::BalancerConfig, context::Observation, exchange::Action, observed::Observed,
+    };
+
+    #[test]
+    fn an_operation_that_panics_gives_up_its_call_and_pauses() {
+        let instant = Instant::now();
+        let cx = Context {
+            balancer: BalancerConfig::default(),
+            default_plugin: Default::default(),
+            newest: Observation::default(),
+            observed: Observed::new(instant),
+            now: instant,
+            unix_ms: 1,
+        };
+        let mut exchange = Exchange::default();
+        let progress = Progress::isolated(7, &cx, &mut exchange, |exchange| {
+            exchange.call(Job::Operation(7), Call::TellMeta(Change::Cancel(7)));
+            panic!("on purpose")
+        });
+        assert!(matches!(progress, Some(Progress { id: 7, waiting: Waiting::Pause, .. })));
+        assert!(matches!(
+            exchange.take_actions()[..],
+            [Action::Call(..), Action::Abandon(_), Action::Record(Metric::OperationRestarted)]
+        ));
+        assert_eq!(exchange.first_timer(), Some(instant + PAUSE_AFTER_PANIC));
+    }
 }

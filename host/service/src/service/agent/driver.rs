@@ -18,7 +18,10 @@ use tokio::{
 };
 
 use super::NodeAgent;
-use crate::{meta::META_GROUP, supervisor::supervise};
+use crate::{
+    meta::META_GROUP,
+    supervisor::{count_restart, supervise},
+};
 
 /// Between two checks of whether this node leads meta.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -125,6 +128,7 @@ impl Driver {
                 Action::Record(Metric::Decision { kind, reason }) => {
                     metrics.count_decision(kind, reason);
                 }
+                Action::Record(Metric::OperationRestarted) => count_restart("operation"),
                 Action::Record(Metric::Fenced { shard }) => metrics.count_fenced(&shard),
                 Action::Record(Metric::StuckOperations(count)) => {
                     metrics.set_stuck_operations(count)
