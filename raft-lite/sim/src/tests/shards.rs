@@ -5,12 +5,15 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use raft_kv_topology::{MergeId, Phase, ShardChange, ShardRecord};
+use raft_kv_topology::{
+    Allowance, MergeId, Phase, ShardChange, ShardRecord,
+    meta::{Begin, Change, Origin, Outcome, Request},
+};
 use raft_lite::{CommandOutcome, GroupId, MembershipChange, RequestError};
 
 use super::*;
 
-/// A storm in which groups are split and merged all the time, what controllers send comes
+/// A storm in which groups are split and merged all the time, changes of shards come
 /// late and again, and some nodes take long to apply changes.
 pub(super) fn shuffle_shards(seed: u64) -> Summary {
     let climate = Climate {
@@ -19,10 +22,11 @@ pub(super) fn shuffle_shards(seed: u64) -> Summary {
         split: 0.1,
         merge: 0.3,
         control: 0.8,
-        control_crash: 0.01,
+        control_deposed: 0.005,
         control_reads: 0.05,
         control_cancels: 0.003,
         control_wavers: 0.3,
+        control_late: 0.02,
         orders_again: 0.3,
         reboot: 0.002,
         cut: 0.004,
@@ -46,7 +50,35 @@ pub(super) fn shuffle_shards(seed: u64) -> Summary {
 /// that applied the absorb after that halted.
 #[test]
 fn no_absorb_is_proposed_for_a_source_whose_plugin_changed_meanwhile() {
-    run(5723, Options::default());
+    let (mut sim, _, _) = three(1);
+    let (target, source) = (sim.groups[0], split(&mut sim));
+    sim.settle();
+    let name = |group: GroupId| sim.meta.shards[&group].name.clone();
+    let request = Request::Merge { shard: name(target), sources: vec![name(source)] };
+    let begin = Change::Begin(Begin::new(request, 0, &Origin::Operator));
+    let id = sim.tell_meta(begin).unwrap().operation;
+    sim.await_steps("aligned", |sim| sim.meta.operations[&id].kind.step_name() == "prepare");
+    // The controller stands still, and then finds the target prepared.
+    sim.climate.control = 0.0;
+    let (merge, nodes) =
+        (sim.meta.operations[&id].merge(), sim.meta.nodes.keys().cloned().collect());
+    change(&mut sim, target, &ShardChange::Prepare { merge, nodes });
+    let (plugin, allowance) = ([1; 32], Allowance::default());
+    change(
+        &mut sim,
+        source,
+        &ShardChange::Activate { plugin, allowance, force: false, restores: None },
+    );
+    sim.await_steps("changed", |sim| {
+        let shards = &sim.meta.shards;
+        shards[&target].phase == (Phase::Prepared { merge }) && shards[&source].plugin == plugin
+    });
+    sim.climate.control = 1.0;
+    sim.await_steps("ended the merge", |sim| {
+        let mut records = sim.nodes.values().filter_map(|node| node.machine.record(source));
+        assert!(records.all(|record| !record.is_frozen()), "the source is frozen for an absorb");
+        sim.meta.operations[&id].outcome == Outcome::RolledBack
+    });
 }
 
 /// A deposed leader of a target that was still prepared had the finished merge cancelled.
