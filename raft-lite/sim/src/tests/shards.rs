@@ -84,7 +84,25 @@ fn no_absorb_is_proposed_for_a_source_whose_plugin_changed_meanwhile() {
 /// A deposed leader of a target that was still prepared had the finished merge cancelled.
 #[test]
 fn a_target_is_released_only_at_the_epoch_at_which_it_was_seen_prepared() {
-    shuffle_shards(243);
+    let (mut sim, _, _) = three(1);
+    let target = sim.groups[0];
+    let (source, absorb) = ready_to_absorb(&mut sim);
+    let (deposed, _) = sim.leader(target).unwrap();
+    // It runs no round, so it never hears of its successor.
+    sim.nodes.get_mut(&deposed).unwrap().speed = 0.0;
+    sim.await_steps("elected another leader", |sim| {
+        sim.nodes.iter().any(|(id, node)| *id != deposed && node.leads_settled(target))
+    });
+    change(&mut sim, target, &absorb);
+    sim.await_steps("absorbed", |sim| {
+        sim.nodes.values().any(|node| node.machine.replica(source).is_none())
+    });
+    assert!(sim.nodes[&deposed].leads_settled(target), "it has noticed");
+    // The invariants fail if its cancellation takes effect.
+    sim.climate.duties = 1.0;
+    (0..100).for_each(|_| sim.step());
+    sim.settle();
+    assert_eq!(sim.groups, [target]);
 }
 
 #[test]
@@ -224,18 +242,19 @@ fn a_voter_that_no_split_will_make_here_votes_and_gets_a_snapshot() {
     }
 }
 
-/// One of three nodes is away while a merge is carried out, and gets a snapshot of the target.
-pub(super) fn go_with_snapshot(seed: u64) {
-    let (mut sim, leader, away) = three(seed);
+/// Splits the first group, prepares it and freezes its child on all nodes, without an operation. Gives
+/// the child, and the change that absorbs it.
+fn ready_to_absorb(sim: &mut Sim) -> (GroupId, ShardChange) {
     let (target, merge) = (sim.groups[0], MergeId(1));
-    let source = split(&mut sim);
+    let (leader, _) = sim.leader(target).unwrap();
+    let source = split(sim);
     sim.await_steps("split", |sim| sim.nodes[&leader].leads_settled(source));
     sim.settle();
     let nodes: BTreeSet<String> = sim.meta.nodes.keys().cloned().collect();
     // Nobody undoes what no operation is about.
     sim.climate.duties = 0.0;
-    change(&mut sim, target, &ShardChange::Prepare { merge, nodes: nodes.clone() });
-    change(&mut sim, source, &ShardChange::Freeze { merge, target, nodes });
+    change(sim, target, &ShardChange::Prepare { merge, nodes: nodes.clone() });
+    change(sim, source, &ShardChange::Freeze { merge, target, nodes });
     let frozen = |node: &SimNode, group| match node.machine.record(group)?.phase {
         Phase::Frozen(frozen) => Some(frozen),
         _ => None,
@@ -246,9 +265,17 @@ pub(super) fn go_with_snapshot(seed: u64) {
             frozen(node, source).is_some() && node.machine.record(target).is_some_and(is_prepared)
         })
     });
-    sim.crash(away);
     let frozen_at = frozen(&sim.nodes[&leader], source).unwrap().index;
-    change(&mut sim, target, &ShardChange::Absorb { merge, source, frozen_at });
+    (source, ShardChange::Absorb { merge, source, frozen_at })
+}
+
+/// One of three nodes is away while a merge is carried out, and gets a snapshot of the target.
+pub(super) fn go_with_snapshot(seed: u64) {
+    let (mut sim, leader, away) = three(seed);
+    let target = sim.groups[0];
+    let (source, absorb) = ready_to_absorb(&mut sim);
+    sim.crash(away);
+    change(&mut sim, target, &absorb);
     sim.await_steps("absorbed", |sim| sim.nodes[&leader].machine.replica(source).is_none());
     let (leader, _) = sim.leader(target).unwrap();
     write_slowly(&mut sim, leader, 300);
