@@ -11,7 +11,7 @@ use raft_lite::NodeId;
 use super::{CallResult, Ticket};
 use crate::node::SimNode;
 
-/// A call without an answer for this long, in true time, is lost: its node may have crashed.
+/// A call without an answer for this long, in true time, is lost: its group may be unable to commit.
 const LOST_AFTER: Duration = Duration::from_secs(1);
 /// The controller waits three times as long for a silent node. Here every node that an operation needs
 /// comes back, so an operation that is stuck must show as such.

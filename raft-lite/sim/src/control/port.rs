@@ -1,7 +1,8 @@
 //! Performs a controller's call at the node where it has arrived.
 //!
 //! The simulated machine has no plugins and no sizes, and its disk is never full. Its reports carry no
-//! state hashes: the invariants compare those after every entry.
+//! state hashes: the invariants compare those after every entry. Meta is not told of a lost disk, so the
+//! controller takes a replica that was lost with it for one that is still to come.
 
 use raft_kv_controller::{
     Answer, Call, ChangeOutcome, ControlError, Look, Move, NextMove, next_move,
@@ -25,7 +26,8 @@ type Proposed = Result<Vec<CommandOutcome>, RequestError>;
 
 const NOT_LEADER: RequestError = RequestError::NotLeader { leader: None };
 
-/// The node is at work. `reply` is called once the outcome is known, unless the node crashes first.
+/// The node is at work. `reply` is called once the outcome is known, or with an error if the node
+/// crashes first.
 pub(super) fn perform(
     sim: &mut Sim,
     id: NodeId,
