@@ -32,11 +32,16 @@ use raft_lite::{MultiRaft, NodeId};
 
 use crate::{machine::Machine, metrics::Metrics, network::Network, storage::PluginId};
 
-pub use crate::{metrics::OperationKind, storage::SlotRange, wasm::MAX_MODULE_BYTES};
+pub use crate::{
+    meta::{Activation, Movement, Request as OperationRequest},
+    metrics::OperationKind,
+    storage::SlotRange,
+    wasm::MAX_MODULE_BYTES,
+};
 pub use admin::{
-    Activation, AdminFront, Checksum, ClusterView, FailedReplica, MemberStatus, NodeStatus,
-    NodeView, OperationRequest, OperationView, RebuildPreview, ReplicaView, ShardStatus,
-    ShardTrial, ShardView, Slots, TimeChange, UnavailableShard,
+    AdminFront, Checksum, ClusterView, FailedReplica, MemberStatus, NodeStatus, NodeView,
+    OperationView, RebuildPreview, ReplicaView, ShardStatus, ShardTrial, ShardView, Slots,
+    TimeChange, UnavailableShard, canary_of, split_request,
 };
 pub use admission::{Admission, Answers, Pacer, RequestLimits, Share, heavy_cpu_percent};
 pub use agent::{COPY_FILE, NodeAgent};

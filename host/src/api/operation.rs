@@ -12,26 +12,26 @@ pub(super) const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 /// Nobody waits longer for one answer.
 pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// An operation, as somebody asks for it.
-pub(super) struct Asked {
-    pub(super) request: OperationRequest,
-    /// What it is known by if it is sent again; one that nobody else has if it is 0.
-    pub(super) request_id: u64,
-    pub(super) within: Duration,
-}
-
-/// Begins an operation; gives it as it is at its end, or when the time is up.
+/// Begins an operation; gives it as it is at its end, or when the time is up. A request that is
+/// sent again is known by its `request_id`, unless that is 0.
 pub(super) async fn carry_out(
     admin: &AdminFront,
-    asked: Asked,
+    request: OperationRequest,
+    request_id: u64,
+    within: Duration,
 ) -> Result<OperationView, ServiceError> {
-    let Asked { request, request_id, within } = asked;
-    if let OperationRequest::AddNode { node, address } = request {
-        audit::describe(&format!("node {node} at {address}"));
-        return admin.add_node(node, address).await;
-    }
     let id = admin.begin(request, known_by(request_id)).await?;
     ended(admin, id, within).await
+}
+
+/// Registers a node that is to join. This is one step, so there is nothing to wait for.
+pub(super) async fn add_node(
+    admin: &AdminFront,
+    node: String,
+    address: String,
+) -> Result<OperationView, ServiceError> {
+    audit::describe(&format!("node {node} at {address}"));
+    admin.add_node(node, address).await
 }
 
 /// Brings a plugin to all nodes; gives the operation as above, and what the plugin is.

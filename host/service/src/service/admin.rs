@@ -24,11 +24,9 @@ use super::{
 };
 use crate::{machine::Machine, metrics::Metrics, network::Network};
 
-pub use activation::{Activation, ShardTrial};
+pub use activation::{ShardTrial, canary_of};
 pub use checksum::Checksum;
-pub use cluster::{
-    ClusterView, FailedReplica, NodeView, OperationRequest, OperationView, ShardView,
-};
+pub use cluster::{ClusterView, FailedReplica, NodeView, OperationView, ShardView, split_request};
 pub use readiness::UnavailableShard;
 pub use set_time::TimeChange;
 pub use status::{MemberStatus, NodeStatus, ShardStatus, Slots};

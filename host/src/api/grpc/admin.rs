@@ -14,13 +14,16 @@ use tonic::{Request, Response, Status, metadata::MetadataMap, service::Routes};
 use super::{
     super::{
         audit,
-        operation::{self, Asked, DEFAULT_WAIT, LONGEST_WAIT},
+        operation::{self, DEFAULT_WAIT, LONGEST_WAIT},
     },
     options,
     status::{name_oversized, oversized_message, oversized_module, status_of},
     until,
 };
-use crate::service::{AdminFront, MAX_MODULE_BYTES, OperationRequest, TimeChange, with_deadline};
+use crate::service::{
+    AdminFront, MAX_MODULE_BYTES, Movement, OperationRequest, TimeChange, split_request,
+    with_deadline,
+};
 
 /// Bytes of a request: a module, and room for the other fields.
 const MESSAGE_BYTES: usize = MAX_MODULE_BYTES + (1 << 20);
@@ -66,8 +69,8 @@ impl AdminApi {
         timeout_ms: u64,
         request_id: u64,
     ) -> Result<v1::ClusterOperation, Status> {
-        let asked = Asked { request, request_id, within: wait(timeout_ms) };
-        let operation = operation::carry_out(&self.admin, asked).await;
+        let operation =
+            operation::carry_out(&self.admin, request, request_id, wait(timeout_ms)).await;
         operation.map(wire::operation).map_err(status_of)
     }
 }
@@ -124,7 +127,7 @@ impl Admin for AdminApi {
         request: Request<v1::CreateShardRequest>,
     ) -> Answer<v1::OperationResponse> {
         let v1::CreateShardRequest { shard, nodes, timeout_ms, request_id } = request.into_inner();
-        let request = OperationRequest::CreateShard { shard, nodes };
+        let request = OperationRequest::Create { shard, nodes };
         self.carry_out(request, timeout_ms, request_id).await.map(answer)
     }
 
@@ -133,7 +136,7 @@ impl Admin for AdminApi {
         request: Request<v1::DeleteShardRequest>,
     ) -> Answer<v1::OperationResponse> {
         let v1::DeleteShardRequest { shard, force, timeout_ms, request_id } = request.into_inner();
-        let request = OperationRequest::DeleteShard { shard, force };
+        let request = OperationRequest::Delete { shard, force };
         self.carry_out(request, timeout_ms, request_id).await.map(answer)
     }
 
@@ -143,7 +146,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::OperationResponse> {
         let v1::MigrateShardRequest { shard, from, to, timeout_ms, request_id } =
             request.into_inner();
-        let request = OperationRequest::Migrate { shard, from, to };
+        let request = OperationRequest::Move { shard, movement: Movement::Migrate { from, to } };
         self.carry_out(request, timeout_ms, request_id).await.map(answer)
     }
 
@@ -153,7 +156,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::OperationResponse> {
         let v1::SplitShardRequest { shard, new_shards, timeout_ms, request_id } =
             request.into_inner();
-        let request = OperationRequest::Split { shard, new_shards };
+        let request = split_request(shard, &new_shards).map_err(status_of)?;
         self.carry_out(request, timeout_ms, request_id).await.map(answer)
     }
 
@@ -178,7 +181,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::OperationResponse> {
         let v1::MergeShardsRequest { sources, target, timeout_ms, request_id } =
             request.into_inner();
-        let request = OperationRequest::Merge { sources, target };
+        let request = OperationRequest::Merge { shard: target, sources };
         self.carry_out(request, timeout_ms, request_id).await.map(answer)
     }
 
@@ -187,7 +190,7 @@ impl Admin for AdminApi {
         request: Request<v1::ReplicaRequest>,
     ) -> Answer<v1::ReplicaResponse> {
         let v1::ReplicaRequest { shard, node, timeout_ms, request_id } = request.into_inner();
-        let request = OperationRequest::AddReplica { shard, node };
+        let request = OperationRequest::Move { shard, movement: Movement::Add { to: node } };
         self.carry_out(request, timeout_ms, request_id).await.map(replica_answer)
     }
 
@@ -196,7 +199,7 @@ impl Admin for AdminApi {
         request: Request<v1::ReplicaRequest>,
     ) -> Answer<v1::ReplicaResponse> {
         let v1::ReplicaRequest { shard, node, timeout_ms, request_id } = request.into_inner();
-        let request = OperationRequest::RemoveReplica { shard, node };
+        let request = OperationRequest::Move { shard, movement: Movement::Remove { from: node } };
         self.carry_out(request, timeout_ms, request_id).await.map(replica_answer)
     }
 
@@ -204,9 +207,9 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::AddNodeRequest>,
     ) -> Answer<v1::OperationResponse> {
-        let v1::AddNodeRequest { node_id, address, timeout_ms, request_id } = request.into_inner();
-        let request = OperationRequest::AddNode { node: node_id, address };
-        self.carry_out(request, timeout_ms, request_id).await.map(answer)
+        let v1::AddNodeRequest { node_id, address, .. } = request.into_inner();
+        let operation = operation::add_node(&self.admin, node_id, address).await;
+        operation.map(wire::operation).map(answer).map_err(status_of)
     }
 
     async fn remove_node(
@@ -261,7 +264,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::PluginResponse> {
         let v1::RollBackPluginRequest { name, shards, force, timeout_ms, request_id } =
             request.into_inner();
-        let request = OperationRequest::RollBackPlugin { name, shards, force };
+        let request = OperationRequest::RollBackPlugin { plugin: name, shards, force };
         self.carry_out(request, timeout_ms, request_id).await.map(plugin_answer)
     }
 

@@ -20,15 +20,15 @@ use tokio::{sync::Semaphore, time::timeout};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
 
 use super::{
-    super::operation::{self, Asked, DEFAULT_WAIT},
+    super::operation::{self, DEFAULT_WAIT},
     Answer, AtAdmin,
     error::ApiError,
     extract::parameters,
     routes::Routes,
 };
 use crate::service::{
-    AdminFront, ClusterView, NodeView, OperationRequest, OperationView, ServiceError, ShardView,
-    TimeChange,
+    AdminFront, ClusterView, Movement, NodeView, OperationRequest, OperationView, ServiceError,
+    ShardView, TimeChange, split_request,
 };
 use answer::{NodeList, OperationList, RebuildAnswer, ShardList, Transferred, Transferring};
 use request::{
@@ -162,7 +162,7 @@ async fn create_shard(
     Sent(body): Sent<CreateShard>,
 ) -> Answer {
     let CreateShard { shard_id, nodes } = body;
-    carry_out(&admin, OperationRequest::CreateShard { shard: shard_id, nodes }, terms).await
+    carry_out(&admin, OperationRequest::Create { shard: shard_id, nodes }, terms).await
 }
 
 /// Deletes a shard.
@@ -178,7 +178,7 @@ async fn delete_shard(
     uri: Uri,
 ) -> Answer {
     let Force { force } = parameters(&uri)?;
-    carry_out(&admin, OperationRequest::DeleteShard { shard, force }, terms).await
+    carry_out(&admin, OperationRequest::Delete { shard, force }, terms).await
 }
 
 /// Moves a replica to another node.
@@ -195,7 +195,8 @@ async fn migrate_shard(
     Sent(body): Sent<Migrate>,
 ) -> Answer {
     let Migrate { from, to } = body;
-    carry_out(&admin, OperationRequest::Migrate { shard, from, to }, terms).await
+    let movement = Movement::Migrate { from, to };
+    carry_out(&admin, OperationRequest::Move { shard, movement }, terms).await
 }
 
 /// Splits a shard in two.
@@ -212,7 +213,7 @@ async fn split_shard(
     Sent(body): Sent<Split>,
 ) -> Answer {
     let Split { new_shards } = body;
-    carry_out(&admin, OperationRequest::Split { shard, new_shards }, terms).await
+    carry_out(&admin, split_request(shard, &new_shards)?, terms).await
 }
 
 /// Rebuilds a shard that cannot elect a leader from one of its replicas.
@@ -247,7 +248,7 @@ async fn rebuild_shard(
 )]
 async fn merge_shards(State(admin): AtAdmin, terms: Terms, Sent(body): Sent<Merge>) -> Answer {
     let Merge { sources, target } = body;
-    carry_out(&admin, OperationRequest::Merge { sources, target }, terms).await
+    carry_out(&admin, OperationRequest::Merge { shard: target, sources }, terms).await
 }
 
 /// Transfers a shard's leadership. This is not recorded as an operation.
@@ -316,7 +317,8 @@ async fn add_replica(
     terms: Terms,
     Sent(AddReplica { node }): Sent<AddReplica>,
 ) -> Answer {
-    carry_out(&admin, OperationRequest::AddReplica { shard, node }, terms).await
+    let movement = Movement::Add { to: node };
+    carry_out(&admin, OperationRequest::Move { shard, movement }, terms).await
 }
 
 /// Removes a replica.
@@ -330,7 +332,8 @@ async fn remove_replica(
     InPath((shard, node)): InPath<(String, String)>,
     terms: Terms,
 ) -> Answer {
-    carry_out(&admin, OperationRequest::RemoveReplica { shard, node }, terms).await
+    let movement = Movement::Remove { from: node };
+    carry_out(&admin, OperationRequest::Move { shard, movement }, terms).await
 }
 
 /// Registers a node that is to join.
@@ -340,9 +343,9 @@ async fn remove_replica(
     request_body = JoinNode,
     responses((status = 200, body = OperationView))
 )]
-async fn add_node(State(admin): AtAdmin, terms: Terms, Sent(body): Sent<JoinNode>) -> Answer {
+async fn add_node(State(admin): AtAdmin, _: Terms, Sent(body): Sent<JoinNode>) -> Answer {
     let JoinNode { node_id, address } = body;
-    carry_out(&admin, OperationRequest::AddNode { node: node_id, address }, terms).await
+    Ok(Json(operation::add_node(&admin, node_id, address).await?).into_response())
 }
 
 /// Moves all replicas off a node and removes it.
@@ -430,7 +433,7 @@ async fn awaited(
 ) -> Result<(StatusCode, OperationView), ApiError> {
     // A token that is used again for another request must not hide that request.
     let request_id = token.request_id(format!("{request:?}").as_bytes());
-    standing(operation::carry_out(admin, Asked { request, request_id, within }).await?)
+    standing(operation::carry_out(admin, request, request_id, within).await?)
 }
 
 /// An operation that is over or goes on, and the status that says so; one that was rolled back is

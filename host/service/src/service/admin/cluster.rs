@@ -13,14 +13,13 @@ use raft_lite::{GroupId, NodeId};
 
 use super::{
     AdminFront,
-    activation::Activation,
     readiness::{UnavailableShard, why_unavailable},
     status::Slots,
 };
 use crate::{
     meta::{
-        Begin, Change, META_GROUP, META_NAME, MetaState, Movement, Operation, Origin, PutNode,
-        REPLICAS, Request, check_node_id,
+        Begin, Change, META_GROUP, META_NAME, MetaState, Operation, Origin, PutNode, REPLICAS,
+        Request, check_node_id,
     },
     service::{ServiceError, agent::survey, caller, plugins::Plugin},
     storage::{Phase, ShardDescriptor, ShardRecord, node_number},
@@ -33,94 +32,6 @@ pub use view::{ClusterView, FailedReplica, NodeView, OperationView, ShardView};
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
 /// How long the leader is looked for that is to hand over.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(8);
-
-/// What can be asked for.
-#[derive(Clone, Debug)]
-pub enum OperationRequest {
-    /// A new shard on these nodes; on those with the fewest replicas if none is named.
-    CreateShard {
-        /// Its name.
-        shard: String,
-        /// The nodes.
-        nodes: Vec<String>,
-    },
-    /// A shard goes.
-    DeleteShard {
-        /// Its name.
-        shard: String,
-        /// Even if there is data in it.
-        force: bool,
-    },
-    /// A shard without a leader is rebuilt from one of its replicas.
-    RebuildShard {
-        /// Its name.
-        shard: String,
-        /// The node with that replica.
-        from: String,
-        /// Nodes that can not be reached are gone for good.
-        force: bool,
-    },
-    /// A replica moves.
-    Migrate {
-        /// The shard.
-        shard: String,
-        /// The node it leaves.
-        from: String,
-        /// The node it comes to.
-        to: String,
-    },
-    /// A shard becomes two.
-    Split {
-        /// The shard.
-        shard: String,
-        /// The names of both afterwards, its own among them.
-        new_shards: Vec<String>,
-    },
-    /// Shards become one.
-    Merge {
-        /// Their names.
-        sources: Vec<String>,
-        /// The name of the one that stays.
-        target: String,
-    },
-    /// A replica more.
-    AddReplica {
-        /// The shard.
-        shard: String,
-        /// The node that gets it.
-        node: String,
-    },
-    /// A replica less.
-    RemoveReplica {
-        /// The shard.
-        shard: String,
-        /// The node that has it.
-        node: String,
-    },
-    /// A node more, which joins then.
-    AddNode {
-        /// Its id.
-        node: String,
-        /// `host:port` that it will be reached at.
-        address: String,
-    },
-    /// A node gives up its replicas, and goes.
-    RemoveNode {
-        /// Its id.
-        node: String,
-    },
-    /// Shards run another plugin.
-    ActivatePlugin(Activation),
-    /// Shards run again what they ran before.
-    RollBackPlugin {
-        /// What the plugin calls itself that they run.
-        name: String,
-        /// Their names; none for all.
-        shards: Vec<String>,
-        /// Even if nobody carries the state over.
-        force: bool,
-    },
-}
 
 impl AdminFront {
     /// The cluster as it is now. Asks all nodes: not for a hot path.
@@ -244,12 +155,7 @@ impl AdminFront {
     /// # Errors
     /// If what is named does not exist, or it can not be as things are; nothing has changed
     /// then.
-    pub async fn begin(
-        &self,
-        request: OperationRequest,
-        request_id: u64,
-    ) -> Result<u64, ServiceError> {
-        let mut request = request_of(request)?;
+    pub async fn begin(&self, mut request: Request, request_id: u64) -> Result<u64, ServiceError> {
         if request.shard() == Some(META_NAME) {
             let message =
                 format!("{META_NAME} keeps the cluster itself, and is looked after by it");
@@ -402,50 +308,22 @@ fn no_operation(id: u64) -> ServiceError {
     ServiceError::NotFound { what: "operation".to_owned(), name: id.to_string() }
 }
 
-fn request_of(request: OperationRequest) -> Result<Request, ServiceError> {
-    Ok(match request {
-        OperationRequest::CreateShard { shard, nodes } => Request::Create { shard, nodes },
-        OperationRequest::DeleteShard { shard, force } => Request::Delete { shard, force },
-        OperationRequest::RebuildShard { shard, from, force } => {
-            Request::RebuildShard { shard, from, force }
-        }
-        OperationRequest::Migrate { shard, from, to } => {
-            Request::Move { shard, movement: Movement::Migrate { from, to } }
-        }
-        OperationRequest::Split { shard, new_shards } => {
-            let others: Vec<&String> = new_shards.iter().filter(|name| **name != shard).collect();
-            let [new_shard] = others.as_slice() else {
-                let limit = "the shard's own name and a new one";
-                let message = format!("new_shards has to hold two names: {shard} and a new one");
-                return Err(ServiceError::invalid("new_shards", limit, &message));
-            };
-            if new_shards.len() != 2 {
-                let message = format!("new_shards has to hold two names: {shard} and a new one");
-                return Err(ServiceError::invalid("new_shards", "two names", &message));
-            }
+/// The request to split `shard`, from the names of both shards afterwards.
+///
+/// # Errors
+/// Unless `new_shards` holds the shard's own name and one other.
+pub fn split_request(shard: String, new_shards: &[String]) -> Result<Request, ServiceError> {
+    let others: Vec<&String> = new_shards.iter().filter(|name| **name != shard).collect();
+    let limit = match others.as_slice() {
+        [new_shard] if new_shards.len() == 2 => {
             let new_shard = (*new_shard).clone();
-            Request::Split { shard, new_shard }
+            return Ok(Request::Split { shard, new_shard });
         }
-        OperationRequest::Merge { sources, target } => Request::Merge { shard: target, sources },
-        OperationRequest::AddReplica { shard, node } => {
-            Request::Move { shard, movement: Movement::Add { to: node } }
-        }
-        OperationRequest::RemoveReplica { shard, node } => {
-            Request::Move { shard, movement: Movement::Remove { from: node } }
-        }
-        OperationRequest::RemoveNode { node } => Request::RemoveNode { node },
-        OperationRequest::AddNode { .. } => {
-            return Err(ServiceError::invalid(
-                "request",
-                "an operation",
-                "nodes are added at once",
-            ));
-        }
-        OperationRequest::ActivatePlugin(activation) => Request::ActivatePlugin(activation.terms()),
-        OperationRequest::RollBackPlugin { name, shards, force } => {
-            Request::RollBackPlugin { plugin: name, shards, force }
-        }
-    })
+        [_] => "two names",
+        _ => "the shard's own name and a new one",
+    };
+    let message = format!("new_shards has to hold two names: {shard} and a new one");
+    Err(ServiceError::invalid("new_shards", limit, &message))
 }
 
 fn operation_view(operation: &Operation) -> OperationView {

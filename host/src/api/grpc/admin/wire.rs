@@ -5,7 +5,7 @@ use raft_kv_proto::v1;
 use crate::service::{
     Activation, ActiveShard, ClusterView, FailedReplica, MemberStatus, NodeStatus, NodeView,
     OperationView, Plugin, PluginView, RebuildPreview, ReplicaView, ShardStatus, ShardTrial,
-    ShardView, Slots,
+    ShardView, Slots, canary_of,
 };
 
 pub(super) fn status(status: NodeStatus) -> v1::StatusResponse {
@@ -167,11 +167,10 @@ pub(super) fn plugin_view(plugin: PluginView) -> v1::PluginView {
 
 pub(super) fn activation(request: v1::ActivatePluginRequest) -> Activation {
     Activation {
-        name: request.name,
+        plugin: request.name,
         version: request.version,
         shards: request.shards,
-        canary: request.canary,
-        canary_ms: request.canary_ms,
+        canary: canary_of(request.canary, request.canary_ms),
         fuel: request.fuel,
         memory_bytes: request.memory_bytes,
         force: request.force,

@@ -23,7 +23,9 @@ use crate::{
         operation,
     },
     bounds::Bound,
-    service::{Activation, MAX_MODULE_BYTES, OperationRequest, OperationView, ServiceError},
+    service::{
+        Activation, MAX_MODULE_BYTES, OperationRequest, OperationView, ServiceError, canary_of,
+    },
 };
 
 #[derive(utoipa::OpenApi)]
@@ -185,11 +187,10 @@ async fn activate(
 ) -> Answer {
     let Shards(shards) = body.shards;
     let activation = Activation {
-        name,
+        plugin: name,
         version: body.version,
         shards,
-        canary: body.canary,
-        canary_ms: body.canary_time.map_or(Ok(0), Period::milliseconds)?,
+        canary: canary_of(body.canary, body.canary_time.map_or(Ok(0), Period::milliseconds)?),
         fuel: body.fuel,
         memory_bytes: body.memory_bytes,
         force: body.force,
@@ -216,7 +217,7 @@ async fn roll_back(
     terms: Terms,
     Sent(RollBack { shards: Shards(shards), force }): Sent<RollBack>,
 ) -> Answer {
-    carry_out(&admin, OperationRequest::RollBackPlugin { name, shards, force }, terms).await
+    carry_out(&admin, OperationRequest::RollBackPlugin { plugin: name, shards, force }, terms).await
 }
 
 /// Deletes a version that no shard needs. This is one step, which `timeout` does not limit.
