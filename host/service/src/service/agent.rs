@@ -9,6 +9,7 @@ mod moves;
 mod orders;
 mod plugins;
 mod port;
+mod walk;
 
 use std::sync::Arc;
 

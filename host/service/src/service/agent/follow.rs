@@ -14,15 +14,17 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{NodeAgent, port::change_now};
+use super::{
+    NodeAgent,
+    port::change_now,
+    walk::{INTERVAL, Walk},
+};
 use crate::{
     machine::{Refusal, ShardChange},
     meta::{Change, EndShard, MetaState, Observe, PutNode},
     storage::{Frozen, Phase, ShardDescriptor, ShardRecord, write_durably},
 };
 
-/// Between two looks at what has to be done.
-const INTERVAL: Duration = Duration::from_millis(200);
 /// After an announcement that failed.
 const PAUSE: Duration = Duration::from_millis(100);
 /// So long a shard's leader waits for an answer.
@@ -79,36 +81,38 @@ impl NodeAgent {
         }
     }
 
-    /// Looks after this node's replicas, every little while and when something changes.
+    /// Looks after this node's replicas when something changes, and while something is pending.
     pub async fn keep_shards(self: Arc<Self>) {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
         let mut last_error = String::new();
         loop {
             let copy = copies.borrow_and_update().clone();
             records.borrow_and_update();
-            self.introduce(&copy, &mut last_error).await;
-            self.announce(&copy).await;
-            self.end_retired(&copy).await;
-            self.remove_orphans(&copy);
+            let mut walk = Walk::default();
+            self.introduce(&copy, &mut last_error, &mut walk).await;
+            self.announce(&copy, &mut walk).await;
+            self.end_retired(&copy, &mut walk).await;
+            self.remove_orphans(&copy, &mut walk);
             let look_again = async {
                 tokio::select! {
                     changed = copies.changed() => changed.is_ok(),
                     changed = records.changed() => changed.is_ok(),
                 }
             };
-            if let Ok(false) = timeout(INTERVAL, look_again).await {
+            if let Ok(false) = timeout(walk.pause(), look_again).await {
                 return;
             }
         }
     }
 
     /// Says where this node is, and which data folder it has, if that is news.
-    async fn introduce(&self, copy: &MetaState, last_error: &mut String) {
+    async fn introduce(&self, copy: &MetaState, last_error: &mut String, walk: &mut Walk) {
         let (node, folder) = (&self.info.node_id, self.network.folder());
         let Some(known) = copy.nodes.get(node) else { return };
         if (known.folder, known.address.as_str()) == (Some(folder), self.info.address.as_str()) {
             return;
         }
+        walk.note_pending();
         let address = self.info.address.clone();
         let put = PutNode {
             node: node.clone(),
@@ -129,17 +133,17 @@ impl NodeAgent {
     }
 
     /// Tells the cluster what the logs of the shards that this node leads decided.
-    async fn announce(&self, copy: &MetaState) {
+    async fn announce(&self, copy: &MetaState, walk: &mut Walk) {
         let is_news = |record: &ShardRecord| {
             let known = copy.shards.get(&record.group);
-            known.is_none_or(|known| known.epoch < record.epoch)
-                && !copy.has_ended(record.group)
-                // Its slots may be with the group that is founded from it, which nobody knows yet.
-                && !self.raft.is_halted(record.group)
+            known.is_none_or(|known| known.epoch < record.epoch) && !copy.has_ended(record.group)
         };
         let replicas = self.machine.replicas();
-        let news: Vec<&ShardRecord> =
+        let mut news: Vec<&ShardRecord> =
             replicas.iter().map(|shard| shard.record()).filter(|record| is_news(record)).collect();
+        walk.note_pending_if(!news.is_empty());
+        // A halted replica's slots may be with the group that is founded from it, which nobody knows yet.
+        news.retain(|record| !self.raft.is_halted(record.group));
         // A split's child may have no leader yet: its parent's speaks for it.
         if !news.iter().any(|record| self.raft.leads_settled(record.group)) {
             return;
@@ -153,11 +157,13 @@ impl NodeAgent {
     }
 
     /// Tells the cluster of shards that are being deleted by nobody any more: their logs have decided it.
-    async fn end_retired(&self, copy: &MetaState) {
+    async fn end_retired(&self, copy: &MetaState, walk: &mut Walk) {
         for shard in self.machine.shards() {
             let record = shard.record();
             let group = record.group;
-            if record.phase == Phase::Retired
+            let is_retired = record.phase == Phase::Retired;
+            walk.note_pending_if(is_retired);
+            if is_retired
                 && self.raft.leads_settled(group)
                 && copy.shards.get(&group).is_some_and(|known| known.epoch >= record.epoch)
                 && copy.operation_on(group).is_none()
@@ -172,7 +178,7 @@ impl NodeAgent {
     }
 
     /// Removes replicas that the cluster knows to be no more.
-    fn remove_orphans(&self, copy: &MetaState) {
+    fn remove_orphans(&self, copy: &MetaState, walk: &mut Walk) {
         let replicas = self.machine.replicas();
         let records = || replicas.iter().map(|shard| shard.record());
         for record in records() {
@@ -180,11 +186,15 @@ impl NodeAgent {
             let is_over =
                 copy.has_ended(group) && copy.is_of_no_use(record, self.info.number, records());
             if is_over {
+                // A full inbox drops the request.
+                walk.note_pending();
                 self.raft.remove_replica(group, replica);
             } else if let Some(known) = copy.shards.get(&group)
                 && known.epoch > record.epoch
                 && known.membership.was_removed(replica)
             {
+                // The voters have to confirm it.
+                walk.note_pending();
                 let members = known.membership.clone();
                 self.raft.replica_was_removed(group, replica, members, known.epoch);
             }
@@ -200,10 +210,12 @@ impl NodeAgent {
         loop {
             records.borrow_and_update();
             let copy = self.meta.copy().clone();
-            let late = self.held_up(&copy, &mut since);
+            let mut walk = Walk::default();
+            let late = self.held_up(&copy, &mut since, &mut walk);
             let ending = late.iter().map(|record| self.end_merge(&copy, record));
             futures::future::join_all(ending).await;
-            if let Ok(Err(_)) = timeout(INTERVAL, records.changed()).await {
+            // The copy matters only to shards that are pending, so its changes need not wake this task.
+            if let Ok(Err(_)) = timeout(walk.pause(), records.changed()).await {
                 return;
             }
         }
@@ -214,10 +226,12 @@ impl NodeAgent {
         &self,
         copy: &MetaState,
         since: &mut BTreeMap<GroupId, (Phase, Instant)>,
+        walk: &mut Walk,
     ) -> Vec<ShardDescriptor> {
         let (now, mut frozen_since, mut late) = (Instant::now(), BTreeMap::new(), Vec::new());
         for shard in self.machine.shards() {
             let record = shard.record();
+            walk.note_pending_if(!matches!(record.phase, Phase::Serving | Phase::Retired));
             let is_late = match record.phase {
                 Phase::Serving | Phase::Retired => continue,
                 _ if !self.raft.leads_settled(record.group) => continue,
