@@ -1,3 +1,5 @@
+mod at_once;
+
 use raft_kv_formats::peer::{NodeReport, ReplicaReport};
 use raft_kv_topology::{
     Slot, SlotRange,
@@ -204,6 +206,7 @@ fn a_cluster_that_is_well_is_left_alone() {
 #[test]
 fn operations_that_nothing_comes_of_keep_the_balancer_from_nothing() {
     let mut scene = Scene::new(5, &[&[1, 2, 3], &[1, 2, 3], &[1, 2, 4]]);
+    scene.sizes = [(1, 200 * MIB), (2, 200 * MIB)].into();
     for shard in ["shard_0", "shard_1"] {
         let request = migrate(shard, "node1", "node5");
         scene.begin(request, Origin::Balancer("node1 has more".into()));
@@ -435,7 +438,7 @@ fn a_node_is_emptied_without_giving_up_replicas_that_have_a_place() {
     };
     let shards: &[&[u64]] = &[&[1, 2, 3], &[1, 2, 3], &[1, 2, 3]];
     let mut scene = Scene::new(4, shards);
-    let moves = ["migrate shard_0 from node1 to node4", "migrate shard_1 from node1 to node4"];
+    let moves = [0, 1, 2].map(|n| format!("migrate shard_{n} from node1 to node4"));
     assert_eq!(drains(&mut scene).0, moves);
 
     let mut full = Scene::new(4, shards);
@@ -446,8 +449,7 @@ fn a_node_is_emptied_without_giving_up_replicas_that_have_a_place() {
     assert_eq!(obstacle.as_deref(), Some("no other node has room for a replica of shard_2"));
 
     // There is no fourth node, and will be none.
-    let removed =
-        ["remove the replica of shard_0 on node1", "remove the replica of shard_1 on node1"];
+    let removed = [0, 1, 2].map(|n| format!("remove the replica of shard_{n} on node1"));
     assert_eq!(drains(&mut Scene::new(3, shards)).0, removed);
 
     // Who has just begun to look does not know yet who is there.
