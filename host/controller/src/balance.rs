@@ -24,6 +24,7 @@ use raft_kv_topology::{
 use raft_lite::GroupId;
 
 use crate::{
+    budget::Budget,
     call::{Call, FIND_WITHIN},
     context::Context,
     exchange::{Exchange, Job, Metric, Reply},
@@ -33,8 +34,6 @@ use crate::{
 
 use sizes::Load;
 
-/// Operations of its own that run at once.
-const AT_ONCE: usize = 2;
 /// An operation of which nothing comes for longer than a node may be silent takes up
 /// nobody's place any more.
 const SILENCES: u32 = 3;
@@ -165,7 +164,7 @@ impl Balancer {
         let is_own = |o: &&Operation| {
             o.is_running() && o.is_automatic() && observed.waits.idle(o.id, now) < stuck_after
         };
-        let is_busy = copy.operations.values().filter(is_own).count() >= AT_ONCE;
+        let budget = Budget::of(copy.operations.values().filter(is_own), observed, copy, now);
         let is_free = |shard: &&ShardDescriptor| {
             shard.may_change()
                 && copy.operation_on(shard.group).is_none()
@@ -187,7 +186,13 @@ impl Balancer {
         ];
         // An imbalance that has ended counts from zero the next time.
         self.since.retain(|what, _| wrong.contains(what));
-        decisions.into_iter().flatten().next().filter(|_| !is_busy)
+        let decision = decisions.into_iter().flatten().next()?;
+        let moved = match &decision {
+            Decision::Begin(Request::Move { shard, .. }, ..) => copy.shard_named(shard).ok(),
+            _ => None,
+        };
+        let bytes = moved.and_then(|shard| observed.bytes_to_move(shard, now));
+        budget.admits(bytes).then_some(decision)
     }
 
     /// Whether something has been wrong for a while; it is noted that it is.

@@ -13,14 +13,13 @@ use raft_kv_topology::{
 
 use crate::{
     attempt::{Asks, Attempt, Next, ask, done, undone, wait},
+    budget::Budget,
     call::Call,
     error::ControlError,
     exchange::Reply,
-    observed::Observed,
+    observed::{Observed, Planned},
 };
 
-/// Operations that empty a node at once.
-const AT_ONCE: usize = 2;
 /// The pause before a move that was rolled back is begun again.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
@@ -117,16 +116,25 @@ impl Observed {
             let is_other = !is_removal && o.kind.source_node() == Some(node);
             is_other && o.is_running() && self.waits.idle(o.id, now) < stuck_after
         };
-        let under_way = copy.operations.values().filter(is_under_way).count();
+        let under_way = copy.operations.values().filter(is_under_way);
+        let mut budget = Budget::of(under_way, self, copy, now);
         let free = copy.shards_on(node).filter(|shard| copy.operation_on(shard.group).is_none());
         let (mut requests, mut obstacle) = (Vec::new(), None);
+        let mut planned = Vec::new();
         for shard in free {
-            if under_way + requests.len() >= AT_ONCE {
+            if !budget.admits(Some(0)) {
                 break;
             }
-            match self.drain_of(copy, shard, node, now) {
+            let bytes = self.bytes_to_move(shard, now);
+            match self.drain_of(copy, shard, node, &planned, now) {
+                Ok(_) if !budget.admits(bytes) => break,
                 Ok(movement) => {
-                    requests.push(Request::Move { shard: shard.name.clone(), movement })
+                    budget.add(bytes);
+                    if let Some(to) = movement.to() {
+                        let (to, bytes) = (to.to_owned(), bytes.unwrap_or(0));
+                        planned.push(Planned { group: shard.group, to, bytes });
+                    }
+                    requests.push(Request::Move { shard: shard.name.clone(), movement });
                 }
                 Err(reason) => obstacle = Some(reason),
             }
@@ -140,13 +148,14 @@ impl Observed {
         copy: &MetaState,
         shard: &ShardDescriptor,
         node: &str,
+        planned: &[Planned],
         now: Instant,
     ) -> Result<Movement, String> {
         let name = &shard.name;
         if !self.is_led(shard, now) {
             return Err(format!("{name} has no leader"));
         }
-        if let Some(to) = self.best_node(copy, shard, now) {
+        if let Some(to) = self.best_node_after(copy, shard, planned, now) {
             return Ok(Movement::Migrate { from: node.to_owned(), to });
         }
         // A replica on a node that is down is not worth waiting for.

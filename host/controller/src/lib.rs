@@ -14,6 +14,7 @@
 mod activate;
 mod attempt;
 mod balance;
+mod budget;
 mod call;
 mod context;
 mod controller;

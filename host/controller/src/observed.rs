@@ -8,7 +8,7 @@ use std::{
 
 use raft_kv_formats::peer::{NodeReport, ReplicaReport};
 use raft_kv_topology::{
-    ShardDescriptor, ShardRecord,
+    ShardDescriptor, ShardRecord, SlotRange,
     meta::{META_GROUP, MetaState, Outcome},
     node_number,
 };
@@ -53,6 +53,7 @@ pub(crate) struct ReplicaSeen {
     pub(crate) replica: ReplicaId,
     /// The shard's epoch there, to which everything else here belongs.
     epoch: Epoch,
+    slots: Vec<SlotRange>,
     pub(crate) leads: bool,
     bytes: u64,
     applied: u64,
@@ -61,6 +62,13 @@ pub(crate) struct ReplicaSeen {
     rate: f64,
     /// Why it does not work; empty if it does.
     pub(crate) halted: String,
+}
+
+/// A replica that is about to be moved to a node.
+pub(crate) struct Planned {
+    pub(crate) group: GroupId,
+    pub(crate) to: String,
+    pub(crate) bytes: u64,
 }
 
 impl Report {
@@ -80,6 +88,7 @@ impl Report {
             let seen = ReplicaSeen {
                 replica: record.local.replica,
                 epoch: record.epoch,
+                slots: record.slots.clone(),
                 leads: report.leads,
                 bytes: report.bytes,
                 applied: report.applied_index,
@@ -193,6 +202,13 @@ impl Observed {
         self.replicas(shard, now).map(|replica| replica.bytes).max()
     }
 
+    /// Bytes that a move of a shard copies, if a node reported them for its present slots. The epoch does
+    /// not matter here: each step of a move raises it, and leaves the data as it is.
+    pub(crate) fn bytes_to_move(&self, shard: &ShardDescriptor, now: Instant) -> Option<u64> {
+        let replicas = shard.nodes.values().filter_map(|node| self.replica(node, shard.group, now));
+        replicas.filter(|replica| replica.slots == shard.slots).map(|replica| replica.bytes).max()
+    }
+
     /// Operations that a shard answers a second, if that is known since it changed.
     pub(crate) fn rate_of(&self, shard: &ShardDescriptor, now: Instant) -> Option<f64> {
         self.replicas(shard, now).map(|replica| replica.rate).reduce(|sum, rate| sum + rate)
@@ -233,7 +249,7 @@ impl Observed {
         shard: &ShardDescriptor,
         now: Instant,
     ) -> bool {
-        self.has_room(copy, node, self.bytes_of(shard, now).unwrap_or(0), now)
+        self.has_room(copy, node, self.bytes_to_move(shard, now).unwrap_or(0), now)
     }
 
     /// Replicas that are on their way to the node need room as well.
@@ -248,7 +264,8 @@ impl Observed {
     fn coming_to(&self, copy: &MetaState, node: &str, now: Instant) -> u64 {
         let running = copy.operations.values().filter(|operation| operation.is_running());
         let groups = running.filter_map(|operation| operation.kind.brings_to(node));
-        groups.filter_map(|group| self.bytes_of(copy.shards.get(&group)?, now)).sum()
+        let sizes = groups.filter_map(|group| self.bytes_to_move(copy.shards.get(&group)?, now));
+        sizes.fold(0, u64::saturating_add)
     }
 
     /// Why a node has no room for a replica of a shard, or of a new one. `None` if it has, or is silent.
@@ -259,7 +276,7 @@ impl Observed {
         shard: Option<&ShardDescriptor>,
         now: Instant,
     ) -> Option<String> {
-        let bytes = shard.and_then(|shard| self.bytes_of(shard, now)).unwrap_or(0);
+        let bytes = shard.and_then(|shard| self.bytes_to_move(shard, now)).unwrap_or(0);
         let needed = self.coming_to(copy, node, now).saturating_add(bytes);
         let report = self.report(node, now).filter(|report| !report.fits(needed))?;
         Some(match report.disk_full {
@@ -280,14 +297,33 @@ impl Observed {
         shard: &ShardDescriptor,
         now: Instant,
     ) -> Option<String> {
+        self.best_node_after(copy, shard, &[], now)
+    }
+
+    /// The best node once the `planned` moves, which meta does not list yet, have begun.
+    pub(crate) fn best_node_after(
+        &self,
+        copy: &MetaState,
+        shard: &ShardDescriptor,
+        planned: &[Planned],
+        now: Instant,
+    ) -> Option<String> {
         let has = |node: &str| shard.nodes.values().any(|on| on == node);
         let load = |node: &str| match shard.group {
             META_GROUP => 0,
-            _ => copy.replicas_on(node),
+            _ => {
+                let more = planned.iter().filter(|p| p.to == node && p.group != META_GROUP);
+                copy.replicas_on(node) + more.count()
+            }
+        };
+        let bytes = self.bytes_to_move(shard, now).unwrap_or(0);
+        let needed = |node: &str| {
+            let more = planned.iter().filter(|p| p.to == node).map(|p| p.bytes);
+            more.fold(bytes, u64::saturating_add)
         };
         let others = self.usable(copy, now).into_iter().filter(|node| !has(node));
         others
-            .filter(|node| self.could_take(copy, node, shard, now))
+            .filter(|node| self.has_room(copy, node, needed(node), now))
             .min_by_key(|node| (failures(copy, shard, node), load(node)))
             .map(str::to_owned)
     }
