@@ -97,7 +97,7 @@ struct View<'a> {
     now: Instant,
     /// Nodes that are up and are to have replicas.
     up: Vec<&'a str>,
-    /// Shards that nothing is being done to, and that could change.
+    /// Shards that nothing is being done to, and that could change, in the order of their groups.
     shards: Vec<&'a ShardDescriptor>,
 }
 
@@ -165,10 +165,10 @@ impl Balancer {
             o.is_running() && o.is_automatic() && observed.waits.idle(o.id, now) < stuck_after
         };
         let budget = Budget::of(copy.operations.values().filter(is_own), observed, copy, now);
+        let running = copy.operations.values().filter(|operation| operation.is_running());
+        let held: BTreeSet<GroupId> = running.flat_map(|o| o.kind.groups()).collect();
         let is_free = |shard: &&ShardDescriptor| {
-            shard.may_change()
-                && copy.operation_on(shard.group).is_none()
-                && observed.is_led(shard, now)
+            shard.may_change() && !held.contains(&shard.group) && observed.is_led(shard, now)
         };
         let shards = copy.user_shards().filter(is_free).collect();
         let view = View { observed, copy, now, up: observed.usable(copy, now), shards };

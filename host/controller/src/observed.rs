@@ -344,7 +344,7 @@ impl Observed {
     pub fn nodes_of_new(&self, copy: &MetaState, most: usize, now: Instant) -> Vec<String> {
         let mut nodes = self.usable(copy, now);
         nodes.retain(|node| self.has_room(copy, node, 0, now));
-        nodes.sort_by_key(|node| copy.replicas_on(node));
+        nodes.sort_by_cached_key(|node| copy.replicas_on(node));
         nodes.into_iter().take(most).map(str::to_owned).collect()
     }
 

@@ -76,7 +76,8 @@ impl Balancer {
         let mut decision = None;
         for source in &view.shards {
             let Some(parent) = view.copy.split_off.get(&source.group) else { continue };
-            let target = view.shards.iter().find(|shard| shard.group == *parent);
+            let place = view.shards.binary_search_by_key(parent, |shard| shard.group);
+            let target = place.ok().map(|place| view.shards[place]);
             let Some(target) = target.filter(|target| self.are_small(view, source, target)) else {
                 continue;
             };
