@@ -40,7 +40,7 @@ pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
     }
 }
 
-/// Has the first replica made. It serves nobody before meta knows of it.
+/// Creates the first replica. It serves no requests until meta has recorded it.
 fn found(at: &Attempt<'_>, create: &Create, afterwards: Next) -> Next {
     let Attempt { cx, copy, operation, .. } = at;
     let known = copy.shards.get(&create.child);

@@ -45,7 +45,7 @@ pub(crate) fn resume(at: &Attempt<'_>, removal: &RemoveNode, stage: Stage, reply
     let node = &removal.node;
     let go_to = |step| at.step(OperationKind::RemoveNode(RemoveNode { node: node.clone(), step }));
     match stage {
-        // Once the node is removed, nobody tells it to delete its replicas.
+        // A removed node gets no further orders to delete its replicas.
         Stage::Checking => match reply.response().ok().and_then(|answer| answer.report) {
             Some(report) if !report.replicas.is_empty() => {
                 wait(format!("node {node} is removing its replicas"))
