@@ -32,15 +32,18 @@ pub(crate) struct Climate {
     pub(crate) send_again: f64,
     /// A node looks after its replicas.
     pub(crate) duties: f64,
-    /// A controller takes a step, and in it: crashes, reads anew what there is to do,
-    /// is told to undo an operation, or gives a merge up although all is ready.
+    /// The controllers run.
     pub(crate) control: f64,
-    pub(crate) control_crash: f64,
+    /// Meta gets another leader, although its leader is well.
+    pub(crate) control_deposed: f64,
+    /// A deposed controller gets meta's newest state.
     pub(crate) control_reads: f64,
+    /// The operator cancels an operation.
     pub(crate) control_cancels: f64,
+    /// How likely the leader of a frozen shard is to end its merge at once.
     pub(crate) control_wavers: f64,
-    /// A controller orders a merge to be carried out without looking whether it still is to be.
-    pub(crate) control_blind: f64,
+    /// How likely a controller's call is to be reported as lost, and to take effect later.
+    pub(crate) control_late: f64,
     /// What an operation that is over once asked of a shard is asked again, of the shard as it is now.
     pub(crate) order_late: f64,
     /// What was sent to a shard's leader comes again, much later.
@@ -115,11 +118,11 @@ impl Climate {
             send_again: usual(rng, 0.1),
             duties: usual(rng, 0.2).max(0.05),
             control: usual(rng, 0.6).max(0.1),
-            control_crash: usual(rng, 0.01),
+            control_deposed: usual(rng, 0.005),
             control_reads: usual(rng, 0.2).max(0.01),
             control_cancels: usual(rng, 0.01),
             control_wavers: usual(rng, 0.05),
-            control_blind: usual(rng, 0.2),
+            control_late: usual(rng, 0.02),
             order_late: usual(rng, 0.01) * shards,
             orders_again: usual(rng, 0.1),
             crash: usual(rng, 0.005),

@@ -5,12 +5,12 @@
 use std::{sync::Arc, time::Duration};
 
 use raft_kv_topology::{
-    Frozen, Phase, ShardChange, ShardRecord,
-    meta::{Change, Observe},
+    Frozen, MergeId, Phase, Refusal, ShardChange, ShardRecord,
+    meta::{Change, EndShard, Observe},
 };
 use raft_lite::{GroupId, NodeId};
 
-use crate::Sim;
+use crate::{Sim, orders::Answer};
 
 /// A shard may be frozen for so long, in true time.
 const MERGE_WITHIN: Duration = Duration::from_millis(1500);
@@ -23,6 +23,7 @@ impl Sim {
                     self.nodes.get_mut(&id).unwrap().copy = Arc::clone(&self.meta);
                 }
                 self.announce(id);
+                self.end_retired(id);
                 self.remove_orphans(id);
                 self.end_merges(id);
             }
@@ -45,6 +46,22 @@ impl Sim {
         if news.iter().any(|record| node.leads_settled(record.group)) {
             let records = news.iter().map(|record| record.encode().into()).collect();
             let _ = self.tell_meta(Change::Observe(Observe { records }));
+        }
+    }
+
+    /// Ends shards that were retired after their deletion was over.
+    fn end_retired(&mut self, id: NodeId) {
+        for record in self.nodes[&id].machine.records() {
+            let (node, group) = (&self.nodes[&id], record.group);
+            if record.phase == Phase::Retired
+                && node.leads_settled(group)
+                && node.copy.shards.get(&group).is_some_and(|known| known.epoch >= record.epoch)
+                && node.copy.operation_on(group).is_none()
+            {
+                let last_index = record.shown_index(node.machine.applied(group).applied.index);
+                let end = EndShard { group: group.0, last_index, deletion: None };
+                let _ = self.tell_meta(Change::EndShard(end));
+            }
         }
     }
 
@@ -88,9 +105,11 @@ impl Sim {
     fn end_frozen(&mut self, id: NodeId, group: GroupId, frozen: Frozen) {
         let Frozen { merge, target, .. } = frozen;
         let now = self.now;
+        // The most delicate moment: the controller may be about to carry the merge out.
+        let wavers = self.chance(self.climate.control_wavers);
         let node = self.nodes.get_mut(&id).unwrap();
-        let since = node.frozen_since.entry(merge).or_insert(now);
-        if now < *since + MERGE_WITHIN {
+        let until = if wavers { now } else { now + MERGE_WITHIN };
+        if now < *node.frozen_until.entry(merge).or_insert(until) {
             return;
         }
         // A target that is gone, while this shard is not, has not taken it in.
@@ -98,6 +117,19 @@ impl Sim {
             self.change_now(id, group, &ShardChange::Unfreeze { merge });
         } else if self.nodes[&id].copy.shards.contains_key(&target) {
             self.undo_merge(id, merge, group, target);
+        }
+    }
+
+    /// Takes a step towards undoing a merge: the target's log ends it, and only then the source goes on.
+    fn undo_merge(&mut self, id: NodeId, merge: MergeId, source: GroupId, target: GroupId) {
+        let cancel = ShardChange::Cancel { merge, source };
+        match self.orders.answer(id, target, &cancel) {
+            Some(Answer::Refused(Refusal::Absorbed)) => {}
+            // A target that takes part in something else by now is through with this merge.
+            Some(Answer::Applied | Answer::Refused(Refusal::Busy)) => {
+                self.change_now(id, source, &ShardChange::Unfreeze { merge });
+            }
+            _ => self.change_now(id, target, &cancel),
         }
     }
 }

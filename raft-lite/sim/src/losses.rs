@@ -30,6 +30,8 @@ impl Sim {
         self.crash(node);
         self.summary.deaths += 1;
         self.lost = Some(node);
+        // A late move of a replica could cost a group its majority now.
+        self.control.restart();
         self.find_groups();
     }
 

@@ -1,14 +1,15 @@
 //! A cluster in one thread, everything of which is decided by one seed.
 //!
-//! It drives the very workers and appliers that the threads of a node drive, and the very rules of
-//! shards and of the cluster's own state that serve (`raft-kv-topology`): on in-memory disks that
-//! lose what was not synced, over a network that loses, delays, reorders and duplicates messages,
-//! with clocks that drift and processes that stand still, while replicas come and go, shards are
-//! split, merged, created and deleted, and clients write and read. After each step the invariants
-//! in `invariants/` are checked. A failing seed fails again in the same way.
+//! It drives the very workers and appliers that the threads of a node drive, the very rules of
+//! shards and of the cluster's own state that serve (`raft-kv-topology`), and the very controller
+//! (`raft-kv-controller`): on in-memory disks that lose what was not synced, over a network that
+//! loses, delays, reorders and duplicates messages, with clocks that drift and processes that stand
+//! still, while replicas come and go, shards are split, merged, created and deleted, and clients
+//! write and read. After each step the invariants in `invariants/` are checked. A failing seed
+//! fails again in the same way.
 //!
-//! *Architecture invariant:* what raft-lite and the rules do is decided there; here is only what
-//! they run on, and who asks them for what.
+//! *Architecture invariant:* what raft-lite, the rules and the controller do is decided there; here is
+//! only what they run on, and who asks them for what.
 //!
 //! ```text
 //! make sim SIM_SEEDS=1000 SIM_FROM=1
@@ -22,7 +23,7 @@ mod clients;
 mod climate;
 mod clock;
 mod command_line;
-mod controller;
+mod control;
 mod duties;
 mod history;
 mod invariants;
@@ -32,6 +33,7 @@ mod machine;
 mod members;
 mod network;
 mod node;
+mod operator;
 mod orders;
 mod peace;
 mod storm;
@@ -57,7 +59,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 use clients::Clients;
 use climate::Climate;
 use clock::FIRST_UNIX_MILLIS;
-use controller::Controller;
+use control::Control;
 use invariants::{Invariants, check_local_ownership, check_promoted, check_replaced, check_time};
 use machine::{EntryId, Event, Snapshots};
 use network::Network;
@@ -121,7 +123,7 @@ struct Sim {
     versions: BTreeMap<NodeId, u64>,
     /// The state of the cluster's own group, which never fails here.
     meta: Arc<MetaState>,
-    controllers: [Controller; 2],
+    control: Control,
     orders: Orders,
     /// Each change of members holds a clone until it is answered: it may be in no log yet.
     proposed: Arc<()>,
@@ -218,7 +220,7 @@ impl Sim {
             nodes: sim_nodes,
             groups: (1..=groups).map(GroupId).collect(),
             versions: BTreeMap::new(),
-            controllers: [Controller::new(0, &meta), Controller::new(1, &meta)],
+            control: Control::new(seed),
             meta,
             orders: Orders::default(),
             proposed: Arc::default(),
@@ -288,7 +290,8 @@ impl Sim {
     fn step(&mut self) {
         self.advance();
         self.deliver_orders();
-        self.control();
+        operator::attend(self);
+        control::step(self);
         self.look_after_nodes();
         self.send_again();
         self.look();

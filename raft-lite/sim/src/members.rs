@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use raft_kv_topology::{ShardRecord, node_number};
+use raft_kv_topology::node_number;
 use raft_lite::{
     GroupId, GroupStatus, MemberProgress, Membership, MembershipChange, NewReplica, NodeId,
     ReplicaId, Role, simulation::SteppedRaft,
@@ -39,6 +39,11 @@ impl Sim {
     /// How far the members have come, as the leader says.
     pub(crate) fn progress(&mut self, group: GroupId) -> Vec<MemberProgress> {
         let Some((leader, _)) = self.leader(group) else { return Vec::new() };
+        self.progress_at(leader, group)
+    }
+
+    /// The same as one node says; empty unless it takes itself for the leader.
+    pub(crate) fn progress_at(&mut self, leader: NodeId, group: GroupId) -> Vec<MemberProgress> {
         let progress = Arc::new(Mutex::new(Vec::new()));
         let answer = Arc::clone(&progress);
         self.with_raft(leader, |raft| {
@@ -126,40 +131,13 @@ impl Sim {
         self.change(group, leader, change);
     }
 
-    /// Takes a step towards having a vote for each of a shard's replicas. Returns whether all have.
-    pub(crate) fn settle_members(&mut self, record: &ShardRecord) -> bool {
-        let nodes = record.membership.members().into_values().collect();
-        record.settled_nodes().is_some() || self.spread(record.group, &nodes)
-    }
-
-    /// Takes a step towards having a group's replicas on just these nodes, with a vote each.
-    /// Returns whether they are.
-    pub(crate) fn spread(&mut self, group: GroupId, nodes: &BTreeSet<NodeId>) -> bool {
-        let Some((leader, status)) = self.leader(group) else { return false };
-        let membership = &status.membership;
-        let there: BTreeSet<NodeId> = membership.voters.values().copied().collect();
-        if membership.is_joint() {
-            return false;
+    /// Proposes a vote for one of a group's learners. The leader refuses unless that has caught up.
+    pub(crate) fn promote_learner(&mut self, group: GroupId) {
+        if let Some((leader, status)) = self.leader(group)
+            && !status.membership.is_joint()
+            && let Some(learner) = status.membership.learners.keys().next()
+        {
+            self.change(group, leader, promote(*learner));
         }
-        if there == *nodes && membership.learners.is_empty() {
-            return true;
-        }
-        let extra = membership.members().into_iter().find(|(_, node)| !nodes.contains(node));
-        let extra = extra.map(|(replica, _)| replica);
-        let learner = membership.learners.iter().find(|(_, node)| nodes.contains(node));
-        let missing = nodes.iter().copied().find(|node| !there.contains(node));
-        let change = match (learner, missing, extra) {
-            (Some((learner, _)), _, extra) => {
-                let remove = extra.map(|replica| replica.0).into_iter().collect();
-                MembershipChange { remove, ..promote(*learner) }
-            }
-            (None, Some(node), _) => self.joining(node, membership),
-            (None, None, extra) => {
-                let remove = extra.map(|replica| replica.0).into_iter().collect();
-                MembershipChange { remove, ..Default::default() }
-            }
-        };
-        self.change(group, leader, change);
-        false
     }
 }

@@ -115,6 +115,10 @@ impl Network {
         self.cut.insert((from, to));
     }
 
+    pub(crate) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        self.cut.contains(&(from, to))
+    }
+
     /// Isolates a node in both directions.
     pub(crate) fn isolate(&mut self, node: NodeId, others: impl Iterator<Item = NodeId>) {
         for other in others {

@@ -28,8 +28,8 @@ pub(crate) struct SimNode {
     pub(crate) raft: Option<SteppedRaft>,
     /// The cluster's state as the node last heard of it.
     pub(crate) copy: Arc<MetaState>,
-    /// Since when, in true time, it knows of merges that freeze shards which it leads.
-    pub(crate) frozen_since: BTreeMap<MergeId, Duration>,
+    /// The true time at which it ends each merge that freezes a shard which it leads.
+    pub(crate) frozen_until: BTreeMap<MergeId, Duration>,
     /// When the write of the round that is under way is durable, in true time.
     written_at: Duration,
     /// The process stands still until this true time.
@@ -68,7 +68,7 @@ impl SimNode {
             clock: Arc::new(SimClock::new(rng.random_range(-MOST_DRIFT_PPM..=MOST_DRIFT_PPM))),
             raft: None,
             copy,
-            frozen_since: BTreeMap::new(),
+            frozen_until: BTreeMap::new(),
             written_at: Duration::ZERO,
             paused_until: Duration::ZERO,
             is_paused: false,
@@ -104,7 +104,7 @@ impl SimNode {
             return false;
         }
         self.log.crash(rng.random_range(0..4));
-        self.frozen_since.clear();
+        self.frozen_until.clear();
         self.machine.crash();
         true
     }

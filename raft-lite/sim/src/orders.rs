@@ -1,5 +1,5 @@
-//! Changes of shards on their way to the shards' leaders. They may come late, and again. Whoever
-//! sent one learns what came of it from the answer, if one comes, or by looking at the shard.
+//! Changes that nodes and the operator send to the shards' leaders. They may come late, and again. The
+//! sender learns what came of one from the answer, if one comes, or by looking at the shard.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -24,7 +24,7 @@ struct Order {
     group: GroupId,
     epoch: Epoch,
     change: Bytes,
-    /// Who is told the answer: a node, or a controller.
+    /// The node that is told the answer.
     sender: Option<NodeId>,
 }
 

@@ -13,23 +13,25 @@ use crate::{
     machine::{Place, after_write},
 };
 
-/// Steps after which a healed cluster must have settled.
-const STEPS_TO_SETTLE: u64 = 8000;
+/// Steps after which a healed cluster must have settled: eight minutes by the controller's clock. A
+/// merge may wait for one minute; after ten, the controller would roll back an operation that is stuck.
+const STEPS_TO_SETTLE: u64 = 12_000;
 
 impl Sim {
     /// Runs without faults until every member of every group applied the same.
     pub(crate) fn settle(&mut self) {
         self.climate.reboot_asked = 0.0;
-        self.climate.control = 0.5;
-        self.climate.control_crash = 0.0;
+        self.climate.control = 1.0;
+        self.climate.control_deposed = 0.0;
         self.climate.control_reads = 1.0;
         self.climate.control_cancels = 0.0;
         self.climate.control_wavers = 0.0;
-        self.climate.control_blind = 0.0;
+        self.climate.control_late = 0.0;
         self.climate.orders_again = 0.0;
         self.climate.duties = 0.2;
         self.crashes = 0.0;
         self.network.lock().unwrap().heal();
+        self.control.heal();
         if self.climate.lose_node && self.lost.is_none() {
             self.lose_node();
         }
@@ -128,6 +130,7 @@ impl Sim {
         !self.meta.operations.values().any(Operation::is_running)
             && self.meta.unowned().is_empty()
             && self.orders.is_empty()
+            && self.control.is_idle()
             && self.clients.are_idle()
             && self.groups.iter().all(|group| {
                 let mut statuses = BTreeMap::new();

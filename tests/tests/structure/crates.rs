@@ -23,7 +23,11 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         "host/controller",
         &["raft-kv-formats", "raft-kv-topology", "raft-lite"],
     ),
-    ("raft-lite-sim", "raft-lite/sim", &["raft-kv-formats", "raft-kv-topology", "raft-lite"]),
+    (
+        "raft-lite-sim",
+        "raft-lite/sim",
+        &["raft-kv-controller", "raft-kv-formats", "raft-kv-topology", "raft-lite"],
+    ),
     ("raft-kv-client", "client", &["raft-kv-formats", "raft-kv-proto"]),
     ("raft-kv-cli", "client/cli", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),
     ("raft-kv-load", "client/load", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),

@@ -5,12 +5,15 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use raft_kv_topology::{MergeId, Phase, ShardChange, ShardRecord};
+use raft_kv_topology::{
+    Allowance, MergeId, Phase, ShardChange, ShardRecord,
+    meta::{Begin, Change, Origin, Outcome, Request},
+};
 use raft_lite::{CommandOutcome, GroupId, MembershipChange, RequestError};
 
 use super::*;
 
-/// A storm in which groups are split and merged all the time, what controllers send comes
+/// A storm in which groups are split and merged all the time, changes of shards come
 /// late and again, and some nodes take long to apply changes.
 pub(super) fn shuffle_shards(seed: u64) -> Summary {
     let climate = Climate {
@@ -19,10 +22,11 @@ pub(super) fn shuffle_shards(seed: u64) -> Summary {
         split: 0.1,
         merge: 0.3,
         control: 0.8,
-        control_crash: 0.01,
+        control_deposed: 0.005,
         control_reads: 0.05,
         control_cancels: 0.003,
         control_wavers: 0.3,
+        control_late: 0.02,
         orders_again: 0.3,
         reboot: 0.002,
         cut: 0.004,
@@ -46,13 +50,59 @@ pub(super) fn shuffle_shards(seed: u64) -> Summary {
 /// that applied the absorb after that halted.
 #[test]
 fn no_absorb_is_proposed_for_a_source_whose_plugin_changed_meanwhile() {
-    run(5723, Options::default());
+    let (mut sim, _, _) = three(1);
+    let (target, source) = (sim.groups[0], split(&mut sim));
+    sim.settle();
+    let name = |group: GroupId| sim.meta.shards[&group].name.clone();
+    let request = Request::Merge { shard: name(target), sources: vec![name(source)] };
+    let begin = Change::Begin(Begin::new(request, 0, &Origin::Operator));
+    let id = sim.tell_meta(begin).unwrap().operation;
+    sim.await_steps("aligned", |sim| sim.meta.operations[&id].kind.step_name() == "prepare");
+    // The controller stands still, and then finds the target prepared.
+    sim.climate.control = 0.0;
+    let (merge, nodes) =
+        (sim.meta.operations[&id].merge(), sim.meta.nodes.keys().cloned().collect());
+    change(&mut sim, target, &ShardChange::Prepare { merge, nodes });
+    let (plugin, allowance) = ([1; 32], Allowance::default());
+    change(
+        &mut sim,
+        source,
+        &ShardChange::Activate { plugin, allowance, force: false, restores: None },
+    );
+    sim.await_steps("changed", |sim| {
+        let shards = &sim.meta.shards;
+        shards[&target].phase == (Phase::Prepared { merge }) && shards[&source].plugin == plugin
+    });
+    sim.climate.control = 1.0;
+    sim.await_steps("ended the merge", |sim| {
+        let mut records = sim.nodes.values().filter_map(|node| node.machine.record(source));
+        assert!(records.all(|record| !record.is_frozen()), "the source is frozen for an absorb");
+        sim.meta.operations[&id].outcome == Outcome::RolledBack
+    });
 }
 
 /// A deposed leader of a target that was still prepared had the finished merge cancelled.
 #[test]
 fn a_target_is_released_only_at_the_epoch_at_which_it_was_seen_prepared() {
-    shuffle_shards(243);
+    let (mut sim, _, _) = three(1);
+    let target = sim.groups[0];
+    let (source, absorb) = ready_to_absorb(&mut sim);
+    let (deposed, _) = sim.leader(target).unwrap();
+    // It runs no round, so it never hears of its successor.
+    sim.nodes.get_mut(&deposed).unwrap().speed = 0.0;
+    sim.await_steps("elected another leader", |sim| {
+        sim.nodes.iter().any(|(id, node)| *id != deposed && node.leads_settled(target))
+    });
+    change(&mut sim, target, &absorb);
+    sim.await_steps("absorbed", |sim| {
+        sim.nodes.values().any(|node| node.machine.replica(source).is_none())
+    });
+    assert!(sim.nodes[&deposed].leads_settled(target), "it has noticed");
+    // The invariants fail if its cancellation takes effect.
+    sim.climate.duties = 1.0;
+    (0..100).for_each(|_| sim.step());
+    sim.settle();
+    assert_eq!(sim.groups, [target]);
 }
 
 #[test]
@@ -192,18 +242,19 @@ fn a_voter_that_no_split_will_make_here_votes_and_gets_a_snapshot() {
     }
 }
 
-/// One of three nodes is away while a merge is carried out, and gets a snapshot of the target.
-pub(super) fn go_with_snapshot(seed: u64) {
-    let (mut sim, leader, away) = three(seed);
+/// Splits the first group, prepares it and freezes its child on all nodes, without an operation. Gives
+/// the child, and the change that absorbs it.
+fn ready_to_absorb(sim: &mut Sim) -> (GroupId, ShardChange) {
     let (target, merge) = (sim.groups[0], MergeId(1));
-    let source = split(&mut sim);
+    let (leader, _) = sim.leader(target).unwrap();
+    let source = split(sim);
     sim.await_steps("split", |sim| sim.nodes[&leader].leads_settled(source));
     sim.settle();
     let nodes: BTreeSet<String> = sim.meta.nodes.keys().cloned().collect();
     // Nobody undoes what no operation is about.
     sim.climate.duties = 0.0;
-    change(&mut sim, target, &ShardChange::Prepare { merge, nodes: nodes.clone() });
-    change(&mut sim, source, &ShardChange::Freeze { merge, target, nodes });
+    change(sim, target, &ShardChange::Prepare { merge, nodes: nodes.clone() });
+    change(sim, source, &ShardChange::Freeze { merge, target, nodes });
     let frozen = |node: &SimNode, group| match node.machine.record(group)?.phase {
         Phase::Frozen(frozen) => Some(frozen),
         _ => None,
@@ -214,9 +265,17 @@ pub(super) fn go_with_snapshot(seed: u64) {
             frozen(node, source).is_some() && node.machine.record(target).is_some_and(is_prepared)
         })
     });
-    sim.crash(away);
     let frozen_at = frozen(&sim.nodes[&leader], source).unwrap().index;
-    change(&mut sim, target, &ShardChange::Absorb { merge, source, frozen_at });
+    (source, ShardChange::Absorb { merge, source, frozen_at })
+}
+
+/// One of three nodes is away while a merge is carried out, and gets a snapshot of the target.
+pub(super) fn go_with_snapshot(seed: u64) {
+    let (mut sim, leader, away) = three(seed);
+    let target = sim.groups[0];
+    let (source, absorb) = ready_to_absorb(&mut sim);
+    sim.crash(away);
+    change(&mut sim, target, &absorb);
     sim.await_steps("absorbed", |sim| sim.nodes[&leader].machine.replica(source).is_none());
     let (leader, _) = sim.leader(target).unwrap();
     write_slowly(&mut sim, leader, 300);

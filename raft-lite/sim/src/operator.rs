@@ -1,0 +1,165 @@
+//! The operator: it begins and cancels operations, which the controller carries out. It also repeats
+//! the changes of operations that are over, with less care than any controller: the rules that keep
+//! the shards whole must not depend on that care.
+
+use std::collections::BTreeSet;
+
+use raft_kv_topology::{
+    MergeId, Phase, ShardChange, ShardDescriptor,
+    meta::{Begin, Change, Merge, Operation, OperationKind, Origin, Request},
+    node_number,
+};
+use raft_lite::{GroupId, Index};
+use rand::Rng;
+
+use crate::{Sim, pick};
+
+/// Shards there may be at a time, and groups ever, before no more are split off.
+const MOST_SHARDS: usize = 6;
+const MOST_GROUPS_EVER: u64 = 24;
+
+/// The parent and the change, if an operation splits a shard.
+fn split_of(kind: &OperationKind) -> Option<(GroupId, ShardChange)> {
+    let (name, slots) = kind.new_shard()?;
+    let (name, slots) = (name.to_owned(), slots.to_vec());
+    Some((kind.group()?, ShardChange::Split { child: kind.child()?, name, slots }))
+}
+
+fn nodes_of(record: &ShardDescriptor) -> BTreeSet<String> {
+    record.nodes.values().cloned().collect()
+}
+
+/// Attends to one of the running operations, and now and then cancels it.
+pub(crate) fn attend(sim: &mut Sim) {
+    let running = sim.meta.operations.values().filter(|operation| operation.is_running());
+    let running: Vec<_> = running.map(|operation| (operation.id, operation.kind.group())).collect();
+    if running.is_empty() {
+        return;
+    }
+    let (id, group) = *pick(&mut sim.rng, &running);
+    if sim.chance(sim.climate.control_cancels) {
+        sim.tell_meta(Change::Cancel(id)).unwrap();
+    }
+    // The storm adds learners without an operation, and the controller would wait for them for ever.
+    if let Some(group) = group {
+        sim.promote_learner(group);
+    }
+}
+
+impl Sim {
+    /// Asks for an operation. It is refused while another one is under way with the same shards, and
+    /// then mostly not asked for: some storms would ask in nearly every step.
+    fn begin(&mut self, request: Request) {
+        let sources = match &request {
+            Request::Merge { sources, .. } => sources.as_slice(),
+            _ => &[],
+        };
+        let is_busy = sources.iter().map(String::as_str).chain(request.shard()).any(|name| {
+            let shard = self.meta.shard_named(name);
+            shard.is_ok_and(|shard| self.meta.operation_on(shard.group).is_some())
+        });
+        if !is_busy || self.chance(0.1) {
+            let begin = Begin::new(request, 0, &Origin::Operator);
+            let _ = self.tell_meta(Change::Begin(begin));
+        }
+    }
+
+    fn random_shard(&mut self) -> Option<String> {
+        let names: Vec<&String> = self.meta.user_shards().map(|shard| &shard.name).collect();
+        (!names.is_empty()).then(|| (*pick(&mut self.rng, &names)).clone())
+    }
+
+    fn has_room(&self) -> bool {
+        self.meta.shards.len() < MOST_SHARDS && self.meta.next_group.0 <= MOST_GROUPS_EVER
+    }
+
+    /// Begins to split a shard.
+    pub(crate) fn begin_split(&mut self) {
+        let new_shard = format!("s{}", self.meta.next_group);
+        if let Some(shard) = self.random_shard().filter(|_| self.has_room()) {
+            self.begin(Request::Split { shard, new_shard });
+        }
+    }
+
+    /// Sends what was sent for an operation that is over: whoever did may have been behind.
+    pub(crate) fn order_late(&mut self) {
+        let is_over = |operation: &&Operation| !operation.is_running();
+        let over: Vec<Operation> = self.meta.operations.values().filter(is_over).cloned().collect();
+        if over.is_empty() {
+            return;
+        }
+        let operation = pick(&mut self.rng, &over);
+        let changes = match &operation.kind {
+            OperationKind::Merge(merge) => self.changes_of_merge(operation.id, merge),
+            OperationKind::Split(_) => Vec::from_iter(split_of(&operation.kind)),
+            OperationKind::Delete(delete) if delete.force => {
+                let wanted = Operation { cancelled: false, ..operation.clone() };
+                vec![(delete.group, delete.retirement(&wanted))]
+            }
+            _ => return,
+        };
+        let (group, change) = pick(&mut self.rng, &changes).clone();
+        let Some((leader, record)) = self.inspect(group) else { return };
+        // A late `Prepare` may stand. An absorb then counts, and relies on a source that is frozen.
+        if let ShardChange::Absorb { merge, .. } = change
+            && record.phase == (Phase::Prepared { merge })
+        {
+            return;
+        }
+        self.order(None, leader, &record, &change);
+    }
+
+    /// What a merge that is over asked for, with the number that it had then.
+    fn changes_of_merge(&self, operation: u64, merging: &Merge) -> Vec<(GroupId, ShardChange)> {
+        let (merge, target) = (MergeId::new(operation, 0, merging.attempt), merging.target);
+        let nodes = self.meta.shards.get(&target).map(nodes_of).unwrap_or_default();
+        let mut changes = vec![(target, ShardChange::Prepare { merge, nodes: nodes.clone() })];
+        // One that was taken in is not there any more.
+        let name = merging.source_names.first();
+        if let Some(source) = name.and_then(|name| self.meta.shard_named(name).ok()) {
+            let source = source.group;
+            changes.extend([
+                (source, ShardChange::Freeze { merge, target, nodes }),
+                (target, ShardChange::Absorb { merge, source, frozen_at: Index(0) }),
+                (target, ShardChange::Cancel { merge, source }),
+                (source, ShardChange::Unfreeze { merge }),
+            ]);
+        }
+        changes
+    }
+
+    /// Begins to merge a shard into another, mostly one on the same nodes.
+    pub(crate) fn begin_merge(&mut self) {
+        let Some(shard) = self.random_shard() else { return };
+        let nodes = self.meta.shard_named(&shard).map(nodes_of).unwrap_or_default();
+        let fits = |other: &&ShardDescriptor| other.name != shard && nodes_of(other) == nodes;
+        let beside = self.meta.user_shards().find(fits).map(|other| other.name.clone());
+        let source = beside.filter(|_| self.rng.random_bool(0.8)).or_else(|| self.random_shard());
+        if let Some(source) = source {
+            self.begin(Request::Merge { shard, sources: vec![source] });
+        }
+    }
+
+    /// Begins to delete a shard, whatever is in it if `force`.
+    pub(crate) fn begin_delete(&mut self) {
+        let force = self.chance(0.8);
+        if let Some(shard) = self.random_shard().filter(|_| self.has_room()) {
+            self.begin(Request::Delete { shard, force });
+        }
+    }
+
+    /// Begins to make a shard of the slots that nobody owns, if there are such.
+    pub(crate) fn begin_create(&mut self) {
+        if self.meta.unowned().is_empty() {
+            return;
+        }
+        let mut nodes = BTreeSet::new();
+        for _ in 0..self.rng.random_range(1..=3) {
+            let node = self.random_node();
+            nodes.extend(self.meta.nodes.keys().find(|id| node_number(id) == node).cloned());
+        }
+        let new_shard = format!("s{}", self.meta.next_group);
+        let nodes = nodes.into_iter().collect();
+        self.begin(Request::Create { shard: new_shard, nodes });
+    }
+}
