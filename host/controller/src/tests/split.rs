@@ -37,3 +37,14 @@ fn a_cancelled_split_does_not_take_effect_when_its_entry_arrives_late() {
     harness.end_as(id, Outcome::RolledBack);
     assert_eq!(harness.cluster().shards(), ["shard_0"]);
 }
+
+/// An earlier split took effect late and took the slots, and the shard that it made was deleted.
+#[test]
+fn a_split_is_rolled_back_if_its_slots_went_to_a_shard_that_is_no_more() {
+    let (mut harness, id) = begin();
+    let parent = &mut harness.cluster().named_mut("shard_0").record;
+    parent.slots[0].end.0 = SHARD_SLOTS / 2;
+    parent.epoch = parent.epoch.next();
+    harness.end_as(id, Outcome::RolledBack);
+    assert_eq!(harness.cluster().shards(), ["shard_0"]);
+}
