@@ -3,7 +3,7 @@
 use raft_kv_topology::{
     Refusal, ShardChange, ShardDescriptor, SlotRange,
     meta::{Create, Split},
-    overlap, without,
+    without,
 };
 use raft_lite::GroupId;
 
@@ -70,14 +70,13 @@ pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
 
 fn split(at: &Attempt<'_>, cut: Cut, parent: &ShardDescriptor) -> Next {
     let Cut { child, name, slots, .. } = cut;
-    if !without(&slots, &parent.slots).is_empty() {
-        // A split that was rolled back may have taken effect late, and have taken the slots.
-        let mut others = at.copy.shards.values().filter(|shard| shard.group != parent.group);
-        if overlap(&slots, &parent.slots) || others.any(|shard| overlap(&slots, &shard.slots)) {
-            return undone("the shard does not own these slots any more");
-        }
+    if parent.last_group == child {
         // It is split, and its leader is about to tell meta.
         return wait("the new shard is coming into service");
+    }
+    if !without(&slots, &parent.slots).is_empty() {
+        // A split that was rolled back has taken effect late, and has taken the slots.
+        return undone("the shard does not own these slots any more");
     }
     if at.operation.cancelled {
         return ask(stop_changes(parent)).resume(Stage::Voiding);
