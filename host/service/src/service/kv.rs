@@ -13,9 +13,9 @@ use bytes::Bytes;
 use raft_kv_plugin_kv::protocol;
 
 use super::{
-    CallOptions, Consistency, LocalNode, ServiceError, WriteOptions,
+    CallOptions, Consistency, LocalNode, Once, ServiceError, WriteOptions,
     admission::Admission,
-    router::{One, RequestKind, RequestRouter},
+    router::{Request, RequestKind, RequestRouter},
     routing::Routing,
 };
 use crate::{metrics::OperationKind, network::Network};
@@ -113,6 +113,26 @@ impl KvFront {
         read_put(&self.write(key, command, options, OperationKind::Put).await?)
     }
 
+    /// A put as the shard's plugin is asked for it.
+    pub fn put_request(
+        &self,
+        key: Bytes,
+        value: &Bytes,
+        terms: PutTerms,
+        once: Option<Once>,
+    ) -> Result<Request, ServiceError> {
+        let payload = self.put_command(&key, value, terms)?;
+        let (kind, operation) = (RequestKind::Apply, OperationKind::Put);
+        Ok(Request {
+            slot: self.router.slot_of(&key),
+            key: Some(key),
+            payload,
+            kind,
+            once,
+            operation,
+        })
+    }
+
     /// Reads a key.
     pub async fn get(
         &self,
@@ -120,9 +140,11 @@ impl KvFront {
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Option<Versioned>, ServiceError> {
-        let request = self.admission.admitted(self.get_request(key))?;
-        let one = One { payload: request, kind: RequestKind::Query(consistency), once: None };
-        read_get(self.router.run_one(key, one, options, OperationKind::Get).await?)
+        let payload = self.admission.admitted(self.get_request(key))?;
+        let (slot, kind) = (self.router.slot_of(key), RequestKind::Query(consistency));
+        let request =
+            Request { slot, key: None, payload, kind, once: None, operation: OperationKind::Get };
+        read_get(self.router.run_one(key, request, options).await?)
     }
 
     /// Removes a key. Returns whether it existed.
@@ -154,8 +176,9 @@ impl KvFront {
         options: WriteOptions,
         operation: OperationKind,
     ) -> Result<Bytes, ServiceError> {
-        let one = One { payload, kind: RequestKind::Apply, once: options.once };
-        self.router.run_one(key, one, options.call, operation).await
+        let (slot, kind) = (self.router.slot_of(key), RequestKind::Apply);
+        let request = Request { slot, key: None, payload, kind, once: options.once, operation };
+        self.router.run_one(key, request, options.call).await
     }
 
     fn put_command(

@@ -17,7 +17,6 @@ use super::{LocalNode, NodeInfo, admission::Admission, meta_watch::MetaWatch, ro
 use crate::{machine::Machine, network::Network};
 
 pub(super) use propose::backoff;
-pub(super) use state_machine::One;
 pub use state_machine::{Request, RequestKind, ShardRequests};
 
 /// A node's request router. See the module.

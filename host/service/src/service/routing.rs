@@ -295,16 +295,6 @@ impl RoutingTable {
         Ok((slot, self.owner(slot)?))
     }
 
-    /// The same for a request, see [`RoutingTable::owner_for`].
-    pub(super) fn route_request(
-        &self,
-        key: &[u8],
-        operation: OperationKind,
-    ) -> Result<(Slot, &Arc<ShardRoute>), ServiceError> {
-        let slot = slot_of(key, self.slots());
-        Ok((slot, self.owner_for(slot, operation)?))
-    }
-
     /// The shard that carries out a request in a slot. Another plugin would make something else of a
     /// command of the key-value store, so its shard refuses one.
     pub(super) fn owner_for(

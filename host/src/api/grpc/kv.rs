@@ -171,7 +171,7 @@ pub(super) fn once(once: Option<v1::Once>) -> Option<Once> {
     })
 }
 
-fn expected(version: Option<u64>) -> Expected {
+pub(super) fn expected(version: Option<u64>) -> Expected {
     version.map_or(Expected::Any, Expected::Version)
 }
 
@@ -202,7 +202,7 @@ pub(super) fn operation(place: usize, operation: v1::Operation) -> Result<Operat
     }
 }
 
-pub(super) fn put(request: v1::PutRequest) -> Operation {
+fn put(request: v1::PutRequest) -> Operation {
     let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms } = request;
     let terms = PutTerms { expected: expected(expected_version), ttl_ms };
     Operation::Put { key, value, terms, once: once(sent) }

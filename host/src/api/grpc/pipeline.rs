@@ -33,7 +33,7 @@ use super::{
     super::paused::Paused,
     atomic,
     framing::{self, Messages},
-    kv::{consistency, delete, get, get_response, increment, increment_response, once, put},
+    kv::{consistency, delete, expected, get, get_response, increment, increment_response, once},
     options,
     status::{node_unavailable, operation_error},
     until,
@@ -41,7 +41,7 @@ use super::{
 use crate::{
     bounds::Bound,
     service::{
-        self, AtomicReply, CallOptions, KvFront, KvKind, Operation, OperationKind, OperationReply,
+        self, AtomicReply, CallOptions, KvFront, KvKind, Operation, OperationReply, PutTerms,
         RequestKind, ServiceError, ShardRequests,
     },
 };
@@ -321,8 +321,16 @@ fn parse(
     request: Option<ProtoRequest>,
 ) -> (Kind, Result<service::Request, ServiceError>) {
     let kv = |operation: Operation| (Kind::Kv(operation.kind()), front.request_of(&operation));
+    let any_plugin = |key: Bytes, payload, kind, once| {
+        let request = front.router().plugin_request(&key, payload, kind, once);
+        request.map(|request| service::Request { key: Some(key), ..request })
+    };
     match request {
-        Some(ProtoRequest::Put(request)) => kv(put(request)),
+        Some(ProtoRequest::Put(request)) => {
+            let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms } = request;
+            let terms = PutTerms { expected: expected(expected_version), ttl_ms };
+            (Kind::Kv(KvKind::Put), front.put_request(key, &value, terms, once(sent)))
+        }
         Some(ProtoRequest::Delete(request)) => kv(delete(request)),
         Some(ProtoRequest::Increment(request)) => kv(increment(request)),
         Some(ProtoRequest::Get(request)) => match get(request) {
@@ -337,31 +345,17 @@ fn parse(
             Err(error) => (Kind::Atomic(Vec::new()), Err(error)),
         },
         Some(ProtoRequest::Apply(v1::ApplyRequest { key, command, once: sent })) => {
-            let once = once(sent);
-            let (kind, operation) = (RequestKind::Apply, OperationKind::Apply);
-            let request = service::Request { key, payload: command, kind, once, operation };
-            (Kind::Apply, checked(front, request))
+            (Kind::Apply, any_plugin(key, command, RequestKind::Apply, once(sent)))
         }
         Some(ProtoRequest::Query(v1::QueryRequest { key, request, consistency: number })) => {
-            let request = consistency(number).map(|consistency| service::Request {
-                key,
-                payload: request,
-                kind: RequestKind::Query(consistency),
-                once: None,
-                operation: OperationKind::Query,
-            });
-            (Kind::Query, request.and_then(|request| checked(front, request)))
+            let kind = consistency(number).map(RequestKind::Query);
+            (Kind::Query, kind.and_then(|kind| any_plugin(key, request, kind, None)))
         }
         None => {
             let error = ServiceError::invalid("request", "one of the kinds", "it is empty");
             (Kind::Query, Err(error))
         }
     }
-}
-
-fn checked(front: &KvFront, request: service::Request) -> Result<service::Request, ServiceError> {
-    front.router().check_request(&request)?;
-    Ok(request)
 }
 
 fn answer((tag, kind): &(u64, Kind), reply: Result<Bytes, ServiceError>) -> v1::PipelineResponse {

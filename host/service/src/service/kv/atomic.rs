@@ -151,14 +151,21 @@ impl KvFront {
         options: WriteOptions,
     ) -> Result<AtomicReply, ServiceError> {
         let kinds = request.kinds();
-        let Request { key, payload, operation, .. } =
-            self.admission.admitted(self.atomic_request(&request))?;
-        let response = self.write(&key, payload, options, operation).await?;
+        let (key, payload) = self.admission.admitted(self.atomic_command(&request))?;
+        let response = self.write(&key, payload, options, OperationKind::Atomic).await?;
         AtomicReply::read(&response, &kinds)
     }
 
     /// An atomic request as the shard's plugin is asked for it.
     pub fn atomic_request(&self, request: &AtomicRequest) -> Result<Request, ServiceError> {
+        let (key, payload) = self.atomic_command(request)?;
+        let slot = self.router.slot_of(&key);
+        let (kind, operation) = (RequestKind::Apply, OperationKind::Atomic);
+        Ok(Request { slot, key: Some(key), payload, kind, once: None, operation })
+    }
+
+    /// Checks an atomic request. Gives its routing key and its command.
+    fn atomic_command(&self, request: &AtomicRequest) -> Result<(Bytes, Bytes), ServiceError> {
         let count = request.compares.len() + request.operations.len();
         let limit = self.admission.limits.batch_operations;
         if request.operations.is_empty() || count > limit {
@@ -190,9 +197,7 @@ impl KvFront {
             // A shard with another plugin is reported first, and the router will not get to see it.
             self.routing.table().route(&key)?.1.check_is_kv()?;
         }
-        let payload = payload?;
-        let (kind, operation) = (RequestKind::Apply, OperationKind::Atomic);
-        Ok(Request { key, payload, kind, once: None, operation })
+        Ok((key, payload?))
     }
 }
 

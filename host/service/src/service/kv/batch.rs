@@ -222,7 +222,8 @@ impl KvFront {
                 (self.increment_command(key, *delta)?, RequestKind::Apply, *once)
             }
         };
-        Ok(Request { key, payload, kind, once, operation: operation_kind })
+        let slot = self.router.slot_of(&key);
+        Ok(Request { slot, key: Some(key), payload, kind, once, operation: operation_kind })
     }
 }
 

@@ -22,7 +22,7 @@ use raft_lite::{Command, CommandOutcome, NodeId, Proposal, Proposer, Rejection, 
 use tokio::{sync::oneshot, time::timeout_at};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{RequestRouter, state_machine::Item};
+use super::{Request, RequestRouter};
 use crate::{
     bounds::Bound,
     failpoint,
@@ -48,8 +48,8 @@ fn removes(operation: &OperationKind) -> bool {
 }
 
 /// The command for the log. `takes_key`: the shard's plugin asks for routing keys.
-fn command(item: Item, takes_key: bool) -> Command {
-    let Item { slot, key, payload, once, operation } = item;
+fn command(request: Request, takes_key: bool) -> Command {
+    let Request { slot, key, payload, once, operation, .. } = request;
     let mut command = Command { slot: slot.0, payload, ..Default::default() };
     if let Some(once) = once {
         command.session = once.session;
@@ -103,15 +103,16 @@ impl RequestRouter {
     pub(super) async fn propose(
         &self,
         route: &ShardRoute,
-        items: Vec<Item>,
+        requests: Vec<Request>,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
         let deadline = self.admission.deadline(options);
         let options = CallOptions { deadline: Some(deadline), ..options };
-        let operations: Vec<OperationKind> = items.iter().map(|item| item.operation).collect();
+        let operations: Vec<OperationKind> =
+            requests.iter().map(|request| request.operation).collect();
         let takes_key = route.takes_key();
         let commands: Vec<Command> =
-            items.into_iter().map(|item| command(item, takes_key)).collect();
+            requests.into_iter().map(|request| command(request, takes_key)).collect();
         let all = Asked { commands: &commands, operations: &operations };
         let mut replies = self.propose_in_parts(route, all, options).await;
         if replies.last().is_some_and(is_disk_full) && !operations.iter().all(removes) {
@@ -422,7 +423,7 @@ fn note_answers(route: &ShardRoute, operations: &[OperationKind], outcomes: &[Co
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::Once;
+    use crate::service::{Once, RequestKind};
 
     #[tokio::test]
     async fn no_retry_follows_a_pause_that_ends_just_before_the_deadline() {
@@ -434,16 +435,17 @@ mod tests {
 
     #[test]
     fn a_key_enters_the_log_only_for_a_plugin_that_asks_and_a_retry_keeps_its_fingerprint() {
-        let item = |key: &'static str| Item {
+        let request = |key: &'static str| Request {
             slot: crate::storage::Slot(0),
             key: Some(key.into()),
             payload: "add".into(),
+            kind: RequestKind::Apply,
             once: Some(Once { session: 1, sequence: 1, not_after_ms: 1, acked_below: 0 }),
             operation: OperationKind::Apply,
         };
-        let (without, with) = (command(item("a"), false), command(item("a"), true));
+        let (without, with) = (command(request("a"), false), command(request("a"), true));
         assert_eq!(without.key, None);
         assert_eq!(with, Command { key: Some("a".into()), ..without });
-        assert_ne!(with.fingerprint, command(item("b"), true).fingerprint);
+        assert_ne!(with.fingerprint, command(request("b"), true).fingerprint);
     }
 }

@@ -12,7 +12,7 @@ use raft_kv_proto::v1::{QueryAnswer, QueryOrder, SlotQuery};
 use raft_lite::{CommandFailure, CommandOutcome, GroupId, Rejection, RequestError};
 use tokio::{sync::oneshot, task, time::timeout_at};
 
-use super::{RequestRouter, propose::backoff, state_machine::Item};
+use super::{Request, RequestKind, RequestRouter, propose::backoff};
 use crate::{
     bounds::Bound,
     machine::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader},
@@ -39,32 +39,32 @@ impl RequestRouter {
     pub(super) async fn read(
         &self,
         route: &ShardRoute,
-        items: &[Item],
+        requests: &[Request],
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
         let deadline = options.deadline.unwrap_or_else(|| self.admission.deadline(options));
         let mut replies: Vec<Reply> = Vec::new();
         let mut held: usize = 0;
-        let was_large = self.was_large(items);
+        let was_large = self.was_large(requests);
         if was_large {
             Box::pin(self.admission.pacer.begin(deadline)).await;
         }
-        while replies.len() < items.len() {
+        while replies.len() < requests.len() {
             if !replies.is_empty()
                 && let Err(error) = Box::pin(self.admission.go_on(deadline)).await
             {
-                replies.resize(items.len(), Err(error));
+                replies.resize(requests.len(), Err(error));
                 break;
             }
-            let left = &items[replies.len()..];
+            let left = &requests[replies.len()..];
             let is_long = was_large || !replies.is_empty();
             let part = match self.routing.is_elsewhere(route) {
                 true => Box::pin(self.read_elsewhere(route, left, consistency, options)).await?,
                 false => self.read_here(route, left, is_long, consistency, options).await?,
             };
             if let Some(part) = self.admission.hold_part(part, &mut held) {
-                if part.len() == items.len() {
+                if part.len() == requests.len() {
                     return Ok(part);
                 }
                 replies.extend(part);
@@ -74,7 +74,7 @@ impl RequestRouter {
                 true => Box::pin(self.admission.answers.room(deadline)).await?,
                 false => {
                     let error = ServiceError::of_bound(Bound::AnswerBytes);
-                    replies.resize(items.len(), Err(error));
+                    replies.resize(requests.len(), Err(error));
                 }
             }
         }
@@ -82,10 +82,10 @@ impl RequestRouter {
     }
 
     /// Whether one of these queries had a large answer when it was last asked.
-    fn was_large(&self, items: &[Item]) -> bool {
-        items
-            .iter()
-            .any(|item| self.admission.large_reads.contains(item.key.as_deref(), &item.payload))
+    fn was_large(&self, requests: &[Request]) -> bool {
+        requests.iter().any(|request| {
+            self.admission.large_reads.contains(request.key.as_deref(), &request.payload)
+        })
     }
 
     /// Answers queries of one shard from the state of this node's replica: all, or the first ones if
@@ -93,18 +93,18 @@ impl RequestRouter {
     async fn read_here(
         &self,
         route: &ShardRoute,
-        items: &[Item],
+        requests: &[Request],
         is_long: bool,
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
         let reader = self.reader(route, consistency, options).await?;
-        let query = |item: &Item| Query {
-            slot: item.slot,
-            request: item.payload.clone(),
-            key: item.key.clone(),
+        let query = |request: &Request| Query {
+            slot: request.slot,
+            request: request.payload.clone(),
+            key: request.key.clone(),
         };
-        let queries: Vec<Query> = items.iter().map(query).collect();
+        let queries: Vec<Query> = requests.iter().map(query).collect();
         let time_ms = reader.time_ms();
         let QueryReplies { mut replies, depends_on_time } =
             self.run_queries(route, reader, &queries, is_long).await?;
@@ -190,7 +190,7 @@ impl RequestRouter {
     async fn read_elsewhere(
         &self,
         route: &ShardRoute,
-        items: &[Item],
+        requests: &[Request],
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
@@ -199,7 +199,7 @@ impl RequestRouter {
             return Err(self.routing.request_error(RequestError::NotLeader { leader }, route));
         }
         let deadline = self.admission.deadline(options);
-        let order = || query_order(route.group, items, consistency, deadline);
+        let order = || query_order(route.group, requests, consistency, deadline);
         let mut pauses = backoff();
         let mut target = self.routing.leader_of(route).or_else(|| self.routing.anybody(route));
         let mut unable = BTreeSet::new();
@@ -210,7 +210,7 @@ impl RequestRouter {
                     match timeout_at(deadline.into(), self.network.call(node, order())).await {
                         Ok(Ok(replies)) => {
                             self.routing.note_leader(route, Some(node));
-                            return answers(replies, items.len(), route);
+                            return answers(replies, requests.len(), route);
                         }
                         Ok(Err(error)) => error,
                         Err(_) => RequestError::Unavailable("no answer in time".to_owned()),
@@ -271,19 +271,20 @@ impl RequestRouter {
         if self.machine.shard(group).is_none() {
             return Err(gone());
         }
-        let item = |query: SlotQuery| Item {
+        let consistency = if order.stale { Consistency::Stale } else { Consistency::Linearizable };
+        let request = |query: SlotQuery| Request {
             slot: Slot(query.slot),
             key: query.key,
             payload: query.request,
+            kind: RequestKind::Query(consistency),
             once: None,
             operation: OperationKind::Query,
         };
-        let items: Vec<Item> = order.queries.into_iter().map(item).collect();
-        let consistency = if order.stale { Consistency::Stale } else { Consistency::Linearizable };
+        let requests: Vec<Request> = order.queries.into_iter().map(request).collect();
         let deadline = Instant::now() + Duration::from_millis(order.timeout_ms.into());
         let options = CallOptions { direct: false, deadline: Some(deadline) };
         let replies =
-            self.read_here(route, &items, self.was_large(&items), consistency, options).await;
+            self.read_here(route, &requests, self.was_large(&requests), consistency, options).await;
         // It does not wait for room: that would keep a stream from the other node's orders.
         let no_room = || ServiceError::of_bound(Bound::AnswerBytes);
         let replies =
@@ -397,19 +398,19 @@ async fn run_inline(
 /// The order that has another node answer queries in the time that is left.
 fn query_order(
     group: GroupId,
-    items: &[Item],
+    requests: &[Request],
     consistency: Consistency,
     deadline: Instant,
 ) -> QueryOrder {
-    let query = |item: &Item| SlotQuery {
-        slot: item.slot.0,
-        request: item.payload.clone(),
-        key: item.key.clone(),
+    let query = |request: &Request| SlotQuery {
+        slot: request.slot.0,
+        request: request.payload.clone(),
+        key: request.key.clone(),
     };
     let left = deadline.saturating_duration_since(Instant::now());
     QueryOrder {
         group: group.0,
-        queries: items.iter().map(query).collect(),
+        queries: requests.iter().map(query).collect(),
         stale: consistency == Consistency::Stale,
         timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
     }

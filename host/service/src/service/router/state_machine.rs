@@ -18,14 +18,16 @@ use crate::{
         admission::{Counting, check_length},
         routing::ShardRoute,
     },
-    storage::Slot,
+    storage::{Slot, slot_of},
 };
 
-/// One of many requests that go together.
+/// A command or a query, from the front that accepts it until it is proposed or answered.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The routing key.
-    pub key: Bytes,
+    /// The slot of its routing key.
+    pub slot: Slot,
+    /// The routing key. The router keeps it only if the shard may need it.
+    pub key: Option<Bytes>,
     /// What the plugin is given.
     pub payload: Bytes,
     /// Command or query.
@@ -45,28 +47,10 @@ pub enum RequestKind {
     Query(Consistency),
 }
 
-/// One request on the shortest way.
-pub(in crate::service) struct One {
-    pub(in crate::service) payload: Bytes,
-    pub(in crate::service) kind: RequestKind,
-    pub(in crate::service) once: Option<Once>,
-}
-
-/// What the plugin is given of one request, and where.
-#[derive(Clone, Debug)]
-pub(super) struct Item {
-    pub(super) slot: Slot,
-    /// The routing key, see [`ShardRoute::keeps_key`].
-    pub(super) key: Option<Bytes>,
-    pub(super) payload: Bytes,
-    pub(super) once: Option<Once>,
-    pub(super) operation: OperationKind,
-}
-
-impl Item {
+impl Request {
     /// The memory that it takes, roughly.
     fn bytes(&self) -> usize {
-        self.payload.len() + self.key.as_ref().map_or(0, Bytes::len) + ITEM_BYTES
+        self.payload.len() + self.key.as_ref().map_or(0, Bytes::len) + OVERHEAD_BYTES
     }
 }
 
@@ -75,33 +59,31 @@ pub struct ShardRequests {
     kind: RequestKind,
     route: Arc<ShardRoute>,
     places: Vec<usize>,
-    items: Vec<Item>,
+    requests: Vec<Request>,
 }
 
 impl ShardRequests {
     /// The number of queries among them.
     pub fn queries(&self) -> usize {
-        if self.kind == RequestKind::Apply { 0 } else { self.items.len() }
+        if self.kind == RequestKind::Apply { 0 } else { self.requests.len() }
     }
 
     /// The memory that they take, roughly.
     pub fn bytes(&self) -> usize {
-        self.items.iter().map(Item::bytes).sum()
+        self.requests.iter().map(Request::bytes).sum()
     }
 }
 
 /// What a request takes up besides what the plugin is given.
-const ITEM_BYTES: usize = 256;
+const OVERHEAD_BYTES: usize = 256;
 /// The longest time that a write which can be sent again may stay open, in milliseconds.
 const LONGEST_ONCE_MS: u64 = 3_600_000;
 
 impl RequestRouter {
     /// Runs a command in the slot of `key`.
     pub async fn apply(&self, key: &[u8], command: Bytes, options: WriteOptions) -> Reply {
-        self.admission.admitted(self.admission.check_key(key))?;
-        self.admission.admitted(self.check_payload(RequestKind::Apply, &command))?;
-        let one = One { payload: command, kind: RequestKind::Apply, once: options.once };
-        self.run_one(key, one, options.call, OperationKind::Apply).await
+        let checked = self.plugin_request(key, command, RequestKind::Apply, options.once);
+        self.run_one(key, self.admission.admitted(checked)?, options.call).await
     }
 
     /// Answers a query in the slot of `key`.
@@ -112,47 +94,51 @@ impl RequestRouter {
         consistency: Consistency,
         options: CallOptions,
     ) -> Reply {
-        self.admission.admitted(self.admission.check_key(key))?;
-        let kind = RequestKind::Query(consistency);
-        self.admission.admitted(self.check_payload(kind, &request))?;
-        let one = One { payload: request, kind, once: None };
-        self.run_one(key, one, options, OperationKind::Query).await
+        let checked = self.plugin_request(key, request, RequestKind::Query(consistency), None);
+        self.run_one(key, self.admission.admitted(checked)?, options).await
     }
 
-    /// Checks a request for any plugin.
-    pub fn check_request(&self, request: &Request) -> Result<(), ServiceError> {
-        self.admission.check_key(&request.key)?;
-        self.check_payload(request.kind, &request.payload)
-    }
-
-    fn check_payload(&self, kind: RequestKind, payload: &Bytes) -> Result<(), ServiceError> {
-        let field = match kind {
-            RequestKind::Apply => "command",
-            RequestKind::Query(_) => "request",
+    /// Checks a request for any plugin. The caller still has to attach its key.
+    pub fn plugin_request(
+        &self,
+        key: &[u8],
+        payload: Bytes,
+        kind: RequestKind,
+        once: Option<Once>,
+    ) -> Result<Request, ServiceError> {
+        let (field, operation) = match kind {
+            RequestKind::Apply => ("command", OperationKind::Apply),
+            RequestKind::Query(_) => ("request", OperationKind::Query),
         };
+        self.admission.check_key(key)?;
         let limit = self.admission.limits.command_bytes();
-        check_length(field, payload.len(), limit, Bound::ValueBytes)
+        check_length(field, payload.len(), limit, Bound::ValueBytes)?;
+        Ok(Request { slot: self.slot_of(key), key: None, payload, kind, once, operation })
     }
 
-    /// One validated request on the shortest way.
+    /// The slot of a routing key. The number of slots never changes, so this needs no table.
+    pub(in crate::service) fn slot_of(&self, key: &[u8]) -> Slot {
+        slot_of(key, self.info.slots)
+    }
+
+    /// One validated request on the shortest way. `key` is copied into it only if the shard may
+    /// need it.
     pub(in crate::service) async fn run_one(
         &self,
         key: &[u8],
-        one: One,
+        mut request: Request,
         options: CallOptions,
-        operation: OperationKind,
     ) -> Reply {
-        let (slot, route) = {
+        let Request { slot, kind, once, operation, .. } = request;
+        let route = {
             let table = self.routing.table();
-            let (slot, route) = self.admission.admitted(table.route_request(key, operation))?;
-            (slot, Arc::clone(route))
+            Arc::clone(self.admission.admitted(table.owner_for(slot, operation))?)
         };
-        self.admission.admitted(self.check_once(one.once, &route))?;
+        self.admission.admitted(self.check_once(once, &route))?;
         let runs = [(operation, 1)];
         let counting = Counting::start(&self.admission, &route, &runs);
-        let key = route.keeps_key(operation).then(|| Bytes::copy_from_slice(key));
-        let item = Item { slot, key, payload: one.payload, once: one.once, operation };
-        let replies = self.run_on_shard(one.kind, &route, vec![item], options).await;
+        request.key = route.keeps_key(operation).then(|| Bytes::copy_from_slice(key));
+        let replies = self.run_on_shard(kind, &route, vec![request], options).await;
         let reply = replies.and_then(|mut replies| {
             replies.pop().unwrap_or_else(|| Err(ServiceError::Internal("no reply".to_owned())))
         });
@@ -195,26 +181,31 @@ impl RequestRouter {
         // A node leads about a third of the shards.
         let usual = requests.len().min(1 + 4 * requests.len() / table.shards().len().max(1));
         for (place, request) in requests.into_iter().enumerate() {
-            let routed = request.and_then(|request| {
-                let (slot, route) = table.route_request(&request.key, request.operation)?;
+            let routed = request.and_then(|mut request| {
+                let route = table.owner_for(request.slot, request.operation)?;
                 self.check_once(request.once, route)?;
-                let order = match request.kind {
+                let kind = request.kind;
+                let order = match kind {
                     RequestKind::Apply => 0,
                     RequestKind::Query(Consistency::Linearizable) => 1,
                     RequestKind::Query(Consistency::Stale) => 2,
                 };
-                let Request { key, payload, kind, once, operation } = request;
-                let key = route.keeps_key(operation).then_some(key);
+                if !route.keeps_key(request.operation) {
+                    request.key = None;
+                }
                 // Large reads are paced, and small ones must not wait with them.
                 let is_large = kind != RequestKind::Apply
-                    && self.admission.large_reads.contains(key.as_deref(), &payload);
+                    && self
+                        .admission
+                        .large_reads
+                        .contains(request.key.as_deref(), &request.payload);
                 let group = groups.entry((order, is_large, route.group)).or_insert_with(|| {
                     let route = Arc::clone(route);
-                    let (places, items) = (Vec::with_capacity(usual), Vec::with_capacity(usual));
-                    ShardRequests { kind, route, places, items }
+                    let (places, requests) = (Vec::with_capacity(usual), Vec::with_capacity(usual));
+                    ShardRequests { kind, route, places, requests }
                 });
                 group.places.push(place);
-                group.items.push(Item { slot, key, payload, once, operation });
+                group.requests.push(request);
                 Ok(())
             });
             if let Err(error) = self.admission.admitted(routed) {
@@ -230,11 +221,11 @@ impl RequestRouter {
         group: ShardRequests,
         options: CallOptions,
     ) -> impl Iterator<Item = (usize, Result<Bytes, ServiceError>)> + use<> {
-        let ShardRequests { kind, route, places, items } = group;
-        let runs = items.chunk_by(|one, next| one.operation == next.operation);
+        let ShardRequests { kind, route, places, requests } = group;
+        let runs = requests.chunk_by(|one, next| one.operation == next.operation);
         let counts: Vec<_> = runs.map(|run| (run[0].operation, run.len())).collect();
         let counting = Counting::start(&self.admission, &route, &counts);
-        let replies = self.run_on_shard(kind, &route, items, options).await;
+        let replies = self.run_on_shard(kind, &route, requests, options).await;
         let replies = replies.unwrap_or_else(|error| vec![Err(error); places.len()]);
         counting.finish(&replies);
         places.into_iter().zip(replies)
@@ -247,15 +238,15 @@ impl RequestRouter {
         &self,
         kind: RequestKind,
         route: &ShardRoute,
-        items: Vec<Item>,
+        requests: Vec<Request>,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
         let options = CallOptions { deadline: Some(self.admission.deadline(options)), ..options };
-        let _room = room_for(&items, &self.admission.request_room)?;
+        let _room = room_for(&requests, &self.admission.request_room)?;
         let asked: Vec<(Slot, OperationKind)> =
-            items.iter().map(|item| (item.slot, item.operation)).collect();
-        let kept = (!options.direct).then(|| items.clone());
-        let first = self.run_once(kind, route, items, options).await;
+            requests.iter().map(|request| (request.slot, request.operation)).collect();
+        let kept = (!options.direct).then(|| requests.clone());
+        let first = self.run_once(kind, route, requests, options).await;
         let is_passing = match &first {
             Ok(replies) => replies.iter().any(is_passing),
             Err(error) => error.is_passing(),
@@ -267,7 +258,9 @@ impl RequestRouter {
         };
         if is_passing {
             match kept {
-                Some(items) => Box::pin(self.run_again(kind, items, &mut replies, options)).await,
+                Some(requests) => {
+                    Box::pin(self.run_again(kind, requests, &mut replies, options)).await
+                }
                 None => self.name_owners(&asked, &mut replies),
             }
         }
@@ -289,7 +282,7 @@ impl RequestRouter {
     async fn run_again(
         &self,
         kind: RequestKind,
-        items: Vec<Item>,
+        requests: Vec<Request>,
         replies: &mut [Reply],
         options: CallOptions,
     ) {
@@ -307,9 +300,9 @@ impl RequestRouter {
             let table = self.routing.table();
             let mut groups: BTreeMap<GroupId, (Arc<ShardRoute>, Vec<usize>)> = BTreeMap::new();
             let mut refused = Vec::new();
-            for place in (0..items.len()).filter(|place| is_passing(&replies[*place])) {
-                match table.owner_for(items[place].slot, items[place].operation) {
-                    Ok(route) if route.takes_key() && items[place].key.is_none() => {
+            for place in (0..requests.len()).filter(|place| is_passing(&replies[*place])) {
+                match table.owner_for(requests[place].slot, requests[place].operation) {
+                    Ok(route) if route.takes_key() && requests[place].key.is_none() => {
                         refused.push((place, ServiceError::key_not_kept(&route.name)));
                     }
                     Ok(route) => {
@@ -330,7 +323,7 @@ impl RequestRouter {
                 if !has_time() {
                     return;
                 }
-                let again = places.iter().map(|place| items[*place].clone()).collect();
+                let again = places.iter().map(|place| requests[*place].clone()).collect();
                 let results = self.run_once(kind, &route, again, options).await;
                 let results = results.unwrap_or_else(|error| vec![Err(error); places.len()]);
                 for (place, result) in places.into_iter().zip(results) {
@@ -382,20 +375,25 @@ impl RequestRouter {
         &self,
         kind: RequestKind,
         route: &ShardRoute,
-        items: Vec<Item>,
+        requests: Vec<Request>,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
         match kind {
             // Boxed, or every read would copy its large future.
-            RequestKind::Apply => Box::pin(self.propose(route, items, options)).await,
-            RequestKind::Query(consistency) => self.read(route, &items, consistency, options).await,
+            RequestKind::Apply => Box::pin(self.propose(route, requests, options)).await,
+            RequestKind::Query(consistency) => {
+                self.read(route, &requests, consistency, options).await
+            }
         }
     }
 }
 
 /// Room for requests, which may have to wait for a leader.
-fn room_for<'a>(items: &[Item], room: &'a Semaphore) -> Result<SemaphorePermit<'a>, ServiceError> {
-    let bytes: usize = items.iter().map(Item::bytes).sum();
+fn room_for<'a>(
+    requests: &[Request],
+    room: &'a Semaphore,
+) -> Result<SemaphorePermit<'a>, ServiceError> {
+    let bytes: usize = requests.iter().map(Request::bytes).sum();
     let room = room.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
     room.map_err(|_| ServiceError::of_bound(Bound::NodeRequestBytes))
 }
@@ -408,23 +406,25 @@ fn is_passing(reply: &Reply) -> bool {
 mod tests {
     use super::*;
 
+    fn command(key: Option<Bytes>, payload: Bytes) -> Request {
+        let (kind, operation) = (RequestKind::Apply, OperationKind::Apply);
+        Request { slot: Slot(0), key, payload, kind, once: None, operation }
+    }
+
     #[test]
     fn requests_beyond_node_request_bytes_are_refused_until_others_end() {
-        let payload = Bytes::from(vec![0; 1000]);
-        let items =
-            [Item { slot: Slot(0), key: None, payload, once: None, operation: OperationKind::Put }];
+        let requests = [command(None, Bytes::from(vec![0; 1000]))];
         let room = Semaphore::new(2000);
-        let first = room_for(&items, &room).unwrap();
-        let refused = room_for(&items, &room).unwrap_err();
+        let first = room_for(&requests, &room).unwrap();
+        let refused = room_for(&requests, &room).unwrap_err();
         assert!(refused.to_string().contains("(node-request-bytes)"), "{refused}");
         drop(first);
-        assert!(room_for(&items, &room).is_ok());
+        assert!(room_for(&requests, &room).is_ok());
     }
 
     #[test]
     fn a_routing_key_counts_towards_the_size_of_its_request() {
-        let (key, operation) = (Some(Bytes::from(vec![0; 1000])), OperationKind::Apply);
-        let item = Item { slot: Slot(0), key, payload: "a".into(), once: None, operation };
-        assert_eq!(item.bytes(), 1001 + ITEM_BYTES);
+        let request = command(Some(Bytes::from(vec![0; 1000])), "a".into());
+        assert_eq!(request.bytes(), 1001 + OVERHEAD_BYTES);
     }
 }
