@@ -149,3 +149,17 @@ impl AdminFront {
         why_frozen(shard.record()).map(|reason| (FROZEN, reason.to_owned()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raft_kv_topology::MergeId;
+
+    use super::*;
+
+    #[test]
+    fn a_shard_that_is_being_created_is_not_reported_as_being_merged() {
+        let phase = Phase::Creating { creation: MergeId(1) };
+        let shard = ShardDescriptor { phase, ..ShardDescriptor::default() };
+        assert_eq!(why_frozen(&shard), Some("is frozen: it is being created"));
+    }
+}
