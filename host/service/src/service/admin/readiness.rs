@@ -76,9 +76,8 @@ pub(super) fn why_unavailable(
 /// Why a shard is frozen, if it is; a sentence without its subject.
 fn why_frozen(record: &ShardDescriptor) -> Option<&'static str> {
     match record.phase {
-        Phase::Creating { .. } | Phase::Frozen(_) => {
-            Some("is frozen: it is being merged into another shard")
-        }
+        Phase::Creating { .. } => Some("is frozen: it is being created"),
+        Phase::Frozen(_) => Some("is frozen: it is being merged into another shard"),
         Phase::Retired => Some("is frozen: it is being deleted"),
         Phase::Serving | Phase::Prepared { .. } => None,
     }
