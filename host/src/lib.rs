@@ -17,10 +17,10 @@ pub mod node;
 
 #[doc(hidden)]
 pub use api::recode_scan_url;
-use raft_kv_common::supervisor;
 pub use raft_kv_common::{bounds, failpoint};
 pub use raft_kv_engine as machine;
 use raft_kv_peer as network;
+use raft_kv_peer::supervisor;
 pub use raft_kv_plugin_tool as author;
 pub use raft_kv_sandbox as wasm;
 use raft_kv_service::metrics;

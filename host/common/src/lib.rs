@@ -10,4 +10,3 @@ pub mod clock;
 pub mod failpoint;
 pub mod files;
 pub mod folders;
-pub mod supervisor;

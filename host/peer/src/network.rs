@@ -42,7 +42,7 @@ use std::{
 use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
-use raft_kv_common::{folders::SnapshotFolders, supervisor::supervise};
+use raft_kv_common::folders::SnapshotFolders;
 use raft_kv_proto::v1;
 use raft_kv_topology::{meta::FolderId, node_number};
 use raft_lite::{
@@ -55,6 +55,8 @@ use tokio::{
     task::AbortHandle,
 };
 use tonic::transport::Channel;
+
+use crate::supervisor::supervise;
 
 pub use address::{Address, InvalidAddress, host_and_port, is_loopback};
 pub use birth::{BirthError, Born, Founding, Introduction, Member, find_cluster};

@@ -10,9 +10,10 @@
 pub mod metrics;
 pub mod service;
 
-use raft_kv_common::{bounds, failpoint, supervisor};
+use raft_kv_common::{bounds, failpoint};
 use raft_kv_engine as machine;
 use raft_kv_peer as network;
+use raft_kv_peer::supervisor;
 use raft_kv_sandbox as wasm;
 use raft_kv_storage as storage;
 use raft_kv_topology::meta;

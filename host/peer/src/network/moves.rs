@@ -12,12 +12,12 @@ use std::{
 };
 
 use futures::future::join_all;
-use raft_kv_common::supervisor::supervise;
 use raft_kv_proto::v1::{Hello, Member};
 use raft_kv_topology::node_number;
 use tokio::time::{sleep, timeout};
 
 use super::{Address, Network, Peer, PeerConfig, dial, hello::Refused};
+use crate::supervisor::supervise;
 
 /// Between two rounds of trying hints.
 const SEARCH_EVERY: Duration = Duration::from_millis(500);

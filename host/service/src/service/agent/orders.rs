@@ -7,13 +7,16 @@ use std::{
 
 use futures::future::BoxFuture;
 use raft_kv_controller::{ChangeOutcome, Look, Move};
-use raft_kv_proto::v1::{
-    ChangeOrder, Checkpoint, FenceOrder, FlushOrder, FoundOrder, LookOrder, MemberReport,
-    MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, QueryOrder, ReplicaReport,
-    ReportOrder, TransferOrder, TrySwitchOrder, order::Kind,
+use raft_kv_proto::{
+    Backoff,
+    v1::{
+        ChangeOrder, Checkpoint, FenceOrder, FlushOrder, FoundOrder, LookOrder, MemberReport,
+        MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, QueryOrder, ReplicaReport,
+        ReportOrder, TransferOrder, TrySwitchOrder, order::Kind,
+    },
 };
 use raft_lite::{CommandOutcome, Epoch, GroupId, NodeId, Rejection, ReplicaId, RequestError, Role};
-use tokio::{sync::oneshot, task, time::sleep};
+use tokio::{sync::oneshot, task};
 
 use super::NodeAgent;
 use crate::{
@@ -114,6 +117,7 @@ impl NodeAgent {
         within: Duration,
     ) -> Result<OrderResponse, RequestError> {
         let deadline = Instant::now() + within;
+        let mut backoff = Backoff::constant(PAUSE);
         let mut hint = None;
         loop {
             let route = self.routing.route_of(group)?;
@@ -142,7 +146,7 @@ impl NodeAgent {
             }
             if hint.is_none() || hint == target {
                 hint = None;
-                sleep(PAUSE).await;
+                backoff.wait().await;
             }
         }
     }

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use tokio::time::{sleep, timeout_at};
+use raft_kv_proto::Backoff;
+use tokio::time::timeout_at;
 
 use super::RequestRouter;
 use crate::{
@@ -48,8 +49,9 @@ impl RequestRouter {
             _ => self.admission.deadline(caller::options()),
         };
         let mut result = self.tell_meta(Change::Begin(begin.clone())).await;
+        let mut backoff = Backoff::constant(PAUSE);
         while is_worth_repeating(result.as_ref().err(), deadline) {
-            sleep(PAUSE).await;
+            backoff.wait().await;
             match timeout_at(deadline.into(), self.tell_meta(Change::Begin(begin.clone()))).await {
                 Ok(again @ (Ok(_) | Err(ServiceError::OutcomeUnknown { .. }))) => result = again,
                 // A refusal of this attempt does not settle the earlier one.

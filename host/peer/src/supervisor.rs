@@ -12,9 +12,8 @@ use std::{
 
 use futures::FutureExt;
 use prometheus::{IntCounterVec, register_int_counter_vec};
-use tokio::time::sleep;
-
-use crate::failpoint;
+use raft_kv_common::failpoint;
+use raft_kv_proto::Backoff;
 
 /// Pauses before a task begins anew grow from one to the other.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
@@ -39,7 +38,7 @@ pub async fn supervise<F>(name: &'static str, mut begin: impl FnMut() -> F)
 where
     F: Future<Output = ()>,
 {
-    let mut pause = SHORTEST_PAUSE;
+    let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
     loop {
         let began = Instant::now();
         let run = async {
@@ -51,11 +50,10 @@ where
         }
         count_restart(name);
         if began.elapsed() >= IN_ORDER_AFTER {
-            pause = SHORTEST_PAUSE;
+            backoff.reset();
         }
-        tracing::error!("the task {name} panicked; it begins anew in {pause:?}");
-        sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        tracing::error!("the task {name} panicked; it begins anew in {:?}", backoff.pause());
+        backoff.wait().await;
     }
 }
 
