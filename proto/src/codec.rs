@@ -4,7 +4,7 @@
 //! of a long request are counted before it is decoded. A request that gets a repeated field needs an
 //! entry in `lists_of`.
 
-use std::{any::TypeId, marker::PhantomData};
+use std::{any::TypeId, error::Error, fmt, marker::PhantomData, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::{
@@ -102,6 +102,23 @@ fn count(mut message: &[u8], fields: &[Field]) -> Option<usize> {
     Some(items)
 }
 
+/// The source of the status that refuses long lists. It is not sent.
+#[derive(Debug)]
+struct TooManyItems;
+
+impl fmt::Display for TooManyItems {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("the lists of a message have too many items")
+    }
+}
+
+impl Error for TooManyItems {}
+
+/// Whether this process's [`decode_message`] gave `status` for more than [`MAX_MESSAGE_ITEMS`].
+pub fn has_too_many_items(status: &Status) -> bool {
+    status.source().is_some_and(|source| source.is::<TooManyItems>())
+}
+
 /// Why a message of this type is not decoded, if it is not.
 fn refusal<U: 'static>(message: &[u8]) -> Option<Status> {
     if message.len() <= MAX_MESSAGE_ITEMS {
@@ -116,7 +133,10 @@ fn refusal<U: 'static>(message: &[u8]) -> Option<Status> {
         let limit = format!("at most {MAX_MESSAGE_ITEMS}");
         let text = format!("the request has too many {field}: {limit} are read (message-items)");
         let detail = v1::InvalidArgument { field: field.to_owned(), limit, unix_ms: 0 };
-        status_with_detail(Code::InvalidArgument, text, Detail::InvalidArgument(detail))
+        let mut status =
+            status_with_detail(Code::InvalidArgument, text, Detail::InvalidArgument(detail));
+        status.set_source(Arc::new(TooManyItems));
+        status
     })
 }
 
@@ -218,6 +238,15 @@ mod tests {
         let forward = v1::ForwardRequest { commands: vec![Bytes::new(); 3], ..Default::default() };
         assert_eq!(items(v1::PeerFrame { requests: vec![forward; 2], ..Default::default() }), 8);
         assert_eq!(items(v1::ScanShardRequest { slots: vec![1; 9], ..Default::default() }), 9);
+    }
+
+    #[test]
+    fn a_refusal_of_long_lists_is_known_by_its_type_also_in_a_response() {
+        let encoded = Bytes::from(b"\x0a\0".repeat(MAX_MESSAGE_ITEMS + 1));
+        let refusal = decode_message::<v1::BatchRequest>(encoded).unwrap_err();
+        assert!(!has_too_many_items(&Status::invalid_argument(refusal.message())));
+        let response = refusal.into_http::<()>();
+        assert!(response.extensions().get::<Status>().is_some_and(has_too_many_items));
     }
 
     #[test]

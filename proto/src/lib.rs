@@ -23,7 +23,7 @@ pub mod v1 {
 
 pub use backoff::Backoff;
 pub use cluster::{CLUSTER_METADATA, ClusterId};
-pub use codec::{MAX_MESSAGE_ITEMS, decode_message, encode_message};
+pub use codec::{MAX_MESSAGE_ITEMS, decode_message, encode_message, has_too_many_items};
 pub use detail::{detail_of, never_connected, status_with_detail};
 pub use raft_kv_formats::{routing_key, slot_of};
 

@@ -9,8 +9,8 @@ use std::{fmt, mem, ops::Range};
 
 use bytes::Bytes;
 use raft_kv_sandbox::{
-    Call, Executor, FailureKind, HostError, Limits, MemoryStorage, NO_COMMAND_TAKEN, PluginEngine,
-    PluginFailure, PluginModule, PluginResult, QueryResult, Reuse, Seed, Writes,
+    Call, Executor, FailureKind, HostError, Limits, MemoryStorage, PluginEngine, PluginFailure,
+    PluginModule, PluginResult, Reuse, Seed, Writes,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
@@ -95,21 +95,7 @@ pub fn idle_exports(
 ) -> Result<Vec<&'static str>, HostError> {
     let commands = [Command::new(Bytes::new())];
     let tester = Tester { engine, module, commands: &commands };
-    let (mut executor, limits) = (tester.executor(Reuse::Never)?, Limits::default());
-    let (calls, storage) = (vec![tester.call(0)], Box::new(MemoryStorage::default()));
-    let applied = executor.apply(module, &limits, calls.clone(), storage)?;
-    let queried = executor.query(module, &limits, None, calls, applied.storage)?;
-    let is_idle = |failure: &PluginFailure| {
-        failure.kind == FailureKind::BadCall && failure.message == NO_COMMAND_TAKEN
-    };
-    let mut idle = Vec::new();
-    if matches!(&applied.results[..], [Err(failure)] if is_idle(failure)) {
-        idle.push("apply");
-    }
-    if matches!(&queried.results[..], [QueryResult::Done(Err(failure))] if is_idle(failure)) {
-        idle.push("query");
-    }
-    Ok(idle)
+    tester.executor(Reuse::Never)?.idle_exports(module, &Limits::default(), &tester.call(0))
 }
 
 /// Runs the commands in many ways and compares.

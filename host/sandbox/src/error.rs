@@ -10,9 +10,6 @@ use std::fmt;
 
 use bytes::Bytes;
 
-/// The message of a `bad call` whose export returned without pulling a command.
-pub const NO_COMMAND_TAKEN: &str = "it returned before it took a command";
-
 /// What one command came to: its response, or how it failed. Replicated either way.
 pub type PluginResult = Result<Bytes, PluginFailure>;
 

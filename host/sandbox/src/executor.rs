@@ -6,6 +6,7 @@ use super::engine::{PluginEngine, Seat};
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult};
 use super::instance::{Ended, Instance, Visit};
 use super::limits::Limits;
+use super::memory::MemoryStorage;
 use super::module::{ModuleHash, PluginModule};
 use super::state::{Call, Entry, Job};
 use super::storage::PluginStorage;
@@ -167,6 +168,32 @@ impl Executor {
         }
     }
 
+    /// The exports among `apply` and `query` that return without pulling `call`, each on a fresh
+    /// instance over empty storage.
+    ///
+    /// # Errors
+    /// If this node failed.
+    pub fn idle_exports(
+        &mut self,
+        module: &PluginModule,
+        limits: &Limits,
+        call: &Call,
+    ) -> Result<Vec<&'static str>, HostError> {
+        let mut idle = Vec::new();
+        for (entry, export) in [(Entry::Apply, "apply"), (Entry::Query, "query")] {
+            let mut job = Job::new(entry, vec![call.clone()], Box::new(MemoryStorage::default()));
+            let visit = match Instance::alone(module, *limits) {
+                Ok(mut instance) => instance.visit(&mut job)?,
+                Err(Ended::Plugin(failure)) => Visit::Trapped(failure),
+                Err(Ended::Host(error)) => return Err(error),
+            };
+            if job.results.is_empty() && !matches!(visit, Visit::Trapped(_)) {
+                idle.push(export);
+            }
+        }
+        Ok(idle)
+    }
+
     /// Drops all kept instances. For a thread that has been idle for a while.
     pub fn release(&mut self) {
         self.kept.clear();
@@ -278,7 +305,8 @@ fn run_alone(module: &PluginModule, budget: &mut Budget, job: &mut Job) -> Resul
         }
         Visit::Returned | Visit::TrappedAfterTheEnd if job.results.len() > before => {}
         Visit::Returned | Visit::TrappedAfterTheEnd => {
-            job.push(Err(PluginFailure::of(FailureKind::BadCall, super::NO_COMMAND_TAKEN)), 0);
+            let message = "it returned before it took a command";
+            job.push(Err(PluginFailure::of(FailureKind::BadCall, message)), 0);
         }
     }
     Ok(())

@@ -90,10 +90,7 @@ pub use check::{
     MAX_MODULE_BYTES, ModuleInfo, check as check_module, check_wanted, interface_faults,
 };
 pub use engine::PluginEngine;
-pub use error::{
-    FailureKind, HostError, ModuleError, NO_COMMAND_TAKEN, PluginFailure, PluginResult,
-    StorageError,
-};
+pub use error::{FailureKind, HostError, ModuleError, PluginFailure, PluginResult, StorageError};
 pub use executor::{BatchOutcome, Executor, QueryOutcome, QueryResult, Reuse};
 pub use idle::idle_module;
 pub use limits::{

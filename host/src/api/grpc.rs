@@ -29,11 +29,11 @@ use bytes::Bytes;
 use futures::FutureExt;
 use http_body::Frame;
 use raft_kv_proto::{
-    DIRECT_METADATA,
+    DIRECT_METADATA, has_too_many_items,
     v1::{kv_server::KvServer, raft_server::RaftServer, state_machine_server::StateMachineServer},
 };
 use tokio::time::timeout_at;
-use tonic::{Code, Status, metadata::MetadataMap, service::Routes};
+use tonic::{Status, metadata::MetadataMap, service::Routes};
 use tonic_health::{
     ServingStatus,
     pb::health_server::{Health, HealthServer},
@@ -85,8 +85,8 @@ pub(super) fn router(
         )
         .add_service(raft);
     let finish = move |mut response: Response| {
-        if let Some(status) = Status::from_header_map(response.headers()) {
-            count_message_items(&status);
+        if let Some(status) = response.extensions().get::<Status>() {
+            count_message_items(status);
         }
         status::name_oversized(response.headers_mut(), || status::oversized_message(limit));
         status::complete(response.headers_mut());
@@ -99,9 +99,9 @@ pub(super) fn router(
     Ok(router.route(PIPELINE, post(pipeline::serve).with_state(pipelines)))
 }
 
-/// Counts the codec's refusal of long lists. Only its text tells it from that of `batch-operations`.
+/// Counts the codec's refusal of long lists.
 fn count_message_items(status: &Status) {
-    if status.code() == Code::InvalidArgument && status.message().ends_with("(message-items)") {
+    if has_too_many_items(status) {
         Bound::MessageItems.reached();
     }
 }

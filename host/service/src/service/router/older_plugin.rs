@@ -20,8 +20,7 @@ impl RequestRouter {
         else {
             return;
         };
-        // How the store begins to speak of tags and flags that it does not know.
-        if !message.starts_with("unknown ") {
+        if !names_unknown_part(message) {
             return;
         }
         let Some(what) = newer_ability(operation) else { return };
@@ -50,6 +49,12 @@ impl RequestRouter {
     }
 }
 
+/// Whether a store refused a tag, flag or condition that it does not know. It has one code for all
+/// malformed commands, and an older store cannot be changed, so only its text tells.
+fn names_unknown_part(message: &str) -> bool {
+    message.starts_with("unknown ")
+}
+
 /// What a store cannot do that refuses a well-formed operation. Puts and deletes are as old
 /// as the store: what is new about them can only be this.
 fn newer_ability(operation: OperationKind) -> Option<&'static str> {
@@ -62,5 +67,23 @@ fn newer_ability(operation: OperationKind) -> Option<&'static str> {
         OperationKind::Get | OperationKind::Scan | OperationKind::Apply | OperationKind::Query => {
             None
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_kv_plugin_kv::protocol::Malformed;
+
+    use super::*;
+
+    #[test]
+    fn only_the_stores_refusals_of_unknown_parts_are_blamed_on_its_age() {
+        let is_blamed = |refusal: Malformed| names_unknown_part(&refusal.to_string());
+        let unknown =
+            [Malformed::UnknownTag(9), Malformed::UnknownFlags(9), Malformed::UnknownCondition(9)];
+        assert!(unknown.into_iter().all(is_blamed));
+        let damaged =
+            [Malformed::Truncated("key"), Malformed::Trailing("key"), Malformed::NotABool(9)];
+        assert!(!damaged.into_iter().any(is_blamed));
     }
 }
