@@ -76,9 +76,8 @@ pub(super) fn why_unavailable(
 /// Why a shard is frozen, if it is; a sentence without its subject.
 fn why_frozen(record: &ShardDescriptor) -> Option<&'static str> {
     match record.phase {
-        Phase::Creating { .. } | Phase::Frozen(_) => {
-            Some("is frozen: it is being merged into another shard")
-        }
+        Phase::Creating { .. } => Some("is frozen: it is being created"),
+        Phase::Frozen(_) => Some("is frozen: it is being merged into another shard"),
         Phase::Retired => Some("is frozen: it is being deleted"),
         Phase::Serving | Phase::Prepared { .. } => None,
     }
@@ -147,5 +146,19 @@ impl AdminFront {
             return Some((APPLYING, "is applying its log".to_owned()));
         }
         why_frozen(shard.record()).map(|reason| (FROZEN, reason.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_kv_topology::MergeId;
+
+    use super::*;
+
+    #[test]
+    fn a_shard_that_is_being_created_is_not_reported_as_being_merged() {
+        let phase = Phase::Creating { creation: MergeId(1) };
+        let shard = ShardDescriptor { phase, ..ShardDescriptor::default() };
+        assert_eq!(why_frozen(&shard), Some("is frozen: it is being created"));
     }
 }
