@@ -11,7 +11,10 @@ use rocksdb::{
 };
 use rustix::process::{Resource, getrlimit};
 
-use super::keys::{self, DATA_PREFIX_LEN, SessionKey};
+use super::{
+    flushes::Flushes,
+    keys::{self, DATA_PREFIX_LEN, SessionKey},
+};
 
 /// The least size of a shard of the block cache. A block that exceeds its shard is never cached, and the
 /// small rows in the block of a large value would pay for decompressing it at every read.
@@ -85,6 +88,7 @@ pub struct Storage {
     pub(super) options: Options,
     read_options: ReadOptions,
     write_options: WriteOptions,
+    flushes: Flushes<rocksdb::Error>,
 }
 
 impl Storage {
@@ -95,7 +99,8 @@ impl Storage {
             .map_err(|source| StorageError::Open { path: path.display().to_string(), source })?;
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
-        Ok(Storage { db, options, read_options: ReadOptions::default(), write_options })
+        let read_options = ReadOptions::default();
+        Ok(Storage { db, options, read_options, write_options, flushes: Flushes::new() })
     }
 
     /// Calls `read` with the value stored under a key, or with none.
@@ -114,9 +119,14 @@ impl Storage {
         Ok(self.db.write_opt(writes.batch, &self.write_options)?)
     }
 
-    /// Brings everything written so far to the disk.
+    /// Brings everything written so far to the disk. Concurrent callers share a flush, and its error.
     pub fn flush(&self) -> Result<(), StorageError> {
-        Ok(self.db.flush()?)
+        Ok(self.flushes.share(|| self.db.flush())?)
+    }
+
+    /// The number of flushes that [`Storage::flush`] has begun.
+    pub fn flushes(&self) -> u64 {
+        self.flushes.begun()
     }
 
     /// Begins to bring what was written so far to the disk, and does not wait.

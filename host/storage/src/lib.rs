@@ -11,6 +11,7 @@
 #![deny(unsafe_code)]
 
 mod db;
+mod flushes;
 mod keys;
 mod overlay;
 mod transfer;

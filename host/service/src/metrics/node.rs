@@ -57,6 +57,8 @@ pub struct StorageFigures {
     pub disk_usage_bytes: u64,
     /// Bytes of memtables and block cache.
     pub memory_bytes: u64,
+    /// Flushes of the database that were waited for since the start.
+    pub flushes: u64,
     /// Sessions and their results in memory.
     pub session_cache_items: usize,
     /// Bytes of snapshots received since the start.
@@ -213,6 +215,9 @@ impl StorageFigures {
         page.gauge("raftkv_storage_disk_usage_bytes", help).set(self.disk_usage_bytes);
         let help = "Bytes of memtables and block cache";
         page.gauge("raftkv_storage_memory_bytes", help).set(self.memory_bytes);
+        let help =
+            "Flushes of the database that were waited for; changes of several shards share one";
+        page.counter("raftkv_storage_flushes_total", help).set(self.flushes);
         let help = "Sessions of clients, and results kept for their retries, in memory";
         page.gauge("raftkv_session_cache_items", help).set(self.session_cache_items);
         let help = "Bytes of snapshots received from other nodes";

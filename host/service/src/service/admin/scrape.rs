@@ -58,6 +58,7 @@ impl AdminFront {
             storage: StorageFigures {
                 disk_usage_bytes: folder_bytes(&self.info.data_folder),
                 memory_bytes: self.machine.storage().memory_bytes(),
+                flushes: self.machine.storage().flushes(),
                 session_cache_items: session_cache_items(),
                 snapshot_received_bytes: self.network.received_bytes(),
             },
