@@ -10,10 +10,12 @@
 //! entries, which change a group itself or its members and have to be on disk before
 //! they count. The worker hands over nothing more of the group meanwhile. Since it is
 //! one thread for the whole node (`aside`), what a group owns here changes nowhere else,
-//! and never at the same time as what another one owns.
+//! and never at the same time as what another one owns, except within one batch.
+
+mod task;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     mem,
     sync::{
         Arc,
@@ -23,47 +25,23 @@ use std::{
 
 use bytes::Bytes;
 
+pub(crate) use task::{ApplyTask, EntryReplies};
+
 use crate::{
     config::GroupDescriptor,
     entry::{EntryKind, Payload},
     log_store::LogEntry,
     membership::MembershipChange,
-    proposal::{PendingRead, PendingReply, RequestError},
+    proposal::RequestError,
     registry::Registry,
     shared::{AppliedChange, GroupShared, Role},
     snapshot::SnapshotMeta,
     state_machine::{
-        ApplyError, CommandOutcome, CommittedEntry, Effects, GroupEntries, StateMachine, Stopped,
+        ApplyError, ChangeScope, CommandOutcome, CommittedEntry, Effects, GroupEntries,
+        StateMachine, Stopped,
     },
-    types::{GroupId, Index, LogPosition, ReplicaId},
+    types::{GroupId, LogPosition, ReplicaId},
 };
-
-/// Those who wait for the outcomes of one entry's commands.
-pub(crate) struct EntryReplies {
-    pub(crate) index: Index,
-    /// Each with the number of its commands, in the entry's order.
-    pub(crate) replies: Vec<(PendingReply, usize)>,
-}
-
-/// Work for an applier.
-pub(crate) enum ApplyTask {
-    /// Apply these entries, which follow the group's last ones.
-    Entries {
-        group: Arc<GroupShared>,
-        entries: Vec<LogEntry>,
-        replies: Vec<EntryReplies>,
-        /// Their share of the group's backlog.
-        bytes: usize,
-        /// It is one structural entry, or the first that this replica applies.
-        structural: bool,
-    },
-    /// Answer these reads: all entries they must see are ahead in the queue.
-    Reads { group: Arc<GroupShared>, reads: Vec<PendingRead> },
-    /// Replace the replica's state by a snapshot, or make a replica of it.
-    Install { group: GroupId, replica: ReplicaId, snapshot: SnapshotMeta, fetched: Bytes },
-    /// Remove the replica and its state.
-    Destroy { group: GroupId, replica: ReplicaId },
-}
 
 /// What the workers are told by appliers.
 pub(crate) enum Notice {
@@ -94,49 +72,6 @@ impl Notice {
             | Notice::Installed(group, _)
             | Notice::Destroyed(group, _) => *group,
             Notice::Born(birth) => birth.descriptor.group,
-        }
-    }
-}
-
-impl ApplyTask {
-    /// Bytes of entries to be applied.
-    pub(crate) fn bytes(&self) -> usize {
-        match self {
-            ApplyTask::Entries { bytes, .. } => *bytes,
-            ApplyTask::Reads { .. } | ApplyTask::Install { .. } | ApplyTask::Destroy { .. } => 0,
-        }
-    }
-
-    /// Whether it may take so long that it must not hold up other groups.
-    fn is_long(&self) -> bool {
-        match self {
-            ApplyTask::Entries { structural, .. } => *structural,
-            ApplyTask::Reads { .. } => false,
-            ApplyTask::Install { .. } | ApplyTask::Destroy { .. } => true,
-        }
-    }
-
-    /// Whether it is a replica's first entry and no change of the group.
-    pub(crate) fn is_first(&self) -> bool {
-        match self {
-            ApplyTask::Entries { entries, structural, .. } => {
-                *structural && !entries.iter().any(LogEntry::is_structural)
-            }
-            _ => false,
-        }
-    }
-
-    /// Answers those who wait for entries that are not applied here.
-    pub(crate) fn refuse(self, reason: &str) {
-        if let ApplyTask::Entries { replies, .. } = self {
-            refuse(replies, reason);
-        }
-    }
-
-    pub(crate) fn group(&self) -> GroupId {
-        match self {
-            ApplyTask::Entries { group, .. } | ApplyTask::Reads { group, .. } => group.group,
-            ApplyTask::Install { group, .. } | ApplyTask::Destroy { group, .. } => *group,
         }
     }
 }
@@ -182,23 +117,22 @@ impl Applier {
     /// What something that was put aside has to wait for, if it can not be done now.
     pub(crate) fn lacks(&self, task: &ApplyTask) -> Option<String> {
         match task {
-            ApplyTask::Entries { group, entries, .. } => {
+            ApplyTask::Entries { group, .. } => {
                 if group.halted().is_some() || self.is_buried(group.group, group.replica) {
                     return None;
                 }
-                let mut payloads = entries.iter().filter_map(|entry| {
-                    // One that can not be read fails when it is applied.
-                    Payload::decode_entry(entry.payload().clone()).ok().flatten()
-                });
-                payloads
-                    .find(|payload| group_change(payload).is_some())
-                    .and_then(|change| self.state_machine.change_lacks(group.group, &change))
+                self.state_machine.change_lacks(group.group, &task.change()?)
             }
             ApplyTask::Install { group, snapshot, fetched, .. } => {
                 self.state_machine.snapshot_lacks(*group, snapshot, fetched)
             }
             ApplyTask::Reads { .. } | ApplyTask::Destroy { .. } => None,
         }
+    }
+
+    /// The groups that a task involves. Only changes share a batch.
+    pub(crate) fn scope(&self, task: &ApplyTask) -> ChangeScope {
+        task.change().map_or(ChangeScope::Alone, |change| self.state_machine.change_scope(&change))
     }
 
     /// Does what was put aside. Returns whether the group's replica is another now, or gone.
@@ -245,15 +179,35 @@ impl Applier {
     }
 
     /// Tells of the replicas that came or went with a change.
-    fn announce(&self, work: &[GroupWork], effects: &mut Effects) {
-        // A change comes alone, so that there is but one group it can be of.
-        let leads_parent = work.first().is_some_and(|work| work.group.role() == Role::Leader);
-        for descriptor in effects.born.drain(..) {
-            (self.notify)(Notice::Born(Birth { descriptor, leads_parent }));
+    fn announce(&self, entries: &[GroupEntries], work: &[GroupWork], effects: &mut Effects) {
+        if !effects.born.is_empty() {
+            let led = self.children_of_leaders(entries, work);
+            for descriptor in effects.born.drain(..) {
+                let leads_parent = match work {
+                    [parent] => parent.group.role() == Role::Leader,
+                    _ => led.contains(&descriptor.group),
+                };
+                (self.notify)(Notice::Born(Birth { descriptor, leads_parent }));
+            }
         }
         for (group, replica) in effects.gone.drain(..) {
             (self.notify)(Notice::Gone(group, replica));
         }
+    }
+
+    /// The other groups that are involved in the changes of groups which are led here.
+    fn children_of_leaders(
+        &self,
+        entries: &[GroupEntries],
+        work: &[GroupWork],
+    ) -> BTreeSet<GroupId> {
+        let led = entries.iter().zip(work).filter(|(_, work)| work.group.role() == Role::Leader);
+        let payloads = led.flat_map(|(led, _)| &led.entries).flat_map(|entry| &entry.payload);
+        let child = |change| match self.state_machine.change_scope(change) {
+            ChangeScope::With(other) => Some(other),
+            ChangeScope::Own | ChangeScope::Alone => None,
+        };
+        payloads.filter(|payload| group_change(payload).is_some()).filter_map(child).collect()
     }
 
     /// Applies entries of a group one by one, as far as they can be applied. The group had
@@ -275,9 +229,9 @@ impl Applier {
                 self.give_up(work, &error);
                 return refuse(replies.collect(), &error.to_string());
             }
-            let work = vec![work];
-            self.announce(&work, &mut effects);
-            finish(vec![entry], work, effects);
+            let (entries, work) = (vec![entry], vec![work]);
+            self.announce(&entries, &work, &mut effects);
+            finish(entries, work, effects);
         }
     }
 
@@ -295,7 +249,8 @@ impl Applier {
         self.state_machine.last_destroyed(group).is_some_and(|last| replica <= last)
     }
 
-    fn run_batch(&self, tasks: Vec<ApplyTask>) {
+    /// Applies entries of several groups as one batch, then answers the reads.
+    pub(crate) fn run_batch(&self, tasks: Vec<ApplyTask>) {
         if tasks.is_empty() {
             return;
         }
@@ -319,6 +274,13 @@ impl Applier {
         while !entries.is_empty() {
             let mut effects = Effects::default();
             if let Err(error) = self.state_machine.apply(&entries, &mut effects) {
+                if effects.is_written {
+                    for work in work {
+                        let (group, message) = (work.group.group, error.message.clone());
+                        self.give_up(work, &ApplyError { group, message });
+                    }
+                    break;
+                }
                 // Nothing of the batch was stored. The others go on without this group.
                 let place = entries.iter().position(|entries| entries.group == error.group);
                 let place = place.expect("the group that failed is part of the batch");
@@ -333,7 +295,7 @@ impl Applier {
                 None => (Vec::new(), Vec::new()),
             };
             // What was born is there for whoever is told of the split.
-            self.announce(&work, &mut effects);
+            self.announce(&entries, &work, &mut effects);
             for work in &work {
                 work.group.set_time_ms(self.state_machine.time_ms(work.group.group));
             }
@@ -353,6 +315,10 @@ impl Applier {
                 read.send(result.clone());
             }
         }
+        self.wake(touched);
+    }
+
+    fn wake(&self, touched: BTreeMap<GroupId, Arc<GroupShared>>) {
         fence(Ordering::SeqCst);
         for (id, group) in touched {
             // A worker waits for room, or must learn that its replica halted or that

@@ -3,17 +3,29 @@
 //! entry of each replica, which may change its record; those have precedence, since they take
 //! no time themselves.
 //!
+//! Changes that wait together are applied as one batch, so that they share a flush. The first one
+//! never waits for company. A change joins it only if no task before it involves one of its groups
+//! ([`ChangeScope`]), so the tasks of a group keep their order.
+//!
 //! What lacks something that may still come, such as a plugin that is being compiled, is
 //! *parked*: it is asked again, its group waits, and the others go on. A group has at most
 //! one entry here, since its worker hands over nothing more meanwhile; and a snapshot or
 //! removal that comes later overtakes it, because it may be what ends the wait.
 
-use std::collections::VecDeque;
+use std::{
+    collections::{BTreeSet, VecDeque},
+    mem,
+};
 
 use crate::{
     applier::{Applier, ApplyTask},
+    state_machine::ChangeScope,
     types::GroupId,
 };
+
+/// The most changes in a batch. This bounds the work that its first change, and a new replica's first
+/// entry, wait for besides the flush.
+const MOST_CHANGES: usize = 128;
 
 /// The one thread's work. See the module.
 pub(crate) struct Aside {
@@ -41,15 +53,43 @@ impl Aside {
         self.waiting.push_back(task);
     }
 
-    /// Does one task, or parks it.
+    /// Does one task, or parks it. A change takes along those that may share its batch.
     pub(crate) fn work(&mut self) {
         let place = self.waiting.iter().position(ApplyTask::is_first).unwrap_or(0);
         let Some(task) = self.waiting.remove(place) else { return };
-        if let Some(lacks) = self.applier.lacks(&task) {
-            tracing::warn!(group = task.group().0, "the replica waits: {lacks}");
-            return self.parked.push(task);
+        let Some(task) = self.unless_parked(task) else { return };
+        let mut involved = BTreeSet::new();
+        if !self.may_share(&task, &mut involved) {
+            return self.finish(task);
         }
-        self.finish(task);
+        let mut batch = vec![task];
+        for task in mem::take(&mut self.waiting) {
+            if batch.len() < MOST_CHANGES && self.may_share(&task, &mut involved) {
+                batch.extend(self.unless_parked(task));
+            } else {
+                self.waiting.push_back(task);
+            }
+        }
+        self.applier.run_batch(batch);
+    }
+
+    /// Whether a task may share a batch after tasks that involve these groups. Adds its own groups
+    /// either way, so that no later task of theirs overtakes it.
+    fn may_share(&self, task: &ApplyTask, involved: &mut BTreeSet<GroupId>) -> bool {
+        let is_free = involved.insert(task.group());
+        match self.applier.scope(task) {
+            ChangeScope::Own => is_free,
+            ChangeScope::With(other) => involved.insert(other) && is_free,
+            ChangeScope::Alone => false,
+        }
+    }
+
+    /// Parks a task that lacks something, and gives any other back.
+    fn unless_parked(&mut self, task: ApplyTask) -> Option<ApplyTask> {
+        let Some(lacks) = self.applier.lacks(&task) else { return Some(task) };
+        tracing::warn!(group = task.group().0, "the replica waits: {lacks}");
+        self.parked.push(task);
+        None
     }
 
     /// Asks again for what is parked.

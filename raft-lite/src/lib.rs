@@ -66,8 +66,8 @@ pub use shared::{Elections, GroupStatus, Role};
 pub use snapshot::SnapshotMeta;
 pub use startup::ReplicaRecord;
 pub use state_machine::{
-    ApplyError, CommandFailure, CommandOutcome, CommittedEntry, Effects, GroupEntries, Rejection,
-    SnapshotReply, StateMachine, Stopped,
+    ApplyError, ChangeScope, CommandFailure, CommandOutcome, CommittedEntry, Effects, GroupEntries,
+    Rejection, SnapshotReply, StateMachine, Stopped,
 };
 pub use transport::{FetchReply, NoTransport, Transport};
 pub use types::{

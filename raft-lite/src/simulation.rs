@@ -171,7 +171,7 @@ impl SteppedRaft {
         self.aside.has_work()
     }
 
-    /// Does one thing that was put aside, or finds out what it lacks.
+    /// Does one thing that was put aside, or one batch of changes, or finds out what it lacks.
     pub fn do_long_task(&mut self) {
         self.aside.work();
     }

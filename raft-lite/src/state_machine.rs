@@ -122,6 +122,21 @@ pub struct Effects {
     pub gone: Vec<(GroupId, ReplicaId)>,
     /// Where it stopped, if not at the end of the batch.
     pub stopped: Option<Stopped>,
+    /// The batch was written. An error after that, such as a failed flush, fails all its groups;
+    /// after an earlier one the other groups are applied again.
+    pub is_written: bool,
+}
+
+/// The groups that a change involves. Changes that involve no common group may share a batch, and
+/// so a flush.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeScope {
+    /// Its own group only.
+    Own,
+    /// Also this group, whose replica here it reads, makes or removes.
+    With(GroupId),
+    /// It gets a batch of its own, for example because it may take long.
+    Alone,
 }
 
 /// A place within a batch: all groups before `group` were applied, of that one the first
@@ -162,12 +177,18 @@ pub trait StateMachine: Send + Sync {
     /// the shard's, which it raises; that of members also only if
     /// [`Membership::after`](crate::Membership::after) allows it. Changes that took
     /// effect are on disk when this returns, with the replicas that they made or
-    /// removed on this node. A change comes alone, in a batch of its own, and all
-    /// changes of the node come one after the other.
+    /// removed on this node. A change is its group's only entry in the batch, and shares
+    /// the batch only with changes that [`change_scope`](StateMachine::change_scope) allows.
+    /// Such batches come one after the other on the whole node.
     ///
     /// It may stop after any entry ([`Effects::stopped`]), so that what came of those before is
     /// answered, and need not be held, before it goes on: it is given the rest at once.
     fn apply(&self, batch: &[GroupEntries], effects: &mut Effects) -> Result<(), ApplyError>;
+
+    /// The groups that a structural entry or a change of members involves. Does not block.
+    fn change_scope(&self, _change: &Payload) -> ChangeScope {
+        ChangeScope::Alone
+    }
 
     /// What a change of a group lacks to be applied, if that may still come, such as a
     /// plugin that is being compiled. It is asked again soon; the group's later entries

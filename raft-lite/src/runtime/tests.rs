@@ -5,6 +5,7 @@ mod cluster;
 mod deferring;
 mod disk;
 mod order;
+mod sharing;
 mod slow;
 
 use std::{sync::mpsc, thread, time::Duration};
@@ -15,9 +16,9 @@ use disk::{Disk, DiskLog, Use};
 
 use super::*;
 use crate::{
-    ApplyError, CommandOutcome, Effects, EntryKind, GroupEntries, INITIAL_POSITION, Index,
-    Membership, MemoryLogStore, NoTransport, NodeId, Payload, Rejection, ReplicaId, ReplicaRecord,
-    SnapshotMeta, SnapshotReply, Stopped, SystemClock,
+    ApplyError, ChangeScope, CommandOutcome, Effects, EntryKind, GroupEntries, INITIAL_POSITION,
+    Index, Membership, MemoryLogStore, NoTransport, NodeId, Payload, Rejection, ReplicaId,
+    ReplicaRecord, SnapshotMeta, SnapshotReply, Stopped, SystemClock,
 };
 
 /// Longer than anything here takes on the slowest machine.
@@ -49,6 +50,9 @@ struct Echo {
     expensive: Mutex<Vec<GroupId>>,
     /// Holds up commands that are `SLOW`.
     slow_gate: parking_lot::RwLock<()>,
+    /// The groups of each batch that changed an epoch.
+    flushed: Mutex<Vec<Vec<u64>>>,
+    fails_flush: AtomicBool,
 }
 
 impl Echo {
@@ -102,7 +106,22 @@ impl StateMachine for Echo {
                 }
             }
         }
+        effects.is_written = true;
+        if !effects.epochs.is_empty() {
+            self.flushed.lock().push(batch.iter().map(|entries| entries.group.0).collect());
+            if self.fails_flush.swap(false, Ordering::Relaxed) {
+                return Err(ApplyError { group: batch[0].group, message: "no space".to_owned() });
+            }
+        }
         Ok(())
+    }
+
+    fn change_scope(&self, change: &Payload) -> ChangeScope {
+        match change.structural[..] {
+            [] => ChangeScope::Own,
+            [other] => ChangeScope::With(GroupId(other.into())),
+            _ => ChangeScope::Alone,
+        }
     }
 
     fn change_lacks(&self, group: GroupId, _change: &Payload) -> Option<String> {
