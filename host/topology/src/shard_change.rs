@@ -16,6 +16,7 @@
 //! - the time that sessions go by never goes back, whatever the shard's time is set to.
 
 mod encoding;
+mod scope;
 
 use std::collections::BTreeSet;
 

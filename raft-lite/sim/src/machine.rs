@@ -13,8 +13,9 @@ use std::{
 use bytes::Bytes;
 use raft_kv_topology::{ApplyState, ShardChange, ShardRecord, Slot};
 use raft_lite::{
-    ApplyError, Effects, Epoch, GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange,
-    Payload, ReplicaId, SnapshotMeta, SnapshotReply, StateMachine, Stopped, planted,
+    ApplyError, ChangeScope, Effects, Epoch, GroupDescriptor, GroupEntries, GroupId, Index,
+    MembershipChange, Payload, ReplicaId, SnapshotMeta, SnapshotReply, StateMachine, Stopped,
+    planted,
 };
 
 pub(crate) use stored::{Content, Place, after_write, takes_key};
@@ -340,6 +341,10 @@ impl StateMachine for SimMachine {
         state.events.append(&mut outcome.events);
         *effects = outcome.effects;
         Ok(())
+    }
+
+    fn change_scope(&self, change: &Payload) -> ChangeScope {
+        ShardChange::scope(change)
     }
 
     fn change_lacks(&self, _group: GroupId, _change: &Payload) -> Option<String> {

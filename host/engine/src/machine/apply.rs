@@ -9,14 +9,14 @@ use std::{
 
 use bytes::Bytes;
 use raft_lite::{
-    ApplyError, Command, CommandFailure, CommandOutcome, CommittedEntry, Effects, EntryKind, Epoch,
-    GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange, Payload, Rejection, ReplicaId,
-    SnapshotMeta, SnapshotReply, StateMachine, Stopped,
+    ApplyError, ChangeScope, Command, CommandFailure, CommandOutcome, CommittedEntry, Effects,
+    EntryKind, Epoch, GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange, Payload,
+    Rejection, ReplicaId, SnapshotMeta, SnapshotReply, StateMachine, Stopped,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    Machine, OverlayStorage, Shard, ShardPlugin,
+    Machine, OverlayStorage, Shard, ShardChange, ShardPlugin,
     admission::Batch,
     applying::scheduling_fuel,
     checkpoints::Checkpoints,
@@ -81,6 +81,7 @@ impl StateMachine for Machine {
             progress.shard.switching.store(true, Ordering::Release);
         }
         self.storage.write(writes).map_err(fail)?;
+        effects.is_written = true;
         if progress.iter().any(|progress| progress.is_structural) {
             // What it changes may be relied on as soon as this returns.
             self.storage.flush().map_err(fail)?;
@@ -115,6 +116,10 @@ impl StateMachine for Machine {
 
     fn expensive_groups(&self) -> Vec<GroupId> {
         self.applying.expensive_groups()
+    }
+
+    fn change_scope(&self, change: &Payload) -> ChangeScope {
+        ShardChange::scope(change)
     }
 
     fn change_lacks(&self, group: GroupId, change: &Payload) -> Option<String> {
@@ -377,7 +382,7 @@ pub(super) fn in_service(record: &ShardRecord) -> Option<Box<ShardRecord>> {
         .then(|| Box::new(record.in_service()))
 }
 
-/// The entry, if it is one that changes the shard itself: such come alone.
+/// The entry, if it is one that changes the shard itself: it is its group's only one in a batch.
 fn structural_entry(
     group: &GroupEntries,
 ) -> Result<Option<(&CommittedEntry, &Payload)>, ApplyError> {

@@ -2,6 +2,7 @@
 
 mod bounds;
 mod conformance;
+mod flushes;
 mod keys;
 mod refound;
 mod structural;

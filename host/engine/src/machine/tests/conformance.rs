@@ -8,7 +8,7 @@ use raft_kv_topology::Surroundings;
 use super::*;
 
 /// The files of a folder at one moment, although a compaction may be running.
-fn image_of(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(super) fn image_of(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let read = || -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
         let paths = fs::read_dir(folder)?.map(|file| file.unwrap().path());
         paths.map(|path| Ok((path.clone(), fs::read(path)?))).collect()
