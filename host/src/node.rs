@@ -33,7 +33,7 @@ use tokio::{
 use crate::{
     api,
     machine::{Compiler, Machine, OpenError, PluginFileError, PluginStore, Threads, plugin_id},
-    meta::{FolderId, META_GROUP, MetaState},
+    meta::{FolderId, META_GROUP, MetaState, Table},
     metrics::Metrics,
     network::{BirthError, Introduction, Network, NetworkConfig, PeerConfig},
     service::{BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits},
@@ -396,7 +396,7 @@ fn open_machine(
     let copy = stored_copy(&config.data_dir);
     // What a node knows that begins empty is whom to ask.
     let known = if begins_empty {
-        MetaState { version: 0, shards: BTreeMap::new(), ..first }
+        MetaState { version: 0, shards: Table::default(), ..first }
     } else {
         first
     };

@@ -19,12 +19,14 @@
 
 mod begin;
 mod command;
+mod feed;
 mod node;
 mod operation;
 mod plugin;
 mod request;
 mod state;
 mod stored;
+mod table;
 #[cfg(test)]
 mod tests;
 
@@ -35,6 +37,7 @@ pub use command::{
     Begin, Change, EndShard, FolderNoted, HavePlugin, MetaCommand, MetaError, MetaReply, Observe,
     PutNode, PutPlugin, Step,
 };
+pub use feed::{History, Watcher};
 pub use node::{FolderId, NodeEntry};
 pub use operation::{
     Activate, ActivateStep, AddPlugin, Create, CreateStep, Delete, Direction, Merge, MergeStep,
@@ -44,7 +47,8 @@ pub use operation::{
 pub use plugin::{PluginDescription, PluginEntry};
 pub use request::{Activation, Canary, Movement, Request};
 pub use state::{EPOCHS_SKIPPED, MetaState};
-pub use stored::{StoredOperation, StoredRequest, StoredSwitch};
+pub use stored::{ChangedRows, StoredOperation, StoredRequest, StoredSwitch};
+pub use table::Table;
 
 /// The group that keeps this.
 pub const META_GROUP: GroupId = GroupId(0);

@@ -4,23 +4,21 @@
 //! record still claims is no contradiction, and the order in which records are heard of makes no
 //! difference.
 
-use std::collections::BTreeMap;
-
 use raft_lite::{GroupId, planted};
 
 use crate::{
-    meta::MetaState,
+    meta::{MetaState, Table},
     record::{ShardDescriptor, ShardRecord},
     slots::{SlotRange, normalized, overlap, without},
 };
 
 /// Enters a shard's newest record among those of the others; each slot keeps one owner at most.
-pub(crate) fn enter(shards: &mut BTreeMap<GroupId, ShardDescriptor>, record: ShardDescriptor) {
+pub(crate) fn enter(shards: &mut Table<GroupId, ShardDescriptor>, record: ShardDescriptor) {
     let mut slots = record.slots.clone();
-    for other in shards.values_mut().filter(|other| other.group != record.group) {
-        if !overlap(&other.slots, &record.slots) {
-            continue;
-        }
+    let is_rival = |other: &ShardDescriptor| {
+        other.group != record.group && overlap(&other.slots, &record.slots)
+    };
+    for other in shards.values_mut_where(is_rival) {
         if other.epoch < record.epoch {
             other.slots = without(&other.slots, &record.slots);
         } else {
@@ -36,7 +34,7 @@ impl MetaState {
     pub fn shards_seen_with<'a>(
         &self,
         replicas: impl IntoIterator<Item = &'a ShardRecord>,
-    ) -> BTreeMap<GroupId, ShardDescriptor> {
+    ) -> Table<GroupId, ShardDescriptor> {
         let mut shards = self.shards.clone();
         for own in replicas {
             let is_older = shards.get(&own.group).is_some_and(|known| known.epoch >= own.epoch);

@@ -72,7 +72,7 @@ impl Scene {
             next_operation: 1,
             balancer: true,
             nodes: (1..=nodes).map(|n| (node(n), NodeEntry::default())).collect(),
-            shards,
+            shards: shards.into_iter().collect(),
             ..MetaState::default()
         };
         let now = Instant::now();

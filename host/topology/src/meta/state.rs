@@ -15,6 +15,7 @@ use super::{
         Create, MoveReplica, Operation, OperationKind, Outcome, RebuildShard, RebuildShardStep,
     },
     plugin::PluginEntry,
+    table::Table,
 };
 use crate::{
     Frozen, MergeId, Phase, PluginId, ShardDescriptor, ShardRecord, Slot, SlotRange, normalized,
@@ -29,7 +30,7 @@ const ENDED_OPERATIONS_KEPT: usize = 100;
 /// replicas that are out of reach may have gone on.
 pub const EPOCHS_SKIPPED: u64 = 1 << 16;
 
-/// Everything the cluster knows of itself.
+/// Everything the cluster knows of itself. Clones share their shards and operations.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetaState {
     /// Grows with each change.
@@ -45,7 +46,7 @@ pub struct MetaState {
     /// The nodes by their ids.
     pub nodes: BTreeMap<String, NodeEntry>,
     /// The newest known descriptor of each group, meta's own among them.
-    pub shards: BTreeMap<GroupId, ShardDescriptor>,
+    pub shards: Table<GroupId, ShardDescriptor>,
     /// Groups that have a number and were not heard of yet. An operation that was undone may leave
     /// one here for ever: its split may be in a log that nobody can read now.
     pub unborn: BTreeSet<GroupId>,
@@ -54,7 +55,7 @@ pub struct MetaState {
     /// No shard that was deleted, and none that it split off unheard of, had a higher epoch.
     pub last_epoch: Epoch,
     /// Operations under way, and those that ended last.
-    pub operations: BTreeMap<u64, Operation>,
+    pub operations: Table<u64, Operation>,
     /// The plugins that shards may run.
     pub plugins: BTreeMap<PluginId, PluginEntry>,
     /// Shards that the balancer made, and what it split each off.
@@ -172,8 +173,7 @@ impl MetaState {
             let unheard = if shard.phase == Phase::Retired { 0 } else { EPOCHS_SKIPPED };
             self.last_epoch = self.last_epoch.max(shard.epoch.after(unheard));
             // A new shard in these slots was not split off one that an activation names.
-            let running = self.operations.values_mut().filter(|operation| operation.is_running());
-            for operation in running {
+            for operation in self.operations.values_mut_where(Operation::is_running) {
                 if let OperationKind::Activate(activate) = &mut operation.kind {
                     activate.slots = without(&activate.slots, &shard.slots);
                 }

@@ -2,6 +2,7 @@
 
 mod messages;
 mod operation;
+mod rows;
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,12 @@ use super::{
     node::{FolderId, NodeEntry},
     plugin::PluginEntry,
     state::MetaState,
+    table::Table,
 };
 use crate::ShardDescriptor;
 
 pub use messages::{StoredOperation, StoredRequest, StoredSwitch};
+pub use rows::ChangedRows;
 
 /// [`MetaState`] as it is stored and sent.
 #[derive(Clone, PartialEq, Message)]
@@ -82,38 +85,46 @@ impl StoredNode {
 }
 
 impl MetaState {
-    /// The state as it is stored and sent.
-    pub fn encode(&self) -> Vec<u8> {
+    /// The single values, without any row.
+    fn header(&self) -> StoredState {
         StoredState {
             version: self.version,
             slots: self.slots,
             next_group: self.next_group.0,
             next_operation: self.next_operation,
             balancer_off: !self.balancer,
+            last_index: self.last_index,
+            last_epoch: self.last_epoch.0,
+            ..StoredState::default()
+        }
+    }
+
+    /// The whole state: for a snapshot, a watcher's first copy, and the copy in the data folder.
+    pub fn encode(&self) -> Vec<u8> {
+        StoredState {
             nodes: self.nodes.iter().map(|(id, node)| (id.clone(), StoredNode::of(node))).collect(),
             shards: self.shards.values().map(ShardDescriptor::encode).collect(),
             operations: self.operations.values().map(StoredOperation::from).collect(),
             plugins: self.plugins.values().cloned().collect(),
             unborn: self.unborn.iter().map(|group| group.0).collect(),
-            last_index: self.last_index,
-            last_epoch: self.last_epoch.0,
             split_off: self.split_off.iter().map(|(child, of)| (child.0, of.0)).collect(),
+            ..self.header()
         }
         .encode_to_vec()
     }
 
-    /// Reads [`MetaState::encode`].
+    /// Reads [`MetaState::encode`], or the joined values of [`MetaState::rows`].
     ///
     /// # Errors
     /// If the bytes are none.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         let stored = StoredState::decode(bytes).map_err(|error| error.to_string())?;
-        let mut shards = BTreeMap::new();
+        let mut shards = Table::default();
         for shard in stored.shards {
             let record = ShardDescriptor::decode(&shard)?;
             shards.insert(record.group, record);
         }
-        let mut operations = BTreeMap::new();
+        let mut operations = Table::default();
         for operation in stored.operations {
             operations.insert(operation.id, operation.read()?);
         }

@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+mod rows;
 
 use raft_lite::{Epoch, Index, Membership, ReplicaId};
 
@@ -39,7 +39,7 @@ fn state() -> MetaState {
         next_group: GroupId(3),
         next_operation: 1,
         nodes: (1..=4).map(node).collect(),
-        shards: BTreeMap::from([
+        shards: Table::from([
             (GroupId(1), record(1, 1, &[(0, 8)])),
             (GroupId(2), record(2, 1, &[(8, 16)])),
         ]),

@@ -1,0 +1,153 @@
+//! The state in rows, and the difference between two states.
+//!
+//! A row's value is the encoding of a state that has nothing but that row. Protobuf merges messages
+//! that follow each other, so [`MetaState::decode`] reads the values of any rows, joined in any order.
+//!
+//! A row's key is one byte for its kind and then its id; numbers are big endian. The header, which has
+//! the version and the other single values, has the empty key.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+use raft_lite::GroupId;
+
+use super::{StoredNode, StoredOperation, StoredState};
+use crate::{
+    PluginId,
+    meta::{state::MetaState, table::diff},
+};
+
+const NODE: u8 = b'n';
+const SHARD: u8 = b's';
+const UNBORN: u8 = b'u';
+const OPERATION: u8 = b'o';
+const PLUGIN: u8 = b'p';
+const SPLIT_OFF: u8 = b'c';
+
+/// The rows in which a state differs from an earlier one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChangedRows {
+    /// The values of new and changed rows, by their keys. The header is always among them.
+    pub put: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The keys of removed rows.
+    pub removed: Vec<Vec<u8>>,
+}
+
+impl ChangedRows {
+    /// Notes a row that `fill` puts into an empty state, or that is removed if there is none.
+    fn note<V>(
+        &mut self,
+        (kind, id): (u8, &[u8]),
+        row: Option<V>,
+        fill: impl FnOnce(&mut StoredState, V),
+    ) {
+        let key = [&[kind], id].concat();
+        let Some(row) = row else { return self.removed.push(key) };
+        let mut stored = StoredState::default();
+        fill(&mut stored, row);
+        self.put.insert(key, stored.encode_to_vec());
+    }
+}
+
+/// [`ChangedRows`] as they are sent.
+#[derive(Clone, PartialEq, Message)]
+struct StoredDelta {
+    /// The version that it applies to.
+    #[prost(uint64, tag = "1")]
+    base: u64,
+    /// The values of the rows that are put, joined.
+    #[prost(bytes = "vec", tag = "2")]
+    put: Vec<u8>,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    removed: Vec<Vec<u8>>,
+}
+
+impl MetaState {
+    /// The values of all rows, by their keys.
+    pub fn rows(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
+        self.rows_changed_since(&MetaState::default()).put
+    }
+
+    /// The rows to write where those of `before` are stored. Only these are encoded.
+    pub fn rows_changed_since(&self, before: &MetaState) -> ChangedRows {
+        let mut rows = ChangedRows::default();
+        rows.put.insert(Vec::new(), self.header().encode_to_vec());
+        diff(&before.nodes, &self.nodes, PartialEq::eq, |id, node| {
+            rows.note((NODE, id.as_bytes()), node, |stored, node| {
+                stored.nodes.insert(id.clone(), StoredNode::of(node));
+            });
+        });
+        self.shards.diff(&before.shards, |group, shard| {
+            rows.note((SHARD, &group.0.to_be_bytes()), shard, |stored, shard| {
+                stored.shards.push(shard.encode());
+            });
+        });
+        for group in self.unborn.symmetric_difference(&before.unborn) {
+            rows.note((UNBORN, &group.0.to_be_bytes()), self.unborn.get(group), |stored, group| {
+                stored.unborn.push(group.0);
+            });
+        }
+        self.operations.diff(&before.operations, |id, operation| {
+            rows.note((OPERATION, &id.to_be_bytes()), operation, |stored, operation| {
+                stored.operations.push(StoredOperation::from(operation));
+            });
+        });
+        diff(&before.plugins, &self.plugins, PartialEq::eq, |id, plugin| {
+            rows.note((PLUGIN, id), plugin, |stored, plugin| stored.plugins.push(plugin.clone()));
+        });
+        diff(&before.split_off, &self.split_off, PartialEq::eq, |child, parent| {
+            rows.note((SPLIT_OFF, &child.0.to_be_bytes()), parent, |stored, parent| {
+                stored.split_off.insert(child.0, parent.0);
+            });
+        });
+        rows
+    }
+
+    /// The encoded delta that makes this state of `base`.
+    pub fn delta_since(&self, base: &MetaState) -> Vec<u8> {
+        let ChangedRows { put, removed } = self.rows_changed_since(base);
+        let put = put.into_values().flatten().collect();
+        StoredDelta { base: base.version, put, removed }.encode_to_vec()
+    }
+
+    /// The state after a [`MetaState::delta_since`]. It shares the unchanged rows with this one.
+    ///
+    /// # Errors
+    /// If the bytes are no delta, or one for another version.
+    pub fn with_delta(&self, delta: &[u8]) -> Result<MetaState, String> {
+        let delta = StoredDelta::decode(delta).map_err(|error| error.to_string())?;
+        let put = MetaState::decode(&delta.put)?;
+        if delta.base != self.version || put.version <= delta.base {
+            let (from, to, own) = (delta.base, put.version, self.version);
+            return Err(format!("a delta from version {from} to {to} does not apply to {own}"));
+        }
+        let MetaState { nodes, shards, unborn, operations, plugins, split_off, .. } = self.clone();
+        let mut next = MetaState { nodes, shards, unborn, operations, plugins, split_off, ..put };
+        for key in &delta.removed {
+            next.remove_row(key).ok_or("a delta removes a row with a malformed key")?;
+        }
+        next.nodes.extend(put.nodes);
+        next.shards.insert_all(&put.shards);
+        next.unborn.extend(put.unborn);
+        next.operations.insert_all(&put.operations);
+        next.plugins.extend(put.plugins);
+        next.split_off.extend(put.split_off);
+        Ok(next)
+    }
+
+    /// Returns none if the key is malformed.
+    fn remove_row(&mut self, key: &[u8]) -> Option<()> {
+        let (kind, id) = key.split_first()?;
+        let number = || id.try_into().ok().map(u64::from_be_bytes);
+        match *kind {
+            NODE => _ = self.nodes.remove(str::from_utf8(id).ok()?),
+            SHARD => _ = self.shards.remove(&GroupId(number()?)),
+            UNBORN => _ = self.unborn.remove(&GroupId(number()?)),
+            OPERATION => _ = self.operations.remove(&number()?),
+            PLUGIN => _ = self.plugins.remove(&PluginId::try_from(id).ok()?),
+            SPLIT_OFF => _ = self.split_off.remove(&GroupId(number()?)),
+            _ => return None,
+        }
+        Some(())
+    }
+}
