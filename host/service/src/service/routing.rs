@@ -1,28 +1,31 @@
 //! Routing: owns the routing table, which says where a key lives and which node may lead there.
 //!
 //! The table is made of the node's copy of the cluster's state and of the records of its
-//! own replicas, which are often newer. It is made anew whenever one of them changes; requests keep the
-//! one they began with.
+//! own replicas, which are often newer. It is rebuilt when a shard changes, or a shard's module is loaded;
+//! requests keep the one they began with.
 
 mod fuel_window;
 mod leaders;
 mod time;
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+    },
 };
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use raft_lite::{Epoch, GroupId, MultiRaft, NodeId, RequestError};
 
 use super::{LocalNode, NodeInfo, ServiceError, meta_watch::MetaWatch};
 use crate::{
     machine::Machine,
-    meta::{META_GROUP, META_NAME},
+    meta::{META_GROUP, META_NAME, Table},
     metrics::{Metrics, OperationKind, ShardMetrics},
     network::Network,
-    storage::{ShardDescriptor, Slot, SlotRange, slot_of},
+    storage::{PluginId, ShardDescriptor, Slot, SlotRange, slot_of},
 };
 
 pub(super) use fuel_window::EXPENSIVE_FUEL;
@@ -30,7 +33,8 @@ use fuel_window::FuelWindow;
 
 /// Slots and the shards that own them.
 pub struct RoutingTable {
-    version: u64,
+    /// Rises in place with a change of the cluster's state that leaves the routes as they are.
+    version: AtomicU64,
     /// For each slot the place of its shard in `shards`.
     by_slot: Vec<Option<u32>>,
     /// In the order of their groups.
@@ -94,6 +98,15 @@ pub struct Routing {
     info: NodeInfo,
     meta: Arc<MetaWatch>,
     table: RwLock<Arc<RoutingTable>>,
+    sources: Mutex<Sources>,
+}
+
+/// Everything that the table's routes were made of.
+#[derive(Default)]
+struct Sources {
+    records: Table<GroupId, ShardDescriptor>,
+    /// The shards' plugins, and whether each was loaded.
+    loaded: BTreeMap<PluginId, bool>,
 }
 
 impl Routing {
@@ -106,9 +119,10 @@ impl Routing {
             metrics: Arc::clone(&node.metrics),
             info: node.info.clone(),
             table: RwLock::new(Arc::new(RoutingTable::empty(node.info.slots))),
+            sources: Mutex::default(),
             meta,
         };
-        routing.rebuild_table();
+        routing.update_table();
         routing
     }
 
@@ -125,7 +139,7 @@ impl Routing {
             }
         };
         let table = self.table();
-        (table.version, table.shards().iter().map(leader).collect())
+        (table.version(), table.shards().iter().map(leader).collect())
     }
 
     /// Where all nodes of the cluster are reached, as far as this node knows.
@@ -158,15 +172,33 @@ impl Routing {
         self.table().group(group).cloned().ok_or_else(gone)
     }
 
-    /// Makes the routing table anew.
-    pub(super) fn rebuild_table(&self) {
+    /// Brings the routing table up to date. Only routes whose record or module changed are rebuilt.
+    pub(super) fn update_table(&self) {
+        let mut sources = self.sources.lock();
         let copy = self.meta.copy().clone();
         let replicas = self.machine.replicas();
-        let mut records = copy.shards_seen_with(replicas.iter().map(|shard| shard.record()));
+        let records = copy.shards_seen_with(replicas.iter().map(|shard| shard.record()));
         let before = self.table();
+        let is_as_it_was =
+            |(id, was_loaded): (&PluginId, &bool)| self.machine.plugin(id).is_some() == *was_loaded;
+        if records == sources.records && sources.loaded.iter().all(is_as_it_was) {
+            before.version.store(copy.version, Ordering::Relaxed);
+            sources.records = records;
+            return;
+        }
+        let mut modules = BTreeMap::new();
+        for record in records.values() {
+            modules.entry(record.plugin).or_insert_with(|| self.machine.plugin(&record.plugin));
+        }
         let route = |record: &ShardDescriptor| {
             let known = before.group(record.group);
-            let module = self.machine.plugin(&record.plugin);
+            let module = &modules[&record.plugin];
+            if let Some(known) = known
+                && records.shares_row(&sources.records, &record.group)
+                && sources.loaded.get(&record.plugin) == Some(&module.is_some())
+            {
+                return Arc::clone(known);
+            }
             let info = module.as_ref().map(|module| module.info());
             let plugin: Arc<str> = info.map_or("", |info| info.manifest.name.as_str()).into();
             let takes_key = info.is_some_and(|info| info.takes_key);
@@ -189,11 +221,14 @@ impl Routing {
                 plugin,
             })
         };
-        let meta = records.remove(&META_GROUP).map(|record| route(&record));
-        let shards: Vec<Arc<ShardRoute>> = records.values().map(route).collect();
+        let meta = records.get(&META_GROUP).map(route);
+        let of_users = records.values().filter(|record| record.group != META_GROUP);
+        let shards: Vec<Arc<ShardRoute>> = of_users.map(route).collect();
         self.metrics.keep_shards(&shards.iter().map(|route| &*route.name).collect());
         let table = RoutingTable::new(copy.version, self.info.slots, shards, meta);
         *self.table.write() = Arc::new(table);
+        let loaded = modules.iter().map(|(id, module)| (*id, module.is_some())).collect();
+        *sources = Sources { records, loaded };
     }
 }
 
@@ -250,12 +285,12 @@ impl RoutingTable {
             }
         }
         let is_all_kv = shards.iter().all(|route| route.check_is_kv().is_ok());
-        RoutingTable { is_all_kv, version, by_slot, shards, meta }
+        RoutingTable { is_all_kv, version: AtomicU64::new(version), by_slot, shards, meta }
     }
 
     /// Grows with each change that the whole cluster knows of.
     pub fn version(&self) -> u64 {
-        self.version
+        self.version.load(Ordering::Relaxed)
     }
 
     /// Number of slots the key space is cut into.

@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl NodeAgent {
-    /// Makes the routing table anew whenever it may have changed, and goes by the list of
+    /// Updates the routing table whenever it may have changed, and goes by the list of
     /// nodes.
     pub async fn keep_table(self: Arc<Self>) {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
@@ -49,7 +49,7 @@ impl NodeAgent {
                 let folders = nodes.iter().map(|(id, node)| (id.clone(), node.folder));
                 self.network.set_folders(copy.version, folders.collect());
             }
-            self.routing.rebuild_table();
+            self.routing.update_table();
             // The next start has to know what would be lost with the data folder.
             let alone: BTreeSet<GroupId> =
                 copy.only_on(self.info.number).map(|shard| shard.group).collect();
