@@ -317,7 +317,7 @@ impl Machine {
         let mut writes = WriteSet::new();
         writes.put_founded();
         if let Some(meta) = meta {
-            writes.put_meta(&meta.encode());
+            writes.change_meta(&meta.rows_changed_since(&MetaState::default()));
             self.meta.send_replace(Some(Arc::new(meta)));
         }
         for record in &records {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow, path::Path};
 
-use raft_kv_topology::{ApplyState, ShardRecord, SlotRange};
+use raft_kv_topology::{ApplyState, ShardRecord, SlotRange, meta::ChangedRows};
 use raft_lite::{GroupId, ReplicaId};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, ErrorKind, FlushOptions, LruCacheOptions,
@@ -129,7 +129,7 @@ impl Storage {
     /// All replicas on record, in the order of their groups.
     pub fn records(&self) -> Result<Vec<ShardRecord>, StorageError> {
         let mut records = Vec::new();
-        self.each(keys::record_bounds(), &mut |key, value| {
+        self.each(keys::record_bounds(), ReadOptions::default(), &mut |key, value| {
             let record = ShardRecord::decode(value).map_err(|reason| {
                 let group = keys::group_of(key).unwrap_or_default();
                 StorageError::Damaged { group, reason }
@@ -143,7 +143,7 @@ impl Storage {
     /// The newest replica of each group that was removed from this node.
     pub fn tombstones(&self) -> Result<BTreeMap<GroupId, ReplicaId>, StorageError> {
         let mut tombstones = BTreeMap::new();
-        self.each(keys::tombstone_bounds(), &mut |key, value| {
+        self.each(keys::tombstone_bounds(), ReadOptions::default(), &mut |key, value| {
             let group = keys::group_of(key).unwrap_or_default();
             let replica = value.try_into().map(u64::from_le_bytes);
             let strange =
@@ -172,9 +172,18 @@ impl Storage {
         self.get(&keys::founded_key(), |value| value.is_some())
     }
 
-    /// The state of the cluster's own group, if this node has a replica of it.
+    /// The joined rows of the cluster's own group, if this node has a replica of it.
     pub fn meta(&self) -> Result<Option<Vec<u8>>, StorageError> {
-        self.get(&keys::meta_key(), |value| value.map(<[u8]>::to_vec))
+        self.read_meta(ReadOptions::default())
+    }
+
+    pub(super) fn read_meta(&self, options: ReadOptions) -> Result<Option<Vec<u8>>, StorageError> {
+        let mut joined: Option<Vec<u8>> = None;
+        self.each(keys::meta_bounds(), options, &mut |_, value| {
+            joined.get_or_insert_default().extend_from_slice(value);
+            Ok(())
+        })?;
+        Ok(joined)
     }
 
     /// Bytes that the rows of these slots take up on disk, roughly.
@@ -186,8 +195,12 @@ impl Storage {
     }
 
     /// Calls `row` with each row within bounds, in order.
-    fn each(&self, [low, high]: [[u8; 3]; 2], row: &mut EachRow<'_>) -> Result<(), StorageError> {
-        let mut options = ReadOptions::default();
+    fn each(
+        &self,
+        [low, high]: [[u8; 3]; 2],
+        mut options: ReadOptions,
+        row: &mut EachRow<'_>,
+    ) -> Result<(), StorageError> {
         options.set_iterate_lower_bound(low);
         options.set_iterate_upper_bound(high);
         let mut iterator = self.db.raw_iterator_opt(options);
@@ -360,14 +373,20 @@ impl WriteSet {
         self.put(&keys::fence_key(group), &value);
     }
 
-    /// Sets the state of the cluster's own group.
-    pub fn put_meta(&mut self, state: &[u8]) {
-        self.put(&keys::meta_key(), state);
+    /// Changes rows of the cluster's own group.
+    pub fn change_meta(&mut self, rows: &ChangedRows) {
+        for (key, value) in &rows.put {
+            self.put(&keys::meta_key(key), value);
+        }
+        for key in &rows.removed {
+            self.delete(&keys::meta_key(key));
+        }
     }
 
     /// Removes the state of the cluster's own group.
     pub fn delete_meta(&mut self) {
-        self.delete(&keys::meta_key());
+        let [low, high] = keys::meta_bounds();
+        self.batch.delete_range(low, high);
     }
 
     /// Puts a replica on record.

@@ -3,6 +3,7 @@
 //! ```text
 //! slot (2 bytes, big endian, below 0x4000) | space (1 byte) | the plugin's key
 //! 0xFFFF | kind (1 byte) | group (8 bytes, big endian)
+//! 0xFFFF | 'm' | 0 (8 bytes) | the key of a row of the cluster's state
 //! ```
 //! A slot's keys are contiguous, so that a shard's are a few contiguous ranges.
 //! Space 0 holds the plugin's data; the others are for what the host keeps for a
@@ -117,9 +118,14 @@ pub(super) fn founded_key() -> [u8; 11] {
     group_key(FOUNDED_KIND, GroupId(0))
 }
 
-/// Where the state of the cluster's own group is.
-pub(super) fn meta_key() -> [u8; 11] {
-    group_key(META_KIND, GroupId(0))
+/// Where a row of the cluster's state is.
+pub(super) fn meta_key(row: &[u8]) -> Vec<u8> {
+    [group_key(META_KIND, GroupId(0)).as_slice(), row].concat()
+}
+
+/// The bounds of all rows of the cluster's state.
+pub(super) fn meta_bounds() -> [[u8; 3]; 2] {
+    kind_bounds(META_KIND)
 }
 
 /// The bounds of all groups' records.
@@ -178,7 +184,7 @@ mod tests {
             ("tombstone", tombstone_key(group).to_vec()),
             ("fence", fence_key(group).to_vec()),
             ("founded", founded_key().to_vec()),
-            ("meta", meta_key().to_vec()),
+            ("meta", meta_key(&[])),
         ];
         raft_kv_golden::check_stored("keys", &samples.into());
     }

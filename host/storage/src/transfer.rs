@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use raft_kv_topology::{ApplyState, ShardRecord, SlotRange};
+use raft_kv_topology::{ApplyState, ShardRecord, SlotRange, meta::MetaState};
 use raft_lite::{GroupId, ReplicaId};
 use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
@@ -43,7 +43,7 @@ pub struct Arrival<'a> {
     /// How far it got.
     pub state: &'a ApplyState,
     /// The state of the cluster's own group, if it is a replica of that.
-    pub meta: Option<&'a [u8]>,
+    pub meta: Option<&'a MetaState>,
     /// Replicas that are gone then: of shards that were merged into this one.
     pub buried: &'a [(GroupId, ReplicaId)],
 }
@@ -107,15 +107,20 @@ impl Storage {
     ) -> Result<(), StorageError> {
         let Arrival { record, state, meta, buried } = arrival;
         let mut rows = BTreeMap::new();
-        rows.insert(keys::applied_key(record.group), Some(state.encode().to_vec()));
-        rows.insert(keys::record_key(record.group), Some(record.encode()));
+        rows.insert(keys::applied_key(record.group).to_vec(), Some(state.encode().to_vec()));
+        rows.insert(keys::record_key(record.group).to_vec(), Some(record.encode()));
         if let Some(meta) = meta {
-            rows.insert(keys::meta_key(), Some(meta.to_vec()));
+            rows.extend(
+                meta.rows().into_iter().map(|(key, row)| (keys::meta_key(&key), Some(row))),
+            );
         }
         for (group, replica) in *buried {
-            rows.insert(keys::applied_key(*group), None);
-            rows.insert(keys::record_key(*group), None);
-            rows.insert(keys::tombstone_key(*group), Some(replica.0.to_le_bytes().to_vec()));
+            rows.insert(keys::applied_key(*group).to_vec(), None);
+            rows.insert(keys::record_key(*group).to_vec(), None);
+            rows.insert(
+                keys::tombstone_key(*group).to_vec(),
+                Some(replica.0.to_le_bytes().to_vec()),
+            );
         }
         let path = folder.join("record.sst");
         let mut writer = SstFileWriter::create(&self.options);
@@ -125,6 +130,11 @@ impl Storage {
                 Some(value) => writer.put(key, value)?,
                 None => writer.delete(key)?,
             }
+        }
+        if meta.is_some() {
+            // This removes the earlier rows, and none in its own file.
+            let [low, high] = keys::meta_bounds();
+            writer.delete_range(low, high)?;
         }
         writer.finish()?;
         let mut paths: Vec<PathBuf> = files.iter().map(|name| folder.join(name)).collect();

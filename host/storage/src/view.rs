@@ -49,10 +49,11 @@ impl OwnedSnapshot {
         self.storage.read_apply_state(group, &self.options)
     }
 
-    /// The state of the cluster's own group, if this node had a replica of it.
+    /// The joined rows of the cluster's own group, if this node had a replica of it.
     pub fn meta(&self) -> Result<Option<Vec<u8>>, StorageError> {
-        let found = self.storage.db.get_pinned_opt(keys::meta_key(), &self.options)?;
-        Ok(found.map(|bytes| bytes.to_vec()))
+        let mut options = ReadOptions::default();
+        options.set_snapshot(&self.snapshot);
+        self.storage.read_meta(options)
     }
 
     /// A group's replica as it was on record.

@@ -13,10 +13,10 @@ mod slots;
 
 /// Number of the format of a data folder. It rises when what is on disks already would be read
 /// wrongly, or not at all, and when commands of a log would come to something else than they did.
-pub const STORED_FORMAT: u32 = 8;
+pub const STORED_FORMAT: u32 = 9;
 
 /// Version of what nodes say to each other; only equals talk.
-pub const PROTOCOL: u32 = 10;
+pub const PROTOCOL: u32 = 11;
 
 /// What nodes tell each other. Generated from `proto/raftkv/peer.proto`; see there.
 #[allow(unused_qualifications, clippy::all, clippy::pedantic)]

@@ -39,6 +39,7 @@ pub fn targets() -> Vec<Target> {
         target("shard_change", topology::change, topology::change_seeds),
         target("shard_members", topology::members, topology::members_seeds),
         target("meta", topology::meta, topology::meta_seeds),
+        target("meta_delta", topology::meta_delta, topology::meta_delta_seeds),
         target("peer_frame", peer::frame, peer::frame_seeds),
         target("peer_call", peer::call, peer::call_seeds),
         target("snapshot", peer::snapshot, peer::snapshot_seeds),

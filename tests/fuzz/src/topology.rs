@@ -192,6 +192,30 @@ pub(crate) fn meta_seeds() -> Seeds {
     seeds
 }
 
+/// The parts are the cluster's state and deltas.
+pub(crate) fn meta_delta(input: &[u8]) {
+    let mut parts = parts(input);
+    let Some(Ok(mut state)) = parts.next().map(MetaState::decode) else { return };
+    for delta in parts {
+        let Ok(next) = state.with_delta(delta) else { continue };
+        assert!(next.version > state.version, "the version does not rise");
+        let stored = MetaState::decode(&next.encode()).expect("a stored state can be read");
+        let rows: Vec<u8> = next.rows().into_values().flatten().collect();
+        assert_eq!(MetaState::decode(&rows), Ok(stored), "the rows are another state");
+        let again = state.with_delta(&next.delta_since(&state)).expect("a delta applies");
+        assert_eq!(again.version, next.version);
+        state = next;
+    }
+}
+
+/// Deltas that put, and that remove, a row of each kind.
+pub(crate) fn meta_delta_seeds() -> Seeds {
+    let busy = MetaState::decode(&golden("stored", "meta ").remove(0)).expect("it is a state");
+    let [before, after] =
+        [0, u64::MAX].map(|version| MetaState { version, ..MetaState::default() });
+    vec![joined(&[&before.encode(), &busy.delta_since(&before), &after.delta_since(&busy)])]
+}
+
 fn begin(kind: i32) -> Bytes {
     let request = StoredRequest {
         kind,

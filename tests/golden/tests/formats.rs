@@ -333,6 +333,10 @@ fn what_is_stored_stays_as_it_is() {
         ("apply state", state.encode().to_vec()),
         ("snapshot", snapshot.encode_to_vec()),
         ("meta", meta().encode()),
+        (
+            "rows of meta",
+            meta().rows().into_iter().flat_map(|(key, row)| [key, row]).flatten().collect(),
+        ),
         ("entry: commands", entry(EntryKind::Commands).encode_entry()),
         ("entry: structural", entry(EntryKind::Structural).encode_entry()),
         ("entry: membership", entry(EntryKind::Membership).encode_entry()),
@@ -384,8 +388,14 @@ fn what_nodes_say_to_each_other_stays_as_it_is() {
     let change = ChangeOrder { group: 1, epoch: 2, change: vec![3].into() };
     let order = Order { kind: Some(Kind::Change(change)) };
     let order = OrderRequest { hello: Some(hello), order: Some(order) };
+    let watch = peer::WatchMetaRequest { hello: None, version: 1, wants_whole: true };
+    let emptied = MetaState { version: 6, ..MetaState::default() };
+    let delta =
+        peer::MetaCopy { state: vec![1].into(), delta: emptied.delta_since(&meta()).into() };
     let mut samples = Samples::from([
         ("frame", frame.encode_to_vec()),
+        ("meta: watch", watch.encode_to_vec()),
+        ("meta: delta", delta.encode_to_vec()),
         ("order: change", order.encode_to_vec()),
         ("order's response", order_response().encode_to_vec()),
     ]);

@@ -20,7 +20,7 @@ fn introduced(hello: Hello) -> PeerFrame {
 /// What node2 says to node1.
 async fn hello(cluster: &Cluster) -> Hello {
     Hello {
-        protocol: 10,
+        protocol: 11,
         cluster_id: cluster.status(0).await.cluster_id,
         from: "node2".into(),
         to: "node1".into(),
@@ -35,7 +35,7 @@ async fn who_does_not_belong_is_refused_and_told_why() {
     let right = hello(&cluster).await;
     let refused = Code::FailedPrecondition;
     for (wrong, code, reason) in [
-        (Hello { protocol: 11, ..right.clone() }, refused, "version 11"),
+        (Hello { protocol: 12, ..right.clone() }, refused, "version 12"),
         (
             Hello { cluster_id: "other".into(), ..right.clone() },
             refused,

@@ -177,7 +177,7 @@ impl Machine {
         }
         let meta = (meta.version != before.version).then_some(meta);
         if let Some(meta) = &meta {
-            writes.put_meta(&meta.encode());
+            writes.change_meta(&meta.rows_changed_since(&before));
         }
         let meta = meta.map(Box::new);
         Ok(Progress { record, is_structural, meta, ..Progress::new(shard, state) })

@@ -190,7 +190,7 @@ impl Machine {
         let _turn = self.changing.lock();
         let Installed { record, buried, before } = self.replicas.after_snapshot(source, replica)?;
         let arrival =
-            Arrival { record: &record, state: &state, meta: data.meta.as_deref(), buried: &buried };
+            Arrival { record: &record, state: &state, meta: meta.as_ref(), buried: &buried };
         if let Some(present) = self.shard(group) {
             present.switching.store(true, Ordering::Release);
         }

@@ -3,6 +3,7 @@
 mod bounds;
 mod conformance;
 mod keys;
+mod meta_rows;
 mod refound;
 mod structural;
 mod tombstones;

@@ -90,9 +90,10 @@ impl Network {
         &self,
         from: NodeId,
         version: u64,
+        wants_whole: bool,
     ) -> Result<Streaming<MetaCopy>, RequestError> {
         let (peer, hello) = self.reach(from)?;
-        let request = WatchMetaRequest { hello: Some(hello), version };
+        let request = WatchMetaRequest { hello: Some(hello), version, wants_whole };
         let answer = timeout(ANSWER_WITHIN, peer.client()?.watch_meta(request)).await;
         let late = |_| RequestError::Unavailable("no answer in time".to_owned());
         let copies = answer.map_err(late)?;

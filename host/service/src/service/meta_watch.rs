@@ -1,7 +1,7 @@
 //! The meta watch: owns this node's copy of the cluster's state.
 //!
 //! The copy only moves to newer versions. It comes from the node's own replica of meta, or from
-//! another node. The other parts read it and wait for it; none of them writes it.
+//! another node, in deltas. The other parts read it and wait for it; none of them writes it.
 
 use std::{
     sync::{
@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use raft_kv_proto::v1::MetaCopy;
 use raft_lite::{MultiRaft, NodeId};
 use tokio::{
@@ -21,7 +22,7 @@ use tokio::{
 use super::LocalNode;
 use crate::{
     machine::Machine,
-    meta::{META_GROUP, MetaState},
+    meta::{History, META_GROUP, MetaState},
     network::Network,
 };
 
@@ -44,6 +45,11 @@ pub struct MetaWatch {
     copy: watch::Sender<Arc<MetaState>>,
     /// Whether another node has told of it since this one was started.
     was_told: AtomicBool,
+    /// The last copies, for deltas to other nodes. The one that the node started with is not among
+    /// them: it may have been made of the node's settings.
+    history: Mutex<History>,
+    /// Whether the copy is no base for a delta: at the start, and after a delta that did not apply.
+    wants_whole: AtomicBool,
 }
 
 impl MetaWatch {
@@ -55,6 +61,8 @@ impl MetaWatch {
             machine: Arc::clone(&node.machine),
             copy: watch::Sender::new(Arc::new(copy)),
             was_told: AtomicBool::new(false),
+            history: Mutex::default(),
+            wants_whole: AtomicBool::new(true),
         }
     }
 
@@ -63,11 +71,18 @@ impl MetaWatch {
         self.copy.borrow()
     }
 
+    /// The last copies.
+    pub fn history(&self) -> History {
+        self.history.lock().clone()
+    }
+
     /// Takes a newer state of the cluster over.
     fn take_copy(&self, state: Arc<MetaState>) {
         self.copy.send_if_modified(|copy| {
             let is_newer = state.version > copy.version;
             if is_newer {
+                self.history.lock().push(Arc::clone(&state));
+                self.wants_whole.store(false, Ordering::Relaxed);
                 *copy = state;
             }
             is_newer
@@ -111,11 +126,16 @@ impl MetaWatch {
         node: NodeId,
         version: u64,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let mut copies = self.network.watch_meta(node, version).await?;
-        while let Some(MetaCopy { state }) = timeout(SILENCE, copies.message()).await?? {
+        let wants_whole = self.wants_whole.load(Ordering::Relaxed);
+        let mut copies = self.network.watch_meta(node, version, wants_whole).await?;
+        while let Some(MetaCopy { state, delta }) = timeout(SILENCE, copies.message()).await?? {
             // An empty one says that nothing has changed.
             if !state.is_empty() {
                 self.take_copy(Arc::new(MetaState::decode(&state)?));
+            } else if !delta.is_empty() {
+                let next = self.copy().with_delta(&delta);
+                self.wants_whole.store(next.is_err(), Ordering::Relaxed);
+                self.take_copy(Arc::new(next?));
             }
             self.was_told.store(true, Ordering::Release);
         }

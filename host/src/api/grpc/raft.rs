@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::status::{node_unavailable, status_of};
 use crate::{
     api::{Parts, places::Claim},
+    meta::Watcher,
     network::{Answers, Chunks, Introduction, MetaCopies, Network, ScannedPages, error_to_wire},
     service::{KvFront, Pair, Scanner},
 };
@@ -95,25 +96,27 @@ impl Raft for RaftApi {
         request: Request<v1::WatchMetaRequest>,
     ) -> Result<Response<Self::WatchMetaStream>, Status> {
         let claim = Claim::of(request.extensions());
-        let v1::WatchMetaRequest { hello, version } = request.into_inner();
+        let v1::WatchMetaRequest { hello, version, wants_whole } = request.into_inner();
         self.network()?.check_order(hello)?;
         claim.confirm();
         let parts = self.parts()?;
         let stopped = parts.admission.stopped();
         let copies = stream::unfold(
-            (parts.meta.subscribe(), version, Arc::clone(&parts.meta)),
-            |(mut copy, version, meta)| async move {
+            (parts.meta.subscribe(), Watcher::new(version, wants_whole), Arc::clone(&parts.meta)),
+            |(mut copy, mut watcher, meta)| async move {
+                let version = watcher.version();
                 // Who has lost the others would keep the caller from hearing of anything.
                 if copy.borrow().version <= version && !meta.hears_of_changes() {
                     return None;
                 }
                 let newer = copy.wait_for(|copy| copy.version > version);
-                let (state, version) = match timeout(SIGN_EVERY, newer).await {
-                    Ok(Ok(copy)) => (copy.encode(), copy.version),
+                let newer = match timeout(SIGN_EVERY, newer).await {
+                    Ok(Ok(copy)) => Some(Arc::clone(&copy)),
                     Ok(Err(_)) => return None,
-                    Err(_) => (Vec::new(), version),
+                    Err(_) => None,
                 };
-                Some((Ok(v1::MetaCopy { state: state.into() }), (copy, version, meta)))
+                let update = newer.map(|newer| watcher.update(&newer, &meta.history()));
+                Some((Ok(update.unwrap_or_default()), (copy, watcher, meta)))
             },
         );
         Ok(Response::new(copies.take_until(stopped).boxed()))
