@@ -19,7 +19,7 @@ use std::{
 use raft_kv_formats::peer::{TransferOrder, order::Kind};
 use raft_kv_topology::{
     ShardDescriptor,
-    meta::{Begin, Change, MetaState, Operation, Origin, Request},
+    meta::{Begin, Change, MetaState, MoveRequest, Operation, Origin, Request},
 };
 use raft_lite::GroupId;
 
@@ -188,7 +188,9 @@ impl Balancer {
         self.since.retain(|what, _| wrong.contains(what));
         let decision = decisions.into_iter().flatten().next()?;
         let moved = match &decision {
-            Decision::Begin(Request::Move { shard, .. }, ..) => copy.shard_named(shard).ok(),
+            Decision::Begin(Request::Move(MoveRequest { shard, .. }), ..) => {
+                copy.shard_named(shard).ok()
+            }
             _ => None,
         };
         let bytes = moved.and_then(|shard| observed.bytes_to_move(shard, now));

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use raft_kv_topology::{
     ShardDescriptor,
     meta::{
-        Begin, Change, MetaState, Movement, Operation, OperationKind, Origin, Outcome, RemoveNode,
-        RemoveNodeStep, Request,
+        Begin, Change, MetaState, MoveRequest, Movement, Operation, OperationKind, Origin, Outcome,
+        RemoveNode, RemoveNodeStep, Request,
     },
     node_number,
 };
@@ -134,7 +134,8 @@ impl Observed {
                         let (to, bytes) = (to.to_owned(), bytes.unwrap_or(0));
                         planned.push(Planned { group: shard.group, to, bytes });
                     }
-                    requests.push(Request::Move { shard: shard.name.clone(), movement });
+                    requests
+                        .push(Request::Move(MoveRequest { shard: shard.name.clone(), movement }));
                 }
                 Err(reason) => obstacle = Some(reason),
             }

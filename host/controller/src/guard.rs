@@ -13,7 +13,7 @@ use std::{
 
 use raft_kv_topology::{
     Allowance, ShardChange, ShardDescriptor, ShardRecord,
-    meta::{Begin, Change, MetaState, Origin, Request},
+    meta::{Begin, Change, MetaState, Origin, RebuildRequest, Request},
     node_number,
 };
 use raft_lite::{GroupId, Index, ReplicaId};
@@ -146,7 +146,8 @@ impl Guard {
             }
             Some(Duty::Rebuild(Broken { shard, node, reason })) => {
                 tracing::info!("guard: the replica of {shard} on {node} is rebuilt: {reason}");
-                let request = Request::Rebuild { shard: shard.clone(), node: node.clone() };
+                let request =
+                    Request::Rebuild(RebuildRequest { shard: shard.clone(), node: node.clone() });
                 Call::TellMeta(Change::Begin(Begin::new(
                     request,
                     0,

@@ -19,6 +19,7 @@
 
 mod begin;
 mod command;
+mod kinds;
 mod node;
 mod operation;
 mod plugin;
@@ -30,19 +31,15 @@ mod tests;
 
 use raft_lite::GroupId;
 
-pub use begin::{check_node_id, why_no_merge};
+pub use begin::check_node_id;
 pub use command::{
     Begin, Change, EndShard, FolderNoted, HavePlugin, MetaCommand, MetaError, MetaReply, Observe,
     PutNode, PutPlugin, Step,
 };
+pub use kinds::*;
 pub use node::{FolderId, NodeEntry};
-pub use operation::{
-    Activate, ActivateStep, AddPlugin, Create, CreateStep, Delete, Direction, Merge, MergeStep,
-    MoveReplica, Operation, OperationKind, Origin, Outcome, Rebuild, RebuildShard,
-    RebuildShardStep, RebuildStep, RemoveNode, RemoveNodeStep, Split, Switch,
-};
+pub use operation::{Operation, Origin, Outcome};
 pub use plugin::{PluginDescription, PluginEntry};
-pub use request::{Activation, Canary, Movement, Request};
 pub use state::{EPOCHS_SKIPPED, MetaState};
 pub use stored::{StoredOperation, StoredRequest, StoredSwitch};
 

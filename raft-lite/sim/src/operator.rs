@@ -6,7 +6,10 @@ use std::collections::BTreeSet;
 
 use raft_kv_topology::{
     MergeId, Phase, ShardChange, ShardDescriptor,
-    meta::{Begin, Change, Merge, Operation, OperationKind, Origin, Request},
+    meta::{
+        Begin, Change, CreateRequest, DeleteRequest, Merge, MergeRequest, Operation, OperationKind,
+        Origin, Request, SplitRequest,
+    },
     node_number,
 };
 use raft_lite::{GroupId, Index};
@@ -51,7 +54,7 @@ impl Sim {
     /// then mostly not asked for: some storms would ask in nearly every step.
     fn begin(&mut self, request: Request) {
         let sources = match &request {
-            Request::Merge { sources, .. } => sources.as_slice(),
+            Request::Merge(MergeRequest { sources, .. }) => sources.as_slice(),
             _ => &[],
         };
         let is_busy = sources.iter().map(String::as_str).chain(request.shard()).any(|name| {
@@ -77,7 +80,7 @@ impl Sim {
     pub(crate) fn begin_split(&mut self) {
         let new_shard = format!("s{}", self.meta.next_group);
         if let Some(shard) = self.random_shard().filter(|_| self.has_room()) {
-            self.begin(Request::Split { shard, new_shard });
+            self.begin(Request::Split(SplitRequest { shard, new_shard }));
         }
     }
 
@@ -136,7 +139,7 @@ impl Sim {
         let beside = self.meta.user_shards().find(fits).map(|other| other.name.clone());
         let source = beside.filter(|_| self.rng.random_bool(0.8)).or_else(|| self.random_shard());
         if let Some(source) = source {
-            self.begin(Request::Merge { shard, sources: vec![source] });
+            self.begin(Request::Merge(MergeRequest { shard, sources: vec![source] }));
         }
     }
 
@@ -144,7 +147,7 @@ impl Sim {
     pub(crate) fn begin_delete(&mut self) {
         let force = self.chance(0.8);
         if let Some(shard) = self.random_shard().filter(|_| self.has_room()) {
-            self.begin(Request::Delete { shard, force });
+            self.begin(Request::Delete(DeleteRequest { shard, force }));
         }
     }
 
@@ -160,6 +163,6 @@ impl Sim {
         }
         let new_shard = format!("s{}", self.meta.next_group);
         let nodes = nodes.into_iter().collect();
-        self.begin(Request::Create { shard: new_shard, nodes });
+        self.begin(Request::Create(CreateRequest { shard: new_shard, nodes }));
     }
 }

@@ -10,8 +10,9 @@ use goldenscript::{Context, Runner};
 use raft_kv_topology::{
     ShardDescriptor, Slot, SlotRange,
     meta::{
-        Begin, Change, CreateStep, EndShard, MergeStep, MetaState, NodeEntry, Observe, Operation,
-        OperationKind, Origin, Outcome, PutNode, Request, Step,
+        Begin, Change, CreateRequest, CreateStep, DeleteRequest, EndShard, MergeRequest, MergeStep,
+        MetaState, NodeEntry, Observe, Operation, OperationKind, Origin, Outcome, PutNode, Request,
+        SplitRequest, Step,
     },
 };
 use raft_lite::{Epoch, GroupId};
@@ -137,17 +138,17 @@ impl Cluster {
             }
             Command::Split { shard, new } => {
                 let (shard, new_shard) = (shard.clone(), new.clone());
-                begin(Request::Split { shard, new_shard })
+                begin(Request::Split(SplitRequest { shard, new_shard }))
             }
             Command::Merge { shard, source } => {
                 let (shard, sources) = (shard.clone(), vec![source.clone()]);
-                begin(Request::Merge { shard, sources })
+                begin(Request::Merge(MergeRequest { shard, sources }))
             }
             Command::Create { new, nodes } => {
-                begin(Request::Create { shard: new.clone(), nodes: nodes.clone() })
+                begin(Request::Create(CreateRequest { shard: new.clone(), nodes: nodes.clone() }))
             }
             Command::Delete { shard } => {
-                begin(Request::Delete { shard: shard.clone(), force: false })
+                begin(Request::Delete(DeleteRequest { shard: shard.clone(), force: false }))
             }
             Command::Cancel { operation } => Change::Cancel(*operation),
             Command::Step { operation, to, after } => {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft_kv_topology::{
     ShardDescriptor,
-    meta::{META_GROUP, META_NAME, META_REPLICAS, Movement, REPLICAS, Request},
+    meta::{META_GROUP, META_NAME, META_REPLICAS, MoveRequest, Movement, REPLICAS, Request},
     node_number,
 };
 
@@ -155,15 +155,21 @@ impl Balancer {
 
 pub(super) fn migrate(shard: &str, from: &str, to: &str) -> Request {
     let movement = Movement::Migrate { from: from.to_owned(), to: to.to_owned() };
-    Request::Move { shard: shard.to_owned(), movement }
+    Request::Move(MoveRequest { shard: shard.to_owned(), movement })
 }
 
 fn add(shard: &str, to: &str) -> Request {
-    Request::Move { shard: shard.to_owned(), movement: Movement::Add { to: to.to_owned() } }
+    Request::Move(MoveRequest {
+        shard: shard.to_owned(),
+        movement: Movement::Add { to: to.to_owned() },
+    })
 }
 
 fn remove(shard: &str, from: &str) -> Request {
-    Request::Move { shard: shard.to_owned(), movement: Movement::Remove { from: from.to_owned() } }
+    Request::Move(MoveRequest {
+        shard: shard.to_owned(),
+        movement: Movement::Remove { from: from.to_owned() },
+    })
 }
 
 /// A node with a replica of the shard that is down, or does not belong to the cluster any more.

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Instant};
 
 use raft_kv_topology::{
     ShardDescriptor, count,
-    meta::{MetaState, Request},
+    meta::{MergeRequest, MetaState, Request, SplitRequest},
 };
 use raft_lite::Epoch;
 
@@ -62,7 +62,7 @@ impl Balancer {
             let stem = shard.name.split(CHILD_MARK).next().unwrap_or_default();
             let stem: String = stem.chars().take(STEM_CHARS).collect();
             let new_shard = format!("{stem}{CHILD_MARK}{}", view.copy.next_group);
-            let request = Request::Split { shard: shard.name.clone(), new_shard };
+            let request = Request::Split(SplitRequest { shard: shard.name.clone(), new_shard });
             self.begin(request, reason, why)
         })
     }
@@ -85,7 +85,7 @@ impl Balancer {
             let least = self.config.settle * SMALL_FOR;
             if self.lasts(what, wrong, least, view.now) && decision.is_none() {
                 let sources = vec![source.name.clone()];
-                let request = Request::Merge { shard: target.name.clone(), sources };
+                let request = Request::Merge(MergeRequest { shard: target.name.clone(), sources });
                 decision = self.begin(request, "small", "both shards are small".to_owned());
             }
         }

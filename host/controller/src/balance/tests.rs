@@ -4,7 +4,8 @@ use raft_kv_formats::peer::{NodeReport, ReplicaReport};
 use raft_kv_topology::{
     Slot, SlotRange,
     meta::{
-        META_GROUP, META_NAME, NodeEntry, OperationKind, Outcome, RebuildShardStep, RebuildStep,
+        META_GROUP, META_NAME, NodeEntry, OperationKind, Outcome, RebuildRequest,
+        RebuildShardRequest, RebuildShardStep, RebuildStep, RemoveNodeRequest, SplitRequest,
     },
     node_number, without,
 };
@@ -183,7 +184,10 @@ impl Scene {
         let child = self.copy.next_group.0;
         let name = self.copy.shards[&GroupId(parent)].name.clone();
         let new_shard = format!("{name}-part{child}");
-        let id = self.begin(Request::Split { shard: name, new_shard: new_shard.clone() }, origin);
+        let id = self.begin(
+            Request::Split(SplitRequest { shard: name, new_shard: new_shard.clone() }),
+            origin,
+        );
         let operation = self.copy.operations.get_mut(&id).unwrap();
         let slots = operation.kind.new_shard().unwrap().1.to_vec();
         operation.outcome = Outcome::Done;
@@ -249,7 +253,8 @@ fn a_move_to_a_node_that_is_gone_leaving_or_full_is_undone() {
     assert!(why.starts_with("node node5 has been out of reach for 3"), "{why}");
 
     let (mut leaving, id) = scene();
-    leaving.begin(Request::RemoveNode { node: "node5".into() }, Origin::Operator);
+    leaving
+        .begin(Request::RemoveNode(RemoveNodeRequest { node: "node5".into() }), Origin::Operator);
     assert_eq!(leaving.hopeless(id).as_deref(), Some("node node5 is being removed"));
 
     let (mut full, id) = scene();
@@ -259,7 +264,7 @@ fn a_move_to_a_node_that_is_gone_leaving_or_full_is_undone() {
 
     let mut rebuilt = Scene::new(3, &[&[1, 2, 3]]);
     let id = rebuilt.begin(
-        Request::Rebuild { shard: "shard_0".into(), node: node(3) },
+        Request::Rebuild(RebuildRequest { shard: "shard_0".into(), node: node(3) }),
         Origin::Guard("it differs".into()),
     );
     rebuilt.full = vec![node(3)];
@@ -282,7 +287,11 @@ fn a_move_to_a_node_that_is_gone_leaving_or_full_is_undone() {
 fn a_rebuild_that_nothing_comes_of_is_undone_unless_the_new_group_may_have_taken_writes() {
     let mut scene = Scene::new(3, &[&[1, 2, 3]]);
     let id = scene.begin(
-        Request::RebuildShard { shard: "shard_0".into(), from: node(3), force: false },
+        Request::RebuildShard(RebuildShardRequest {
+            shard: "shard_0".into(),
+            from: node(3),
+            force: false,
+        }),
         Origin::Operator,
     );
     (0..122).for_each(|_| scene.round());
@@ -430,7 +439,10 @@ fn replicas_that_nobody_brings_along_go() {
 #[test]
 fn a_node_is_emptied_without_giving_up_replicas_that_have_a_place() {
     let drains = |scene: &mut Scene| {
-        scene.begin(Request::RemoveNode { node: "node1".into() }, Origin::Operator);
+        scene.begin(
+            Request::RemoveNode(RemoveNodeRequest { node: "node1".into() }),
+            Origin::Operator,
+        );
         let (copy, stuck_after) = (&scene.copy, 30 * SECOND);
         let (requests, obstacle) =
             scene.observed.next_drains(copy, "node1", stuck_after, scene.now);

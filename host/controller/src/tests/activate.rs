@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     PluginId,
-    meta::{Activation, Canary, Outcome, Request},
+    meta::{Activation, Canary, Outcome, Request, RollBackRequest},
 };
 
 use super::{
@@ -86,8 +86,11 @@ fn a_rollback_switches_all_shards_back_or_none_whatever_fault_any_call_meets() {
     let begin_rollback = || {
         let (mut harness, id) = begin("");
         harness.end_as(id, Outcome::Done);
-        let request =
-            Request::RollBackPlugin { plugin: "kv".into(), shards: Vec::new(), force: false };
+        let request = Request::RollBackPlugin(RollBackRequest {
+            plugin: "kv".into(),
+            shards: Vec::new(),
+            force: false,
+        });
         let id = harness.begin(request);
         (harness, id)
     };

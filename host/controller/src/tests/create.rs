@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     count,
-    meta::{Operation, Outcome, Request},
+    meta::{CreateRequest, DeleteRequest, Operation, Outcome, Request},
 };
 
 use super::{
@@ -14,7 +14,7 @@ const NODES: [&str; 3] = ["node2", "node3", "node4"];
 
 fn begin(mut harness: Harness) -> (Harness, u64) {
     let nodes = NODES.map(str::to_owned).to_vec();
-    let request = Request::Create { shard: "new".into(), nodes };
+    let request = Request::Create(CreateRequest { shard: "new".into(), nodes });
     let id = harness.begin(request);
     (harness, id)
 }
@@ -35,7 +35,8 @@ fn exists(cluster: &Cluster, operation: &Operation) -> bool {
 fn a_new_shard_takes_the_slots_of_a_deleted_one_whatever_fault_any_call_meets() {
     let after_deletion = || {
         let mut harness = Harness::new(4, 2);
-        let id = harness.begin(Request::Delete { shard: "shard_1".into(), force: false });
+        let id =
+            harness.begin(Request::Delete(DeleteRequest { shard: "shard_1".into(), force: false }));
         harness.end_as(id, Outcome::Done);
         begin(harness)
     };

@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     count,
-    meta::{Outcome, Request},
+    meta::{DeleteRequest, Outcome, Request},
 };
 
 use super::{
@@ -20,7 +20,10 @@ enum Case {
 fn begin(case: Case) -> (Harness, u64) {
     let mut harness = Harness::new(3, 2);
     harness.cluster().named_mut("shard_1").has_data = case != Case::Empty;
-    let request = Request::Delete { shard: "shard_1".into(), force: case == Case::WithDataByForce };
+    let request = Request::Delete(DeleteRequest {
+        shard: "shard_1".into(),
+        force: case == Case::WithDataByForce,
+    });
     let id = harness.begin(request);
     (harness, id)
 }

@@ -1,13 +1,13 @@
 //! Removals of nodes under faults.
 
-use raft_kv_topology::meta::{Outcome, Request};
+use raft_kv_topology::meta::{Outcome, RemoveNodeRequest, Request};
 
 use super::harness::{Harness, is_done, sweep};
 
 /// Removes `node1`, which leads meta and the shard.
 fn begin(nodes: u64) -> (Harness, u64) {
     let mut harness = Harness::new(nodes, 1);
-    let id = harness.begin(Request::RemoveNode { node: "node1".into() });
+    let id = harness.begin(Request::RemoveNode(RemoveNodeRequest { node: "node1".into() }));
     (harness, id)
 }
 

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_topology::meta::{Begin, Change, Origin, Request};
+use raft_kv_topology::meta::{Begin, Change, Origin, Request, SplitRequest};
 
 use super::{
     cluster::{Cluster, FIRST_PLUGIN},
@@ -60,7 +60,8 @@ fn reports_that_take_too_long_are_abandoned_and_their_late_answers_count_for_no_
 #[test]
 fn a_split_passes_its_failpoint_after_the_flush_and_is_tried_again_after_a_lost_call() {
     let mut world = World { cluster: Cluster::new(3, 1), ..World::default() };
-    let request = Request::Split { shard: "shard_0".into(), new_shard: "half".into() };
+    let request =
+        Request::Split(SplitRequest { shard: "shard_0".into(), new_shard: "half".into() });
     world.cluster.tell_meta(Change::Begin(Begin::new(request, 0, &Origin::Operator))).unwrap();
     let (mut controller, actions, mut now) = started(&world.cluster);
     let mut open = calls(actions);

@@ -5,7 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_topology::meta::{Begin, Change, Movement, Operation, Origin, Outcome, Request};
+use raft_kv_topology::meta::{
+    Begin, Change, MoveRequest, Movement, Operation, Origin, Outcome, Request,
+};
 
 use super::{
     cluster::Cluster,
@@ -188,5 +190,5 @@ pub(super) fn is_done(operation: &Operation) -> bool {
 
 /// A request to move, add or remove a replica of `shard_0`.
 pub(super) fn moving(movement: Movement) -> Request {
-    Request::Move { shard: "shard_0".to_owned(), movement }
+    Request::Move(MoveRequest { shard: "shard_0".to_owned(), movement })
 }

@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     Phase,
-    meta::{Operation, Outcome, Request},
+    meta::{MergeRequest, Operation, Outcome, Request},
 };
 
 use super::{
@@ -15,7 +15,8 @@ fn begin_into(nodes: &[&str]) -> (Harness, u64) {
     let mut harness = Harness::new(4, 2);
     harness.cluster().place("shard_1", nodes);
     harness.cluster().named_mut("shard_0").has_data = true;
-    let request = Request::Merge { shard: "shard_1".into(), sources: vec!["shard_0".into()] };
+    let request =
+        Request::Merge(MergeRequest { shard: "shard_1".into(), sources: vec!["shard_0".into()] });
     let id = harness.begin(request);
     (harness, id)
 }

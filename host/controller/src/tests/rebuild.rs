@@ -1,6 +1,6 @@
 //! Rebuilds of a replica from the others, under faults.
 
-use raft_kv_topology::meta::{Outcome, Request};
+use raft_kv_topology::meta::{Outcome, RebuildRequest, Request};
 
 use super::{
     cluster::Cluster,
@@ -15,7 +15,8 @@ fn with_halted_replica() -> Harness {
 
 fn begin() -> (Harness, u64) {
     let mut harness = with_halted_replica();
-    let id = harness.begin(Request::Rebuild { shard: "shard_0".into(), node: "node3".into() });
+    let id = harness
+        .begin(Request::Rebuild(RebuildRequest { shard: "shard_0".into(), node: "node3".into() }));
     (harness, id)
 }
 

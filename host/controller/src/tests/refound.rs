@@ -1,6 +1,6 @@
 //! Rebuilds of a shard from one of its replicas, under faults.
 
-use raft_kv_topology::meta::{Outcome, Request};
+use raft_kv_topology::meta::{Outcome, RebuildShardRequest, Request};
 use raft_lite::GroupId;
 
 use super::{
@@ -18,8 +18,11 @@ fn begin(halted: &[&str]) -> (Harness, u64) {
     for node in halted {
         harness.cluster().halt("shard_0", node, "its disk broke");
     }
-    let request =
-        Request::RebuildShard { shard: "shard_0".into(), from: "node1".into(), force: true };
+    let request = Request::RebuildShard(RebuildShardRequest {
+        shard: "shard_0".into(),
+        from: "node1".into(),
+        force: true,
+    });
     let id = harness.begin(request);
     (harness, id)
 }

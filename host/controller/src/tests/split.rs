@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     count,
-    meta::{Outcome, Request},
+    meta::{Outcome, Request, SplitRequest},
 };
 
 use super::{
@@ -12,7 +12,8 @@ use super::{
 
 fn begin() -> (Harness, u64) {
     let mut harness = Harness::new(3, 1);
-    let id = harness.begin(Request::Split { shard: "shard_0".into(), new_shard: "half".into() });
+    let id = harness
+        .begin(Request::Split(SplitRequest { shard: "shard_0".into(), new_shard: "half".into() }));
     (harness, id)
 }
 

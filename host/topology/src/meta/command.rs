@@ -5,9 +5,9 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    kinds::Request,
     operation::{Operation, Origin},
     plugin::PluginDescription,
-    request::Request,
     stored::{StoredOperation, StoredRequest},
 };
 

@@ -1,20 +1,12 @@
 //! Operations: changes of the cluster that take several steps. This module has the parts that all
 //! operations share; `kinds` has the fields and steps of each kind.
 
-mod kinds;
-
 use std::fmt;
 
 use raft_lite::GroupId;
 
-use super::request::Request;
+use super::{OperationKind, Request, StoredOperation};
 use crate::{MergeId, SlotRange};
-
-pub use kinds::{
-    Activate, ActivateStep, AddPlugin, Create, CreateStep, Delete, Direction, Merge, MergeStep,
-    MoveReplica, Rebuild, RebuildShard, RebuildShardStep, RebuildStep, RemoveNode, RemoveNodeStep,
-    Split, Switch,
-};
 
 /// An operation on record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,21 +29,6 @@ pub struct Operation {
     pub cancelled: bool,
     /// The reason for which the controller rolls it back.
     pub fault: Option<String>,
-}
-
-/// The kinds of operation, each with its own fields and its next step.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OperationKind {
-    Create(Create),
-    Split(Split),
-    Move(MoveReplica),
-    Merge(Merge),
-    Delete(Delete),
-    RemoveNode(RemoveNode),
-    AddPlugin(AddPlugin),
-    Activate(Activate),
-    Rebuild(Rebuild),
-    RebuildShard(RebuildShard),
 }
 
 /// The party that began an operation. It is displayed as the operation's reason.
@@ -151,136 +128,115 @@ impl Operation {
     }
 }
 
+/// The state of one kind of operation. [`OperationKind`] documents the methods that it forwards.
+pub(super) trait Kind {
+    fn request(&self) -> Request;
+
+    /// The stored number and the name of its next step. Both differ among the steps of one kind.
+    fn step(&self) -> (i32, &'static str);
+
+    fn group(&self) -> Option<GroupId> {
+        None
+    }
+
+    fn child(&self) -> Option<GroupId> {
+        None
+    }
+
+    /// The groups that it holds besides `group` and `child`.
+    fn sources(&self) -> &[GroupId] {
+        &[]
+    }
+
+    fn new_shard(&self) -> Option<(&str, &[SlotRange])> {
+        None
+    }
+
+    fn source_node(&self) -> Option<&str> {
+        None
+    }
+
+    /// Takes over the fields that a step may change. A kind with several steps needs this.
+    fn advance(&mut self, _after: Self)
+    where
+        Self: Sized,
+    {
+    }
+
+    /// Stores its other fields: request, step, group, child and the new shard's slots are there.
+    fn store(&self, _stored: &mut StoredOperation) {}
+}
+
+/// Defines [`OperationKind`] with a variant for each [`Kind`].
+macro_rules! operation_kinds {
+    ($($variant:ident($kind:ty),)*) => {
+        /// The kinds of operation, each with its own fields and its next step.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub enum OperationKind {
+            $($variant($kind),)*
+        }
+
+        $(impl From<$kind> for OperationKind {
+            fn from(kind: $kind) -> Self {
+                Self::$variant(kind)
+            }
+        })*
+
+        impl OperationKind {
+            pub(super) fn inner(&self) -> &dyn Kind {
+                match self { $(Self::$variant(kind) => kind,)* }
+            }
+
+            /// Takes over the fields that a step may change. False, with no effect, if `after` is of
+            /// another kind.
+            pub(super) fn advance(&mut self, after: Self) -> bool {
+                match (self, after) {
+                    $((Self::$variant(own), Self::$variant(after)) => own.advance(after),)*
+                    _ => return false,
+                }
+                true
+            }
+        }
+    };
+}
+
+pub(super) use operation_kinds;
+
 impl OperationKind {
     /// The request that began it.
     pub fn request(&self) -> Request {
-        match self {
-            Self::Create(Create { shard, nodes, .. }) => {
-                Request::Create { shard: shard.clone(), nodes: nodes.clone() }
-            }
-            Self::Split(Split { shard, new_shard, .. }) => {
-                Request::Split { shard: shard.clone(), new_shard: new_shard.clone() }
-            }
-            Self::Move(MoveReplica { shard, movement, .. }) => {
-                Request::Move { shard: shard.clone(), movement: movement.clone() }
-            }
-            Self::Merge(Merge { shard, source_names, .. }) => {
-                Request::Merge { shard: shard.clone(), sources: source_names.clone() }
-            }
-            Self::Delete(Delete { shard, force, .. }) => {
-                Request::Delete { shard: shard.clone(), force: *force }
-            }
-            Self::RemoveNode(RemoveNode { node, .. }) => Request::RemoveNode { node: node.clone() },
-            Self::AddPlugin(AddPlugin { plugin, version }) => {
-                Request::AddPlugin { plugin: plugin.clone(), version: version.clone() }
-            }
-            Self::Activate(Activate { terms, direction: Direction::Forward, .. }) => {
-                Request::ActivatePlugin(terms.clone())
-            }
-            Self::Activate(Activate { terms, direction: Direction::Back, .. }) => {
-                let (plugin, shards) = (terms.plugin.clone(), terms.shards.clone());
-                Request::RollBackPlugin { plugin, shards, force: terms.force }
-            }
-            Self::Rebuild(Rebuild { shard, node, .. }) => {
-                Request::Rebuild { shard: shard.clone(), node: node.clone() }
-            }
-            Self::RebuildShard(RebuildShard { shard, from, force, .. }) => {
-                Request::RebuildShard { shard: shard.clone(), from: from.clone(), force: *force }
-            }
-        }
+        self.inner().request()
     }
 
     /// The name of its next step, for people. The steps of one kind have different names.
     pub fn step_name(&self) -> &'static str {
-        match self {
-            Self::Create(create) => match (create.step, create.parent) {
-                (CreateStep::Make, None) => "found",
-                (CreateStep::Make, Some(_)) => "split",
-                (CreateStep::Move, _) => "move",
-            },
-            Self::Split(_) => "split",
-            Self::Move(_) => "move",
-            Self::Merge(merge) => match merge.step {
-                MergeStep::Align => "align",
-                MergeStep::Prepare => "prepare",
-                MergeStep::Freeze => "freeze",
-                MergeStep::RollBack => "roll back",
-            },
-            Self::Delete(_) => "retire",
-            Self::RemoveNode(removal) => match removal.step {
-                RemoveNodeStep::Drain => "drain",
-                RemoveNodeStep::Leave => "leave",
-            },
-            Self::AddPlugin(_) => "spread",
-            Self::Activate(activate) => match activate.step {
-                ActivateStep::Spread => "spread",
-                ActivateStep::Activate => "activate",
-                ActivateStep::Watch { .. } => "watch",
-                ActivateStep::Revert => "revert",
-            },
-            Self::Rebuild(rebuild) => match rebuild.step {
-                RebuildStep::Expel => "expel",
-                RebuildStep::Readmit => "readmit",
-            },
-            Self::RebuildShard(rebuild) => match rebuild.step {
-                RebuildShardStep::Refound => "found anew",
-                RebuildShardStep::Respread => "spread",
-            },
-        }
+        self.inner().step().1
     }
 
     /// The one existing group that it changes: for a merge, the target.
     pub fn group(&self) -> Option<GroupId> {
-        match self {
-            Self::Create(create) => create.parent,
-            Self::Split(Split { parent: group, .. })
-            | Self::Move(MoveReplica { group, .. })
-            | Self::Merge(Merge { target: group, .. })
-            | Self::Delete(Delete { group, .. })
-            | Self::Rebuild(Rebuild { group, .. })
-            | Self::RebuildShard(RebuildShard { group, .. }) => Some(*group),
-            Self::RemoveNode(_) | Self::AddPlugin(_) | Self::Activate(_) => None,
-        }
+        self.inner().group()
     }
 
     /// The group that it creates.
     pub fn child(&self) -> Option<GroupId> {
-        match self {
-            Self::Create(Create { child, .. })
-            | Self::Split(Split { child, .. })
-            | Self::RebuildShard(RebuildShard { child, .. }) => Some(*child),
-            _ => None,
-        }
+        self.inner().child()
     }
 
     /// The groups that no other operation may touch meanwhile. An operation on plugins holds none:
     /// each of its changes is valid at one epoch.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
-        let sources = match self {
-            Self::Merge(merge) => merge.sources.as_slice(),
-            _ => &[],
-        };
-        self.group().into_iter().chain(self.child()).chain(sources.iter().copied())
+        self.group().into_iter().chain(self.child()).chain(self.inner().sources().iter().copied())
     }
 
     /// The name and the slots of the shard that it adds.
     pub fn new_shard(&self) -> Option<(&str, &[SlotRange])> {
-        match self {
-            Self::Create(Create { shard: name, slots, .. })
-            | Self::Split(Split { new_shard: name, slots, .. }) => Some((name, slots)),
-            _ => None,
-        }
+        self.inner().new_shard()
     }
 
     /// The node whose replicas it removes, rebuilds, or rebuilds a shard from.
     pub fn source_node(&self) -> Option<&str> {
-        match self {
-            Self::Move(moved) => moved.movement.from(),
-            Self::RemoveNode(RemoveNode { node, .. })
-            | Self::Rebuild(Rebuild { node, .. })
-            | Self::RebuildShard(RebuildShard { from: node, .. }) => Some(node),
-            _ => None,
-        }
+        self.inner().source_node()
     }
 
     /// The group of which it moves or adds a replica to this node.
@@ -289,28 +245,5 @@ impl OperationKind {
             Self::Move(moved) if moved.movement.to() == Some(node) => Some(moved.group),
             _ => None,
         }
-    }
-
-    /// Takes over the fields that a step may change. False, with no effect, if `after` is of another
-    /// kind.
-    pub(super) fn advance(&mut self, after: Self) -> bool {
-        match (self, after) {
-            (Self::Create(own), Self::Create(after)) => own.step = after.step,
-            (Self::Merge(own), Self::Merge(after)) => {
-                (own.step, own.sources, own.attempt) = (after.step, after.sources, after.attempt);
-            }
-            (Self::RemoveNode(own), Self::RemoveNode(after)) => own.step = after.step,
-            (Self::Activate(own), Self::Activate(after)) => {
-                (own.step, own.switched) = (after.step, after.switched);
-            }
-            (Self::Rebuild(own), Self::Rebuild(after)) => own.step = after.step,
-            (Self::RebuildShard(own), Self::RebuildShard(after)) => own.step = after.step,
-            (Self::Split(_), Self::Split(_))
-            | (Self::Move(_), Self::Move(_))
-            | (Self::Delete(_), Self::Delete(_))
-            | (Self::AddPlugin(_), Self::AddPlugin(_)) => {}
-            _ => return false,
-        }
-        true
     }
 }

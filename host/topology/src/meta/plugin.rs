@@ -8,8 +8,9 @@ use prost::Message;
 use super::{
     begin::{conflict, invalid},
     command::{HavePlugin, MetaError, PutPlugin},
+    kinds::{Activate, OperationKind},
     node::FolderId,
-    operation::{Activate, Operation, OperationKind},
+    operation::Operation,
     state::MetaState,
 };
 use crate::{PluginId, ShardDescriptor, without};

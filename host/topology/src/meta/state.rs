@@ -10,10 +10,9 @@ use super::{
     META_GROUP,
     begin::{begin, invalid},
     command::{Change, EndShard, MetaCommand, MetaError, MetaReply, Observe, Step},
+    kinds::{Create, MoveReplica, OperationKind, RebuildShard, RebuildShardStep},
     node::NodeEntry,
-    operation::{
-        Create, MoveReplica, Operation, OperationKind, Outcome, RebuildShard, RebuildShardStep,
-    },
+    operation::{Operation, Outcome},
     plugin::PluginEntry,
 };
 use crate::{

@@ -16,6 +16,7 @@ use super::{
 use crate::ShardDescriptor;
 
 pub use messages::{StoredOperation, StoredRequest, StoredSwitch};
+pub(super) use operation::{ranges, text};
 
 /// [`MetaState`] as it is stored and sent.
 #[derive(Clone, PartialEq, Message)]

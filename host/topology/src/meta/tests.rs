@@ -65,24 +65,27 @@ fn begin(state: &mut MetaState, request: Request) -> Result<u64, MetaError> {
 }
 
 fn split(shard: &str, new_shard: &str) -> Request {
-    Request::Split { shard: shard.into(), new_shard: new_shard.into() }
+    Request::Split(SplitRequest { shard: shard.into(), new_shard: new_shard.into() })
 }
 
 fn migrate(shard: &str, from: &str, to: &str) -> Request {
     let movement = Movement::Migrate { from: from.into(), to: to.into() };
-    Request::Move { shard: shard.into(), movement }
+    Request::Move(MoveRequest { shard: shard.into(), movement })
 }
 
 fn merge(shard: &str, source: &str) -> Request {
-    Request::Merge { shard: shard.into(), sources: vec![source.into()] }
+    Request::Merge(MergeRequest { shard: shard.into(), sources: vec![source.into()] })
 }
 
 fn create(shard: &str, nodes: &[&str]) -> Request {
-    Request::Create { shard: shard.into(), nodes: nodes.iter().map(|&node| node.into()).collect() }
+    Request::Create(CreateRequest {
+        shard: shard.into(),
+        nodes: nodes.iter().map(|&node| node.into()).collect(),
+    })
 }
 
 fn delete(shard: &str) -> Request {
-    Request::Delete { shard: shard.into(), force: false }
+    Request::Delete(DeleteRequest { shard: shard.into(), force: false })
 }
 
 /// The fields of an operation whose kind the test knows.
@@ -189,7 +192,8 @@ fn a_rebuilt_replica_is_remembered_however_many_other_operations_end() {
         tell(&mut state, Change::Step(Step::to(&operation))).unwrap();
         (id, state.operations.keys().copied().collect::<Vec<_>>())
     };
-    let rebuild = Request::Rebuild { shard: "shard_0".into(), node: "node3".into() };
+    let rebuild =
+        Request::Rebuild(RebuildRequest { shard: "shard_0".into(), node: "node3".into() });
     let (rebuilt, _) = end(rebuild);
     let (_, kept) = (0..150).map(|_| end(migrate("shard_1", "node1", "node4"))).last().unwrap();
     assert_eq!((kept.len(), kept[0]), (101, rebuilt));
@@ -334,7 +338,11 @@ fn a_folder_that_was_replaced_or_removed_does_not_come_back_by_itself() {
 }
 
 fn rebuild(shard: &str, from: &str) -> Request {
-    Request::RebuildShard { shard: shard.into(), from: from.into(), force: false }
+    Request::RebuildShard(RebuildShardRequest {
+        shard: shard.into(),
+        from: from.into(),
+        force: false,
+    })
 }
 
 /// The group that takes the place of group 1.
@@ -658,13 +666,16 @@ fn each_kind_of_operation_and_each_origin_survives_storage() {
         create("new", &["node4"]),
         split("shard_0", "new"),
         migrate("shard_0", "node1", "node4"),
-        Request::Move { shard: shard(), movement: Movement::Add { to: "node4".into() } },
-        Request::Move { shard: shard(), movement: Movement::Remove { from: node() } },
+        Request::Move(MoveRequest {
+            shard: shard(),
+            movement: Movement::Add { to: "node4".into() },
+        }),
+        Request::Move(MoveRequest { shard: shard(), movement: Movement::Remove { from: node() } }),
         merge("shard_0", "shard_1"),
-        Request::Delete { shard: shard(), force: true },
-        Request::RemoveNode { node: node() },
-        Request::AddPlugin { plugin: "p".into(), version: "1.0.0".into() },
-        Request::Rebuild { shard: shard(), node: node() },
+        Request::Delete(DeleteRequest { shard: shard(), force: true }),
+        Request::RemoveNode(RemoveNodeRequest { node: node() }),
+        Request::AddPlugin(AddPlugin { plugin: "p".into(), version: "1.0.0".into() }),
+        Request::Rebuild(RebuildRequest { shard: shard(), node: node() }),
         rebuild("shard_0", "node1"),
     ];
     let origins = [

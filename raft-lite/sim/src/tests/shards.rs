@@ -7,7 +7,7 @@ use std::{
 
 use raft_kv_topology::{
     Allowance, MergeId, Phase, ShardChange, ShardRecord,
-    meta::{Begin, Change, Origin, Outcome, Request},
+    meta::{Begin, Change, MergeRequest, Origin, Outcome, Request},
 };
 use raft_lite::{CommandOutcome, GroupId, MembershipChange, RequestError};
 
@@ -54,7 +54,7 @@ fn no_absorb_is_proposed_for_a_source_whose_plugin_changed_meanwhile() {
     let (target, source) = (sim.groups[0], split(&mut sim));
     sim.settle();
     let name = |group: GroupId| sim.meta.shards[&group].name.clone();
-    let request = Request::Merge { shard: name(target), sources: vec![name(source)] };
+    let request = Request::Merge(MergeRequest { shard: name(target), sources: vec![name(source)] });
     let begin = Change::Begin(Begin::new(request, 0, &Origin::Operator));
     let id = sim.tell_meta(begin).unwrap().operation;
     sim.await_steps("aligned", |sim| sim.meta.operations[&id].kind.step_name() == "prepare");

@@ -18,8 +18,8 @@ use super::{
 };
 use crate::{
     meta::{
-        Begin, Change, META_GROUP, META_NAME, MetaState, Operation, Origin, PutNode, REPLICAS,
-        Request, check_node_id,
+        Begin, Change, CreateRequest, META_GROUP, META_NAME, MetaState, Operation, Origin, PutNode,
+        REPLICAS, RebuildShardRequest, Request, SplitRequest, check_node_id,
     },
     service::{ServiceError, agent::survey, caller, plugins::Plugin},
     storage::{Phase, ShardDescriptor, ShardRecord, node_number},
@@ -167,10 +167,10 @@ impl AdminFront {
             self.check_target_disk(&request).await?;
         }
         match &mut request {
-            Request::Create { nodes, .. } if nodes.is_empty() => {
+            Request::Create(CreateRequest { nodes, .. }) if nodes.is_empty() => {
                 *nodes = self.nodes_of_new().await?;
             }
-            Request::RebuildShard { shard, from, force } if !is_repeated => {
+            Request::RebuildShard(RebuildShardRequest { shard, from, force }) if !is_repeated => {
                 self.try_rebuild(shard, from, *force).await?;
             }
             _ => {}
@@ -317,7 +317,7 @@ pub fn split_request(shard: String, new_shards: &[String]) -> Result<Request, Se
     let limit = match others.as_slice() {
         [new_shard] if new_shards.len() == 2 => {
             let new_shard = (*new_shard).clone();
-            return Ok(Request::Split { shard, new_shard });
+            return Ok(Request::Split(SplitRequest { shard, new_shard }));
         }
         [_] => "two names",
         _ => "the shard's own name and a new one",

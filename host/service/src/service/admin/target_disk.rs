@@ -6,7 +6,7 @@ use raft_kv_controller::Observed;
 
 use super::AdminFront;
 use crate::{
-    meta::Request,
+    meta::{CreateRequest, MoveRequest, Request},
     service::{ServiceError, agent::reports_within},
 };
 
@@ -20,9 +20,11 @@ impl AdminFront {
         let copy = self.meta.copy().clone();
         let shard = request.shard().and_then(|name| copy.shard_named(name).ok());
         let mut targets: Vec<&str> = match (request, shard) {
-            (Request::Create { nodes, .. }, _) => nodes.iter().map(String::as_str).collect(),
+            (Request::Create(CreateRequest { nodes, .. }), _) => {
+                nodes.iter().map(String::as_str).collect()
+            }
             // Meta refuses wrong names, and a second replica on one node.
-            (Request::Move { movement, .. }, Some(shard)) => {
+            (Request::Move(MoveRequest { movement, .. }), Some(shard)) => {
                 let to =
                     movement.to().filter(|to| !shard.nodes.values().any(|on| on.as_str() == *to));
                 to.into_iter().collect()

@@ -19,7 +19,7 @@ use super::{PluginKeeper, Refused, view::Plugin};
 use crate::{
     bounds::Bound,
     machine::PluginFileError,
-    meta::{Begin, Origin, Request},
+    meta::{AddPlugin, Begin, Origin, Request},
     service::{CallOptions, ServiceError, admission::timed},
     storage::PluginId,
     wasm::{MAX_MODULE_BYTES, PluginModule},
@@ -92,7 +92,7 @@ impl PluginKeeper {
         drop(turn);
         let plugin = Plugin::of(&compiled);
         let (name, version) = (plugin.name.clone(), plugin.version.clone());
-        let request = Request::AddPlugin { plugin: name, version };
+        let request = Request::AddPlugin(AddPlugin { plugin: name, version });
         let begin = Begin::new(request, request_id, &Origin::Operator);
         let operation = self.router.begin_in_meta(begin).await?;
         Ok((operation, plugin))
