@@ -77,35 +77,35 @@ if [ -z "$dry_run" ]; then
     fi
 fi
 
-try 'a merge skips the freeze' merge.rs \
+try 'a merge skips the freeze' operations/merge.rs \
     'ShardChange::Freeze { merge, target, nodes }' 'ShardChange::Unfreeze { merge }'
-try 'a merge absorbs before all replicas are frozen' merge.rs \
+try 'a merge absorbs before all replicas are frozen' operations/merge.rs \
     'if freeze.left.is_empty()' 'if true'
-try 'a merge is rolled back without the cancel' merge.rs \
+try 'a merge is rolled back without the cancel' operations/merge.rs \
     'ShardChange::Cancel { merge, source }' 'ShardChange::Unfreeze { merge }'
-try 'a cancelled split does not void its entry' split.rs \
+try 'a cancelled split does not void its entry' operations/split.rs \
     'ask(stop_changes(parent)).resume(Stage::Voiding)' 'undone("it was cancelled")'
-try 'a new shard is never opened' create.rs \
+try 'a new shard is never opened' operations/create.rs \
     'shard.is_closed().then(' 'false.then('
-try 'every deletion is forced' delete.rs \
+try 'every deletion is forced' operations/delete.rs \
     'delete.retirement(at.operation)' 'raft_kv_topology::ShardChange::Retire { deletion: at.operation.merge(), force: true }'
 try 'a voter goes before the learner has caught up' moves.rs \
     'if !is_ready' 'if false'
 try 'a voter goes although the others have no majority' moves.rs \
     '!could_go_on(members, progress, own, &change)' 'false'
-try 'a move is rolled back and leaves its learner' migrate.rs \
+try 'a move is rolled back and leaves its learner' operations/migrate.rs \
     'Move { from: wanted.to, to: None }' 'Move { from: None, to: None }'
-try 'a drain drops replicas while other nodes are full' drain.rs \
+try 'a drain drops replicas while other nodes are full' operations/drain.rs \
     'self.may_take_later(copy, shard, now)' 'false'
-try 'the canary is not watched' activate.rs \
+try 'the canary is not watched' operations/activate.rs \
     'canary.watch_ms > 0' 'false'
-try 'a rolled back activation switches no shard back' activate.rs \
+try 'a rolled back activation switches no shard back' operations/activate.rs \
     '!runs(shard, &to, &allowed)' 'true'
-try 'a cancelled activation does not void its entry' activate.rs \
+try 'a cancelled activation does not void its entry' operations/activate.rs \
     'return asks.resume(Stage::Voided(after));' 'return self.reverted(*after, "");'
-try 'a rebuild adds no new replica' rebuild.rs \
+try 'a rebuild adds no new replica' operations/rebuild.rs \
     'at.step(OperationKind::Rebuild(readmit))' 'done()'
-try 'a shard is rebuilt beside replicas in service' refound.rs \
+try 'a shard is rebuilt beside replicas in service' operations/refound.rs \
     'Ask::All(fences, None)' 'Ask::All(Vec::new(), None)'
 try 'the guard fences no replica' guard.rs \
     'Call::fence(node_number(node), *group, *replica, reason.clone())' 'Call::flush(node_number(node))'

@@ -18,13 +18,11 @@ use raft_kv_topology::{
 };
 
 use crate::{
-    activate,
     call::Call,
     context::Context,
-    create, delete, drain,
     error::ControlError,
     exchange::{Ask, Reply},
-    leaderless, merge, migrate, rebuild, refound, split, spread,
+    operations::Stage,
 };
 
 /// The inputs of an attempt.
@@ -35,20 +33,6 @@ pub(crate) struct Attempt<'a> {
     pub(crate) operation: &'a Operation,
     /// When the operation came to its step.
     pub(crate) since: Instant,
-}
-
-/// The point at which an attempt waits for a reply.
-pub(crate) enum Stage {
-    Activate(activate::Stage),
-    Create(create::Stage),
-    Delete(delete::Stage),
-    Drain(drain::Stage),
-    Leaderless(leaderless::Stage),
-    Merge(merge::Stage),
-    Migrate(migrate::Stage),
-    Refound(refound::Stage),
-    Split(split::Stage),
-    Spread(spread::Stage),
 }
 
 /// The result of an attempt.
@@ -75,42 +59,6 @@ pub(crate) enum Then {
 pub(crate) type Next = Result<Plan, ControlError>;
 
 impl Attempt<'_> {
-    pub(crate) fn begin(&self) -> Next {
-        match &self.operation.kind {
-            OperationKind::Create(create) => create::begin(self, create),
-            OperationKind::Split(split) => split::begin(self, split.into(), done()),
-            OperationKind::Move(moved) => migrate::begin(self, moved),
-            OperationKind::Merge(merge) => merge::begin(self, merge),
-            OperationKind::Delete(delete) => delete::begin(self, delete),
-            OperationKind::RemoveNode(removal) => drain::begin(self, removal),
-            OperationKind::AddPlugin(added) => spread::begin(self, added),
-            OperationKind::Activate(activate) => activate::begin(self, activate),
-            OperationKind::Rebuild(rebuild) => rebuild::begin(self, rebuild),
-            OperationKind::RebuildShard(rebuild) => refound::begin(self, rebuild),
-        }
-    }
-
-    pub(crate) fn resume(&self, stage: Stage, reply: Reply) -> Next {
-        use OperationKind as Kind;
-        match (stage, &self.operation.kind) {
-            (Stage::Activate(stage), Kind::Activate(of)) => {
-                activate::resume(self, of, stage, reply)
-            }
-            (Stage::Delete(stage), Kind::Delete(of)) => delete::resume(self, of, stage, reply),
-            (Stage::Drain(stage), Kind::RemoveNode(of)) => drain::resume(self, of, stage, reply),
-            (Stage::Merge(stage), Kind::Merge(of)) => merge::resume(self, of, stage, reply),
-            (Stage::Refound(stage), Kind::RebuildShard(of)) => {
-                refound::resume(self, of, stage, reply)
-            }
-            (Stage::Create(stage), _) => create::resume(self, stage, reply),
-            (Stage::Leaderless(stage), _) => Ok(leaderless::resume(self, stage, reply)),
-            (Stage::Migrate(stage), _) => migrate::resume(self, stage, reply),
-            (Stage::Split(stage), _) => split::resume(self, stage, reply),
-            (Stage::Spread(stage), _) => spread::resume(stage, reply),
-            (_, kind) => unreachable!("{kind:?} is at a stage of another kind of operation"),
-        }
-    }
-
     /// Ends the attempt with the operation at another step, and without a message.
     pub(crate) fn step(&self, kind: OperationKind) -> Next {
         changed(Operation { kind, message: String::new(), ..self.operation.clone() })
@@ -203,16 +151,3 @@ pub(crate) fn stop_changes(shard: &ShardDescriptor) -> Call {
 pub(crate) fn flush(shard: &ShardDescriptor) -> Ask {
     Ask::All(shard.nodes.keys().copied().map(Call::flush).collect(), None)
 }
-
-macro_rules! stages {
-    ($($variant:ident: $module:ident),*) => {$(
-        impl From<$module::Stage> for Stage {
-            fn from(stage: $module::Stage) -> Self {
-                Stage::$variant(stage)
-            }
-        }
-    )*};
-}
-
-stages!(Activate: activate, Create: create, Delete: delete, Drain: drain, Leaderless: leaderless);
-stages!(Merge: merge, Migrate: migrate, Refound: refound, Split: split, Spread: spread);

@@ -14,8 +14,7 @@ use crate::{
     call::Call,
     error::ControlError,
     exchange::Reply,
-    merge::is_over_after,
-    refound::INDEXES_SKIPPED,
+    operations::{merge::is_over_after, refound::INDEXES_SKIPPED},
     survey::{self, Survey},
 };
 

@@ -11,32 +11,23 @@
 
 #![forbid(unsafe_code)]
 
-mod activate;
 mod attempt;
 mod balance;
 mod budget;
 mod call;
 mod context;
 mod controller;
-mod create;
-mod delete;
-mod drain;
 mod error;
 mod exchange;
 mod guard;
 mod leaderless;
-mod merge;
-mod migrate;
 mod moves;
 mod observed;
+mod operations;
 mod patience;
 mod progress;
-mod rebuild;
-mod refound;
 mod repair;
 mod reports;
-mod split;
-mod spread;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -47,8 +38,8 @@ pub use context::{Now, Observation};
 pub use controller::{Controller, Event};
 pub use error::ControlError;
 pub use exchange::{Action, CallId, Metric};
-pub use merge::MERGE_WITHIN;
 pub use moves::{Move, NextMove, next_move};
 pub use observed::Observed;
+pub use operations::merge::MERGE_WITHIN;
 pub use repair::Rebuilds;
 pub use survey::{Found, Replica, Survey};

@@ -15,7 +15,10 @@ use raft_kv_topology::{
 };
 use raft_lite::{Epoch, GroupId, ReplicaId};
 
-use crate::{migrate::next_spread, observed::Observed};
+use crate::{
+    observed::Observed,
+    operations::{may_be_given_up, migrate::next_spread},
+};
 
 /// How long an operation may wait.
 #[derive(Clone, Copy, Debug)]
@@ -132,24 +135,6 @@ impl Observed {
             let (minutes, reason) = (idle.as_secs() / 60, &operation.message);
             format!("nothing has come of it for {minutes} min: {reason}")
         })
-    }
-}
-
-/// Whether an operation is at a step that the controller may roll back by itself.
-fn may_be_given_up(copy: &MetaState, kind: &OperationKind) -> bool {
-    match kind {
-        OperationKind::Create(create) => create.is_founding() || create.step == CreateStep::Move,
-        OperationKind::Move(_) | OperationKind::Rebuild(_) => true,
-        OperationKind::Merge(merge) => merge.step == MergeStep::Align,
-        // While the new group is being opened, only its node knows whether it has taken writes.
-        OperationKind::RebuildShard(rebuild) => {
-            rebuild.step == RebuildShardStep::Refound || copy.shards.contains_key(&rebuild.child)
-        }
-        OperationKind::Split(_)
-        | OperationKind::Delete(_)
-        | OperationKind::RemoveNode(_)
-        | OperationKind::AddPlugin(_)
-        | OperationKind::Activate(_) => false,
     }
 }
 

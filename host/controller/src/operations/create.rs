@@ -11,8 +11,10 @@ use crate::{
     attempt::{Attempt, Next, ask, ask_each, done, undone, wait},
     call::Call,
     exchange::Reply,
-    migrate::{migrate, next_spread, undo_move},
-    split::{self, Cut},
+    operations::{
+        migrate::{migrate, next_spread, undo_move},
+        split::{self, Cut},
+    },
 };
 
 pub(crate) enum Stage {

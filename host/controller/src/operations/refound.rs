@@ -22,8 +22,10 @@ use crate::{
     call::{Call, ChangeOutcome},
     exchange::{Ask, Reply},
     leaderless::is_given_up,
-    merge::is_over_after,
-    migrate::{move_once, next_spread},
+    operations::{
+        merge::is_over_after,
+        migrate::{move_once, next_spread},
+    },
     survey::{self, Replica, Survey},
 };
 

@@ -8,8 +8,8 @@ use raft_kv_topology::meta::{MetaState, OperationKind, Rebuild, RebuildStep};
 use crate::{
     attempt::{Attempt, Next, ask, done, undone},
     call::Call,
-    migrate::{move_once, undo_move},
     moves::Move,
+    operations::migrate::{move_once, undo_move},
 };
 
 /// A node that can not be reached so long after the operation was taken up gets no new replica: the

@@ -21,7 +21,7 @@ use crate::{
     attempt::{Asks, Attempt, Next, ask, changed, done, flush, undone, wait},
     call::{Call, ChangeOutcome, Look},
     exchange::{Ask, Reply},
-    migrate::{move_once, next_spread, undo_move},
+    operations::migrate::{move_once, next_spread, undo_move},
 };
 
 /// The longest time for which a shard may be frozen for a merge.

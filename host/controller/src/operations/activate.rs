@@ -21,8 +21,10 @@ use crate::{
     call::{Call, ChangeOutcome, Look},
     error::ControlError,
     exchange::Reply,
-    split::Cut,
-    spread::{spread, why_missing},
+    operations::{
+        split::Cut,
+        spread::{spread, why_missing},
+    },
     survey,
 };
 
