@@ -29,19 +29,20 @@ use crate::{
     network::Introduction,
     service::{AdminFront, KvFront, NodeStatus, RequestRouter},
 };
+pub(super) use admin::{InPath, InQuery, Sent, Terms, carry_out};
 pub(super) use error::ApiError;
-use routes::Routes;
+pub(super) use routes::Routes;
 pub use scan::recode_scan_url;
 
-type Answer = Result<Response, ApiError>;
+pub(super) type Answer = Result<Response, ApiError>;
 type AtKv = State<Arc<KvFront>>;
 type AtRouter = State<Arc<RequestRouter>>;
-type AtAdmin = State<Arc<AdminFront>>;
+pub(super) type AtAdmin = State<Arc<AdminFront>>;
 
 /// The state of all endpoints, from which a handler extracts the part that it needs. It is cloned for
 /// each request, so it is one pointer.
 #[derive(Clone)]
-struct Fronts(Arc<Parts>);
+pub(super) struct Fronts(Arc<Parts>);
 
 impl FromRef<Fronts> for Arc<KvFront> {
     fn from_ref(fronts: &Fronts) -> Self {

@@ -1,5 +1,8 @@
 //! Operations as both ways in carry them out: begun, and then waited for.
 
+mod row;
+pub(super) mod table;
+
 use std::time::Duration;
 
 use bytes::Bytes;

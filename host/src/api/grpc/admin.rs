@@ -20,9 +20,9 @@ use super::{
     status::{name_oversized, oversized_message, oversized_module, status_of},
     until,
 };
-use crate::service::{
-    AdminFront, MAX_MODULE_BYTES, Movement, OperationRequest, TimeChange, split_request,
-    with_deadline,
+use crate::{
+    meta::{RebuildShardRequest, RollBackRequest},
+    service::{AdminFront, MAX_MODULE_BYTES, OperationRequest, TimeChange, with_deadline},
 };
 
 /// Bytes of a request: a module, and room for the other fields.
@@ -83,20 +83,39 @@ fn wait(timeout_ms: u64) -> Duration {
     }
 }
 
-fn answer(operation: v1::ClusterOperation) -> Response<v1::OperationResponse> {
-    Response::new(v1::OperationResponse { operation: Some(operation) })
+/// A response that can consist of an operation alone.
+trait WithOperation: Default {
+    fn operation(&mut self) -> &mut Option<v1::ClusterOperation>;
 }
 
-fn replica_answer(operation: v1::ClusterOperation) -> Response<v1::ReplicaResponse> {
-    Response::new(v1::ReplicaResponse { replica: 0, operation: Some(operation) })
+impl WithOperation for v1::OperationResponse {
+    fn operation(&mut self) -> &mut Option<v1::ClusterOperation> {
+        &mut self.operation
+    }
 }
 
-fn plugin_answer(operation: v1::ClusterOperation) -> Response<v1::PluginResponse> {
-    Response::new(v1::PluginResponse { operation: Some(operation), ..Default::default() })
+impl WithOperation for v1::ReplicaResponse {
+    fn operation(&mut self) -> &mut Option<v1::ClusterOperation> {
+        &mut self.operation
+    }
+}
+
+impl WithOperation for v1::PluginResponse {
+    fn operation(&mut self) -> &mut Option<v1::ClusterOperation> {
+        &mut self.operation
+    }
+}
+
+fn answer<T: WithOperation>(operation: v1::ClusterOperation) -> Response<T> {
+    let mut response = T::default();
+    *response.operation() = Some(operation);
+    Response::new(response)
 }
 
 #[tonic::async_trait]
 impl Admin for AdminApi {
+    operation::table::grpc_handlers!();
+
     async fn status(&self, _request: Request<v1::StatusRequest>) -> Answer<v1::StatusResponse> {
         // It reads the data folder: not on a thread that serves.
         let admin = Arc::clone(&self.admin);
@@ -122,44 +141,6 @@ impl Admin for AdminApi {
         Ok(Response::new(wire::cluster(view)))
     }
 
-    async fn create_shard(
-        &self,
-        request: Request<v1::CreateShardRequest>,
-    ) -> Answer<v1::OperationResponse> {
-        let v1::CreateShardRequest { shard, nodes, timeout_ms, request_id } = request.into_inner();
-        let request = OperationRequest::Create { shard, nodes };
-        self.carry_out(request, timeout_ms, request_id).await.map(answer)
-    }
-
-    async fn delete_shard(
-        &self,
-        request: Request<v1::DeleteShardRequest>,
-    ) -> Answer<v1::OperationResponse> {
-        let v1::DeleteShardRequest { shard, force, timeout_ms, request_id } = request.into_inner();
-        let request = OperationRequest::Delete { shard, force };
-        self.carry_out(request, timeout_ms, request_id).await.map(answer)
-    }
-
-    async fn migrate_shard(
-        &self,
-        request: Request<v1::MigrateShardRequest>,
-    ) -> Answer<v1::OperationResponse> {
-        let v1::MigrateShardRequest { shard, from, to, timeout_ms, request_id } =
-            request.into_inner();
-        let request = OperationRequest::Move { shard, movement: Movement::Migrate { from, to } };
-        self.carry_out(request, timeout_ms, request_id).await.map(answer)
-    }
-
-    async fn split_shard(
-        &self,
-        request: Request<v1::SplitShardRequest>,
-    ) -> Answer<v1::OperationResponse> {
-        let v1::SplitShardRequest { shard, new_shards, timeout_ms, request_id } =
-            request.into_inner();
-        let request = split_request(shard, &new_shards).map_err(status_of)?;
-        self.carry_out(request, timeout_ms, request_id).await.map(answer)
-    }
-
     async fn rebuild_shard(
         &self,
         request: Request<v1::RebuildShardRequest>,
@@ -170,37 +151,9 @@ impl Admin for AdminApi {
             let preview = self.admin.try_rebuild(&shard, &from, force).await;
             return Ok(Response::new(wire::preview(preview.map_err(status_of)?)));
         }
-        let request = OperationRequest::RebuildShard { shard, from, force };
+        let request = OperationRequest::RebuildShard(RebuildShardRequest { shard, from, force });
         let operation = Some(self.carry_out(request, timeout_ms, request_id).await?);
         Ok(Response::new(v1::RebuildShardResponse { operation, ..Default::default() }))
-    }
-
-    async fn merge_shards(
-        &self,
-        request: Request<v1::MergeShardsRequest>,
-    ) -> Answer<v1::OperationResponse> {
-        let v1::MergeShardsRequest { sources, target, timeout_ms, request_id } =
-            request.into_inner();
-        let request = OperationRequest::Merge { shard: target, sources };
-        self.carry_out(request, timeout_ms, request_id).await.map(answer)
-    }
-
-    async fn add_replica(
-        &self,
-        request: Request<v1::ReplicaRequest>,
-    ) -> Answer<v1::ReplicaResponse> {
-        let v1::ReplicaRequest { shard, node, timeout_ms, request_id } = request.into_inner();
-        let request = OperationRequest::Move { shard, movement: Movement::Add { to: node } };
-        self.carry_out(request, timeout_ms, request_id).await.map(replica_answer)
-    }
-
-    async fn remove_replica(
-        &self,
-        request: Request<v1::ReplicaRequest>,
-    ) -> Answer<v1::ReplicaResponse> {
-        let v1::ReplicaRequest { shard, node, timeout_ms, request_id } = request.into_inner();
-        let request = OperationRequest::Move { shard, movement: Movement::Remove { from: node } };
-        self.carry_out(request, timeout_ms, request_id).await.map(replica_answer)
     }
 
     async fn add_node(
@@ -210,15 +163,6 @@ impl Admin for AdminApi {
         let v1::AddNodeRequest { node_id, address, .. } = request.into_inner();
         let operation = operation::add_node(&self.admin, node_id, address).await;
         operation.map(wire::operation).map(answer).map_err(status_of)
-    }
-
-    async fn remove_node(
-        &self,
-        request: Request<v1::RemoveNodeRequest>,
-    ) -> Answer<v1::OperationResponse> {
-        let v1::RemoveNodeRequest { node_id, timeout_ms, request_id } = request.into_inner();
-        let request = OperationRequest::RemoveNode { node: node_id };
-        self.carry_out(request, timeout_ms, request_id).await.map(answer)
     }
 
     async fn upload_plugin(
@@ -255,7 +199,7 @@ impl Admin for AdminApi {
             return Ok(Response::new(v1::PluginResponse { trials, ..Default::default() }));
         }
         let request = OperationRequest::ActivatePlugin(activation);
-        self.carry_out(request, timeout_ms, request_id).await.map(plugin_answer)
+        self.carry_out(request, timeout_ms, request_id).await.map(answer)
     }
 
     async fn roll_back_plugin(
@@ -264,8 +208,9 @@ impl Admin for AdminApi {
     ) -> Answer<v1::PluginResponse> {
         let v1::RollBackPluginRequest { name, shards, force, timeout_ms, request_id } =
             request.into_inner();
-        let request = OperationRequest::RollBackPlugin { plugin: name, shards, force };
-        self.carry_out(request, timeout_ms, request_id).await.map(plugin_answer)
+        let request =
+            OperationRequest::RollBackPlugin(RollBackRequest { plugin: name, shards, force });
+        self.carry_out(request, timeout_ms, request_id).await.map(answer)
     }
 
     async fn delete_plugin(

@@ -14,7 +14,7 @@ use axum::{
     extract::State,
     response::{IntoResponse, Response},
 };
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use serde::Serialize;
 use tokio::{sync::Semaphore, time::timeout};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
@@ -23,18 +23,18 @@ use super::{
     super::operation::{self, DEFAULT_WAIT},
     Answer, AtAdmin,
     error::ApiError,
-    extract::parameters,
     routes::Routes,
 };
-use crate::service::{
-    AdminFront, ClusterView, Movement, NodeView, OperationRequest, OperationView, ServiceError,
-    ShardView, TimeChange, split_request,
+use crate::{
+    meta::RebuildShardRequest,
+    service::{
+        AdminFront, ClusterView, NodeView, OperationRequest, OperationView, ServiceError,
+        ShardView, TimeChange,
+    },
 };
 use answer::{NodeList, OperationList, RebuildAnswer, ShardList, Transferred, Transferring};
-use request::{
-    AddReplica, Balancer, CreateShard, Force, InPath, JoinNode, Merge, Migrate, Rebuild, Sent,
-    SetTime, Split, Terms, Transfer, Wait,
-};
+use request::{Balancer, JoinNode, Rebuild, SetTime, Transfer, Wait};
+pub(in crate::api) use request::{InPath, InQuery, Sent, Terms};
 
 /// Bounds the leader transfers that go on after their requests were answered. Beyond it a request
 /// waits for its transfer, which takes 8 seconds at most.
@@ -44,21 +44,13 @@ static DETACHED_TRANSFERS: Semaphore = Semaphore::const_new(1024);
 #[openapi(paths(
     cluster,
     shards,
-    create_shard,
-    merge_shards,
     shard,
-    delete_shard,
-    migrate_shard,
-    split_shard,
     rebuild_shard,
     transfer_leader,
     set_time,
-    add_replica,
-    remove_replica,
     nodes,
     add_node,
     node,
-    remove_node,
     operations,
     operation,
     cancel_operation,
@@ -68,25 +60,17 @@ static DETACHED_TRANSFERS: Semaphore = Semaphore::const_new(1024);
 struct Description;
 
 pub(super) fn add_to(routes: Routes) -> Routes {
-    plugin::add_to(routes)
+    operation::table::add_to(plugin::add_to(routes))
         .describe::<Description>()
         .serve(Get, "/admin/cluster", cluster)
         .serve(Get, "/admin/shard", shards)
-        .serve(Post, "/admin/shard", create_shard)
-        .serve(Post, "/admin/shard/merge", merge_shards)
         .serve(Get, "/admin/shard/{shard}", shard)
-        .serve(Delete, "/admin/shard/{shard}", delete_shard)
-        .serve(Post, "/admin/shard/{shard}/migrate", migrate_shard)
-        .serve(Post, "/admin/shard/{shard}/split", split_shard)
         .serve(Post, "/admin/shard/{shard}/rebuild", rebuild_shard)
         .serve(Post, "/admin/shard/{shard}/transfer-leader", transfer_leader)
         .serve(Post, "/admin/shard/{shard}/set-time", set_time)
-        .serve(Post, "/admin/shard/{shard}/replica", add_replica)
-        .serve(Delete, "/admin/shard/{shard}/replica/{node}", remove_replica)
         .serve(Get, "/admin/node", nodes)
         .serve(Post, "/admin/node", add_node)
         .serve(Get, "/admin/node/{node}", node)
-        .serve(Delete, "/admin/node/{node}", remove_node)
         .serve(Get, "/admin/operation", operations)
         .serve(Get, "/admin/operation/{id}", operation)
         .serve(Delete, "/admin/operation/{id}", cancel_operation)
@@ -149,73 +133,6 @@ fn one<T: Serialize>(what: &str, found: Option<T>, name: String) -> Answer {
     Ok(Json(found.ok_or_else(missing)?).into_response())
 }
 
-/// Creates a shard.
-#[utoipa::path(
-    post, path = "/admin/shard", tag = "admin",
-    params(Terms),
-    request_body = CreateShard,
-    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
-)]
-async fn create_shard(
-    State(admin): AtAdmin,
-    terms: Terms,
-    Sent(body): Sent<CreateShard>,
-) -> Answer {
-    let CreateShard { shard_id, nodes } = body;
-    carry_out(&admin, OperationRequest::Create { shard: shard_id, nodes }, terms).await
-}
-
-/// Deletes a shard.
-#[utoipa::path(
-    delete, path = "/admin/shard/{shard}", tag = "admin",
-    params(("shard" = String, Path), Force, Terms),
-    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
-)]
-async fn delete_shard(
-    State(admin): AtAdmin,
-    InPath(shard): InPath<String>,
-    terms: Terms,
-    uri: Uri,
-) -> Answer {
-    let Force { force } = parameters(&uri)?;
-    carry_out(&admin, OperationRequest::Delete { shard, force }, terms).await
-}
-
-/// Moves a replica to another node.
-#[utoipa::path(
-    post, path = "/admin/shard/{shard}/migrate", tag = "admin",
-    params(("shard" = String, Path), Terms),
-    request_body = Migrate,
-    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
-)]
-async fn migrate_shard(
-    State(admin): AtAdmin,
-    InPath(shard): InPath<String>,
-    terms: Terms,
-    Sent(body): Sent<Migrate>,
-) -> Answer {
-    let Migrate { from, to } = body;
-    let movement = Movement::Migrate { from, to };
-    carry_out(&admin, OperationRequest::Move { shard, movement }, terms).await
-}
-
-/// Splits a shard in two.
-#[utoipa::path(
-    post, path = "/admin/shard/{shard}/split", tag = "admin",
-    params(("shard" = String, Path), Terms),
-    request_body = Split,
-    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
-)]
-async fn split_shard(
-    State(admin): AtAdmin,
-    InPath(shard): InPath<String>,
-    terms: Terms,
-    Sent(body): Sent<Split>,
-) -> Answer {
-    let Split { new_shards } = body;
-    carry_out(&admin, split_request(shard, &new_shards)?, terms).await
-}
-
 /// Rebuilds a shard that cannot elect a leader from one of its replicas.
 #[utoipa::path(
     post, path = "/admin/shard/{shard}/rebuild", tag = "admin",
@@ -234,21 +151,9 @@ async fn rebuild_shard(
         let preview = admin.try_rebuild(&shard, &from, force).await?;
         return Ok(Json(RebuildAnswer::Preview(preview)).into_response());
     }
-    let request = OperationRequest::RebuildShard { shard, from, force };
+    let request = OperationRequest::RebuildShard(RebuildShardRequest { shard, from, force });
     let (status, operation) = awaited(&admin, request, terms).await?;
     Ok((status, Json(RebuildAnswer::Operation(operation))).into_response())
-}
-
-/// Merges shards into one of them.
-#[utoipa::path(
-    post, path = "/admin/shard/merge", tag = "admin",
-    params(Terms),
-    request_body = Merge,
-    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
-)]
-async fn merge_shards(State(admin): AtAdmin, terms: Terms, Sent(body): Sent<Merge>) -> Answer {
-    let Merge { sources, target } = body;
-    carry_out(&admin, OperationRequest::Merge { shard: target, sources }, terms).await
 }
 
 /// Transfers a shard's leadership. This is not recorded as an operation.
@@ -304,38 +209,6 @@ async fn set_time(
     Ok(Json(admin.set_time(&shard, to_unix_ms, dry_run).await?).into_response())
 }
 
-/// Adds a replica.
-#[utoipa::path(
-    post, path = "/admin/shard/{shard}/replica", tag = "admin",
-    params(("shard" = String, Path), Terms),
-    request_body = AddReplica,
-    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
-)]
-async fn add_replica(
-    State(admin): AtAdmin,
-    InPath(shard): InPath<String>,
-    terms: Terms,
-    Sent(AddReplica { node }): Sent<AddReplica>,
-) -> Answer {
-    let movement = Movement::Add { to: node };
-    carry_out(&admin, OperationRequest::Move { shard, movement }, terms).await
-}
-
-/// Removes a replica.
-#[utoipa::path(
-    delete, path = "/admin/shard/{shard}/replica/{node}", tag = "admin",
-    params(("shard" = String, Path), ("node" = String, Path), Terms),
-    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
-)]
-async fn remove_replica(
-    State(admin): AtAdmin,
-    InPath((shard, node)): InPath<(String, String)>,
-    terms: Terms,
-) -> Answer {
-    let movement = Movement::Remove { from: node };
-    carry_out(&admin, OperationRequest::Move { shard, movement }, terms).await
-}
-
 /// Registers a node that is to join.
 #[utoipa::path(
     post, path = "/admin/node", tag = "admin",
@@ -346,16 +219,6 @@ async fn remove_replica(
 async fn add_node(State(admin): AtAdmin, _: Terms, Sent(body): Sent<JoinNode>) -> Answer {
     let JoinNode { node_id, address } = body;
     Ok(Json(operation::add_node(&admin, node_id, address).await?).into_response())
-}
-
-/// Moves all replicas off a node and removes it.
-#[utoipa::path(
-    delete, path = "/admin/node/{node}", tag = "admin",
-    params(("node" = String, Path), Terms),
-    responses((status = 200, body = OperationView), (status = 202, body = OperationView))
-)]
-async fn remove_node(State(admin): AtAdmin, InPath(node): InPath<String>, terms: Terms) -> Answer {
-    carry_out(&admin, OperationRequest::RemoveNode { node }, terms).await
 }
 
 /// Lists running and recent operations.
@@ -421,7 +284,11 @@ async fn set_balancer(
 }
 
 /// Begins an operation, waits for it, and answers with it.
-async fn carry_out(admin: &AdminFront, request: OperationRequest, terms: Terms) -> Answer {
+pub(in crate::api) async fn carry_out(
+    admin: &AdminFront,
+    request: OperationRequest,
+    terms: Terms,
+) -> Answer {
     let (status, operation) = awaited(admin, request, terms).await?;
     Ok((status, Json(operation)).into_response())
 }

@@ -25,7 +25,7 @@ use super::{
 };
 
 /// Endpoints and their description.
-pub(super) struct Routes {
+pub(in crate::api) struct Routes {
     pub(super) router: Router<Fronts>,
     pub(super) description: OpenApi,
     /// Methods and paths, as the description writes them.
@@ -52,13 +52,18 @@ impl Routes {
     }
 
     /// Adds the description of the endpoints that are added next.
-    pub(super) fn describe<D: utoipa::OpenApi>(mut self) -> Self {
+    pub(in crate::api) fn describe<D: utoipa::OpenApi>(mut self) -> Self {
         self.description.merge(D::openapi());
         self
     }
 
     /// Adds an endpoint. `{key}` stands for the rest of the path, which may be empty.
-    pub(super) fn serve<H, T>(mut self, method: HttpMethod, path: &'static str, handler: H) -> Self
+    pub(in crate::api) fn serve<H, T>(
+        mut self,
+        method: HttpMethod,
+        path: &'static str,
+        handler: H,
+    ) -> Self
     where
         H: Handler<T, Fronts>,
         T: 'static,

@@ -23,6 +23,7 @@ use crate::{
         operation,
     },
     bounds::Bound,
+    meta::RollBackRequest,
     service::{
         Activation, MAX_MODULE_BYTES, OperationRequest, OperationView, ServiceError, canary_of,
     },
@@ -217,7 +218,8 @@ async fn roll_back(
     terms: Terms,
     Sent(RollBack { shards: Shards(shards), force }): Sent<RollBack>,
 ) -> Answer {
-    carry_out(&admin, OperationRequest::RollBackPlugin { plugin: name, shards, force }, terms).await
+    let request = RollBackRequest { plugin: name, shards, force };
+    carry_out(&admin, OperationRequest::RollBackPlugin(request), terms).await
 }
 
 /// Deletes a version that no shard needs. This is one step, which `timeout` does not limit.

@@ -25,22 +25,6 @@ const MAX_BODY_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct CreateShard {
-    pub(super) shard_id: String,
-    /// The cluster chooses if there are none.
-    #[serde(default)]
-    pub(super) nodes: Vec<String>,
-}
-
-#[derive(Debug, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Migrate {
-    pub(super) from: String,
-    pub(super) to: String,
-}
-
-#[derive(Debug, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields)]
 pub(super) struct Rebuild {
     pub(super) from: String,
     /// Nodes that can not be reached are gone for good.
@@ -49,19 +33,6 @@ pub(super) struct Rebuild {
     /// Nothing changes: the answer says what would be lost.
     #[serde(default)]
     pub(super) dry_run: bool,
-}
-
-#[derive(Debug, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Split {
-    pub(super) new_shards: Vec<String>,
-}
-
-#[derive(Debug, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Merge {
-    pub(super) sources: Vec<String>,
-    pub(super) target: String,
 }
 
 #[derive(Debug, Deserialize, utoipa::ToSchema)]
@@ -83,12 +54,6 @@ pub(super) struct SetTime {
 
 #[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct AddReplica {
-    pub(super) node: String,
-}
-
-#[derive(Debug, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields)]
 pub(super) struct JoinNode {
     pub(super) node_id: String,
     pub(super) address: String,
@@ -101,7 +66,7 @@ pub(super) struct Balancer {
 }
 
 /// A JSON object in the body.
-pub(super) struct Sent<T>(pub(super) T);
+pub(in crate::api) struct Sent<T>(pub(in crate::api) T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Sent<T> {
     type Rejection = ApiError;
@@ -125,7 +90,7 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
 }
 
 /// What stands in the path, percent-decoded.
-pub(super) struct InPath<T>(pub(super) T);
+pub(in crate::api) struct InPath<T>(pub(in crate::api) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for InPath<T> {
     type Rejection = ApiError;
@@ -134,6 +99,17 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for InPath<
         let path = Path::<T>::from_request_parts(parts, state).await;
         let Path(found) = path.map_err(|error| ApiError::bad_request(error.body_text()))?;
         Ok(InPath(found))
+    }
+}
+
+/// The query parameters that `T` has fields for.
+pub(in crate::api) struct InQuery<T>(pub(in crate::api) T);
+
+impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for InQuery<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        parameters(&parts.uri).map(InQuery)
     }
 }
 
@@ -165,7 +141,7 @@ impl utoipa::IntoParams for Wait {
 }
 
 /// The terms of a request that begins an operation.
-pub(super) struct Terms {
+pub(in crate::api) struct Terms {
     pub(super) within: Duration,
     pub(super) token: IdempotencyKey,
 }
@@ -188,14 +164,6 @@ impl utoipa::IntoParams for Terms {
     }
 }
 
-#[derive(Deserialize, utoipa::IntoParams)]
-#[into_params(parameter_in = Query)]
-pub(super) struct Force {
-    /// Deletes the shard even if it has keys.
-    #[serde(default)]
-    pub(super) force: bool,
-}
-
 /// Reads a timeout: seconds, or a number and its unit.
 fn time(text: &str) -> Result<Duration, ApiError> {
     match duration::parse_or_seconds(text) {
@@ -210,6 +178,7 @@ mod tests {
     use axum::body::Body;
 
     use super::*;
+    use crate::api::operation::table::{AddReplica, CreateShard, Migrate};
 
     fn message(error: ApiError) -> String {
         format!("{error:?}")

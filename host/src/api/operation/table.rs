@@ -1,0 +1,138 @@
+//! The table of the calls that begin an operation and wait for it. A row gives a call's REST route, its
+//! OpenAPI entry and its gRPC handler; `row` describes the columns.
+//!
+//! Calls that do more, such as a dry run, have handlers of their own in `http::admin` and `grpc::admin`.
+
+use serde::Deserialize;
+
+use super::row::operations;
+use crate::{
+    meta::{
+        CreateRequest, DeleteRequest, MergeRequest, MoveRequest, Movement, RemoveNodeRequest,
+        Request,
+    },
+    service::{OperationView, split_request},
+};
+
+operations! {
+    /// Creates a shard.
+    create_shard {
+        grpc: CreateShardRequest { shard, nodes } -> OperationResponse,
+        rest: post "/admin/shard", body: CreateShard { shard_id: shard, nodes },
+        begins: Request::Create(CreateRequest { shard, nodes }),
+    }
+
+    /// Deletes a shard.
+    delete_shard {
+        grpc: DeleteShardRequest { shard, force } -> OperationResponse,
+        rest: delete "/admin/shard/{shard}", path: OfShard { shard }, query: Force { force },
+        begins: Request::Delete(DeleteRequest { shard, force }),
+    }
+
+    /// Moves a replica to another node.
+    migrate_shard {
+        grpc: MigrateShardRequest { shard, from, to } -> OperationResponse,
+        rest: post "/admin/shard/{shard}/migrate",
+            path: OfShard { shard }, body: Migrate { from, to },
+        begins: Request::Move(MoveRequest { shard, movement: Movement::Migrate { from, to } }),
+    }
+
+    /// Splits a shard in two.
+    split_shard {
+        grpc: SplitShardRequest { shard, new_shards } -> OperationResponse,
+        rest: post "/admin/shard/{shard}/split",
+            path: OfShard { shard }, body: Split { new_shards },
+        begins: split_request(shard, &new_shards)?,
+    }
+
+    /// Merges shards into one of them.
+    merge_shards {
+        grpc: MergeShardsRequest { sources, target } -> OperationResponse,
+        rest: post "/admin/shard/merge", body: Merge { sources, target },
+        begins: Request::Merge(MergeRequest { shard: target, sources }),
+    }
+
+    /// Adds a replica.
+    add_replica {
+        grpc: ReplicaRequest { shard, node } -> ReplicaResponse,
+        rest: post "/admin/shard/{shard}/replica",
+            path: OfShard { shard }, body: AddReplica { node },
+        begins: Request::Move(MoveRequest { shard, movement: Movement::Add { to: node } }),
+    }
+
+    /// Removes a replica.
+    remove_replica {
+        grpc: ReplicaRequest { shard, node } -> ReplicaResponse,
+        rest: delete "/admin/shard/{shard}/replica/{node}", path: OfReplica { shard, node },
+        begins: Request::Move(MoveRequest { shard, movement: Movement::Remove { from: node } }),
+    }
+
+    /// Moves all replicas off a node and removes it.
+    remove_node {
+        grpc: RemoveNodeRequest { node_id: node } -> OperationResponse,
+        rest: delete "/admin/node/{node}", path: OfNode { node },
+        begins: Request::RemoveNode(RemoveNodeRequest { node }),
+    }
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Path)]
+struct OfShard {
+    shard: String,
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Path)]
+struct OfReplica {
+    shard: String,
+    node: String,
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Path)]
+struct OfNode {
+    node: String,
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Force {
+    /// Deletes the shard even if it has keys.
+    #[serde(default)]
+    force: bool,
+}
+
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::api) struct CreateShard {
+    pub(in crate::api) shard_id: String,
+    /// The cluster chooses if there are none.
+    #[serde(default)]
+    pub(in crate::api) nodes: Vec<String>,
+}
+
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::api) struct Migrate {
+    pub(in crate::api) from: String,
+    pub(in crate::api) to: String,
+}
+
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Split {
+    new_shards: Vec<String>,
+}
+
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Merge {
+    sources: Vec<String>,
+    target: String,
+}
+
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::api) struct AddReplica {
+    node: String,
+}
