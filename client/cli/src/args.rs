@@ -15,7 +15,9 @@ use raft_kv_client::duration;
 
 use crate::{Failure, text};
 
-pub use cluster::{BalancerCommand, NodeCommand, OperationCommand, Replica, ShardCommand};
+pub use cluster::{
+    BalancerCommand, NodeCommand, OperationCommand, Replica, ShardChange, ShardCommand,
+};
 pub use plugin::{Activate, Call, PluginCommand};
 
 /// The name of the program, which differs from that of its package.

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use clap::Subcommand;
+use raft_kv_client::Change;
 
 #[derive(Debug, Subcommand)]
 pub enum ShardCommand {
@@ -13,6 +14,31 @@ pub enum ShardCommand {
         /// The shard's name.
         shard: String,
     },
+    #[command(flatten)]
+    Change(ShardChange),
+    /// Transfer a shard's leadership to a node.
+    TransferLeader(Replica),
+    /// Reset a shard's time to the cluster's, if it has run far ahead.
+    ///
+    /// A shard's time can be ahead after most nodes had a wrong clock. Keys with a TTL keep their
+    /// expiry time: if the shard's time goes back, they live that much longer and expired keys may
+    /// reappear; if it goes forward, keys expire earlier. Retried writes still take effect once.
+    SetTime {
+        /// The shard's name.
+        shard: String,
+        /// A time in UTC, such as 2026-01-31T12:00:00Z (default: the time that a majority of the
+        /// nodes' clocks agree on).
+        #[arg(long, value_name = "TIME", value_parser = humantime::parse_rfc3339)]
+        to: Option<SystemTime>,
+        /// Show the shard's current and new time; change nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+// The commands that begin an operation. A doc comment here would become the help of `shard`.
+#[derive(Debug, Subcommand)]
+pub enum ShardChange {
     /// Create a shard from unowned slots, or else from half of the largest shard's slots.
     Create {
         /// The shard's name: up to 64 letters, digits, `-`, `_` and `.`.
@@ -78,24 +104,25 @@ pub enum ShardCommand {
     AddReplica(Replica),
     /// Remove a node's replica and delete its data.
     RemoveReplica(Replica),
-    /// Transfer a shard's leadership to a node.
-    TransferLeader(Replica),
-    /// Reset a shard's time to the cluster's, if it has run far ahead.
-    ///
-    /// A shard's time can be ahead after most nodes had a wrong clock. Keys with a TTL keep their
-    /// expiry time: if the shard's time goes back, they live that much longer and expired keys may
-    /// reappear; if it goes forward, keys expire earlier. Retried writes still take effect once.
-    SetTime {
-        /// The shard's name.
-        shard: String,
-        /// A time in UTC, such as 2026-01-31T12:00:00Z (default: the time that a majority of the
-        /// nodes' clocks agree on).
-        #[arg(long, value_name = "TIME", value_parser = humantime::parse_rfc3339)]
-        to: Option<SystemTime>,
-        /// Show the shard's current and new time; change nothing.
-        #[arg(long)]
-        dry_run: bool,
-    },
+}
+
+impl From<ShardChange> for Change {
+    fn from(command: ShardChange) -> Self {
+        match command {
+            ShardChange::Create { shard, nodes } => Change::CreateShard { shard, nodes },
+            ShardChange::Delete { shard, force } => Change::DeleteShard { shard, force },
+            ShardChange::Rebuild { shard, from, force, .. } => {
+                Change::RebuildShard { shard, from, force }
+            }
+            ShardChange::Migrate { shard, from, to } => Change::MigrateShard { shard, from, to },
+            ShardChange::Split { shard, into } => Change::SplitShard { shard, new_shards: into },
+            ShardChange::Merge { sources, target } => Change::MergeShards { sources, target },
+            ShardChange::AddReplica(Replica { shard, node }) => Change::AddReplica { shard, node },
+            ShardChange::RemoveReplica(Replica { shard, node }) => {
+                Change::RemoveReplica { shard, node }
+            }
+        }
+    }
 }
 
 #[derive(Debug, clap::Args)]

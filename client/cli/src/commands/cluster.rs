@@ -12,7 +12,9 @@ use serde_json::Value;
 use super::{Session, write_json};
 use crate::{
     Failure,
-    args::{BalancerCommand, NodeCommand, OperationCommand, Output, Replica, ShardCommand},
+    args::{
+        BalancerCommand, NodeCommand, OperationCommand, Output, Replica, ShardChange, ShardCommand,
+    },
     json, text,
 };
 
@@ -24,30 +26,16 @@ impl<W: Write> Session<'_, W> {
     }
 
     pub(super) async fn shard(self, command: ShardCommand) -> Result<(), Failure> {
-        let change = match command {
-            ShardCommand::List => return self.list_shards().await,
-            ShardCommand::Show { shard } => return self.show_shard(shard).await,
-            ShardCommand::TransferLeader(to) => return self.transfer_leader(to).await,
-            ShardCommand::SetTime { shard, to, dry_run } => {
-                return self.set_time(shard, to, dry_run).await;
+        match command {
+            ShardCommand::List => self.list_shards().await,
+            ShardCommand::Show { shard } => self.show_shard(shard).await,
+            ShardCommand::TransferLeader(to) => self.transfer_leader(to).await,
+            ShardCommand::SetTime { shard, to, dry_run } => self.set_time(shard, to, dry_run).await,
+            ShardCommand::Change(ShardChange::Rebuild { shard, from, force, dry_run: true }) => {
+                self.try_rebuild(shard, from, force).await
             }
-            ShardCommand::Create { shard, nodes } => Change::CreateShard { shard, nodes },
-            ShardCommand::Rebuild { shard, from, force, dry_run: true } => {
-                return self.try_rebuild(shard, from, force).await;
-            }
-            ShardCommand::Rebuild { shard, from, force, .. } => {
-                Change::RebuildShard { shard, from, force }
-            }
-            ShardCommand::Delete { shard, force } => Change::DeleteShard { shard, force },
-            ShardCommand::Migrate { shard, from, to } => Change::MigrateShard { shard, from, to },
-            ShardCommand::Split { shard, into } => Change::SplitShard { shard, new_shards: into },
-            ShardCommand::Merge { sources, target } => Change::MergeShards { sources, target },
-            ShardCommand::AddReplica(Replica { shard, node }) => Change::AddReplica { shard, node },
-            ShardCommand::RemoveReplica(Replica { shard, node }) => {
-                Change::RemoveReplica { shard, node }
-            }
-        };
-        self.change(change).await
+            ShardCommand::Change(change) => self.change(change.into()).await,
+        }
     }
 
     pub(super) async fn node(self, command: NodeCommand) -> Result<(), Failure> {
