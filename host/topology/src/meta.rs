@@ -41,7 +41,7 @@ pub use node::{FolderId, NodeEntry};
 pub use operation::{Operation, Origin, Outcome};
 pub use plugin::{PluginDescription, PluginEntry};
 pub use state::{EPOCHS_SKIPPED, MetaState};
-pub use stored::{StoredOperation, StoredRequest, StoredSwitch};
+pub use stored::{StoredOperation, StoredOrigin, StoredRequest, StoredSwitch};
 
 /// The group that keeps this.
 pub const META_GROUP: GroupId = GroupId(0);

@@ -5,7 +5,7 @@ use prost::Message;
 use raft_kv_topology::{
     ApplyState, Changed, Frozen, MergeId, Phase, ShardChange, ShardDescriptor, ShardRecord, Slot,
     SlotRange, Surroundings, count,
-    meta::{Begin, Change, FolderId, MetaState, NodeEntry, Observe, StoredRequest},
+    meta::{Begin, Change, FolderId, MetaState, NodeEntry, Observe, StoredOrigin, StoredRequest},
     node_number, overlap,
 };
 use raft_lite::{Epoch, GroupId, Index, Membership, MembershipChange, NewReplica, ReplicaId};
@@ -203,5 +203,5 @@ fn begin(kind: i32) -> Bytes {
         sources: vec!["shard_2".into()],
         ..StoredRequest::default()
     };
-    Change::Begin(Begin { request, request_id: 1, reason: "user".into() }).to_bytes()
+    Change::Begin(Begin { request, request_id: 1, origin: StoredOrigin::default() }).to_bytes()
 }

@@ -20,7 +20,7 @@ use raft_kv_topology::{
     meta::{
         Begin, Change, EndShard, FolderId, HavePlugin, MetaState, NodeEntry, Observe, Operation,
         OperationKind, Origin, PluginDescription, PluginEntry, PutNode, PutPlugin, Split, Step,
-        StoredOperation, StoredRequest, StoredSwitch,
+        StoredOperation, StoredOrigin, StoredRequest, StoredSwitch,
     },
     node_number,
 };
@@ -114,6 +114,10 @@ fn request() -> StoredRequest {
     }
 }
 
+fn origin() -> StoredOrigin {
+    StoredOrigin { party: 1, detail: "b".into() }
+}
+
 fn operation() -> StoredOperation {
     let switch = StoredSwitch {
         from: vec![1].into(),
@@ -140,7 +144,7 @@ fn operation() -> StoredOperation {
         step: 6,
         steps: 9,
         message: "a".into(),
-        reason: "b".into(),
+        origin: origin(),
         started_ms: 10,
         ended_ms: 11,
         outcome: 2,
@@ -179,7 +183,7 @@ fn meta_commands() -> [(&'static str, Change); 11] {
         ("meta: observe", Change::Observe(Observe { records: vec![bytes()] })),
         (
             "meta: begin",
-            Change::Begin(Begin { request: request(), request_id: 6, reason: "a".into() }),
+            Change::Begin(Begin { request: request(), request_id: 6, origin: origin() }),
         ),
         ("meta: step", Change::Step(Step { operation: operation(), after: 2 })),
         ("meta: put node", Change::PutNode(put_node)),

@@ -1,7 +1,7 @@
 //! How operations begin: what was asked for is checked against what there is, and the
 //! numbers of what comes to be are given. The checks here are those that several kinds share.
 
-use super::{Begin, META_GROUP, META_NAME, MetaError, MetaState, Operation, OperationKind, Origin};
+use super::{Begin, META_GROUP, META_NAME, MetaError, MetaState, Operation, OperationKind};
 use crate::{ShardDescriptor, SlotRange, count, split_at};
 
 /// Names that mean something else where shards are named.
@@ -49,6 +49,9 @@ pub(super) fn begin(state: &mut MetaState, begin: Begin, now_ms: u64) -> Result<
     let Some(request) = begin.request.read() else {
         return invalid("request", "it asks for nothing".to_owned());
     };
+    let Some(origin) = begin.origin.read() else {
+        return invalid("request", "its origin is unknown".to_owned());
+    };
     let kind = request.check(state)?;
     if let Some(other) = kind.groups().find_map(|group| state.operation_on(group)) {
         return under_way(other);
@@ -57,7 +60,7 @@ pub(super) fn begin(state: &mut MetaState, begin: Begin, now_ms: u64) -> Result<
     let operation = Operation {
         request_id: begin.request_id,
         started_ms: now_ms,
-        ..Operation::new(id, kind, Origin::read(&begin.reason))
+        ..Operation::new(id, kind, origin)
     };
     if operation.kind.child().is_some() {
         state.expect_group();

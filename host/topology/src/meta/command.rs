@@ -8,7 +8,7 @@ use super::{
     kinds::Request,
     operation::{Operation, Origin},
     plugin::PluginDescription,
-    stored::{StoredOperation, StoredRequest},
+    stored::{StoredOperation, StoredOrigin, StoredRequest},
 };
 
 /// Why a command has no effect.
@@ -145,15 +145,15 @@ pub struct Begin {
     /// Asked twice with the same number it begins once; 0 for none.
     #[prost(uint64, tag = "2")]
     pub request_id: u64,
-    /// The [`Origin`], as it is displayed.
-    #[prost(string, tag = "3")]
-    pub reason: String,
+    // Tag 3 is reserved.
+    #[prost(message, required, tag = "4")]
+    pub origin: StoredOrigin,
 }
 
 impl Begin {
     /// The command that begins an operation.
     pub fn new(request: Request, request_id: u64, origin: &Origin) -> Self {
-        Begin { request: request.into(), request_id, reason: origin.to_string() }
+        Begin { request: request.into(), request_id, origin: origin.into() }
     }
 }
 

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::ShardDescriptor;
 
-pub use messages::{StoredOperation, StoredRequest, StoredSwitch};
+pub use messages::{StoredOperation, StoredOrigin, StoredRequest, StoredSwitch};
 pub(super) use operation::{ranges, text};
 
 /// [`MetaState`] as it is stored and sent.

@@ -715,3 +715,12 @@ fn a_step_of_another_kind_of_operation_is_refused() {
     }
     assert_eq!(state, before);
 }
+
+#[test]
+fn an_unknown_origin_is_refused() {
+    let mut state = state();
+    let mut begin = Begin::new(delete("shard_1"), 0, &Origin::Operator);
+    begin.origin.party = 4;
+    let refused = tell(&mut state, Change::Begin(begin));
+    assert!(matches!(refused, Err(MetaError::Invalid { .. })), "{refused:?}");
+}

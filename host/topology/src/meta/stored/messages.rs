@@ -64,9 +64,7 @@ pub struct StoredOperation {
     pub steps: u64,
     #[prost(string, tag = "10")]
     pub message: String,
-    /// The [`Origin`](crate::meta::Origin), as it is displayed.
-    #[prost(string, tag = "11")]
-    pub reason: String,
+    // Tag 11 is reserved.
     #[prost(uint64, tag = "12")]
     pub started_ms: u64,
     #[prost(uint64, tag = "13")]
@@ -85,6 +83,19 @@ pub struct StoredOperation {
     // Tag 19 is reserved.
     #[prost(string, tag = "20")]
     pub fault: String,
+    #[prost(message, required, tag = "21")]
+    pub origin: StoredOrigin,
+}
+
+/// An [`Origin`](crate::meta::Origin) as it is stored and sent.
+#[derive(Clone, PartialEq, Message)]
+pub struct StoredOrigin {
+    /// 0 an operator, 1 the balancer, 2 the guard, 3 the removal of a node.
+    #[prost(int32, tag = "1")]
+    pub party: i32,
+    /// The party's reason, or the node.
+    #[prost(string, tag = "2")]
+    pub detail: String,
 }
 
 /// A [`Switch`](crate::meta::Switch) as it is stored and sent.

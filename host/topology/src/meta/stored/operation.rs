@@ -1,6 +1,6 @@
 //! Operations to and from their message. Reading checks that kind and step fit together.
 
-use super::messages::{StoredOperation, StoredRequest};
+use super::messages::{StoredOperation, StoredOrigin, StoredRequest};
 use crate::{
     Slot, SlotRange, flattened,
     meta::{Operation, Origin, Outcome},
@@ -26,7 +26,7 @@ impl From<&Operation> for StoredOperation {
             step: kind.inner().step().0,
             steps: operation.steps,
             message: operation.message.clone(),
-            reason: operation.origin.to_string(),
+            origin: (&operation.origin).into(),
             started_ms: operation.started_ms,
             ended_ms: operation.ended_ms,
             outcome: match operation.outcome {
@@ -46,13 +46,14 @@ impl From<&Operation> for StoredOperation {
 impl StoredOperation {
     /// The error says which operation is not valid.
     pub(in crate::meta) fn read(self) -> Result<Operation, String> {
-        let invalid = || format!("operation {} has an invalid kind, step or outcome", self.id);
+        let invalid =
+            || format!("operation {} has an invalid kind, step, origin or outcome", self.id);
         let kind = self.request.clone().read().and_then(|request| request.read_running(&self));
         let kind = kind.filter(|kind| kind.inner().step().0 == self.step);
         Ok(Operation {
             id: self.id,
             request_id: self.request_id,
-            origin: Origin::read(&self.reason),
+            origin: self.origin.read().ok_or_else(invalid)?,
             kind: kind.ok_or_else(invalid)?,
             steps: self.steps,
             started_ms: self.started_ms,
@@ -74,16 +75,27 @@ impl StoredOperation {
     }
 }
 
-impl Origin {
-    /// The inverse of its display. Any other text is an operator's.
-    pub(in crate::meta) fn read(reason: &str) -> Self {
-        let removed = || reason.strip_prefix("node ")?.strip_suffix(" is to be removed");
-        if let Some(reason) = reason.strip_prefix("balancer: ") {
-            Origin::Balancer(reason.to_owned())
-        } else if let Some(reason) = reason.strip_prefix("guard: ") {
-            Origin::Guard(reason.to_owned())
-        } else {
-            removed().map_or(Origin::Operator, |node| Origin::Removal(node.to_owned()))
+impl From<&Origin> for StoredOrigin {
+    fn from(origin: &Origin) -> Self {
+        let (party, detail) = match origin {
+            Origin::Operator => (0, ""),
+            Origin::Balancer(reason) => (1, reason.as_str()),
+            Origin::Guard(reason) => (2, reason.as_str()),
+            Origin::Removal(node) => (3, node.as_str()),
+        };
+        StoredOrigin { party, detail: detail.to_owned() }
+    }
+}
+
+impl StoredOrigin {
+    /// `None` if its party is unknown.
+    pub(in crate::meta) fn read(self) -> Option<Origin> {
+        match self.party {
+            0 => Some(Origin::Operator),
+            1 => Some(Origin::Balancer(self.detail)),
+            2 => Some(Origin::Guard(self.detail)),
+            3 => Some(Origin::Removal(self.detail)),
+            _ => None,
         }
     }
 }
