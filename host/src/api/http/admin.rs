@@ -299,7 +299,7 @@ async fn awaited(
     Terms { within, token }: Terms,
 ) -> Result<(StatusCode, OperationView), ApiError> {
     // A token that is used again for another request must not hide that request.
-    let request_id = token.request_id(format!("{request:?}").as_bytes());
+    let request_id = token.request_id(&request.encode());
     standing(operation::carry_out(admin, request, request_id, within).await?)
 }
 
