@@ -332,6 +332,14 @@ impl Cluster {
         self.groups.insert(group, founded);
     }
 
+    /// Has a shard's leader take one step of a move that no controller waits for.
+    pub(super) fn order_move(&mut self, shard: &str, from: &str, to: &str) {
+        let record = &self.named(shard).record;
+        let (group, next_replica) = (record.group.0, record.membership.next_replica.0);
+        let order = MoveOrder { group, from: from.to_owned(), to: to.to_owned(), next_replica };
+        self.move_step(order).unwrap();
+    }
+
     fn move_step(&mut self, order: MoveOrder) -> Result<MoveAnswer, RequestError> {
         let named = |node: String| Some(node).filter(|node| !node.is_empty());
         let wanted = Move { from: named(order.from), to: named(order.to) };

@@ -67,6 +67,12 @@ impl Harness {
         self.run(what, |world| condition(&world.cluster));
     }
 
+    /// Lets time pass until the next call that contains `words` has arrived.
+    pub(super) fn run_until_call(&mut self, words: &str) {
+        let before = self.world.calls.len();
+        self.run(words, |world| world.calls[before..].iter().any(|call| call.contains(words)));
+    }
+
     /// Lets some seconds pass.
     pub(super) fn run_for(&mut self, seconds: u64) {
         let end_ms = self.cluster().now_ms + 1000 * seconds;

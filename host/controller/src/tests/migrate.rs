@@ -59,10 +59,39 @@ fn a_move_to_a_dead_node_is_rolled_back() {
 }
 
 #[test]
-fn the_balancer_removes_a_learner_that_a_late_order_of_a_cancelled_move_has_added() {
+fn a_late_order_of_a_cancelled_move_adds_no_learner() {
     let (mut harness, id) = with_late_call(|| begin(&BEFORE), ": Move(");
-    harness.cluster().tell_meta(Change::Balancer(true)).unwrap();
     harness.cancel(id);
-    harness.end_as(id, Outcome::RolledBack);
+    assert_eq!(harness.finish(id).outcome, Outcome::RolledBack);
+    harness.run_for(1);
+    assert_eq!(harness.cluster().named("shard_0").replica_on("node4"), None);
+    harness.settle();
+}
+
+/// The order to promote the learner arrives between the rollback's look and its order to remove it.
+#[test]
+fn a_rollback_does_not_remove_a_learner_that_a_late_order_has_promoted() {
+    let mut harness = Harness::new(4, 1);
+    harness.cluster().behind.insert("node4".to_owned());
+    let id = harness.begin(moving(Movement::Migrate { from: "node3".into(), to: "node4".into() }));
+    harness.run_for(1);
+    harness.cancel(id);
+    harness.run_until_call(": Look");
+    let cluster = harness.cluster();
+    cluster.behind.clear();
+    cluster.order_move("shard_0", "node3", "node4");
+    cluster.do_duties();
+    harness.end_as(id, Outcome::Done);
+    assert_eq!(harness.cluster().named("shard_0").voters(), ["node1", "node2", "node4"]);
+}
+
+#[test]
+fn the_balancer_removes_a_learner_that_no_operation_wants() {
+    let mut harness = Harness::new(4, 1);
+    let cluster = harness.cluster();
+    cluster.order_move("shard_0", "", "node4");
+    assert!(cluster.named("shard_0").replica_on("node4").is_some());
+    cluster.tell_meta(Change::Balancer(true)).unwrap();
+    harness.settle();
     assert_eq!(harness.cluster().named("shard_0").voters(), BEFORE);
 }

@@ -55,3 +55,11 @@ fn a_late_order_to_remove_the_old_replica_spares_the_new_one() {
     harness.end_as(id, Outcome::Done);
     assert_eq!(working(harness.cluster()), ["node1", "node2", "node3"]);
 }
+
+#[test]
+fn a_late_order_of_a_cancelled_rebuild_removes_no_replica() {
+    let (mut harness, id) = with_late_call(begin, ": Move(");
+    harness.cancel(id);
+    harness.end_as(id, Outcome::RolledBack);
+    assert_eq!(harness.cluster().named("shard_0").voters(), ["node1", "node2", "node3"]);
+}

@@ -2,7 +2,7 @@
 
 use raft_kv_topology::meta::{Movement, Outcome};
 
-use super::harness::{Harness, is_done, moving, sweep};
+use super::harness::{Harness, is_done, moving, sweep, with_late_call};
 
 const NODES: [&str; 4] = ["node1", "node2", "node3", "node4"];
 
@@ -55,4 +55,17 @@ fn a_removal_that_is_cancelled_after_the_replica_has_gone_is_done() {
     harness.run_until("the removal", |cluster| cluster.named("shard_0").voters().len() == 2);
     harness.cancel(id);
     harness.end_as(id, Outcome::Done);
+}
+
+#[test]
+fn a_late_order_of_a_cancelled_removal_removes_no_voter() {
+    let begin = || {
+        let mut harness = Harness::new(3, 1);
+        let id = harness.begin(moving(Movement::Remove { from: "node3".into() }));
+        (harness, id)
+    };
+    let (mut harness, id) = with_late_call(begin, ": Move(");
+    harness.cancel(id);
+    harness.end_as(id, Outcome::RolledBack);
+    assert_eq!(harness.cluster().named("shard_0").voters(), &NODES[..3]);
 }
