@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     Phase,
-    meta::{Operation, Outcome, Request},
+    meta::{MergeStep, Operation, OperationKind, Outcome, Request},
 };
 
 use super::{
@@ -76,4 +76,27 @@ fn a_cancelled_merge_does_not_take_effect_when_one_of_its_entries_arrives_late()
         harness.end_as(id, Outcome::RolledBack);
         assert_eq!(harness.cluster().shards(), ["shard_0", "shard_1"], "{entry}");
     }
+}
+
+#[test]
+fn the_minute_for_all_replicas_to_be_up_counts_from_the_end_of_the_alignment() {
+    let (mut harness, id) = begin_into(&["node2", "node3", "node4"]);
+    let is_at = |cluster: &Cluster, step: MergeStep| {
+        let operation = &cluster.meta.operations[&id];
+        operation.is_running()
+            && matches!(&operation.kind, OperationKind::Merge(merge) if merge.step == step)
+    };
+    harness.cluster().behind.insert("node4".to_owned());
+    harness.run_for(70);
+    assert!(is_at(harness.cluster(), MergeStep::Align));
+
+    harness.cluster().behind = ["node3".to_owned()].into();
+    harness.run_until("the alignment", |cluster| is_at(cluster, MergeStep::Prepare));
+    harness.run_for(59);
+    assert!(is_at(harness.cluster(), MergeStep::Prepare));
+
+    harness.run_for(2);
+    let operation = &harness.cluster().meta.operations[&id];
+    assert_eq!(operation.outcome, Outcome::RolledBack);
+    assert_eq!(operation.message, "not all replicas of both shards are up");
 }
