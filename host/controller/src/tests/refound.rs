@@ -4,7 +4,7 @@ use raft_kv_topology::meta::{Outcome, Request};
 use raft_lite::GroupId;
 
 use super::{
-    harness::{Harness, is_done, sweep},
+    harness::{Harness, is_done, sweep, with_late_call},
     world::Fault,
 };
 
@@ -52,4 +52,13 @@ fn a_shard_with_a_majority_is_not_rebuilt() {
     let (mut harness, id) = begin(&["node3"]);
     harness.end_as(id, Outcome::RolledBack);
     assert!(harness.cluster().leader(OLD).is_ok());
+}
+
+#[test]
+fn a_late_order_adds_no_learner_to_a_rebuilt_shard_after_a_cancellation() {
+    let (mut harness, id) = with_late_call(|| begin(&["node2", "node3"]), ": Move(");
+    harness.cancel(id);
+    assert_eq!(harness.finish(id).outcome, Outcome::Done);
+    harness.run_for(1);
+    assert_eq!(harness.cluster().named("shard_0").record.nodes.len(), 1);
 }
