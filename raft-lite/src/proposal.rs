@@ -153,12 +153,10 @@ pub(crate) struct PendingChange {
 
 /// What is to change.
 pub(crate) enum Change {
-    Members(MembershipChange),
+    /// Other members, for the reasons there were at an epoch.
+    Members { epoch: Epoch, change: MembershipChange },
     /// What the state machine defines, for the reasons there were at an epoch.
-    Structural {
-        epoch: Epoch,
-        change: Bytes,
-    },
+    Structural { epoch: Epoch, change: Bytes },
 }
 
 /// The reply of a proposal together with its share of the budget.

@@ -256,9 +256,15 @@ impl MultiRaft {
     /// Proposes a change of a group's members, at its leader. The one outcome is
     /// [`CommandOutcome::Applied`](crate::CommandOutcome::Applied) if it took effect.
     /// One that needs a joint configuration is not over then: the leader leaves that
-    /// by itself.
-    pub fn change_members(&self, group: GroupId, change: MembershipChange, reply: ProposalReply) {
-        self.propose_change(group, Change::Members(change), PendingRead::BYTES, reply);
+    /// by itself. `epoch` is the epoch that gave reason to the change: at any other it is refused.
+    pub fn change_members(
+        &self,
+        group: GroupId,
+        epoch: Epoch,
+        change: MembershipChange,
+        reply: ProposalReply,
+    ) {
+        self.propose_change(group, Change::Members { epoch, change }, PendingRead::BYTES, reply);
     }
 
     /// Proposes a structural change, which the state machine defines, at the group's

@@ -213,11 +213,12 @@ impl SteppedRaft {
     pub fn change_members(
         &mut self,
         group: GroupId,
+        epoch: Epoch,
         change: MembershipChange,
         reply: ProposalReply,
     ) {
         let reply = self.pending(reply);
-        let change = Change::Members(change);
+        let change = Change::Members { epoch, change };
         self.handle(Input::Change(PendingChange { group, change, reply }));
     }
 

@@ -48,7 +48,7 @@ pub use controller::{Controller, Event};
 pub use error::ControlError;
 pub use exchange::{Action, CallId, Metric};
 pub use merge::MERGE_WITHIN;
-pub use moves::{Move, NextMove, next_move};
+pub use moves::{Leader, Move, NextMove, next_move};
 pub use observed::Observed;
 pub use repair::Rebuilds;
 pub use survey::{Found, Replica, Survey};

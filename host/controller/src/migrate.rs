@@ -1,15 +1,22 @@
 //! Adding, moving and removing replicas. The shard's leader takes each step (`moves`); this module asks
 //! for steps until the move is done, or takes it back.
+//!
+//! An order is valid at one epoch, and a rollback raises the epoch before it ends: an order that arrives
+//! later changes nothing.
 
 use std::collections::BTreeSet;
 
 use raft_kv_formats::peer::{MoveOrder, order::Kind};
-use raft_kv_topology::{ShardDescriptor, meta::MoveReplica, node_number};
+use raft_kv_topology::{
+    ShardDescriptor,
+    meta::{META_GROUP, MoveReplica},
+    node_number,
+};
 use raft_lite::{GroupId, Membership};
 
 use crate::{
-    attempt::{Attempt, Next, ask, ask_each, done, undone, wait},
-    call::{Call, FIND_WITHIN},
+    attempt::{Attempt, Next, ask, ask_each, done, stop_changes, undone, wait},
+    call::{Call, ChangeOutcome, FIND_WITHIN},
     exchange::Reply,
     moves::Move,
 };
@@ -30,6 +37,9 @@ pub(crate) enum Stage {
         wanted: Move,
         reason: String,
         moved: Next,
+    },
+    Voiding {
+        afterwards: Next,
     },
 }
 
@@ -58,7 +68,8 @@ pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
         Stage::Undoing { group, wanted, reason, moved } => {
             let (shard, look) = (&at.copy.shards[&group], reply.look().ok());
             // Without a leader, meta's descriptor has to do.
-            let members = &look.as_ref().map_or(shard, |look| &look.record).membership;
+            let newest = look.as_ref().map_or(shard, |look| &look.record);
+            let members = &newest.membership;
             let to = wanted.to.as_deref();
             match to.and_then(|to| members.replica_on(node_number(to))) {
                 Some(replica) if !members.voters.contains_key(&replica) => {
@@ -71,9 +82,13 @@ pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
                 // It is too late to take the move back.
                 Some(_) => move_once(shard, &wanted, moved),
                 None if is_removed(members, &wanted) => move_once(shard, &wanted, moved),
-                None => undone(reason),
+                None => void_orders(newest, undone(reason)),
             }
         }
+        Stage::Voiding { afterwards } => match reply.outcome()? {
+            ChangeOutcome::StaleEpoch => wait("the shard changed meanwhile"),
+            _ => afterwards,
+        },
     }
 }
 
@@ -96,6 +111,15 @@ pub(crate) fn undo_move(
 ) -> Next {
     let group = shard.group;
     ask(Call::look(group)).resume(Stage::Undoing { group, wanted, reason, moved })
+}
+
+/// Voids the orders that may still be on their way, and goes on if the shard was still as described.
+pub(crate) fn void_orders(shard: &ShardDescriptor, afterwards: Next) -> Next {
+    if shard.group == META_GROUP {
+        // Meta takes no structural entries. The balancer mends the effect of a late order there.
+        return afterwards;
+    }
+    ask(stop_changes(shard)).resume(Stage::Voiding { afterwards })
 }
 
 /// Whether a move only removes a replica, and that replica is gone or among the outgoing voters only.
@@ -125,7 +149,7 @@ fn order_move(
         group: group.0,
         from: wanted.from.clone().unwrap_or_default(),
         to: wanted.to.clone().unwrap_or_default(),
-        next_replica: shard.membership.next_replica.0,
+        epoch: shard.epoch.0,
     });
     let order = Call::OrderLeader { group, kind, within: FIND_WITHIN };
     ask(order).resume(Stage::Moving { group, moved, waiting })

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use raft_kv_topology::node_number;
-use raft_lite::{MemberProgress, Membership, MembershipChange, NewReplica, ReplicaId};
+use raft_lite::{Epoch, MemberProgress, Membership, MembershipChange, NewReplica, ReplicaId};
 
 /// Where a replica is to be moved.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,22 +29,25 @@ pub enum NextMove {
     HandOver(ReplicaId),
 }
 
-/// What is to be done next for a move, at the leader `own`. Nothing is removed unless those
-/// that stay could go on.
+/// A shard as its leader sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct Leader<'a> {
+    pub replica: ReplicaId,
+    pub epoch: Epoch,
+    pub members: &'a Membership,
+    pub progress: &'a [MemberProgress],
+}
+
+/// What is to be done next for a move. Nothing is removed unless those that stay could go on.
 ///
-/// The order is about the replicas with ids below `next_replica`, which its sender knew. It does
-/// nothing once the shard has got another: a node may hold a different replica by then.
-pub fn next_move(
-    members: &Membership,
-    progress: &[MemberProgress],
-    own: ReplicaId,
-    wanted: &Move,
-    next_replica: ReplicaId,
-) -> NextMove {
-    if members.next_replica > next_replica {
-        return NextMove::Wait("the shard's new replica is not on record yet".to_owned());
-    }
+/// The order changes the shard only at `epoch`, which its sender knew. Its operation may have been rolled
+/// back since, or a node may hold a different replica.
+pub fn next_move(leader: Leader<'_>, wanted: &Move, epoch: Epoch) -> NextMove {
+    let Leader { replica: own, members, progress, .. } = leader;
     match next_wanted(members, progress, own, wanted) {
+        NextMove::Change(_) | NextMove::HandOver(_) if epoch != leader.epoch => {
+            NextMove::Wait("the shard's last change is not on record yet".to_owned())
+        }
         NextMove::Change(change)
             if !change.remove.is_empty() && !could_go_on(members, progress, own, &change) =>
         {
@@ -183,7 +186,8 @@ mod tests {
     }
 
     fn next(members: &Membership, own: u64, behind: &[u64], wanted: &Move) -> NextMove {
-        next_move(members, &progress(members, behind), ReplicaId(own), wanted, members.next_replica)
+        let (replica, progress) = (ReplicaId(own), &progress(members, behind));
+        next_move(Leader { replica, epoch: Epoch(1), members, progress }, wanted, Epoch(1))
     }
 
     #[test]
@@ -199,13 +203,14 @@ mod tests {
     }
 
     #[test]
-    fn an_order_from_before_the_newest_replica_neither_removes_nor_adds_nor_promotes() {
+    fn an_order_from_another_epoch_neither_removes_nor_adds_nor_promotes() {
         let members = members(&[1, 2, 3], &[8]);
-        let progress = progress(&members, &[]);
+        let progress = &progress(&members, &[]);
+        let leader = Leader { replica: ReplicaId(2), epoch: Epoch(9), members: &members, progress };
         for wanted in [Move { from: Some(node(8)), to: None }, migrate(1, 4), migrate(1, 8)] {
-            let next = |known| next_move(&members, &progress, ReplicaId(2), &wanted, known);
-            assert!(matches!(next(ReplicaId(8)), NextMove::Wait(_)), "{wanted:?}");
-            assert!(matches!(next(ReplicaId(9)), NextMove::Change(_)), "{wanted:?}");
+            let next = |known| next_move(leader, &wanted, Epoch(known));
+            assert!(matches!(next(8), NextMove::Wait(_)), "{wanted:?}");
+            assert!(matches!(next(9), NextMove::Change(_)), "{wanted:?}");
         }
     }
 

@@ -8,7 +8,7 @@ use raft_kv_topology::meta::{MetaState, OperationKind, Rebuild, RebuildStep};
 use crate::{
     attempt::{Attempt, Next, ask, done, undone},
     call::Call,
-    migrate::{move_once, undo_move},
+    migrate::{move_once, undo_move, void_orders},
     moves::Move,
 };
 
@@ -54,7 +54,7 @@ pub(crate) fn begin(at: &Attempt<'_>, rebuild: &Rebuild) -> Next {
     };
     let node = Some(rebuild.node.clone());
     let (wanted, moved) = match course(copy, rebuild, operation.is_undone(), is_out_of_reach) {
-        Course::Undone(reason) => return undone(why(reason)),
+        Course::Undone(reason) => return void_orders(shard, undone(why(reason))),
         Course::TakeBack(reason) => {
             return undo_move(shard, Move { from: None, to: node }, why(reason).to_owned(), done());
         }

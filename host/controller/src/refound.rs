@@ -23,7 +23,7 @@ use crate::{
     exchange::{Ask, Reply},
     leaderless::is_given_up,
     merge::is_over_after,
-    migrate::{move_once, next_spread},
+    migrate::{move_once, next_spread, void_orders},
     survey::{self, Replica, Survey},
 };
 
@@ -209,7 +209,10 @@ fn respread(at: &Attempt<'_>, rebuild: &RebuildShard) -> Next {
     match next_spread(shard, &nodes) {
         Some(wanted) => move_once(shard, &wanted, wait("the shard's other replicas are coming")),
         None if has >= rebuild.nodes.len() => done(),
-        None => done_with(format!("it has {has} replicas; the balancer adds the others")),
+        None => {
+            let message = format!("it has {has} replicas; the balancer adds the others");
+            void_orders(shard, done_with(message))
+        }
     }
 }
 

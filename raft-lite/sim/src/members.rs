@@ -68,9 +68,12 @@ impl Sim {
         if self.has_failed(group) && !change.remove.iter().all(is_failed) {
             return;
         }
+        let Some((GroupStatus { epoch, .. }, _)) = self.nodes[&leader].status(group) else {
+            return;
+        };
         let proposed = Arc::clone(&self.proposed);
         self.with_raft(leader, |raft| {
-            raft.change_members(group, change, Box::new(|_| drop(proposed)))
+            raft.change_members(group, epoch, change, Box::new(|_| drop(proposed)))
         });
     }
 

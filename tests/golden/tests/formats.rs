@@ -202,7 +202,7 @@ fn orders() -> [(&'static str, Kind); 9] {
     let query = peer::QueryOrder { group, queries, stale: true, timeout_ms: 3 };
     let switch =
         peer::TrySwitchOrder { group, plugin: bytes(), fuel: 2, memory_bytes: 3, force: true };
-    let step = peer::MoveOrder { group, from: text(), to: "b".into(), next_replica: 2 };
+    let step = peer::MoveOrder { group, from: text(), to: "b".into(), epoch: 2 };
     [
         ("order: report", Kind::Report(peer::ReportOrder {})),
         ("order: move", Kind::Move(step)),

@@ -23,7 +23,7 @@ use raft_kv_topology::{
 };
 use raft_lite::{Epoch, GroupId, MemberProgress, Membership, ReplicaId, RequestError};
 
-use crate::{ChangeOutcome, Move, NextMove, next_move};
+use crate::{ChangeOutcome, Leader, Move, NextMove, next_move};
 
 /// The plugin that all shards run at first: `kv`, version `1`.
 pub(super) const FIRST_PLUGIN: PluginId = [1; 32];
@@ -335,8 +335,8 @@ impl Cluster {
     /// Has a shard's leader take one step of a move that no controller waits for.
     pub(super) fn order_move(&mut self, shard: &str, from: &str, to: &str) {
         let record = &self.named(shard).record;
-        let (group, next_replica) = (record.group.0, record.membership.next_replica.0);
-        let order = MoveOrder { group, from: from.to_owned(), to: to.to_owned(), next_replica };
+        let (group, epoch) = (record.group.0, record.epoch.0);
+        let order = MoveOrder { group, from: from.to_owned(), to: to.to_owned(), epoch };
         self.move_step(order).unwrap();
     }
 
@@ -347,9 +347,10 @@ impl Cluster {
         let leader = self.leader(group)?;
         let progress = self.progress(&self.groups[&group]);
         let known = self.group_mut(group);
-        let own = known.replica_on(&leader).unwrap();
-        let (members, next_replica) = (&known.record.membership, ReplicaId(order.next_replica));
-        let message = match next_move(members, &progress, own, &wanted, next_replica) {
+        let replica = known.replica_on(&leader).unwrap();
+        let (epoch, members) = (known.record.epoch, &known.record.membership);
+        let leader = Leader { replica, epoch, members, progress: &progress };
+        let message = match next_move(leader, &wanted, Epoch(order.epoch)) {
             NextMove::Done => return Ok(MoveAnswer { done: true, message: String::new() }),
             NextMove::Wait(reason) => reason,
             NextMove::HandOver(to) => {

@@ -5,7 +5,7 @@
 //! controller takes a replica that was lost with it for one that is still to come.
 
 use raft_kv_controller::{
-    Answer, Call, ChangeOutcome, ControlError, Look, Move, NextMove, next_move,
+    Answer, Call, ChangeOutcome, ControlError, Leader, Look, Move, NextMove, next_move,
 };
 use raft_kv_formats::peer::{
     FoundOrder, LookOrder, MemberReport, MoveAnswer, MoveOrder, NodeReport, OrderResponse,
@@ -16,7 +16,7 @@ use raft_kv_topology::{
     meta::{Change, EndShard},
 };
 use raft_lite::{
-    CommandOutcome, GroupId, NodeId, Proposal, ReplicaId, RequestError, Role, StateMachine,
+    CommandOutcome, Epoch, GroupId, NodeId, Proposal, RequestError, Role, StateMachine,
 };
 
 use super::CallResult;
@@ -174,8 +174,9 @@ fn move_step(sim: &mut Sim, id: NodeId, order: MoveOrder) -> Result<MoveAnswer, 
     let progress = sim.progress_at(id, group);
     let named = |node: String| Some(node).filter(|node| !node.is_empty());
     let wanted = Move { from: named(order.from), to: named(order.to) };
-    let known = ReplicaId(order.next_replica);
-    let message = match next_move(&status.membership, &progress, status.replica, &wanted, known) {
+    let (replica, epoch, members) = (status.replica, status.epoch, &*status.membership);
+    let leader = Leader { replica, epoch, members, progress: &progress };
+    let message = match next_move(leader, &wanted, Epoch(order.epoch)) {
         NextMove::Done => return Ok(MoveAnswer { done: true, message: String::new() }),
         NextMove::Wait(reason) => reason,
         NextMove::HandOver(to) => {

@@ -61,6 +61,20 @@ fn replace(new: u64, old: ReplicaId) -> MembershipChange {
     MembershipChange { promote: vec![new], remove: vec![old.0], ..Default::default() }
 }
 
+#[test]
+fn a_change_of_members_from_an_earlier_epoch_is_refused() {
+    let (mut sim, group) = cluster(0, 5, 3);
+    let earlier = sim.leader(group).unwrap().1.epoch;
+    add_learner(&mut sim, group, node(4));
+    let (leader, before) = (sim.leader(group).unwrap().0, members(&sim, group).unwrap());
+    let joining = sim.joining(node(5), &before);
+    sim.with_raft(leader, |raft| raft.change_members(group, earlier, joining, Box::new(drop)));
+    for _ in 0..2000 {
+        sim.step();
+    }
+    assert_eq!(members(&sim, group), Some(before));
+}
+
 /// Has a replica lead.
 fn hand_over(sim: &mut Sim, group: GroupId, to: ReplicaId) {
     for step in 0..8000 {

@@ -308,7 +308,7 @@ fn remove(sim: &mut Sim, leader: NodeId, node: NodeId) -> Answer {
     let answer = Answer::default();
     let given = Arc::clone(&answer);
     let reply = Box::new(move |result| *given.lock().unwrap() = Some(result));
-    sim.with_raft(leader, |raft| raft.change_members(group, change, reply));
+    sim.with_raft(leader, |raft| raft.change_members(group, record.epoch, change, reply));
     answer
 }
 

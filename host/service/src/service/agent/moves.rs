@@ -3,9 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use raft_kv_controller::{Move, NextMove, next_move};
+use raft_kv_controller::{Leader, Move, NextMove, next_move};
 use raft_lite::{
-    CommandOutcome, MemberProgress, Membership, MembershipChange, ReplicaId, RequestError, Role,
+    CommandOutcome, Epoch, GroupStatus, MemberProgress, MembershipChange, ReplicaId, RequestError,
+    Role,
 };
 use tokio::{sync::oneshot, time::sleep};
 
@@ -27,22 +28,23 @@ pub struct Moved {
 }
 
 impl NodeAgent {
-    /// Takes one step of a move, at the shard's leader.
+    /// Takes one step of a move, at the shard's leader. It changes the shard only at `epoch`.
     pub(super) async fn move_step(
         &self,
         route: &ShardRoute,
         wanted: &Move,
-        next_replica: ReplicaId,
+        epoch: Epoch,
     ) -> Result<Moved, RequestError> {
-        let members = self.members_of(route)?;
+        let status = self.leader_status(route)?;
         let mut progress = self.progress(route).await?;
         for member in &mut progress {
             let is_here = member.node == self.info.number;
             member.is_caught_up &=
                 is_here || self.network.any_of([member.node].into_iter()).is_some();
         }
-        let own = members.replica_on(self.info.number).unwrap_or_default();
-        let message = match next_move(&members, &progress, own, wanted, next_replica) {
+        let (replica, members) = (status.replica, &*status.membership);
+        let leader = Leader { replica, epoch: status.epoch, members, progress: &progress };
+        let message = match next_move(leader, wanted, epoch) {
             NextMove::Done => return Ok(Moved { done: true, message: String::new() }),
             NextMove::Wait(reason) => reason,
             NextMove::HandOver(to) => {
@@ -50,7 +52,7 @@ impl NodeAgent {
                 "another replica is taking over the leadership".to_owned()
             }
             NextMove::Change(change) => {
-                self.change_members(route, change).await?;
+                self.change_members(route, epoch, change).await?;
                 "the shard's replicas are changing".to_owned()
             }
         };
@@ -63,7 +65,7 @@ impl NodeAgent {
         route: &ShardRoute,
         node: &str,
     ) -> Result<ReplicaId, RequestError> {
-        let (members, number) = (self.members_of(route)?, node_number(node));
+        let (members, number) = (self.leader_status(route)?.membership, node_number(node));
         let voter = members.voters.iter().find(|(_, on)| **on == number);
         let Some((&replica, _)) = voter else {
             let message = format!("node {node} has no voting replica of it");
@@ -100,11 +102,12 @@ impl NodeAgent {
     async fn change_members(
         &self,
         route: &ShardRoute,
+        epoch: Epoch,
         change: MembershipChange,
     ) -> Result<(), RequestError> {
         let (sender, receiver) = oneshot::channel();
         let reply = Box::new(move |result| drop(sender.send(result)));
-        self.raft.change_members(route.group, change, reply);
+        self.raft.change_members(route.group, epoch, change, reply);
         let outcomes = match receiver.await.unwrap_or(Err(RequestError::Stopping)) {
             // Things have changed since: the next step looks again.
             Err(RequestError::Refused(reason)) => {
@@ -132,10 +135,10 @@ impl NodeAgent {
         receiver.await.unwrap_or(Err(RequestError::Stopping))
     }
 
-    /// The members of a shard, at its leader.
-    fn members_of(&self, route: &ShardRoute) -> Result<Membership, RequestError> {
+    /// The status of a shard, at its leader.
+    fn leader_status(&self, route: &ShardRoute) -> Result<GroupStatus, RequestError> {
         match self.raft.status(route.group) {
-            Some(status) if status.role == Role::Leader => Ok((*status.membership).clone()),
+            Some(status) if status.role == Role::Leader => Ok(status),
             _ => Err(RequestError::NotLeader { leader: self.routing.leader_of(route) }),
         }
     }

@@ -41,11 +41,11 @@ impl NodeAgent {
             Kind::Change(order) => {
                 self.change_here(order).await.map(outcome_to_wire).map(ChangeOrder::respond)
             }
-            Kind::Move(MoveOrder { group, from, to, next_replica }) => {
+            Kind::Move(MoveOrder { group, from, to, epoch }) => {
                 let route = self.routing.route_of(GroupId(group))?;
                 let node = |node: String| Some(node).filter(|node| !node.is_empty());
                 let wanted = Move { from: node(from), to: node(to) };
-                let moved = self.move_step(&route, &wanted, ReplicaId(next_replica)).await?;
+                let moved = self.move_step(&route, &wanted, Epoch(epoch)).await?;
                 Ok(MoveOrder::respond(MoveAnswer { done: moved.done, message: moved.message }))
             }
             Kind::Found(order) => self.found_here(order).await.map(FoundOrder::respond),
