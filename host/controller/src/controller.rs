@@ -169,3 +169,15 @@ impl Controller {
         self.balancer.review(cx, exchange);
     }
 }
+
+#[cfg(test)]
+impl Controller {
+    /// Like [`Controller::next`], but `job` panics if it makes a call: it seems to wait for a reply.
+    pub(crate) fn next_with_broken(&mut self, job: Job, event: Event, now: Now) -> Vec<Action> {
+        let never = now.instant + Duration::from_secs(3600);
+        self.exchange.ask(job, crate::exchange::Ask::Pause(never), now.instant);
+        let actions = self.next(event, now);
+        self.exchange.close(job);
+        actions
+    }
+}

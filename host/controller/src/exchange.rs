@@ -30,8 +30,8 @@ pub enum Metric {
     Fenced { shard: String },
     /// The number of operations that make no progress now.
     StuckOperations(usize),
-    /// A step of an operation panicked, and will be retried.
-    OperationRestarted,
+    /// A job panicked, and starts again after a pause: an `operation`, the `guard` or the `balancer`.
+    Restarted { job: &'static str },
 }
 
 /// Identifies a call among those of one [`Controller`](crate::Controller).

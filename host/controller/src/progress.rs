@@ -84,7 +84,7 @@ impl Progress {
                 "a step panicked; it is retried in {PAUSE_AFTER_PANIC:?}"
             );
             exchange.close(Job::Operation(id));
-            exchange.record(Metric::OperationRestarted);
+            exchange.record(Metric::Restarted { job: "operation" });
             let mut progress = Progress::new(id, "restart", cx);
             progress.pause(PAUSE_AFTER_PANIC, cx, exchange);
             Some(progress)
@@ -212,7 +212,11 @@ mod tests {
         assert!(matches!(progress, Some(Progress { id: 7, waiting: Waiting::Pause, .. })));
         assert!(matches!(
             exchange.take_actions()[..],
-            [Action::Call(..), Action::Abandon(_), Action::Record(Metric::OperationRestarted)]
+            [
+                Action::Call(..),
+                Action::Abandon(_),
+                Action::Record(Metric::Restarted { job: "operation" })
+            ]
         ));
         assert_eq!(exchange.first_timer(), Some(instant + PAUSE_AFTER_PANIC));
     }

@@ -1,5 +1,5 @@
 //! Black-box tests of the controller: a test begins an operation, lets virtual time pass, and looks at
-//! the cluster. Only `driver` and `events` know its events and actions.
+//! the cluster. Only `driver`, `events`, `panics` and `scale` know its events and actions.
 //!
 //! - `harness`: what a test uses. Start with `Harness`, and with `sweep` for faults.
 //! - `cluster`: nodes, shards and meta in memory, changed by the rules of `raft-kv-topology`.
@@ -23,6 +23,7 @@ mod guard;
 mod harness;
 mod merge;
 mod migrate;
+mod panics;
 mod rebuild;
 mod refound;
 mod replicas;

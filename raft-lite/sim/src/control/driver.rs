@@ -120,7 +120,7 @@ impl Driver {
                     self.open.remove(&id);
                 }
                 Action::Record(metric) => {
-                    assert_ne!(metric, Metric::OperationRestarted, "a step has panicked");
+                    assert!(!matches!(metric, Metric::Restarted { .. }), "a panic: {metric:?}");
                 }
             }
         }

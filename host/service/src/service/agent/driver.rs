@@ -128,7 +128,7 @@ impl Driver {
                 Action::Record(Metric::Decision { kind, reason }) => {
                     metrics.count_decision(kind, reason);
                 }
-                Action::Record(Metric::OperationRestarted) => count_restart("operation"),
+                Action::Record(Metric::Restarted { job }) => count_restart(job),
                 Action::Record(Metric::Fenced { shard }) => metrics.count_fenced(&shard),
                 Action::Record(Metric::StuckOperations(count)) => {
                     metrics.set_stuck_operations(count)
