@@ -18,6 +18,7 @@ use crate::{
     error::ControlError,
     exchange::{Action, CallId, Exchange, Job, Metric, Reply, Timer},
     guard::Guard,
+    isolated::Isolated,
     observed::Observed,
     progress::Progress,
     reports::Reports,
@@ -49,8 +50,8 @@ pub struct Controller {
     exchange: Exchange,
     operations: BTreeMap<u64, Progress>,
     reports: Reports,
-    guard: Guard,
-    balancer: Balancer,
+    guard: Isolated<Guard>,
+    balancer: Isolated<Balancer>,
     reviewed: Option<Instant>,
 }
 
@@ -67,13 +68,15 @@ impl Controller {
             unix_ms: now.unix_ms,
         };
         Controller {
-            cx,
             exchange: Exchange::default(),
             operations: BTreeMap::new(),
             reports: Reports::default(),
-            guard: Guard::default(),
-            balancer: Balancer::new(balancer),
+            guard: Isolated::new(Job::Guard, "guard", &cx, |_| Guard::default()),
+            balancer: Isolated::new(Job::Balancer, "balancer", &cx, |cx| {
+                Balancer::new(cx.balancer)
+            }),
             reviewed: None,
+            cx,
         }
     }
 
@@ -147,11 +150,17 @@ impl Controller {
             Job::Reports => {
                 let Some(seen) = self.reports.finish(reply) else { return };
                 cx.observed.note_reports(&seen.nodes, seen.at);
-                self.balancer.note(&cx.observed, &cx.newest.state, cx.now);
-                self.guard.check(&seen, cx, exchange);
+                self.balancer.run(cx, exchange, |balancer, _| {
+                    balancer.note(&cx.observed, &cx.newest.state, cx.now);
+                });
+                self.guard.run(cx, exchange, |guard, exchange| guard.check(&seen, cx, exchange));
             }
-            Job::Guard => self.guard.resume(reply, exchange),
-            Job::Balancer => self.balancer.resume(reply, cx.now),
+            Job::Guard => {
+                self.guard.run(cx, exchange, |guard, exchange| guard.resume(reply, exchange))
+            }
+            Job::Balancer => {
+                self.balancer.run(cx, exchange, |balancer, _| balancer.resume(reply, cx.now))
+            }
         }
     }
 
@@ -166,7 +175,7 @@ impl Controller {
         let stuck = cx.observed.waits.stuck(cx.balancer.patience().silence, cx.now);
         exchange.record(Metric::StuckOperations(stuck));
         self.reports.begin_if_due(cx, exchange);
-        self.balancer.review(cx, exchange);
+        self.balancer.run(cx, exchange, |balancer, exchange| balancer.review(cx, exchange));
     }
 }
 

@@ -24,6 +24,7 @@ mod drain;
 mod error;
 mod exchange;
 mod guard;
+mod isolated;
 mod leaderless;
 mod merge;
 mod migrate;

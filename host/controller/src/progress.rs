@@ -16,6 +16,7 @@ use crate::{
     call::Call,
     context::Context,
     exchange::{Ask, Exchange, Job, Metric, Reply},
+    isolated::PAUSE_AFTER_PANIC,
     leaderless,
 };
 
@@ -23,8 +24,6 @@ use crate::{
 const PAUSE: Duration = Duration::from_millis(50);
 /// The least time between two notes of what an operation waits for.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
-/// The pause of an operation whose step has panicked.
-const PAUSE_AFTER_PANIC: Duration = Duration::from_secs(5);
 
 pub(crate) struct Progress {
     id: u64,
