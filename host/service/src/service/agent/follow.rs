@@ -9,10 +9,7 @@ use std::{
 
 use raft_kv_controller::{ChangeOutcome, MERGE_WITHIN};
 use raft_lite::GroupId;
-use tokio::{
-    task::spawn_blocking,
-    time::{sleep, timeout},
-};
+use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
     NodeAgent,
@@ -93,13 +90,7 @@ impl NodeAgent {
             self.announce(&copy, &mut walk).await;
             self.end_retired(&copy, &mut walk).await;
             self.remove_orphans(&copy, &mut walk);
-            let look_again = async {
-                tokio::select! {
-                    changed = copies.changed() => changed.is_ok(),
-                    changed = records.changed() => changed.is_ok(),
-                }
-            };
-            if let Ok(false) = timeout(walk.pause(), look_again).await {
+            if !walk.wait_for_either(&mut copies, &mut records).await {
                 return;
             }
         }
@@ -215,7 +206,7 @@ impl NodeAgent {
             let ending = late.iter().map(|record| self.end_merge(&copy, record));
             futures::future::join_all(ending).await;
             // The copy matters only to shards that are pending, so its changes need not wake this task.
-            if let Ok(Err(_)) = timeout(walk.pause(), records.changed()).await {
+            if !walk.wait_for(&mut records).await {
                 return;
             }
         }

@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use tokio::{sync::watch::Receiver, time::timeout};
+
 /// Between two walks while something is pending.
 pub(super) const INTERVAL: Duration = Duration::from_millis(200);
 /// Between two walks while nothing is. Only a safety net: no reaction relies on it.
@@ -30,16 +32,76 @@ impl Walk {
     }
 
     /// The time until the next walk, unless something changes first.
-    pub(super) fn pause(&self) -> Duration {
+    fn pause(&self) -> Duration {
         if self.is_pending { INTERVAL } else { IDLE_INTERVAL }
+    }
+
+    /// Waits for the next walk: for a change that was not seen yet, or for the end of the pause. Gives
+    /// `false` if the sender is gone, and the task is to end.
+    pub(super) async fn wait_for<T>(&self, changes: &mut Receiver<T>) -> bool {
+        !matches!(timeout(self.pause(), changes.changed()).await, Ok(Err(_)))
+    }
+
+    /// The same for two sources of changes.
+    pub(super) async fn wait_for_either<A, B>(
+        &self,
+        one: &mut Receiver<A>,
+        other: &mut Receiver<B>,
+    ) -> bool {
+        tokio::select! {
+            goes_on = self.wait_for(one) => goes_on,
+            changed = other.changed() => changed.is_ok(),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::{pin::pin, time::Duration};
 
-    use super::Walk;
+    use futures::FutureExt;
+    use tokio::{sync::watch::channel, time::timeout};
+
+    use super::{IDLE_INTERVAL, Walk};
+
+    #[tokio::test]
+    async fn change_of_either_source_causes_one_walk_and_no_change_causes_none() {
+        let ((copy, mut copies), (record, mut records)) = (channel(0), channel(0));
+        let walk = Walk::default();
+        for source in [&copy, &record] {
+            let mut waiting = pin!(walk.wait_for_either(&mut copies, &mut records));
+            assert_eq!(waiting.as_mut().now_or_never(), None);
+            source.send_replace(1);
+            assert_eq!(waiting.now_or_never(), Some(true));
+        }
+        assert_eq!(walk.wait_for_either(&mut copies, &mut records).now_or_never(), None);
+    }
+
+    #[tokio::test]
+    async fn changes_during_a_walk_cause_one_more() {
+        let (record, mut records) = channel(0);
+        record.send_replace(1);
+        record.send_replace(2);
+        let walk = Walk::default();
+        assert_eq!(walk.wait_for(&mut records).now_or_never(), Some(true));
+        assert_eq!(walk.wait_for(&mut records).now_or_never(), None);
+    }
+
+    #[tokio::test]
+    async fn pending_work_causes_a_walk_without_a_change() {
+        let (_record, mut records) = channel(0);
+        let mut walk = Walk::default();
+        walk.note_pending();
+        assert_eq!(timeout(IDLE_INTERVAL / 2, walk.wait_for(&mut records)).await, Ok(true));
+    }
+
+    #[tokio::test]
+    async fn walks_end_when_either_source_is_gone() {
+        let ((_copy, mut open), (_, mut closed)) = (channel(0), channel(0));
+        let walk = Walk::default();
+        assert_eq!(walk.wait_for_either(&mut open, &mut closed).now_or_never(), Some(false));
+        assert_eq!(walk.wait_for_either(&mut closed, &mut open).now_or_never(), Some(false));
+    }
 
     #[test]
     fn walk_that_finds_nothing_is_repeated_after_five_seconds() {
