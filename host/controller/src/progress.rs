@@ -16,6 +16,7 @@ use crate::{
     call::Call,
     context::Context,
     exchange::{Ask, Exchange, Job, Metric, Reply},
+    isolated::PAUSE_AFTER_PANIC,
     leaderless,
 };
 
@@ -23,8 +24,6 @@ use crate::{
 const PAUSE: Duration = Duration::from_millis(50);
 /// The least time between two notes of what an operation waits for.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
-/// The pause of an operation whose step has panicked.
-const PAUSE_AFTER_PANIC: Duration = Duration::from_secs(5);
 
 pub(crate) struct Progress {
     id: u64,
@@ -84,7 +83,7 @@ impl Progress {
                 "a step panicked; it is retried in {PAUSE_AFTER_PANIC:?}"
             );
             exchange.close(Job::Operation(id));
-            exchange.record(Metric::OperationRestarted);
+            exchange.record(Metric::Restarted { job: "operation" });
             let mut progress = Progress::new(id, "restart", cx);
             progress.pause(PAUSE_AFTER_PANIC, cx, exchange);
             Some(progress)
@@ -212,7 +211,11 @@ mod tests {
         assert!(matches!(progress, Some(Progress { id: 7, waiting: Waiting::Pause, .. })));
         assert!(matches!(
             exchange.take_actions()[..],
-            [Action::Call(..), Action::Abandon(_), Action::Record(Metric::OperationRestarted)]
+            [
+                Action::Call(..),
+                Action::Abandon(_),
+                Action::Record(Metric::Restarted { job: "operation" })
+            ]
         ));
         assert_eq!(exchange.first_timer(), Some(instant + PAUSE_AFTER_PANIC));
     }
