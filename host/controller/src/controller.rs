@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_topology::PluginId;
+use raft_kv_topology::{PluginId, meta::OperationId};
 
 use crate::{
     balance::{Balancer, BalancerConfig},
@@ -48,7 +48,7 @@ pub enum Event {
 pub struct Controller {
     cx: Context,
     exchange: Exchange,
-    operations: BTreeMap<u64, Progress>,
+    operations: BTreeMap<OperationId, Progress>,
     reports: Reports,
     guard: Isolated<Guard>,
     balancer: Isolated<Balancer>,

@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, mem::take, time::Instant};
 
 use raft_kv_formats::peer::OrderResponse;
+use raft_kv_topology::meta::OperationId;
 
 use crate::{
     call::{Answer, Call, ChangeOutcome, Look},
@@ -44,7 +45,7 @@ pub struct CallId {
 
 impl CallId {
     /// The operation that the call is made for, if any.
-    pub fn operation(self) -> Option<u64> {
+    pub fn operation(self) -> Option<OperationId> {
         match self.job {
             Job::Operation(id) => Some(id),
             Job::Reports | Job::Guard | Job::Balancer => None,
@@ -55,7 +56,7 @@ impl CallId {
 /// A sequential activity of the controller. Jobs never wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Job {
-    Operation(u64),
+    Operation(OperationId),
     Reports,
     Guard,
     Balancer,

@@ -109,7 +109,7 @@ fn judge(at: &Attempt<'_>, inquiry: Inquiry, survey: &Survey) -> Plan {
     if may_cost_data && !operation.cancelled && survey.is_lost(true) {
         let ends = survey.found().map(|(_, replica)| replica.end_of_indexes());
         let last_index = ends.max().unwrap_or(0) + INDEXES_SKIPPED;
-        let end = EndShard { group: group.0, last_index, deletion: Some(operation.id) };
+        let end = EndShard { group: group.0, last_index, deletion: Some(operation.id.0) };
         let stage = Stage { inquiry, waiting: Waiting::End };
         return ask(Call::TellMeta(Change::EndShard(end))).plan(stage);
     }

@@ -8,8 +8,8 @@ use std::{
 
 use raft_kv_topology::{
     meta::{
-        Activate, ActivateStep, CreateStep, MergeStep, MetaState, Operation, OperationKind,
-        RebuildShardStep, RebuildStep,
+        Activate, ActivateStep, CreateStep, MergeStep, MetaState, Operation, OperationId,
+        OperationKind, RebuildShardStep, RebuildStep,
     },
     node_number,
 };
@@ -41,11 +41,11 @@ struct Mark {
 
 /// The mark of each running operation, and the time of its last change.
 #[derive(Debug, Default)]
-pub(crate) struct Waits(BTreeMap<u64, (Mark, Instant)>);
+pub(crate) struct Waits(BTreeMap<OperationId, (Mark, Instant)>);
 
 impl Waits {
     /// The time since an operation's last progress.
-    pub(crate) fn idle(&self, operation: u64, now: Instant) -> Duration {
+    pub(crate) fn idle(&self, operation: OperationId, now: Instant) -> Duration {
         self.0.get(&operation).map_or(Duration::ZERO, |(_, at)| now.saturating_duration_since(*at))
     }
 

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_topology::meta::{Change, MetaState, Operation, Step};
+use raft_kv_topology::meta::{Change, MetaState, Operation, OperationId, Step};
 
 use crate::{
     attempt::{Attempt, Next, Plan, Then, Verdict},
@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 const NOTE_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Progress {
-    id: u64,
+    id: OperationId,
     /// The step on record, and when this controller first saw it.
     step: (&'static str, Instant),
     /// Meta as the current attempt found it. The operation in it is running.
@@ -50,7 +50,7 @@ enum Waiting {
 }
 
 impl Progress {
-    fn new(id: u64, step: &'static str, cx: &Context) -> Self {
+    fn new(id: OperationId, step: &'static str, cx: &Context) -> Self {
         Progress {
             id,
             step: (step, cx.now),
@@ -72,14 +72,14 @@ impl Progress {
     /// Runs `work` for an operation. If it panics, this operation alone starts again from its record,
     /// after a pause: a defect in one step must not stall the repair of other shards.
     pub(crate) fn isolated(
-        id: u64,
+        id: OperationId,
         cx: &Context,
         exchange: &mut Exchange,
         work: impl FnOnce(&mut Exchange) -> Option<Self>,
     ) -> Option<Self> {
         catch_unwind(AssertUnwindSafe(|| work(exchange))).unwrap_or_else(|_| {
             tracing::error!(
-                operation = id,
+                operation = id.0,
                 "a step panicked; it is retried in {PAUSE_AFTER_PANIC:?}"
             );
             exchange.close(Job::Operation(id));
@@ -106,7 +106,7 @@ impl Progress {
                 plan => Ok(plan),
             },
             Waiting::Note if let Err(error) = reply.one() => {
-                tracing::debug!(operation = self.id, "a step is not noted: {error}");
+                tracing::debug!(operation = self.id.0, "a step is not noted: {error}");
                 self.pause(PAUSE, cx, exchange);
                 return Some(self);
             }
@@ -153,12 +153,12 @@ impl Progress {
             Verdict::Changed(changed) => after = *changed,
             Verdict::Over(outcome, message) => {
                 let (what, how) = (operation.description(), outcome.name());
-                tracing::info!(operation = self.id, "{what}: {how} {message}");
+                tracing::info!(operation = self.id.0, "{what}: {how} {message}");
                 (after.outcome, after.message) = (outcome, message);
             }
             Verdict::Wait(_) if let Some(reason) = hopeless(cx, &self.copy, operation) => {
                 let what = operation.description();
-                tracing::warn!(operation = self.id, "{what}: it is undone: {reason}");
+                tracing::warn!(operation = self.id.0, "{what}: it is undone: {reason}");
                 after.message = format!("it is undone: {reason}");
                 after.fault = Some(reason);
             }
@@ -204,11 +204,14 @@ mod tests {
             unix_ms: 1,
         };
         let mut exchange = Exchange::default();
-        let progress = Progress::isolated(7, &cx, &mut exchange, |exchange| {
-            exchange.call(Job::Operation(7), Call::TellMeta(Change::Cancel(7)));
+        let progress = Progress::isolated(OperationId(7), &cx, &mut exchange, |exchange| {
+            exchange.call(Job::Operation(OperationId(7)), Call::TellMeta(Change::Cancel(7)));
             panic!("on purpose")
         });
-        assert!(matches!(progress, Some(Progress { id: 7, waiting: Waiting::Pause, .. })));
+        assert!(matches!(
+            progress,
+            Some(Progress { id: OperationId(7), waiting: Waiting::Pause, .. })
+        ));
         assert!(matches!(
             exchange.take_actions()[..],
             [

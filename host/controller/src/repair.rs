@@ -123,7 +123,7 @@ mod tests {
     use raft_kv_formats::peer::NodeReport;
     use raft_kv_topology::{
         ShardDescriptor,
-        meta::{NodeEntry, Outcome, Rebuild, RebuildStep},
+        meta::{NodeEntry, OperationId, Outcome, Rebuild, RebuildStep},
         node_number,
     };
     use raft_lite::Membership;
@@ -146,7 +146,7 @@ mod tests {
 
     fn state(groups: u64) -> MetaState {
         MetaState {
-            next_operation: 1,
+            next_operation: OperationId(1),
             next_group: GroupId(groups),
             nodes: NODES.map(|node| (node.to_owned(), NodeEntry::default())).into(),
             shards: (0..groups).map(|group| (GroupId(group), shard(group))).collect(),
@@ -181,7 +181,8 @@ mod tests {
         (format!("shard_{group}"), node.to_owned())
     }
 
-    fn rebuilt(id: u64, ended_ms: u64) -> (u64, Operation) {
+    fn rebuilt(id: u64, ended_ms: u64) -> (OperationId, Operation) {
+        let id = OperationId(id);
         let (shard, node) = ("shard_1".to_owned(), "node3".to_owned());
         let rebuild = Rebuild { shard, group: GroupId(1), node, step: RebuildStep::Expel };
         let operation = Operation::new(id, OperationKind::Rebuild(rebuild), Origin::Operator);

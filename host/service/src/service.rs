@@ -33,7 +33,7 @@ use raft_lite::{MultiRaft, NodeId};
 use crate::{machine::Machine, metrics::Metrics, network::Network, storage::PluginId};
 
 pub use crate::{
-    meta::{Activation, Request as OperationRequest},
+    meta::{Activation, OperationId, Request as OperationRequest},
     metrics::OperationKind,
     storage::SlotRange,
     wasm::MAX_MODULE_BYTES,

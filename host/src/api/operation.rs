@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::audit;
-use crate::service::{AdminFront, OperationRequest, OperationView, Plugin, ServiceError};
+use crate::service::{
+    AdminFront, OperationId, OperationRequest, OperationView, Plugin, ServiceError,
+};
 
 /// How long to wait for an operation's end unless said otherwise.
 pub(super) const DEFAULT_WAIT: Duration = Duration::from_secs(30);
@@ -58,7 +60,7 @@ fn known_by(request_id: u64) -> u64 {
 /// An operation that was begun, as it is at its end, or when the time is up.
 async fn ended(
     admin: &AdminFront,
-    id: u64,
+    id: OperationId,
     within: Duration,
 ) -> Result<OperationView, ServiceError> {
     audit::describe(&format!("operation {id}"));
@@ -72,7 +74,7 @@ async fn ended(
 /// Has an operation rolled back; gives it as it is at its end, or when the time is up.
 pub(super) async fn cancel(
     admin: &AdminFront,
-    id: u64,
+    id: OperationId,
     within: Duration,
 ) -> Result<OperationView, ServiceError> {
     audit::describe(&format!("operation {id}"));

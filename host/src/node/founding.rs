@@ -16,7 +16,7 @@ use crate::{
     machine::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id},
     meta::{
         FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState, NodeEntry,
-        PluginEntry, REPLICAS,
+        OperationId, PluginEntry, REPLICAS,
     },
     network::{Born, Founding, Introduction, Member, find_cluster},
     service::describe_plugin,
@@ -313,7 +313,7 @@ pub(super) fn first_state(
         version: 1,
         slots: identity.slots,
         next_group: GroupId(u64::from(identity.shards) + 1),
-        next_operation: 1,
+        next_operation: OperationId(1),
         balancer: true,
         nodes: identity.members.iter().map(node).collect(),
         shards: records.iter().map(|shard| (shard.group, shard.clone())).collect(),

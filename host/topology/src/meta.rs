@@ -38,7 +38,7 @@ pub use command::{
 };
 pub use kinds::*;
 pub use node::{FolderId, NodeEntry};
-pub use operation::{Operation, Origin, Outcome};
+pub use operation::{Operation, OperationId, Origin, Outcome};
 pub use plugin::{PluginDescription, PluginEntry};
 pub use state::{EPOCHS_SKIPPED, MetaState};
 pub use stored::{StoredOperation, StoredOrigin, StoredRequest, StoredSwitch};

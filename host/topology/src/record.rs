@@ -13,7 +13,10 @@ use raft_lite::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::slots::{Slot, SlotRange};
+use crate::{
+    meta::OperationId,
+    slots::{Slot, SlotRange},
+};
 
 /// A plugin module's name: the SHA-256 of its bytes.
 pub type PluginId = [u8; 32];
@@ -155,13 +158,13 @@ pub struct MergeId(pub u64);
 
 impl MergeId {
     /// The number of an attempt to merge the next shard after so many, all within one operation.
-    pub fn new(operation: u64, merged: u64, attempt: u64) -> Self {
-        MergeId(operation << 32 | (merged & 0xff_ffff) << 8 | attempt & 0xff)
+    pub fn new(operation: OperationId, merged: u64, attempt: u64) -> Self {
+        MergeId(operation.0 << 32 | (merged & 0xff_ffff) << 8 | attempt & 0xff)
     }
 
     /// The operation that it is part of.
-    pub fn operation(self) -> u64 {
-        self.0 >> 32
+    pub fn operation(self) -> OperationId {
+        OperationId(self.0 >> 32)
     }
 }
 

@@ -50,7 +50,7 @@ use std::{
 
 use raft_kv_topology::{
     ShardDescriptor, Slot, SlotRange, first_replica,
-    meta::{Change, FolderId, MetaError, MetaReply, MetaState, NodeEntry},
+    meta::{Change, FolderId, MetaError, MetaReply, MetaState, NodeEntry, OperationId},
     node_number,
 };
 use raft_lite::{Config, Epoch, GroupId, Index, LogStore, Membership, NodeId, ReplicaId};
@@ -183,7 +183,7 @@ fn first_meta(nodes: u64, slots: u32, records: &[ShardDescriptor]) -> MetaState 
         version: 1,
         slots,
         next_group: GroupId(records.len() as u64 + 1),
-        next_operation: 1,
+        next_operation: OperationId(1),
         nodes: (1..=nodes).map(entry).collect(),
         shards: records.iter().map(|record| (record.group, record.clone())).collect(),
         ..MetaState::default()

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use raft_kv_topology::{
     MergeId, Phase, ShardChange, ShardDescriptor,
     meta::{
-        Begin, Change, CreateRequest, DeleteRequest, Merge, MergeRequest, Operation, OperationKind,
-        Origin, Request, SplitRequest,
+        Begin, Change, CreateRequest, DeleteRequest, Merge, MergeRequest, Operation, OperationId,
+        OperationKind, Origin, Request, SplitRequest,
     },
     node_number,
 };
@@ -41,7 +41,7 @@ pub(crate) fn attend(sim: &mut Sim) {
     }
     let (id, group) = *pick(&mut sim.rng, &running);
     if sim.chance(sim.climate.control_cancels) {
-        sim.tell_meta(Change::Cancel(id)).unwrap();
+        sim.tell_meta(Change::Cancel(id.0)).unwrap();
     }
     // The storm adds learners without an operation, and the controller would wait for them for ever.
     if let Some(group) = group {
@@ -113,7 +113,11 @@ impl Sim {
     }
 
     /// What a merge that is over asked for, with the number that it had then.
-    fn changes_of_merge(&self, operation: u64, merging: &Merge) -> Vec<(GroupId, ShardChange)> {
+    fn changes_of_merge(
+        &self,
+        operation: OperationId,
+        merging: &Merge,
+    ) -> Vec<(GroupId, ShardChange)> {
         let (merge, target) = (MergeId::new(operation, 0, merging.attempt), merging.target);
         let nodes = self.meta.shards.get(&target).map(nodes_of).unwrap_or_default();
         let mut changes = vec![(target, ShardChange::Prepare { merge, nodes: nodes.clone() })];

@@ -5,7 +5,10 @@ use prost::Message;
 use raft_kv_topology::{
     ApplyState, Changed, Frozen, MergeId, Phase, ShardChange, ShardDescriptor, ShardRecord, Slot,
     SlotRange, Surroundings, count,
-    meta::{Begin, Change, FolderId, MetaState, NodeEntry, Observe, StoredOrigin, StoredRequest},
+    meta::{
+        Begin, Change, FolderId, MetaState, NodeEntry, Observe, OperationId, StoredOrigin,
+        StoredRequest,
+    },
     node_number, overlap,
 };
 use raft_lite::{Epoch, GroupId, Index, Membership, MembershipChange, NewReplica, ReplicaId};
@@ -146,7 +149,7 @@ pub(crate) fn members_seeds() -> Seeds {
 pub(crate) fn meta(input: &[u8]) {
     let recode = |bytes: &[u8]| Some(MetaState::decode(bytes).ok()?.encode());
     let counters =
-        |it: &MetaState| [it.version, it.next_group.0, it.next_operation, it.last_epoch.0];
+        |it: &MetaState| [it.version, it.next_group.0, it.next_operation.0, it.last_epoch.0];
     let mut parts = parts(input);
     let Some(Ok(mut state)) = parts.next().map(MetaState::decode) else { return };
     for (now_ms, command) in (1..).zip(parts) {
@@ -174,7 +177,7 @@ pub(crate) fn meta_seeds() -> Seeds {
     let idle = MetaState {
         slots: 32,
         next_group: GroupId(3),
-        next_operation: 1,
+        next_operation: OperationId(1),
         nodes: ["node1", "node2", "node3"].map(node).into(),
         shards: [serving(1, 0), serving(2, 10)].map(|record| (record.group, record.shard)).into(),
         ..MetaState::default()

@@ -19,8 +19,8 @@ use raft_kv_topology::{
     ShardDescriptor, ShardRecord, Slot, SlotRange,
     meta::{
         Begin, Change, EndShard, FolderId, HavePlugin, MetaState, NodeEntry, Observe, Operation,
-        OperationKind, Origin, PluginDescription, PluginEntry, PutNode, PutPlugin, Split, Step,
-        StoredOperation, StoredOrigin, StoredRequest, StoredSwitch,
+        OperationId, OperationKind, Origin, PluginDescription, PluginEntry, PutNode, PutPlugin,
+        Split, Step, StoredOperation, StoredOrigin, StoredRequest, StoredSwitch,
     },
     node_number,
 };
@@ -282,18 +282,19 @@ fn meta() -> MetaState {
         child: GroupId(8),
         slots: vec![SlotRange { start: Slot(4), end: Slot(5) }],
     };
+    let operation = Operation::new(OperationId(1), OperationKind::Split(split), Origin::Operator);
     MetaState {
         version: 5,
         slots: 64,
         next_group: GroupId(9),
-        next_operation: 2,
+        next_operation: OperationId(2),
         balancer: false,
         nodes: [("node1".to_owned(), node)].into(),
         shards: [(GroupId(7), record().shard)].into(),
         unborn: [GroupId(8)].into(),
         last_index: 10,
         last_epoch: Epoch(11),
-        operations: [(1, Operation::new(1, OperationKind::Split(split), Origin::Operator))].into(),
+        operations: [(operation.id, operation)].into(),
         plugins: [(plugin.id(), plugin)].into(),
         split_off: [(GroupId(8), GroupId(7))].into(),
     }

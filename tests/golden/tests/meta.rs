@@ -11,8 +11,8 @@ use raft_kv_topology::{
     ShardDescriptor, Slot, SlotRange,
     meta::{
         Begin, Change, CreateRequest, CreateStep, DeleteRequest, EndShard, MergeRequest, MergeStep,
-        MetaState, NodeEntry, Observe, Operation, OperationKind, Origin, Outcome, PutNode, Request,
-        SplitRequest, Step,
+        MetaState, NodeEntry, Observe, Operation, OperationId, OperationKind, Origin, Outcome,
+        PutNode, Request, SplitRequest, Step,
     },
 };
 use raft_lite::{Epoch, GroupId};
@@ -108,7 +108,7 @@ impl Cluster {
         Cluster(MetaState {
             slots: 10,
             next_group: GroupId(3),
-            next_operation: 1,
+            next_operation: OperationId(1),
             nodes: ["a", "b", "c"].map(node).into(),
             shards: shards.map(|shard| (shard.group, shard)).into(),
             ..MetaState::default()
@@ -121,7 +121,7 @@ impl Cluster {
         after: Option<u64>,
         change: impl FnOnce(&mut Operation),
     ) -> Result<Change, String> {
-        let found = self.0.operations.get(&id).ok_or("there is no such operation")?;
+        let found = self.0.operations.get(&OperationId(id)).ok_or("there is no such operation")?;
         let mut operation = found.clone();
         change(&mut operation);
         Ok(Change::Step(Step { after: after.unwrap_or(found.steps), ..Step::to(&operation) }))
@@ -152,7 +152,8 @@ impl Cluster {
             }
             Command::Cancel { operation } => Change::Cancel(*operation),
             Command::Step { operation, to, after } => {
-                let found = self.0.operations.get(operation).ok_or("there is no such operation")?;
+                let found = self.0.operations.get(&OperationId(*operation));
+                let found = found.ok_or("there is no such operation")?;
                 let kind = at_step(found.kind.clone(), to).ok_or("there is no such step")?;
                 self.step(*operation, *after, |operation| operation.kind = kind)?
             }

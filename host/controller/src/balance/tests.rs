@@ -4,7 +4,7 @@ use raft_kv_formats::peer::{NodeReport, ReplicaReport};
 use raft_kv_topology::{
     Slot, SlotRange,
     meta::{
-        META_GROUP, META_NAME, NodeEntry, OperationKind, Outcome, RebuildRequest,
+        META_GROUP, META_NAME, NodeEntry, OperationId, OperationKind, Outcome, RebuildRequest,
         RebuildShardRequest, RebuildShardStep, RebuildStep, RemoveNodeRequest, SplitRequest,
     },
     node_number, without,
@@ -70,7 +70,7 @@ impl Scene {
         let copy = MetaState {
             slots: 8 * shards.len() as u32,
             next_group: GroupId(shards.len() as u64 + 1),
-            next_operation: 1,
+            next_operation: OperationId(1),
             balancer: true,
             nodes: (1..=nodes).map(|n| (node(n), NodeEntry::default())).collect(),
             shards,
@@ -168,13 +168,13 @@ impl Scene {
     }
 
     /// An operation is under way.
-    fn begin(&mut self, request: Request, origin: Origin) -> u64 {
+    fn begin(&mut self, request: Request, origin: Origin) -> OperationId {
         let begin = Begin::new(request, 0, &origin);
         let reply = self.copy.apply(&Change::Begin(begin).to_bytes(), 0).checked();
-        reply.unwrap().operation
+        reply.unwrap().begun()
     }
 
-    fn hopeless(&self, operation: u64) -> Option<String> {
+    fn hopeless(&self, operation: OperationId) -> Option<String> {
         let operation = &self.copy.operations[&operation];
         self.observed.hopeless(&self.copy, operation, self.balancer.config.patience(), self.now)
     }

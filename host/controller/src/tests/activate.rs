@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     PluginId,
-    meta::{Activation, Canary, Outcome, Request, RollBackRequest},
+    meta::{Activation, Canary, OperationId, Outcome, Request, RollBackRequest},
 };
 
 use super::{
@@ -15,7 +15,7 @@ const SHARDS: [&str; 2] = ["shard_0", "shard_1"];
 const CANARY_MS: u64 = 200;
 
 /// Activates the new plugin on both shards. `canary` may be empty.
-fn begin(canary: &str) -> (Harness, u64) {
+fn begin(canary: &str) -> (Harness, OperationId) {
     let mut harness = Harness::new(3, 2);
     harness.cluster().add_plugin(NEW_PLUGIN, "2");
     let canary = (!canary.is_empty()).then(|| Canary { shard: canary.into(), watch_ms: CANARY_MS });

@@ -17,7 +17,7 @@ use raft_kv_topology::{
     Surroundings, first_replica,
     meta::{
         Change, FolderId, HavePlugin, META_GROUP, META_NAME, MetaError, MetaReply, MetaState,
-        NodeEntry, PluginDescription, PutPlugin, REPLICAS,
+        NodeEntry, OperationId, PluginDescription, PutPlugin, REPLICAS,
     },
     node_number, refound,
 };
@@ -114,7 +114,7 @@ impl Cluster {
             version: 1,
             slots: shards * SHARD_SLOTS,
             next_group: GroupId(u64::from(shards) + 1),
-            next_operation: 1,
+            next_operation: OperationId(1),
             nodes: (1..=nodes).map(entry).collect(),
             ..MetaState::default()
         };

@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     count,
-    meta::{CreateRequest, DeleteRequest, Operation, Outcome, Request},
+    meta::{CreateRequest, DeleteRequest, Operation, OperationId, Outcome, Request},
 };
 
 use super::{
@@ -12,7 +12,7 @@ use super::{
 
 const NODES: [&str; 3] = ["node2", "node3", "node4"];
 
-fn begin(mut harness: Harness) -> (Harness, u64) {
+fn begin(mut harness: Harness) -> (Harness, OperationId) {
     let nodes = NODES.map(str::to_owned).to_vec();
     let request = Request::Create(CreateRequest { shard: "new".into(), nodes });
     let id = harness.begin(request);

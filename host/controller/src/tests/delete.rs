@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     count,
-    meta::{DeleteRequest, Outcome, Request},
+    meta::{DeleteRequest, OperationId, Outcome, Request},
 };
 
 use super::{
@@ -17,7 +17,7 @@ enum Case {
     WithDataByForce,
 }
 
-fn begin(case: Case) -> (Harness, u64) {
+fn begin(case: Case) -> (Harness, OperationId) {
     let mut harness = Harness::new(3, 2);
     harness.cluster().named_mut("shard_1").has_data = case != Case::Empty;
     let request = Request::Delete(DeleteRequest {

@@ -1,11 +1,11 @@
 //! Removals of nodes under faults.
 
-use raft_kv_topology::meta::{Outcome, RemoveNodeRequest, Request};
+use raft_kv_topology::meta::{OperationId, Outcome, RemoveNodeRequest, Request};
 
 use super::harness::{Harness, is_done, sweep};
 
 /// Removes `node1`, which leads meta and the shard.
-fn begin(nodes: u64) -> (Harness, u64) {
+fn begin(nodes: u64) -> (Harness, OperationId) {
     let mut harness = Harness::new(nodes, 1);
     let id = harness.begin(Request::RemoveNode(RemoveNodeRequest { node: "node1".into() }));
     (harness, id)

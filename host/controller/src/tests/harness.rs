@@ -6,7 +6,7 @@ use std::{
 };
 
 use raft_kv_topology::meta::{
-    Begin, Change, MoveRequest, Movement, Operation, Origin, Outcome, Request,
+    Begin, Change, MoveRequest, Movement, Operation, OperationId, Origin, Outcome, Request,
 };
 
 use super::{
@@ -43,13 +43,13 @@ impl Harness {
     }
 
     /// Begins an operation as an operator does; gives its id.
-    pub(super) fn begin(&mut self, request: Request) -> u64 {
+    pub(super) fn begin(&mut self, request: Request) -> OperationId {
         let begin = Begin::new(request, 0, &Origin::Operator);
-        self.cluster().tell_meta(Change::Begin(begin)).unwrap().operation
+        self.cluster().tell_meta(Change::Begin(begin)).unwrap().begun()
     }
 
-    pub(super) fn cancel(&mut self, id: u64) {
-        self.cluster().tell_meta(Change::Cancel(id)).unwrap();
+    pub(super) fn cancel(&mut self, id: OperationId) {
+        self.cluster().tell_meta(Change::Cancel(id.0)).unwrap();
     }
 
     /// Has a call meet a fault: the next one if `skipped` is 0. The periodic reports count as calls.
@@ -82,7 +82,7 @@ impl Harness {
     }
 
     /// Lets time pass until an operation has ended; gives its record.
-    pub(super) fn finish(&mut self, id: u64) -> Operation {
+    pub(super) fn finish(&mut self, id: OperationId) -> Operation {
         self.run_until("the operation's end", |cluster| !cluster.meta.operations[&id].is_running());
         self.cluster().meta.operations[&id].clone()
     }
@@ -97,7 +97,7 @@ impl Harness {
     }
 
     /// Lets time pass until an operation has ended and the cluster has settled. Checks the outcome.
-    pub(super) fn end_as(&mut self, id: u64, outcome: Outcome) {
+    pub(super) fn end_as(&mut self, id: OperationId, outcome: Outcome) {
         let operation = self.finish(id);
         assert_eq!(operation.outcome, outcome, "{operation:?}");
         self.settle();
@@ -150,7 +150,7 @@ impl Harness {
 /// `begin` makes a cluster and begins the operation. `check` is given the settled cluster, the ended
 /// operation and the fault. The last line that a failed test prints names the case.
 pub(super) fn sweep(
-    begin: impl Fn() -> (Harness, u64),
+    begin: impl Fn() -> (Harness, OperationId),
     check: impl Fn(&Cluster, &Operation, Option<Fault>),
 ) {
     let run = |case: Option<(usize, Fault)>| {
@@ -175,7 +175,10 @@ pub(super) fn sweep(
 }
 
 /// Runs an operation until the first call that contains `words` has failed. That call arrives later.
-pub(super) fn with_late_call(begin: impl Fn() -> (Harness, u64), words: &str) -> (Harness, u64) {
+pub(super) fn with_late_call(
+    begin: impl Fn() -> (Harness, OperationId),
+    words: &str,
+) -> (Harness, OperationId) {
     let (mut rehearsal, id) = begin();
     let before = rehearsal.calls().len();
     rehearsal.finish(id);

@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     Phase,
-    meta::{MergeRequest, MergeStep, Operation, OperationKind, Outcome, Request},
+    meta::{MergeRequest, MergeStep, Operation, OperationId, OperationKind, Outcome, Request},
 };
 
 use super::{
@@ -11,7 +11,7 @@ use super::{
 };
 
 /// Merges `shard_0`, which has data and is on the first three nodes, into `shard_1` on these nodes.
-fn begin_into(nodes: &[&str]) -> (Harness, u64) {
+fn begin_into(nodes: &[&str]) -> (Harness, OperationId) {
     let mut harness = Harness::new(4, 2);
     harness.cluster().place("shard_1", nodes);
     harness.cluster().named_mut("shard_0").has_data = true;
@@ -21,7 +21,7 @@ fn begin_into(nodes: &[&str]) -> (Harness, u64) {
     (harness, id)
 }
 
-fn begin() -> (Harness, u64) {
+fn begin() -> (Harness, OperationId) {
     begin_into(&["node1", "node2", "node3"])
 }
 

@@ -1,6 +1,6 @@
 //! Moves of a replica from one node to another, under faults.
 
-use raft_kv_topology::meta::{Change, Movement, Outcome};
+use raft_kv_topology::meta::{Change, Movement, OperationId, Outcome};
 
 use super::harness::{Harness, is_done, moving, sweep, with_late_call};
 
@@ -8,7 +8,7 @@ const BEFORE: [&str; 3] = ["node1", "node2", "node3"];
 const AFTER: [&str; 3] = ["node2", "node3", "node4"];
 
 /// Moves the leader of a shard on these nodes from `node1` to `node4`.
-fn begin(nodes: &[&str]) -> (Harness, u64) {
+fn begin(nodes: &[&str]) -> (Harness, OperationId) {
     let mut harness = Harness::new(4, 1);
     harness.cluster().place("shard_0", nodes);
     let request = moving(Movement::Migrate { from: "node1".into(), to: "node4".into() });

@@ -84,7 +84,7 @@ fn work_beside(broken: Job, name: &str) -> [bool; 2] {
     let mut run = Run::new(cluster);
     run.minute(Some(broken));
     let (done, restarts) = (work(&run.world.cluster), run.restarts.len());
-    assert_eq!(run.world.cluster.meta.operations[&split.operation].outcome, Outcome::Done);
+    assert_eq!(run.world.cluster.meta.operations[&split.begun()].outcome, Outcome::Done);
     assert!((2..=12).contains(&restarts), "{restarts} restarts in a minute");
 
     run.minute(None);

@@ -1,6 +1,6 @@
 //! Rebuilds of a replica from the others, under faults.
 
-use raft_kv_topology::meta::{Outcome, RebuildRequest, Request};
+use raft_kv_topology::meta::{OperationId, Outcome, RebuildRequest, Request};
 
 use super::{
     cluster::Cluster,
@@ -13,7 +13,7 @@ fn with_halted_replica() -> Harness {
     harness
 }
 
-fn begin() -> (Harness, u64) {
+fn begin() -> (Harness, OperationId) {
     let mut harness = with_halted_replica();
     let id = harness
         .begin(Request::Rebuild(RebuildRequest { shard: "shard_0".into(), node: "node3".into() }));

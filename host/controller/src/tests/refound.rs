@@ -1,6 +1,6 @@
 //! Rebuilds of a shard from one of its replicas, under faults.
 
-use raft_kv_topology::meta::{Outcome, RebuildShardRequest, Request};
+use raft_kv_topology::meta::{OperationId, Outcome, RebuildShardRequest, Request};
 use raft_lite::GroupId;
 
 use super::{
@@ -12,7 +12,7 @@ use super::{
 const OLD: GroupId = GroupId(1);
 
 /// With force: otherwise one node that does not answer rolls the rebuild back.
-fn begin(halted: &[&str]) -> (Harness, u64) {
+fn begin(halted: &[&str]) -> (Harness, OperationId) {
     let mut harness = Harness::new(3, 1);
     harness.cluster().named_mut("shard_0").has_data = true;
     for node in halted {

@@ -1,19 +1,19 @@
 //! Additions and removals of a replica, under faults.
 
-use raft_kv_topology::meta::{Movement, Outcome};
+use raft_kv_topology::meta::{Movement, OperationId, Outcome};
 
 use super::harness::{Harness, is_done, moving, sweep, with_late_call};
 
 const NODES: [&str; 4] = ["node1", "node2", "node3", "node4"];
 
-fn begin_addition() -> (Harness, u64) {
+fn begin_addition() -> (Harness, OperationId) {
     let mut harness = Harness::new(4, 1);
     let id = harness.begin(moving(Movement::Add { to: "node4".into() }));
     (harness, id)
 }
 
 /// Removes the leader's replica.
-fn begin_removal() -> (Harness, u64) {
+fn begin_removal() -> (Harness, OperationId) {
     let mut harness = Harness::new(3, 1);
     let id = harness.begin(moving(Movement::Remove { from: "node1".into() }));
     (harness, id)

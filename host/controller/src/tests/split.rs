@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     count,
-    meta::{Outcome, Request, SplitRequest},
+    meta::{OperationId, Outcome, Request, SplitRequest},
 };
 
 use super::{
@@ -10,7 +10,7 @@ use super::{
     harness::{Harness, is_done, sweep, with_late_call},
 };
 
-fn begin() -> (Harness, u64) {
+fn begin() -> (Harness, OperationId) {
     let mut harness = Harness::new(3, 1);
     let id = harness
         .begin(Request::Split(SplitRequest { shard: "shard_0".into(), new_shard: "half".into() }));

@@ -136,7 +136,7 @@ impl World {
             Some(Fault::Deposed) => self.term += 1,
             Some(Fault::Cancelled) => {
                 let running = self.cluster.meta.operations.values().filter(|o| o.is_running());
-                let ids: Vec<u64> = running.map(|operation| operation.id).collect();
+                let ids: Vec<u64> = running.map(|operation| operation.id.0).collect();
                 for id in ids {
                     self.cluster.tell_meta(Change::Cancel(id)).unwrap();
                 }

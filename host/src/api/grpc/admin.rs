@@ -22,7 +22,9 @@ use super::{
 };
 use crate::{
     meta::{RebuildShardRequest, RollBackRequest},
-    service::{AdminFront, MAX_MODULE_BYTES, OperationRequest, TimeChange, with_deadline},
+    service::{
+        AdminFront, MAX_MODULE_BYTES, OperationId, OperationRequest, TimeChange, with_deadline,
+    },
 };
 
 /// Bytes of a request: a module, and room for the other fields.
@@ -229,7 +231,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::OperationResponse> {
         let v1::OperationRequest { id, timeout_ms } = request.into_inner();
         let within = Duration::from_millis(timeout_ms).min(LONGEST_WAIT);
-        let operation = self.admin.find_operation(id, within).await;
+        let operation = self.admin.find_operation(OperationId(id), within).await;
         operation.map(wire::operation).map(answer).map_err(status_of)
     }
 
@@ -238,7 +240,7 @@ impl Admin for AdminApi {
         request: Request<v1::OperationRequest>,
     ) -> Answer<v1::OperationResponse> {
         let v1::OperationRequest { id, timeout_ms } = request.into_inner();
-        let operation = operation::cancel(&self.admin, id, wait(timeout_ms)).await;
+        let operation = operation::cancel(&self.admin, OperationId(id), wait(timeout_ms)).await;
         operation.map(wire::operation).map(answer).map_err(status_of)
     }
 

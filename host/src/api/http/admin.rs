@@ -28,8 +28,8 @@ use super::{
 use crate::{
     meta::RebuildShardRequest,
     service::{
-        AdminFront, ClusterView, NodeView, OperationRequest, OperationView, ServiceError,
-        ShardView, TimeChange,
+        AdminFront, ClusterView, NodeView, OperationId, OperationRequest, OperationView,
+        ServiceError, ShardView, TimeChange,
     },
 };
 use answer::{NodeList, OperationList, RebuildAnswer, ShardList, Transferred, Transferring};
@@ -238,7 +238,7 @@ async fn operations(State(admin): AtAdmin) -> Answer {
     responses((status = 200, body = OperationView))
 )]
 async fn operation(State(admin): AtAdmin, InPath(id): InPath<u64>, Wait(within): Wait) -> Answer {
-    let operation = admin.find_operation(id, within.unwrap_or(Duration::ZERO)).await?;
+    let operation = admin.find_operation(OperationId(id), within.unwrap_or(Duration::ZERO)).await?;
     Ok(Json(operation).into_response())
 }
 
@@ -253,7 +253,8 @@ async fn cancel_operation(
     InPath(id): InPath<u64>,
     Wait(within): Wait,
 ) -> Answer {
-    let operation = operation::cancel(&admin, id, within.unwrap_or(DEFAULT_WAIT)).await?;
+    let operation =
+        operation::cancel(&admin, OperationId(id), within.unwrap_or(DEFAULT_WAIT)).await?;
     Ok(with_status(operation))
 }
 

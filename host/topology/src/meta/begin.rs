@@ -1,7 +1,9 @@
 //! How operations begin: what was asked for is checked against what there is, and the
 //! numbers of what comes to be are given. The checks here are those that several kinds share.
 
-use super::{Begin, META_GROUP, META_NAME, MetaError, MetaState, Operation, OperationKind};
+use super::{
+    Begin, META_GROUP, META_NAME, MetaError, MetaState, Operation, OperationId, OperationKind,
+};
 use crate::{ShardDescriptor, SlotRange, count, split_at};
 
 /// Names that mean something else where shards are named.
@@ -45,7 +47,11 @@ pub fn check_node_id(id: &str) -> Result<(), String> {
 }
 
 /// Puts an operation on record; gives its number.
-pub(super) fn begin(state: &mut MetaState, begin: Begin, now_ms: u64) -> Result<u64, MetaError> {
+pub(super) fn begin(
+    state: &mut MetaState,
+    begin: Begin,
+    now_ms: u64,
+) -> Result<OperationId, MetaError> {
     let Some(request) = begin.request.read() else {
         return invalid("request", "it asks for nothing".to_owned());
     };
@@ -74,7 +80,7 @@ pub(super) fn begin(state: &mut MetaState, begin: Begin, now_ms: u64) -> Result<
         }
         _ => {}
     }
-    state.next_operation = id.saturating_add(1);
+    state.next_operation = OperationId(id.0.saturating_add(1));
     state.operations.insert(id, operation);
     Ok(id)
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     kinds::Request,
-    operation::{Operation, Origin},
+    operation::{Operation, OperationId, Origin},
     plugin::PluginDescription,
     stored::{StoredOperation, StoredOrigin, StoredRequest},
 };
@@ -248,6 +248,11 @@ impl Change {
 }
 
 impl MetaReply {
+    /// The operation that a [`Begin`] began, or had begun before.
+    pub fn begun(&self) -> OperationId {
+        OperationId(self.operation)
+    }
+
     /// What the answer to a [`PutNode`] says of the folder.
     pub fn folder_noted(&self) -> FolderNoted {
         FolderNoted { fresh_from: self.fresh_from, since: self.version }

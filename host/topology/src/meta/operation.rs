@@ -8,10 +8,20 @@ use raft_lite::GroupId;
 use super::{OperationKind, Request, StoredOperation};
 use crate::{MergeId, SlotRange};
 
+/// The number of an operation. Numbers rise from 1, and none is given twice.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct OperationId(pub u64);
+
+impl fmt::Display for OperationId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.0)
+    }
+}
+
 /// An operation on record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    pub id: u64,
+    pub id: OperationId,
     /// The caller's number for the request, or 0. A request with the same number begins nothing.
     pub request_id: u64,
     pub origin: Origin,
@@ -75,7 +85,7 @@ impl Outcome {
 
 impl Operation {
     /// An operation before its first step, without a request id or a time.
-    pub fn new(id: u64, kind: OperationKind, origin: Origin) -> Self {
+    pub fn new(id: OperationId, kind: OperationKind, origin: Origin) -> Self {
         Operation {
             id,
             request_id: 0,

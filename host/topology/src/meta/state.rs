@@ -12,7 +12,7 @@ use super::{
     command::{Change, EndShard, MetaCommand, MetaError, MetaReply, Observe, Step},
     kinds::{Create, MoveReplica, OperationKind, RebuildShard, RebuildShardStep},
     node::NodeEntry,
-    operation::{Operation, Outcome},
+    operation::{Operation, OperationId, Outcome},
     plugin::PluginEntry,
 };
 use crate::{
@@ -38,7 +38,7 @@ pub struct MetaState {
     /// The number that the next group gets.
     pub next_group: GroupId,
     /// The number that the next operation gets.
-    pub next_operation: u64,
+    pub next_operation: OperationId,
     /// Whether the balancer begins operations by itself.
     pub balancer: bool,
     /// The nodes by their ids.
@@ -53,7 +53,7 @@ pub struct MetaState {
     /// No shard that was deleted, and none that it split off unheard of, had a higher epoch.
     pub last_epoch: Epoch,
     /// Operations under way, and those that ended last.
-    pub operations: BTreeMap<u64, Operation>,
+    pub operations: BTreeMap<OperationId, Operation>,
     /// The plugins that shards may run.
     pub plugins: BTreeMap<PluginId, PluginEntry>,
     /// Shards that the balancer made, and what it split each off.
@@ -98,11 +98,11 @@ impl MetaState {
                     .find(|o| asked.request_id != 0 && o.request_id == asked.request_id);
                 match known.map(|operation| operation.id) {
                     Some(id) => {
-                        operation = id;
+                        operation = id.0;
                         false
                     }
                     None => {
-                        operation = begin(self, asked, now_ms)?;
+                        operation = begin(self, asked, now_ms)?.0;
                         true
                     }
                 }
@@ -117,7 +117,7 @@ impl MetaState {
             Change::EndShard(end) => self.end_shard(end)?,
             Change::Cancel(id) => {
                 let not_found = MetaError::NotFound { what: "operation", name: id.to_string() };
-                let operation = self.operations.get_mut(&id).ok_or(not_found)?;
+                let operation = self.operations.get_mut(&OperationId(id)).ok_or(not_found)?;
                 match operation.outcome {
                     Outcome::Running => !std::mem::replace(&mut operation.cancelled, true),
                     Outcome::RolledBack => false,
@@ -162,7 +162,7 @@ impl MetaState {
     fn end_shard(&mut self, end: EndShard) -> Result<bool, MetaError> {
         let is_wanted =
             |id| self.operations.get(&id).is_some_and(|o| o.is_running() && !o.cancelled);
-        if !end.deletion.is_none_or(is_wanted) {
+        if !end.deletion.map(OperationId).is_none_or(is_wanted) {
             return Err(MetaError::Conflict("the deletion was cancelled".to_owned()));
         }
         let is_higher = end.last_index > self.last_index;

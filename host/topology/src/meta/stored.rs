@@ -10,6 +10,7 @@ use raft_lite::{Epoch, GroupId};
 
 use super::{
     node::{FolderId, NodeEntry},
+    operation::OperationId,
     plugin::PluginEntry,
     state::MetaState,
 };
@@ -89,7 +90,7 @@ impl MetaState {
             version: self.version,
             slots: self.slots,
             next_group: self.next_group.0,
-            next_operation: self.next_operation,
+            next_operation: self.next_operation.0,
             balancer_off: !self.balancer,
             nodes: self.nodes.iter().map(|(id, node)| (id.clone(), StoredNode::of(node))).collect(),
             shards: self.shards.values().map(ShardDescriptor::encode).collect(),
@@ -116,13 +117,13 @@ impl MetaState {
         }
         let mut operations = BTreeMap::new();
         for operation in stored.operations {
-            operations.insert(operation.id, operation.read()?);
+            operations.insert(OperationId(operation.id), operation.read()?);
         }
         Ok(MetaState {
             version: stored.version,
             slots: stored.slots,
             next_group: GroupId(stored.next_group),
-            next_operation: stored.next_operation,
+            next_operation: OperationId(stored.next_operation),
             balancer: !stored.balancer_off,
             nodes: stored.nodes.into_iter().map(|(id, node)| (id, node.into_entry())).collect(),
             shards,

@@ -37,7 +37,7 @@ fn state() -> MetaState {
         version: 1,
         slots: 16,
         next_group: GroupId(3),
-        next_operation: 1,
+        next_operation: OperationId(1),
         nodes: (1..=4).map(node).collect(),
         shards: BTreeMap::from([
             (GroupId(1), record(1, 1, &[(0, 8)])),
@@ -60,8 +60,8 @@ fn end(group: u64) -> Change {
     Change::EndShard(EndShard { group, last_index: 0, deletion: None })
 }
 
-fn begin(state: &mut MetaState, request: Request) -> Result<u64, MetaError> {
-    Ok(tell(state, Change::Begin(Begin::new(request, 0, &Origin::Operator)))?.operation)
+fn begin(state: &mut MetaState, request: Request) -> Result<OperationId, MetaError> {
+    Ok(tell(state, Change::Begin(Begin::new(request, 0, &Origin::Operator)))?.begun())
 }
 
 fn split(shard: &str, new_shard: &str) -> Request {
@@ -98,7 +98,7 @@ macro_rules! fields {
     };
 }
 
-fn first_record(state: &MetaState, id: u64) -> ShardDescriptor {
+fn first_record(state: &MetaState, id: OperationId) -> ShardDescriptor {
     let operation = &state.operations[&id];
     let create = fields!(Create, &operation.kind);
     create.first_record(state, operation.merge(), "node4", Default::default())
@@ -226,8 +226,8 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
 fn a_request_that_is_repeated_begins_one_operation() {
     let mut state = state();
     let begin = Begin::new(split("shard_0", "s"), 5, &Origin::Operator);
-    let first = tell(&mut state, Change::Begin(begin.clone())).unwrap().operation;
-    assert_eq!(tell(&mut state, Change::Begin(begin)).unwrap().operation, first);
+    let first = tell(&mut state, Change::Begin(begin.clone())).unwrap().begun();
+    assert_eq!(tell(&mut state, Change::Begin(begin)).unwrap().begun(), first);
     assert_eq!(state.operations.len(), 1);
 }
 
@@ -252,7 +252,7 @@ fn what_the_balancer_split_is_known_until_it_is_no_more() {
     let mut state = state();
     let mut begin = |shard: &str, new_shard: &str, origin: Origin| {
         let begin = Begin::new(split(shard, new_shard), 0, &origin);
-        let id = tell(&mut state, Change::Begin(begin)).unwrap().operation;
+        let id = tell(&mut state, Change::Begin(begin)).unwrap().begun();
         state.operations.get_mut(&id).unwrap().outcome = Outcome::Done;
     };
     begin("shard_0", "own", Origin::Operator);
@@ -475,7 +475,7 @@ fn a_new_shard_is_opened_by_its_leader_only_once_nobody_else_is_at_it() {
     assert!(!state.is_left_closed(&ShardDescriptor { phase: Phase::Serving, ..record }));
 }
 
-fn undo(state: &mut MetaState, id: u64) {
+fn undo(state: &mut MetaState, id: OperationId) {
     let mut operation = state.operations[&id].clone();
     operation.outcome = Outcome::RolledBack;
     tell(state, Change::Step(Step::to(&operation))).unwrap();
@@ -530,7 +530,7 @@ fn a_merge_is_over_once_its_operation_is_and_later_attempts_have_higher_numbers(
     undo(&mut state, id);
     assert!(state.is_over(second));
     // That of an operation which this node has not heard of is not.
-    assert!(!state.is_over(MergeId::new(id + 1, 0, 0)));
+    assert!(!state.is_over(MergeId::new(OperationId(id.0 + 1), 0, 0)));
 }
 
 #[test]
@@ -593,8 +593,8 @@ fn a_deletion_that_was_cancelled_ends_no_shard_without_a_leader() {
     let mut state = state();
     let delete = delete("shard_0");
     let id = begin(&mut state, delete).unwrap();
-    tell(&mut state, Change::Cancel(id)).unwrap();
-    let late = EndShard { group: 1, last_index: 0, deletion: Some(id) };
+    tell(&mut state, Change::Cancel(id.0)).unwrap();
+    let late = EndShard { group: 1, last_index: 0, deletion: Some(id.0) };
     assert!(tell(&mut state, Change::EndShard(late)).is_err());
     assert!(!state.has_ended(GroupId(1)));
 }
@@ -613,7 +613,7 @@ fn a_replica_that_moves_counts_once_and_at_its_new_node() {
 }
 
 /// Makes a plugin known, and begins to switch a shard to it.
-fn begin_activation(state: &mut MetaState, shard: &str) -> u64 {
+fn begin_activation(state: &mut MetaState, shard: &str) -> OperationId {
     let (plugin, version) = ("p".to_owned(), "1.0.0".to_owned());
     let description = PluginDescription {
         plugin: vec![7; 32].into(),
@@ -693,7 +693,7 @@ fn each_kind_of_operation_and_each_origin_survives_storage() {
         activate.terms.canary = Some(Canary { shard: "shard_1".into(), watch_ms: 3 });
         activate.step = ActivateStep::Watch { until_ms: 9 };
         let begin = Change::Begin(Begin::new(request.clone(), 0, origin));
-        let id = tell(&mut state, begin).unwrap().operation;
+        let id = tell(&mut state, begin).unwrap().begun();
         let operation = &state.operations[&id];
         assert_eq!((operation.kind.request(), &operation.origin), (request, origin));
         assert_eq!(MetaState::decode(&state.encode()), Ok(state));

@@ -56,7 +56,7 @@ fn no_absorb_is_proposed_for_a_source_whose_plugin_changed_meanwhile() {
     let name = |group: GroupId| sim.meta.shards[&group].name.clone();
     let request = Request::Merge(MergeRequest { shard: name(target), sources: vec![name(source)] });
     let begin = Change::Begin(Begin::new(request, 0, &Origin::Operator));
-    let id = sim.tell_meta(begin).unwrap().operation;
+    let id = sim.tell_meta(begin).unwrap().begun();
     sim.await_steps("aligned", |sim| sim.meta.operations[&id].kind.step_name() == "prepare");
     // The controller stands still, and then finds the target prepared.
     sim.climate.control = 0.0;

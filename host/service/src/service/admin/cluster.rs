@@ -18,8 +18,8 @@ use super::{
 };
 use crate::{
     meta::{
-        Begin, Change, CreateRequest, META_GROUP, META_NAME, MetaState, Operation, Origin, PutNode,
-        REPLICAS, RebuildShardRequest, Request, SplitRequest, check_node_id,
+        Begin, Change, CreateRequest, META_GROUP, META_NAME, MetaState, Operation, OperationId,
+        Origin, PutNode, REPLICAS, RebuildShardRequest, Request, SplitRequest, check_node_id,
     },
     service::{ServiceError, agent::survey, caller, plugins::Plugin},
     storage::{Phase, ShardDescriptor, ShardRecord, node_number},
@@ -133,7 +133,7 @@ impl AdminFront {
             bytes: replicas.iter().map(|(_, report)| report.bytes).max().unwrap_or(0),
             applied_index: replicas.iter().map(|(_, r)| r.applied_index).max().unwrap_or(0),
             plugin: self.plugin_of(copy, shard),
-            operation: copy.operation_on(shard.group).map(|operation| operation.id),
+            operation: copy.operation_on(shard.group).map(|operation| operation.id.0),
             failed: replicas.iter().filter_map(failed).collect(),
         }
     }
@@ -155,7 +155,11 @@ impl AdminFront {
     /// # Errors
     /// If what is named does not exist, or it can not be as things are; nothing has changed
     /// then.
-    pub async fn begin(&self, mut request: Request, request_id: u64) -> Result<u64, ServiceError> {
+    pub async fn begin(
+        &self,
+        mut request: Request,
+        request_id: u64,
+    ) -> Result<OperationId, ServiceError> {
         if request.shard() == Some(META_NAME) {
             let message =
                 format!("{META_NAME} keeps the cluster itself, and is looked after by it");
@@ -219,7 +223,7 @@ impl AdminFront {
     /// is near.
     pub async fn await_operation(
         &self,
-        id: u64,
+        id: OperationId,
         within: Duration,
     ) -> Result<OperationView, ServiceError> {
         self.wait_for_operation(id).await;
@@ -237,7 +241,7 @@ impl AdminFront {
     /// soon as this node should have heard of it, whatever `within` is.
     pub async fn find_operation(
         &self,
-        id: u64,
+        id: OperationId,
         within: Duration,
     ) -> Result<OperationView, ServiceError> {
         self.wait_for_operation(id).await;
@@ -249,7 +253,7 @@ impl AdminFront {
 
     /// Waits until this node's copy of the cluster's state is new enough to have an
     /// operation, for a while: it may have been begun by way of another node.
-    async fn wait_for_operation(&self, id: u64) {
+    async fn wait_for_operation(&self, id: OperationId) {
         let mut copy = self.meta.subscribe();
         let knows = copy.wait_for(|copy| id < copy.next_operation);
         // It is not found then.
@@ -257,8 +261,8 @@ impl AdminFront {
     }
 
     /// Cancels an operation where that is safe: it rolls back.
-    pub async fn cancel(&self, id: u64) -> Result<(), ServiceError> {
-        self.router.tell_meta(Change::Cancel(id)).await?;
+    pub async fn cancel(&self, id: OperationId) -> Result<(), ServiceError> {
+        self.router.tell_meta(Change::Cancel(id.0)).await?;
         Ok(())
     }
 
@@ -304,7 +308,7 @@ impl AdminFront {
     }
 }
 
-fn no_operation(id: u64) -> ServiceError {
+fn no_operation(id: OperationId) -> ServiceError {
     ServiceError::NotFound { what: "operation".to_owned(), name: id.to_string() }
 }
 
@@ -328,7 +332,7 @@ pub fn split_request(shard: String, new_shards: &[String]) -> Result<Request, Se
 
 fn operation_view(operation: &Operation) -> OperationView {
     OperationView {
-        id: operation.id,
+        id: operation.id.0,
         kind: operation.kind.request().name().to_owned(),
         description: operation.description(),
         state: operation.outcome.name().to_owned(),

@@ -19,7 +19,7 @@ use super::{PluginKeeper, Refused, view::Plugin};
 use crate::{
     bounds::Bound,
     machine::PluginFileError,
-    meta::{AddPlugin, Begin, Origin, Request},
+    meta::{AddPlugin, Begin, OperationId, Origin, Request},
     service::{CallOptions, ServiceError, admission::timed},
     storage::PluginId,
     wasm::{MAX_MODULE_BYTES, PluginModule},
@@ -59,7 +59,7 @@ impl PluginKeeper {
         &self,
         module: Bytes,
         request_id: u64,
-    ) -> Result<(u64, Plugin), ServiceError> {
+    ) -> Result<(OperationId, Plugin), ServiceError> {
         if module.len() > MAX_MODULE_BYTES {
             let limit = format!("at most {MAX_MODULE_BYTES} bytes");
             let message =

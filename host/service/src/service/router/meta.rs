@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout_at};
 
 use super::RequestRouter;
 use crate::{
-    meta::{Begin, Change, META_GROUP, MetaReply},
+    meta::{Begin, Change, META_GROUP, MetaReply, OperationId},
     service::{ServiceError, caller},
 };
 
@@ -42,7 +42,7 @@ impl RequestRouter {
     pub(in crate::service) async fn begin_in_meta(
         &self,
         begin: Begin,
-    ) -> Result<u64, ServiceError> {
+    ) -> Result<OperationId, ServiceError> {
         let deadline = match begin.request_id {
             0 => Instant::now(),
             _ => self.admission.deadline(caller::options()),
@@ -56,7 +56,7 @@ impl RequestRouter {
                 _ => break,
             }
         }
-        Ok(result?.operation)
+        Ok(result?.begun())
     }
 }
 

@@ -3,7 +3,7 @@
 use super::messages::{StoredOperation, StoredOrigin, StoredRequest};
 use crate::{
     Slot, SlotRange, flattened,
-    meta::{Operation, Origin, Outcome},
+    meta::{Operation, OperationId, Origin, Outcome},
 };
 
 impl StoredRequest {
@@ -17,7 +17,7 @@ impl From<&Operation> for StoredOperation {
     fn from(operation: &Operation) -> Self {
         let kind = &operation.kind;
         let mut stored = StoredOperation {
-            id: operation.id,
+            id: operation.id.0,
             request_id: operation.request_id,
             request: kind.request().into(),
             group: kind.group().map_or(0, |group| group.0),
@@ -51,7 +51,7 @@ impl StoredOperation {
         let kind = self.request.clone().read().and_then(|request| request.read_running(&self));
         let kind = kind.filter(|kind| kind.inner().step().0 == self.step);
         Ok(Operation {
-            id: self.id,
+            id: OperationId(self.id),
             request_id: self.request_id,
             origin: self.origin.read().ok_or_else(invalid)?,
             kind: kind.ok_or_else(invalid)?,
