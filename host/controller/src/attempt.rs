@@ -21,7 +21,7 @@ use crate::{
     call::Call,
     context::Context,
     error::ControlError,
-    exchange::{Ask, Reply},
+    exchange::Ask,
     operations::Stage,
 };
 
