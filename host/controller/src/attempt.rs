@@ -17,13 +17,7 @@ use raft_kv_topology::{
     meta::{MetaState, Operation, OperationKind, Outcome},
 };
 
-use crate::{
-    call::Call,
-    context::Context,
-    error::ControlError,
-    exchange::Ask,
-    operations::Stage,
-};
+use crate::{call::Call, context::Context, error::ControlError, exchange::Ask, operations::Stage};
 
 /// The inputs of an attempt.
 pub(crate) struct Attempt<'a> {

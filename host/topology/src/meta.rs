@@ -19,6 +19,7 @@
 
 mod begin;
 mod command;
+mod feed;
 mod kinds;
 mod node;
 mod operation;
@@ -26,6 +27,7 @@ mod plugin;
 mod request;
 mod state;
 mod stored;
+mod table;
 #[cfg(test)]
 mod tests;
 
@@ -36,12 +38,14 @@ pub use command::{
     Begin, Change, EndShard, FolderNoted, HavePlugin, MetaCommand, MetaError, MetaReply, Observe,
     PutNode, PutPlugin, Step,
 };
+pub use feed::{History, Watcher};
 pub use kinds::*;
 pub use node::{FolderId, NodeEntry};
 pub use operation::{Operation, OperationId, Origin, Outcome};
 pub use plugin::{PluginDescription, PluginEntry};
 pub use state::{EPOCHS_SKIPPED, MetaState};
-pub use stored::{StoredOperation, StoredOrigin, StoredRequest, StoredSwitch};
+pub use stored::{ChangedRows, StoredOperation, StoredOrigin, StoredRequest, StoredSwitch};
+pub use table::Table;
 
 /// The group that keeps this.
 pub const META_GROUP: GroupId = GroupId(0);
