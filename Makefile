@@ -22,7 +22,7 @@ PORT ?= 5001
 export PATH := /usr/lib/ccache:$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster build check lint sim hostile fuzz fmt bench compare plugins clean-data
+.PHONY: help run cluster build check lint sim balancer-scale hostile fuzz fmt bench compare plugins clean-data
 .PHONY: test test-unit test-integration test-doc test-sim test-long test-tools
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
@@ -99,6 +99,13 @@ SIM_FROM ?= 0
 sim: ## Run the simulator from SIM_SEEDS seeds, from SIM_FROM on
 	$(CARGO) build $(SIMULATOR)
 	'$(TARGET_DIR)/release/raft-lite-sim' --seeds $(SIM_SEEDS) --from $(SIM_FROM)
+
+SCALE_NODES ?= 100
+SCALE_SHARDS ?= 100000
+balancer-scale: ## Run the controller on SCALE_NODES simulated nodes with SCALE_SHARDS shards, lose a node, and print figures
+	@scripts/install-deps.sh build
+	RAFTKV_TEST_NODES=$(SCALE_NODES) RAFTKV_TEST_SHARDS=$(SCALE_SHARDS) \
+		$(CARGO) test --release -p raft-kv-controller $(CARGO_FLAGS) --lib -- --ignored --nocapture tests::scale
 
 MINUTES ?= 30
 hostile: ## Run a hostile client beside honest ones on three nodes, for MINUTES minutes

@@ -27,5 +27,6 @@ mod panics;
 mod rebuild;
 mod refound;
 mod replicas;
+mod scale;
 mod split;
 mod world;

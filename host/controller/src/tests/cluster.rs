@@ -148,7 +148,8 @@ impl Cluster {
         self.put(record, nodes.iter().map(|node| (*node).to_owned()).collect());
     }
 
-    fn put(&mut self, mut record: ShardDescriptor, nodes: Vec<String>) {
+    /// Adds a group on these nodes, and puts it on record. Only before the first tick.
+    pub(super) fn put(&mut self, mut record: ShardDescriptor, nodes: Vec<String>) {
         let replicas = (first_replica(record.group).0..).map(ReplicaId);
         let voters = replicas.zip(nodes.iter().map(|node| node_number(node))).collect();
         record.membership = Membership::of_voters(voters);
