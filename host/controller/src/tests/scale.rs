@@ -13,7 +13,9 @@ use std::{
 
 use raft_kv_topology::{
     ShardDescriptor,
-    meta::{Change, META_GROUP, META_REPLICAS, Movement, Observe, OperationKind, Outcome},
+    meta::{
+        Change, META_GROUP, META_REPLICAS, Movement, Observe, OperationId, OperationKind, Outcome,
+    },
 };
 use raft_lite::{Epoch, GroupId, MembershipChange};
 
@@ -61,7 +63,7 @@ struct Run {
     /// The balancer's decisions, by their rule.
     decisions: Vec<&'static str>,
     /// The operations below this id were looked at.
-    checked: u64,
+    checked: OperationId,
     /// The replicas that moves have brought, by group and node.
     brought: BTreeSet<(GroupId, String)>,
     /// The wall time of each review.
@@ -139,7 +141,7 @@ impl Run {
         for operation in meta.operations.values() {
             assert_ne!(operation.outcome, Outcome::RolledBack, "{operation:?}");
         }
-        for (_, operation) in meta.operations.range(self.checked..) {
+        for operation in meta.operations.values().filter(|operation| operation.id >= self.checked) {
             let OperationKind::Move(moved) = &operation.kind else { panic!("{operation:?}") };
             let Movement::Migrate { from, to } = &moved.movement else { panic!("{operation:?}") };
             let is_again = self.brought.contains(&(moved.group, from.clone()));
