@@ -8,14 +8,17 @@ use std::{
 
 use raft_kv_topology::{
     meta::{
-        Activate, ActivateStep, CreateStep, MergeStep, MetaState, Operation, OperationKind,
-        RebuildShardStep, RebuildStep,
+        Activate, ActivateStep, CreateStep, MergeStep, MetaState, Operation, OperationId,
+        OperationKind, RebuildShardStep, RebuildStep,
     },
     node_number,
 };
 use raft_lite::{Epoch, GroupId, ReplicaId};
 
-use crate::{migrate::next_spread, observed::Observed};
+use crate::{
+    observed::Observed,
+    operations::{may_be_given_up, migrate::next_spread},
+};
 
 /// How long an operation may wait.
 #[derive(Clone, Copy, Debug)]
@@ -38,11 +41,11 @@ struct Mark {
 
 /// The mark of each running operation, and the time of its last change.
 #[derive(Debug, Default)]
-pub(crate) struct Waits(BTreeMap<u64, (Mark, Instant)>);
+pub(crate) struct Waits(BTreeMap<OperationId, (Mark, Instant)>);
 
 impl Waits {
     /// The time since an operation's last progress.
-    pub(crate) fn idle(&self, operation: u64, now: Instant) -> Duration {
+    pub(crate) fn idle(&self, operation: OperationId, now: Instant) -> Duration {
         self.0.get(&operation).map_or(Duration::ZERO, |(_, at)| now.saturating_duration_since(*at))
     }
 
@@ -132,24 +135,6 @@ impl Observed {
             let (minutes, reason) = (idle.as_secs() / 60, &operation.message);
             format!("nothing has come of it for {minutes} min: {reason}")
         })
-    }
-}
-
-/// Whether an operation is at a step that the controller may roll back by itself.
-fn may_be_given_up(copy: &MetaState, kind: &OperationKind) -> bool {
-    match kind {
-        OperationKind::Create(create) => create.is_founding() || create.step == CreateStep::Move,
-        OperationKind::Move(_) | OperationKind::Rebuild(_) => true,
-        OperationKind::Merge(merge) => merge.step == MergeStep::Align,
-        // While the new group is being opened, only its node knows whether it has taken writes.
-        OperationKind::RebuildShard(rebuild) => {
-            rebuild.step == RebuildShardStep::Refound || copy.shards.contains_key(&rebuild.child)
-        }
-        OperationKind::Split(_)
-        | OperationKind::Delete(_)
-        | OperationKind::RemoveNode(_)
-        | OperationKind::AddPlugin(_)
-        | OperationKind::Activate(_) => false,
     }
 }
 

@@ -20,6 +20,7 @@
 mod begin;
 mod command;
 mod feed;
+mod kinds;
 mod node;
 mod operation;
 mod plugin;
@@ -32,22 +33,18 @@ mod tests;
 
 use raft_lite::GroupId;
 
-pub use begin::{check_node_id, why_no_merge};
+pub use begin::check_node_id;
 pub use command::{
     Begin, Change, EndShard, FolderNoted, HavePlugin, MetaCommand, MetaError, MetaReply, Observe,
     PutNode, PutPlugin, Step,
 };
 pub use feed::{History, Watcher};
+pub use kinds::*;
 pub use node::{FolderId, NodeEntry};
-pub use operation::{
-    Activate, ActivateStep, AddPlugin, Create, CreateStep, Delete, Direction, Merge, MergeStep,
-    MoveReplica, Operation, OperationKind, Origin, Outcome, Rebuild, RebuildShard,
-    RebuildShardStep, RebuildStep, RemoveNode, RemoveNodeStep, Split, Switch,
-};
+pub use operation::{Operation, OperationId, Origin, Outcome};
 pub use plugin::{PluginDescription, PluginEntry};
-pub use request::{Activation, Canary, Movement, Request};
 pub use state::{EPOCHS_SKIPPED, MetaState};
-pub use stored::{ChangedRows, StoredOperation, StoredRequest, StoredSwitch};
+pub use stored::{ChangedRows, StoredOperation, StoredOrigin, StoredRequest, StoredSwitch};
 pub use table::Table;
 
 /// The group that keeps this.

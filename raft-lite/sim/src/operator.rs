@@ -6,7 +6,10 @@ use std::collections::BTreeSet;
 
 use raft_kv_topology::{
     MergeId, Phase, ShardChange, ShardDescriptor,
-    meta::{Begin, Change, Merge, Operation, OperationKind, Origin, Request},
+    meta::{
+        Begin, Change, CreateRequest, DeleteRequest, Merge, MergeRequest, Operation, OperationId,
+        OperationKind, Origin, Request, SplitRequest,
+    },
     node_number,
 };
 use raft_lite::{GroupId, Index};
@@ -38,7 +41,7 @@ pub(crate) fn attend(sim: &mut Sim) {
     }
     let (id, group) = *pick(&mut sim.rng, &running);
     if sim.chance(sim.climate.control_cancels) {
-        sim.tell_meta(Change::Cancel(id)).unwrap();
+        sim.tell_meta(Change::Cancel(id.0)).unwrap();
     }
     // The storm adds learners without an operation, and the controller would wait for them for ever.
     if let Some(group) = group {
@@ -51,7 +54,7 @@ impl Sim {
     /// then mostly not asked for: some storms would ask in nearly every step.
     fn begin(&mut self, request: Request) {
         let sources = match &request {
-            Request::Merge { sources, .. } => sources.as_slice(),
+            Request::Merge(MergeRequest { sources, .. }) => sources.as_slice(),
             _ => &[],
         };
         let is_busy = sources.iter().map(String::as_str).chain(request.shard()).any(|name| {
@@ -77,7 +80,7 @@ impl Sim {
     pub(crate) fn begin_split(&mut self) {
         let new_shard = format!("s{}", self.meta.next_group);
         if let Some(shard) = self.random_shard().filter(|_| self.has_room()) {
-            self.begin(Request::Split { shard, new_shard });
+            self.begin(Request::Split(SplitRequest { shard, new_shard }));
         }
     }
 
@@ -110,7 +113,11 @@ impl Sim {
     }
 
     /// What a merge that is over asked for, with the number that it had then.
-    fn changes_of_merge(&self, operation: u64, merging: &Merge) -> Vec<(GroupId, ShardChange)> {
+    fn changes_of_merge(
+        &self,
+        operation: OperationId,
+        merging: &Merge,
+    ) -> Vec<(GroupId, ShardChange)> {
         let (merge, target) = (MergeId::new(operation, 0, merging.attempt), merging.target);
         let nodes = self.meta.shards.get(&target).map(nodes_of).unwrap_or_default();
         let mut changes = vec![(target, ShardChange::Prepare { merge, nodes: nodes.clone() })];
@@ -136,7 +143,7 @@ impl Sim {
         let beside = self.meta.user_shards().find(fits).map(|other| other.name.clone());
         let source = beside.filter(|_| self.rng.random_bool(0.8)).or_else(|| self.random_shard());
         if let Some(source) = source {
-            self.begin(Request::Merge { shard, sources: vec![source] });
+            self.begin(Request::Merge(MergeRequest { shard, sources: vec![source] }));
         }
     }
 
@@ -144,7 +151,7 @@ impl Sim {
     pub(crate) fn begin_delete(&mut self) {
         let force = self.chance(0.8);
         if let Some(shard) = self.random_shard().filter(|_| self.has_room()) {
-            self.begin(Request::Delete { shard, force });
+            self.begin(Request::Delete(DeleteRequest { shard, force }));
         }
     }
 
@@ -160,6 +167,6 @@ impl Sim {
         }
         let new_shard = format!("s{}", self.meta.next_group);
         let nodes = nodes.into_iter().collect();
-        self.begin(Request::Create { shard: new_shard, nodes });
+        self.begin(Request::Create(CreateRequest { shard: new_shard, nodes }));
     }
 }

@@ -19,8 +19,8 @@ use raft_kv_topology::{
     ShardDescriptor, ShardRecord, Slot, SlotRange,
     meta::{
         Begin, Change, EndShard, FolderId, HavePlugin, MetaState, NodeEntry, Observe, Operation,
-        OperationKind, Origin, PluginDescription, PluginEntry, PutNode, PutPlugin, Split, Step,
-        StoredOperation, StoredRequest, StoredSwitch,
+        OperationId, OperationKind, Origin, PluginDescription, PluginEntry, PutNode, PutPlugin,
+        Split, Step, StoredOperation, StoredOrigin, StoredRequest, StoredSwitch,
     },
     node_number,
 };
@@ -114,6 +114,10 @@ fn request() -> StoredRequest {
     }
 }
 
+fn origin() -> StoredOrigin {
+    StoredOrigin { party: 1, detail: "b".into() }
+}
+
 fn operation() -> StoredOperation {
     let switch = StoredSwitch {
         from: vec![1].into(),
@@ -140,7 +144,7 @@ fn operation() -> StoredOperation {
         step: 6,
         steps: 9,
         message: "a".into(),
-        reason: "b".into(),
+        origin: origin(),
         started_ms: 10,
         ended_ms: 11,
         outcome: 2,
@@ -179,7 +183,7 @@ fn meta_commands() -> [(&'static str, Change); 11] {
         ("meta: observe", Change::Observe(Observe { records: vec![bytes()] })),
         (
             "meta: begin",
-            Change::Begin(Begin { request: request(), request_id: 6, reason: "a".into() }),
+            Change::Begin(Begin { request: request(), request_id: 6, origin: origin() }),
         ),
         ("meta: step", Change::Step(Step { operation: operation(), after: 2 })),
         ("meta: put node", Change::PutNode(put_node)),
@@ -202,7 +206,7 @@ fn orders() -> [(&'static str, Kind); 9] {
     let query = peer::QueryOrder { group, queries, stale: true, timeout_ms: 3 };
     let switch =
         peer::TrySwitchOrder { group, plugin: bytes(), fuel: 2, memory_bytes: 3, force: true };
-    let step = peer::MoveOrder { group, from: text(), to: "b".into(), next_replica: 2 };
+    let step = peer::MoveOrder { group, from: text(), to: "b".into(), epoch: 2 };
     [
         ("order: report", Kind::Report(peer::ReportOrder {})),
         ("order: move", Kind::Move(step)),
@@ -278,18 +282,19 @@ fn meta() -> MetaState {
         child: GroupId(8),
         slots: vec![SlotRange { start: Slot(4), end: Slot(5) }],
     };
+    let operation = Operation::new(OperationId(1), OperationKind::Split(split), Origin::Operator);
     MetaState {
         version: 5,
         slots: 64,
         next_group: GroupId(9),
-        next_operation: 2,
+        next_operation: OperationId(2),
         balancer: false,
         nodes: [("node1".to_owned(), node)].into(),
         shards: [(GroupId(7), record().shard)].into(),
         unborn: [GroupId(8)].into(),
         last_index: 10,
         last_epoch: Epoch(11),
-        operations: [(1, Operation::new(1, OperationKind::Split(split), Origin::Operator))].into(),
+        operations: [(operation.id, operation)].into(),
         plugins: [(plugin.id(), plugin)].into(),
         split_off: [(GroupId(8), GroupId(7))].into(),
     }

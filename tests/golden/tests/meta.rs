@@ -10,8 +10,9 @@ use goldenscript::{Context, Runner};
 use raft_kv_topology::{
     ShardDescriptor, Slot, SlotRange,
     meta::{
-        Begin, Change, CreateStep, EndShard, MergeStep, MetaState, NodeEntry, Observe, Operation,
-        OperationKind, Origin, Outcome, PutNode, Request, Step,
+        Begin, Change, CreateRequest, CreateStep, DeleteRequest, EndShard, MergeRequest, MergeStep,
+        MetaState, NodeEntry, Observe, Operation, OperationId, OperationKind, Origin, Outcome,
+        PutNode, Request, SplitRequest, Step,
     },
 };
 use raft_lite::{Epoch, GroupId};
@@ -107,7 +108,7 @@ impl Cluster {
         Cluster(MetaState {
             slots: 10,
             next_group: GroupId(3),
-            next_operation: 1,
+            next_operation: OperationId(1),
             nodes: ["a", "b", "c"].map(node).into(),
             shards: shards.map(|shard| (shard.group, shard)).into(),
             ..MetaState::default()
@@ -120,7 +121,7 @@ impl Cluster {
         after: Option<u64>,
         change: impl FnOnce(&mut Operation),
     ) -> Result<Change, String> {
-        let found = self.0.operations.get(&id).ok_or("there is no such operation")?;
+        let found = self.0.operations.get(&OperationId(id)).ok_or("there is no such operation")?;
         let mut operation = found.clone();
         change(&mut operation);
         Ok(Change::Step(Step { after: after.unwrap_or(found.steps), ..Step::to(&operation) }))
@@ -137,21 +138,22 @@ impl Cluster {
             }
             Command::Split { shard, new } => {
                 let (shard, new_shard) = (shard.clone(), new.clone());
-                begin(Request::Split { shard, new_shard })
+                begin(Request::Split(SplitRequest { shard, new_shard }))
             }
             Command::Merge { shard, source } => {
                 let (shard, sources) = (shard.clone(), vec![source.clone()]);
-                begin(Request::Merge { shard, sources })
+                begin(Request::Merge(MergeRequest { shard, sources }))
             }
             Command::Create { new, nodes } => {
-                begin(Request::Create { shard: new.clone(), nodes: nodes.clone() })
+                begin(Request::Create(CreateRequest { shard: new.clone(), nodes: nodes.clone() }))
             }
             Command::Delete { shard } => {
-                begin(Request::Delete { shard: shard.clone(), force: false })
+                begin(Request::Delete(DeleteRequest { shard: shard.clone(), force: false }))
             }
             Command::Cancel { operation } => Change::Cancel(*operation),
             Command::Step { operation, to, after } => {
-                let found = self.0.operations.get(operation).ok_or("there is no such operation")?;
+                let found = self.0.operations.get(&OperationId(*operation));
+                let found = found.ok_or("there is no such operation")?;
                 let kind = at_step(found.kind.clone(), to).ok_or("there is no such step")?;
                 self.step(*operation, *after, |operation| operation.kind = kind)?
             }

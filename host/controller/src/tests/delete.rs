@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     count,
-    meta::{Outcome, Request},
+    meta::{DeleteRequest, OperationId, Outcome, Request},
 };
 
 use super::{
@@ -17,10 +17,13 @@ enum Case {
     WithDataByForce,
 }
 
-fn begin(case: Case) -> (Harness, u64) {
+fn begin(case: Case) -> (Harness, OperationId) {
     let mut harness = Harness::new(3, 2);
     harness.cluster().named_mut("shard_1").has_data = case != Case::Empty;
-    let request = Request::Delete { shard: "shard_1".into(), force: case == Case::WithDataByForce };
+    let request = Request::Delete(DeleteRequest {
+        shard: "shard_1".into(),
+        force: case == Case::WithDataByForce,
+    });
     let id = harness.begin(request);
     (harness, id)
 }

@@ -1,6 +1,6 @@
 //! Rebuilds of a replica from the others, under faults.
 
-use raft_kv_topology::meta::{Outcome, Request};
+use raft_kv_topology::meta::{OperationId, Outcome, RebuildRequest, Request};
 
 use super::{
     cluster::Cluster,
@@ -13,9 +13,10 @@ fn with_halted_replica() -> Harness {
     harness
 }
 
-fn begin() -> (Harness, u64) {
+fn begin() -> (Harness, OperationId) {
     let mut harness = with_halted_replica();
-    let id = harness.begin(Request::Rebuild { shard: "shard_0".into(), node: "node3".into() });
+    let id = harness
+        .begin(Request::Rebuild(RebuildRequest { shard: "shard_0".into(), node: "node3".into() }));
     (harness, id)
 }
 
@@ -54,4 +55,12 @@ fn a_late_order_to_remove_the_old_replica_spares_the_new_one() {
     let (mut harness, id) = with_late_call(begin, ": Move(");
     harness.end_as(id, Outcome::Done);
     assert_eq!(working(harness.cluster()), ["node1", "node2", "node3"]);
+}
+
+#[test]
+fn a_late_order_of_a_cancelled_rebuild_removes_no_replica() {
+    let (mut harness, id) = with_late_call(begin, ": Move(");
+    harness.cancel(id);
+    harness.end_as(id, Outcome::RolledBack);
+    assert_eq!(harness.cluster().named("shard_0").voters(), ["node1", "node2", "node3"]);
 }

@@ -1,10 +1,10 @@
 //! Rebuilds of a shard from one of its replicas, under faults.
 
-use raft_kv_topology::meta::{Outcome, Request};
+use raft_kv_topology::meta::{OperationId, Outcome, RebuildShardRequest, Request};
 use raft_lite::GroupId;
 
 use super::{
-    harness::{Harness, is_done, sweep},
+    harness::{Harness, is_done, sweep, with_late_call},
     world::Fault,
 };
 
@@ -12,14 +12,17 @@ use super::{
 const OLD: GroupId = GroupId(1);
 
 /// With force: otherwise one node that does not answer rolls the rebuild back.
-fn begin(halted: &[&str]) -> (Harness, u64) {
+fn begin(halted: &[&str]) -> (Harness, OperationId) {
     let mut harness = Harness::new(3, 1);
     harness.cluster().named_mut("shard_0").has_data = true;
     for node in halted {
         harness.cluster().halt("shard_0", node, "its disk broke");
     }
-    let request =
-        Request::RebuildShard { shard: "shard_0".into(), from: "node1".into(), force: true };
+    let request = Request::RebuildShard(RebuildShardRequest {
+        shard: "shard_0".into(),
+        from: "node1".into(),
+        force: true,
+    });
     let id = harness.begin(request);
     (harness, id)
 }
@@ -52,4 +55,13 @@ fn a_shard_with_a_majority_is_not_rebuilt() {
     let (mut harness, id) = begin(&["node3"]);
     harness.end_as(id, Outcome::RolledBack);
     assert!(harness.cluster().leader(OLD).is_ok());
+}
+
+#[test]
+fn a_late_order_adds_no_learner_to_a_rebuilt_shard_after_a_cancellation() {
+    let (mut harness, id) = with_late_call(|| begin(&["node2", "node3"]), ": Move(");
+    harness.cancel(id);
+    assert_eq!(harness.finish(id).outcome, Outcome::Done);
+    harness.run_for(1);
+    assert_eq!(harness.cluster().named("shard_0").record.nodes.len(), 1);
 }

@@ -2,7 +2,7 @@
 
 use raft_kv_topology::{
     count,
-    meta::{Outcome, Request},
+    meta::{OperationId, Outcome, Request, SplitRequest},
 };
 
 use super::{
@@ -10,9 +10,10 @@ use super::{
     harness::{Harness, is_done, sweep, with_late_call},
 };
 
-fn begin() -> (Harness, u64) {
+fn begin() -> (Harness, OperationId) {
     let mut harness = Harness::new(3, 1);
-    let id = harness.begin(Request::Split { shard: "shard_0".into(), new_shard: "half".into() });
+    let id = harness
+        .begin(Request::Split(SplitRequest { shard: "shard_0".into(), new_shard: "half".into() }));
     (harness, id)
 }
 

@@ -11,13 +11,15 @@ use raft_lite::{Epoch, GroupId};
 
 use super::{
     node::{FolderId, NodeEntry},
+    operation::OperationId,
     plugin::PluginEntry,
     state::MetaState,
     table::Table,
 };
 use crate::ShardDescriptor;
 
-pub use messages::{StoredOperation, StoredRequest, StoredSwitch};
+pub use messages::{StoredOperation, StoredOrigin, StoredRequest, StoredSwitch};
+pub(super) use operation::{ranges, text};
 pub use rows::ChangedRows;
 
 /// [`MetaState`] as it is stored and sent.
@@ -91,7 +93,7 @@ impl MetaState {
             version: self.version,
             slots: self.slots,
             next_group: self.next_group.0,
-            next_operation: self.next_operation,
+            next_operation: self.next_operation.0,
             balancer_off: !self.balancer,
             last_index: self.last_index,
             last_epoch: self.last_epoch.0,
@@ -126,13 +128,13 @@ impl MetaState {
         }
         let mut operations = Table::default();
         for operation in stored.operations {
-            operations.insert(operation.id, operation.read()?);
+            operations.insert(OperationId(operation.id), operation.read()?);
         }
         Ok(MetaState {
             version: stored.version,
             slots: stored.slots,
             next_group: GroupId(stored.next_group),
-            next_operation: stored.next_operation,
+            next_operation: OperationId(stored.next_operation),
             balancer: !stored.balancer_off,
             nodes: stored.nodes.into_iter().map(|(id, node)| (id, node.into_entry())).collect(),
             shards,

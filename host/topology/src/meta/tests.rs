@@ -37,7 +37,7 @@ fn state() -> MetaState {
         version: 1,
         slots: 16,
         next_group: GroupId(3),
-        next_operation: 1,
+        next_operation: OperationId(1),
         nodes: (1..=4).map(node).collect(),
         shards: Table::from([
             (GroupId(1), record(1, 1, &[(0, 8)])),
@@ -60,29 +60,32 @@ fn end(group: u64) -> Change {
     Change::EndShard(EndShard { group, last_index: 0, deletion: None })
 }
 
-fn begin(state: &mut MetaState, request: Request) -> Result<u64, MetaError> {
-    Ok(tell(state, Change::Begin(Begin::new(request, 0, &Origin::Operator)))?.operation)
+fn begin(state: &mut MetaState, request: Request) -> Result<OperationId, MetaError> {
+    Ok(tell(state, Change::Begin(Begin::new(request, 0, &Origin::Operator)))?.begun())
 }
 
 fn split(shard: &str, new_shard: &str) -> Request {
-    Request::Split { shard: shard.into(), new_shard: new_shard.into() }
+    Request::Split(SplitRequest { shard: shard.into(), new_shard: new_shard.into() })
 }
 
 fn migrate(shard: &str, from: &str, to: &str) -> Request {
     let movement = Movement::Migrate { from: from.into(), to: to.into() };
-    Request::Move { shard: shard.into(), movement }
+    Request::Move(MoveRequest { shard: shard.into(), movement })
 }
 
 fn merge(shard: &str, source: &str) -> Request {
-    Request::Merge { shard: shard.into(), sources: vec![source.into()] }
+    Request::Merge(MergeRequest { shard: shard.into(), sources: vec![source.into()] })
 }
 
 fn create(shard: &str, nodes: &[&str]) -> Request {
-    Request::Create { shard: shard.into(), nodes: nodes.iter().map(|&node| node.into()).collect() }
+    Request::Create(CreateRequest {
+        shard: shard.into(),
+        nodes: nodes.iter().map(|&node| node.into()).collect(),
+    })
 }
 
 fn delete(shard: &str) -> Request {
-    Request::Delete { shard: shard.into(), force: false }
+    Request::Delete(DeleteRequest { shard: shard.into(), force: false })
 }
 
 /// The fields of an operation whose kind the test knows.
@@ -95,7 +98,7 @@ macro_rules! fields {
     };
 }
 
-fn first_record(state: &MetaState, id: u64) -> ShardDescriptor {
+fn first_record(state: &MetaState, id: OperationId) -> ShardDescriptor {
     let operation = &state.operations[&id];
     let create = fields!(Create, &operation.kind);
     create.first_record(state, operation.merge(), "node4", Default::default())
@@ -189,7 +192,8 @@ fn a_rebuilt_replica_is_remembered_however_many_other_operations_end() {
         tell(&mut state, Change::Step(Step::to(&operation))).unwrap();
         (id, state.operations.keys().copied().collect::<Vec<_>>())
     };
-    let rebuild = Request::Rebuild { shard: "shard_0".into(), node: "node3".into() };
+    let rebuild =
+        Request::Rebuild(RebuildRequest { shard: "shard_0".into(), node: "node3".into() });
     let (rebuilt, _) = end(rebuild);
     let (_, kept) = (0..150).map(|_| end(migrate("shard_1", "node1", "node4"))).last().unwrap();
     assert_eq!((kept.len(), kept[0]), (101, rebuilt));
@@ -222,8 +226,8 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
 fn a_request_that_is_repeated_begins_one_operation() {
     let mut state = state();
     let begin = Begin::new(split("shard_0", "s"), 5, &Origin::Operator);
-    let first = tell(&mut state, Change::Begin(begin.clone())).unwrap().operation;
-    assert_eq!(tell(&mut state, Change::Begin(begin)).unwrap().operation, first);
+    let first = tell(&mut state, Change::Begin(begin.clone())).unwrap().begun();
+    assert_eq!(tell(&mut state, Change::Begin(begin)).unwrap().begun(), first);
     assert_eq!(state.operations.len(), 1);
 }
 
@@ -248,7 +252,7 @@ fn what_the_balancer_split_is_known_until_it_is_no_more() {
     let mut state = state();
     let mut begin = |shard: &str, new_shard: &str, origin: Origin| {
         let begin = Begin::new(split(shard, new_shard), 0, &origin);
-        let id = tell(&mut state, Change::Begin(begin)).unwrap().operation;
+        let id = tell(&mut state, Change::Begin(begin)).unwrap().begun();
         state.operations.get_mut(&id).unwrap().outcome = Outcome::Done;
     };
     begin("shard_0", "own", Origin::Operator);
@@ -334,7 +338,11 @@ fn a_folder_that_was_replaced_or_removed_does_not_come_back_by_itself() {
 }
 
 fn rebuild(shard: &str, from: &str) -> Request {
-    Request::RebuildShard { shard: shard.into(), from: from.into(), force: false }
+    Request::RebuildShard(RebuildShardRequest {
+        shard: shard.into(),
+        from: from.into(),
+        force: false,
+    })
 }
 
 /// The group that takes the place of group 1.
@@ -467,7 +475,7 @@ fn a_new_shard_is_opened_by_its_leader_only_once_nobody_else_is_at_it() {
     assert!(!state.is_left_closed(&ShardDescriptor { phase: Phase::Serving, ..record }));
 }
 
-fn undo(state: &mut MetaState, id: u64) {
+fn undo(state: &mut MetaState, id: OperationId) {
     let mut operation = state.operations[&id].clone();
     operation.outcome = Outcome::RolledBack;
     tell(state, Change::Step(Step::to(&operation))).unwrap();
@@ -522,7 +530,7 @@ fn a_merge_is_over_once_its_operation_is_and_later_attempts_have_higher_numbers(
     undo(&mut state, id);
     assert!(state.is_over(second));
     // That of an operation which this node has not heard of is not.
-    assert!(!state.is_over(MergeId::new(id + 1, 0, 0)));
+    assert!(!state.is_over(MergeId::new(OperationId(id.0 + 1), 0, 0)));
 }
 
 #[test]
@@ -585,8 +593,8 @@ fn a_deletion_that_was_cancelled_ends_no_shard_without_a_leader() {
     let mut state = state();
     let delete = delete("shard_0");
     let id = begin(&mut state, delete).unwrap();
-    tell(&mut state, Change::Cancel(id)).unwrap();
-    let late = EndShard { group: 1, last_index: 0, deletion: Some(id) };
+    tell(&mut state, Change::Cancel(id.0)).unwrap();
+    let late = EndShard { group: 1, last_index: 0, deletion: Some(id.0) };
     assert!(tell(&mut state, Change::EndShard(late)).is_err());
     assert!(!state.has_ended(GroupId(1)));
 }
@@ -605,7 +613,7 @@ fn a_replica_that_moves_counts_once_and_at_its_new_node() {
 }
 
 /// Makes a plugin known, and begins to switch a shard to it.
-fn begin_activation(state: &mut MetaState, shard: &str) -> u64 {
+fn begin_activation(state: &mut MetaState, shard: &str) -> OperationId {
     let (plugin, version) = ("p".to_owned(), "1.0.0".to_owned());
     let description = PluginDescription {
         plugin: vec![7; 32].into(),
@@ -658,13 +666,16 @@ fn each_kind_of_operation_and_each_origin_survives_storage() {
         create("new", &["node4"]),
         split("shard_0", "new"),
         migrate("shard_0", "node1", "node4"),
-        Request::Move { shard: shard(), movement: Movement::Add { to: "node4".into() } },
-        Request::Move { shard: shard(), movement: Movement::Remove { from: node() } },
+        Request::Move(MoveRequest {
+            shard: shard(),
+            movement: Movement::Add { to: "node4".into() },
+        }),
+        Request::Move(MoveRequest { shard: shard(), movement: Movement::Remove { from: node() } }),
         merge("shard_0", "shard_1"),
-        Request::Delete { shard: shard(), force: true },
-        Request::RemoveNode { node: node() },
-        Request::AddPlugin { plugin: "p".into(), version: "1.0.0".into() },
-        Request::Rebuild { shard: shard(), node: node() },
+        Request::Delete(DeleteRequest { shard: shard(), force: true }),
+        Request::RemoveNode(RemoveNodeRequest { node: node() }),
+        Request::AddPlugin(AddPlugin { plugin: "p".into(), version: "1.0.0".into() }),
+        Request::Rebuild(RebuildRequest { shard: shard(), node: node() }),
         rebuild("shard_0", "node1"),
     ];
     let origins = [
@@ -682,7 +693,7 @@ fn each_kind_of_operation_and_each_origin_survives_storage() {
         activate.terms.canary = Some(Canary { shard: "shard_1".into(), watch_ms: 3 });
         activate.step = ActivateStep::Watch { until_ms: 9 };
         let begin = Change::Begin(Begin::new(request.clone(), 0, origin));
-        let id = tell(&mut state, begin).unwrap().operation;
+        let id = tell(&mut state, begin).unwrap().begun();
         let operation = &state.operations[&id];
         assert_eq!((operation.kind.request(), &operation.origin), (request, origin));
         assert_eq!(MetaState::decode(&state.encode()), Ok(state));
@@ -703,4 +714,13 @@ fn a_step_of_another_kind_of_operation_is_refused() {
         assert!(matches!(refused, Err(MetaError::Invalid { .. })), "{refused:?}");
     }
     assert_eq!(state, before);
+}
+
+#[test]
+fn an_unknown_origin_is_refused() {
+    let mut state = state();
+    let mut begin = Begin::new(delete("shard_1"), 0, &Origin::Operator);
+    begin.origin.party = 4;
+    let refused = tell(&mut state, Change::Begin(begin));
+    assert!(matches!(refused, Err(MetaError::Invalid { .. })), "{refused:?}");
 }

@@ -14,7 +14,7 @@ use raft_lite::GroupId;
 use super::{StoredNode, StoredOperation, StoredState};
 use crate::{
     PluginId,
-    meta::{state::MetaState, table::diff},
+    meta::{operation::OperationId, state::MetaState, table::diff},
 };
 
 const NODE: u8 = b'n';
@@ -88,7 +88,7 @@ impl MetaState {
             });
         }
         self.operations.diff(&before.operations, |id, operation| {
-            rows.note((OPERATION, &id.to_be_bytes()), operation, |stored, operation| {
+            rows.note((OPERATION, &id.0.to_be_bytes()), operation, |stored, operation| {
                 stored.operations.push(StoredOperation::from(operation));
             });
         });
@@ -143,7 +143,7 @@ impl MetaState {
             NODE => _ = self.nodes.remove(str::from_utf8(id).ok()?),
             SHARD => _ = self.shards.remove(&GroupId(number()?)),
             UNBORN => _ = self.unborn.remove(&GroupId(number()?)),
-            OPERATION => _ = self.operations.remove(&number()?),
+            OPERATION => _ = self.operations.remove(&OperationId(number()?)),
             PLUGIN => _ = self.plugins.remove(&PluginId::try_from(id).ok()?),
             SPLIT_OFF => _ = self.split_off.remove(&GroupId(number()?)),
             _ => return None,

@@ -40,7 +40,7 @@ fn random_change(state: &MetaState, dice: &mut Dice) -> Change {
             let outcome = outcomes[dice.below(3) as usize];
             Change::Step(Step::to(&Operation { outcome, ..operation.clone() }))
         }
-        (4, Some(operation)) => Change::Cancel(operation.id),
+        (4, Some(operation)) => Change::Cancel(operation.id.0),
         (0..=5, _) => asked(split(&shard, &new_shard)),
         (6, _) => asked(create(&new_shard, &["node1"])),
         (7, _) => asked(migrate(&shard, "node1", &node)),
@@ -76,7 +76,7 @@ fn rows_and_deltas_give_the_state_after_any_commands() {
             let before = state.clone();
             for _ in 0..=dice.below(4) {
                 let change = random_change(&state, &mut dice);
-                let id = state.apply(&change.to_bytes(), 7).operation;
+                let id = state.apply(&change.to_bytes(), 7).begun();
                 // As the balancer's splits do.
                 if let Some(OperationKind::Split(split)) =
                     state.operations.get(&id).map(|operation| &operation.kind)
