@@ -30,6 +30,7 @@ use crate::{
     exchange::{Exchange, Job, Metric, Reply},
     observed::Observed,
     patience::Patience,
+    placement::Placement,
 };
 
 use sizes::Load;
@@ -97,6 +98,7 @@ struct View<'a> {
     now: Instant,
     /// Nodes that are up and are to have replicas.
     up: Vec<&'a str>,
+    placement: Placement<'a>,
     /// Shards that nothing is being done to, and that could change, in the order of their groups.
     shards: Vec<&'a ShardDescriptor>,
 }
@@ -171,7 +173,8 @@ impl Balancer {
             shard.may_change() && !held.contains(&shard.group) && observed.is_led(shard, now)
         };
         let shards = copy.user_shards().filter(is_free).collect();
-        let view = View { observed, copy, now, up: observed.usable(copy, now), shards };
+        let (up, placement) = (observed.usable(copy, now), Placement::new(observed, copy, now));
+        let view = View { observed, copy, now, up, placement, shards };
         let mut wrong = BTreeSet::new();
         // All of them look each time, so that each knows for how long something has been wrong.
         let decisions = [

@@ -1,6 +1,9 @@
 //! Removing a node: first its replicas move to others, each by an operation of its own.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use raft_kv_topology::{
     ShardDescriptor,
@@ -10,6 +13,7 @@ use raft_kv_topology::{
     },
     node_number,
 };
+use raft_lite::GroupId;
 
 use crate::{
     attempt::{Asks, Attempt, Next, ask, done, undone, wait},
@@ -17,7 +21,8 @@ use crate::{
     call::Call,
     error::ControlError,
     exchange::Reply,
-    observed::{Observed, Planned},
+    observed::Observed,
+    placement::Placement,
 };
 
 /// The pause before a move that was rolled back is begun again.
@@ -118,21 +123,22 @@ impl Observed {
         };
         let under_way = copy.operations.values().filter(is_under_way);
         let mut budget = Budget::of(under_way, self, copy, now);
-        let free = copy.shards_on(node).filter(|shard| copy.operation_on(shard.group).is_none());
+        let running = copy.operations.values().filter(|operation| operation.is_running());
+        let held: BTreeSet<GroupId> = running.flat_map(|o| o.kind.groups()).collect();
+        let free = copy.shards_on(node).filter(|shard| !held.contains(&shard.group));
         let (mut requests, mut obstacle) = (Vec::new(), None);
-        let mut planned = Vec::new();
+        let mut placement = Placement::new(self, copy, now);
         for shard in free {
             if !budget.admits(Some(0)) {
                 break;
             }
             let bytes = self.bytes_to_move(shard, now);
-            match self.drain_of(copy, shard, node, &planned, now) {
+            match self.drain_of(copy, shard, node, &placement, now) {
                 Ok(_) if !budget.admits(bytes) => break,
                 Ok(movement) => {
                     budget.add(bytes);
                     if let Some(to) = movement.to() {
-                        let (to, bytes) = (to.to_owned(), bytes.unwrap_or(0));
-                        planned.push(Planned { group: shard.group, to, bytes });
+                        placement.plan(shard, to);
                     }
                     requests.push(Request::Move { shard: shard.name.clone(), movement });
                 }
@@ -148,15 +154,15 @@ impl Observed {
         copy: &MetaState,
         shard: &ShardDescriptor,
         node: &str,
-        planned: &[Planned],
+        placement: &Placement<'_>,
         now: Instant,
     ) -> Result<Movement, String> {
         let name = &shard.name;
         if !self.is_led(shard, now) {
             return Err(format!("{name} has no leader"));
         }
-        if let Some(to) = self.best_node_after(copy, shard, planned, now) {
-            return Ok(Movement::Migrate { from: node.to_owned(), to });
+        if let Some(to) = placement.best_node(shard) {
+            return Ok(Movement::Migrate { from: node.to_owned(), to: to.to_owned() });
         }
         // A replica on a node that is down is not worth waiting for.
         if !self.is_down(node, now) && self.may_take_later(copy, shard, now) {

@@ -31,6 +31,7 @@ mod migrate;
 mod moves;
 mod observed;
 mod patience;
+mod placement;
 mod progress;
 mod rebuild;
 mod refound;

@@ -7,14 +7,10 @@ use std::{
 };
 
 use raft_kv_formats::peer::{NodeReport, ReplicaReport};
-use raft_kv_topology::{
-    ShardDescriptor, ShardRecord, SlotRange,
-    meta::{META_GROUP, MetaState, Outcome},
-    node_number,
-};
+use raft_kv_topology::{ShardDescriptor, ShardRecord, SlotRange, meta::MetaState, node_number};
 use raft_lite::{Epoch, GroupId, NodeId, ReplicaId};
 
-use crate::patience::Waits;
+use crate::{patience::Waits, placement::Placement};
 
 /// A node that has not reported for so long is down: two rounds of reports, and some.
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(12);
@@ -62,13 +58,6 @@ pub(crate) struct ReplicaSeen {
     rate: f64,
     /// Why it does not work; empty if it does.
     pub(crate) halted: String,
-}
-
-/// A replica that is about to be moved to a node.
-pub(crate) struct Planned {
-    pub(crate) group: GroupId,
-    pub(crate) to: String,
-    pub(crate) bytes: u64,
 }
 
 impl Report {
@@ -240,24 +229,11 @@ impl Observed {
         self.nodes.get(node).is_some_and(|seen| seen.is_connected)
     }
 
-    /// Whether a node could be given a replica of a shard: it is up, can be reached, and would still
-    /// take writes then.
-    pub(crate) fn could_take(
-        &self,
-        copy: &MetaState,
-        node: &str,
-        shard: &ShardDescriptor,
-        now: Instant,
-    ) -> bool {
-        self.has_room(copy, node, self.bytes_to_move(shard, now).unwrap_or(0), now)
-    }
-
-    /// Replicas that are on their way to the node need room as well.
-    fn has_room(&self, copy: &MetaState, node: &str, bytes: u64, now: Instant) -> bool {
-        let report = self.report(node, now).filter(|_| self.is_connected(node));
-        report.is_some_and(|report| {
-            report.fits(self.coming_to(copy, node, now).saturating_add(bytes))
-        })
+    /// The bytes that a node has room for beside the replicas that are on their way to it. `None` if it
+    /// is down, out of reach or full.
+    pub(crate) fn room(&self, copy: &MetaState, node: &str, now: Instant) -> Option<u64> {
+        let report = self.report(node, now).filter(|r| !r.disk_full && self.is_connected(node))?;
+        report.room_bytes.checked_sub(self.coming_to(copy, node, now))
     }
 
     /// Bytes of the replicas that are on their way to a node.
@@ -289,45 +265,6 @@ impl Observed {
         })
     }
 
-    /// The node that should get a replica of a shard: one that could take it, with the fewest.
-    /// One that could not be given this shard before comes last.
-    pub(crate) fn best_node(
-        &self,
-        copy: &MetaState,
-        shard: &ShardDescriptor,
-        now: Instant,
-    ) -> Option<String> {
-        self.best_node_after(copy, shard, &[], now)
-    }
-
-    /// The best node once the `planned` moves, which meta does not list yet, have begun.
-    pub(crate) fn best_node_after(
-        &self,
-        copy: &MetaState,
-        shard: &ShardDescriptor,
-        planned: &[Planned],
-        now: Instant,
-    ) -> Option<String> {
-        let has = |node: &str| shard.nodes.values().any(|on| on == node);
-        let load = |node: &str| match shard.group {
-            META_GROUP => 0,
-            _ => {
-                let more = planned.iter().filter(|p| p.to == node && p.group != META_GROUP);
-                copy.replicas_on(node) + more.count()
-            }
-        };
-        let bytes = self.bytes_to_move(shard, now).unwrap_or(0);
-        let needed = |node: &str| {
-            let more = planned.iter().filter(|p| p.to == node).map(|p| p.bytes);
-            more.fold(bytes, u64::saturating_add)
-        };
-        let others = self.usable(copy, now).into_iter().filter(|node| !has(node));
-        others
-            .filter(|node| self.has_room(copy, node, needed(node), now))
-            .min_by_key(|node| (failures(copy, shard, node), load(node)))
-            .map(str::to_owned)
-    }
-
     /// Whether a node that could not take a replica of a shard now may do so later.
     pub(crate) fn may_take_later(
         &self,
@@ -342,10 +279,11 @@ impl Observed {
 
     /// The nodes that should get a new shard, with the fewest replicas, at most so many.
     pub fn nodes_of_new(&self, copy: &MetaState, most: usize, now: Instant) -> Vec<String> {
-        let mut nodes = self.usable(copy, now);
-        nodes.retain(|node| self.has_room(copy, node, 0, now));
-        nodes.sort_by_cached_key(|node| copy.replicas_on(node));
-        nodes.into_iter().take(most).map(str::to_owned).collect()
+        let placement = Placement::new(self, copy, now);
+        let able = placement.replicas().filter(|(node, _)| placement.has_room(node, 0));
+        let mut nodes: Vec<(&str, usize)> = able.collect();
+        nodes.sort_by_key(|(_, replicas)| *replicas);
+        nodes.into_iter().take(most).map(|(node, _)| node.to_owned()).collect()
     }
 
     /// The number of the node that leads each shard, as far as nodes that are up said.
@@ -369,10 +307,4 @@ impl NodeSeen {
     fn last_word(&self) -> Instant {
         self.report.as_ref().map_or(self.first, |report| report.at)
     }
-}
-
-/// How often a shard's replica could not be brought to a node lately.
-pub(crate) fn failures(copy: &MetaState, shard: &ShardDescriptor, node: &str) -> usize {
-    let undone = copy.operations.values().filter(|o| o.outcome == Outcome::RolledBack);
-    undone.filter(|operation| operation.kind.brings_to(node) == Some(shard.group)).count()
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft_kv_topology::{ShardDescriptor, node_number};
+use raft_lite::NodeId;
 
 use super::{Balancer, Decision, View};
 
@@ -18,29 +19,31 @@ impl Balancer {
             return None;
         }
         let leaders = view.observed.leaders(view.copy, view.now);
-        let led: BTreeMap<&str, usize> = view
-            .up
-            .iter()
-            .map(|node| {
-                let number = node_number(node);
-                (*node, leaders.values().filter(|leader| **leader == number).count())
-            })
-            .collect();
+        let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for leader in leaders.values() {
+            *counts.entry(*leader).or_default() += 1;
+        }
+        let count = |node: &str| counts.get(&node_number(node)).copied().unwrap_or(0);
+        let led: BTreeMap<&str, usize> = view.up.iter().map(|node| (*node, count(node))).collect();
         let (most, high) = led.iter().max_by_key(|(_, led)| **led)?;
         let mut fewer: Vec<(usize, &str)> = led
             .iter()
             .filter(|(node, led)| **led + 2 <= *high && view.observed.is_connected(node))
             .map(|(node, led)| (*led, *node))
             .collect();
+        if fewer.is_empty() {
+            return None;
+        }
         fewer.sort_unstable();
         let from = node_number(most);
+        let mut movable = view.shards.clone();
+        movable.retain(|shard| leaders.get(&shard.group) == Some(&from));
         let (shard, to) = fewer.into_iter().find_map(|(_, to)| {
             let number = node_number(to);
-            let could = |shard: &&&ShardDescriptor| {
-                leaders.get(&shard.group) == Some(&from)
-                    && shard.membership.voters.values().any(|on| *on == number)
+            let votes = |shard: &&&ShardDescriptor| {
+                shard.membership.voters.values().any(|on| *on == number)
             };
-            view.shards.iter().find(could).map(|shard| (shard, to))
+            movable.iter().find(votes).map(|shard| (shard, to))
         })?;
         let lasts = self.lasts(format!("{most} leads most"), wrong, self.config.settle, view.now);
         self.may_transfer &= !lasts;

@@ -1,7 +1,7 @@
 //! Each shard has as many replicas as it should, on nodes that are up, and no node has many more than
 //! another.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use raft_kv_topology::{
     ShardDescriptor,
@@ -10,7 +10,6 @@ use raft_kv_topology::{
 };
 
 use super::{Balancer, Decision, View};
-use crate::observed::failures;
 
 impl Balancer {
     /// The cluster's own group has an odd number of replicas, up to five.
@@ -23,13 +22,13 @@ impl Balancer {
         if view.copy.operation_on(META_GROUP).is_some() {
             return None;
         }
-        let best = view.observed.best_node(view.copy, meta, view.now);
+        let best = view.placement.best_node(meta);
         if let Some(node) = gone(view, meta) {
             let what = format!("{META_NAME} on {node}");
             if self.lasts(what, wrong, self.config.replace_after, view.now) {
                 let why = format!("node {node} is gone");
-                let request = best
-                    .map_or_else(|| remove(META_NAME, node), |to| migrate(META_NAME, node, &to));
+                let request =
+                    best.map_or_else(|| remove(META_NAME, node), |to| migrate(META_NAME, node, to));
                 return self.begin(request, "gone", why);
             }
         }
@@ -42,7 +41,7 @@ impl Balancer {
         let is_short = meta.membership.voters.len() < wanted;
         if is_short && self.lasts(format!("{META_NAME} is short"), wrong, settle, view.now) {
             let why = format!("{wanted} nodes should replicate the cluster's own group");
-            return self.begin(add(META_NAME, &to), "short", why);
+            return self.begin(add(META_NAME, to), "short", why);
         }
         None
     }
@@ -59,10 +58,10 @@ impl Balancer {
             let lasts = self.lasts(what, wrong, self.config.replace_after, view.now);
             if lasts
                 && decision.is_none()
-                && let Some(to) = view.observed.best_node(view.copy, shard, view.now)
+                && let Some(to) = view.placement.best_node(shard)
             {
                 let why = format!("node {node} has been gone for too long");
-                decision = self.begin(migrate(&shard.name, node, &to), "gone", why);
+                decision = self.begin(migrate(&shard.name, node, to), "gone", why);
             }
         }
         decision
@@ -113,10 +112,10 @@ impl Balancer {
             let what = format!("{} is short", shard.name);
             if self.lasts(what, wrong, self.config.settle, view.now)
                 && decision.is_none()
-                && let Some(to) = view.observed.best_node(view.copy, shard, view.now)
+                && let Some(to) = view.placement.best_node(shard)
             {
                 let why = format!("it has {has} replicas and should have {wanted}");
-                decision = self.begin(add(&shard.name, &to), "short", why);
+                decision = self.begin(add(&shard.name, to), "short", why);
             }
         }
         decision
@@ -127,22 +126,25 @@ impl Balancer {
         view: &View<'_>,
         wrong: &mut BTreeSet<String>,
     ) -> Option<Decision> {
-        let loads: BTreeMap<&str, usize> =
-            view.up.iter().map(|node| (*node, view.copy.replicas_on(node))).collect();
-        let (most, high) = loads.iter().max_by_key(|(_, load)| **load)?;
-        let mut targets: Vec<(usize, &str)> =
-            loads.iter().filter(|(_, low)| **low + 2 <= *high).map(|(n, low)| (*low, *n)).collect();
+        let placement = &view.placement;
+        let (most, high) = placement.replicas().max_by_key(|(_, load)| *load)?;
+        let fewer = placement.replicas().filter(|(_, low)| low + 2 <= high);
+        let mut targets: Vec<(usize, &str)> = fewer.map(|(node, low)| (low, node)).collect();
+        if targets.is_empty() {
+            return None;
+        }
         targets.sort_unstable();
         let on = |shard: &ShardDescriptor, node: &str| shard.nodes.values().any(|on| on == node);
+        let movable = view.shards.iter().filter(|shard| on(shard, most));
+        let movable: Vec<_> = movable.map(|shard| (*shard, placement.bytes(shard))).collect();
         let (shard, least, low) = targets.into_iter().find_map(|(low, node)| {
-            let could = |shard: &&&ShardDescriptor| {
+            let (shard, _) = movable.iter().find(|(shard, bytes)| {
                 // Where it failed before it is not tried again without need.
-                on(shard, most)
-                    && !on(shard, node)
-                    && view.observed.could_take(view.copy, node, shard, view.now)
-                    && failures(view.copy, shard, node) == 0
-            };
-            view.shards.iter().find(could).map(|shard| (shard, node, low))
+                !on(shard, node)
+                    && placement.has_room(node, *bytes)
+                    && placement.failures(shard, node) == 0
+            })?;
+            Some((shard, node, low))
         })?;
         let what = format!("{most} has more than {least}");
         if !self.lasts(what, wrong, self.config.settle, view.now) {

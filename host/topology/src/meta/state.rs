@@ -382,29 +382,42 @@ impl MetaState {
         without(&all, &normalized(owned))
     }
 
-    /// How many replicas of shards a node has once the operations under way are done. The number does
-    /// not change while a replica moves: else one move would give the balancer reason for the next.
+    /// A node's entry in [`MetaState::replica_counts`]. It walks over all shards, so it is not for loops.
     pub fn replicas_on(&self, node: &str) -> usize {
-        let mut groups: BTreeSet<GroupId> = self.shards_on(node).map(|shard| shard.group).collect();
+        self.replica_counts().get(node).copied().unwrap_or(0)
+    }
+
+    /// How many replicas of shards each node has once the operations under way are done. The number does
+    /// not change while a replica moves: else one move would give the balancer reason for the next.
+    pub fn replica_counts(&self) -> BTreeMap<&str, usize> {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for node in self.user_shards().flat_map(|shard| shard.nodes.values()) {
+            *counts.entry(node).or_default() += 1;
+        }
+        let has = |group: &GroupId, node: &str| {
+            self.shards.get(group).is_some_and(|shard| shard.nodes.values().any(|on| on == node))
+        };
         for operation in self.operations.values().filter(|operation| operation.is_running()) {
             match &operation.kind {
-                OperationKind::Move(MoveReplica { group, movement, .. }) => {
-                    if movement.to() == Some(node) {
-                        groups.insert(*group);
-                    } else if movement.from() == Some(node) {
-                        groups.remove(group);
+                OperationKind::Move(MoveReplica { group, movement, .. })
+                    if *group != META_GROUP =>
+                {
+                    if let Some(to) = movement.to().filter(|to| !has(group, to)) {
+                        *counts.entry(to).or_default() += 1;
+                    }
+                    if let Some(from) = movement.from().filter(|from| has(group, from)) {
+                        counts.entry(from).and_modify(|count| *count = count.saturating_sub(1));
                     }
                 }
                 OperationKind::Create(Create { nodes, child, .. })
-                | OperationKind::RebuildShard(RebuildShard { nodes, child, .. })
-                    if nodes.iter().any(|on| on == node) =>
-                {
-                    groups.insert(*child);
+                | OperationKind::RebuildShard(RebuildShard { nodes, child, .. }) => {
+                    for node in nodes.iter().filter(|node| !has(child, node)) {
+                        *counts.entry(node).or_default() += 1;
+                    }
                 }
                 _ => {}
             }
         }
-        groups.remove(&META_GROUP);
-        groups.len()
+        counts
     }
 }
