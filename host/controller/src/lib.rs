@@ -26,6 +26,7 @@ mod moves;
 mod observed;
 mod operations;
 mod patience;
+mod placement;
 mod progress;
 mod repair;
 mod reports;
