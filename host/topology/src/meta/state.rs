@@ -283,7 +283,7 @@ impl MetaState {
             self.roll_back(&operation.kind);
         }
         self.operations.insert(after.id, operation);
-        self.forget_operations();
+        forget_operations(&mut self.operations);
         Ok(true)
     }
 
@@ -322,22 +322,6 @@ impl MetaState {
                 self.end(rebuild.child, None);
             }
             _ => {}
-        }
-    }
-
-    /// Forgets the operations that ended first, if there are many.
-    fn forget_operations(&mut self) {
-        for of_rebuilds in [false, true] {
-            let counts = |operation: &Operation| {
-                let is_rebuild = matches!(operation.kind, OperationKind::Rebuild(_));
-                !operation.is_running() && is_rebuild == of_rebuilds
-            };
-            let mut surplus = self.operations.values().filter(|o| counts(o)).count();
-            self.operations.retain(|_, operation| {
-                let goes = surplus > ENDED_OPERATIONS_KEPT && counts(operation);
-                surplus -= usize::from(goes);
-                !goes
-            });
         }
     }
 
@@ -418,5 +402,21 @@ impl MetaState {
             }
         }
         counts
+    }
+}
+
+/// Forgets the operations that ended first, if there are many.
+fn forget_operations(operations: &mut Table<OperationId, Operation>) {
+    for of_rebuilds in [false, true] {
+        let counts = |operation: &Operation| {
+            let is_rebuild = matches!(operation.kind, OperationKind::Rebuild(_));
+            !operation.is_running() && is_rebuild == of_rebuilds
+        };
+        let mut surplus = operations.values().filter(|o| counts(o)).count();
+        operations.retain(|_, operation| {
+            let goes = surplus > ENDED_OPERATIONS_KEPT && counts(operation);
+            surplus -= usize::from(goes);
+            !goes
+        });
     }
 }

@@ -86,21 +86,23 @@ impl StoredNode {
     }
 }
 
-impl MetaState {
+impl StoredState {
     /// The single values, without any row.
-    fn header(&self) -> StoredState {
+    fn header_of(state: &MetaState) -> Self {
         StoredState {
-            version: self.version,
-            slots: self.slots,
-            next_group: self.next_group.0,
-            next_operation: self.next_operation.0,
-            balancer_off: !self.balancer,
-            last_index: self.last_index,
-            last_epoch: self.last_epoch.0,
+            version: state.version,
+            slots: state.slots,
+            next_group: state.next_group.0,
+            next_operation: state.next_operation.0,
+            balancer_off: !state.balancer,
+            last_index: state.last_index,
+            last_epoch: state.last_epoch.0,
             ..StoredState::default()
         }
     }
+}
 
+impl MetaState {
     /// The whole state: for a snapshot, a watcher's first copy, and the copy in the data folder.
     pub fn encode(&self) -> Vec<u8> {
         StoredState {
@@ -110,7 +112,7 @@ impl MetaState {
             plugins: self.plugins.values().cloned().collect(),
             unborn: self.unborn.iter().map(|group| group.0).collect(),
             split_off: self.split_off.iter().map(|(child, of)| (child.0, of.0)).collect(),
-            ..self.header()
+            ..StoredState::header_of(self)
         }
         .encode_to_vec()
     }

@@ -71,7 +71,7 @@ impl MetaState {
     /// The rows to write where those of `before` are stored. Only these are encoded.
     pub fn rows_changed_since(&self, before: &MetaState) -> ChangedRows {
         let mut rows = ChangedRows::default();
-        rows.put.insert(Vec::new(), self.header().encode_to_vec());
+        rows.put.insert(Vec::new(), StoredState::header_of(self).encode_to_vec());
         diff(&before.nodes, &self.nodes, PartialEq::eq, |id, node| {
             rows.note((NODE, id.as_bytes()), node, |stored, node| {
                 stored.nodes.insert(id.clone(), StoredNode::of(node));
@@ -124,7 +124,7 @@ impl MetaState {
         let MetaState { nodes, shards, unborn, operations, plugins, split_off, .. } = self.clone();
         let mut next = MetaState { nodes, shards, unborn, operations, plugins, split_off, ..put };
         for key in &delta.removed {
-            next.remove_row(key).ok_or("a delta removes a row with a malformed key")?;
+            remove_row(&mut next, key).ok_or("a delta removes a row with a malformed key")?;
         }
         next.nodes.extend(put.nodes);
         next.shards.insert_all(&put.shards);
@@ -134,20 +134,20 @@ impl MetaState {
         next.split_off.extend(put.split_off);
         Ok(next)
     }
+}
 
-    /// Returns none if the key is malformed.
-    fn remove_row(&mut self, key: &[u8]) -> Option<()> {
-        let (kind, id) = key.split_first()?;
-        let number = || id.try_into().ok().map(u64::from_be_bytes);
-        match *kind {
-            NODE => _ = self.nodes.remove(str::from_utf8(id).ok()?),
-            SHARD => _ = self.shards.remove(&GroupId(number()?)),
-            UNBORN => _ = self.unborn.remove(&GroupId(number()?)),
-            OPERATION => _ = self.operations.remove(&OperationId(number()?)),
-            PLUGIN => _ = self.plugins.remove(&PluginId::try_from(id).ok()?),
-            SPLIT_OFF => _ = self.split_off.remove(&GroupId(number()?)),
-            _ => return None,
-        }
-        Some(())
+/// Returns none if the key is malformed.
+fn remove_row(state: &mut MetaState, key: &[u8]) -> Option<()> {
+    let (kind, id) = key.split_first()?;
+    let number = || id.try_into().ok().map(u64::from_be_bytes);
+    match *kind {
+        NODE => _ = state.nodes.remove(str::from_utf8(id).ok()?),
+        SHARD => _ = state.shards.remove(&GroupId(number()?)),
+        UNBORN => _ = state.unborn.remove(&GroupId(number()?)),
+        OPERATION => _ = state.operations.remove(&OperationId(number()?)),
+        PLUGIN => _ = state.plugins.remove(&PluginId::try_from(id).ok()?),
+        SPLIT_OFF => _ = state.split_off.remove(&GroupId(number()?)),
+        _ => return None,
     }
+    Some(())
 }
