@@ -12,7 +12,7 @@ use raft_kv_proto::{
 };
 use tonic::{Code, Status};
 
-use crate::cluster_operation::ClusterOperation;
+use crate::{cluster_operation::ClusterOperation, duration};
 
 /// The key-value plugin's own code for a put or delete that found another version
 /// (`PutRequest` in `kv.proto`).
@@ -135,7 +135,10 @@ pub enum Error {
         message: String,
     },
     /// There was no answer within the request timeout.
-    #[error("no answer from {endpoint} within {after:?}: try again, or allow more time")]
+    #[error(
+        "no answer from {endpoint} within {}: try again, or allow more time",
+        duration::format(*after)
+    )]
     Timeout {
         /// The endpoint asked last.
         endpoint: String,

@@ -24,7 +24,7 @@ mod unary;
 use std::{error::Error, time::Duration};
 
 use bytes::Bytes;
-use raft_kv_client::Endpoint;
+use raft_kv_client::{Endpoint, duration};
 use raft_kv_proto::ClusterId;
 use tokio::time::timeout;
 
@@ -270,7 +270,8 @@ async fn within(
     call: impl Future<Output = Result<Answer, Broken>>,
 ) -> Answer {
     let in_time = timeout(limit, call).await;
-    let late = || Err(Broken::new("Timeout", format!("no answer within {limit:?}")));
+    let late =
+        || Err(Broken::new("Timeout", format!("no answer within {}", duration::format(limit))));
     answer_of(operations, in_time.unwrap_or_else(|_| late()))
 }
 

@@ -3,7 +3,7 @@
 use std::{fmt::Write, time::Duration};
 
 use hdrhistogram::Histogram;
-use raft_kv_client::Endpoint;
+use raft_kv_client::{Endpoint, duration};
 use serde_json::{Map, Value, json};
 
 use crate::{
@@ -135,7 +135,7 @@ pub fn heading(setup: &Setup<'_>) -> String {
     let pace = args.rate.map(|rate| format!("open loop at {rate} operations a second, "));
     format!(
         "{}{} at {}\nconcurrency {}, connections {}, {}{call}, {}\n\
-         {:?} a phase after {:?} of warm-up; latencies of calls in milliseconds\n\n{}",
+         {} a phase after {} of warm-up; latencies of calls in milliseconds\n\n{}",
         args.target.name(),
         way(args),
         setup.endpoints.join(", "),
@@ -143,8 +143,8 @@ pub fn heading(setup: &Setup<'_>) -> String {
         setup.connections,
         pace.unwrap_or_default(),
         data(args),
-        args.duration,
-        args.warm_up(),
+        duration::format(args.duration),
+        duration::format(args.warm_up()),
         line(COLUMNS.map(str::to_owned)),
     )
 }

@@ -3,6 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use futures::FutureExt;
+use raft_kv_client::duration;
 use tokio::{
     net::TcpListener,
     sync::oneshot,
@@ -60,7 +61,7 @@ pub async fn serve(
     health_task.abort();
     grpc::set_health(&health, false).await;
     if timeout(DRAIN_TIME, connections.shutdown()).await.is_err() {
-        tracing::info!("stopped with requests under way after {DRAIN_TIME:?}");
+        tracing::info!("stopped with requests under way after {}", duration::format(DRAIN_TIME));
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::{error::Error as _, time::Duration};
 
 use bytes::Bytes;
 use etcd_client::{Client, ConnectOptions, Error, GetOptions, KvClient, Txn, TxnOp, TxnOpResponse};
-use raft_kv_client::Endpoint;
+use raft_kv_client::{Endpoint, duration};
 
 use super::{Answer, Broken, channels::Unreachable, root, within};
 use crate::{args::Args, keys::RECORD_PREFIX, workload::Operation};
@@ -47,7 +47,9 @@ impl Etcd {
                 Ok(Self { client, timeout: args.timeout })
             }
             Ok(Err(error)) => Err(unreachable(root(&error))),
-            Err(_) => Err(unreachable(format!("no answer within {:?}", args.timeout))),
+            Err(_) => {
+                Err(unreachable(format!("no answer within {}", duration::format(args.timeout))))
+            }
         }
     }
 

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use raft_kv_client::Endpoint;
+use raft_kv_client::{Endpoint, duration};
 use raft_kv_proto::{
     ClusterId, slot_of,
     v1::{RoutingRequest, RoutingResponse, state_machine_client::StateMachineClient},
@@ -58,7 +58,10 @@ impl Leaders {
         let table = match asked {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return Err(NoLeaders(status.message().to_owned())),
-            Err(_) => return Err(NoLeaders(format!("no answer within {:?}", self.timeout))),
+            Err(_) => {
+                let limit = duration::format(self.timeout);
+                return Err(NoLeaders(format!("no answer within {limit}")));
+            }
         };
         if !self.cluster.meet(&table.cluster_id) {
             return Err(NoLeaders("the endpoint leads to another cluster than before".to_owned()));
