@@ -1,17 +1,46 @@
-//! The HTTP door: an HTTP/1.1 client that does what it is told and nothing by
-//! itself, so that tests decide what goes over which connection.
+//! The HTTP door: blocking HTTP/1.1 connections that neither pool nor retry, so that tests decide
+//! what goes over which connection.
+//!
+//! [`Connection`] is hyper's client. [`RawConnection`] is for requests that hyper would not send:
+//! malformed, unfinished or abandoned ones.
+
+mod raw;
 
 use std::{
-    io::{self, BufRead, BufReader, Read, Write},
+    future::poll_fn,
+    io,
     net::{SocketAddr, TcpStream},
+    pin::pin,
+    sync::LazyLock,
     time::Duration,
 };
 
+use bytes::Bytes;
+use futures::{FutureExt, executor, future::Fuse};
+use http_body_util::{BodyExt, Full};
+use hyper::{
+    Request,
+    client::conn::http1,
+    header::{CONTENT_LENGTH, HOST},
+};
+use hyper_util::rt::TokioIo;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+pub use raw::RawConnection;
 use serde_json::Value;
+use tokio::{
+    runtime::{self, Runtime},
+    task::coop::unconstrained,
+    time::timeout,
+};
 
 /// No answer takes longer.
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Watches the sockets and timers. A test may have no runtime, or block the only thread of its own.
+static REACTOR: LazyLock<Runtime> = LazyLock::new(|| {
+    let runtime = runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    runtime.expect("a thread can be started")
+});
 
 /// An answer.
 #[derive(Clone, Debug)]
@@ -59,10 +88,15 @@ impl Response {
     }
 }
 
+/// The half of hyper's connection that owns the socket.
+type Driver = http1::Connection<TokioIo<tokio::net::TcpStream>, Full<Bytes>>;
+
 /// A connection that is kept until it is dropped.
 #[derive(Debug)]
 pub struct Connection {
-    stream: BufReader<TcpStream>,
+    sender: http1::SendRequest<Full<Bytes>>,
+    /// Polled during requests instead of spawned, so that a drop closes the socket at once.
+    driver: Box<Fuse<Driver>>,
 }
 
 impl Connection {
@@ -71,11 +105,12 @@ impl Connection {
     /// # Errors
     /// If nobody listens.
     pub fn open(address: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.set_write_timeout(Some(TIMEOUT))?;
-        Ok(Self { stream: BufReader::new(stream) })
+        let stream = connect(address)?;
+        stream.set_nonblocking(true)?;
+        let stream = block_on(async { tokio::net::TcpStream::from_std(stream) })??;
+        let handshake = block_on(http1::handshake(TokioIo::new(stream)))?;
+        let (sender, driver) = handshake.map_err(io::Error::other)?;
+        Ok(Self { sender, driver: Box::new(driver.fuse()) })
     }
 
     /// Asks for a target: a path, and a query if any.
@@ -94,7 +129,8 @@ impl Connection {
         self.request_with_headers(method, target, &[], body)
     }
 
-    /// Sends a request with headers of its own besides those that have to be.
+    /// Sends a request with headers of its own besides those that have to be. The host is
+    /// `localhost` unless it is among them.
     ///
     /// # Errors
     /// If the connection breaks or what comes back is no HTTP.
@@ -105,96 +141,58 @@ impl Connection {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> io::Result<Response> {
-        let length = body.len();
-        let mut head = format!(
-            "{method} {target} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {length}\r\n"
-        );
+        let mut request =
+            Request::builder().method(method).uri(target).header(CONTENT_LENGTH, body.len());
+        if !headers.iter().any(|(name, _)| HOST == *name) {
+            request = request.header(HOST, "localhost");
+        }
         for (name, value) in headers {
-            head += &format!("{name}: {value}\r\n");
+            request = request.header(*name, *value);
         }
-        head += "\r\n";
-        self.send(head.as_bytes())?;
-        self.send(body)?;
-        self.receive()
-    }
-
-    /// Sends bytes as they are.
-    ///
-    /// # Errors
-    /// If the connection breaks.
-    pub fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.get_mut().write_all(bytes)
-    }
-
-    /// Reads an answer; one that only announces another (1xx) is read as such.
-    ///
-    /// # Errors
-    /// If the connection breaks or what comes back is no HTTP.
-    pub fn receive(&mut self) -> io::Result<Response> {
-        let line = self.line()?;
-        let status = line.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3));
-        let status = status.and_then(|status| status.parse().ok());
-        let status = status.ok_or_else(|| no_http(&line))?;
-        let mut headers = Vec::new();
-        loop {
-            let line = self.line()?;
-            if line.is_empty() {
-                break;
+        let request = request.body(Full::new(Bytes::copy_from_slice(body)));
+        let request = request.expect("a malformed request is sent over a RawConnection");
+        let mut answer = pin!(exchange(&mut self.sender, request));
+        let answer = poll_fn(|context| {
+            // The driver's errors reach the request too. It is polled twice: when it flushes the end
+            // of a body after the answer, hyper only reports being ready at the next poll, and
+            // asks for none.
+            for _ in 0..2 {
+                let _ = self.driver.poll_unpin(context);
             }
-            let (name, value) = line.split_once(':').ok_or_else(|| no_http(&line))?;
-            headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
-        }
-        let mut response = Response { status, headers, body: Vec::new() };
-        response.body = self.body(&response)?;
-        Ok(response)
-    }
-
-    fn body(&mut self, head: &Response) -> io::Result<Vec<u8>> {
-        if head.status < 200 || matches!(head.status, 204 | 304) {
-            return Ok(Vec::new());
-        }
-        if head.header("transfer-encoding") == Some("chunked") {
-            return self.chunks();
-        }
-        let Some(length) = head.header("content-length") else {
-            let mut body = Vec::new();
-            self.stream.read_to_end(&mut body)?;
-            return Ok(body);
-        };
-        let length = length.parse().map_err(|_| no_http(length))?;
-        self.exactly(length)
-    }
-
-    fn chunks(&mut self) -> io::Result<Vec<u8>> {
-        let mut body = Vec::new();
-        loop {
-            let line = self.line()?;
-            let length = usize::from_str_radix(&line, 16).map_err(|_| no_http(&line))?;
-            body.extend(self.exactly(length)?);
-            self.line()?;
-            if length == 0 {
-                return Ok(body);
-            }
-        }
-    }
-
-    fn exactly(&mut self, length: usize) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; length];
-        self.stream.read_exact(&mut bytes)?;
-        Ok(bytes)
-    }
-
-    fn line(&mut self) -> io::Result<String> {
-        let mut line = String::new();
-        if self.stream.read_line(&mut line)? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+            answer.poll_unpin(context)
+        });
+        block_on(answer)?.map_err(io::Error::other)
     }
 }
 
-fn no_http(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("no HTTP: {what:?}"))
+async fn exchange(
+    sender: &mut http1::SendRequest<Full<Bytes>>,
+    request: Request<Full<Bytes>>,
+) -> hyper::Result<Response> {
+    sender.ready().await?;
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    let body = body.collect().await?.to_bytes().to_vec();
+    // A refusal can overtake the request's body: this sends the rest, unless the node has closed.
+    let _ = sender.ready().await;
+    let headers = head.headers.iter().map(|(name, value)| header(name.as_str(), value.as_bytes()));
+    Ok(Response { status: head.status.as_u16(), headers: headers.collect(), body })
+}
+
+fn header(name: &str, value: &[u8]) -> (String, String) {
+    (name.to_ascii_lowercase(), String::from_utf8_lossy(value).into_owned())
+}
+
+fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// Runs a future on this thread, within [`TIMEOUT`]. The caller may be a task of Tokio, whose
+/// budget is not renewed while it blocks.
+fn block_on<T>(future: impl Future<Output = T>) -> io::Result<T> {
+    let _reactor = REACTOR.enter();
+    Ok(executor::block_on(unconstrained(timeout(TIMEOUT, future)))?)
 }
 
 /// The path of a key: every byte but letters and digits percent-encoded.

@@ -403,6 +403,15 @@ impl Node {
         connection.expect("a node that is ready takes connections")
     }
 
+    /// A connection for bytes that an HTTP client would not send.
+    ///
+    /// # Panics
+    /// If it cannot connect.
+    pub fn raw_http(&self) -> http::RawConnection {
+        let connection = http::RawConnection::open(self.address());
+        connection.expect("a node that is ready takes connections")
+    }
+
     /// What `GET /status` answers.
     ///
     /// # Panics

@@ -312,7 +312,7 @@ async fn sigint_under_load_ends_soon_and_loses_nothing() {
 async fn idle_and_half_spoken_connections_do_not_hold_up_a_stop() {
     let mut node = Node::start();
     let _idle = (node.http(), node.channel().await, node.client().await);
-    let mut half = node.http();
+    let mut half = node.raw_http();
     half.send(b"PUT /kv/half HTTP/1.1\r\ncontent-length: 100\r\n\r\nabc").unwrap();
     let mut scanned = node.http();
     assert_eq!(scanned.get("/kv").unwrap().status, 200);

@@ -65,9 +65,10 @@ fn a_node_that_waits_for_others_says_for_whom() {
             assert_eq!((answer.status, &answer.error().0[..]), (503, "not_ready"), "{path}");
             assert_eq!(answer.header("retry-after"), Some("1"), "{path}");
         }
-        let mut rebound = cluster.node(place).http();
-        rebound.send(b"GET /readyz HTTP/1.1\r\nhost: evil.example\r\n\r\n").unwrap();
-        assert_eq!(rebound.receive().unwrap().status, 403);
+        let foreign = [("host", "evil.example")];
+        let rebound =
+            cluster.node(place).http().request_with_headers("GET", "/readyz", &foreign, b"");
+        assert_eq!(rebound.unwrap().status, 403);
     }
     cluster.launch(2);
     cluster.wait_until_ready();

@@ -44,7 +44,7 @@ fn a_path_need_not_be_encoded_more_than_http_asks() {
 #[test]
 fn curls_upload_of_a_large_file_works() {
     let node = shared_node();
-    let mut connection = node.http();
+    let mut connection = node.raw_http();
     let path = http::path_of(b"http/upload");
     let value = vec![3; 5 << 20];
     let head = format!(
@@ -59,7 +59,7 @@ fn curls_upload_of_a_large_file_works() {
     connection.send(&value).unwrap();
     assert_eq!(connection.receive().unwrap().status, 200);
     assert!(connection.get(&path).unwrap().body == value);
-    connection.request("DELETE", &path, b"").unwrap();
+    node.http().request("DELETE", &path, b"").unwrap();
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn requests_that_make_no_sense_get_an_error_that_says_so() {
 
 /// Sends bytes and takes whatever comes of it, but nothing that hangs.
 fn send_nonsense(node: &Node, bytes: &[u8]) {
-    let mut connection = node.http();
+    let mut connection = node.raw_http();
     let answer = connection.send(bytes).and_then(|()| connection.receive());
     match answer {
         Ok(answer) => assert!((400..600).contains(&answer.status), "{answer:?}"),
@@ -126,7 +126,7 @@ fn what_is_no_http_at_all_disturbs_nobody() {
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     send_nonsense(&node, &[preface.as_slice(), &[0xff; 100]].concat());
     // A body that never comes.
-    let mut cut = node.http();
+    let mut cut = node.raw_http();
     cut.send(b"PUT /kv/http-cut HTTP/1.1\r\ncontent-length: 10\r\n\r\nabc").unwrap();
     drop(cut);
     let mut connection = node.http();

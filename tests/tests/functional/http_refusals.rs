@@ -4,7 +4,7 @@ use raft_kv_tests::{Node, http::Response, shared_node};
 
 /// Sends a head as it is, on a connection of its own.
 fn exchange(node: &Node, head: &str) -> Response {
-    let mut connection = node.http();
+    let mut connection = node.raw_http();
     connection.send(format!("{head}\r\n\r\n").as_bytes()).unwrap();
     connection.receive().unwrap()
 }
@@ -92,7 +92,7 @@ fn heads_that_cannot_be_parsed_get_json_too() {
         (many.as_str(), 431, "headers_too_large"),
     ] {
         assert_error(&exchange(&node, head), status, code);
-        let mut used = node.http();
+        let mut used = node.raw_http();
         assert_eq!(used.get("/healthz").unwrap().status, 200);
         used.send(format!("{head}\r\n\r\n").as_bytes()).unwrap();
         assert_error(&used.receive().unwrap(), status, code);
@@ -115,20 +115,25 @@ fn a_value_that_ends_like_an_error_of_the_parser_is_not_changed() {
 #[test]
 fn pages_of_other_sites_are_refused_on_http_and_grpc_paths() {
     let node = shared_node();
+    let send = |method: &str, target: &str, headers: &[(&str, &str)]| {
+        node.http().request_with_headers(method, target, headers, b"").unwrap()
+    };
+    let (host, same_origin) = (("host", "localhost:5001"), ("sec-fetch-site", "same-origin"));
+    let increment = "/kv/cross-site/increment";
     for headers in [
-        "host: localhost:5001\r\norigin: http://evil.example",
-        "host: localhost:5001\r\norigin: http://localhost:8080",
-        "host: localhost:5001\r\norigin: null",
-        "host: localhost:5001\r\nsec-fetch-site: cross-site",
-        "host: localhost:5001\r\nsec-fetch-site: same-site",
-        "host: evil.example\r\norigin: http://evil.example\r\nsec-fetch-site: same-origin",
+        [host, ("origin", "http://evil.example")].as_slice(),
+        &[host, ("origin", "http://localhost:8080")],
+        &[host, ("origin", "null")],
+        &[host, ("sec-fetch-site", "cross-site")],
+        &[host, ("sec-fetch-site", "same-site")],
+        &[("host", "evil.example"), ("origin", "http://evil.example"), same_origin],
     ] {
-        for request in ["POST /kv/cross-site/increment", "POST /raftkv.v1.Kv/Put", "GET /status"] {
-            let answer = exchange(&node, &format!("{request} HTTP/1.1\r\n{headers}"));
-            assert_error(&answer, 403, "cross_site");
+        for (method, target) in
+            [("POST", increment), ("POST", "/raftkv.v1.Kv/Put"), ("GET", "/status")]
+        {
+            assert_error(&send(method, target, headers), 403, "cross_site");
         }
     }
-    let own = "POST /kv/cross-site/increment HTTP/1.1\r\nhost: localhost:5001\r\n\
-               origin: http://localhost:5001\r\nsec-fetch-site: same-origin";
-    assert_eq!(exchange(&node, own).json()["value"], "1");
+    let own = [host, ("origin", "http://localhost:5001"), same_origin];
+    assert_eq!(send("POST", increment, &own).json()["value"], "1");
 }

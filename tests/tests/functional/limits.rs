@@ -173,7 +173,7 @@ fn a_value_out_of_bounds_is_refused_and_the_http_connection_goes_on() {
 #[test]
 fn a_value_out_of_bounds_that_comes_in_chunks_is_refused_too() {
     let node = shared_node();
-    let mut connection = node.http();
+    let mut connection = node.raw_http();
     let path = http::path_of(b"limits/chunks");
     let head =
         format!("PUT {path} HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n");
@@ -198,7 +198,10 @@ fn a_key_out_of_bounds_is_refused_over_http() {
     // A target of more than 64 KiB is beyond what HTTP servers take: an answer
     // is all that can be asked for.
     let path = http::path_of(&vec![b'k'; 70 << 10]);
-    let answer = node.http().request("PUT", &path, b"v").unwrap();
+    let request = format!("PUT {path} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\r\nv");
+    let mut raw = node.raw_http();
+    raw.send(request.as_bytes()).unwrap();
+    let answer = raw.receive().unwrap();
     assert!(matches!(answer.status, 400 | 414), "{}", answer.status);
     // Percent-encoded this is long, but a valid key.
     let path = http::path_of(&[0xff; 20 << 10]);

@@ -77,7 +77,7 @@ async fn no_admin_call_is_begun_after_its_deadline() {
              content-type: application/grpc\r\ncontent-length: {}\r\n\r\n{message}",
             message.len()
         );
-        let mut connection = node.http();
+        let mut connection = node.raw_http();
         connection.send(request.as_bytes()).unwrap();
         let answer = connection.receive().unwrap();
         assert_eq!(answer.header("grpc-status"), Some("4"), "{method}: {answer:?}");

@@ -76,11 +76,10 @@ fn beyond_loopback_a_foreign_host_is_refused_for_pages_and_with_allowed_hosts_fo
         node.set_address(local);
         node.wait_until_ready();
         let status = |host: &str, is_page: bool| {
-            let origin = if is_page { format!("origin: http://{host}\r\n") } else { String::new() };
-            let head = format!("GET /status HTTP/1.1\r\nhost: {host}\r\n{origin}\r\n");
-            let mut connection = node.http();
-            connection.send(head.as_bytes()).unwrap();
-            connection.receive().unwrap().status
+            let origin = format!("http://{host}");
+            let mut headers = vec![("host", host)];
+            headers.extend(is_page.then_some(("origin", origin.as_str())));
+            node.http().request_with_headers("GET", "/status", &headers, b"").unwrap().status
         };
         assert_eq!(status("evil.example:5001", true), 403);
         assert_eq!(status("evil.example:5001", false), status_of_program);

@@ -17,8 +17,8 @@ pub(crate) const SOON: Duration = Duration::from_secs(20);
 pub(crate) const MIB: usize = 1 << 20;
 
 /// Begins to put a value of 8 MiB, and stops after so many bytes of it.
-fn begin_put(node: &Node, bytes: usize) -> http::Connection {
-    let mut connection = node.http();
+fn begin_put(node: &Node, bytes: usize) -> http::RawConnection {
+    let mut connection = node.raw_http();
     let head =
         format!("PUT /kv/begun HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", 8 * MIB);
     connection.send(head.as_bytes()).unwrap();
@@ -27,8 +27,8 @@ fn begin_put(node: &Node, bytes: usize) -> http::Connection {
 }
 
 /// Begins a put, and waits until it has a place: only then does the node ask for its body.
-fn take_place(node: &Node) -> http::Connection {
-    let mut connection = node.http();
+fn take_place(node: &Node) -> http::RawConnection {
+    let mut connection = node.raw_http();
     let head = "PUT /kv/begun HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\
                 expect: 100-continue\r\n\r\n";
     connection.send(head.as_bytes()).unwrap();
@@ -53,7 +53,7 @@ fn a_request_that_does_not_go_on_is_given_up() {
     assert_eq!((answer.status, answer.error().0.as_str()), (408, "request_timeout"));
     // Calls over gRPC whose message is announced and does not come.
     let begin_call = |method: &str| {
-        let mut connection = node.http();
+        let mut connection = node.raw_http();
         let head = format!(
             "POST /raftkv.v1.{method} HTTP/1.1\r\nhost: localhost\r\n\
              content-type: application/grpc\r\n\
@@ -274,7 +274,7 @@ async fn unread_pages_of_a_scan_and_unread_json_are_counted() {
     await_held(24e6);
     let body = r#"{"operations": [{"get": {"key": "a"}}]}"#;
     let head = "POST /kv-atomic HTTP/1.1\r\nhost: localhost\r\ncontent-length";
-    let mut connection = node.http();
+    let mut connection = node.raw_http();
     connection.send(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes()).unwrap();
     // Each byte of the value takes six in JSON.
     await_held(48e6);

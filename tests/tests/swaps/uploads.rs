@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use raft_kv_tests::{ClusterOptions, Node, NodeOptions, files, http::Connection, wait_for};
+use raft_kv_tests::{ClusterOptions, Node, NodeOptions, files, http::RawConnection, wait_for};
 
 use crate::{module::Version, support::send};
 
@@ -40,7 +40,7 @@ fn uploads_that_are_given_up_hold_up_no_other_and_leave_nothing() {
     let node = NodeOptions::new().shards(1).plugin_module(Version::new(1).module()).start();
     let before = stored(&node);
     for version in 0..4 {
-        let mut connection = node.http();
+        let mut connection = node.raw_http();
         connection.send(&post(&slow(version, 40))).unwrap();
         // It is on its way, or waits for its turn.
         let begun = || (stored(&node).len() > before.len()).then_some(());
@@ -59,7 +59,7 @@ fn an_upload_that_is_given_up_takes_nothing_from_the_next_one_of_the_same_module
     let before = stored(&node).len();
     for version in 1..4 {
         let module = slow(version, 10);
-        let mut connection = node.http();
+        let mut connection = node.raw_http();
         connection.send(&post(&module)).unwrap();
         let count = before + 2 * (version - 1);
         wait_for("it to be stored", SOON, || (stored(&node).len() > count).then_some(()));
@@ -117,9 +117,9 @@ fn uploads_that_never_reach_meta_do_not_accumulate_and_are_removed() {
 }
 
 /// Begins an upload that takes long, and lasts as long as the connection.
-fn begin_slow_upload(node: &Node) -> Connection {
+fn begin_slow_upload(node: &Node) -> RawConnection {
     let before = stored(node).len();
-    let mut connection = node.http();
+    let mut connection = node.raw_http();
     connection.send(&post(&slow(0, 40))).unwrap();
     wait_for("it to be stored", SOON, || (stored(node).len() > before).then_some(()));
     connection
@@ -146,7 +146,7 @@ async fn a_node_with_one_thread_serves_reads_during_a_compilation() {
     let before = stored(&node).len();
     let _compiled = begin_slow_upload(&node);
     // A second upload waits for its turn.
-    let mut waiting = node.http();
+    let mut waiting = node.raw_http();
     waiting.send(&post(&Version::new(2).module())).unwrap();
     for _ in 0..20 {
         client.query("a", "?").await.unwrap();
