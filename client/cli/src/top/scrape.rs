@@ -9,11 +9,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::future::join_all;
+use bytes::Bytes;
+use futures::future::{join, join_all};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::{Request, StatusCode, client::conn::http1, header::HOST};
+use hyper_util::rt::TokioIo;
 use raft_kv_client::{ClusterNode, ClusterState, Endpoint};
 use serde_json::Value;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncRead, AsyncWrite},
     net::TcpStream,
     time::timeout,
 };
@@ -21,7 +25,7 @@ use tokio::{
 use super::load::Reading;
 
 /// Several times the metrics of a node with thousands of shards.
-const MAX_RESPONSE_BYTES: u64 = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// One reading of each node that answered.
 #[derive(Debug, Default)]
@@ -92,58 +96,84 @@ async fn read_node(address: &str, cluster_id: &str) -> io::Result<(String, Readi
     Ok((id.to_owned(), Reading::parse(&metrics, at, uptime_seconds)))
 }
 
+/// Why a GET gave no body.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum NoBody {
+    #[error("gave no HTTP response")]
+    NoHttp,
+    #[error("gave status {}", .0.as_u16())]
+    Status(StatusCode),
+    /// Series that are missing from one reading would count from zero in the next.
+    #[error("gave an incomplete response")]
+    Incomplete,
+}
+
 /// The body of a successful GET.
 async fn get(address: &str, path: &str) -> io::Result<String> {
-    let mut response = exchange(address, address, path).await?;
+    let mut body = exchange(TcpStream::connect(address).await?, address, path).await;
     // A node on loopback refuses the name of a tunnel as `Host`, to keep web pages out.
-    if response.split(' ').nth(1) == Some("403") {
-        response = exchange(address, "localhost", path).await?;
+    if body == Err(NoBody::Status(StatusCode::FORBIDDEN)) {
+        body = exchange(TcpStream::connect(address).await?, "localhost", path).await;
     }
-    body_of(&response).map(str::to_owned).map_err(|why| io::Error::other(format!("{path} {why}")))
+    body.map_err(|why| io::Error::other(format!("{path} {why}")))
 }
 
-/// The response to a GET. With HTTP/1.0 it is never chunked, and ends with the connection.
-async fn exchange(address: &str, host: &str, path: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
-    let mut response = String::new();
-    stream.take(MAX_RESPONSE_BYTES).read_to_string(&mut response).await?;
-    Ok(response)
-}
-
-fn body_of(response: &str) -> Result<&str, String> {
-    let Some((head, body)) = response.split_once("\r\n\r\n") else {
-        return Err("gave no HTTP response".to_owned());
-    };
-    match head.split(' ').nth(1).and_then(|status| status.parse::<u16>().ok()) {
-        Some(200) => {}
-        Some(status) => return Err(format!("gave status {status}")),
-        None => return Err("gave no HTTP response".to_owned()),
-    }
-    // Series that are missing from one reading would count from zero in the next.
-    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
-    match headers.find(|(name, _)| name.eq_ignore_ascii_case("content-length")) {
-        Some((_, length)) if length.trim() != body.len().to_string() => {
-            Err("gave an incomplete response".to_owned())
+/// Sends one GET over a connection, and closes it.
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    host: &str,
+    path: &str,
+) -> Result<String, NoBody> {
+    let request = Request::get(path).header(HOST, host).body(Empty::<Bytes>::new());
+    let request = request.map_err(|_| NoBody::NoHttp)?;
+    let handshake = http1::handshake(TokioIo::new(stream)).await;
+    let (mut sender, connection) = handshake.map_err(|_| NoBody::NoHttp)?;
+    let body = async move {
+        let response = sender.send_request(request).await.map_err(|_| NoBody::NoHttp)?;
+        if response.status() != StatusCode::OK {
+            return Err(NoBody::Status(response.status()));
         }
-        _ => Ok(body),
-    }
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
+        let body = body.map_err(|_| NoBody::Incomplete)?.to_bytes();
+        Ok(String::from_utf8_lossy(&body).into_owned())
+    };
+    // The connection ends when the sender is dropped, and its errors reach the response too.
+    join(body, connection).await.0
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
     use super::*;
 
-    #[test]
-    fn only_a_complete_and_successful_response_has_a_body() {
-        assert_eq!(body_of("HTTP/1.0 200 OK\r\ncontent-length: 2\r\n\r\nab"), Ok("ab"));
-        assert_eq!(body_of("HTTP/1.0 200 OK\r\n\r\nab"), Ok("ab"));
+    /// The outcome of a GET to a server that sends `response` and closes.
+    async fn body_of(response: &str) -> Result<String, String> {
+        let (client, mut server) = duplex(1024);
+        let serve = async {
+            server.read_u8().await.unwrap();
+            server.write_all(response.as_bytes()).await.unwrap();
+            server.shutdown().await.unwrap();
+        };
+        join(exchange(client, "localhost", "/"), serve).await.0.map_err(|why| why.to_string())
+    }
+
+    #[tokio::test]
+    async fn only_a_complete_and_successful_response_has_a_body() {
+        for response in [
+            "HTTP/1.0 200 OK\r\ncontent-length: 2\r\n\r\nab",
+            "HTTP/1.0 200 OK\r\n\r\nab",
+            "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n",
+        ] {
+            assert_eq!(body_of(response).await.as_deref(), Ok("ab"), "{response:?}");
+        }
         for (response, why) in [
             ("HTTP/1.0 200 OK\r\ncontent-length: 3\r\n\r\nab", "incomplete"),
+            ("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n", "incomplete"),
             ("HTTP/1.0 503 Service Unavailable\r\n\r\n", "503"),
             ("", "no HTTP response"),
         ] {
-            assert!(body_of(response).unwrap_err().contains(why), "{response:?}");
+            assert!(body_of(response).await.unwrap_err().contains(why), "{response:?}");
         }
     }
 }
