@@ -72,7 +72,7 @@ fn commit_change(raft: &MultiRaft, number: u32) -> mpsc::Receiver<Answer> {
         let split = ShardChange::Split { child, name, slots };
         raft.change_group(group, Epoch(1), split.encode(), reply);
     } else {
-        raft.change_members(group, add(2, "node2"), reply);
+        raft.change_members(group, Epoch(1), add(2, "node2"), reply);
     }
     wait_until("the change is committed", || commit() > before);
     answer
