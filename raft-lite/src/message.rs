@@ -4,6 +4,8 @@
 //! (RUSTSEC-2024-0437). These are parsed by prost; payloads are moved, not
 //! copied, on the way in and out.
 
+mod absent;
+
 use bytes::Bytes;
 use prost::Message;
 use raft::eraftpb;
@@ -11,7 +13,7 @@ use raft::eraftpb;
 use crate::{
     membership::{Membership, WireMembership},
     snapshot::SnapshotMeta,
-    types::{Epoch, GroupId, HardState, INITIAL_POSITION, Index, ReplicaId, Term},
+    types::{Epoch, GroupId, Index, ReplicaId, Term},
 };
 
 /// A message from one replica of a group to another.
@@ -283,79 +285,6 @@ impl RaftMessage {
         let reason = || String::from_utf8_lossy(&self.context).into_owned();
         let dispute = (!self.context.is_empty()).then(reason);
         (self.kind == HALTED).then_some(Halted { dispute })
-    }
-
-    /// Answers a leader in the name of a replica that is not there yet, or not in
-    /// service: it is alive and holds nothing that could be relied on. `None` if the
-    /// message asks for no answer.
-    ///
-    /// The answer confirms neither a read nor a round, and acknowledges no entry. To an
-    /// append it says that the replica has an empty log, as one that a split makes will
-    /// have; if the leader takes it for such a one already, that it has not even that, and
-    /// needs a snapshot.
-    pub(crate) fn answer_of_absent(&self, installing: u64) -> Option<Self> {
-        use eraftpb::MessageType::{
-            MsgAppend, MsgAppendResponse, MsgHeartbeat, MsgHeartbeatResponse,
-        };
-        let is = |kind: eraftpb::MessageType| self.kind == kind as i32;
-        let mut answer = RaftMessage {
-            group: self.group,
-            to: self.from,
-            from: self.to,
-            term: self.term,
-            installing,
-            ..Default::default()
-        };
-        if is(MsgHeartbeat) {
-            answer.kind = MsgHeartbeatResponse as i32;
-        } else if is(MsgAppend) {
-            answer.kind = MsgAppendResponse as i32;
-            (answer.index, answer.reject) = (self.index, true);
-            let empty = INITIAL_POSITION.index.0;
-            answer.reject_hint = if self.index > empty { empty } else { 0 };
-        } else {
-            return None;
-        }
-        Some(answer)
-    }
-
-    /// The same answer, of a replica that its node may have lost, or not.
-    pub(crate) fn of_lost(self, is_lost: bool) -> Self {
-        RaftMessage { is_lost, ..self }
-    }
-
-    /// Answers a request for a vote in the name of a replica that never was here and has
-    /// voted as in `before`. Gives the answer, and how it has voted after it; `None` if
-    /// the request is of a term that is over.
-    pub(crate) fn vote_of_absent(&self, before: HardState) -> Option<(Self, HardState)> {
-        use eraftpb::MessageType::{
-            MsgRequestPreVote, MsgRequestPreVoteResponse, MsgRequestVoteResponse,
-        };
-        let is_pre_vote = self.kind == MsgRequestPreVote as i32;
-        let is_newer = self.term() > before.term;
-        if self.term() < before.term && !is_pre_vote {
-            return None;
-        }
-        let vote = before.vote.filter(|_| !is_newer);
-        let is_granted =
-            self.term() >= before.term && vote.is_none_or(|candidate| candidate == self.from());
-        let mut after = before;
-        if !is_pre_vote {
-            after.term = self.term();
-            after.vote = if is_granted { Some(self.from()) } else { vote };
-        }
-        let kind = if is_pre_vote { MsgRequestPreVoteResponse } else { MsgRequestVoteResponse };
-        let answer = RaftMessage {
-            group: self.group,
-            kind: kind as i32,
-            to: self.from,
-            from: self.to,
-            // Who is refused learns of a term that it has not heard of.
-            term: if is_granted { self.term } else { before.term.0.max(1) },
-            reject: !is_granted,
-            ..Default::default()
-        };
-        Some((answer, after))
     }
 
     /// Turns the message into `raft`'s, if it is one that `raft` can be given

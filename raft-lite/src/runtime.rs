@@ -2,11 +2,11 @@
 
 mod activity;
 mod deferred;
+mod logs;
 mod slow_lane;
 mod threads;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     mem,
     sync::{
         Arc,
@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 
 pub use activity::{Activity, Fill};
 use deferred::Deferred;
+pub(crate) use logs::prepare_logs;
 use slow_lane::SlowLane;
 use threads::{run_applier, run_aside, run_reclaimer, run_slow_applier, run_worker, spawn};
 
@@ -35,7 +36,7 @@ use crate::{
     footprint::{Footprint, Usage},
     group::MemberProgress,
     liveness::Liveness,
-    log_store::{Durability, LogChange, LogState, LogStore, LogStoreError, LogWrite},
+    log_store::{LogState, LogStore, LogStoreError},
     membership::{Membership, MembershipChange},
     message::RaftMessage,
     proposal::{
@@ -44,7 +45,6 @@ use crate::{
     },
     registry::Registry,
     shared::{GroupShared, GroupStatus},
-    startup::{Startup, decide_startup},
     state_machine::StateMachine,
     transport::Transport,
     types::{Epoch, GroupId, NodeId, ReplicaId},
@@ -242,7 +242,7 @@ impl MultiRaft {
         self.send(group, Input::Propose(proposal));
     }
 
-    /// Asks for a linearizable read; see [`ReadReply`](crate::ReadReply).
+    /// Asks for a linearizable read; see [`ReadReply`].
     pub fn read(&self, group: GroupId, reply: ReadReply) {
         if let Some(error) = self.refusal(group) {
             return reply(Err(error));
@@ -478,55 +478,6 @@ fn index_of(group: GroupId, count: usize) -> usize {
 
 /// The appliers' queues and threads.
 type Appliers = (Vec<Sender<ApplyTask>>, Vec<JoinHandle<()>>);
-
-/// The replicas that can run, with their logs, and those that can not.
-pub(crate) type Prepared = (Vec<(GroupDescriptor, LogState)>, BTreeMap<GroupId, Arc<GroupShared>>);
-
-/// Makes logs for new replicas, removes those nobody owns, and quarantines
-/// replicas that do not fit their log.
-pub(crate) fn prepare_logs(
-    log: &dyn LogStore,
-    descriptors: Vec<GroupDescriptor>,
-) -> Result<Prepared, LogStoreError> {
-    let mut write = LogWrite::new();
-    let mut runnable = Vec::new();
-    let mut quarantined = BTreeMap::new();
-    let known: BTreeSet<GroupId> = descriptors.iter().map(|descriptor| descriptor.group).collect();
-    for group in log.groups().into_iter().filter(|group| !known.contains(group)) {
-        // Who voted before it was here may be made yet.
-        if matches!(log.state(group), Ok(Some(state)) if state.is_ballot()) {
-            continue;
-        }
-        tracing::warn!(group = group.0, "removing a Raft log that belongs to no replica");
-        write.push(group, LogChange::Clean);
-    }
-    for mut descriptor in descriptors {
-        let group = descriptor.group;
-        if let Some(reason) = descriptor.halted.take() {
-            let shared = descriptor.shared();
-            shared.halt(reason);
-            quarantined.insert(group, Arc::new(shared));
-            continue;
-        }
-        let found = log.state(group).map_err(|error| error.to_string());
-        match decide_startup(descriptor.record, found) {
-            Startup::Resume(state) => runnable.push((descriptor, state)),
-            Startup::Create { start, hard_state } => {
-                write.push(group, LogChange::Create { start, hard_state });
-                runnable.push((descriptor, LogState { hard_state, start, last: start }));
-            }
-            Startup::Quarantine(reason) => {
-                let shared = descriptor.shared();
-                shared.halt(reason);
-                quarantined.insert(group, Arc::new(shared));
-            }
-        }
-    }
-    if !write.is_empty() {
-        log.write(write, Durability::Synced)?;
-    }
-    Ok((runnable, quarantined))
-}
 
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,7 @@ use prost::Message;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 use super::*;
+use crate::types::HardState;
 
 fn envelope() -> Envelope {
     Envelope {

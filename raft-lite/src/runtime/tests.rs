@@ -7,7 +7,12 @@ mod disk;
 mod order;
 mod slow;
 
-use std::{sync::mpsc, thread, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::mpsc,
+    thread,
+    time::Duration,
+};
 
 use bytes::Bytes;
 
