@@ -1,5 +1,8 @@
-//! One replica of one group: `raft`'s node, the requests under way in it, and
-//! the ordered steps of a round.
+//! One replica of one group, and the ordered steps of a round.
+//!
+//! [`Group`] is made of parts. Each keeps its own state and states its invariants in its file, and
+//! is given the [`Replica`] and the other parts it needs as arguments. `Group` calls them in order:
+//! here, and in `stepping.rs`, `sending.rs`, `leadership.rs` and `members.rs`.
 //!
 //! A round calls, in this order and with nothing in between for this group:
 //! any number of `step`, `tick`, `propose` and `read`; then [`Group::collect`],
@@ -12,8 +15,6 @@
 //! - the hard state is written whenever it differs from the last one written;
 //! - votes are withheld, and elections put off, whenever the lease of another leader or
 //!   a change of members demands it (`elections.rs`);
-//! - a read waits for the leader's confirmation under a context never used
-//!   before, and is asked again when no answer comes;
 //! - a leader answers reads by itself only within its lease (`lease.rs`);
 //! - a leader shows its followers only what it has applied: else a read at a follower
 //!   could see what a later one at the leader does not, and a group that a split made
@@ -22,38 +23,43 @@
 mod agreement;
 mod elections;
 mod farewell;
+#[cfg(test)]
+mod fixtures;
 mod flow;
+mod followers;
 mod handover;
+mod leadership;
 mod lease;
 mod members;
+mod proposals;
 mod quiescence;
-mod requests;
+mod reads;
+mod replica;
 mod retention;
 mod sending;
 mod standstill;
 mod stepping;
-mod structural;
 mod time;
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    mem,
-    sync::Arc,
-    time::Duration,
-};
+use std::{mem, sync::Arc};
 
-use raft::{RawNode, Ready, StateRole, eraftpb};
+use raft::{Ready, StateRole, eraftpb};
 use rand::{Rng, rngs::SmallRng};
 
 use agreement::Dispute;
-use elections::Summons;
+use elections::Elections;
 use farewell::Farewell;
+use flow::Flow;
+use followers::Followers;
+pub use followers::MemberProgress;
+use handover::Handover;
 use lease::Lease;
-pub use members::MemberProgress;
+use proposals::Proposals;
 use quiescence::Quiescence;
-use requests::EntrySize;
+use reads::Reads;
+use replica::Replica;
 pub(crate) use retention::KEPT_GENERATIONS;
-use retention::LogSize;
+use retention::{Compaction, Retention};
 use standstill::Standstill;
 use stepping::{is_echo, is_leader_contact};
 use time::GroupTime;
@@ -66,14 +72,12 @@ use crate::{
     group_storage::GroupStorage,
     liveness::Liveness,
     log_store::{LogChange, LogEntry, LogStoreError},
-    logger::logger,
-    membership::Membership,
-    message::RaftMessage,
     planted::planted,
-    proposal::{PendingChange, PendingProposal, PendingRead, PendingReply, RequestError},
+    proposal::{PendingChange, PendingProposal, PendingRead, RequestError},
     round::Round,
     shared::{GroupShared, Role},
-    types::{Epoch, GroupId, HardState, Index, LogPosition, NodeId, ReplicaId, Term},
+    snapshot::SnapshotMeta,
+    types::{HardState, Index},
 };
 
 /// Why the outcome of a proposal can be unknown.
@@ -110,12 +114,6 @@ impl GroupError {
     }
 }
 
-/// Proposals that share an entry, waiting for it to be applied.
-struct InFlight {
-    position: LogPosition,
-    replies: Vec<(PendingReply, usize)>,
-}
-
 /// A `Ready` between `collect` and `complete`, with what is done with it then.
 struct Collected {
     ready: Ready,
@@ -124,214 +122,81 @@ struct Collected {
     committed: Vec<eraftpb::Entry>,
 }
 
-/// Reads that wait for the leader's confirmation.
-struct UnconfirmedReads {
-    asked: BootTime,
-    reads: Vec<PendingRead>,
-}
-
 pub(crate) struct Group {
-    pub(crate) shared: Arc<GroupShared>,
-    node: RawNode<GroupStorage>,
-    membership: Membership,
-    epoch: Epoch,
-    /// The nodes of replicas that sent messages and are not known as members: this
-    /// replica may lag behind.
-    strangers: BTreeMap<ReplicaId, NodeId>,
-    rng: SmallRng,
-    election_timeout: Duration,
-    max_entry: EntrySize,
-    apply_backlog_bytes: usize,
-    /// What all groups of the worker take up.
-    usage: Arc<Usage>,
-    max_message_bytes: u64,
-    max_in_flight_bytes: u64,
+    /// The worker sees to its cache and its snapshots, within bounds for all groups.
+    pub(crate) replica: Replica,
+    /// The worker bounds the logs of all groups together.
+    pub(crate) retention: Retention,
+    elections: Elections,
+    lease: Lease,
+    followers: Followers,
+    flow: Flow,
+    proposals: Proposals,
+    reads: Reads,
+    handover: Handover,
+    time: GroupTime,
+    standstill: Standstill,
+    farewell: Farewell,
+    quiescence: Quiescence,
 
+    clocks: Arc<ClusterTime>,
+    lease_reads: bool,
     /// The hard state last given to the log.
     written: HardState,
     collected: Option<Collected>,
-
     /// When this replica last stepped or ticked.
     now: BootTime,
-    /// When a leader of the current term was last heard.
-    last_contact: BootTime,
-    /// The newest round of that leader, and the term.
-    leader_round: (u64, u64),
-    lease: Lease,
-    /// The election timeout drawn last, in ticks, and the state it was drawn for.
-    drawn_timeout: usize,
-    drawn_for: (u64, StateRole, u64),
     was_leader: bool,
-    /// The leader asked this replica to take over, and something was in the way.
-    summons: Option<Summons>,
-
-    proposals: Vec<PendingProposal>,
-    /// Changes of the group and its members to be proposed.
-    changes: Vec<PendingChange>,
-    /// The last structural entry that this leader proposed.
-    proposed_structural: Index,
-    promotion_lag_entries: u64,
-    in_flight: VecDeque<InFlight>,
-    time: GroupTime,
-    clocks: Arc<ClusterTime>,
-
-    new_reads: Vec<PendingRead>,
-    /// Answers to followers' reads, for the next round.
-    answers: Vec<eraftpb::Message>,
-    unconfirmed: BTreeMap<u64, UnconfirmedReads>,
-    next_read_context: u64,
-    /// Confirmed reads at an index that was not handed to the applier yet.
-    confirmed: Vec<(Index, Vec<PendingRead>)>,
-
-    /// Last index handed to the applier, and last index there is to hand over.
-    handed: Index,
-    committed: LogPosition,
-    /// The last entry handed over that is applied aside: a structural one, or the first of
-    /// all. Nothing after it is handed over before it is applied.
-    structural: Index,
-    /// The last change of members handed over.
-    handed_members: Index,
-    /// Up to where no replica needs the log, or is spared having to be given a
-    /// snapshot.
-    replicated_by_all: Index,
-    log_size: LogSize,
-    log_bytes_for_laggards: u64,
-    log_bytes_for_snapshots: u64,
-    /// The ends of the log that was found at the start, until its size is looked up.
-    found_log: Option<(Index, Index)>,
-    /// Up to where the log is kept for nobody, for want of room.
-    given_up: Index,
-    /// The last index at the end of each recent generation of the node's log, the oldest first.
-    generation_ends: [Index; KEPT_GENERATIONS],
-
     /// The snapshot that is being fetched for this replica; 0 if none is.
     installing: Index,
-    standstill: Standstill,
-    /// When each replica that is being given a snapshot last said so, or was
-    /// offered it.
-    installers: BTreeMap<ReplicaId, BootTime>,
-    /// When each member last answered this leader.
-    heard: BTreeMap<ReplicaId, BootTime>,
-    /// Followers that take in no entries for now.
-    overfed: BTreeSet<ReplicaId>,
-    /// Messages that are not `raft`'s, for the next round.
-    control: Vec<(NodeId, RaftMessage)>,
-    farewell: Farewell,
-    /// Since when this leader is about to lose its vote.
-    outgoing_since: Option<BootTime>,
-    /// When this replica last asked whether it still is a member.
-    inquired: BootTime,
-
-    quiescence: Quiescence,
-    quiesce_after_ticks: usize,
-    lease_reads: bool,
-    liveness: Arc<Liveness>,
 }
 
 impl Group {
     pub(crate) fn new(
         descriptor: GroupDescriptor,
-        mut storage: GroupStorage,
+        storage: GroupStorage,
         config: &Config,
         (liveness, clocks, usage): (Arc<Liveness>, Arc<ClusterTime>, Arc<Usage>),
         mut rng: SmallRng,
         now: BootTime,
     ) -> Result<Self, GroupError> {
-        let applied = descriptor.record.applied.index;
-        let raft_config = raft::Config {
-            id: descriptor.replica.0,
-            applied: applied.0,
-            election_tick: config.election_ticks,
-            heartbeat_tick: config.heartbeat_ticks,
-            max_size_per_msg: config.max_message_bytes,
-            max_inflight_msgs: flow::MAX_MESSAGES,
-            check_quorum: true,
-            pre_vote: true,
-            batch_append: true,
-            // A commit index travels with the next append or heartbeat: a message
-            // for it alone would cost a round on every replica. A follower that has
-            // to know, because it is read from, is told.
-            skip_bcast_commit: true,
-            max_uncommitted_size: config.max_uncommitted_bytes,
-            max_committed_size_per_ready: 4 << 20,
-            ..Default::default()
-        };
-        storage.limit_cache(config.log_cache_bytes);
+        let (applied, timeout) = (descriptor.record.applied, config.election_timeout());
         let written = storage.initial_hard_state();
         let (start, last) = (storage.start().index, storage.last().index);
-        let next_read_context = rng.random();
+        let first_read_context = rng.random();
         let first_round = rng.random_range(1..u64::MAX / 2);
-        let lease = Lease::new(config.election_timeout(), config.tick_interval, first_round);
         let mut group = Group {
-            shared: Arc::new(descriptor.shared()),
-            node: RawNode::new(&raft_config, storage, &logger())?,
-            membership: descriptor.membership,
-            epoch: descriptor.epoch,
-            strangers: BTreeMap::new(),
-            rng,
-            election_timeout: config.election_timeout(),
-            max_entry: EntrySize::largest(config),
-            apply_backlog_bytes: config.apply_backlog_bytes,
-            usage,
-            max_message_bytes: config.max_message_bytes,
-            max_in_flight_bytes: config.max_in_flight_bytes,
+            replica: Replica::new(descriptor, storage, config, liveness)?,
+            retention: Retention::new(start, last, config),
+            elections: Elections::new(timeout, rng, now),
+            lease: Lease::new(timeout, config.tick_interval, first_round),
+            followers: Followers::new(config),
+            flow: Flow::new(config),
+            proposals: Proposals::new(config),
+            reads: Reads::new(first_read_context),
+            handover: Handover::new(applied, config.apply_backlog_bytes, usage),
+            time: GroupTime::new(now + timeout),
+            standstill: Standstill::new(config.apply_patience),
+            farewell: Farewell::new(timeout, now),
+            quiescence: Quiescence::new(config.quiesce_after_ticks),
+            clocks,
+            lease_reads: config.lease_reads,
             written,
             collected: None,
             now,
-            last_contact: if planted("vote right after restart") { BootTime::ZERO } else { now },
-            leader_round: (0, 0),
-            lease,
-            drawn_timeout: 0,
-            drawn_for: (0, StateRole::Follower, u64::MAX),
             was_leader: false,
-            summons: None,
-            proposals: Vec::new(),
-            changes: Vec::new(),
-            proposed_structural: Index(0),
-            promotion_lag_entries: config.promotion_lag_entries,
-            in_flight: VecDeque::new(),
-            time: GroupTime::new(now + config.election_timeout()),
-            clocks,
-            new_reads: Vec::new(),
-            answers: Vec::new(),
-            unconfirmed: BTreeMap::new(),
-            next_read_context,
-            confirmed: Vec::new(),
-            handed: applied,
-            committed: descriptor.record.applied,
-            structural: Index(0),
-            handed_members: Index(0),
-            replicated_by_all: Index(0),
-            log_size: LogSize::new(start, last, config.log_bytes_for_laggards as u64),
-            log_bytes_for_laggards: config.log_bytes_for_laggards as u64,
-            log_bytes_for_snapshots: config.log_bytes_for_snapshots as u64,
-            found_log: (start < last).then_some((start, last)),
-            given_up: Index(0),
-            generation_ends: [Index(0); KEPT_GENERATIONS],
             installing: Index(0),
-            standstill: Standstill::new(config.apply_patience),
-            installers: BTreeMap::new(),
-            heard: BTreeMap::new(),
-            overfed: BTreeSet::new(),
-            control: Vec::new(),
-            farewell: Farewell::default(),
-            outgoing_since: None,
-            inquired: now,
-            quiescence: Quiescence::default(),
-            quiesce_after_ticks: config.quiesce_after_ticks,
-            lease_reads: config.lease_reads,
-            liveness,
         };
         group.after_step();
-        if group.is_sole_voter() {
+        if group.replica.is_sole_voter() {
             // There is nobody whose lease or vote could stand against it.
             group.campaign()?;
         }
         Ok(group)
     }
 
-    pub(crate) fn id(&self) -> GroupId {
-        self.shared.group
+    pub(crate) fn shared(&self) -> &Arc<GroupShared> {
+        &self.replica.shared
     }
 
     /// The hard state that is in the log.
@@ -339,102 +204,71 @@ impl Group {
         self.written
     }
 
-    fn is_sole_voter(&self) -> bool {
-        self.membership.is_sole_voter(self.shared.replica)
-    }
-
-    pub(crate) fn is_leader(&self) -> bool {
-        self.node.raft.state == StateRole::Leader
-    }
-
-    /// The node that leads the group, as far as known.
-    fn leader_node(&self) -> Option<NodeId> {
-        self.node_of(ReplicaId(self.node.raft.leader_id))
-    }
-
-    /// The node of another replica, as far as known.
-    fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
-        self.membership.node_of(replica).or_else(|| self.strangers.get(&replica).copied())
-    }
-
-    fn not_leader(&self) -> RequestError {
-        RequestError::NotLeader { leader: self.leader_node() }
-    }
-
-    /// Keeps what `raft` must not decide by itself: draws the election timeout
-    /// from the injected generator, and notices the loss of leadership.
-    fn after_step(&mut self) {
-        let raft = &mut self.node.raft;
-        let state = (raft.term, raft.state, raft.leader_id);
-        if state != self.drawn_for {
-            let base = raft.election_timeout();
-            self.drawn_timeout = self.rng.random_range(base..2 * base);
-            self.drawn_for = state;
+    /// Accepts commands; they are proposed when the round is collected.
+    pub(crate) fn propose(&mut self, proposal: PendingProposal) {
+        if !proposal.makes_room
+            && self.replica.is_leader()
+            && let Some(node) = self.replica.full_disk()
+        {
+            return proposal.reply.send(Err(RequestError::DiskFull { node }));
         }
-        raft.set_randomized_election_timeout(self.drawn_timeout);
-        let leads = self.is_leader();
-        if self.was_leader != leads {
-            self.lease.reset();
-            self.shared.set_lease_end(None);
-            self.installers.clear();
-            self.heard.clear();
-            self.overfed.clear();
-            self.proposed_structural = Index(0);
-            self.outgoing_since = None;
-            self.rouse();
-        }
-        if self.was_leader && !leads {
-            self.shared.set_lead_start(None);
-            self.fail_requests(LEADER_CHANGED, self.not_leader());
-        } else if leads && !self.was_leader {
-            // The last entry is the one that a new leader appends.
-            self.shared.set_lead_start(Some(self.last_index()));
-            self.time.wait_until(self.now + self.election_timeout);
-        }
-        self.was_leader = leads;
-        if leads && planted("old term committed by counting") {
-            let raft = &mut self.node.raft;
-            let (counted, _) = raft.mut_prs().maximal_committed_index();
-            let most = raft.raft_log.last_index();
-            raft.raft_log.commit_to(counted.min(most));
-        }
+        self.quiescence.rouse(&mut self.replica);
+        self.proposals.accept(proposal);
     }
 
-    fn hard_state(&self) -> HardState {
-        let state = self.node.raft.hard_state();
-        HardState {
-            term: Term(state.term),
-            vote: (state.vote != raft::INVALID_ID).then_some(ReplicaId(state.vote)),
-            commit: Index(state.commit),
-        }
+    /// Accepts a change of the group; it is proposed when the round is collected.
+    pub(crate) fn change(&mut self, change: PendingChange) {
+        self.quiescence.rouse(&mut self.replica);
+        self.proposals.accept_change(change);
     }
 
-    fn last_index(&self) -> Index {
-        Index(self.node.raft.raft_log.last_index())
+    /// Accepts a linearizable read.
+    pub(crate) fn read(&mut self, read: PendingRead) {
+        self.quiescence.rouse(&mut self.replica);
+        self.reads.accept(read);
+    }
+
+    /// Answers everything that waits, because the replica goes out of service.
+    pub(crate) fn abandon(&mut self, reason: &str) {
+        self.proposals.fail_in_flight(reason);
+        self.reads.fail_unconfirmed(&RequestError::Unavailable(reason.to_owned()));
+        self.proposals.fail_waiting(reason);
+        self.reads.fail_waiting(reason);
+    }
+
+    /// Proposes the commands and changes that wait, unless the group's time is not known yet.
+    fn propose_waiting(&mut self, now: BootTime) {
+        if self.time.is_awaited(&self.replica, &self.clocks, now) {
+            return;
+        }
+        let takes_commands = !self.is_to_succeed_itself();
+        let mut time_ms = |replica: &Replica| self.time.of_entry(replica, &self.clocks, now);
+        if takes_commands {
+            self.proposals.propose_commands(&mut self.replica, &self.flow, &mut time_ms);
+        }
+        self.proposals.propose_changes(&mut self.replica, &self.followers, self.now, time_ms);
     }
 
     /// Takes what there is to write and send, and adds it to the round.
     pub(crate) fn collect(&mut self, round: &mut Round) -> Result<(), GroupError> {
         self.sync_applied()?;
-        self.follow_summons(round.now)?;
-        if !self.waits_for_time(round.now) {
-            if !self.is_to_succeed_itself() {
-                self.propose_waiting(round.now);
-            }
-            self.propose_changes(round.now);
+        if let Some(summons) =
+            self.elections.take_summons(&self.replica, &self.handover, round.now)?
+        {
+            self.replica.step(summons)?;
+            self.after_step();
         }
-        self.ask_reads(round.now);
-        let answers = mem::take(&mut self.answers);
+        self.propose_waiting(round.now);
+        self.reads.ask(&mut self.replica, round.now);
+        let answers = self.reads.take_answers();
         self.send(answers, round);
-        for (node, message) in self.control.drain(..) {
-            round.send(node, message);
-        }
-        let has_ready = self.node.has_ready();
-        let hard_state = self.hard_state();
+        self.farewell.send(round);
+        let has_ready = self.replica.node.has_ready();
+        let hard_state = self.replica.hard_state();
         let ballot_changed =
             (hard_state.term, hard_state.vote) != (self.written.term, self.written.vote);
         if has_ready {
-            let mut ready = self.node.ready();
+            let mut ready = self.replica.node.ready();
             let mut late = ready.take_persisted_messages();
             let early = ready.take_messages();
             if ballot_changed && planted("sent before unsynced term") {
@@ -447,19 +281,19 @@ impl Group {
             }
             let entries: Vec<LogEntry> = ready.take_entries().into_iter().map(LogEntry).collect();
             if !entries.is_empty() {
-                self.node.mut_store().append(&entries);
-                round.appended_bytes += self.log_size.append(&entries);
-                round.write.push(self.id(), LogChange::Append(entries));
+                self.replica.node.mut_store().append(&entries);
+                round.appended_bytes += self.retention.append(&entries);
+                round.write.push(self.replica.group(), LogChange::Append(entries));
                 round.must_sync = true;
             }
             for state in ready.take_read_states() {
-                self.confirm_reads(Index(state.index), &state.request_ctx);
+                self.reads.confirm(Index(state.index), &state.request_ctx);
             }
             let committed = ready.take_committed_entries();
             self.collected = Some(Collected { ready, late, committed });
         }
         if hard_state != self.written {
-            round.write.push(self.id(), LogChange::HardState(hard_state));
+            round.write.push(self.replica.group(), LogChange::HardState(hard_state));
             round.must_sync |= ballot_changed && !planted("vote forgotten");
             self.written = hard_state;
         }
@@ -470,35 +304,64 @@ impl Group {
     pub(crate) fn complete(&mut self, round: &mut Round) -> Result<(), GroupError> {
         if let Some(Collected { ready, late, mut committed }) = self.collected.take() {
             self.send(late, round);
-            let mut light = self.node.advance_append(ready);
+            let mut light = self.replica.node.advance_append(ready);
             self.send(light.take_messages(), round);
             committed.extend(light.take_committed_entries());
-            self.hand_over(committed, round);
+            self.handover.hand_over(committed, &self.replica.shared, &mut self.proposals, round);
             self.after_step();
         }
-        self.hand_over_rest(round)?;
-        self.hand_over_reads(round);
-        if self.is_leader() && !self.is_asleep() {
-            let end = self.lease.end(self.shared.replica, self.membership.halves());
-            self.shared.set_lease_end(end.filter(|_| self.may_read_by_lease()));
+        self.handover.hand_over_rest(&self.replica, &mut self.proposals, round)?;
+        self.reads.hand_over(&self.replica.shared, &self.handover, round);
+        if self.replica.is_leader() && !self.is_asleep() {
+            let end =
+                self.lease.end(self.replica.shared.replica, self.replica.membership().halves());
+            self.replica.shared.set_lease_end(end.filter(|_| self.may_read_by_lease()));
         }
-        let raft = &self.node.raft;
+        let raft = &self.replica.node.raft;
         let role = match raft.state {
             StateRole::Leader => Role::Leader,
             StateRole::Follower => Role::Follower,
             StateRole::Candidate | StateRole::PreCandidate => Role::Candidate,
         };
-        self.shared.publish(role, raft.leader_id, raft.term, raft.raft_log.committed);
+        self.replica.shared.publish(role, raft.leader_id, raft.term, raft.raft_log.committed);
         Ok(())
     }
 
     /// Whether another round is due at once.
     pub(crate) fn has_more(&self) -> bool {
-        self.node.has_ready()
-            || (!self.new_reads.is_empty()
-                && (!self.is_leader() || self.node.raft.commit_to_current_term()))
-            || !self.answers.is_empty()
-            || !self.control.is_empty()
-            || self.shared.has_changes()
+        self.replica.node.has_ready()
+            || self.reads.has_to_send(&self.replica)
+            || self.farewell.has_to_send()
+            || self.replica.shared.has_changes()
+    }
+
+    /// Bytes of entries that are committed and not applied.
+    pub(crate) fn unapplied_bytes(&self) -> u64 {
+        self.replica.shared.apply_backlog() as u64
+            + self.handover.held_back_bytes(self.retention.log_size())
+    }
+
+    /// Says up to where the log can be truncated, if that is worth it.
+    pub(crate) fn compact(&mut self, threshold: u64) -> Result<Compaction, GroupError> {
+        self.sync_applied()?;
+        self.retention.compact(&mut self.replica, threshold)
+    }
+
+    /// Takes back the snapshot if nobody is being given it.
+    pub(crate) fn take_unused_snapshot(&mut self, now: BootTime) -> Option<SnapshotMeta> {
+        if !self.replica.has_snapshot() {
+            return None;
+        }
+        // Who has not caught up after a snapshot still needs the log that is kept for it.
+        let start = self.retention.start_without_snapshot(&self.replica);
+        if self.replica.is_leader() && self.followers.need_snapshot(&self.replica, start, now) {
+            return None;
+        }
+        self.replica.take_snapshot()
+    }
+
+    /// Notes which snapshot is being fetched for this replica; 0 for none.
+    pub(crate) fn set_installing(&mut self, index: Index) {
+        self.installing = index;
     }
 }

@@ -23,7 +23,7 @@ use crate::{
 /// before it stands for election, when it looks for changes of members among all that is
 /// not applied: after a restart that can be most of the log, and all groups of the node
 /// would wait for it. So it sees the beginning only, and the group looks for itself
-/// (`Group::awaits_members`).
+/// (`Handover::awaits_members`).
 const MOST_BYTES_AT_ONCE: u64 = 4 << 20;
 
 /// Bytes between two marks of where entries were, and how many are kept: together they

@@ -10,6 +10,7 @@ mod absent;
 mod births;
 mod budgets;
 mod input;
+mod ticks;
 mod votes;
 
 use std::{
@@ -37,7 +38,6 @@ use crate::{
     liveness::Liveness,
     log_store::{Durability, LogChange, LogState, LogStore, LogStoreError, LogWrite},
     message::RaftMessage,
-    planted::planted,
     proposal::RequestError,
     registry::Registry,
     round::Round,
@@ -47,9 +47,6 @@ use crate::{
     types::{GroupId, HardState, LogPosition, NodeId},
     upkeep::Upkeep,
 };
-
-/// Ticks between two reminders that a replica is out of service.
-const REMINDER_INTERVAL_TICKS: u64 = 40;
 
 /// What a worker is made of; a simulator gives its own.
 #[derive(Clone)]
@@ -80,8 +77,8 @@ struct Slot {
 impl Slot {
     /// The replica does not come back: the snapshot that it had made for others is released.
     fn discard(mut self, upkeep: &Upkeep) {
-        if let Some(snapshot) = self.group.take_snapshot() {
-            upkeep.release_snapshot(self.group.id(), snapshot);
+        if let Some(snapshot) = self.group.replica.take_snapshot() {
+            upkeep.release_snapshot(self.group.shared().group, snapshot);
         }
     }
 }
@@ -187,7 +184,7 @@ impl Worker {
         );
         let new = || Group::new(descriptor, storage, config, shared, rng, now);
         let group = catch_unwind(AssertUnwindSafe(new)).unwrap_or(Err(GroupError::Panic))?;
-        let shared = Arc::clone(&group.shared);
+        let shared = Arc::clone(group.shared());
         shared.set_time_ms(self.parts.state_machine.time_ms(id));
         self.groups.insert(id, Slot { group, dirty: false });
         self.parts.registry.insert(Arc::clone(&shared));
@@ -240,7 +237,7 @@ impl Worker {
                 }
             }
             Input::Remove(id, replica) => {
-                let own = self.groups.get(&id).map(|slot| slot.group.shared.replica);
+                let own = self.groups.get(&id).map(|slot| slot.group.shared().replica);
                 match own {
                     Some(own) if own == replica => {
                         self.destroy(id, "its group is no more");
@@ -250,7 +247,7 @@ impl Worker {
                 }
             }
             Input::Removed(id, replica, members, epoch) => match self.groups.get_mut(&id) {
-                Some(slot) if slot.group.shared.replica == replica => {
+                Some(slot) if slot.group.shared().replica == replica => {
                     slot.group.ask_members(members, epoch);
                     self.touch(id);
                 }
@@ -285,7 +282,7 @@ impl Worker {
         let Some(slot) = self.groups.get_mut(&id) else {
             return self.receive_for_absent(from, message);
         };
-        let own = slot.group.shared.replica;
+        let own = slot.group.shared().replica;
         if own != to {
             if own < to && message.is_from_leader() {
                 // A node has one replica of a group: its own was removed before.
@@ -305,7 +302,7 @@ impl Worker {
         }
         self.touch(id);
         if let Some(snapshot) = message.snapshot() {
-            let worth_it = self.guarded(id, |group| group.wants(&snapshot));
+            let worth_it = self.guarded(id, |group| group.replica.gains_by(&snapshot));
             if worth_it == Some(true) {
                 return self.fetch(from, message, snapshot);
             }
@@ -336,9 +333,9 @@ impl Worker {
             Err(_) => GroupError::Panic,
         };
         if error.is_dispute() {
-            slot.group.shared.dispute(error.to_string());
+            slot.group.shared().dispute(error.to_string());
         } else {
-            slot.group.shared.halt(error.to_string());
+            slot.group.shared().halt(error.to_string());
         }
         self.give_up(id);
         None
@@ -348,7 +345,7 @@ impl Worker {
     /// they may sleep.
     fn give_up(&mut self, id: GroupId) {
         let Some(mut slot) = self.groups.remove(&id) else { return };
-        let shared = Arc::clone(&slot.group.shared);
+        let shared = Arc::clone(slot.group.shared());
         shared.retire();
         slot.group.abandon(shared.halted().unwrap_or_default());
         self.absent.tell_of_halted(&shared);
@@ -375,7 +372,7 @@ impl Worker {
         for &id in &dirty {
             if let Some(slot) = self.groups.get_mut(&id) {
                 slot.dirty = false;
-                if slot.group.shared.halted().is_some() {
+                if slot.group.shared().halted().is_some() {
                     // The applier gave up on it.
                     self.give_up(id);
                     continue;
@@ -414,7 +411,7 @@ impl Worker {
                 self.destroy(id, "it was removed from the group");
                 continue;
             }
-            wants_snapshots |= slot.group.wants_snapshot();
+            wants_snapshots |= slot.group.replica.wants_snapshot();
             if slot.group.has_more() {
                 self.touch(id);
             }
@@ -425,118 +422,6 @@ impl Worker {
         self.absent.collect(&mut round);
         round.flush(&*self.parts.transport);
         round.apply
-    }
-
-    /// Ticks every group at most once; ticks that were missed are not made up
-    /// for, so that a pause does not start elections.
-    fn tick_if_due(&mut self, now: BootTime) {
-        if now < self.next_tick {
-            return;
-        }
-        let interval = self.parts.config.tick_interval;
-        let on_time = self.next_tick + interval;
-        self.next_tick = if on_time > now { on_time } else { now + interval };
-        self.ticks += 1;
-        self.tick_liveness();
-        self.expected.forget(now, self.parts.config.election_timeout());
-        let awake = self.groups.iter().filter(|(_, slot)| !slot.group.is_asleep());
-        let awake: Vec<GroupId> = awake.map(|(id, _)| *id).collect();
-        // Those that sleep have nothing in memory.
-        let (mut cached, mut backlog) = (0, 0);
-        for id in awake {
-            let ticked = self.guarded(id, |group| {
-                cached += group.evict_cache();
-                backlog += group.unapplied_bytes();
-                Ok((group.tick(now)?, group.take_unused_snapshot(now)))
-            });
-            let Some((has_work, unused)) = ticked else { continue };
-            if has_work {
-                self.touch(id);
-            }
-            if let Some(snapshot) = unused {
-                self.parts.upkeep.release_snapshot(id, snapshot);
-            }
-        }
-        self.limit_memory(cached, backlog);
-        if self.is_first && self.ticks.is_multiple_of(REMINDER_INTERVAL_TICKS) {
-            // Whatever was said before may have been lost.
-            self.parts.registry.all().iter().for_each(|shared| self.absent.tell_of_halted(shared));
-        }
-        if self.ticks.is_multiple_of(self.parts.config.compact_interval_ticks) {
-            self.compact();
-        }
-    }
-
-    /// Tells the others that this node is alive, and wakes the groups that have a
-    /// member on a node which fell silent, is heard again, or has started anew.
-    fn tick_liveness(&mut self) {
-        let WorkerParts { config, liveness, time, transport, .. } = &self.parts;
-        if self.is_first {
-            liveness.tick();
-            if self.ticks.is_multiple_of(config.heartbeat_ticks as u64) {
-                let peers = transport.peers();
-                liveness.forget_others(&peers);
-                time.look(&peers);
-                for node in peers {
-                    transport.send(node, vec![liveness.sign(time.sign(node))]);
-                }
-            }
-        }
-        let mut changed = Vec::new();
-        let peers = liveness.peers();
-        self.lives_of_peers.retain(|node, _| peers.contains_key(node));
-        for (node, life) in peers {
-            let is_dead = liveness.is_dead(&life);
-            let known = self.lives_of_peers.insert(node, (life.lives, is_dead));
-            let is_noticed = is_dead || !planted("return unnoticed");
-            if known != Some((life.lives, is_dead)) && is_noticed {
-                changed.push(node);
-            }
-        }
-        if changed.is_empty() {
-            return;
-        }
-        let mut woken = Vec::new();
-        for (id, slot) in &mut self.groups {
-            if changed.iter().any(|node| slot.group.wake_for(*node)) {
-                woken.push(*id);
-            }
-        }
-        for id in woken {
-            self.touch(id);
-        }
-    }
-
-    /// Truncates logs up to what the state machine has on disk and no replica needs.
-    /// How much that is of those that could be shorter is there at the next look.
-    fn compact(&mut self) {
-        self.age_logs();
-        let mut truncatable = Vec::new();
-        let ids: Vec<GroupId> = self.groups.keys().copied().collect();
-        let usual = self.parts.config.compact_threshold_entries;
-        for id in ids {
-            let looked = self.guarded(id, |group| {
-                let threshold = if group.shared.needs_room() { 1 } else { usual };
-                Ok((group.compact(threshold)?, group.take_found_log()))
-            });
-            let Some((compaction, found_log)) = looked else { continue };
-            if let Some(end) = compaction.end {
-                self.outside.write.push(id, LogChange::Compact(end));
-            }
-            let shared = &self.groups[&id].group.shared;
-            if let Some(ends) = found_log {
-                self.parts.upkeep.measure_log(Arc::clone(shared), ends);
-            }
-            if compaction.waits_for_disk {
-                truncatable.push(Arc::clone(shared));
-            } else {
-                shared.forget_room();
-            }
-        }
-        if !truncatable.is_empty() {
-            self.parts.upkeep.look_up_persisted(truncatable);
-        }
-        self.limit_logs();
     }
 
     /// Answers everything that waits; the worker must not be used after.

@@ -18,7 +18,7 @@ use std::fmt;
 
 use raft::eraftpb::{self, MessageType};
 
-use super::{Group, GroupError, is_echo};
+use super::{GroupError, Replica, is_echo};
 use crate::types::{Index, LogPosition, NodeId, ReplicaId, Term};
 
 /// A replica knows an entry to be committed that another, which should have it, has not.
@@ -61,82 +61,69 @@ impl fmt::Display for Dispute {
     }
 }
 
-impl Group {
-    /// Fails if a message shows that its sender's log and this one contradict each other.
-    pub(super) fn check_agreement(&self, message: &eraftpb::Message) -> Result<(), GroupError> {
-        let raft = &self.node.raft;
-        if message.term < raft.term {
-            return Ok(());
-        }
-        if is_echo(message.get_msg_type()) {
-            return self.check_follower(message);
-        }
-        // If the last of the entries that both have is the same, so are all before it.
-        let committed = raft.raft_log.committed;
-        let claimed = match message.get_msg_type() {
-            MessageType::MsgAppend => committed.checked_sub(message.index).map(|shared| {
-                let last = (shared as usize).min(message.entries.len());
-                let entry = last.checked_sub(1).map(|place| &message.entries[place]);
-                entry.map_or((message.index, message.log_term), |entry| (entry.index, entry.term))
-            }),
-            MessageType::MsgSnapshot => {
-                let meta = message.get_snapshot().get_metadata();
-                Some((meta.index, meta.term))
-            }
-            // A leader answers reads only at entries of its own term.
-            MessageType::MsgReadIndexResp => Some((message.index, message.term)),
-            _ => None,
-        };
-        let Some((index, theirs)) = claimed.filter(|(index, _)| *index <= committed) else {
-            return Ok(());
-        };
-        // What either has truncated can not be compared.
-        let own = raft.raft_log.term(index)?;
-        if own == theirs || own == 0 || theirs == 0 {
-            return Ok(());
-        }
-        Err(GroupError::Dispute(Box::new(Dispute {
-            committed: LogPosition { index: Index(index), term: Term(own) },
-            ahead: self.side(raft.id),
-            behind: self.side(message.from),
-            found: Some(Term(theirs)),
-        })))
+/// Fails if a message shows that its sender's log and this one contradict each other.
+pub(super) fn check_agreement(
+    replica: &Replica,
+    message: &eraftpb::Message,
+) -> Result<(), GroupError> {
+    let raft = &replica.node.raft;
+    if message.term < raft.term {
+        return Ok(());
     }
+    if is_echo(message.get_msg_type()) {
+        return check_follower(replica, message);
+    }
+    // If the last of the entries that both have is the same, so are all before it.
+    let committed = raft.raft_log.committed;
+    let claimed = match message.get_msg_type() {
+        MessageType::MsgAppend => committed.checked_sub(message.index).map(|shared| {
+            let last = (shared as usize).min(message.entries.len());
+            let entry = last.checked_sub(1).map(|place| &message.entries[place]);
+            entry.map_or((message.index, message.log_term), |entry| (entry.index, entry.term))
+        }),
+        MessageType::MsgSnapshot => {
+            let meta = message.get_snapshot().get_metadata();
+            Some((meta.index, meta.term))
+        }
+        // A leader answers reads only at entries of its own term.
+        MessageType::MsgReadIndexResp => Some((message.index, message.term)),
+        _ => None,
+    };
+    let Some((index, theirs)) = claimed.filter(|(index, _)| *index <= committed) else {
+        return Ok(());
+    };
+    // What either has truncated can not be compared.
+    let own = raft.raft_log.term(index)?;
+    if own == theirs || own == 0 || theirs == 0 {
+        return Ok(());
+    }
+    Err(GroupError::Dispute(Box::new(Dispute {
+        committed: LogPosition { index: Index(index), term: Term(own) },
+        ahead: side(replica, raft.id),
+        behind: side(replica, message.from),
+        found: Some(Term(theirs)),
+    })))
+}
 
-    /// A follower of this leader's term said what it knows to be committed. From the first
-    /// entry of the term on that can only be an entry of the term.
-    fn check_follower(&self, message: &eraftpb::Message) -> Result<(), GroupError> {
-        let raft = &self.node.raft;
-        let is_own = message.commit_term == raft.term
-            || message.commit_term == 0
-            || message.commit < self.shared.lead_start().0;
-        if !self.is_leader() || message.term != raft.term || is_own {
-            return Ok(());
-        }
-        let found = raft.raft_log.term(message.commit)?;
-        Err(GroupError::Dispute(Box::new(Dispute {
-            committed: LogPosition {
-                index: Index(message.commit),
-                term: Term(message.commit_term),
-            },
-            ahead: self.side(message.from),
-            behind: self.side(raft.id),
-            found: (found != 0).then_some(Term(found)),
-        })))
+/// A follower of this leader's term said what it knows to be committed. From the first
+/// entry of the term on that can only be an entry of the term.
+fn check_follower(replica: &Replica, message: &eraftpb::Message) -> Result<(), GroupError> {
+    let raft = &replica.node.raft;
+    let is_own = message.commit_term == raft.term
+        || message.commit_term == 0
+        || message.commit < replica.shared.lead_start().0;
+    if !replica.is_leader() || message.term != raft.term || is_own {
+        return Ok(());
     }
+    let found = raft.raft_log.term(message.commit)?;
+    Err(GroupError::Dispute(Box::new(Dispute {
+        committed: LogPosition { index: Index(message.commit), term: Term(message.commit_term) },
+        ahead: side(replica, message.from),
+        behind: side(replica, raft.id),
+        found: (found != 0).then_some(Term(found)),
+    })))
+}
 
-    fn side(&self, replica: u64) -> Side {
-        let replica = ReplicaId(replica);
-        Side(replica, self.node_of(replica))
-    }
-
-    /// The term of an entry that this replica just said to be committed; 0 if it is not at
-    /// hand.
-    pub(super) fn term_of_committed(&self, index: u64) -> u64 {
-        if index == self.committed.index.0 {
-            return self.committed.term.0;
-        }
-        let is_new = index > self.committed.index.0;
-        if is_new { self.node.raft.raft_log.term(index).unwrap_or(0) } else { 0 }
-    }
+fn side(replica: &Replica, id: u64) -> Side {
+    Side(ReplicaId(id), replica.node_of(ReplicaId(id)))
 }

@@ -6,98 +6,124 @@
 //!   relies on it;
 //! - nobody stands for election while a change of members is committed and has not taken
 //!   effect here: what is a majority of the members that the replica goes by need not be
-//!   one any more, and two leaders could commit different entries (tikv/raft-rs#530).
+//!   one any more, and two leaders could commit different entries (tikv/raft-rs#530);
+//! - the election timeout comes from the injected generator, one draw for each change of term,
+//!   role or leader.
+
+use std::time::Duration;
 
 use raft::{
-    GetEntriesContext,
+    StateRole,
     eraftpb::{self, MessageType},
 };
+use rand::{Rng, rngs::SmallRng};
 
-use super::{Group, GroupError};
-use crate::{clock::BootTime, log_store::LogEntry, planted::planted};
+use super::{GroupError, Handover, Replica};
+use crate::{clock::BootTime, planted::planted};
 
 /// `raft`'s mark on a vote request that a leader's transfer asked for.
 const TRANSFER_CONTEXT: &[u8] = b"CampaignTransfer";
 
-/// Bytes of committed entries that are looked through before an election, at the most.
-/// They are about to be handed to the applier.
-const MOST_BYTES_TO_SCAN: u64 = 4 << 20;
-
 /// A leader's wish that this replica takes over, which had to wait.
-pub(super) struct Summons {
+struct Summons {
     message: eraftpb::Message,
     came: BootTime,
 }
 
-impl Group {
+pub(super) struct Elections {
+    rng: SmallRng,
+    timeout: Duration,
+    /// When a leader of the current term was last heard.
+    last_contact: BootTime,
+    /// The term of that leader, and its newest round.
+    leader_round: (u64, u64),
+    /// The election timeout drawn last, in ticks, and the state it was drawn for.
+    drawn_timeout: usize,
+    drawn_for: (u64, StateRole, u64),
+    /// The leader asked this replica to take over, and something was in the way.
+    summons: Option<Summons>,
+}
+
+impl Elections {
+    /// The gate is closed: the replica may have heard a leader just before it started.
+    pub(super) fn new(timeout: Duration, rng: SmallRng, now: BootTime) -> Self {
+        Elections {
+            rng,
+            timeout,
+            last_contact: if planted("vote right after restart") { BootTime::ZERO } else { now },
+            leader_round: (0, 0),
+            drawn_timeout: 0,
+            drawn_for: (0, StateRole::Follower, u64::MAX),
+            summons: None,
+        }
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    pub(super) fn last_contact(&self) -> BootTime {
+        self.last_contact
+    }
+
+    /// Replaces the election timeout that `raft` drew by itself.
+    pub(super) fn draw_timeout(&mut self, replica: &mut Replica) {
+        let raft = &mut replica.node.raft;
+        let state = (raft.term, raft.state, raft.leader_id);
+        if state != self.drawn_for {
+            let base = raft.election_timeout();
+            self.drawn_timeout = self.rng.random_range(base..2 * base);
+            self.drawn_for = state;
+        }
+        raft.set_randomized_election_timeout(self.drawn_timeout);
+    }
+
+    /// The leader of the present term was heard, in this round of its messages.
+    pub(super) fn hear_leader(&mut self, term: u64, round: u64, now: BootTime) {
+        self.last_contact = now;
+        self.leader_round = (term, self.seen_round(term).max(round));
+    }
+
+    /// The newest round seen of the leader of a term; 0 if none was.
+    pub(super) fn seen_round(&self, term: u64) -> u64 {
+        if self.leader_round.0 == term { self.leader_round.1 } else { 0 }
+    }
+
     /// Whether votes are withheld and elections put off.
-    fn gate_closed(&self, now: BootTime) -> bool {
-        !self.is_sole_voter() && now < self.last_contact + self.election_timeout
+    fn gate_closed(&self, replica: &Replica, now: BootTime) -> bool {
+        !replica.is_sole_voter() && now < self.last_contact + self.timeout
     }
 
     /// Whether a message asks for a vote that has to be withheld.
-    pub(super) fn withholds_vote(&self, request: &eraftpb::Message, now: BootTime) -> bool {
+    pub(super) fn withholds_vote(
+        &self,
+        replica: &Replica,
+        request: &eraftpb::Message,
+        now: BootTime,
+    ) -> bool {
         let kind = request.get_msg_type();
         matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
             && request.context != TRANSFER_CONTEXT
-            && self.gate_closed(now)
+            && self.gate_closed(replica, now)
     }
 
-    /// The replica never was here before: it has promised nothing to anybody, and need
-    /// not wait before it votes or stands for election.
-    pub(crate) fn open_gate(&mut self) {
-        self.last_contact = self.now.saturating_sub(self.election_timeout);
-        self.go_on_in_time();
-    }
-
-    /// The replica goes out of service, and may come back: it leads nobody any more.
-    pub(crate) fn resign(&mut self) {
-        let raft = &mut self.node.raft;
-        raft.become_follower(raft.term, raft::INVALID_ID);
-        self.after_step();
-    }
-
-    /// Stands for election at once, if it may.
-    pub(crate) fn campaign(&mut self) -> Result<(), GroupError> {
-        if !self.awaits_members()? {
-            self.node.campaign()?;
-            self.after_step();
-        }
-        Ok(())
+    pub(super) fn open_gate(&mut self, now: BootTime) {
+        self.last_contact = now.saturating_sub(self.timeout);
     }
 
     /// Whether the next tick would start an election that has to be put off.
-    pub(super) fn puts_off_election(&self, now: BootTime) -> Result<bool, GroupError> {
-        let raft = &self.node.raft;
-        let would_campaign = !self.is_leader()
+    pub(super) fn puts_off(
+        &self,
+        replica: &Replica,
+        handover: &Handover,
+        now: BootTime,
+    ) -> Result<bool, GroupError> {
+        let raft = &replica.node.raft;
+        let would_campaign = !replica.is_leader()
             && raft.promotable()
             && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
-        Ok(would_campaign && (self.gate_closed(now) || self.awaits_members()?))
-    }
-
-    /// Whether a change of members is known to be committed and has not taken effect here,
-    /// or may be. `raft` looks for one, too, but does not see all there is.
-    pub(super) fn awaits_members(&self) -> Result<bool, GroupError> {
-        let log = &self.node.raft.raft_log;
-        if planted("election over change of members") {
-            return Ok(false);
-        }
-        if self.handed_members.0 > log.applied {
-            return Ok(true);
-        }
-        let (low, high) = (self.handed.0 + 1, log.committed + 1);
-        if low >= high {
-            return Ok(false);
-        }
-        if !self.has_room() {
-            // There is more than the applier takes: such a replica could do nothing as a
-            // leader before it is through with it.
-            return Ok(true);
-        }
-        let context = GetEntriesContext::empty(false);
-        let rest = log.slice(low, high, MOST_BYTES_TO_SCAN, context)?;
-        let is_cut = (rest.len() as u64) < high - low;
-        Ok(is_cut || rest.into_iter().any(|entry| LogEntry(entry).changes_members()))
+        Ok(would_campaign
+            && (self.gate_closed(replica, now) || handover.awaits_members(replica)?))
     }
 
     /// The leader asks this replica to take over, which it can not do yet.
@@ -105,52 +131,59 @@ impl Group {
         self.summons = Some(Summons { message, came: now });
     }
 
-    /// Takes over, if the leader asked for it a moment ago and nothing is in the way any
-    /// more. Later the leader has gone on by itself.
-    pub(super) fn follow_summons(&mut self, now: BootTime) -> Result<(), GroupError> {
-        let Some(summons) = &self.summons else { return Ok(()) };
-        if now >= summons.came + self.election_timeout {
+    /// Gives the leader's request to take over, if it came a moment ago and nothing is in the way
+    /// any more. Later the leader has gone on by itself.
+    pub(super) fn take_summons(
+        &mut self,
+        replica: &Replica,
+        handover: &Handover,
+        now: BootTime,
+    ) -> Result<Option<eraftpb::Message>, GroupError> {
+        let Some(summons) = &self.summons else { return Ok(None) };
+        if now >= summons.came + self.timeout {
             self.summons = None;
-        } else if !self.awaits_members()?
-            && let Some(Summons { message, .. }) = self.summons.take()
-        {
-            self.step_raft(message)?;
-            self.after_step();
+        } else if handover.awaits_members(replica)? {
+            return Ok(None);
         }
-        Ok(())
+        Ok(self.summons.take().map(|summons| summons.message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+
+    use super::*;
+    use crate::group::fixtures::follower;
+
+    fn at(seconds: u64) -> BootTime {
+        Duration::from_secs(seconds)
     }
 
-    /// Lets this leader be elected anew if it asked another replica to take over, and that
-    /// came to nothing: the request may still reach that one, and so there is no lease in this
-    /// term. In the next one it counts for nothing. The others need not wait before they vote:
-    /// the only lease that there could be is this leader's own.
-    pub(super) fn succeed_itself(&mut self) -> Result<(), GroupError> {
-        if !self.is_to_succeed_itself() || !self.has_applied_all() {
-            return Ok(());
-        }
-        let raft = &mut self.node.raft;
-        let (own, term) = (raft.id, raft.term);
-        raft.become_follower(term, raft::INVALID_ID);
-        // A sole voter leads again within the next step: nothing else would see that it ever did not.
-        self.after_step();
-        let mut summons = eraftpb::Message { from: own, to: own, term, ..Default::default() };
-        summons.set_msg_type(MessageType::MsgTimeoutNow);
-        self.step_raft(summons)?;
-        self.after_step();
-        Ok(())
+    fn started_at(now: BootTime) -> Elections {
+        Elections::new(at(10), SmallRng::seed_from_u64(0), now)
     }
 
-    /// Whether this leader is to be elected anew. Commands wait until it is: else there would
-    /// always be one that it has not applied.
-    pub(super) fn is_to_succeed_itself(&self) -> bool {
-        let hands_over = self.node.raft.lead_transferee.is_some() || self.membership.is_joint();
-        self.lease.is_void() && self.lease_reads && self.is_leader() && !hands_over
+    #[test]
+    fn votes_are_withheld_for_a_timeout_after_a_start_or_a_contact_unless_the_leader_asks() {
+        let (replica, mut elections) = (follower(), started_at(at(100)));
+        let mut request = eraftpb::Message::default();
+        request.set_msg_type(MessageType::MsgRequestVote);
+        assert!(elections.withholds_vote(&replica, &request, at(109)));
+        assert!(!elections.withholds_vote(&replica, &request, at(110)));
+        elections.hear_leader(6, 1, at(110));
+        assert!(elections.withholds_vote(&replica, &request, at(119)));
+        request.context = TRANSFER_CONTEXT.into();
+        assert!(!elections.withholds_vote(&replica, &request, at(119)));
     }
 
-    /// Notes a change of members that is being handed to the applier.
-    pub(super) fn note_handed(&mut self, entry: &LogEntry) {
-        if entry.changes_members() {
-            self.handed_members = entry.index();
-        }
+    #[test]
+    fn the_round_seen_never_goes_back_within_a_term_and_counts_in_no_other() {
+        let mut elections = started_at(at(0));
+        elections.hear_leader(6, 50, at(1));
+        elections.hear_leader(6, 40, at(2));
+        assert_eq!((elections.seen_round(6), elections.seen_round(7)), (50, 0));
+        elections.hear_leader(7, 3, at(3));
+        assert_eq!((elections.seen_round(6), elections.seen_round(7)), (0, 3));
     }
 }

@@ -11,23 +11,30 @@
 //! destroyed once a majority of the voters have said it: of any majority that lives after
 //! that, one at least knows the new members, and whoever asks it for its vote learns that
 //! they are committed.
+//!
+//! A leader that is to lose its vote tries to hand over first, for a bounded time.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
-use super::Group;
+use super::Replica;
 use crate::{
     clock::BootTime,
     membership::Membership,
     message::{RaftMessage, Removal},
     planted::planted,
+    round::Round,
     types::{Epoch, NodeId, ReplicaId},
 };
+
+/// Election timeouts for which a leader that is to go tries to hand over to another voter
+/// before it leaves the joint configuration by itself.
+const TIMEOUTS_TO_HAND_OVER: u32 = 8;
 
 /// Election timeouts without a leader after which a replica asks whether it was
 /// removed.
 const INQUIRY_TIMEOUTS: u32 = 4;
 
-/// What a replica was told of its removal.
+/// What a replica was told of its removal, and what it asks and tells of removals.
 #[derive(Debug, Default)]
 pub(super) struct Farewell {
     /// The newest members that were named, and their epoch.
@@ -35,10 +42,21 @@ pub(super) struct Farewell {
     epoch: Epoch,
     /// Who has said that it was removed.
     said_by: BTreeSet<ReplicaId>,
+    election_timeout: Duration,
+    /// Since when this leader is about to lose its vote.
+    outgoing_since: Option<BootTime>,
+    /// When this replica last asked whether it still is a member.
+    inquired: BootTime,
+    /// Removals and inquiries, for the next round.
+    outbox: Vec<(NodeId, RaftMessage)>,
 }
 
 impl Farewell {
-    fn note(&mut self, removal: Removal) {
+    pub(super) fn new(election_timeout: Duration, now: BootTime) -> Self {
+        Farewell { election_timeout, inquired: now, ..Default::default() }
+    }
+
+    pub(super) fn note(&mut self, removal: Removal) {
         self.said_by.insert(removal.from);
         self.look_at(removal.members, removal.epoch);
     }
@@ -50,79 +68,84 @@ impl Farewell {
     }
 
     /// Whether a majority of the voters know that the replica was removed.
-    fn is_complete(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         let voters = self.members.voters.keys();
         let known_to = voters.filter(|voter| self.said_by.contains(voter)).count();
         known_to > self.members.voters.len() / 2
             || (known_to > 0 && planted("removed replica goes at once"))
     }
-}
 
-impl Group {
-    /// Whether this replica knows by itself that it was removed. It has no say any more.
-    pub(super) fn is_removed(&self) -> bool {
-        self.membership.was_removed(self.shared.replica)
-    }
-
-    /// Whether this replica was removed, and nobody needs it any more: it is to be
-    /// destroyed.
-    pub(crate) fn is_dismissed(&self) -> bool {
-        self.farewell.is_complete()
-    }
-
-    /// Another replica said that this one was removed.
-    pub(crate) fn hear_removal(&mut self, removal: Removal) {
-        self.farewell.note(removal);
-    }
-
-    /// Somebody else knows that this replica was removed, and the members after that:
-    /// they are asked.
-    pub(crate) fn ask_members(&mut self, members: Membership, epoch: Epoch) {
-        self.farewell.look_at(members, epoch);
-        self.control.extend(self.inquiries());
+    /// Asks these members, too, whether this replica was removed.
+    pub(super) fn ask_members(&mut self, replica: &Replica, members: Membership, epoch: Epoch) {
+        self.look_at(members, epoch);
+        self.ask_others(replica);
     }
 
     /// Tells those that a change of members has removed.
-    pub(super) fn dismiss(&mut self, before: &Membership) {
-        if self.is_removed() {
+    pub(super) fn dismiss(&mut self, replica: &Replica, before: &Membership) {
+        if replica.is_removed() {
             return;
         }
-        for (replica, node) in before.members() {
-            if self.membership.was_removed(replica) {
-                let removal = self.removal_of(replica);
-                self.control.push((node, removal));
+        for (member, node) in before.members() {
+            if replica.membership().was_removed(member) {
+                self.tell_removed(replica, member, node);
             }
         }
     }
 
     /// Tells a replica that it was removed.
-    pub(super) fn removal_of(&self, replica: ReplicaId) -> RaftMessage {
-        let (from, members, epoch) = (self.shared.replica, self.membership.clone(), self.epoch);
-        RaftMessage::removed(self.id(), replica, &Removal { from, members, epoch })
+    pub(super) fn tell_removed(&mut self, replica: &Replica, removed: ReplicaId, node: NodeId) {
+        let (from, members) = (replica.shared.replica, replica.membership().clone());
+        let removal = Removal { from, members, epoch: replica.epoch() };
+        self.outbox.push((node, RaftMessage::removed(replica.group(), removed, &removal)));
     }
 
     /// Asks the others whether this replica still is a member, if it has not heard of a
     /// leader for long, or knows that it is none.
-    pub(super) fn inquire(&mut self, now: BootTime) {
-        let is_going = self.is_removed() || !self.farewell.said_by.is_empty();
+    pub(super) fn inquire(&mut self, replica: &Replica, last_contact: BootTime, now: BootTime) {
+        let is_going = replica.is_removed() || !self.said_by.is_empty();
         let timeouts = if is_going { 1 } else { INQUIRY_TIMEOUTS };
-        let last = if is_going { self.inquired } else { self.last_contact.max(self.inquired) };
-        if self.is_leader() || now < last + self.election_timeout * timeouts {
+        let last = if is_going { self.inquired } else { last_contact.max(self.inquired) };
+        if replica.is_leader() || now < last + self.election_timeout * timeouts {
             return;
         }
         self.inquired = now;
-        self.control.extend(self.inquiries());
+        self.ask_others(replica);
     }
 
-    /// Messages to all other members that ask whether this replica still is one. Those
-    /// that sleep are woken by them.
-    pub(crate) fn inquiries(&self) -> Vec<(NodeId, RaftMessage)> {
-        let own = self.shared.replica;
-        let mut others = self.membership.members();
-        others.extend(self.farewell.members.members());
+    /// Asks all other members whether this replica still is one. Those
+    /// that sleep are woken by it.
+    fn ask_others(&mut self, replica: &Replica) {
+        let own = replica.shared.replica;
+        let mut others = replica.membership().members();
+        others.extend(self.members.members());
         others.remove(&own);
-        let inquiry = |replica| RaftMessage::inquiry(self.id(), own, replica);
-        others.into_iter().map(|(replica, node)| (node, inquiry(replica))).collect()
+        let inquiry = |member| RaftMessage::inquiry(replica.group(), own, member);
+        self.outbox.extend(others.into_iter().map(|(member, node)| (node, inquiry(member))));
+    }
+
+    pub(super) fn has_to_send(&self) -> bool {
+        !self.outbox.is_empty()
+    }
+
+    pub(super) fn send(&mut self, round: &mut Round) {
+        for (node, message) in self.outbox.drain(..) {
+            round.send(node, message);
+        }
+    }
+
+    /// Whether this leader is about to lose its vote, and still tries to hand over before.
+    pub(super) fn hands_over(&mut self, replica: &Replica, now: BootTime) -> bool {
+        if replica.membership().voters.contains_key(&replica.shared.replica) {
+            return false;
+        }
+        let since = *self.outgoing_since.get_or_insert(now);
+        now < since + self.election_timeout * TIMEOUTS_TO_HAND_OVER
+    }
+
+    /// The members or the leadership changed: the time to hand over counts anew.
+    pub(super) fn reset_hand_over(&mut self) {
+        self.outgoing_since = None;
     }
 }
 

@@ -1,48 +1,83 @@
-//! What leaves a group's log at its end: committed entries go to the applier, and
-//! what nobody needs any more is dropped.
+//! Committed entries on their way to the applier.
+//!
+//! Invariants:
+//! - each entry is handed over once, in the order of the log;
+//! - nothing is handed over while the applier's backlog is full: it is read from the log later;
+//! - nothing after a structural entry is handed over before that is applied.
 
-use std::{
-    mem,
-    sync::{
-        Arc,
-        atomic::{Ordering, fence},
-    },
+use std::sync::{
+    Arc,
+    atomic::{Ordering, fence},
 };
 
-use raft::eraftpb;
+use raft::{GetEntriesContext, eraftpb};
 
-use super::{Group, GroupError, LEADER_CHANGED};
+use super::{GroupError, Proposals, Replica, retention::LogSize};
 use crate::{
-    applier::{ApplyTask, EntryReplies},
+    applier::ApplyTask,
+    footprint::Usage,
     log_store::LogEntry,
     planted::planted,
-    proposal::RequestError,
     round::Round,
+    shared::GroupShared,
     types::{Index, LogPosition, Term},
 };
 
-/// How far a log can be truncated.
-pub(crate) struct Compaction {
-    pub(crate) end: Option<LogPosition>,
-    /// It could be truncated further if more of the state is on the disk.
-    pub(crate) waits_for_disk: bool,
+/// Bytes of committed entries that are looked through before an election, at the most.
+/// They are about to be handed to the applier.
+const MOST_BYTES_TO_SCAN: u64 = 4 << 20;
+
+pub(super) struct Handover {
+    /// Last index handed to the applier, and last index there is to hand over.
+    handed: Index,
+    committed: LogPosition,
+    /// The last entry handed over that is applied aside: a structural one, or the first of
+    /// all. Nothing after it is handed over before it is applied.
+    structural: Index,
+    /// The last change of members handed over.
+    handed_members: Index,
+    apply_backlog_bytes: usize,
+    /// What all groups of the worker take up.
+    usage: Arc<Usage>,
 }
 
-impl Group {
+impl Handover {
+    pub(super) fn new(applied: LogPosition, apply_backlog_bytes: usize, usage: Arc<Usage>) -> Self {
+        Handover {
+            handed: applied.index,
+            committed: applied,
+            structural: Index(0),
+            handed_members: Index(0),
+            apply_backlog_bytes,
+            usage,
+        }
+    }
+
     /// Hands committed entries to the applier, unless it has too much already:
     /// then only their end is noted, and they are read again later.
-    pub(super) fn hand_over(&mut self, committed: Vec<eraftpb::Entry>, round: &mut Round) {
+    pub(super) fn hand_over(
+        &mut self,
+        committed: Vec<eraftpb::Entry>,
+        shared: &Arc<GroupShared>,
+        proposals: &mut Proposals,
+        round: &mut Round,
+    ) {
         let (Some(first), Some(last)) = (committed.first(), committed.last()) else { return };
         let contiguous = first.index == self.handed.0 + 1;
         self.committed = LogPosition { index: Index(last.index), term: Term(last.term) };
-        if contiguous && self.has_room() {
-            self.hand_over_entries(committed.into_iter().map(LogEntry).collect(), round);
+        if contiguous && self.has_room(shared) {
+            self.hand_over_entries(
+                committed.into_iter().map(LogEntry).collect(),
+                shared,
+                proposals,
+                round,
+            );
         }
     }
 
     /// Whether the applier has room for more, and is not at a structural entry.
-    pub(super) fn has_room(&self) -> bool {
-        !self.is_at_structural() && self.shared.apply_backlog() < self.most_backlog()
+    fn has_room(&self, shared: &GroupShared) -> bool {
+        !self.is_at_structural(shared) && shared.apply_backlog() < self.most_backlog()
     }
 
     /// Bytes of committed entries that may be on their way through the state machine.
@@ -50,15 +85,15 @@ impl Group {
         self.apply_backlog_bytes.min(self.usage.apply_share())
     }
 
-    /// Bytes of entries that are committed and not applied.
-    pub(crate) fn unapplied_bytes(&self) -> u64 {
-        self.shared.apply_backlog() as u64 + self.held_back_bytes()
+    /// Whether committed entries wait to be handed over.
+    pub(super) fn holds_back(&self) -> bool {
+        self.handed < self.committed.index
     }
 
-    /// Those that the applier has no room for.
-    fn held_back_bytes(&self) -> u64 {
-        match self.handed < self.committed.index {
-            true => self.log_size.between(self.handed, self.committed.index),
+    /// Bytes of committed entries that the applier has no room for.
+    pub(super) fn held_back_bytes(&self, log_size: &LogSize) -> u64 {
+        match self.holds_back() {
+            true => log_size.between(self.handed, self.committed.index),
             false => 0,
         }
     }
@@ -67,39 +102,50 @@ impl Group {
     /// does not count: it may need what comes after it. A voter that waits for a plugin then
     /// acknowledges nothing until it has it, and the group may have to wait with it. That
     /// ends with the plugin's arrival, for which nothing of this log is needed.
-    pub(super) fn is_overfed(&self) -> bool {
-        self.held_back_bytes() > self.most_backlog() as u64
+    pub(super) fn is_overfed(&self, log_size: &LogSize) -> bool {
+        self.held_back_bytes(log_size) > self.most_backlog() as u64
     }
 
     /// Whether a structural entry was handed over and is not applied.
-    pub(super) fn is_at_structural(&self) -> bool {
-        self.shared.applied() < self.structural
+    pub(super) fn is_at_structural(&self, shared: &GroupShared) -> bool {
+        shared.applied() < self.structural
     }
 
-    pub(super) fn hand_over_rest(&mut self, round: &mut Round) -> Result<(), GroupError> {
-        while self.handed < self.committed.index || self.is_at_structural() {
+    pub(super) fn hand_over_rest(
+        &mut self,
+        replica: &Replica,
+        proposals: &mut Proposals,
+        round: &mut Round,
+    ) -> Result<(), GroupError> {
+        while self.holds_back() || self.is_at_structural(&replica.shared) {
             // The flag is set before this is looked at, and the applier does it the
             // other way round: so one of the two sees the other.
-            self.shared.wants_wake.store(true, Ordering::SeqCst);
+            replica.shared.wants_wake.store(true, Ordering::SeqCst);
             fence(Ordering::SeqCst);
-            if !self.has_room() {
+            if !self.has_room(&replica.shared) {
                 return Ok(());
             }
             if self.handed == self.committed.index {
                 break;
             }
             let (low, high) = (self.handed.next(), self.committed.index.next());
-            let entries = self.node.store().read(low, high, 4 << 20)?;
+            let entries = replica.node.store().read(low, high, 4 << 20)?;
             if entries.is_empty() {
                 return Err(GroupError::CommittedEntriesMissing(low));
             }
-            self.hand_over_entries(entries, round);
+            self.hand_over_entries(entries, &replica.shared, proposals, round);
         }
-        self.shared.wants_wake.store(false, Ordering::SeqCst);
+        replica.shared.wants_wake.store(false, Ordering::SeqCst);
         Ok(())
     }
 
-    fn hand_over_entries(&mut self, mut entries: Vec<LogEntry>, round: &mut Round) {
+    fn hand_over_entries(
+        &mut self,
+        mut entries: Vec<LogEntry>,
+        shared: &Arc<GroupShared>,
+        proposals: &mut Proposals,
+        round: &mut Round,
+    ) {
         // The first entry may change what is on record of a replica that is new here, and
         // would hold up the other groups while their records are being changed.
         let is_first = self.structural == Index(0);
@@ -111,35 +157,29 @@ impl Group {
             long.iter()
                 .filter(|entry| entry.is_structural())
                 .for_each(|entry| self.note_handed(entry));
-            self.hand_over_run(entries, false, round);
-            self.hand_over_run(long, true, round);
+            self.hand_over_run(entries, false, shared, proposals, round);
+            self.hand_over_run(long, true, shared, proposals, round);
             self.structural = self.handed;
         } else {
-            self.hand_over_run(entries, false, round);
+            self.hand_over_run(entries, false, shared, proposals, round);
         }
     }
 
-    fn hand_over_run(&mut self, entries: Vec<LogEntry>, structural: bool, round: &mut Round) {
+    fn hand_over_run(
+        &mut self,
+        entries: Vec<LogEntry>,
+        structural: bool,
+        shared: &Arc<GroupShared>,
+        proposals: &mut Proposals,
+        round: &mut Round,
+    ) {
         let Some(last) = entries.last() else { return };
         self.handed = last.index();
-        let mut replies = Vec::new();
-        while let Some(waiting) =
-            self.in_flight.pop_front_if(|waiting| waiting.position.index <= last.index())
-        {
-            let index = (waiting.position.index.0 - entries[0].index().0) as usize;
-            if entries[index].term() == waiting.position.term {
-                replies
-                    .push(EntryReplies { index: waiting.position.index, replies: waiting.replies });
-            } else {
-                for (reply, _) in waiting.replies {
-                    reply.send(Err(RequestError::OutcomeUnknown(LEADER_CHANGED.to_owned())));
-                }
-            }
-        }
+        let replies = proposals.take_replies(&entries);
         let bytes = entries.iter().map(LogEntry::size).sum();
-        self.shared.grow_apply_backlog(bytes);
+        shared.grow_apply_backlog(bytes);
         round.apply.push(ApplyTask::Entries {
-            group: Arc::clone(&self.shared),
+            group: Arc::clone(shared),
             entries,
             replies,
             bytes,
@@ -147,90 +187,87 @@ impl Group {
         });
     }
 
-    /// Answers confirmed reads, or lets the applier answer them in its order.
-    pub(super) fn hand_over_reads(&mut self, round: &mut Round) {
-        let applied = self.shared.applied();
-        for (index, reads) in mem::take(&mut self.confirmed) {
-            // A structural entry is applied out of the applier's order.
-            let is_behind = self.is_at_structural()
-                && index >= self.structural
-                && !planted("read overtakes change");
-            if index <= applied {
-                for read in reads {
-                    read.send(Ok(applied));
-                }
-            } else if index <= self.handed && !is_behind {
-                let group = Arc::clone(&self.shared);
-                round.apply.push(ApplyTask::Reads { group, reads });
-            } else {
-                self.confirmed.push((index, reads));
-            }
+    /// Notes a change of members that is being handed to the applier.
+    fn note_handed(&mut self, entry: &LogEntry) {
+        if entry.changes_members() {
+            self.handed_members = entry.index();
         }
     }
 
-    /// Whether something waits to be handed over.
-    pub(super) fn has_to_hand_over(&self) -> bool {
-        self.handed < self.committed.index || !self.confirmed.is_empty()
+    /// Whether the applier applies `index` before a task that it is given now.
+    pub(super) fn is_queued(&self, index: Index, shared: &GroupShared) -> bool {
+        // A structural entry is applied out of the applier's order.
+        let is_behind = self.is_at_structural(shared)
+            && index >= self.structural
+            && !planted("read overtakes change");
+        index <= self.handed && !is_behind
     }
 
-    /// Says up to where the log can be truncated, if that is worth it. What is known to be
-    /// on the disk was looked up a while ago, for this very replica, and never becomes
-    /// less; what others need is looked at now.
-    pub(crate) fn compact(&mut self, threshold: u64) -> Result<Compaction, GroupError> {
-        self.sync_applied()?;
-        if let Some(bytes) = self.shared.take_found_bytes() {
-            self.log_size.inherit(bytes);
+    /// Whether a change of members is known to be committed and has not taken effect here,
+    /// or may be. `raft` looks for one, too, but does not see all there is.
+    pub(super) fn awaits_members(&self, replica: &Replica) -> Result<bool, GroupError> {
+        let log = &replica.node.raft.raft_log;
+        if planted("election over change of members") {
+            return Ok(false);
         }
-        let start = self.node.store().start().index;
-        let is_worth_it = |end: Index| end.0 >= start.0 + threshold.max(1);
-        // `raft` looks through what it does not know to be applied.
-        let unneeded = Index(self.node.raft.raft_log.applied).min(self.all_have());
-        let is_ahead = planted("log truncated ahead of state");
-        let persisted = if is_ahead { self.shared.applied() } else { self.shared.persisted() };
-        let end = unneeded.min(persisted);
-        let waits_for_disk = end < unneeded && is_worth_it(unneeded);
-        if !is_worth_it(end) {
-            return Ok(Compaction { end: None, waits_for_disk });
+        if self.handed_members.0 > log.applied {
+            return Ok(true);
         }
-        let position = LogPosition { index: end, term: self.node.store().term_at(end)? };
-        self.node.mut_store().compact(position);
-        self.log_size.truncate(end);
-        Ok(Compaction { end: Some(position), waits_for_disk })
-    }
-
-    /// Drops what is cached and nobody needs. Gives the bytes of the rest.
-    pub(crate) fn evict_cache(&mut self) -> u64 {
-        let applied = self.shared.applied();
-        let done = if self.is_leader() { applied.min(self.least_needed()) } else { applied };
-        self.evict_up_to(done)
-    }
-
-    /// Drops what is cached for want of room, but for what is not on the disk: it can be
-    /// read back. What was applied is cached for replicas that lag behind only. Gives the
-    /// bytes of the rest.
-    pub(crate) fn shrink_cache(&mut self, only_applied: bool) -> u64 {
-        let applied = self.shared.applied();
-        self.evict_up_to(if only_applied { applied } else { Index(u64::MAX) })
-    }
-
-    /// Bytes of log entries in memory.
-    pub(crate) fn cached_bytes(&self) -> u64 {
-        self.node.store().cached_bytes()
-    }
-
-    fn evict_up_to(&mut self, done: Index) -> u64 {
-        let durable = Index(self.node.raft.raft_log.persisted);
-        let store = self.node.mut_store();
-        store.evict(done.min(durable), durable);
-        store.cached_bytes()
-    }
-
-    /// What no replica needs from this one's log any more, or is spared.
-    pub(super) fn all_have(&self) -> Index {
-        if self.is_leader() {
-            self.least_needed().max(self.retained_after())
-        } else {
-            self.replicated_by_all.max(self.given_up)
+        let (low, high) = (self.handed.0 + 1, log.committed + 1);
+        if low >= high {
+            return Ok(false);
         }
+        if !self.has_room(&replica.shared) {
+            // There is more than the applier takes: such a replica could do nothing as a
+            // leader before it is through with it.
+            return Ok(true);
+        }
+        let context = GetEntriesContext::empty(false);
+        let rest = log.slice(low, high, MOST_BYTES_TO_SCAN, context)?;
+        let is_cut = (rest.len() as u64) < high - low;
+        Ok(is_cut || rest.into_iter().any(|entry| LogEntry(entry).changes_members()))
+    }
+
+    /// The term of an entry that this replica just said to be committed; 0 if it is not at
+    /// hand.
+    pub(super) fn term_of_committed(&self, replica: &Replica, index: u64) -> u64 {
+        if index == self.committed.index.0 {
+            return self.committed.term.0;
+        }
+        let is_new = index > self.committed.index.0;
+        if is_new { replica.node.raft.raft_log.term(index).unwrap_or(0) } else { 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        clock::BootTime, config::Config, group::fixtures::follower, types::INITIAL_POSITION,
+    };
+
+    #[test]
+    fn entries_wait_for_the_first_to_be_applied_and_for_room_and_then_come_in_order() {
+        let (replica, first) = (follower(), INITIAL_POSITION.index.next());
+        let (shared, mut proposals) = (&replica.shared, Proposals::new(&Config::default()));
+        let mut handover = Handover::new(INITIAL_POSITION, 1, Arc::default());
+        let mut round = Round::new(BootTime::ZERO);
+        let committed = replica.node.store().read(first, Index(11), u64::MAX).unwrap();
+        let committed = committed.into_iter().map(|entry| entry.0).collect();
+        handover.hand_over(committed, shared, &mut proposals, &mut round);
+        let mut rest = |handover: &mut Handover| {
+            handover.hand_over_rest(&replica, &mut proposals, &mut round).unwrap();
+            handover.handed
+        };
+        let backlog = shared.apply_backlog();
+        shared.shrink_apply_backlog(backlog);
+        assert_eq!(rest(&mut handover), first, "the first is not applied");
+        assert!(!handover.is_queued(first, shared), "it is applied out of order");
+        shared.set_applied(first);
+        shared.grow_apply_backlog(backlog);
+        assert_eq!(rest(&mut handover), first, "there is no room");
+        shared.shrink_apply_backlog(backlog);
+        assert_eq!(rest(&mut handover), Index(10));
+        assert!(handover.is_queued(Index(10), shared) && !handover.holds_back());
     }
 }

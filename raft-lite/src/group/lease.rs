@@ -12,11 +12,11 @@
 //! Around changes of the group no barrier is needed, although a split, a freeze or an
 //! absorb lets another group serve what this one did. That can not come before a
 //! replica of this group has applied the change, and a leader shows the others only what
-//! it has applied itself ([`Group::shown`]): whoever reads by the lease after that reads
+//! it has applied itself ([`Replica::shown`]): whoever reads by the lease after that reads
 //! a state that knows of the change. A leader that has just come shows what was
 //! committed before it led, and does not read by itself before it has applied that.
 //!
-//! [`Group::shown`]: super::Group::shown
+//! [`Replica::shown`]: super::Replica::shown
 //!
 //! Invariants:
 //! - the lease counts from when a round was sent, never from when it was echoed;

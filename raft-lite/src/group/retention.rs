@@ -1,9 +1,19 @@
 //! How large a group's log is, and how much of it is kept for replicas that lag behind.
+//!
+//! Invariants:
+//! - the log is truncated only up to what is applied and on the disk here;
+//! - it is kept for every replica that needs it, unless that one was given up for want of room;
+//! - the index that all replicas hold never goes back.
 
 use std::{collections::VecDeque, mem};
 
-use super::Group;
-use crate::{log_store::LogEntry, types::Index};
+use super::{GroupError, Replica};
+use crate::{
+    config::Config,
+    log_store::LogEntry,
+    planted::planted,
+    types::{Index, LogPosition},
+};
 
 /// The log is measured in so many steps of what is kept for those who lag behind.
 const STEPS: u64 = 16;
@@ -27,14 +37,14 @@ pub(super) struct LogSize {
 
 impl LogSize {
     /// The size of a log that was found with entries after `start`, up to `last`.
-    pub(super) fn new(start: Index, last: Index, kept_bytes: u64) -> Self {
+    fn new(start: Index, last: Index, kept_bytes: u64) -> Self {
         let step_bytes = (kept_bytes / STEPS).max(1) as i64;
         let marks = VecDeque::from([(start, 0), (last, 0)]);
         LogSize { step_bytes, marks, end: (last, 0), holds_found: true }
     }
 
     /// Counts entries that are appended; gives their bytes.
-    pub(super) fn append(&mut self, entries: &[LogEntry]) -> usize {
+    fn append(&mut self, entries: &[LogEntry]) -> usize {
         let Some(first) = entries.first() else { return 0 };
         if first.index() <= self.end.0 {
             // They replace others.
@@ -54,7 +64,7 @@ impl LogSize {
     }
 
     /// The log begins after `start` now.
-    pub(super) fn truncate(&mut self, start: Index) {
+    fn truncate(&mut self, start: Index) {
         while self.marks.get(1).is_some_and(|second| second.0 <= start) {
             self.marks.pop_front();
             self.holds_found = false;
@@ -62,7 +72,7 @@ impl LogSize {
     }
 
     /// What the log held when it was found takes up so many bytes.
-    pub(super) fn inherit(&mut self, bytes: u64) {
+    fn inherit(&mut self, bytes: u64) {
         if let Some(beginning) = self.marks.front_mut().filter(|_| self.holds_found) {
             beginning.1 = -(bytes as i64);
         }
@@ -74,7 +84,7 @@ impl LogSize {
     }
 
     /// Where the log has to begin to have at most so many bytes.
-    pub(super) fn beginning_of(&self, bytes: u64) -> Index {
+    fn beginning_of(&self, bytes: u64) -> Index {
         let fits = |mark: &(Index, i64)| self.end.1 - mark.1 <= bytes as i64;
         if self.marks.front().is_none_or(fits) {
             return Index(0);
@@ -96,19 +106,117 @@ impl LogSize {
     }
 }
 
-impl Group {
+/// How far a log can be truncated.
+pub(crate) struct Compaction {
+    pub(crate) end: Option<LogPosition>,
+    /// It could be truncated further if more of the state is on the disk.
+    pub(crate) waits_for_disk: bool,
+}
+
+pub(crate) struct Retention {
+    /// Up to where no replica needs the log, or is spared having to be given a
+    /// snapshot.
+    replicated_by_all: Index,
+    log_size: LogSize,
+    log_bytes_for_laggards: u64,
+    log_bytes_for_snapshots: u64,
+    /// The ends of the log that was found at the start, until its size is looked up.
+    found_log: Option<(Index, Index)>,
+    /// Up to where the log is kept for nobody, for want of room.
+    given_up: Index,
+    /// The last index at the end of each recent generation of the node's log, the oldest first.
+    generation_ends: [Index; KEPT_GENERATIONS],
+}
+
+impl Retention {
+    /// For a log that was found with entries after `start`, up to `last`.
+    pub(super) fn new(start: Index, last: Index, config: &Config) -> Self {
+        Retention {
+            replicated_by_all: Index(0),
+            log_size: LogSize::new(start, last, config.log_bytes_for_laggards as u64),
+            log_bytes_for_laggards: config.log_bytes_for_laggards as u64,
+            log_bytes_for_snapshots: config.log_bytes_for_snapshots as u64,
+            found_log: (start < last).then_some((start, last)),
+            given_up: Index(0),
+            generation_ends: [Index(0); KEPT_GENERATIONS],
+        }
+    }
+
+    pub(super) fn log_size(&self) -> &LogSize {
+        &self.log_size
+    }
+
+    /// Counts entries that are appended; gives their bytes.
+    pub(super) fn append(&mut self, entries: &[LogEntry]) -> usize {
+        self.log_size.append(entries)
+    }
+
+    pub(super) fn replicated_by_all(&self) -> Index {
+        self.replicated_by_all
+    }
+
+    /// The leader says that no replica needs the log up to here.
+    pub(super) fn note_replicated(&mut self, index: Index) {
+        self.replicated_by_all = self.replicated_by_all.max(index);
+    }
+
+    /// What no replica needs from this one's log any more, or is spared.
+    pub(super) fn all_have(&self, replica: &Replica) -> Index {
+        if replica.is_leader() {
+            replica.least_needed().max(self.retained_after(replica))
+        } else {
+            self.replicated_by_all.max(self.given_up)
+        }
+    }
+
     /// Up to where the log may be truncated whoever needs it.
-    pub(super) fn retained_after(&self) -> Index {
-        let kept = match self.node.store().has_snapshot() {
+    fn retained_after(&self, replica: &Replica) -> Index {
+        let kept = match replica.node.store().has_snapshot() {
             true => self.log_bytes_for_snapshots,
             false => self.log_bytes_for_laggards,
         };
         self.log_size.beginning_of(kept).max(self.given_up)
     }
 
+    /// A replica that holds less than this still needs the log that is kept for a snapshot.
+    pub(super) fn start_without_snapshot(&self, replica: &Replica) -> Index {
+        let kept = self.log_size.beginning_of(self.log_bytes_for_laggards);
+        let aging = self.generation_ends[1];
+        replica.node.store().start().index.max(kept).max(aging)
+    }
+
+    /// Says up to where the log can be truncated, if that is worth it. What is known to be
+    /// on the disk was looked up a while ago, for this very replica, and never becomes
+    /// less; what others need is looked at now.
+    pub(super) fn compact(
+        &mut self,
+        replica: &mut Replica,
+        threshold: u64,
+    ) -> Result<Compaction, GroupError> {
+        if let Some(bytes) = replica.shared.take_found_bytes() {
+            self.log_size.inherit(bytes);
+        }
+        let start = replica.node.store().start().index;
+        let is_worth_it = |end: Index| end.0 >= start.0 + threshold.max(1);
+        // `raft` looks through what it does not know to be applied.
+        let unneeded = Index(replica.node.raft.raft_log.applied).min(self.all_have(replica));
+        let is_ahead = planted("log truncated ahead of state");
+        let persisted =
+            if is_ahead { replica.shared.applied() } else { replica.shared.persisted() };
+        let end = unneeded.min(persisted);
+        let waits_for_disk = end < unneeded && is_worth_it(unneeded);
+        if !is_worth_it(end) {
+            return Ok(Compaction { end: None, waits_for_disk });
+        }
+        let position = LogPosition { index: end, term: replica.node.store().term_at(end)? };
+        replica.node.mut_store().compact(position);
+        self.log_size.truncate(end);
+        Ok(Compaction { end: Some(position), waits_for_disk })
+    }
+
     /// Bytes of the whole log.
-    pub(crate) fn log_bytes(&self) -> u64 {
-        self.log_size.between(self.node.store().start().index, self.last_index())
+    pub(crate) fn log_bytes(&self, replica: &Replica) -> u64 {
+        self.log_size.between(replica.node.store().start().index, replica.last_index())
     }
 
     /// The ends of the log as it was found when the replica started: its size has to be
@@ -119,54 +227,54 @@ impl Group {
 
     /// Bytes of the log that are kept only for the replica that lags most, and for those
     /// that lag no more than `least` bytes less.
-    pub(crate) fn kept_for_slowest(&self, least: u64) -> Kept {
-        let (low, high) = self.needed_by_slowest(least);
+    pub(crate) fn kept_for_slowest(&self, replica: &Replica, least: u64) -> Kept {
+        let (low, high) = self.needed_by_slowest(replica, least);
         Kept {
-            for_snapshot: self.node.store().has_snapshot(),
+            for_snapshot: replica.node.store().has_snapshot(),
             bytes: self.log_size.between(low, high),
         }
     }
 
     /// Keeps nothing more for these: they are given a snapshot.
-    pub(crate) fn give_slowest_up(&mut self, least: u64) {
-        self.given_up = self.needed_by_slowest(least).1;
+    pub(crate) fn give_slowest_up(&mut self, replica: &Replica, least: u64) {
+        self.given_up = self.needed_by_slowest(replica, least).1;
     }
 
     /// Notes that the node's log is `generations` older, and gives up the replicas that need entries
     /// from before the last [`KEPT_GENERATIONS`]. The log stays for a replica that is being given a
     /// snapshot, and for one that lacks only a few entries of at most `movable_bytes`.
-    pub(crate) fn age_log(&mut self, generations: usize, movable_bytes: u64) {
-        let (last, mut old) = (self.last_index(), Index(0));
+    pub(crate) fn age_log(&mut self, replica: &Replica, generations: usize, movable_bytes: u64) {
+        let (last, mut old) = (replica.last_index(), Index(0));
         for _ in 0..generations.min(KEPT_GENERATIONS) {
             old = mem::replace(&mut self.generation_ends[0], last);
             self.generation_ends.rotate_left(1);
         }
-        if self.node.store().has_snapshot() {
+        if replica.node.store().has_snapshot() {
             return;
         }
-        let (start, applied) = (self.node.store().start().index, self.shared.applied());
-        let kept = self.all_have().max(start).min(applied);
+        let (start, applied) = (replica.node.store().start().index, replica.shared.applied());
+        let kept = self.all_have(replica).max(start).min(applied);
         let is_movable = applied.0 - kept.0 < MOVABLE_ENTRIES
             && self.log_size.between(kept, applied) <= movable_bytes;
         // A replica that was given up before has no use for the entries since.
         let line = if kept < old && !is_movable { old } else { self.given_up };
-        if !self.is_leader() {
+        if !replica.is_leader() {
             self.given_up = self.given_up.max(line.min(applied));
-        } else if line >= start && self.least_needed() < line {
-            let others = self.needs().filter(|needed| *needed >= line).min();
+        } else if line >= start && replica.least_needed() < line {
+            let others = replica.needs().filter(|needed| *needed >= line).min();
             self.given_up = self.given_up.max(others.unwrap_or(line).min(applied));
         }
     }
 
     /// The part of the log that only they need. A follower knows of nobody who lags.
-    fn needed_by_slowest(&self, least: u64) -> (Index, Index) {
-        let applied = self.shared.applied();
-        let low = self.all_have().max(self.node.store().start().index).min(applied);
-        if !self.is_leader() {
+    fn needed_by_slowest(&self, replica: &Replica, least: u64) -> (Index, Index) {
+        let applied = replica.shared.applied();
+        let low = self.all_have(replica).max(replica.node.store().start().index).min(applied);
+        if !replica.is_leader() {
             return (low, applied);
         }
         let is_ahead = |needed: &Index| self.log_size.between(low, *needed) > least;
-        (low, self.needs().filter(is_ahead).min().unwrap_or(applied).min(applied))
+        (low, replica.needs().filter(is_ahead).min().unwrap_or(applied).min(applied))
     }
 }
 
@@ -181,7 +289,10 @@ pub(crate) struct Kept {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Term;
+    use crate::{
+        group::fixtures::follower,
+        types::{INITIAL_POSITION, Term},
+    };
 
     /// Entries of 1000 bytes.
     fn entries(from: u64, to: u64) -> Vec<LogEntry> {
@@ -228,5 +339,19 @@ mod tests {
         log.truncate(Index(200));
         log.inherit(100_000);
         assert_eq!(log.between(Index(200), Index(208)), 8_000);
+    }
+
+    #[test]
+    fn the_log_is_truncated_up_to_the_least_of_applied_persisted_and_replicated() {
+        let mut replica = follower();
+        let mut retention = Retention::new(INITIAL_POSITION.index, Index(20), &Config::default());
+        replica.advance_applied(Index(9));
+        for (replicated, persisted, end) in [(7, 8, 7), (20, 8, 8), (0, 10, 9)] {
+            retention.note_replicated(Index(replicated));
+            replica.shared.set_persisted(Index(persisted));
+            let compaction = retention.compact(&mut replica, 1).unwrap();
+            assert_eq!(compaction.end.map(|end| end.index), Some(Index(end)));
+            assert_eq!(compaction.waits_for_disk, end == persisted);
+        }
     }
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::Group;
+use super::{Followers, Replica};
 use crate::{
     clock::BootTime,
     types::{Index, ReplicaId},
@@ -36,36 +36,43 @@ impl Standstill {
         }
         is_too_long
     }
-}
 
-impl Group {
-    /// Hands the leadership over if nothing was applied for long.
-    pub(super) fn leave_standstill(&mut self, now: BootTime) {
-        let applied = self.shared.applied();
-        let has_more = self.is_leader() && applied.0 < self.node.raft.raft_log.committed;
-        if !self.standstill.is_too_long(applied, has_more, now) {
-            return;
+    /// The voter to hand the leadership to, if nothing was applied for long.
+    pub(super) fn successor(
+        &mut self,
+        replica: &Replica,
+        followers: &Followers,
+        now: BootTime,
+    ) -> Option<ReplicaId> {
+        let applied = replica.shared.applied();
+        let has_more = replica.is_leader() && applied.0 < replica.node.raft.raft_log.committed;
+        if !self.is_too_long(applied, has_more, now) {
+            return None;
         }
-        if let Some(next) = self.next_leader() {
-            self.standstill.asked = Some(next);
-            tracing::warn!(
-                group = self.id().0,
-                to = next.0,
-                "nothing was applied here for long: another replica is asked to lead"
-            );
-            // It leads, so that only a voter that went meanwhile can refuse.
-            let _ = self.transfer(next);
-        }
+        let next = self.next_leader(replica, followers, now)?;
+        self.asked = Some(next);
+        tracing::warn!(
+            group = replica.group().0,
+            to = next.0,
+            "nothing was applied here for long: another replica is asked to lead"
+        );
+        Some(next)
     }
 
     /// The voter that has the log after this one, or after the one asked last: all have their
     /// turn if none can apply.
-    fn next_leader(&self) -> Option<ReplicaId> {
-        let own = self.shared.replica;
-        let voters = self.membership.voters.keys().copied();
-        let mut able: Vec<ReplicaId> =
-            voters.filter(|voter| *voter != own && self.is_caught_up(voter.0)).collect();
-        let last = self.standstill.asked.unwrap_or(own);
+    fn next_leader(
+        &self,
+        replica: &Replica,
+        followers: &Followers,
+        now: BootTime,
+    ) -> Option<ReplicaId> {
+        let own = replica.shared.replica;
+        let voters = replica.membership().voters.keys().copied();
+        let mut able: Vec<ReplicaId> = voters
+            .filter(|voter| *voter != own && followers.is_caught_up(replica, *voter, now))
+            .collect();
+        let last = self.asked.unwrap_or(own);
         let after_last = able.iter().position(|voter| *voter > last).unwrap_or(0);
         able.rotate_left(after_last);
         able.first().copied()

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use raft::eraftpb::{self, MessageType};
 
-use super::{Group, GroupError, quiescence::Heartbeat};
+use super::{Group, GroupError, agreement::check_agreement, quiescence::Heartbeat};
 use crate::{
     clock::BootTime,
-    message::{Halted, RaftMessage},
+    message::{Envelope, Halted, RaftMessage},
     planted::planted,
     types::{Index, NodeId, ReplicaId},
 };
@@ -26,7 +26,7 @@ impl Group {
             return Ok(());
         }
         if message.is_inquiry() {
-            self.rouse();
+            self.quiescence.rouse(&mut self.replica);
             return Ok(());
         }
         if let Some(halted) = message.halted() {
@@ -34,63 +34,32 @@ impl Group {
         }
         let envelope = message.envelope();
         let votes = |half: &BTreeMap<ReplicaId, NodeId>| half.contains_key(&message.from());
-        if envelope.is_lost && self.membership.halves().any(votes) {
+        if envelope.is_lost && self.replica.membership().halves().any(votes) {
             // It can not take a snapshot, and has to be replaced: as if it were silent.
             return Ok(());
         }
-        let mut message = match message.into_raft() {
+        let message = match message.into_raft() {
             Ok(message) => message,
             Err(error) => {
-                tracing::warn!(group = self.id().0, "dropped a Raft message: {error}");
+                tracing::warn!(group = self.replica.group().0, "dropped a Raft message: {error}");
                 return Ok(());
             }
         };
         self.sync_applied()?;
-        self.check_agreement(&message)?;
-        if !self.wake_by(&message, &envelope) {
+        check_agreement(&self.replica, &message)?;
+        if !self.quiescence.wake_by(&mut self.replica, &message, &envelope) {
             return Ok(());
         }
         let kind = message.get_msg_type();
-        match kind {
-            _ if self.withholds_vote(&message, now) => return Ok(()),
-            MessageType::MsgTimeoutNow if self.awaits_members()? => {
-                self.put_off_summons(message, now);
-                return Ok(());
-            }
-            // Nobody spares it by refusing writes, and nobody needs it yet.
-            MessageType::MsgAppend
-                if !message.entries.is_empty()
-                    && self.liveness.is_disk_full()
-                    && self.membership.learners.contains_key(&self.shared.replica) =>
-            {
-                return Ok(());
-            }
-            MessageType::MsgHeartbeat if message.term >= self.node.raft.term => {
-                let (commit, last) = (Index(message.commit), self.last_index());
-                if commit > last {
-                    return Err(GroupError::CommitBeyondLog { commit, last });
-                }
-            }
-            // It goes on where it was once there is less to apply.
-            MessageType::MsgAppend if self.is_overfed() => message.entries.clear(),
-            MessageType::MsgAppendResponse if message.reject => {
-                // raft-rs 0.7.0 may move the next index back to the matched one
-                // (fixed by tikv/raft-rs#557): what is matched is never asked again.
-                if let Some(progress) = self.node.raft.prs().get(message.from) {
-                    if message.index <= progress.matched {
-                        return Ok(());
-                    }
-                    message.reject_hint = message.reject_hint.max(progress.matched);
-                }
-            }
-            _ => {}
-        }
-        if kind == MessageType::MsgReadIndex && self.answer_by_lease(&message, now) {
+        let Some(message) = self.screen(message, now)? else { return Ok(()) };
+        if kind == MessageType::MsgReadIndex
+            && self.reads.answer_by_lease(&mut self.replica, &message, now)
+        {
             return Ok(());
         }
-        let (term, from, is_contact) = (message.term, message.from, is_leader_contact(kind));
+        let (term, from) = (message.term, message.from);
         if kind == MessageType::MsgAppendResponse && !message.reject {
-            self.limit_burst(from, message.index);
+            self.flow.limit_burst(&mut self.replica, from, message.index);
         }
         let heartbeat = (kind == MessageType::MsgHeartbeat).then_some(Heartbeat {
             from,
@@ -99,41 +68,101 @@ impl Group {
             asks_to_sleep: envelope.asleep,
             sleeps_without: envelope.sleeps_without.iter().copied().map(ReplicaId).collect(),
         });
-        self.step_raft(message)?;
-        if term == self.node.raft.term {
-            if is_contact {
-                self.last_contact = now;
-                self.note_time(&envelope, now);
-                self.note_round(envelope.round);
-                self.replicated_by_all =
-                    self.replicated_by_all.max(Index(envelope.replicated_by_all));
-            } else if is_echo(kind) && self.is_leader() {
-                if planted("lease from acknowledgement") {
-                    self.lease.count_from(now);
-                }
-                self.lease.echo(ReplicaId(from), envelope.round);
-                self.heard.insert(ReplicaId(from), now);
-                match envelope.is_overfed {
-                    true => self.overfed.insert(ReplicaId(from)),
-                    false => self.overfed.remove(&ReplicaId(from)),
-                };
-                self.note_installing(ReplicaId(from), Index(envelope.installing), now);
-                if kind == MessageType::MsgHeartbeatResponse {
-                    self.note_asleep(ReplicaId(from), &envelope);
-                }
-            }
+        self.replica.step(message)?;
+        if term == self.replica.node.raft.term {
+            self.hear(kind, ReplicaId(from), &envelope, now);
         }
         self.after_step();
         if let Some(heartbeat) = heartbeat {
-            self.follow_into_sleep(&heartbeat);
+            let seen_round = self.elections.seen_round(self.replica.node.raft.term);
+            let nobody_waits = self.installing == Index(0) && self.nobody_waits();
+            self.quiescence.follow_into_sleep(
+                &mut self.replica,
+                &heartbeat,
+                seen_round,
+                nobody_waits,
+            );
         }
         Ok(())
     }
 
-    pub(super) fn step_raft(&mut self, message: eraftpb::Message) -> Result<(), GroupError> {
-        match self.node.step(message) {
-            Ok(()) | Err(raft::Error::StepPeerNotFound | raft::Error::ProposalDropped) => Ok(()),
-            Err(error) => Err(error.into()),
+    /// Whether a message may come from `from`; remembers where its sender lives. A
+    /// sender that was removed is told so.
+    pub(crate) fn admit_sender(&mut self, from: NodeId, message: &RaftMessage) -> bool {
+        let sender = message.from();
+        if self.replica.membership().was_removed(sender) {
+            self.farewell.tell_removed(&self.replica, sender, from);
+            return false;
+        }
+        self.replica.admit(sender, from)
+    }
+
+    /// Gives what `raft` may see of a message now.
+    fn screen(
+        &mut self,
+        mut message: eraftpb::Message,
+        now: BootTime,
+    ) -> Result<Option<eraftpb::Message>, GroupError> {
+        let replica = &self.replica;
+        match message.get_msg_type() {
+            _ if self.elections.withholds_vote(replica, &message, now) => return Ok(None),
+            MessageType::MsgTimeoutNow if self.handover.awaits_members(replica)? => {
+                self.elections.put_off_summons(message, now);
+                return Ok(None);
+            }
+            // Nobody spares it by refusing writes, and nobody needs it yet.
+            MessageType::MsgAppend
+                if !message.entries.is_empty()
+                    && replica.liveness.is_disk_full()
+                    && replica.membership().learners.contains_key(&replica.shared.replica) =>
+            {
+                return Ok(None);
+            }
+            MessageType::MsgHeartbeat if message.term >= replica.node.raft.term => {
+                let (commit, last) = (Index(message.commit), replica.last_index());
+                if commit > last {
+                    return Err(GroupError::CommitBeyondLog { commit, last });
+                }
+            }
+            // It goes on where it was once there is less to apply.
+            MessageType::MsgAppend if self.handover.is_overfed(self.retention.log_size()) => {
+                message.entries.clear()
+            }
+            MessageType::MsgAppendResponse if message.reject => {
+                // raft-rs 0.7.0 may move the next index back to the matched one
+                // (fixed by tikv/raft-rs#557): what is matched is never asked again.
+                if let Some(progress) = replica.node.raft.prs().get(message.from) {
+                    if message.index <= progress.matched {
+                        return Ok(None);
+                    }
+                    message.reject_hint = message.reject_hint.max(progress.matched);
+                }
+            }
+            _ => {}
+        }
+        Ok(Some(message))
+    }
+
+    /// Takes in the envelope of a message of the present term.
+    fn hear(&mut self, kind: MessageType, from: ReplicaId, envelope: &Envelope, now: BootTime) {
+        if is_leader_contact(kind) {
+            let term = self.replica.node.raft.term;
+            // A message that was overtaken tells an old time.
+            if envelope.round >= self.elections.seen_round(term) {
+                self.time.hear(envelope.time_ms, &self.replica.shared, now);
+            }
+            self.elections.hear_leader(term, envelope.round, now);
+            self.retention.note_replicated(Index(envelope.replicated_by_all));
+        } else if is_echo(kind) && self.replica.is_leader() {
+            if planted("lease from acknowledgement") {
+                self.lease.count_from(now);
+            }
+            self.lease.echo(from, envelope.round);
+            self.followers.hear(&mut self.replica, from, envelope, now);
+            if kind == MessageType::MsgHeartbeatResponse {
+                let nobody_waits = self.nobody_waits();
+                self.quiescence.note_asleep(&mut self.replica, from, envelope, nobody_waits);
+            }
         }
     }
 
@@ -141,14 +170,14 @@ impl Group {
     /// the leader, another is needed.
     fn hear_halted(&mut self, from: ReplicaId, halted: Halted) -> Result<(), GroupError> {
         if let Some(reason) = halted.dispute
-            && self.membership.node_of(from).is_some()
+            && self.replica.membership().node_of(from).is_some()
         {
             return Err(GroupError::Stopped(reason));
         }
-        if self.node.raft.leader_id == from.0 {
-            self.rouse();
-            let raft = &mut self.node.raft;
-            raft.become_follower(raft.term, raft::INVALID_ID);
+        if self.replica.node.raft.leader_id == from.0 {
+            self.quiescence.rouse(&mut self.replica);
+            self.replica.step_down();
+            let raft = &mut self.replica.node.raft;
             raft.election_elapsed = raft.election_timeout();
             self.after_step();
         }
@@ -159,33 +188,51 @@ impl Group {
     pub(crate) fn tick(&mut self, now: BootTime) -> Result<bool, GroupError> {
         self.now = now;
         if !self.may_read_by_lease() {
-            self.shared.set_lease_end(None);
+            self.replica.shared.set_lease_end(None);
         }
-        self.retry_stale_reads(now);
+        self.reads.retry_stale(self.elections.timeout(), now);
         self.sync_applied()?;
         self.leave_joint(now);
-        self.forget_silent_installers(now);
-        self.inquire(now);
-        self.leave_standstill(now);
-        if self.puts_off_election(now)? {
+        self.followers.forget_silent_installers(&mut self.replica, now);
+        self.farewell.inquire(&self.replica, self.elections.last_contact(), now);
+        if let Some(next) = self.standstill.successor(&self.replica, &self.followers, now) {
+            // It leads, so that only a voter that went meanwhile can refuse.
+            let _ = self.transfer(next);
+        }
+        if self.elections.puts_off(&self.replica, &self.handover, now)? {
             // `raft` ignores those who ask for a vote until this clock has reached the election
             // timeout: it must not stand still a tick before.
-            let raft = &mut self.node.raft;
+            let raft = &mut self.replica.node.raft;
             raft.election_elapsed = raft.election_elapsed.max(raft.election_timeout());
             return Ok(self.has_more());
         }
-        self.tick_towards_sleep();
+        let nobody_waits = self.nobody_waits();
+        self.quiescence.tick(&mut self.replica, self.lease.round(), nobody_waits);
         if self.is_asleep() {
             return Ok(false);
         }
-        let ticked = self.node.tick();
+        let ticked = self.replica.node.tick();
         self.after_step();
         self.succeed_itself()?;
-        let has_work = self.hard_state() != self.written
-            || self.has_to_hand_over()
-            || !self.proposals.is_empty()
-            || !self.changes.is_empty();
+        let has_work = self.replica.hard_state() != self.written
+            || self.handover.holds_back()
+            || self.reads.has_confirmed()
+            || self.proposals.has_waiting();
         Ok(ticked || has_work || self.has_more())
+    }
+
+    /// Whether no request and no message waits here.
+    fn nobody_waits(&self) -> bool {
+        self.proposals.is_empty() && self.reads.is_empty() && !self.farewell.has_to_send()
+    }
+
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.quiescence.is_asleep()
+    }
+
+    /// The liveness of a node changed. Returns whether that woke this replica.
+    pub(crate) fn wake_for(&mut self, node: NodeId) -> bool {
+        self.quiescence.wake_for(&mut self.replica, node)
     }
 }
 

@@ -13,13 +13,16 @@
 //!   start, when nobody knows for how long the group stood still, is the agreed time
 //!   taken as it is;
 //! - if it is ahead of the agreed time, it moves half as fast.
-//!
-//! [`ClusterTime`]: crate::cluster_time::ClusterTime
 
 use std::time::Duration;
 
-use super::Group;
-use crate::{clock::BootTime, message::Envelope, planted::planted, shared::AppliedTime};
+use super::{Handover, Replica};
+use crate::{
+    clock::BootTime,
+    cluster_time::ClusterTime,
+    planted::planted,
+    shared::{AppliedTime, GroupShared},
+};
 
 /// A group that is further behind the agreed time takes more than ten minutes to catch up.
 const FAR_BEHIND: Duration = Duration::from_secs(60);
@@ -74,6 +77,87 @@ impl GroupTime {
         self.known = Some((time, now));
         self.set_back = set_back;
     }
+
+    /// Whether entries have to wait, because the nodes may agree on the time soon and
+    /// nothing else tells how long the group stood still.
+    pub(super) fn is_awaited(
+        &self,
+        replica: &Replica,
+        clocks: &ClusterTime,
+        now: BootTime,
+    ) -> bool {
+        replica.is_leader()
+            && self.known.is_none()
+            && now < self.patience
+            && clocks.agreed(now).is_none()
+    }
+
+    /// The time of an entry that this leader proposes now, milliseconds since 1970.
+    pub(super) fn of_entry(
+        &mut self,
+        replica: &Replica,
+        clocks: &ClusterTime,
+        now: BootTime,
+    ) -> u64 {
+        let applied = replica.shared.time();
+        // A new group has no time to go on from.
+        let first = || applied.time.is_zero().then(|| clocks.estimate(now));
+        let agreed = clocks.agreed(now).or_else(first);
+        let time = if planted("wall clock of leader") {
+            clocks.own()
+        } else {
+            self.advance(now, agreed, applied)
+        };
+        if let Some(agreed) = agreed {
+            self.report_lag(replica, agreed.saturating_sub(time));
+        }
+        millis(time)
+    }
+
+    /// Warns once of a time that is far behind: it jumps when all replicas start again.
+    fn report_lag(&mut self, replica: &Replica, lag: Duration) {
+        let is_far_behind = lag > FAR_BEHIND;
+        if is_far_behind && !self.is_far_behind {
+            tracing::warn!(
+                group = replica.group().0,
+                "the group's time is {} s behind the nodes' clocks and catches up slowly; if it is \
+                 set, or all replicas restart, it jumps and keys expire that much earlier",
+                lag.as_secs()
+            );
+        }
+        self.is_far_behind = is_far_behind;
+    }
+
+    /// The time that this leader tells its followers; 0 if it has none to go on from, or has
+    /// yet to apply an entry that may have set the time back: followers may have done so.
+    pub(super) fn tell(
+        &mut self,
+        replica: &Replica,
+        handover: &Handover,
+        clocks: &ClusterTime,
+        now: BootTime,
+    ) -> u64 {
+        let may_be_set_back = !replica.shared.leads_settled()
+            || handover.is_at_structural(&replica.shared)
+            || handover.holds_back();
+        let is_known = self.known.is_some() && !may_be_set_back;
+        if is_known { self.of_entry(replica, clocks, now) } else { 0 }
+    }
+
+    /// The leader told the time; 0 if it has none.
+    pub(super) fn hear(&mut self, time_ms: u64, shared: &GroupShared, now: BootTime) {
+        if time_ms != 0 {
+            self.note(Duration::from_millis(time_ms), now, shared.time().set_back);
+        }
+    }
+
+    /// The replica was born out of a group that goes on: so does its time.
+    pub(super) fn go_on(&mut self, shared: &GroupShared, now: BootTime) {
+        let AppliedTime { time, set_back } = shared.time();
+        if !time.is_zero() {
+            self.note(time, now, set_back);
+        }
+    }
 }
 
 /// `time` after so much boot time has passed, on its way to the agreed time.
@@ -83,74 +167,6 @@ fn drawn(time: Duration, passed: Duration, agreed: Option<Duration>) -> Duration
         Some(agreed) if agreed > straight => agreed.min(straight.saturating_add(passed / 10)),
         Some(agreed) => agreed.max(time.saturating_add(passed / 2)),
         None => straight,
-    }
-}
-
-impl Group {
-    /// Whether entries have to wait, because the nodes may agree on the time soon and
-    /// nothing else tells how long the group stood still.
-    pub(super) fn waits_for_time(&self, now: BootTime) -> bool {
-        self.is_leader()
-            && self.time.known.is_none()
-            && now < self.time.patience
-            && self.clocks.agreed(now).is_none()
-    }
-
-    /// The time of an entry that this leader proposes now, milliseconds since 1970.
-    pub(super) fn advance_time(&mut self, now: BootTime) -> u64 {
-        let applied = self.shared.time();
-        // A new group has no time to go on from.
-        let first = || applied.time.is_zero().then(|| self.clocks.estimate(now));
-        let agreed = self.clocks.agreed(now).or_else(first);
-        let time = if planted("wall clock of leader") {
-            self.clocks.own()
-        } else {
-            self.time.advance(now, agreed, applied)
-        };
-        if let Some(agreed) = agreed {
-            self.report_lag(agreed.saturating_sub(time));
-        }
-        millis(time)
-    }
-
-    /// Warns once of a time that is far behind: it jumps when all replicas start again.
-    fn report_lag(&mut self, lag: Duration) {
-        let is_far_behind = lag > FAR_BEHIND;
-        if is_far_behind && !self.time.is_far_behind {
-            tracing::warn!(
-                group = self.id().0,
-                "the group's time is {} s behind the nodes' clocks and catches up slowly; if it is \
-                 set, or all replicas restart, it jumps and keys expire that much earlier",
-                lag.as_secs()
-            );
-        }
-        self.time.is_far_behind = is_far_behind;
-    }
-
-    /// The time that this leader tells its followers; 0 if it has none to go on from, or has
-    /// yet to apply an entry that may have set the time back: followers may have done so.
-    pub(super) fn time_to_tell(&mut self, now: BootTime) -> u64 {
-        let may_be_set_back = !self.shared.leads_settled()
-            || self.is_at_structural()
-            || self.handed < self.committed.index;
-        let is_known = self.time.known.is_some() && !may_be_set_back;
-        if is_known { self.advance_time(now) } else { 0 }
-    }
-
-    /// A leader of this term told the time, unless a later message of it was here before.
-    pub(super) fn note_time(&mut self, envelope: &Envelope, now: BootTime) {
-        if envelope.time_ms != 0 && envelope.round >= self.seen_round(self.node.raft.term) {
-            let time = Duration::from_millis(envelope.time_ms);
-            self.time.note(time, now, self.shared.time().set_back);
-        }
-    }
-
-    /// The replica was born out of a group that goes on: so does its time.
-    pub(super) fn go_on_in_time(&mut self) {
-        let AppliedTime { time, set_back } = self.shared.time();
-        if !time.is_zero() {
-            self.time.note(time, self.now, set_back);
-        }
     }
 }
 

@@ -222,10 +222,10 @@ impl Worker {
         let admits = self.parts.state_machine.admits_snapshot(id, replica, &install.snapshot);
         let hard_state = match self.groups.get(&id) {
             _ if !admits => None,
-            Some(slot) if slot.group.shared.replica != replica => None,
+            Some(slot) if slot.group.shared().replica != replica => None,
             Some(slot) => {
                 let hard_state = slot.group.written();
-                let wanted = self.guarded(id, |group| group.wants(&install.snapshot));
+                let wanted = self.guarded(id, |group| group.replica.gains_by(&install.snapshot));
                 (wanted == Some(true)).then_some(hard_state)
             }
             // It may have been destroyed while the data was on its way.
@@ -258,7 +258,7 @@ impl Worker {
         };
         let Some(installed) = installed else { return self.put_back(id, replaced) };
         let halted =
-            replaced.as_ref().and_then(|slot| slot.group.shared.halted().map(str::to_owned));
+            replaced.as_ref().and_then(|slot| slot.group.shared().halted().map(str::to_owned));
         let (replica, members) = (install.offer.to(), install.snapshot.membership.clone());
         let started = installed.map_err(|error| error.to_string()).and_then(|descriptor| {
             let start = descriptor.record.applied;
@@ -292,14 +292,14 @@ impl Worker {
     /// meanwhile.
     fn put_back(&mut self, id: GroupId, replaced: Option<Slot>) {
         let Some(mut slot) = replaced else { return };
-        let shared = &slot.group.shared;
+        let shared = slot.group.shared();
         let is_gone = self.is_gone(id, shared.replica);
         if !is_gone && shared.halted().is_some() {
             return;
         }
         slot.dirty = false;
         // A snapshot that was being made for others may have come while it was away.
-        slot.group.snapshot_made(None);
+        slot.group.replica.snapshot_made(None);
         self.groups.insert(id, slot);
         self.touch(id);
         if is_gone {
@@ -310,7 +310,7 @@ impl Worker {
     /// Has a replica removed that does not belong to its group any more.
     pub(super) fn destroy(&mut self, id: GroupId, reason: &str) {
         let Some(slot) = self.groups.get(&id) else { return };
-        let replica = slot.group.shared.replica;
+        let replica = slot.group.shared().replica;
         tracing::info!(group = id.0, replica = replica.0, "removing the replica: {reason}");
         if let Some(slot) = self.take_out(id, reason) {
             slot.discard(&self.parts.upkeep);
@@ -358,12 +358,12 @@ impl Worker {
     /// be able to give its replicas to others.
     pub(super) fn make_snapshots(&mut self, ids: &[GroupId]) {
         let Config { most_snapshots, workers, .. } = self.parts.config;
-        let there = self.groups.values().filter(|slot| slot.group.has_snapshot()).count();
+        let there = self.groups.values().filter(|slot| slot.group.replica.has_snapshot()).count();
         let mut more = most_snapshots.div_ceil(workers.max(1)).saturating_sub(there);
         let now = self.parts.clock.now();
         for &id in ids {
             let Some(slot) = self.groups.get_mut(&id).filter(|_| more > 0) else { continue };
-            if self.absent.may_make(id, now) && slot.group.take_wanted_snapshot() {
+            if self.absent.may_make(id, now) && slot.group.replica.take_wanted_snapshot() {
                 more -= 1;
                 let inbox = Arc::clone(&self.parts.inbox);
                 let reply = Box::new(move |made| inbox(id, Input::SnapshotMade(id, made)));
@@ -378,7 +378,7 @@ impl Worker {
             self.absent.note_not_made(id, self.parts.clock.now());
         }
         let unused = match self.group(id) {
-            Ok(group) => group.snapshot_made(made.ok()),
+            Ok(group) => group.replica.snapshot_made(made.ok()),
             Err(_) => made.ok(),
         };
         if let Some(snapshot) = unused {
@@ -390,7 +390,7 @@ impl Worker {
     fn take_out(&mut self, id: GroupId, reason: &str) -> Option<Slot> {
         let mut slot = self.groups.remove(&id)?;
         slot.group.resign();
-        slot.group.shared.retire();
+        slot.group.shared().retire();
         slot.group.abandon(reason);
         Some(slot)
     }

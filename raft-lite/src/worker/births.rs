@@ -110,7 +110,7 @@ impl Worker {
         let now = self.parts.clock.now();
         self.guarded(id, |group| {
             group.open_gate();
-            if leads_parent && !group.is_leader() {
+            if leads_parent && !group.replica.is_leader() {
                 group.campaign()?;
             }
             match request {
@@ -122,7 +122,7 @@ impl Worker {
 
     /// Takes a replica out of service that went with an absorb.
     pub(super) fn gone(&mut self, id: GroupId, replica: ReplicaId) {
-        if self.groups.get(&id).is_some_and(|slot| slot.group.shared.replica == replica) {
+        if self.groups.get(&id).is_some_and(|slot| slot.group.shared().replica == replica) {
             return self.destroy(id, "its group was absorbed by another");
         }
         // One that is being given a snapshot is looked at once that has ended.

@@ -7,7 +7,7 @@
 
 use std::{cmp::Reverse, mem};
 
-use super::Worker;
+use super::{Slot, Worker};
 use crate::{config::Config, footprint::fair_share, group::KEPT_GENERATIONS};
 
 /// Generations that fit into the bound of the node's logs. Half of them are kept for replicas that lag
@@ -44,13 +44,14 @@ impl Worker {
     fn shrink_caches(&mut self, mut cached: u64, budget: u64) -> u64 {
         for only_applied in [true, false] {
             let slots = self.groups.values_mut();
-            let mut slots: Vec<_> = slots.map(|slot| (slot.group.cached_bytes(), slot)).collect();
+            let mut slots: Vec<_> =
+                slots.map(|slot| (slot.group.replica.cached_bytes(), slot)).collect();
             slots.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
             for (before, slot) in slots {
                 if cached <= budget {
                     return cached;
                 }
-                let after = slot.group.shrink_cache(only_applied);
+                let after = slot.group.replica.shrink_cache(only_applied);
                 cached = cached.saturating_sub(before - after);
             }
         }
@@ -68,9 +69,9 @@ impl Worker {
             return;
         }
         let movable_bytes = self.share_of(|_| generation_bytes) / self.groups.len().max(1) as u64;
-        for slot in self.groups.values_mut() {
-            slot.group.age_log(passed as usize, movable_bytes);
-            slot.group.shared.ask_for_room();
+        for Slot { group, .. } in self.groups.values_mut() {
+            group.retention.age_log(&group.replica, passed as usize, movable_bytes);
+            group.shared().ask_for_room();
         }
     }
 
@@ -78,7 +79,8 @@ impl Worker {
     /// for replicas which lag behind goes first: these are given a snapshot.
     pub(super) fn limit_logs(&mut self) {
         let budget = self.share_of(|config| config.node_log_bytes);
-        let sum = self.groups.values().map(|slot| slot.group.log_bytes()).sum();
+        let groups = self.groups.values().map(|slot| &slot.group);
+        let sum = groups.map(|group| group.retention.log_bytes(&group.replica)).sum();
         self.usage.set_log(sum);
         let Some(mut excess) = sum.checked_sub(budget).filter(|excess| *excess > 0) else { return };
         // What is not kept for anybody can go as soon as the state is on the disk.
@@ -86,7 +88,9 @@ impl Worker {
         // Among so many logs one of this size must be too large. Smaller ones are not worth a
         // snapshot.
         let least = budget / (2 * self.groups.len().max(1) as u64);
-        let kept = self.groups.iter().map(|(id, slot)| (slot.group.kept_for_slowest(least), *id));
+        let kept = self.groups.iter().map(|(id, Slot { group, .. })| {
+            (group.retention.kept_for_slowest(&group.replica, least), *id)
+        });
         let mut kept: Vec<_> = kept.filter(|(kept, _)| kept.bytes > least).collect();
         kept.sort_unstable_by_key(|(kept, _)| (kept.for_snapshot, Reverse(kept.bytes)));
         for (kept, id) in kept {
@@ -100,8 +104,8 @@ impl Worker {
                  that lag behind",
                 kept.bytes
             );
-            if let Some(slot) = self.groups.get_mut(&id) {
-                slot.group.give_slowest_up(least);
+            if let Some(Slot { group, .. }) = self.groups.get_mut(&id) {
+                group.retention.give_slowest_up(&group.replica, least);
             }
         }
     }

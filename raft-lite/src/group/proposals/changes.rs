@@ -1,0 +1,147 @@
+//! Changes of a group: of its members, and structural ones, such as a split.
+//!
+//! A change is proposed by the leader, one at a time, and a structural one not together with a
+//! change of members. What it means is the state machine's business; the epoch, which each change
+//! raises, is what keeps two of them from taking effect one on the other's back. When a
+//! change was applied, the worker takes up the new epoch before it proposes anything.
+
+use std::mem;
+
+use super::{InFlight, Proposals};
+use crate::{
+    clock::BootTime,
+    entry::{EntryKind, Payload},
+    group::{Followers, Replica},
+    membership::MembershipChange,
+    planted::planted,
+    proposal::{Change, PendingChange, RequestError},
+    types::{Epoch, Index, LogPosition, ReplicaId},
+};
+
+impl Proposals {
+    pub(in crate::group) fn accept_change(&mut self, change: PendingChange) {
+        self.changes.push(change);
+    }
+
+    /// This replica came to lead, or ceased to.
+    pub(in crate::group) fn forget_structural(&mut self) {
+        self.proposed_structural = Index(0);
+    }
+
+    /// Proposes the changes that wait. `time_ms` is asked for each structural one.
+    pub(in crate::group) fn propose_changes(
+        &mut self,
+        replica: &mut Replica,
+        followers: &Followers,
+        now: BootTime,
+        mut time_ms: impl FnMut(&Replica) -> u64,
+    ) {
+        for PendingChange { change, reply, .. } in mem::take(&mut self.changes) {
+            let proposed = match change {
+                Change::Members(change) => {
+                    propose_change_of_members(replica, followers, &change, now)
+                }
+                Change::Structural { epoch, change } => {
+                    let time_ms = time_ms(replica);
+                    self.propose_structural(replica, epoch, change, time_ms)
+                }
+            };
+            match proposed {
+                Ok(position) => {
+                    self.in_flight.push_back(InFlight { position, replies: vec![(reply, 1)] });
+                }
+                Err(error) => reply.send(Err(error)),
+            }
+        }
+    }
+
+    fn propose_structural(
+        &mut self,
+        replica: &mut Replica,
+        epoch: Epoch,
+        change: bytes::Bytes,
+        time_ms: u64,
+    ) -> Result<LogPosition, RequestError> {
+        self.check_structural(replica, epoch)?;
+        let payload = Payload {
+            kind: EntryKind::Structural as i32,
+            epoch: epoch.0,
+            time_ms,
+            structural: change,
+            ..Default::default()
+        };
+        match replica.node.propose(payload.encode_entry(), Vec::new()) {
+            Ok(()) => {
+                self.proposed_structural = replica.last_index();
+                Ok(replica.last_position())
+            }
+            Err(_) => Err(RequestError::Overloaded),
+        }
+    }
+
+    /// Whether a change that was thought of at `epoch` can be proposed now.
+    fn check_structural(&self, replica: &Replica, epoch: Epoch) -> Result<(), RequestError> {
+        if !replica.is_leader() {
+            return Err(replica.not_leader());
+        }
+        if replica.node.raft.lead_transferee.is_some() {
+            return Err(RequestError::Unavailable(
+                "its leadership is being handed over".to_owned(),
+            ));
+        }
+        let refused = |reason: &str| Err(RequestError::Refused(reason.to_owned()));
+        if epoch != replica.epoch() {
+            return Err(RequestError::Refused(format!(
+                "it is at epoch {} now, not at {epoch}",
+                replica.epoch()
+            )));
+        }
+        if replica.membership().is_joint() || replica.node.raft.has_pending_conf() {
+            return refused("a change of its members is under way");
+        }
+        if replica.node.raft.raft_log.applied < self.proposed_structural.0 {
+            return refused("another change of it is under way");
+        }
+        Ok(())
+    }
+}
+
+pub(in crate::group) fn propose_change_of_members(
+    replica: &mut Replica,
+    followers: &Followers,
+    change: &MembershipChange,
+    now: BootTime,
+) -> Result<LogPosition, RequestError> {
+    if !replica.is_leader() {
+        return Err(replica.not_leader());
+    }
+    let refused = |reason: String| RequestError::Refused(reason);
+    if replica.node.raft.has_pending_conf() {
+        return Err(refused("another change of its members is under way".to_owned()));
+    }
+    replica.membership().after(change).map_err(|error| refused(error.to_string()))?;
+    for learner in &change.promote {
+        if !followers.is_caught_up(replica, ReplicaId(*learner), now)
+            && !planted("promotion of a laggard")
+        {
+            return Err(refused(format!("replica {learner} has not caught up")));
+        }
+    }
+    let payload = Payload {
+        kind: EntryKind::Membership as i32,
+        epoch: replica.epoch().0,
+        membership: Some(change.clone()),
+        ..Default::default()
+    };
+    let raft_change = replica.membership().to_raft(change);
+    let pending = replica.node.raft.pending_conf_index;
+    match replica.node.propose_conf_change(payload.encode_entry(), raft_change) {
+        Ok(()) => Ok(replica.last_position()),
+        Err(_) => {
+            // raft-rs 0.7.0 takes it for pending although it is not in the log, and
+            // would refuse all later ones until something else is.
+            replica.node.raft.pending_conf_index = pending;
+            Err(RequestError::Overloaded)
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Linearizable reads, until the leader is known to lead and their index is applied.
+//!
+//! Invariants:
+//! - a read waits for the leader's confirmation under a context never used before, and is
+//!   asked again when no answer comes;
+//! - a read is answered only once the confirmed index is applied here;
+//! - a leader answers a follower's read by itself only within its lease.
+
+use std::{collections::BTreeMap, mem, sync::Arc, time::Duration};
+
+use raft::eraftpb::{self, MessageType};
+
+use super::{Handover, Replica};
+use crate::{
+    applier::ApplyTask,
+    clock::BootTime,
+    planted::{forgotten_by, planted},
+    proposal::{PendingRead, RequestError},
+    round::Round,
+    shared::GroupShared,
+    types::Index,
+};
+
+/// Reads that wait for the leader's confirmation.
+struct UnconfirmedReads {
+    asked: BootTime,
+    reads: Vec<PendingRead>,
+}
+
+pub(super) struct Reads {
+    new_reads: Vec<PendingRead>,
+    /// Answers to followers' reads, for the next round.
+    answers: Vec<eraftpb::Message>,
+    unconfirmed: BTreeMap<u64, UnconfirmedReads>,
+    next_read_context: u64,
+    /// Confirmed reads at an index that was not handed to the applier yet.
+    confirmed: Vec<(Index, Vec<PendingRead>)>,
+}
+
+impl Reads {
+    /// A replica that started anew begins at a random context, so that no answer to an earlier
+    /// question can be taken for one of now.
+    pub(super) fn new(first_context: u64) -> Self {
+        Reads {
+            new_reads: Vec::new(),
+            answers: Vec::new(),
+            unconfirmed: BTreeMap::new(),
+            next_read_context: first_context,
+            confirmed: Vec::new(),
+        }
+    }
+
+    pub(super) fn accept(&mut self, read: PendingRead) {
+        self.new_reads.push(read);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.new_reads.is_empty()
+            && self.unconfirmed.is_empty()
+            && self.confirmed.is_empty()
+            && self.answers.is_empty()
+    }
+
+    pub(super) fn has_confirmed(&self) -> bool {
+        !self.confirmed.is_empty()
+    }
+
+    /// Whether a question or an answer can be sent now.
+    pub(super) fn has_to_send(&self, replica: &Replica) -> bool {
+        (!self.new_reads.is_empty()
+            && (!replica.is_leader() || replica.node.raft.commit_to_current_term()))
+            || !self.answers.is_empty()
+    }
+
+    /// Asks the leader's confirmation for the reads that wait.
+    pub(super) fn ask(&mut self, replica: &mut Replica, now: BootTime) {
+        if self.new_reads.is_empty() {
+            return;
+        }
+        if replica.node.raft.leader_id == raft::INVALID_ID || replica.is_removed() {
+            let error = replica.not_leader();
+            for read in self.new_reads.drain(..) {
+                read.send(Err(error.clone()));
+            }
+            return;
+        }
+        // Before the first commit of its term a leader drops reads silently: they
+        // wait here until then. A follower's are asked again after a while.
+        if replica.is_leader() && !replica.node.raft.commit_to_current_term() {
+            return;
+        }
+        let context = self.next_read_context;
+        self.next_read_context = self.next_read_context.wrapping_add(1);
+        let reads = mem::take(&mut self.new_reads);
+        self.unconfirmed.insert(context, UnconfirmedReads { asked: now, reads });
+        replica.node.read_index(context.to_be_bytes().to_vec());
+    }
+
+    /// Answers a follower's read within the lease, without asking the others.
+    /// Returns whether it did.
+    pub(super) fn answer_by_lease(
+        &mut self,
+        replica: &mut Replica,
+        question: &eraftpb::Message,
+        now: BootTime,
+    ) -> bool {
+        let raft = &replica.node.raft;
+        if !replica.is_leader() || !raft.commit_to_current_term() {
+            return false;
+        }
+        if !replica.shared.lease_holds(now) && !planted("follower read without lease") {
+            return false;
+        }
+        let mut answer = eraftpb::Message {
+            to: question.from,
+            from: raft.id,
+            term: raft.term,
+            index: raft.raft_log.committed,
+            entries: question.entries.clone(),
+            ..Default::default()
+        };
+        answer.set_msg_type(MessageType::MsgReadIndexResp);
+        self.answers.push(answer);
+        // The follower can answer once it knows that the index is committed.
+        let known = raft.prs().get(question.from).map(|progress| progress.committed_index);
+        if known.is_some_and(|known| known < replica.shown().0.min(raft.raft_log.committed)) {
+            replica.node.raft.send_append(question.from);
+        }
+        true
+    }
+
+    pub(super) fn take_answers(&mut self) -> Vec<eraftpb::Message> {
+        mem::take(&mut self.answers)
+    }
+
+    /// Takes back reads whose confirmation did not come in time: the message may
+    /// have been lost. They are asked again under a new context.
+    pub(super) fn retry_stale(&mut self, timeout: Duration, now: BootTime) {
+        let stale = self.unconfirmed.extract_if(.., |_, waiting| now >= waiting.asked + timeout);
+        let stale: Vec<_> = stale.flat_map(|(_, waiting)| waiting.reads).collect();
+        self.new_reads.extend(forgotten_by("stale read forgotten", stale));
+    }
+
+    pub(super) fn confirm(&mut self, index: Index, context: &[u8]) {
+        let Ok(context) = context.try_into().map(u64::from_be_bytes) else {
+            return;
+        };
+        if let Some(waiting) = self.unconfirmed.remove(&context) {
+            self.confirmed.push((index, waiting.reads));
+        }
+    }
+
+    /// Answers confirmed reads, or lets the applier answer them in its order.
+    pub(super) fn hand_over(
+        &mut self,
+        shared: &Arc<GroupShared>,
+        handover: &Handover,
+        round: &mut Round,
+    ) {
+        let applied = shared.applied();
+        for (index, reads) in mem::take(&mut self.confirmed) {
+            if index <= applied {
+                for read in reads {
+                    read.send(Ok(applied));
+                }
+            } else if handover.is_queued(index, shared) {
+                let group = Arc::clone(shared);
+                round.apply.push(ApplyTask::Reads { group, reads });
+            } else {
+                self.confirmed.push((index, reads));
+            }
+        }
+    }
+
+    /// Answers the reads that wait for a confirmation which will not come.
+    pub(super) fn fail_unconfirmed(&mut self, error: &RequestError) {
+        let unconfirmed = mem::take(&mut self.unconfirmed);
+        for read in unconfirmed.into_values().flat_map(|waiting| waiting.reads) {
+            read.send(Err(error.clone()));
+        }
+    }
+
+    /// Answers all other reads.
+    pub(super) fn fail_waiting(&mut self, reason: &str) {
+        let confirmed = mem::take(&mut self.confirmed).into_iter().flat_map(|(_, reads)| reads);
+        let reads = mem::take(&mut self.new_reads).into_iter().chain(confirmed).collect();
+        for read in forgotten_by("read forgotten with replica", reads) {
+            read.send(Err(RequestError::Unavailable(reason.to_owned())));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        group::fixtures::{follower, read},
+        types::INITIAL_POSITION,
+    };
+
+    #[test]
+    fn a_read_is_answered_once_its_latest_question_is_confirmed_and_that_index_applied() {
+        let (mut replica, mut reads) = (follower(), Reads::new(u64::MAX));
+        replica.node.raft.become_follower(6, 2);
+        let handover = Handover::new(INITIAL_POSITION, 1, Arc::default());
+        let (mut round, timeout) = (Round::new(BootTime::ZERO), Duration::from_secs(1));
+        let (read, answer) = read();
+        reads.accept(read);
+        reads.ask(&mut replica, BootTime::ZERO);
+        reads.retry_stale(timeout, timeout);
+        reads.ask(&mut replica, timeout);
+        reads.confirm(Index(9), &u64::MAX.to_be_bytes());
+        assert!(!reads.has_confirmed(), "that question was taken back");
+        reads.confirm(Index(10), &0u64.to_be_bytes());
+        replica.shared.set_applied(Index(9));
+        reads.hand_over(&replica.shared, &handover, &mut round);
+        assert!(answer.try_recv().is_err());
+        replica.shared.set_applied(Index(10));
+        reads.hand_over(&replica.shared, &handover, &mut round);
+        assert_eq!(answer.try_recv(), Ok(Ok(Index(10))));
+        assert!(reads.is_empty());
+    }
+
+    #[test]
+    fn a_read_is_refused_while_no_leader_is_known() {
+        let (mut reads, (read, answer)) = (Reads::new(0), read());
+        reads.accept(read);
+        reads.ask(&mut follower(), BootTime::ZERO);
+        assert_eq!(answer.try_recv(), Ok(Err(RequestError::NotLeader { leader: None })));
+    }
+}

@@ -1,0 +1,124 @@
+//! What a worker does by the clock: it ticks its groups, sends and watches signs of life, and
+//! truncates logs.
+
+use std::sync::Arc;
+
+use super::{Worker, WorkerParts};
+use crate::{clock::BootTime, log_store::LogChange, planted::planted, types::GroupId};
+
+/// Ticks between two reminders that a replica is out of service.
+const REMINDER_INTERVAL_TICKS: u64 = 40;
+
+impl Worker {
+    /// Ticks every group at most once; ticks that were missed are not made up
+    /// for, so that a pause does not start elections.
+    pub(super) fn tick_if_due(&mut self, now: BootTime) {
+        if now < self.next_tick {
+            return;
+        }
+        let interval = self.parts.config.tick_interval;
+        let on_time = self.next_tick + interval;
+        self.next_tick = if on_time > now { on_time } else { now + interval };
+        self.ticks += 1;
+        self.tick_liveness();
+        self.expected.forget(now, self.parts.config.election_timeout());
+        let awake = self.groups.iter().filter(|(_, slot)| !slot.group.is_asleep());
+        let awake: Vec<GroupId> = awake.map(|(id, _)| *id).collect();
+        // Those that sleep have nothing in memory.
+        let (mut cached, mut backlog) = (0, 0);
+        for id in awake {
+            let ticked = self.guarded(id, |group| {
+                cached += group.replica.evict_cache();
+                backlog += group.unapplied_bytes();
+                Ok((group.tick(now)?, group.take_unused_snapshot(now)))
+            });
+            let Some((has_work, unused)) = ticked else { continue };
+            if has_work {
+                self.touch(id);
+            }
+            if let Some(snapshot) = unused {
+                self.parts.upkeep.release_snapshot(id, snapshot);
+            }
+        }
+        self.limit_memory(cached, backlog);
+        if self.is_first && self.ticks.is_multiple_of(REMINDER_INTERVAL_TICKS) {
+            // Whatever was said before may have been lost.
+            self.parts.registry.all().iter().for_each(|shared| self.absent.tell_of_halted(shared));
+        }
+        if self.ticks.is_multiple_of(self.parts.config.compact_interval_ticks) {
+            self.compact();
+        }
+    }
+
+    /// Tells the others that this node is alive, and wakes the groups that have a
+    /// member on a node which fell silent, is heard again, or has started anew.
+    fn tick_liveness(&mut self) {
+        let WorkerParts { config, liveness, time, transport, .. } = &self.parts;
+        if self.is_first {
+            liveness.tick();
+            if self.ticks.is_multiple_of(config.heartbeat_ticks as u64) {
+                let peers = transport.peers();
+                liveness.forget_others(&peers);
+                time.look(&peers);
+                for node in peers {
+                    transport.send(node, vec![liveness.sign(time.sign(node))]);
+                }
+            }
+        }
+        let mut changed = Vec::new();
+        let peers = liveness.peers();
+        self.lives_of_peers.retain(|node, _| peers.contains_key(node));
+        for (node, life) in peers {
+            let is_dead = liveness.is_dead(&life);
+            let known = self.lives_of_peers.insert(node, (life.lives, is_dead));
+            let is_noticed = is_dead || !planted("return unnoticed");
+            if known != Some((life.lives, is_dead)) && is_noticed {
+                changed.push(node);
+            }
+        }
+        if changed.is_empty() {
+            return;
+        }
+        let mut woken = Vec::new();
+        for (id, slot) in &mut self.groups {
+            if changed.iter().any(|node| slot.group.wake_for(*node)) {
+                woken.push(*id);
+            }
+        }
+        for id in woken {
+            self.touch(id);
+        }
+    }
+
+    /// Truncates logs up to what the state machine has on disk and no replica needs.
+    /// How much that is of those that could be shorter is there at the next look.
+    fn compact(&mut self) {
+        self.age_logs();
+        let mut truncatable = Vec::new();
+        let ids: Vec<GroupId> = self.groups.keys().copied().collect();
+        let usual = self.parts.config.compact_threshold_entries;
+        for id in ids {
+            let looked = self.guarded(id, |group| {
+                let threshold = if group.shared().needs_room() { 1 } else { usual };
+                Ok((group.compact(threshold)?, group.retention.take_found_log()))
+            });
+            let Some((compaction, found_log)) = looked else { continue };
+            if let Some(end) = compaction.end {
+                self.outside.write.push(id, LogChange::Compact(end));
+            }
+            let shared = self.groups[&id].group.shared();
+            if let Some(ends) = found_log {
+                self.parts.upkeep.measure_log(Arc::clone(shared), ends);
+            }
+            if compaction.waits_for_disk {
+                truncatable.push(Arc::clone(shared));
+            } else {
+                shared.forget_room();
+            }
+        }
+        if !truncatable.is_empty() {
+            self.parts.upkeep.look_up_persisted(truncatable);
+        }
+        self.limit_logs();
+    }
+}
