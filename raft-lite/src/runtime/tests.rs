@@ -8,7 +8,12 @@ mod order;
 mod sharing;
 mod slow;
 
-use std::{sync::mpsc, thread, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::mpsc,
+    thread,
+    time::Duration,
+};
 
 use bytes::Bytes;
 
