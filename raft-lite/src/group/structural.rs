@@ -13,6 +13,10 @@ use crate::{
     types::{Epoch, Index, LogPosition, Term},
 };
 
+fn stale(asked: Epoch, now: Epoch) -> RequestError {
+    RequestError::Refused(format!("it is at epoch {now} now, not at {asked}"))
+}
+
 impl Group {
     /// Accepts a change of the group; it is proposed when the round is collected.
     pub(crate) fn change(&mut self, change: PendingChange) {
@@ -23,9 +27,10 @@ impl Group {
     pub(super) fn propose_changes(&mut self, now: BootTime) {
         for PendingChange { change, reply, .. } in std::mem::take(&mut self.changes) {
             let proposed = match change {
-                Change::Members { epoch, change } => {
-                    self.check_epoch(epoch).and_then(|()| self.propose_change_of_members(&change))
+                Change::Members { epoch, .. } if self.is_leader() && epoch != self.epoch => {
+                    Err(stale(epoch, self.epoch))
                 }
+                Change::Members { change, .. } => self.propose_change_of_members(&change),
                 Change::Structural { epoch, change } => {
                     let time_ms = self.advance_time(now);
                     self.propose_structural(epoch, change, time_ms)
@@ -74,21 +79,14 @@ impl Group {
             ));
         }
         let refused = |reason: &str| Err(RequestError::Refused(reason.to_owned()));
-        self.check_epoch(epoch)?;
+        if epoch != self.epoch {
+            return Err(stale(epoch, self.epoch));
+        }
         if self.membership.is_joint() || self.node.raft.has_pending_conf() {
             return refused("a change of its members is under way");
         }
         if self.node.raft.raft_log.applied < self.proposed_structural.0 {
             return refused("another change of it is under way");
-        }
-        Ok(())
-    }
-
-    /// Only the leader's epoch counts: a follower may be behind.
-    fn check_epoch(&self, epoch: Epoch) -> Result<(), RequestError> {
-        if self.is_leader() && epoch != self.epoch {
-            let reason = format!("it is at epoch {} now, not at {epoch}", self.epoch);
-            return Err(RequestError::Refused(reason));
         }
         Ok(())
     }
