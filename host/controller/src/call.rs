@@ -11,7 +11,7 @@ use raft_kv_topology::{
     Allowance, PluginId, Refusal, ShardChange, ShardDescriptor,
     meta::{Change, FolderId, Observe},
 };
-use raft_lite::{Epoch, GroupId, Index, NodeId, ReplicaId};
+use raft_lite::{Epoch, GroupId, Index, NodeId};
 
 use crate::error::ControlError;
 
@@ -158,8 +158,7 @@ impl Call {
     }
 
     /// Takes a replica out of service for good.
-    pub(crate) fn fence(node: NodeId, group: GroupId, replica: ReplicaId, reason: String) -> Self {
-        let order = FenceOrder { group: group.0, replica: replica.0, reason };
+    pub(crate) fn fence(node: NodeId, order: FenceOrder) -> Self {
         Call::Order { node, kind: Kind::Fence(order) }
     }
 

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use raft_kv_formats::peer::FenceOrder;
 use raft_kv_topology::{
     Allowance, ShardChange, ShardDescriptor, ShardRecord,
     meta::{Begin, Change, MetaState, Origin, RebuildRequest, Request},
@@ -27,8 +28,6 @@ use crate::{
     reports::Seen,
 };
 
-/// The start of the reason for which a differing replica is fenced.
-pub(crate) const DIFFERS: &str = "its state at index";
 /// The time limit of the search for a shard's leader.
 const CHANGED_WITHIN: Duration = Duration::from_secs(5);
 
@@ -137,22 +136,29 @@ impl Guard {
                     ShardChange::Activate { plugin, allowance, force: true, restores: None };
                 Call::Change { group: shard.group, epoch: shard.epoch, change, within }
             }
-            Some(Duty::Fence { group, replica, of: Broken { shard, node, reason } }) => {
+            Some(Duty::Fence {
+                group,
+                replica,
+                of: Broken { shard, node, reason, differed_at },
+            }) => {
                 tracing::error!(
                     "guard: shard {shard} on node {node} is taken out of service: {reason}"
                 );
                 exchange.record(Metric::Fenced { shard: shard.clone() });
-                Call::fence(node_number(node), *group, *replica, reason.clone())
+                let order = FenceOrder {
+                    group: group.0,
+                    replica: replica.0,
+                    reason: reason.clone(),
+                    differed_at: differed_at.map(|index| index.0),
+                };
+                Call::fence(node_number(node), order)
             }
-            Some(Duty::Rebuild(Broken { shard, node, reason })) => {
+            Some(Duty::Rebuild(Broken { shard, node, reason, differed_at })) => {
                 tracing::info!("guard: the replica of {shard} on {node} is rebuilt: {reason}");
                 let request =
                     Request::Rebuild(RebuildRequest { shard: shard.clone(), node: node.clone() });
-                Call::TellMeta(Change::Begin(Begin::new(
-                    request,
-                    0,
-                    &Origin::Guard(reason.clone()),
-                )))
+                let origin = Origin::Guard { reason: reason.clone(), differed_at: *differed_at };
+                Call::TellMeta(Change::Begin(Begin::new(request, 0, &origin)))
             }
         };
         exchange.call(Job::Guard, call);
@@ -191,7 +197,7 @@ fn duties_of(
     }
     for (node, replica) in differ {
         let reason = match is_minority {
-            true => format!("{DIFFERS} {index} is not that of the other replicas"),
+            true => format!("its state at index {index} is not that of the other replicas"),
             false => format!(
                 "the replicas' states at index {index} differ, and none is that of a majority: \
                  {plugin} may not be deterministic. Find out which replica is right, and rebuild \
@@ -201,7 +207,8 @@ fn duties_of(
         // `repair` rebuilds it later if another operation is under way, or if it was rebuilt lately.
         let may_begin = copy.operation_on(group).is_none()
             && Rebuilds::of(copy, name, &node, now_ms).times == 0;
-        let broken = Broken { shard: name.clone(), node, reason };
+        let differed_at = is_minority.then_some(Index(index));
+        let broken = Broken { shard: name.clone(), node, reason, differed_at };
         duties.push(Duty::Fence { group, replica, of: broken.clone() });
         duties.extend((is_minority && may_begin).then_some(Duty::Rebuild(broken)));
     }
@@ -214,12 +221,6 @@ fn plugin_of(copy: &MetaState, shard: &ShardDescriptor) -> String {
         Some(entry) => format!("{} {}", entry.description.name, entry.description.version),
         None => "its plugin".to_owned(),
     }
-}
-
-/// The index in the reason that a differing replica was fenced or rebuilt for.
-pub(crate) fn differs_at(reason: &str) -> Option<Index> {
-    let (_, rest) = reason.split_once(DIFFERS)?;
-    rest.split_whitespace().next()?.parse().ok().map(Index)
 }
 
 /// Whether replicas differ at some index, of `voters` that a majority is counted from.

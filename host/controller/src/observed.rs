@@ -8,7 +8,7 @@ use std::{
 
 use raft_kv_formats::peer::{NodeReport, ReplicaReport};
 use raft_kv_topology::{ShardDescriptor, ShardRecord, SlotRange, meta::MetaState, node_number};
-use raft_lite::{Epoch, GroupId, NodeId, ReplicaId};
+use raft_lite::{Epoch, GroupId, Index, NodeId, ReplicaId};
 
 use crate::{patience::Waits, placement::Placement};
 
@@ -58,6 +58,8 @@ pub(crate) struct ReplicaSeen {
     rate: f64,
     /// Why it does not work; empty if it does.
     pub(crate) halted: String,
+    /// The index at which its state differed from the majority's, if it was fenced for that.
+    pub(crate) differed_at: Option<Index>,
 }
 
 impl Report {
@@ -84,6 +86,7 @@ impl Report {
                 operations: report.operations,
                 rate,
                 halted: report.halted.clone(),
+                differed_at: report.differed_at.map(Index),
             };
             Some((record.group, seen))
         };

@@ -13,11 +13,11 @@ use std::{collections::BTreeMap, time::Duration};
 use raft_kv_formats::peer::ReplicaReport;
 use raft_kv_topology::{
     ShardRecord,
-    meta::{MetaState, Operation, OperationKind, Origin},
+    meta::{MetaState, Operation, OperationKind},
 };
-use raft_lite::{GroupId, ReplicaId};
+use raft_lite::{GroupId, Index, ReplicaId};
 
-use crate::{guard::DIFFERS, reports::Seen};
+use crate::reports::Seen;
 
 /// Replicas that are rebuilt at the same time.
 const AT_ONCE: usize = 4;
@@ -60,6 +60,8 @@ pub(crate) struct Broken {
     pub(crate) shard: String,
     pub(crate) node: String,
     pub(crate) reason: String,
+    /// The index at which its state differed from the majority's, if that is the reason.
+    pub(crate) differed_at: Option<Index>,
 }
 
 /// Whether a replica of a shard was rebuilt within the hour because its state differed. One that is
@@ -68,7 +70,7 @@ pub(crate) fn differed_lately(copy: &MetaState, shard: &str, now_ms: u64) -> boo
     let hour = LONGEST_DELAY.as_millis() as u64;
     copy.operations.values().any(|operation| {
         matches!(&operation.kind, OperationKind::Rebuild(rebuild) if rebuild.shard == shard)
-            && matches!(&operation.origin, Origin::Guard(reason) if reason.starts_with(DIFFERS))
+            && operation.origin.differed_at().is_some()
             && !operation.is_running()
             && operation.ended_ms + hour > now_ms
     })
@@ -111,7 +113,8 @@ pub(crate) fn to_rebuild(copy: &MetaState, seen: &Seen, now_ms: u64) -> Vec<Brok
         };
         let (node, _, report) = broken.into_iter().find(is_due)?;
         let (node, reason) = (node.to_owned(), report.halted.clone());
-        Some(Broken { shard: shard.name.clone(), node, reason })
+        let differed_at = report.differed_at.map(Index);
+        Some(Broken { shard: shard.name.clone(), node, reason, differed_at })
     };
     broken.into_iter().filter_map(one_of).take(room).collect()
 }
@@ -123,7 +126,7 @@ mod tests {
     use raft_kv_formats::peer::NodeReport;
     use raft_kv_topology::{
         ShardDescriptor,
-        meta::{NodeEntry, OperationId, Outcome, Rebuild, RebuildStep},
+        meta::{NodeEntry, OperationId, Origin, Outcome, Rebuild, RebuildStep},
         node_number,
     };
     use raft_lite::Membership;
@@ -237,7 +240,7 @@ mod tests {
     fn a_state_that_differs_counts_once_its_replica_was_rebuilt() {
         let mut copy = state(2);
         let (id, mut operation) = rebuilt(1, 0);
-        operation.origin = Origin::Guard(format!("{DIFFERS} 64 is not that of the other replicas"));
+        operation.origin = Origin::Guard { reason: "any".into(), differed_at: Some(Index(64)) };
         copy.operations.insert(id, operation);
         let differed = |copy: &MetaState, at| differed_lately(copy, "shard_1", at);
         assert!(!differed(&copy, 1000), "it is the same one still");
@@ -246,6 +249,25 @@ mod tests {
         operation.outcome = Outcome::Done;
         assert!(differed(&copy, 2000));
         assert!(!differed(&copy, 1000 + LONGEST_DELAY.as_millis() as u64));
+    }
+
+    #[test]
+    fn a_reason_that_only_reads_like_a_differing_state_does_not_count() {
+        let mut copy = state(2);
+        let (id, mut operation) = rebuilt(1, 1000);
+        let reason = "its state at index 64 is not that of the other replicas".to_owned();
+        operation.origin = Origin::Guard { reason, differed_at: None };
+        copy.operations.insert(id, operation);
+        assert!(!differed_lately(&copy, "shard_1", 2000));
+    }
+
+    #[test]
+    fn a_replica_is_rebuilt_for_the_index_that_it_reports() {
+        let copy = state(1);
+        let mut seen = seen(&copy, &[(0, "node3")]);
+        assert_eq!(to_rebuild(&copy, &seen, 0)[0].differed_at, None);
+        seen.nodes.get_mut("node3").unwrap().replicas[0].differed_at = Some(64);
+        assert_eq!(to_rebuild(&copy, &seen, 0)[0].differed_at, Some(Index(64)));
     }
 
     #[test]

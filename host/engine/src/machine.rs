@@ -32,6 +32,7 @@ mod cluster;
 mod compiler;
 mod counters;
 mod executors;
+mod fences;
 mod meter;
 mod plugin_storage;
 mod plugins;
@@ -52,7 +53,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
-use raft_lite::{GroupDescriptor, GroupId, ReplicaId};
+use raft_lite::{GroupDescriptor, GroupId};
 use tokio::sync::watch;
 
 use crate::{
@@ -70,6 +71,7 @@ pub use applying::HEAVY_BYTES;
 use checkpoints::Checkpoints;
 pub use compiler::{COMPILE, CompileError, CompileLimits, Compiler, compile_in_this_process};
 use executors::ExecutorPool;
+use fences::Differed;
 pub use meter::{PluginCounts, PluginMeter};
 pub use plugin_storage::OverlayStorage;
 pub use plugins::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id};
@@ -214,6 +216,7 @@ pub struct Machine {
     plugins: Arc<PluginStore>,
     replicas: Arc<Replicas>,
     snapshots: Snapshots,
+    differed: Differed,
     /// Held while what is on record changes, and with it `replicas`.
     changing: Mutex<()>,
     /// Shared by those who write what entries do, so that no slot comes to another group meanwhile;
@@ -266,6 +269,7 @@ impl Machine {
         let machine = Machine {
             snapshots: snapshots.map_err(OpenError::Thread)?,
             replicas,
+            differed: Differed::default(),
             changing: Mutex::default(),
             writing: RwLock::default(),
             storage,
@@ -281,6 +285,7 @@ impl Machine {
         for record in machine.storage.records()? {
             machine.add_found(record)?;
         }
+        machine.note_stored_fences()?;
         if let Some(state) = machine.storage.meta()? {
             let damaged = |reason| StorageError::Damaged { group: META_GROUP, reason };
             let state = MetaState::decode(&state).map_err(damaged)?;
@@ -399,29 +404,10 @@ impl Machine {
         let descriptor = |shard: &Arc<Shard>| {
             let descriptor = shard.record.group_descriptor(shard.applied().applied);
             let fence = self.storage.fence(descriptor.group, descriptor.replica)?;
-            let halted = fence.or_else(|| shard.lacks_plugin.clone());
+            let halted = fence.map(|fence| fence.reason).or_else(|| shard.lacks_plugin.clone());
             Ok(GroupDescriptor { halted, ..descriptor })
         };
         self.replicas().iter().map(descriptor).collect()
-    }
-
-    /// Puts on record that a replica was taken out of service for good: it stays so when the
-    /// node starts again.
-    pub fn fence(
-        &self,
-        group: GroupId,
-        replica: ReplicaId,
-        reason: &str,
-    ) -> Result<(), StorageError> {
-        let _turn = self.changing.lock();
-        let is_here = self.shard(group).is_some_and(|shard| shard.record.local.replica == replica);
-        if !is_here || self.storage.fence(group, replica)?.is_some() {
-            return Ok(());
-        }
-        let mut writes = WriteSet::new();
-        writes.put_fence(group, replica, reason);
-        self.storage.write(writes)?;
-        self.storage.flush()
     }
 
     /// All replicas, in the order of their groups.

@@ -164,19 +164,6 @@ impl Storage {
         Ok(tombstones)
     }
 
-    /// Why a replica was taken out of service for good, if it was.
-    pub fn fence(
-        &self,
-        group: GroupId,
-        replica: ReplicaId,
-    ) -> Result<Option<String>, StorageError> {
-        self.get(&keys::fence_key(group), |value| {
-            let (fenced, reason) = value?.split_at_checked(size_of::<u64>())?;
-            let is_meant = fenced == replica.0.to_le_bytes();
-            is_meant.then(|| String::from_utf8_lossy(reason).into_owned())
-        })
-    }
-
     /// Whether the cluster's first shards were ever put on record here.
     pub fn is_founded(&self) -> Result<bool, StorageError> {
         self.get(&keys::founded_key(), |value| value.is_some())
@@ -375,12 +362,6 @@ impl WriteSet {
         self.delete(&keys::record_key(group));
         self.delete(&keys::applied_key(group));
         self.delete(&keys::fence_key(group));
-    }
-
-    /// Notes that a replica was taken out of service for good, and why.
-    pub fn put_fence(&mut self, group: GroupId, replica: ReplicaId, reason: &str) {
-        let value = [&replica.0.to_le_bytes()[..], reason.as_bytes()].concat();
-        self.put(&keys::fence_key(group), &value);
     }
 
     /// Changes rows of the cluster's own group.

@@ -11,6 +11,7 @@
 #![deny(unsafe_code)]
 
 mod db;
+mod fence;
 mod flushes;
 mod keys;
 mod overlay;
@@ -18,6 +19,7 @@ mod transfer;
 mod view;
 
 pub use db::{Storage, StorageError, StorageOptions, WriteSet};
+pub use fence::Fence;
 pub use keys::{SessionKey, data_key, group_of};
 pub use overlay::{Overlay, RowSink, ScanBounds};
 pub use raft_kv_common::{

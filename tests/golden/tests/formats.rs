@@ -115,7 +115,7 @@ fn request() -> StoredRequest {
 }
 
 fn origin() -> StoredOrigin {
-    StoredOrigin { party: 1, detail: "b".into() }
+    StoredOrigin { party: 2, detail: "b".into(), differed_at: Some(3) }
 }
 
 fn operation() -> StoredOperation {
@@ -216,7 +216,15 @@ fn orders() -> [(&'static str, Kind); 9] {
         ("order: transfer", Kind::Transfer(peer::TransferOrder { group, to: text() })),
         ("order: look", Kind::Look(peer::LookOrder { group, anywhere: true })),
         ("order: try switch", Kind::TrySwitch(switch)),
-        ("order: fence", Kind::Fence(peer::FenceOrder { group, replica: 2, reason: text() })),
+        (
+            "order: fence",
+            Kind::Fence(peer::FenceOrder {
+                group,
+                replica: 2,
+                reason: text(),
+                differed_at: Some(3),
+            }),
+        ),
     ]
 }
 
@@ -241,6 +249,7 @@ fn order_response() -> peer::OrderResponse {
         last_index: 8,
         disputed: true,
         time_ms: 9,
+        differed_at: Some(11),
     };
     let report = peer::NodeReport {
         version: "a".into(),

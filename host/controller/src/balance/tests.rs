@@ -265,7 +265,7 @@ fn a_move_to_a_node_that_is_gone_leaving_or_full_is_undone() {
     let mut rebuilt = Scene::new(3, &[&[1, 2, 3]]);
     let id = rebuilt.begin(
         Request::Rebuild(RebuildRequest { shard: "shard_0".into(), node: node(3) }),
-        Origin::Guard("it differs".into()),
+        Origin::Guard { reason: "it differs".into(), differed_at: None },
     );
     rebuilt.full = vec![node(3)];
     rebuilt.round();

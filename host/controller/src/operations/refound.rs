@@ -9,7 +9,7 @@
 //! the old replica. From then on that group may have taken writes which nobody else knows of, and only an
 //! operator can give it up.
 
-use raft_kv_formats::peer::{ChangeOrder, ReplicaReport, order::Kind};
+use raft_kv_formats::peer::{ChangeOrder, FenceOrder, ReplicaReport, order::Kind};
 use raft_kv_topology::{
     Frozen, Phase, Refusal, ShardChange, ShardDescriptor, ShardRecord, first_replica,
     meta::{EPOCHS_SKIPPED, OperationKind, RebuildShard, RebuildShardStep},
@@ -219,7 +219,8 @@ fn respread(at: &Attempt<'_>, rebuild: &RebuildShard) -> Next {
 }
 
 fn fence(node: &str, record: &ShardRecord, reason: String) -> Call {
-    Call::fence(node_number(node), record.group, record.local.replica, reason)
+    let (group, replica) = (record.group.0, record.local.replica.0);
+    Call::fence(node_number(node), FenceOrder { group, replica, reason, differed_at: None })
 }
 
 /// The descriptor of the new group. It is closed until its opening is on record.

@@ -55,6 +55,8 @@ pub(super) struct Group {
     pub(super) preferred: String,
     /// Replicas that are out of service, and why.
     pub(super) halted: BTreeMap<ReplicaId, String>,
+    /// The indexes that the orders to fence replicas named.
+    pub(super) differed: BTreeMap<ReplicaId, u64>,
     /// A shard with data is deleted by force only.
     pub(super) has_data: bool,
     /// The rest of each replica's report: its size, its load, its plugin's faults.
@@ -74,6 +76,7 @@ impl Group {
             state,
             preferred: String::new(),
             halted: BTreeMap::new(),
+            differed: BTreeMap::new(),
             has_data: false,
             figures: ReplicaReport::default(),
             trial: SwitchTrial::default(),
@@ -305,7 +308,9 @@ impl Cluster {
             }
             Kind::Fence(order) => {
                 if let Some(group) = self.groups.get_mut(&GroupId(order.group)) {
-                    group.halted.insert(ReplicaId(order.replica), order.reason);
+                    let replica = ReplicaId(order.replica);
+                    group.halted.insert(replica, order.reason);
+                    group.differed.extend(order.differed_at.map(|index| (replica, index)));
                 }
             }
             Kind::Flush(_) => {}
@@ -409,6 +414,7 @@ impl Cluster {
             checkpoints: vec![Checkpoint { index: 1, state_hash }],
             applied_index: known.state.applied.index.0,
             halted: known.halted.get(&record.local.replica).cloned().unwrap_or_default(),
+            differed_at: known.differed.get(&record.local.replica).copied(),
             members: self.progress(known).into_iter().map(member).collect(),
             time_ms: known.state.time_ms,
             ..known.figures.clone()

@@ -1,6 +1,6 @@
 //! The guard, without faults.
 
-use raft_lite::ReplicaId;
+use raft_lite::{Index, ReplicaId};
 
 use super::harness::Harness;
 
@@ -27,6 +27,11 @@ fn a_replica_that_differs_is_taken_out_of_service_and_rebuilt_once() {
         assert!(shard.record.membership.was_removed(differing));
         assert_eq!(shard.voters(), ["node1", "node2", "node3"]);
         assert_eq!(cluster.meta.operations.len(), 1);
+        assert_eq!(shard.differed.get(&differing), Some(&1));
+        let origin = &cluster.meta.operations.values().next().unwrap().origin;
+        assert_eq!(origin.differed_at(), Some(Index(1)));
+        let shown = "guard: its state at index 1 is not that of the other replicas";
+        assert_eq!(origin.to_string(), shown);
         assert!(cluster.has_kept_voters(2));
     }
 }

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use raft_lite::GroupId;
+use raft_lite::{GroupId, Index};
 
 use super::{OperationKind, Request, StoredOperation};
 use crate::{MergeId, SlotRange};
@@ -48,9 +48,23 @@ pub enum Origin {
     /// The balancer, for this reason.
     Balancer(String),
     /// The guard, for a replica that is out of service for this reason.
-    Guard(String),
+    Guard {
+        reason: String,
+        /// The index at which its state differed from the majority's, if that is the reason.
+        differed_at: Option<Index>,
+    },
     /// The removal of this node.
     Removal(String),
+}
+
+impl Origin {
+    /// The index at which a replica's state differed, if the guard began the operation for that.
+    pub fn differed_at(&self) -> Option<Index> {
+        match self {
+            Origin::Guard { differed_at, .. } => *differed_at,
+            Origin::Operator | Origin::Balancer(_) | Origin::Removal(_) => None,
+        }
+    }
 }
 
 impl fmt::Display for Origin {
@@ -58,7 +72,7 @@ impl fmt::Display for Origin {
         match self {
             Origin::Operator => write!(f, "user"),
             Origin::Balancer(reason) => write!(f, "balancer: {reason}"),
-            Origin::Guard(reason) => write!(f, "guard: {reason}"),
+            Origin::Guard { reason, .. } => write!(f, "guard: {reason}"),
             Origin::Removal(node) => write!(f, "node {node} is to be removed"),
         }
     }

@@ -681,7 +681,8 @@ fn each_kind_of_operation_and_each_origin_survives_storage() {
     let origins = [
         Origin::Operator,
         Origin::Balancer("a".into()),
-        Origin::Guard("b".into()),
+        Origin::Guard { reason: "b".into(), differed_at: None },
+        Origin::Guard { reason: "c".into(), differed_at: Some(Index(64)) },
         Origin::Removal(node()),
     ];
     for (request, origin) in requests.into_iter().zip(origins.iter().cycle()) {

@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 
 use raft_kv_topology::{
     ShardDescriptor,
-    meta::{Activate, ActivateStep, OperationKind, Origin},
+    meta::{Activate, ActivateStep, OperationKind},
 };
-use raft_lite::GroupId;
+use raft_lite::{GroupId, Index};
 
 use super::{Purpose, Switching, heirs, look};
 use crate::{
     attempt::{Attempt, Next, wait},
     call::Look,
-    guard::differs_at,
 };
 
 /// One round of looks at the canary and at the shards split off it.
@@ -106,14 +105,16 @@ impl Switching<'_> {
 fn has_differed(at: &Attempt<'_>, shard: &ShardDescriptor, since: u64) -> bool {
     let Attempt { cx, copy, operation, .. } = at;
     let is_since =
-        |reason: &str| differs_at(reason).is_some_and(|at| shard.shown_index(at) >= since);
+        |differed_at: Option<Index>| differed_at.is_some_and(|at| shard.shown_index(at) >= since);
     let is_halted = shard.nodes.values().any(|node| {
-        cx.observed.replica(node, shard.group, cx.now).is_some_and(|seen| is_since(&seen.halted))
+        cx.observed
+            .replica(node, shard.group, cx.now)
+            .is_some_and(|seen| is_since(seen.differed_at))
     });
     is_halted
         || copy.operations.values().any(|other| {
             other.id > operation.id
                 && other.kind.group() == Some(shard.group)
-                && matches!(&other.origin, Origin::Guard(reason) if is_since(reason))
+                && is_since(other.origin.differed_at())
         })
 }

@@ -1,6 +1,7 @@
 //! Replicas that are taken out of service for good, and groups founded from them.
 
 use super::*;
+use crate::storage::Fence;
 
 const NEW: GroupId = GroupId(7);
 const OWN: ReplicaId = ReplicaId(9);
@@ -21,17 +22,33 @@ fn slots_of(machine: &Machine, group: GroupId) -> Option<Vec<SlotRange>> {
     machine.shard(group).map(|shard| shard.record().slots.clone())
 }
 
+fn fence(replica: u64, reason: &str, differed_at: u64) -> Fence {
+    let (replica, differed_at) = (ReplicaId(replica), Some(Index(differed_at)));
+    Fence { replica, reason: reason.to_owned(), differed_at }
+}
+
+#[test]
+fn the_index_of_a_fence_is_known_before_the_fence_is_on_record() {
+    let Fixture { machine, folder: _folder } = fixture();
+    for noted in [fence(2, "a", 3), fence(1, "b", 4), fence(1, "c", 5)] {
+        machine.note_fence(GROUP, &noted);
+    }
+    assert_eq!(machine.differed_at(GROUP, ReplicaId(1)), Some(Index(4)));
+    assert_eq!(machine.differed_at(GROUP, ReplicaId(2)), None, "it is not here");
+}
+
 #[test]
 fn a_replica_that_is_out_of_service_for_good_is_so_after_a_crash() {
     let Fixture { machine, folder } = fixture();
     let halted = |machine: &Machine| machine.descriptors().unwrap()[0].halted.clone();
-    machine.fence(GROUP, ReplicaId(2), "it is another replica's").unwrap();
+    machine.store_fence(GROUP, &fence(2, "it is another replica's", 3)).unwrap();
     assert_eq!(halted(&machine), None);
-    machine.fence(GROUP, ReplicaId(1), "it differs").unwrap();
-    machine.fence(GROUP, ReplicaId(1), "a second reason adds nothing").unwrap();
+    machine.store_fence(GROUP, &fence(1, "it differs", 4)).unwrap();
+    machine.store_fence(GROUP, &fence(1, "a second reason adds nothing", 5)).unwrap();
     drop(machine);
     let (machine, _) = open(folder.path());
     assert_eq!(halted(&machine).as_deref(), Some("it differs"));
+    assert_eq!(machine.differed_at(GROUP, ReplicaId(1)), Some(Index(4)));
 }
 
 #[test]

@@ -15,7 +15,9 @@ use raft_kv_proto::{
         ReportOrder, TransferOrder, TrySwitchOrder, order::Kind,
     },
 };
-use raft_lite::{CommandOutcome, Epoch, GroupId, NodeId, Rejection, ReplicaId, RequestError, Role};
+use raft_lite::{
+    CommandOutcome, Epoch, GroupId, Index, NodeId, Rejection, ReplicaId, RequestError, Role,
+};
 use tokio::{sync::oneshot, task};
 
 use super::NodeAgent;
@@ -24,7 +26,7 @@ use crate::{
     machine::{Refusal, Shard, ShardChange},
     meta::FolderId,
     network::{Call, outcome_from_wire, outcome_to_wire, reply_to},
-    storage::{ShardDescriptor, folder_bytes},
+    storage::{Fence, ShardDescriptor, folder_bytes},
 };
 
 /// Between two attempts to find who leads.
@@ -246,11 +248,13 @@ impl NodeAgent {
 
     /// Takes a replica out of service, for good: first at once, then on record.
     async fn fence_here(&self, order: FenceOrder) -> Result<(), RequestError> {
-        let FenceOrder { group, replica, reason } = order;
+        let FenceOrder { group, replica, reason, differed_at } = order;
         let (group, replica) = (GroupId(group), ReplicaId(replica));
-        self.raft.halt(group, replica, &reason);
+        let fence = Fence { replica, reason, differed_at: differed_at.map(Index) };
+        self.machine.note_fence(group, &fence);
+        self.raft.halt(group, replica, &fence.reason);
         let machine = Arc::clone(&self.machine);
-        off_thread(move || machine.fence(group, replica, &reason)).await
+        off_thread(move || machine.store_fence(group, &fence)).await
     }
 
     async fn flush_here(&self) -> Result<(), RequestError> {
@@ -303,6 +307,8 @@ impl NodeAgent {
         let table = self.routing.table();
         let route = table.group(record.group);
         let tally = shard.tally();
+        // Read after the status: a fence's index is noted before the replica halts.
+        let differed_at = self.machine.differed_at(record.group, record.local.replica);
         ReplicaReport {
             record: record.encode().into(),
             leads: leads && self.raft.leads_settled(record.group),
@@ -312,6 +318,7 @@ impl NodeAgent {
             operations: route.map_or(0, |route| route.metrics.answered()),
             disputed: status.as_ref().is_some_and(|status| status.disputed),
             halted: status.and_then(|status| status.halted).unwrap_or_default(),
+            differed_at: differed_at.map(|index| index.0),
             members: Vec::new(),
             checkpoints: shard.checkpoints().into_iter().map(checkpoint).collect(),
             plugin_faults: tally.faults(),

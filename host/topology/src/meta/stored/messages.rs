@@ -96,6 +96,9 @@ pub struct StoredOrigin {
     /// The party's reason, or the node.
     #[prost(string, tag = "2")]
     pub detail: String,
+    /// Of the guard: the index at which the replica's state differed, if it did.
+    #[prost(uint64, optional, tag = "3")]
+    pub differed_at: Option<u64>,
 }
 
 /// A [`Switch`](crate::meta::Switch) as it is stored and sent.

@@ -1,5 +1,7 @@
 //! Operations to and from their message. Reading checks that kind and step fit together.
 
+use raft_lite::Index;
+
 use super::messages::{StoredOperation, StoredOrigin, StoredRequest};
 use crate::{
     Slot, SlotRange, flattened,
@@ -80,10 +82,11 @@ impl From<&Origin> for StoredOrigin {
         let (party, detail) = match origin {
             Origin::Operator => (0, ""),
             Origin::Balancer(reason) => (1, reason.as_str()),
-            Origin::Guard(reason) => (2, reason.as_str()),
+            Origin::Guard { reason, .. } => (2, reason.as_str()),
             Origin::Removal(node) => (3, node.as_str()),
         };
-        StoredOrigin { party, detail: detail.to_owned() }
+        let differed_at = origin.differed_at().map(|index| index.0);
+        StoredOrigin { party, detail: detail.to_owned(), differed_at }
     }
 }
 
@@ -93,7 +96,10 @@ impl StoredOrigin {
         match self.party {
             0 => Some(Origin::Operator),
             1 => Some(Origin::Balancer(self.detail)),
-            2 => Some(Origin::Guard(self.detail)),
+            2 => Some(Origin::Guard {
+                reason: self.detail,
+                differed_at: self.differed_at.map(Index),
+            }),
             3 => Some(Origin::Removal(self.detail)),
             _ => None,
         }
