@@ -69,3 +69,14 @@ fn a_late_order_of_a_cancelled_removal_removes_no_voter() {
     harness.end_as(id, Outcome::RolledBack);
     assert_eq!(harness.cluster().named("shard_0").voters(), &NODES[..3]);
 }
+
+/// No leader can raise the epoch, and the operation must not keep the shard from being rebuilt.
+#[test]
+fn a_cancelled_removal_ends_though_the_shard_has_lost_its_majority() {
+    let (mut harness, id) = begin_removal();
+    harness.cluster().halt("shard_0", "node2", "its log is gone");
+    harness.cluster().dead.insert("node3".to_owned());
+    harness.cancel(id);
+    assert_eq!(harness.finish(id).outcome, Outcome::RolledBack);
+    assert_eq!(harness.cluster().named("shard_0").voters(), &NODES[..3]);
+}
