@@ -72,6 +72,7 @@ use checkpoints::Checkpoints;
 pub use compiler::{COMPILE, CompileError, CompileLimits, Compiler, compile_in_this_process};
 use executors::ExecutorPool;
 use fences::Differed;
+pub use fences::Fences;
 pub use meter::{PluginCounts, PluginMeter};
 pub use plugin_storage::OverlayStorage;
 pub use plugins::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id};
@@ -285,7 +286,7 @@ impl Machine {
         for record in machine.storage.records()? {
             machine.add_found(record)?;
         }
-        machine.note_stored_fences()?;
+        machine.fences().note_stored()?;
         if let Some(state) = machine.storage.meta()? {
             let damaged = |reason| StorageError::Damaged { group: META_GROUP, reason };
             let state = MetaState::decode(&state).map_err(damaged)?;

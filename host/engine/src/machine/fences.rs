@@ -12,46 +12,62 @@ use crate::storage::{Fence, StorageError, WriteSet};
 /// before its fence is on record, and no report of the halt may lack the index.
 pub(super) type Differed = Mutex<BTreeMap<(GroupId, ReplicaId), Index>>;
 
+/// The fences of a node's replicas.
+pub struct Fences<'a> {
+    machine: &'a Machine,
+}
+
 impl Machine {
-    /// Keeps a fence's index for [`Machine::differed_at`], without waiting for the disk. The first one
+    /// The fences of the replicas here.
+    pub fn fences(&self) -> Fences<'_> {
+        Fences { machine: self }
+    }
+}
+
+impl Fences<'_> {
+    /// Keeps a fence's index for [`Fences::differed_at`], without waiting for the disk. The first one
     /// counts.
-    pub fn note_fence(&self, group: GroupId, fence: &Fence) {
+    pub fn note(&self, group: GroupId, fence: &Fence) {
         let Some(index) = fence.differed_at else { return };
-        let mut differed = self.differed.lock();
+        let mut differed = self.machine.differed.lock();
         differed.entry((group, fence.replica)).or_insert(index);
         differed.retain(|(group, replica), _| self.has_replica(*group, *replica));
     }
 
     /// Puts a fence on record: the replica stays out of service when the node starts again. The first
     /// one counts.
-    pub fn store_fence(&self, group: GroupId, fence: &Fence) -> Result<(), StorageError> {
-        let _turn = self.changing.lock();
+    pub fn store(&self, group: GroupId, fence: &Fence) -> Result<(), StorageError> {
+        let _turn = self.machine.changing.lock();
         let replica = fence.replica;
-        if !self.has_replica(group, replica) || self.storage.fence(group, replica)?.is_some() {
+        if !self.has_replica(group, replica)
+            || self.machine.storage.fence(group, replica)?.is_some()
+        {
             return Ok(());
         }
         let mut writes = WriteSet::new();
         writes.put_fence(group, fence);
-        self.storage.write(writes)?;
-        self.storage.flush()
+        self.machine.storage.write(writes)?;
+        self.machine.storage.flush()
     }
 
     /// The index at which a replica's state differed from the majority's, if it was fenced for that.
     pub fn differed_at(&self, group: GroupId, replica: ReplicaId) -> Option<Index> {
-        self.differed.lock().get(&(group, replica)).copied()
+        self.machine.differed.lock().get(&(group, replica)).copied()
     }
 
-    pub(super) fn note_stored_fences(&self) -> Result<(), StorageError> {
-        for shard in self.replicas() {
+    pub(super) fn note_stored(&self) -> Result<(), StorageError> {
+        for shard in self.machine.replicas() {
             let (group, replica) = (shard.record.group, shard.record.local.replica);
-            if let Some(index) = self.storage.fence(group, replica)?.and_then(|it| it.differed_at) {
-                self.differed.lock().insert((group, replica), index);
+            if let Some(index) =
+                self.machine.storage.fence(group, replica)?.and_then(|it| it.differed_at)
+            {
+                self.machine.differed.lock().insert((group, replica), index);
             }
         }
         Ok(())
     }
 
     fn has_replica(&self, group: GroupId, replica: ReplicaId) -> bool {
-        self.shard(group).is_some_and(|shard| shard.record.local.replica == replica)
+        self.machine.shard(group).is_some_and(|shard| shard.record.local.replica == replica)
     }
 }

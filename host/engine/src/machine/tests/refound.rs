@@ -31,24 +31,24 @@ fn fence(replica: u64, reason: &str, differed_at: u64) -> Fence {
 fn the_index_of_a_fence_is_known_before_the_fence_is_on_record() {
     let Fixture { machine, folder: _folder } = fixture();
     for noted in [fence(2, "a", 3), fence(1, "b", 4), fence(1, "c", 5)] {
-        machine.note_fence(GROUP, &noted);
+        machine.fences().note(GROUP, &noted);
     }
-    assert_eq!(machine.differed_at(GROUP, ReplicaId(1)), Some(Index(4)));
-    assert_eq!(machine.differed_at(GROUP, ReplicaId(2)), None, "it is not here");
+    assert_eq!(machine.fences().differed_at(GROUP, ReplicaId(1)), Some(Index(4)));
+    assert_eq!(machine.fences().differed_at(GROUP, ReplicaId(2)), None, "it is not here");
 }
 
 #[test]
 fn a_replica_that_is_out_of_service_for_good_is_so_after_a_crash() {
     let Fixture { machine, folder } = fixture();
     let halted = |machine: &Machine| machine.descriptors().unwrap()[0].halted.clone();
-    machine.store_fence(GROUP, &fence(2, "it is another replica's", 3)).unwrap();
+    machine.fences().store(GROUP, &fence(2, "it is another replica's", 3)).unwrap();
     assert_eq!(halted(&machine), None);
-    machine.store_fence(GROUP, &fence(1, "it differs", 4)).unwrap();
-    machine.store_fence(GROUP, &fence(1, "a second reason adds nothing", 5)).unwrap();
+    machine.fences().store(GROUP, &fence(1, "it differs", 4)).unwrap();
+    machine.fences().store(GROUP, &fence(1, "a second reason adds nothing", 5)).unwrap();
     drop(machine);
     let (machine, _) = open(folder.path());
     assert_eq!(halted(&machine).as_deref(), Some("it differs"));
-    assert_eq!(machine.differed_at(GROUP, ReplicaId(1)), Some(Index(4)));
+    assert_eq!(machine.fences().differed_at(GROUP, ReplicaId(1)), Some(Index(4)));
 }
 
 #[test]

@@ -251,10 +251,10 @@ impl NodeAgent {
         let FenceOrder { group, replica, reason, differed_at } = order;
         let (group, replica) = (GroupId(group), ReplicaId(replica));
         let fence = Fence { replica, reason, differed_at: differed_at.map(Index) };
-        self.machine.note_fence(group, &fence);
+        self.machine.fences().note(group, &fence);
         self.raft.halt(group, replica, &fence.reason);
         let machine = Arc::clone(&self.machine);
-        off_thread(move || machine.store_fence(group, &fence)).await
+        off_thread(move || machine.fences().store(group, &fence)).await
     }
 
     async fn flush_here(&self) -> Result<(), RequestError> {
@@ -308,7 +308,7 @@ impl NodeAgent {
         let route = table.group(record.group);
         let tally = shard.tally();
         // Read after the status: a fence's index is noted before the replica halts.
-        let differed_at = self.machine.differed_at(record.group, record.local.replica);
+        let differed_at = self.machine.fences().differed_at(record.group, record.local.replica);
         ReplicaReport {
             record: record.encode().into(),
             leads: leads && self.raft.leads_settled(record.group),
