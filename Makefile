@@ -22,7 +22,7 @@ PORT ?= 5001
 export PATH := /usr/lib/ccache:$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster build check lint sim balancer-scale hostile fuzz fmt bench compare plugins clean-data
+.PHONY: help run cluster build check lint sim balancer-scale hostile fuzz fmt bench compare profile plugins clean-data
 .PHONY: test test-unit test-integration test-doc test-sim test-long test-tools
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
@@ -147,6 +147,18 @@ else
 	scripts/build-plugins.sh --out '$(TARGET_DIR)/release' ledger
 	scripts/compare.sh '$(TARGET_DIR)/release' docs/benchmarks.md
 endif
+
+SHARDS ?= 4
+OP ?= put
+VIA ?= client
+CALLERS ?= 100
+profile: SECONDS = 10
+profile: ## Profile three nodes under load into target/profile; takes SHARDS, OP, VIA, CALLERS and SECONDS
+	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh profile
+	$(CARGO) build $(RELEASE) --bin raft-kv --bin raft-kv-benchmark
+	PATH="$$PATH":'$(TOOLS)/bin' PROFILE_SHARDS='$(SHARDS)' PROFILE_OP='$(OP)' PROFILE_VIA='$(VIA)' \
+		PROFILE_CALLERS='$(CALLERS)' PROFILE_SECONDS='$(SECONDS)' \
+		scripts/profile.sh '$(TARGET_DIR)/release' '$(TARGET_DIR)/profile'
 
 plugins: ## Build the default plugin's WebAssembly module, plugins/dist/kv.wasm
 	@scripts/install-deps.sh plugins

@@ -25,6 +25,25 @@ start_raftkv() { # start_raftkv NAME PROGRAMS PORT [ARGUMENT...]: adds the nodes
     done
 }
 
+start_shards() { # start_shards NAME PROGRAMS PORT SHARDS: with more slots if the default of 256 is too few
+    local slots=256
+    if (($4 > slots)); then
+        while ((slots < 4 * $4 && slots < 16384)); do slots=$((slots * 2)); done
+    fi
+    start_raftkv "$1" "$2" "$3" --shards "$4" --slots "$slots"
+}
+
+cpu_ticks() { # cpu_ticks PID...: processor time of the processes so far
+    local pid total=0 fields
+    for pid in "$@"; do
+        fields=$(sed 's/^.*) //' "/proc/$pid/stat")
+        # shellcheck disable=SC2086 # the fields are words
+        set -- $fields
+        total=$((total + ${12} + ${13}))
+    done
+    echo "$total"
+}
+
 wait_for_leaders() { # wait_for_leaders PORT: until all shards serve; older versions answer a plain "ok" then
     wait_until "$1" '/readyz?verbose' '"ready":true,"unavailable_shards":\[\]\|^ok$'
 }
@@ -38,7 +57,7 @@ wait_until() { # wait_until PORT PATH TEXT: until all three nodes answer with th
                 if grep -q "$3" <&3; then exec 3>&-; break; fi
                 exec 3>&-
             fi 2>/dev/null
-            if ((tries == 300)); then
+            if ((tries == 1200)); then
                 echo "a node does not get ready; what the nodes said last:" >&2
                 tail -n 5 "$work"/*.log >&2
                 exit 3

@@ -33,16 +33,6 @@ trap 'stop_nodes; rm -rf -- "$work"' EXIT
 trap 'exit 130' INT TERM
 
 ticks=$(getconf CLK_TCK)
-cpu_ticks() { # cpu_ticks PID...: processor time of the processes so far
-    local pid total=0 fields
-    for pid in "$@"; do
-        fields=$(sed 's/^.*) //' "/proc/$pid/stat")
-        # shellcheck disable=SC2086 # the fields are words
-        set -- $fields
-        total=$((total + ${12} + ${13}))
-    done
-    echo "$total"
-}
 
 measure() { # measure NAME PROGRAMS PORT SHARDS OP PID...: a row of what the load and the nodes did
     local name=$1 programs=$2 port=$3 count=$4 op=$5 before after row
@@ -60,8 +50,8 @@ measure() { # measure NAME PROGRAMS PORT SHARDS OP PID...: a row of what the loa
 }
 
 for count in $shards; do
-    start_raftkv "base-$count-" "$base" 27401 --shards "$count"
-    start_raftkv "now-$count-" "$now" 27411 --shards "$count"
+    start_shards "base-$count-" "$base" 27401 "$count"
+    start_shards "now-$count-" "$now" 27411 "$count"
     wait_for_leaders 27401
     wait_for_leaders 27411
     for ((round = 1; round <= rounds; round++)); do

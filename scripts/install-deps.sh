@@ -1,14 +1,15 @@
 #!/bin/sh
 # Installs what building RaftKV needs and this machine lacks; nothing if nothing is missing.
 #
-# Usage: scripts/install-deps.sh [build|lint|plugins|compare|tools]     (default build)
+# Usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|tools]     (default build)
 #
 #   build    what `make run` and `make test` need: a C++ compiler and make for RocksDB, libclang for
 #            the bindings to it, and ccache along with them, so that RocksDB is compiled once a machine;
 #            protoc for etcd's client, which the load generator has; curl for the documentation's examples
 #   lint     that, cargo-deny, and Python and git for scripts/count-structure
 #   plugins  a compiler for wasm32-unknown-unknown
-#   compare  what building needs, and etcd's server
+#   compare  what building needs, etcd's server, and Python
+#   profile  what building needs, perf, Python and Perl; and flamegraph.pl, in the same folder as the tools below
 #   tools    what `make test-tools` needs: Python, Node.js, curl and ip from the system; and, in the
 #            folder tools/ of cargo's target directory, Prometheus and the packages pinned in scripts/tools/
 #
@@ -79,6 +80,14 @@ check_build() {
 
 check_compare() {
     has etcd || need "the comparison is with etcd" etcd-server
+    has python3 || need "the table of targets is made in Python" python3
+}
+
+check_profile() {
+    # Only Debian has this package; elsewhere scripts/profile.sh says what to install.
+    has perf || ! grep -qsx ID=debian /etc/os-release || need "perf takes the samples" linux-perf
+    has python3 || need "the report is made in Python" python3
+    has inferno-flamegraph || perl -Mopen -e 1 2>/dev/null || need "flamegraph.pl draws the flame graphs" perl
 }
 
 check_tools() {
@@ -164,15 +173,24 @@ install_prometheus() {
         if has "$program" || [ -x "$tools/bin/$program" ]; then continue; fi
         has apt-get || give_up "this system has no apt-get: put prometheus and promtool on the PATH"
         say "unpacking $program into $tools/bin"
-        unpack "$program" 2>/dev/null || unpack "$program" update ||
+        unpack "$program" 'usr/bin/*' 2>/dev/null || unpack "$program" 'usr/bin/*' update ||
             give_up "apt-get could not download $program"
     done
 }
 
+# Debian has flamegraph.pl only as a part of a profiler for Perl.
+install_flamegraph() {
+    if has inferno-flamegraph || has flamegraph.pl || [ -x "$tools/bin/flamegraph.pl" ]; then return; fi
+    has apt-get || give_up "this system has no apt-get: cargo install inferno"
+    say "unpacking flamegraph.pl into $tools/bin"
+    set -- libdevel-nytprof-perl usr/share/perl5/Devel/NYTProf/flamegraph.pl
+    unpack "$@" 2>/dev/null || unpack "$@" update || give_up "apt-get could not download $1: cargo install inferno"
+}
+
 # Unpacks a package's programs. Before Debian 13, promtool is a part of the package prometheus.
 # With `update` it first fetches package lists of its own, which requires no root.
-unpack() ( # unpack PACKAGE [update]
-    package=$1 update=${2:-}
+unpack() ( # unpack PACKAGE PATTERN [update]
+    package=$1 pattern=$2 update=${3:-}
     rm -rf "$tools/package" && mkdir -p "$tools/package/lists/partial" "$tools/bin" &&
         cd "$tools/package" || exit 1
     set -- -qq -o APT::Sandbox::User="$(id -un)"
@@ -180,8 +198,9 @@ unpack() ( # unpack PACKAGE [update]
         set -- "$@" -o Dir::State::Lists="$PWD/lists" -o Dir::Cache="$PWD"
         apt-get "$@" update || say "apt-get update failed; going on with the lists that it fetched"
     fi
+    # shellcheck disable=SC2086 # the pattern is to be expanded
     apt-get "$@" download "$package" && dpkg-deb -x ./*.deb . &&
-        mv usr/bin/* ../bin/ && cd .. && rm -rf package
+        mv $pattern ../bin/ && cd .. && rm -rf package
 )
 
 # A copy of the pinned list marks a finished installation, here and for npm.
@@ -216,9 +235,11 @@ case $purpose in
     lint) check_cargo; check_build; check_lint ;;
     plugins) check_plugins ;;
     compare) check_cargo; check_build; check_compare ;;
+    profile) check_cargo; check_build; check_profile ;;
     tools) check_tools ;;
-    *) echo "usage: scripts/install-deps.sh [build|lint|plugins|compare|tools]" >&2; exit 2 ;;
+    *) echo "usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|tools]" >&2; exit 2 ;;
 esac
 [ -z "$packages" ] || install_packages
 [ "$purpose" != lint ] || install_cargo_deny
+[ "$purpose" != profile ] || install_flamegraph
 [ "$purpose" != tools ] || install_tools
