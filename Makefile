@@ -4,6 +4,7 @@
 # resolves the same features each time and RocksDB, which takes the longest by far, is built once.
 # The simulator is built apart: cargo would give its features to the node as well. Chosen as a program
 # of the whole workspace it shares all that others wrote; only our own crates below it are compiled again.
+# Only `make bench` and `make compare` use the profile dist, which links the release build's RocksDB.
 
 CARGO ?= cargo
 # More for cargo, for example --locked.
@@ -124,28 +125,35 @@ fuzz: ## Fuzz the decoder TARGET, or all, for SECONDS seconds each; FEATURES=was
 fmt: ## Format the code
 	$(CARGO) fmt --all
 
+# The build profile of the next two: dist or release.
+PROFILE ?= dist
+PROFILE_ENV := CARGO='$(CARGO)' CARGO_FLAGS='$(CARGO_FLAGS)'
+PROFILE_CARGO := $(PROFILE_ENV) scripts/cargo-profile.sh '$(PROFILE)'
+WORKSPACE := --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
+MEASURED := $(TARGET_DIR)/$(PROFILE)
+
 bench: ## Run the benchmarks; the table of what plugins cost goes into the README
 	@scripts/install-deps.sh build
-	RAFTKV_TABLE='$(CURDIR)/README.md' $(CARGO) bench --workspace --exclude raft-lite-sim $(CARGO_FLAGS) --bench '*'
+	RAFTKV_TABLE='$(CURDIR)/README.md' $(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
 
 compare: ## Measure a cluster of three nodes beside etcd, NATS, Redis and PostgreSQL into docs/benchmarks.md, or with BASE=COMMIT beside that commit's build
 ifdef BASE
 	@scripts/install-deps.sh build
-	$(CARGO) build $(RELEASE) --bins
-	scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))'
-	scripts/compare-base.sh '$(TARGET_DIR)/release' '$(TARGET_DIR)/base/bin'
+	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
+	$(PROFILE_ENV) scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))' '$(PROFILE)'
+	scripts/compare-base.sh '$(MEASURED)' '$(TARGET_DIR)/base/bin'
 else
 	@scripts/install-deps.sh compare
 	@scripts/install-deps.sh plugins
 # The load generator for NATS is built alone, or its features would rebuild RocksDB and wasmtime. It is copied
 # to its own name, and the next build puts the ordinary one back from cargo's cache.
 	if command -v nats-server >/dev/null; then \
-		$(CARGO) build --release -p raft-kv-load --no-default-features --features nats $(CARGO_FLAGS) && \
-		cp -f '$(TARGET_DIR)/release/raft-kv-benchmark' '$(TARGET_DIR)/release/raft-kv-benchmark-nats'; \
+		$(PROFILE_CARGO) build -p raft-kv-load --no-default-features --features nats $(CARGO_FLAGS) && \
+		cp -f '$(MEASURED)/raft-kv-benchmark' '$(MEASURED)/raft-kv-benchmark-nats'; \
 	fi
-	$(CARGO) build $(RELEASE) --bins
-	scripts/build-plugins.sh --out '$(TARGET_DIR)/release' ledger
-	scripts/compare.sh '$(TARGET_DIR)/release' docs/benchmarks.md
+	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
+	scripts/build-plugins.sh --out '$(MEASURED)' ledger
+	scripts/compare.sh '$(MEASURED)' docs/benchmarks.md
 endif
 
 SHARDS ?= 4

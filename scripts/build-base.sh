@@ -1,7 +1,9 @@
 #!/bin/sh
 # Builds the programs of an earlier commit, to be measured beside today's.
 #
-# Usage: scripts/build-base.sh COMMIT TARGET_DIR
+# Usage: scripts/build-base.sh COMMIT TARGET_DIR [PROFILE]
+#
+# PROFILE is release (the default) or dist. The commit gets today's definition of dist, also if it has none.
 #
 # The commit is checked out to TARGET_DIR/base/source, its programs go to TARGET_DIR/base/bin. It is built in a
 # copy of the target folder: dependencies with unchanged versions and features are reused, and cargo can not take
@@ -9,26 +11,39 @@
 set -eu
 
 cd "$(dirname "$0")/.."
-if [ $# -ne 2 ] || ! commit=$(git rev-parse --verify --quiet "$1^{commit}"); then
-    echo "usage: scripts/build-base.sh COMMIT TARGET_DIR; '${1:-}' has to be a commit" >&2
+if [ $# -lt 2 ] || [ $# -gt 3 ] || ! commit=$(git rev-parse --verify --quiet "$1^{commit}"); then
+    echo "usage: scripts/build-base.sh COMMIT TARGET_DIR [PROFILE]; '${1:-}' has to be a commit" >&2
     exit 2
 fi
 # Cargo runs in another folder, so the path has to be absolute.
 folder=$(realpath -m -- "$2")
 source=$folder/base/source
 programs=$folder/base/bin
-if [ "$(cat "$programs/COMMIT" 2>/dev/null)" = "$commit" ]; then exit 0; fi
+profile=${3:-release}
+dist=$(sed -n '/^\[profile\.dist\]$/,/^$/p' Cargo.toml)
+stamp=$commit
+[ "$profile" = release ] || stamp="$commit $dist"
+if [ "$(cat "$programs/COMMIT" 2>/dev/null)" = "$stamp" ]; then exit 0; fi
 
 target=$folder/base/target
 rm -rf -- "$folder/base"
-mkdir -p "$source" "$programs" "$target/release"
+mkdir -p "$source" "$programs" "$target/$profile"
 for part in .fingerprint build deps; do
-    [ ! -d "$folder/release/$part" ] || cp -a --reflink=auto -- "$folder/release/$part" "$target/release/"
+    [ ! -d "$folder/$profile/$part" ] || cp -a --reflink=auto -- "$folder/$profile/$part" "$target/$profile/"
 done
 # Cargo goes by the files' times: they have to be newer than what was built.
 git archive "$commit" | tar -x -m -C "$source"
-(cd "$source" && "${CARGO:-cargo}" build --release --workspace --exclude raft-lite-sim --locked \
-    --bin raft-kv --bin raft-kv-benchmark --target-dir "$target")
-cp -- "$target/release/raft-kv" "$target/release/raft-kv-benchmark" "$programs/"
+echo "$dist" >"$folder/base/dist.toml"
+
+# Today's static library fits only the same version of RocksDB with the same features.
+rocksdb_of() { grep -A 1 '^name = "librocksdb-sys"$' "$1/Cargo.lock"; grep '^rocksdb = ' "$1/Cargo.toml"; }
+if [ "$(rocksdb_of .)" = "$(rocksdb_of "$source")" ]; then
+    set -- "$PWD/scripts/cargo-profile.sh" "$profile" build
+else
+    set -- "${CARGO:-cargo}" build --profile "$profile"
+fi
+(cd "$source" && CARGO_TARGET_DIR=$folder "$@" --config "$folder/base/dist.toml" --workspace --exclude raft-lite-sim \
+    --locked --bin raft-kv --bin raft-kv-benchmark --target-dir "$target")
+cp -- "$target/$profile/raft-kv" "$target/$profile/raft-kv-benchmark" "$programs/"
 rm -rf -- "$target"
-echo "$commit" >"$programs/COMMIT"
+echo "$stamp" >"$programs/COMMIT"
