@@ -136,7 +136,7 @@ bench: ## Run the benchmarks; the table of what plugins cost goes into the READM
 	@scripts/install-deps.sh build
 	RAFTKV_TABLE='$(CURDIR)/README.md' $(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
 
-compare: ## Measure a cluster of three nodes beside etcd, NATS, Redis and PostgreSQL into docs/benchmarks.md, or with BASE=COMMIT beside that commit's build
+compare: ## Measure a cluster of three nodes beside etcd, NATS, Redis and PostgreSQL into docs/benchmarks.md; with FIGURES=all only the targets; with BASE=COMMIT beside that commit's build
 ifdef BASE
 	@scripts/install-deps.sh build
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
@@ -153,7 +153,8 @@ else
 	fi
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
 	scripts/build-plugins.sh --out '$(MEASURED)' ledger
-	scripts/compare.sh '$(MEASURED)' docs/benchmarks.md
+	COMPARE_PROFILE='$(PROFILE)' COMPARE_FIGURES='$(or $(FIGURES),all)' COMPARE_ONLY_FIGURES='$(FIGURES)' \
+		scripts/compare.sh '$(MEASURED)' $(if $(FIGURES),,docs/benchmarks.md)
 endif
 
 SHARDS ?= 4

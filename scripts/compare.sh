@@ -16,6 +16,11 @@
 #   COMPARE_TRANSFER_CALLERS  callers of transfers (default 64)
 #   COMPARE_ACCOUNTS          accounts to choose from (default 100000)
 #   COMPARE_DIR               an existing folder for the data (default FOLDER)
+#   COMPARE_FIGURES           names from compare/figures.sh, or "all": adds a table of them beside their targets
+#   COMPARE_ONLY_FIGURES      if not empty, nothing else is measured
+#   COMPARE_IDLE_SECONDS      how long idle shards settle, and how long they are then measured (default 15)
+#   COMPARE_KILLS             leaders to kill (default 10)
+#   COMPARE_PROFILE           the build profile of the programs, for the page
 #
 # All data is in a temporary folder in COMPARE_DIR, so that all systems write to the same disk; it is
 # removed at the end. Exit codes: 0 done, 2 bad usage, 3 a system does not come up or a measurement failed.
@@ -40,6 +45,11 @@ keys=${COMPARE_KEYS:-10000}
 transfer_callers=${COMPARE_TRANSFER_CALLERS:-64}
 accounts=${COMPARE_ACCOUNTS:-100000}
 data=${COMPARE_DIR:-$programs}
+figures=${COMPARE_FIGURES:-} only_figures=${COMPARE_ONLY_FIGURES:-}
+idle_seconds=${COMPARE_IDLE_SECONDS:-15}
+kills=${COMPARE_KILLS:-10}
+[[ $idle_seconds =~ ^[1-9][0-9]*$ && $kills =~ ^[1-9][0-9]*$ ]] ||
+    quit 2 "COMPARE_IDLE_SECONDS and COMPARE_KILLS have to be numbers above 0"
 [[ -d $data ]] || quit 2 "COMPARE_DIR has to be an existing folder"
 [[ $rounds =~ ^[1-9][0-9]*$ ]] || quit 2 "COMPARE_ROUNDS has to be a number above 0"
 # pgbench runs for whole seconds only.
@@ -49,6 +59,13 @@ seconds=${BASH_REMATCH[1]}
 [[ ${BASH_REMATCH[2]} != m ]] || seconds=$((seconds * 60))
 
 scripts=$(dirname "$0")
+. "$scripts/compare/figures.sh"
+figures=${figures//,/ }
+[[ $figures != all ]] || figures=$all_figures
+for figure in $figures; do
+    [[ " $all_figures " == *" $figure "* ]] || quit 2 "there is no figure '$figure'; there are: all $all_figures"
+done
+[[ -z $figures ]] || { has python3 && has curl; } || quit 2 "the figures require python3 and curl"
 work=$(mktemp -d "$(realpath "$data")/compare.XXXXXX")
 . "$scripts/clusters.sh"
 . "$scripts/compare/peers.sh"
@@ -56,7 +73,9 @@ trap 'stop_nodes; rm -rf -- "$work"' EXIT
 trap 'exit 130' INT TERM
 
 # The first port and the process ids of each server that runs. The tests take their ports from 21000 on.
-declare -A ports=([etcd]=20301 [raftkv]=20321 [ledger]=20331 [redis]=20341 [postgres]=20351 [nats]=20361) pids=()
+declare -A ports=([etcd]=20301 [raftkv]=20321 [ledger]=20331 [redis]=20341 [postgres]=20351 [nats]=20361
+    [batches]=20401 [shards-1]=20411 [shards-10]=20421 [shards-1000]=20431 [probe]=20441) pids=()
+touch "$work/rows" "$work/probes"
 # The page's lines about the systems.
 notes=()
 
@@ -65,6 +84,15 @@ run() { # run COMMAND...: its stdout goes to $work/out; if it fails, its stderr 
     tail -n 20 "$work/out" "$work/err" >&2
     quit 3 "this failed: $*"
 }
+
+microseconds() { echo "${EPOCHREALTIME/./}"; }
+
+cores() { # cores TICKS BEGAN [FACTOR]: the cores that this CPU time kept busy since then
+    awk -v ticks="$1" -v hertz="$(getconf CLK_TCK)" -v micros=$(($(microseconds) - $2)) -v factor="${3:-1}" \
+        'BEGIN { printf "%.2f", ticks / hertz * 1e6 / micros * factor }'
+}
+
+ended_ticks() { awk '{ sub(/^.*\) /, ""); print $14 + $15 }' /proc/$$/stat; } # of this script's ended children
 
 start_nodes() { # start_nodes SERVER [ARGUMENT...]: three nodes of RaftKV
     start_raftkv "$1" "$programs" "${ports[$1]}" "${@:2}"
@@ -77,6 +105,8 @@ generate() { # generate SERVER WORKLOAD CALLERS [ARGUMENT...]
     local server=$1 workload=$2 options=(--concurrency "$3" --duration "${seconds}s" "${@:4}")
     case $workload in
         put | get) options+=(--ops "$workload" --keys "$keys" --value-size "$value_size") ;;
+        cpu) options+=(--ops put --keys "$keys" --value-size "$value_size") ;;
+        batch-*) options+=(--ops "${workload#batch-}" --batch 100 --keys "$keys" --value-size "$value_size") ;;
         uniform) options+=(--workload transfer --keys "$accounts") ;;
         zipfian) options+=(--workload transfer --keys "$accounts" --distribution zipfian --zipf-exponent 1.5) ;;
     esac
@@ -93,9 +123,12 @@ generate() { # generate SERVER WORKLOAD CALLERS [ARGUMENT...]
 }
 
 measure() { # measure SYSTEM WORKLOAD CALLERS: adds a line to $work/rows
-    local server=raftkv
-    [[ $2 == put || $2 == get ]] || server=ledger
+    local server=raftkv ticks began
+    [[ $2 != uniform && $2 != zipfian ]] || server=ledger
     echo "compare: round $round of $rounds: $2, $3 callers, $1" >&2
+    # Shards are quiesced between their turns, and waking them is no part of a put.
+    [[ $1 != shards-* ]] || seconds=1 generate "$1" "$2" "$3" --via client >/dev/null
+    ticks=$(ended_ticks) began=$(microseconds)
     case $1 in
         etcd | nats) generate "$1" "$2" "$3" --target "$1" ;;
         redis) measure_redis "$2" "$3" ;;
@@ -103,10 +136,12 @@ measure() { # measure SYSTEM WORKLOAD CALLERS: adds a line to $work/rows
         unary) generate "$server" "$2" "$3" ;;
         leader) generate "$server" "$2" "$3" --route leader ;;
         client) generate "$server" "$2" "$3" --via client ;;
+        shards-*) generate "$1" "$2" "$3" --via client ;;
+        batches) generate "$1" "$2" "$3" ;;
     esac >"$work/figures"
     (($(wc -w <"$work/figures") == 6)) || quit 3 "the measurement gave no figures: $(cat "$work/out")"
     # The line is shown as well, so that a run that fails later does not lose it.
-    echo "$2 $3 $1 $(cat "$work/figures")" | tee -a "$work/rows" >&2
+    echo "$2 $3 $1 $(cat "$work/figures") $(cores $(($(ended_ticks) - ticks)) "$began")" | tee -a "$work/rows" >&2
 }
 
 in_turn() { # in_turn WORKLOAD CALLERS SYSTEM...: each round begins with the next system
@@ -115,6 +150,22 @@ in_turn() { # in_turn WORKLOAD CALLERS SYSTEM...: each round begins with the nex
         measure "${systems[(turn + round - 1) % ${#systems[@]}]}" "$1" "$2"
     done
 }
+
+round_of_transfers() {
+    local workload
+    for workload in uniform zipfian; do in_turn "$workload" "$transfer_callers" "${ledgers[@]}" client; done
+}
+
+round_of_page() {
+    local count
+    for count in $callers; do
+        in_turn put "$count" "${stores[@]}" unary client
+        in_turn get "$count" "${stores[@]}" unary leader client
+    done
+    [[ -z ${pids[ledger]:-} ]] || round_of_transfers
+}
+
+needed() { [[ -z $only_figures ]] || wanted "$@"; } # needed FIGURE...: whether a server that they use has to run
 
 write_page() {
     local model system
@@ -133,6 +184,15 @@ $(printf -- '- %s\n' "${notes[@]}")
 The systems were measured in turn, in closed loops of $seconds s; rounds: $rounds. Figures are medians over the
 rounds, and a ratio is the median of each round's ratio. CPU is the time of all server processes per operation.
 Latencies are in milliseconds.
+PAGE
+    if [[ -n $figures ]]; then
+        printf '\n## Targets\n\n%s\n\n' "[The load generator](load-tool.md#targets) describes each figure. \
+The targets are set against etcd 3.5, NATS 2.15 and PostgreSQL 15, on two cores."
+        # shellcheck disable=SC2086 # the figures are words
+        python3 "$scripts/compare/targets.py" "$work/rows" "$work/probes" $figures
+    fi
+    [[ -z $only_figures ]] || return 0
+    cat <<PAGE
 
 ## Puts and gets
 
@@ -149,19 +209,22 @@ Each transfer moves money between two of $accounts accounts, checks for an overd
 id. Accounts are chosen uniformly, or by Zipf's law with exponent 1.5. The sum of all balances was checked
 after each measurement.
 
-$(grep -Ev '^(put|get) ' "$work/rows" | awk -f "$scripts/compare/table.awk")
+$(grep -E '^(uniform|zipfian) ' "$work/rows" | awk -f "$scripts/compare/table.awk")
 PAGE
 }
 
 stores=() ledgers=()
-start_nodes raftkv
+if needed unary-put unary-get client nats; then start_nodes raftkv; fi
 commit=$(git -C "$scripts" describe --always --dirty 2>/dev/null || true)
-notes+=("**RaftKV** $("$programs/raft-kv" --version | awk '{ print $2 }')${commit:+ ($commit)}: three nodes with default \
-settings, measured with \`raft-kv-benchmark\`. Writes are synced on a majority; gets are linearizable.")
-start_etcd
-start_nats
-start_redis
-if [[ -f $programs/ledger.wasm ]]; then
+notes+=("**RaftKV** $("$programs/raft-kv" --version | awk '{ print $2 }')${commit:+ ($commit)}\
+${COMPARE_PROFILE:+, build profile \`$COMPARE_PROFILE\`}: three nodes with default settings (4 shards), \
+measured with \`raft-kv-benchmark\`. Writes are synced on a majority; gets are linearizable.")
+if needed unary-put unary-get client cpu; then start_etcd; fi
+if needed nats; then start_nats; fi
+[[ -n $only_figures ]] || start_redis
+if ! needed ledger; then
+    :
+elif [[ -f $programs/ledger.wasm ]]; then
     start_nodes ledger --plugin "$programs/ledger.wasm"
     start_postgres
 else
@@ -169,13 +232,9 @@ else
 fi
 
 for ((round = 1; round <= rounds; round++)); do
-    for count in $callers; do
-        in_turn put "$count" "${stores[@]}" unary client
-        in_turn get "$count" "${stores[@]}" unary leader client
-    done
-    [[ -n ${pids[ledger]:-} ]] || continue
-    for workload in uniform zipfian; do in_turn "$workload" "$transfer_callers" "${ledgers[@]}" client; done
+    if [[ -n $only_figures ]]; then round_of_figures; else round_of_page; fi
 done
+measure_other_figures
 
 write_page >"$work/page"
 cat "$work/page"

@@ -1,7 +1,8 @@
 # Turns the measurements of scripts/compare.sh into a Markdown table of medians and ratios.
 #
 # An input line is: workload, callers, system, operations a second, p50, p99 and p99.9 in ms, server CPU
-# in µs, errors. A figure that is not known is "-". The nth line of a workload, callers and system is round n.
+# in µs, errors; further fields are ignored.
+# A figure that is not known is "-". The nth line of a workload, callers and system is round n.
 
 BEGIN {
     RATE = 4; P50 = 5; P99 = 6; P999 = 7; CPU = 8; ERRORS = 9
