@@ -37,6 +37,9 @@ ticks=$(getconf CLK_TCK)
 measure() { # measure NAME PROGRAMS PORT SHARDS OP PID...: a row of what the load and the nodes did
     local name=$1 programs=$2 port=$3 count=$4 op=$5 before after row
     shift 5
+    # Shards are quiesced between their turns, and waking many of them would count as the cost of the operations.
+    ((count <= 10)) || "$programs/raft-kv-benchmark" --endpoints "$(endpoints "$port")" --concurrency "$callers" \
+        --duration 1s --value-size 256 --keys 10000 --ops put --via client >/dev/null 2>>"$work/load.log" || true
     before=$(cpu_ticks "$@")
     row=$("$programs/raft-kv-benchmark" --endpoints "$(endpoints "$port")" --concurrency "$callers" \
         --duration "$duration" --value-size 256 --keys 10000 --ops "$op" --via client 2>>"$work/load.log" |
