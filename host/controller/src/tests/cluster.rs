@@ -98,7 +98,7 @@ impl Group {
 
     /// The record as a node's replica has it.
     fn record_on(&self, node: &str) -> Option<ShardRecord> {
-        Some(self.record.clone().into_record(self.replica_on(node)?))
+        self.replica_on(node).map(|replica| self.record.clone().into_record(replica))
     }
 }
 
@@ -294,7 +294,7 @@ impl Cluster {
         }
         let mut response = OrderResponse::default();
         match kind {
-            Kind::Report(_) => response.report = Some(self.node_report(node)),
+            Kind::Report(_) => response.report = Some(self.node_report(node, self.groups.keys())),
             Kind::Look(look) => response.replica = self.report(GroupId(look.group), node),
             Kind::Change(order) => {
                 let change = ShardChange::decode(&order.change).unwrap();
@@ -421,9 +421,14 @@ impl Cluster {
         })
     }
 
-    fn node_report(&self, node: &str) -> NodeReport {
+    /// A node's report of its replicas among these groups.
+    pub(super) fn node_report<'a>(
+        &self,
+        node: &str,
+        groups: impl Iterator<Item = &'a GroupId>,
+    ) -> NodeReport {
         NodeReport {
-            replicas: self.groups.keys().filter_map(|group| self.report(*group, node)).collect(),
+            replicas: groups.filter_map(|group| self.report(*group, node)).collect(),
             disk_full: self.full.contains(node),
             disk_room_bytes: 1 << 40,
             ..NodeReport::default()

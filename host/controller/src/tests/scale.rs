@@ -5,25 +5,27 @@
 //! fewer slots than the large form has shards.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     mem::take,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use raft_kv_formats::peer::{OrderResponse, order::Kind};
 use raft_kv_topology::{
     ShardDescriptor,
     meta::{
         Change, META_GROUP, META_REPLICAS, Movement, Observe, OperationId, OperationKind, Outcome,
     },
+    node_number,
 };
-use raft_lite::{Epoch, GroupId, MembershipChange};
+use raft_lite::{Epoch, GroupId, MembershipChange, NodeId};
 
 use super::{
     cluster::{Cluster, FIRST_PLUGIN},
     world::World,
 };
-use crate::{Action, BalancerConfig, Call, Controller, Event, Metric, Now, Observation};
+use crate::{Action, Answer, BalancerConfig, Call, Controller, Event, Metric, Now, Observation};
 
 /// The controller reviews the cluster once in each tick.
 const TICK: Duration = Duration::from_millis(250);
@@ -119,9 +121,19 @@ impl Run {
             true => self.reviews.push(began.elapsed()),
             false => self.besides += began.elapsed(),
         }
-        let mut answers = Vec::new();
+        let (mut answers, mut groups) = (Vec::new(), None);
         for action in actions {
             match action {
+                Action::Call(id, call)
+                    if let Call::Order { node, kind: Kind::Report(_) } = *call =>
+                {
+                    let cluster = &self.world.cluster;
+                    let groups = groups.get_or_insert_with(|| groups_by_node(cluster));
+                    let (node, groups) = &groups[&node];
+                    let report = Some(cluster.node_report(node, groups.iter()));
+                    let response = Box::new(OrderResponse { report, ..OrderResponse::default() });
+                    answers.push(Event::Answer(id, Ok(Answer::Response(response))));
+                }
                 Action::Call(id, call) => {
                     let is_told = matches!(*call, Call::TellMeta(_));
                     let queue = if is_told { &mut self.told } else { &mut answers };
@@ -169,6 +181,18 @@ impl Run {
     }
 }
 
+/// Each node's id and groups. Without this list, each report would walk over all groups.
+fn groups_by_node(cluster: &Cluster) -> BTreeMap<NodeId, (String, Vec<GroupId>)> {
+    let nodes = cluster.meta.nodes.keys().map(|id| (node_number(id), (id.clone(), Vec::new())));
+    let mut nodes: BTreeMap<_, _> = nodes.collect();
+    for (id, group) in &cluster.groups {
+        for node in group.record.nodes.keys() {
+            nodes.get_mut(node).unwrap().1.push(*id);
+        }
+    }
+    nodes
+}
+
 /// The leaders' duties, for the groups of running operations only.
 fn announce(cluster: &mut Cluster) {
     let running = cluster.meta.operations.values().filter(|operation| operation.is_running());
@@ -211,8 +235,7 @@ fn lose_a_node(nodes: u64, shards: u64) {
     assert!(rests, "it does not come to rest: {:?}", &run.decisions[replicas..]);
     assert_eq!(run.rest(), 0, "it has begun again");
     let cluster = &run.world.cluster;
-    let counts: BTreeSet<usize> =
-        (0..nodes - 1).map(|place| cluster.meta.replicas_on(&node(place))).collect();
+    let counts: BTreeSet<usize> = cluster.meta.replica_counts().into_values().collect();
     assert!(counts.last().unwrap() - counts.first().unwrap() <= 1, "{counts:?}");
     assert!(cluster.has_kept_voters(3));
     let further = run.brought.len() - replicas;
