@@ -15,7 +15,8 @@ use raft_kv_formats::peer::{OrderResponse, order::Kind};
 use raft_kv_topology::{
     ShardDescriptor,
     meta::{
-        Change, META_GROUP, META_REPLICAS, Movement, Observe, OperationId, OperationKind, Outcome,
+        Change, META_GROUP, META_REPLICAS, Movement, NodeEntry, Observe, OperationId,
+        OperationKind, Outcome,
     },
     node_number,
 };
@@ -225,8 +226,9 @@ fn lose_a_node(nodes: u64, shards: u64) {
     }
     run.world.cluster.dead.insert(lost.clone());
     let waited = run.until(2 * REPLACE_AFTER, |run| !run.decisions.is_empty());
-    // One move begins in each review. The last few take some more ticks.
-    let healed = run.until(TICK * (replicas as u32 + 20), |run| {
+    // Each review begins one move for every five nodes. The last few take some more ticks.
+    let reviews = replicas as u32 / ((nodes as u32 - 1) / 5).max(1);
+    let healed = run.until(TICK * (reviews + 20), |run| {
         run.world.cluster.meta.shards_on(&lost).next().is_none()
     });
     assert_eq!(run.decisions, vec!["gone"; replicas]);
@@ -261,6 +263,32 @@ fn lose_a_node(nodes: u64, shards: u64) {
 #[test]
 fn ten_nodes_with_a_thousand_shards_heal_a_lost_node_and_rest_without_moving_a_replica_twice() {
     lose_a_node(10, 1000);
+}
+
+#[test]
+fn thirty_one_nodes_heal_a_lost_node_with_six_moves_a_review() {
+    lose_a_node(31, 620);
+}
+
+/// The fullest and the emptiest node change with each move and each transfer.
+#[test]
+fn ten_new_nodes_get_their_replicas_within_half_a_minute_and_then_their_leaders() {
+    let mut cluster = even_cluster(20, 300);
+    cluster.meta.nodes.extend((20..30).map(|place| (node(place), NodeEntry::default())));
+    let mut run = Run::new(cluster);
+    run.until(Duration::from_secs(30), |run| run.brought.len() == 300);
+    assert!((0..10).any(|_| run.rest() == 0), "it does not come to rest");
+
+    let cluster = &run.world.cluster;
+    assert_eq!(run.brought.len(), 300);
+    assert_eq!(cluster.meta.replica_counts().into_values().collect::<Vec<_>>(), [30; 30]);
+    let mut led: BTreeMap<String, usize> = BTreeMap::new();
+    for shard in cluster.meta.user_shards() {
+        *led.entry(cluster.leader(shard.group).unwrap()).or_default() += 1;
+    }
+    assert!(led.len() == 30 && led.values().all(|led| (8..=12).contains(led)), "{led:?}");
+    let transfers = run.decisions.len() - 300;
+    assert!(transfers <= 120, "{transfers} transfers for 100 leaders");
 }
 
 #[test]
