@@ -14,6 +14,10 @@ use crate::{
 
 /// Enters a shard's newest record among those of the others; each slot keeps one owner at most.
 pub(crate) fn enter(shards: &mut Table<GroupId, ShardDescriptor>, record: ShardDescriptor) {
+    // Most records change replicas only. Slots that the shard owns already have no other owner.
+    if shards.get(&record.group).is_some_and(|known| known.slots == record.slots) {
+        return shards.insert(record.group, record);
+    }
     let mut slots = record.slots.clone();
     let is_rival = |other: &ShardDescriptor| {
         other.group != record.group && overlap(&other.slots, &record.slots)
