@@ -13,7 +13,7 @@ use raft_kv_topology::{
     },
     node_number,
 };
-use raft_lite::{Epoch, GroupId, ReplicaId};
+use raft_lite::{Epoch, GroupId, NodeId, ReplicaId};
 
 use crate::{
     observed::Observed,
@@ -66,15 +66,21 @@ impl Observed {
                 OperationKind::Activate(Activate { step: ActivateStep::Watch { .. }, .. })
             )
         };
+        let left = replicas_on_sources(copy);
         let waits = running.filter(|operation| !is_watched(operation)).map(|operation| {
-            let mark = self.mark(copy, operation);
+            let mark = self.mark(copy, operation, &left);
             let same = before.get(&operation.id).filter(|(known, _)| *known == mark);
             (operation.id, (mark, same.map_or(now, |(_, at)| *at)))
         });
         self.waits = Waits(waits.collect());
     }
 
-    fn mark(&self, copy: &MetaState, operation: &Operation) -> Mark {
+    fn mark(
+        &self,
+        copy: &MetaState,
+        operation: &Operation,
+        left: &BTreeMap<NodeId, usize>,
+    ) -> Mark {
         let epoch = |group: GroupId| copy.shards.get(&group).map(|shard| shard.epoch);
         let kind = &operation.kind;
         let (attempt, left) = match kind {
@@ -82,7 +88,7 @@ impl Observed {
             OperationKind::Activate(activate) => {
                 (0, activate.switched.values().filter(|switch| switch.index.is_none()).count())
             }
-            _ => (0, kind.source_node().map_or(0, |node| copy.shards_on(node).count())),
+            _ => (0, kind.source_node().map_or(0, |node| left[&node_number(node)])),
         };
         Mark {
             step: kind.step_name(),
@@ -136,6 +142,19 @@ impl Observed {
             format!("nothing has come of it for {minutes} min: {reason}")
         })
     }
+}
+
+/// The number of replicas on the source node of each running operation, in one walk over the shards.
+fn replicas_on_sources(copy: &MetaState) -> BTreeMap<NodeId, usize> {
+    let running = copy.operations.values().filter(|operation| operation.is_running());
+    let sources = running.filter_map(|operation| operation.kind.source_node());
+    let mut counts: BTreeMap<NodeId, usize> = sources.map(|node| (node_number(node), 0)).collect();
+    if !counts.is_empty() {
+        for node in copy.shards.values().flat_map(|shard| shard.nodes.keys()) {
+            counts.entry(*node).and_modify(|count| *count += 1);
+        }
+    }
+    counts
 }
 
 /// The group that an operation is about to give a replica, and the node of that replica.
