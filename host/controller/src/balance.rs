@@ -3,37 +3,38 @@
 //! it does is an operation with a reason, logged and counted.
 //!
 //! Its decisions follow from what was observed and from the time alone; carrying one out
-//! holds up nothing else.
+//! holds up nothing else. A review walks over all shards, so it is skipped while it would come to
+//! the same result as the last one.
 
 mod leaders;
 mod replicas;
+mod review;
 mod sizes;
 #[cfg(test)]
 mod tests;
+mod timers;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     time::{Duration, Instant},
 };
 
 use raft_kv_formats::peer::{TransferOrder, order::Kind};
-use raft_kv_topology::{
-    ShardDescriptor,
-    meta::{Begin, Change, MetaState, MoveRequest, Operation, Origin, Request},
-};
+use raft_kv_topology::meta::{Begin, Change, MetaState, Operation, OperationId, Origin, Request};
 use raft_lite::GroupId;
 
 use crate::{
     budget::Budget,
     call::{Call, FIND_WITHIN},
     context::Context,
-    exchange::{Exchange, Job, Metric, Reply},
+    exchange::{Ask, Exchange, Job, Metric, Reply},
     observed::Observed,
     patience::Patience,
-    placement::Placement,
 };
 
+use review::Review;
 use sizes::Load;
+use timers::{Imbalance, Timers};
 
 /// An operation of which nothing comes for longer than a node may be silent takes up
 /// nobody's place any more.
@@ -77,30 +78,37 @@ impl BalancerConfig {
     }
 }
 
-/// The memory of the balancer between two decisions.
+/// The memory of the balancer between two reviews.
 pub(crate) struct Balancer {
-    config: BalancerConfig,
-    /// Something was seen since a leader was last asked to hand over.
-    may_transfer: bool,
-    /// The time at which each imbalance was first seen.
-    since: BTreeMap<String, Instant>,
+    rules: Rules,
     /// The descriptions of refused requests, and when: they are not repeated at once.
     refused: BTreeMap<String, Instant>,
-    loads: BTreeMap<GroupId, Load>,
-    /// The decision that is being carried out.
-    acting: Option<Decision>,
+    /// The decisions that are being carried out.
+    acting: Vec<Decision>,
+    /// The inputs of the last review, if it decided nothing and no reports have come since.
+    idle_with: Option<Inputs>,
+    /// The time at which the next imbalance will have lasted long enough.
+    due: Option<Instant>,
 }
 
-/// The inputs of a decision.
-struct View<'a> {
-    observed: &'a Observed,
-    copy: &'a MetaState,
-    now: Instant,
-    /// Nodes that are up and are to have replicas.
-    up: Vec<&'a str>,
-    placement: Placement<'a>,
-    /// Shards that nothing is being done to, and that could change, in the order of their groups.
-    shards: Vec<&'a ShardDescriptor>,
+/// The rules' settings and memory. The rules are its methods, in the modules.
+struct Rules {
+    config: BalancerConfig,
+    /// Reports have come since leaders were last found even, or asked to hand over.
+    may_transfer: bool,
+    timers: Timers,
+    loads: BTreeMap<GroupId, Load>,
+}
+
+/// Everything that a review depends on, but for reports and timers. It is cheap: it lists no shards.
+#[derive(PartialEq)]
+struct Inputs {
+    version: u64,
+    /// Whether each node is up, down and connected.
+    nodes: Vec<[bool; 3]>,
+    /// The operations that count towards the budget.
+    counted: Vec<OperationId>,
+    refused: usize,
 }
 
 #[derive(Debug, PartialEq)]
@@ -116,111 +124,113 @@ enum Decision {
 
 impl Balancer {
     pub(crate) fn new(config: BalancerConfig) -> Self {
+        let (timers, loads) = (Timers::default(), BTreeMap::new());
         Balancer {
-            config,
-            may_transfer: false,
-            since: BTreeMap::new(),
+            rules: Rules { config, may_transfer: false, timers, loads },
             refused: BTreeMap::new(),
-            loads: BTreeMap::new(),
-            acting: None,
+            acting: Vec::new(),
+            idle_with: None,
+            due: None,
         }
     }
 
     /// The nodes have reported.
     pub(crate) fn note(&mut self, observed: &Observed, copy: &MetaState, now: Instant) {
-        self.note_loads(observed, copy, now);
-        self.may_transfer = true;
+        self.rules.note_loads(observed, copy, now);
+        self.rules.may_transfer = true;
+        self.idle_with = None;
     }
 
-    /// Carries out the most urgent decision, unless it is busy with the last one.
+    /// Carries out the most urgent decisions, unless it is busy with the last ones.
     pub(crate) fn review(&mut self, cx: &Context, exchange: &mut Exchange) {
         if !cx.newest.state.balancer {
-            self.since.clear();
-        } else if self.acting.is_none() {
-            self.acting = self.decide(&cx.observed, &cx.newest.state, cx.now);
-            if let Some(decision) = &self.acting {
-                carry_out(decision, exchange);
+            self.rules.timers = Timers::default();
+        } else if self.acting.is_empty() {
+            self.acting =
+                self.decide_if_due(&cx.observed, &cx.newest.state, cx.now).unwrap_or_default();
+            let calls: Vec<Call> = self.acting.iter().map(|it| announce(it, exchange)).collect();
+            if !calls.is_empty() {
+                exchange.ask(Job::Balancer, Ask::All(calls, None), cx.now);
             }
         }
     }
 
-    /// Takes the reply to the last decision.
+    /// Takes the reply to the last decisions.
     pub(crate) fn resume(&mut self, reply: Reply, now: Instant) {
-        match (self.acting.take(), reply.one()) {
-            (Some(Decision::Begin(request, ..)), Err(error)) => {
-                tracing::warn!("balancer: it does not begin: {error}");
-                self.refused.insert(request.to_string(), now);
+        for answered in self.acting.drain(..).zip(reply.all()) {
+            match answered {
+                (Decision::Begin(request, ..), Err(error)) => {
+                    tracing::warn!("balancer: it does not begin: {error}");
+                    self.refused.insert(request.to_string(), now);
+                }
+                (Decision::Transfer { shard, .. }, Err(error)) => {
+                    tracing::info!("balancer: {shard} is not handed over: {}", error.cause());
+                }
+                (_, Ok(_)) => {}
             }
-            (Some(Decision::Transfer { shard, .. }), Err(error)) => {
-                tracing::info!("balancer: {shard} is not handed over: {}", error.cause());
-            }
-            _ => {}
         }
     }
 
-    /// The first thing to do, the most urgent first.
-    fn decide(&mut self, observed: &Observed, copy: &MetaState, now: Instant) -> Option<Decision> {
-        let settle = self.config.settle;
-        self.refused.retain(|_, at| now < *at + settle);
-        let stuck_after = self.config.patience().silence;
-        let is_own = |o: &&Operation| {
-            o.is_running() && o.is_automatic() && observed.waits.idle(o.id, now) < stuck_after
-        };
-        let budget = Budget::of(copy.operations.values().filter(is_own), observed, copy, now);
-        let running = copy.operations.values().filter(|operation| operation.is_running());
-        let held: BTreeSet<GroupId> = running.flat_map(|o| o.kind.groups()).collect();
-        let is_free = |shard: &&ShardDescriptor| {
-            shard.may_change() && !held.contains(&shard.group) && observed.is_led(shard, now)
-        };
-        let shards = copy.user_shards().filter(is_free).collect();
-        let (up, placement) = (observed.usable(copy, now), Placement::new(observed, copy, now));
-        let view = View { observed, copy, now, up, placement, shards };
-        let mut wrong = BTreeSet::new();
-        // All of them look each time, so that each knows for how long something has been wrong.
-        let decisions = [
-            self.keep_meta(&view, &mut wrong),
-            self.replace_gone(&view, &mut wrong),
-            self.drop_lost(&view, &mut wrong),
-            self.add_missing(&view, &mut wrong),
-            self.spread_replicas(&view, &mut wrong),
-            self.spread_leaders(&view, &mut wrong),
-            self.split_large(&view),
-            self.merge_small(&view, &mut wrong),
-        ];
-        // An imbalance that has ended counts from zero the next time.
-        self.since.retain(|what, _| wrong.contains(what));
-        let decision = decisions.into_iter().flatten().next()?;
-        let moved = match &decision {
-            Decision::Begin(Request::Move(MoveRequest { shard, .. }), ..) => {
-                copy.shard_named(shard).ok()
-            }
-            _ => None,
-        };
-        let bytes = moved.and_then(|shard| observed.bytes_to_move(shard, now));
-        budget.admits(bytes).then_some(decision)
-    }
-
-    /// Whether something has been wrong for a while; it is noted that it is.
-    fn lasts(
+    /// The decisions of a review; `None` if it is skipped, because nothing has changed and no timer is due.
+    fn decide_if_due(
         &mut self,
-        what: String,
-        wrong: &mut BTreeSet<String>,
-        least: Duration,
+        observed: &Observed,
+        copy: &MetaState,
         now: Instant,
-    ) -> bool {
-        let since = *self.since.entry(what.clone()).or_insert(now);
-        wrong.insert(what);
-        now >= since + least
+    ) -> Option<Vec<Decision>> {
+        let settle = self.rules.config.settle;
+        self.refused.retain(|_, at| now < *at + settle);
+        let state = |node: &String| {
+            [observed.is_up(node, now), observed.is_down(node, now), observed.is_connected(node)]
+        };
+        let inputs = Inputs {
+            version: copy.version,
+            nodes: copy.nodes.keys().map(state).collect(),
+            counted: self.counted(observed, copy, now).map(|operation| operation.id).collect(),
+            refused: self.refused.len(),
+        };
+        if self.idle_with.as_ref() == Some(&inputs) && self.due.is_none_or(|due| now < due) {
+            return None;
+        }
+        let decisions = self.decide(observed, copy, now);
+        self.idle_with = decisions.is_empty().then_some(inputs);
+        Some(decisions)
     }
 
-    /// The decision to begin this, unless it was refused just now.
-    fn begin(&self, request: Request, reason: &'static str, why: String) -> Option<Decision> {
-        let is_refused = self.refused.contains_key(&request.to_string());
-        (!is_refused).then_some(Decision::Begin(request, reason, why))
+    /// The next things to do, the most urgent first.
+    fn decide(&mut self, observed: &Observed, copy: &MetaState, now: Instant) -> Vec<Decision> {
+        let budget = Budget::of(self.counted(observed, copy, now), observed, copy, now);
+        let mut review = Review::new(observed, copy, now, budget, &self.refused);
+        let rules = &mut self.rules;
+        // All of them look each time, so that each knows for how long something has been wrong.
+        rules.keep_meta(&mut review);
+        rules.replace_gone(&mut review);
+        rules.drop_lost(&mut review);
+        rules.add_missing(&mut review);
+        rules.spread_replicas(&mut review);
+        rules.spread_leaders(&mut review);
+        rules.split_large(&mut review);
+        rules.merge_small(&mut review);
+        self.due = rules.timers.end_review();
+        review.decisions
+    }
+
+    /// The operations that count towards the budget: the balancer's own, unless they are stuck.
+    fn counted<'a>(
+        &self,
+        observed: &'a Observed,
+        copy: &'a MetaState,
+        now: Instant,
+    ) -> impl Iterator<Item = &'a Operation> {
+        let stuck_after = self.rules.config.patience().silence;
+        copy.operations.values().filter(move |o| {
+            o.is_running() && o.is_automatic() && observed.waits.idle(o.id, now) < stuck_after
+        })
     }
 }
 
-fn carry_out(decision: &Decision, exchange: &mut Exchange) {
+/// Logs and counts a decision; gives the call that carries it out.
+fn announce(decision: &Decision, exchange: &mut Exchange) -> Call {
     let (call, kind, reason) = match decision {
         Decision::Begin(request, reason, why) => {
             tracing::info!("balancer: {request}, because {why}");
@@ -238,5 +248,5 @@ fn carry_out(decision: &Decision, exchange: &mut Exchange) {
         }
     };
     exchange.record(Metric::Decision { kind, reason });
-    exchange.call(Job::Balancer, call);
+    call
 }

@@ -24,7 +24,7 @@ use crate::{
     reports::Reports,
 };
 
-/// Between two reviews of nodes and operations. The balancer decides once in each.
+/// Between two reviews of nodes and operations. The balancer decides at most once in each.
 const REVIEW_EVERY: Duration = Duration::from_millis(250);
 /// A gap this long between two reviews means that the node itself stood still.
 const STOOD_STILL_FOR: Duration = Duration::from_secs(2);

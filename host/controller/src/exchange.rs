@@ -106,6 +106,11 @@ impl Reply {
     }
 
     /// The answers to [`Ask::All`].
+    pub(crate) fn all(self) -> Vec<Result<Answer, ControlError>> {
+        self.0
+    }
+
+    /// The same, if all its calls are orders.
     pub(crate) fn responses(self) -> impl Iterator<Item = Result<OrderResponse, ControlError>> {
         self.0.into_iter().map(|answer| answer?.into_response())
     }

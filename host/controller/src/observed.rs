@@ -7,8 +7,8 @@ use std::{
 };
 
 use raft_kv_formats::peer::{NodeReport, ReplicaReport};
-use raft_kv_topology::{ShardDescriptor, ShardRecord, SlotRange, meta::MetaState, node_number};
-use raft_lite::{Epoch, GroupId, Index, NodeId, ReplicaId};
+use raft_kv_topology::{ShardDescriptor, ShardRecord, SlotRange, meta::MetaState};
+use raft_lite::{Epoch, GroupId, Index, ReplicaId};
 
 use crate::{patience::Waits, placement::Placement};
 
@@ -208,10 +208,14 @@ impl Observed {
 
     /// Whether a shard has a leader. Nothing can be done to one that has none.
     pub(crate) fn is_led(&self, shard: &ShardDescriptor, now: Instant) -> bool {
-        let leads = |node: &String| {
-            self.replica(node, shard.group, now).is_some_and(|replica| replica.leads)
-        };
-        shard.nodes.values().any(leads)
+        self.leader(shard, now).is_some()
+    }
+
+    /// The node that leads a shard, as far as nodes that are up said.
+    pub(crate) fn leader<'a>(&self, shard: &'a ShardDescriptor, now: Instant) -> Option<&'a str> {
+        let leads =
+            |node: &&str| self.replica(node, shard.group, now).is_some_and(|replica| replica.leads);
+        shard.nodes.values().map(String::as_str).find(leads)
     }
 
     /// The bytes that a node has received, and the index that its replica has applied.
@@ -287,17 +291,6 @@ impl Observed {
         let mut nodes: Vec<(&str, usize)> = able.collect();
         nodes.sort_by_key(|(_, replicas)| *replicas);
         nodes.into_iter().take(most).map(|(node, _)| node.to_owned()).collect()
-    }
-
-    /// The number of the node that leads each shard, as far as nodes that are up said.
-    pub(crate) fn leaders(&self, copy: &MetaState, now: Instant) -> BTreeMap<GroupId, NodeId> {
-        let led = |shard: &ShardDescriptor| {
-            let leads = |node: &&String| {
-                self.replica(node, shard.group, now).is_some_and(|replica| replica.leads)
-            };
-            Some((shard.group, node_number(shard.nodes.values().find(leads)?)))
-        };
-        copy.user_shards().filter_map(led).collect()
     }
 }
 

@@ -5,10 +5,11 @@ use std::{collections::BTreeMap, time::Instant};
 
 use raft_kv_topology::{
     ShardDescriptor,
-    meta::{META_GROUP, MetaState, Operation, Outcome},
+    meta::{META_GROUP, MetaState, Movement, Operation, Outcome},
+    node_number,
 };
 
-use crate::observed::Observed;
+use crate::{budget::Budget, observed::Observed};
 
 /// The nodes that are up and are to have replicas, at one moment.
 pub(crate) struct Placement<'a> {
@@ -63,25 +64,29 @@ impl<'a> Placement<'a> {
     }
 
     /// The node that should get a replica of a shard: one that has room, with the fewest replicas. One
-    /// that could not be given this shard before comes last.
-    pub(crate) fn best_node(&self, shard: &ShardDescriptor) -> Option<&'a str> {
-        let bytes = self.bytes(shard);
+    /// that could not be given this shard before comes last, and one that is busy after those that are not.
+    pub(crate) fn best_node(&self, shard: &ShardDescriptor, budget: &Budget) -> Option<&'a str> {
+        let size = self.observed.bytes_to_move(shard, self.now);
+        let bytes = size.unwrap_or(0);
         let has = |node: &str| shard.nodes.values().any(|on| on == node);
         let able =
             self.nodes.iter().filter(|(node, candidate)| candidate.fits(bytes) && !has(node));
         let best = able.min_by_key(|(node, candidate)| {
             let load = if shard.group == META_GROUP { 0 } else { candidate.replicas };
-            (self.failures(shard, node), load)
+            (self.failures(shard, node), !budget.node_admits(node_number(node), size), load)
         });
         best.map(|(node, _)| *node)
     }
 
     /// Counts a move that meta does not list yet.
-    pub(crate) fn plan(&mut self, shard: &ShardDescriptor, to: &str) {
-        let bytes = self.bytes(shard);
-        if let Some(candidate) = self.nodes.get_mut(to) {
-            candidate.replicas += usize::from(shard.group != META_GROUP);
+    pub(crate) fn plan(&mut self, shard: &ShardDescriptor, movement: &Movement) {
+        let (bytes, replicas) = (self.bytes(shard), usize::from(shard.group != META_GROUP));
+        if let Some(candidate) = movement.to().and_then(|to| self.nodes.get_mut(to)) {
+            candidate.replicas += replicas;
             candidate.room_bytes = candidate.room_bytes.and_then(|room| room.checked_sub(bytes));
+        }
+        if let Some(candidate) = movement.from().and_then(|from| self.nodes.get_mut(from)) {
+            candidate.replicas = candidate.replicas.saturating_sub(replicas);
         }
     }
 }

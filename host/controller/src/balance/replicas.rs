@@ -1,197 +1,187 @@
 //! Each shard has as many replicas as it should, on nodes that are up, and no node has many more than
 //! another.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use raft_kv_topology::{
     ShardDescriptor,
-    meta::{META_GROUP, META_NAME, META_REPLICAS, MoveRequest, Movement, REPLICAS, Request},
+    meta::{META_GROUP, META_REPLICAS, Movement, REPLICAS},
     node_number,
 };
+use raft_lite::NodeId;
 
-use super::{Balancer, Decision, View};
+use super::{Imbalance, Review, Rules};
 
-impl Balancer {
+impl Rules {
     /// The cluster's own group has an odd number of replicas, up to five.
-    pub(super) fn keep_meta(
-        &mut self,
-        view: &View<'_>,
-        wrong: &mut BTreeSet<String>,
-    ) -> Option<Decision> {
-        let meta = view.copy.shards.get(&META_GROUP)?;
-        if view.copy.operation_on(META_GROUP).is_some() {
-            return None;
+    pub(super) fn keep_meta(&mut self, review: &mut Review<'_>) {
+        let Review { copy, now, .. } = *review;
+        let Some(meta) = copy.shards.get(&META_GROUP) else { return };
+        if copy.operation_on(META_GROUP).is_some() {
+            return;
         }
-        let best = view.placement.best_node(meta);
-        if let Some(node) = gone(view, meta) {
-            let what = format!("{META_NAME} on {node}");
-            if self.lasts(what, wrong, self.config.replace_after, view.now) {
-                let why = format!("node {node} is gone");
-                let request =
-                    best.map_or_else(|| remove(META_NAME, node), |to| migrate(META_NAME, node, to));
-                return self.begin(request, "gone", why);
-            }
+        let best = review.best_node(meta);
+        if let Some((number, node)) = gone(review, meta)
+            && self.timers.lasts(Imbalance::MetaGone(number), self.config.replace_after, now)
+        {
+            let movement = best.map_or_else(|| remove(node), |to| migrate(node, to));
+            review.begin_move(meta, movement, "gone", format!("node {node} is gone"));
+            return;
         }
-        let wanted = match view.up.len() {
+        let wanted = match review.up.len() {
             0..=2 => 1,
             3 | 4 => 3,
             _ => META_REPLICAS,
         };
-        let (to, settle) = (best?, self.config.settle / 4);
-        let is_short = meta.membership.voters.len() < wanted;
-        if is_short && self.lasts(format!("{META_NAME} is short"), wrong, settle, view.now) {
+        if let Some(to) = best
+            && meta.membership.voters.len() < wanted
+            && self.timers.lasts(Imbalance::Short(META_GROUP), self.config.settle / 4, now)
+        {
             let why = format!("{wanted} nodes should replicate the cluster's own group");
-            return self.begin(add(META_NAME, to), "short", why);
+            review.begin_move(meta, add(to), "short", why);
         }
-        None
     }
 
-    pub(super) fn replace_gone(
-        &mut self,
-        view: &View<'_>,
-        wrong: &mut BTreeSet<String>,
-    ) -> Option<Decision> {
-        let mut decision = None;
-        for shard in &view.shards {
-            let Some(node) = gone(view, shard) else { continue };
-            let what = format!("{node} is gone");
-            let lasts = self.lasts(what, wrong, self.config.replace_after, view.now);
-            if lasts
-                && decision.is_none()
-                && let Some(to) = view.placement.best_node(shard)
+    pub(super) fn replace_gone(&mut self, review: &mut Review<'_>) {
+        let Review { copy, now, .. } = *review;
+        for shard in copy.user_shards() {
+            if let Some((number, node)) = gone(review, shard)
+                && review.is_free(shard)
+                && self.timers.lasts(Imbalance::Gone(number), self.config.replace_after, now)
+                && review.is_open()
+                && let Some(to) = review.best_node(shard)
             {
                 let why = format!("node {node} has been gone for too long");
-                decision = self.begin(migrate(&shard.name, node, to), "gone", why);
+                review.begin_move(shard, migrate(node, to), "gone", why);
             }
         }
-        decision
     }
 
     /// A replica that its node has lost, or that nobody brings along, goes; another is added then.
     /// Those that are there and do not work are rebuilt (`repair`).
-    pub(super) fn drop_lost(
-        &mut self,
-        view: &View<'_>,
-        wrong: &mut BTreeSet<String>,
-    ) -> Option<Decision> {
-        let meta = view.copy.shards.get(&META_GROUP);
-        let meta = meta.filter(|_| view.copy.operation_on(META_GROUP).is_none());
-        let mut decision = None;
-        for shard in view.shards.iter().copied().chain(meta) {
-            for node in shard.nodes.values() {
-                let Some(why) = is_lost(view, shard, node) else { continue };
-                let replica = shard.membership.replica_on(node_number(node)).unwrap_or_default();
-                let what = format!("replica {replica} of {} on {node} is lost", shard.name);
-                let lasts = self.lasts(what.clone(), wrong, self.config.settle, view.now);
+    pub(super) fn drop_lost(&mut self, review: &mut Review<'_>) {
+        let Review { observed, copy, now, .. } = *review;
+        let meta = copy.shards.get(&META_GROUP);
+        let meta = meta.filter(|_| copy.operation_on(META_GROUP).is_none());
+        for shard in copy.user_shards().chain(meta) {
+            for (number, node) in &shard.nodes {
+                let Some(why) = is_lost(review, shard, *number, node) else { continue };
+                if shard.group != META_GROUP && !review.is_free(shard) {
+                    break;
+                }
+                let replica = shard.membership.replica_on(*number).unwrap_or_default();
+                let what = Imbalance::Lost(shard.group, replica);
+                let lasts = self.timers.lasts(what, self.config.settle, now);
                 // What was seen may be from before this replica came.
-                let since = self.since[&what];
-                let was_seen_since =
-                    view.observed.reported(node, view.now).is_some_and(|at| since < at);
+                let since = self.timers.since(what, now);
+                let was_seen_since = observed.reported(node, now).is_some_and(|at| since < at);
                 let voters = &shard.membership.voters;
                 let is_last = voters.len() <= 1 && voters.contains_key(&replica);
-                if lasts && was_seen_since && !is_last && decision.is_none() {
-                    decision = self.begin(remove(&shard.name, node), "lost", why);
+                if lasts && was_seen_since && !is_last && review.is_open() {
+                    review.begin_move(shard, remove(node), "lost", why);
                 }
             }
         }
-        decision
     }
 
-    pub(super) fn add_missing(
-        &mut self,
-        view: &View<'_>,
-        wrong: &mut BTreeSet<String>,
-    ) -> Option<Decision> {
-        let wanted = REPLICAS.min(view.up.len());
-        let mut decision = None;
-        for shard in &view.shards {
+    pub(super) fn add_missing(&mut self, review: &mut Review<'_>) {
+        let Review { copy, now, .. } = *review;
+        let wanted = REPLICAS.min(review.up.len());
+        for shard in copy.user_shards() {
             let has = shard.membership.voters.len();
-            if has >= wanted {
-                continue;
-            }
-            let what = format!("{} is short", shard.name);
-            if self.lasts(what, wrong, self.config.settle, view.now)
-                && decision.is_none()
-                && let Some(to) = view.placement.best_node(shard)
+            if has < wanted
+                && review.is_free(shard)
+                && self.timers.lasts(Imbalance::Short(shard.group), self.config.settle, now)
+                && review.is_open()
+                && let Some(to) = review.best_node(shard)
             {
                 let why = format!("it has {has} replicas and should have {wanted}");
-                decision = self.begin(add(&shard.name, to), "short", why);
+                review.begin_move(shard, add(to), "short", why);
             }
         }
-        decision
     }
 
-    pub(super) fn spread_replicas(
-        &mut self,
-        view: &View<'_>,
-        wrong: &mut BTreeSet<String>,
-    ) -> Option<Decision> {
-        let placement = &view.placement;
-        let (most, high) = placement.replicas().max_by_key(|(_, load)| *load)?;
-        let fewer = placement.replicas().filter(|(_, low)| low + 2 <= high);
-        let mut targets: Vec<(usize, &str)> = fewer.map(|(node, low)| (low, node)).collect();
-        if targets.is_empty() {
-            return None;
+    /// The fullest node gives a replica to one with at least two fewer, again and again. Each such move
+    /// makes the counts more even, so none gives reason for its reverse.
+    pub(super) fn spread_replicas(&mut self, review: &mut Review<'_>) {
+        let Review { copy, now, .. } = *review;
+        let mut shards: Option<BTreeMap<NodeId, Vec<&ShardDescriptor>>> = None;
+        while let Some((most, high)) = review.placement.replicas().max_by_key(|(_, load)| *load) {
+            let placement = &review.placement;
+            let fewer = placement.replicas().filter(|(_, low)| low + 2 <= high);
+            let mut targets: Vec<(usize, &str)> = fewer.map(|(node, low)| (low, node)).collect();
+            targets.retain(|(_, node)| placement.has_room(node, 0));
+            targets.sort_unstable();
+            let found = targets.into_iter().find_map(|(low, node)| {
+                let shards = shards.get_or_insert_with(|| by_node(copy.user_shards()));
+                let mut on_most = shards.get(&node_number(most))?.iter();
+                Some((*on_most.find(|shard| may_go_to(review, shard, node))?, node, low))
+            });
+            let Some((shard, least, low)) = found else { return };
+            let why = format!("{most} has {high} replicas and {least} has {low}");
+            if !self.timers.lasts(Imbalance::Replicas, self.config.settle, now)
+                || !review.begin_move(shard, migrate(most, least), "replicas", why)
+            {
+                return;
+            }
         }
-        targets.sort_unstable();
-        let on = |shard: &ShardDescriptor, node: &str| shard.nodes.values().any(|on| on == node);
-        let movable = view.shards.iter().filter(|shard| on(shard, most));
-        let movable: Vec<_> = movable.map(|shard| (*shard, placement.bytes(shard))).collect();
-        let (shard, least, low) = targets.into_iter().find_map(|(low, node)| {
-            let (shard, _) = movable.iter().find(|(shard, bytes)| {
-                // Where it failed before it is not tried again without need.
-                !on(shard, node)
-                    && placement.has_room(node, *bytes)
-                    && placement.failures(shard, node) == 0
-            })?;
-            Some((shard, node, low))
-        })?;
-        let what = format!("{most} has more than {least}");
-        if !self.lasts(what, wrong, self.config.settle, view.now) {
-            return None;
-        }
-        let why = format!("{most} has {high} replicas and {least} has {low}");
-        self.begin(migrate(&shard.name, most, least), "replicas", why)
     }
 }
 
-pub(super) fn migrate(shard: &str, from: &str, to: &str) -> Request {
-    let movement = Movement::Migrate { from: from.to_owned(), to: to.to_owned() };
-    Request::Move(MoveRequest { shard: shard.to_owned(), movement })
+fn by_node<'a>(
+    shards: impl Iterator<Item = &'a ShardDescriptor>,
+) -> BTreeMap<NodeId, Vec<&'a ShardDescriptor>> {
+    let mut nodes: BTreeMap<NodeId, Vec<&ShardDescriptor>> = BTreeMap::new();
+    for shard in shards {
+        for node in shard.nodes.keys() {
+            nodes.entry(*node).or_default().push(shard);
+        }
+    }
+    nodes
 }
 
-fn add(shard: &str, to: &str) -> Request {
-    Request::Move(MoveRequest {
-        shard: shard.to_owned(),
-        movement: Movement::Add { to: to.to_owned() },
-    })
+/// Whether a replica of a shard may move to a node for the sake of balance. Where it failed before it is
+/// not tried again without need.
+fn may_go_to(review: &Review<'_>, shard: &ShardDescriptor, node: &str) -> bool {
+    let placement = &review.placement;
+    shard.nodes.values().all(|on| on != node)
+        && !review.is_taken(shard)
+        && review.is_free(shard)
+        && placement.has_room(node, placement.bytes(shard))
+        && placement.failures(shard, node) == 0
 }
 
-fn remove(shard: &str, from: &str) -> Request {
-    Request::Move(MoveRequest {
-        shard: shard.to_owned(),
-        movement: Movement::Remove { from: from.to_owned() },
-    })
+fn migrate(from: &str, to: &str) -> Movement {
+    Movement::Migrate { from: from.to_owned(), to: to.to_owned() }
+}
+
+fn add(to: &str) -> Movement {
+    Movement::Add { to: to.to_owned() }
+}
+
+fn remove(from: &str) -> Movement {
+    Movement::Remove { from: from.to_owned() }
 }
 
 /// A node with a replica of the shard that is down, or does not belong to the cluster any more.
-fn gone<'a>(view: &View<'_>, shard: &'a ShardDescriptor) -> Option<&'a str> {
-    let is_gone = |node: &&String| {
-        !view.copy.nodes.contains_key(*node) || view.observed.is_down(node, view.now)
-    };
-    shard.nodes.values().find(is_gone).map(String::as_str)
+fn gone<'a>(review: &Review<'_>, shard: &'a ShardDescriptor) -> Option<(NodeId, &'a str)> {
+    let gone = shard.nodes.iter().find(|(number, _)| !review.present.contains_key(number));
+    gone.map(|(number, node)| (*number, node.as_str()))
 }
 
 /// Why a node that is up has no replica worth the name, if so.
-fn is_lost(view: &View<'_>, shard: &ShardDescriptor, node: &str) -> Option<String> {
-    view.observed.reported(node, view.now)?;
-    let is_fresh = view.copy.nodes.get(node).is_some_and(|n| n.may_have_lost(shard.group));
-    let number = node_number(node);
-    match view.observed.replica(node, shard.group, view.now) {
-        None if is_fresh => Some(format!("node {node} has lost its replica")),
-        _ if shard.membership.learners.values().any(|on| *on == number) => {
-            Some(format!("the replica on {node} was never completed"))
-        }
-        _ => None,
+fn is_lost(
+    review: &Review<'_>,
+    shard: &ShardDescriptor,
+    number: NodeId,
+    node: &str,
+) -> Option<String> {
+    let Review { observed, now, .. } = *review;
+    let is_fresh = review.present.get(&number)?.may_have_lost(shard.group);
+    if is_fresh && observed.replica(node, shard.group, now).is_none() {
+        return observed.is_up(node, now).then(|| format!("node {node} has lost its replica"));
     }
+    let is_learner = shard.membership.learners.values().any(|on| *on == number);
+    (is_learner && observed.is_up(node, now))
+        .then(|| format!("the replica on {node} was never completed"))
 }

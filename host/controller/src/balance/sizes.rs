@@ -3,7 +3,7 @@
 //! What a node said of a shard before it was split is about another one, and does not count. What
 //! splits a shard is far above what lets it be merged, so that neither undoes the other.
 
-use std::{collections::BTreeSet, time::Instant};
+use std::time::Instant;
 
 use raft_kv_topology::{
     ShardDescriptor, count,
@@ -11,7 +11,7 @@ use raft_kv_topology::{
 };
 use raft_lite::Epoch;
 
-use super::{Balancer, Decision, View};
+use super::{Imbalance, Review, Rules};
 use crate::observed::Observed;
 
 /// A load must last for so many looks.
@@ -34,7 +34,7 @@ pub(super) struct Load {
     looks: u32,
 }
 
-impl Balancer {
+impl Rules {
     pub(super) fn note_loads(&mut self, observed: &Observed, copy: &MetaState, now: Instant) {
         let limit = self.config.split_operations;
         let before = std::mem::take(&mut self.loads);
@@ -48,60 +48,62 @@ impl Balancer {
         self.loads = loads.collect();
     }
 
-    pub(super) fn split_large(&self, view: &View<'_>) -> Option<Decision> {
-        view.shards.iter().filter(|shard| count(&shard.slots) >= 2).find_map(|shard| {
-            let bytes = view.observed.bytes_of(shard, view.now).unwrap_or(0);
+    /// One shard at most is split in a review: the new shard's name has the number of the next group.
+    pub(super) fn split_large(&self, review: &mut Review<'_>) {
+        let Review { observed, copy, now, .. } = *review;
+        for shard in copy.user_shards().filter(|shard| count(&shard.slots) >= 2) {
+            if !review.is_open() {
+                return;
+            }
+            let bytes = observed.bytes_of(shard, now).unwrap_or(0);
             let load = self.loads.get(&shard.group).copied().unwrap_or_default();
             let (reason, why) = if bytes >= self.config.split_bytes {
                 ("size", format!("it has {bytes} bytes"))
             } else if load.epoch == shard.epoch && load.looks >= LOADED_LOOKS {
                 ("load", "it answers many operations".to_owned())
             } else {
-                return None;
+                continue;
             };
             let stem = shard.name.split(CHILD_MARK).next().unwrap_or_default();
             let stem: String = stem.chars().take(STEM_CHARS).collect();
-            let new_shard = format!("{stem}{CHILD_MARK}{}", view.copy.next_group);
+            let new_shard = format!("{stem}{CHILD_MARK}{}", copy.next_group);
             let request = Request::Split(SplitRequest { shard: shard.name.clone(), new_shard });
-            self.begin(request, reason, why)
-        })
+            if review.is_free(shard) && review.begin(&[shard], request, reason, why) {
+                return;
+            }
+        }
     }
 
     /// Shards that the balancer made go back to what they were split off, once both are small.
-    pub(super) fn merge_small(
-        &mut self,
-        view: &View<'_>,
-        wrong: &mut BTreeSet<String>,
-    ) -> Option<Decision> {
-        let mut decision = None;
-        for source in &view.shards {
-            let Some(parent) = view.copy.split_off.get(&source.group) else { continue };
-            let place = view.shards.binary_search_by_key(parent, |shard| shard.group);
-            let target = place.ok().map(|place| view.shards[place]);
-            let Some(target) = target.filter(|target| self.are_small(view, source, target)) else {
-                continue;
-            };
-            let what = format!("{} and {} are small", source.name, target.name);
-            let least = self.config.settle * SMALL_FOR;
-            if self.lasts(what, wrong, least, view.now) && decision.is_none() {
+    pub(super) fn merge_small(&mut self, review: &mut Review<'_>) {
+        let Review { copy, now, .. } = *review;
+        let least = self.config.settle * SMALL_FOR;
+        for (child, parent) in &copy.split_off {
+            if let Some((source, target)) = copy.shards.get(child).zip(copy.shards.get(parent))
+                && self.are_small(review, source, target)
+                && review.is_free(source)
+                && review.is_free(target)
+                && self.timers.lasts(Imbalance::Small(*child, *parent), least, now)
+                && review.is_open()
+            {
                 let sources = vec![source.name.clone()];
                 let request = Request::Merge(MergeRequest { shard: target.name.clone(), sources });
-                decision = self.begin(request, "small", "both shards are small".to_owned());
+                let why = "both shards are small".to_owned();
+                review.begin(&[source, target], request, "small", why);
             }
         }
-        decision
     }
 
     /// Whether two shards are known to be so small and idle that one shard of both would not be
     /// split for long.
     fn are_small(
         &self,
-        view: &View<'_>,
+        review: &Review<'_>,
         source: &ShardDescriptor,
         target: &ShardDescriptor,
     ) -> bool {
-        let bytes = |shard| view.observed.bytes_of(shard, view.now);
-        let rate = |shard| view.observed.rate_of(shard, view.now);
+        let bytes = |shard| review.observed.bytes_of(shard, review.now);
+        let rate = |shard| review.observed.rate_of(shard, review.now);
         let (Some(bytes), Some(rate)) = (
             bytes(source).zip(bytes(target)).map(|(a, b)| a.saturating_add(b)),
             rate(source).zip(rate(target)).map(|(a, b)| a + b),

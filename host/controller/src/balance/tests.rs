@@ -1,17 +1,19 @@
 mod at_once;
+mod skipped;
 
 use raft_kv_formats::peer::{NodeReport, ReplicaReport};
 use raft_kv_topology::{
-    Slot, SlotRange,
+    ShardDescriptor, Slot, SlotRange,
     meta::{
-        META_GROUP, META_NAME, NodeEntry, OperationId, OperationKind, Outcome, RebuildRequest,
-        RebuildShardRequest, RebuildShardStep, RebuildStep, RemoveNodeRequest, SplitRequest,
+        META_GROUP, META_NAME, MoveRequest, Movement, NodeEntry, OperationKind, Outcome,
+        RebuildRequest, RebuildShardRequest, RebuildShardStep, RebuildStep, RemoveNodeRequest,
+        SplitRequest,
     },
     node_number, without,
 };
 use raft_lite::{Epoch, Membership, ReplicaId};
 
-use super::{replicas::migrate, *};
+use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Every node reports so often.
@@ -39,6 +41,11 @@ struct Scene {
 
 fn node(n: u64) -> String {
     format!("node{n}")
+}
+
+fn migrate(shard: &str, from: &str, to: &str) -> Request {
+    let movement = Movement::Migrate { from: from.to_owned(), to: to.to_owned() };
+    Request::Move(MoveRequest { shard: shard.to_owned(), movement })
 }
 
 fn shard(group: u64, nodes: &[u64]) -> ShardDescriptor {
@@ -152,7 +159,7 @@ impl Scene {
     }
 
     fn decide(&mut self) -> Option<Decision> {
-        self.balancer.decide(&self.observed, &self.copy, self.now)
+        self.balancer.decide(&self.observed, &self.copy, self.now).into_iter().next()
     }
 
     /// What is decided first within so many rounds, in words.
@@ -176,7 +183,12 @@ impl Scene {
 
     fn hopeless(&self, operation: OperationId) -> Option<String> {
         let operation = &self.copy.operations[&operation];
-        self.observed.hopeless(&self.copy, operation, self.balancer.config.patience(), self.now)
+        self.observed.hopeless(
+            &self.copy,
+            operation,
+            self.balancer.rules.config.patience(),
+            self.now,
+        )
     }
 
     /// A shard is split as its logs would have it, at the balancer's wish or a user's.
@@ -228,7 +240,7 @@ fn a_node_that_is_gone_is_replaced_everywhere_without_waiting_again() {
     let (name, slots) = (META_NAME.to_owned(), Vec::new());
     let meta = ShardDescriptor { group: META_GROUP, name, slots, ..shard(1, &[1, 2, 3]) };
     scene.copy.shards.insert(META_GROUP, meta);
-    scene.balancer.config.replace_after = 300 * SECOND;
+    scene.balancer.rules.config.replace_after = 300 * SECOND;
     scene.dead = vec![node(3)];
     assert_eq!(scene.first_within(100).as_deref(), Some("migrate meta from node3 to node4"));
     scene.begin(migrate(META_NAME, "node3", "node4"), Origin::Operator);
@@ -379,7 +391,7 @@ fn new_shards_go_to_nodes_that_are_up() {
 #[test]
 fn a_shard_is_split_once_for_one_reason() {
     let mut scene = Scene::new(3, &[&[1, 2, 3]]);
-    scene.balancer.config.split_bytes = 8 * MIB;
+    scene.balancer.rules.config.split_bytes = 8 * MIB;
     scene.sizes = [(1, 10 * MIB)].into();
     // The last that this node says of it is that it is large.
     scene.round();
@@ -397,7 +409,7 @@ fn a_shard_is_split_once_for_one_reason() {
 #[test]
 fn a_busy_shard_is_split_and_stays_so_until_both_are_idle() {
     let mut scene = Scene::new(3, &[&[1, 2, 3]]);
-    scene.balancer.config.split_operations = 60;
+    scene.balancer.rules.config.split_operations = 60;
     scene.load = [(1, 500)].into();
     let decided = scene.first_within(10);
     assert_eq!(decided.as_deref(), Some("split shard_0 into shard_0 and shard_0-part2"));

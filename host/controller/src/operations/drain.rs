@@ -17,7 +17,7 @@ use raft_lite::GroupId;
 
 use crate::{
     attempt::{Asks, Attempt, Next, ask, done, undone, wait},
-    budget::Budget,
+    budget::{Budget, Cost},
     call::Call,
     error::ControlError,
     exchange::Reply,
@@ -132,18 +132,22 @@ impl Observed {
             if !budget.admits(Some(0)) {
                 break;
             }
-            let bytes = self.bytes_to_move(shard, now);
-            match self.drain_of(copy, shard, node, &placement, now) {
-                Ok(_) if !budget.admits(bytes) => break,
-                Ok(movement) => {
-                    budget.add(bytes);
-                    if let Some(to) = movement.to() {
-                        placement.plan(shard, to);
-                    }
-                    requests
-                        .push(Request::Move(MoveRequest { shard: shard.name.clone(), movement }));
+            let to = placement.best_node(shard, &budget);
+            let movement = match self.drain_of(copy, shard, node, to, now) {
+                Ok(movement) => movement,
+                Err(reason) => {
+                    obstacle = Some(reason);
+                    continue;
                 }
-                Err(reason) => obstacle = Some(reason),
+            };
+            let cost = Cost::of_move(self, shard, &movement, now);
+            if !budget.admits(cost.bytes) {
+                break;
+            }
+            if budget.nodes_admit(&cost) {
+                budget.add(&cost);
+                placement.plan(shard, &movement);
+                requests.push(Request::Move(MoveRequest { shard: shard.name.clone(), movement }));
             }
         }
         (requests, obstacle)
@@ -155,14 +159,14 @@ impl Observed {
         copy: &MetaState,
         shard: &ShardDescriptor,
         node: &str,
-        placement: &Placement<'_>,
+        best_node: Option<&str>,
         now: Instant,
     ) -> Result<Movement, String> {
         let name = &shard.name;
         if !self.is_led(shard, now) {
             return Err(format!("{name} has no leader"));
         }
-        if let Some(to) = placement.best_node(shard) {
+        if let Some(to) = best_node {
             return Ok(Movement::Migrate { from: node.to_owned(), to: to.to_owned() });
         }
         // A replica on a node that is down is not worth waiting for.

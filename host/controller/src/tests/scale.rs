@@ -226,12 +226,14 @@ fn lose_a_node(nodes: u64, shards: u64) {
     }
     run.world.cluster.dead.insert(lost.clone());
     let waited = run.until(2 * REPLACE_AFTER, |run| !run.decisions.is_empty());
+    let first_review = run.reviews.len();
     // Each review begins one move for every five nodes. The last few take some more ticks.
     let reviews = replicas as u32 / ((nodes as u32 - 1) / 5).max(1);
     let healed = run.until(TICK * (reviews + 20), |run| {
         run.world.cluster.meta.shards_on(&lost).next().is_none()
     });
     assert_eq!(run.decisions, vec!["gone"; replicas]);
+    let mut healing = run.reviews[first_review..].to_vec();
 
     let rests = (0..nodes).any(|_| run.rest() == 0);
     assert!(rests, "it does not come to rest: {:?}", &run.decisions[replicas..]);
@@ -243,8 +245,8 @@ fn lose_a_node(nodes: u64, shards: u64) {
     let further = run.brought.len() - replicas;
     assert!(further < nodes as usize, "{further} further moves");
 
-    run.reviews.sort();
-    let (median, longest) = (run.reviews[run.reviews.len() / 2], run.reviews.last().unwrap());
+    healing.sort();
+    let (median, longest) = (healing[healing.len() / 2], healing.last().unwrap());
     let busy = run.reviews.iter().sum::<Duration>() + run.besides;
     println!("{nodes} nodes, {shards} shards; the lost node had {replicas} replicas");
     println!("simulated: {waited:.1?} until the first move (replace-after is {REPLACE_AFTER:?})");
@@ -252,10 +254,7 @@ fn lose_a_node(nodes: u64, shards: u64) {
     println!("simulated: {healed:.1?} more to heal, at {rate:.1} decisions a second");
     let transfers = run.decisions.len() - run.brought.len();
     println!("afterwards: {further} moves and {transfers} leader transfers, then none");
-    let rate = 1.0 / median.as_secs_f64();
-    println!(
-        "wall time of a review: median {median:.1?} ({rate:.0} a second), longest {longest:.1?}"
-    );
+    println!("wall time of a review while healing: median {median:.1?}, longest {longest:.1?}");
     let share = 100.0 * busy.div_duration_f64(run.now - began);
     println!("wall time of the controller, reports included: {share:.1} % of the simulated time");
 }

@@ -6,8 +6,8 @@ use raft_kv_topology::{
 };
 use raft_lite::GroupId;
 
-use super::{MIB, SECOND, Scene, node};
-use crate::balance::{Decision, replicas::migrate};
+use super::{MIB, SECOND, Scene, migrate, node};
+use crate::balance::Decision;
 
 /// Twelve shards of this size on the first three nodes. Each node has room for 100 MiB.
 fn twelve_shards(nodes: u64, bytes: u64) -> Scene {
@@ -96,7 +96,7 @@ fn a_shard_of_unknown_size_counts_as_large() {
 #[test]
 fn splits_run_two_at_once_however_small_the_shards_are() {
     let mut scene = twelve_shards(3, MIB);
-    scene.balancer.config.split_bytes = MIB;
+    scene.balancer.rules.config.split_bytes = MIB;
     assert_eq!(begin_all(&mut scene), 2);
 }
 
@@ -110,4 +110,37 @@ fn a_new_node_gets_no_more_than_its_share_while_moves_are_under_way() {
     }
     assert_eq!(begun, 9);
     assert_eq!([1, 2, 3, 4].map(|n| scene.copy.replicas_on(&node(n))), [9; 4]);
+}
+
+/// Thirty-one nodes. `node3` has a replica of each of 120 shards, whose leaders are on this many nodes.
+fn large_cluster(leaders: u64, bytes: u64) -> Scene {
+    let shards: Vec<[u64; 3]> = (0..120).map(|n| [3, 4 + n % leaders, 1]).collect();
+    let mut scene = Scene::new(31, &shards.iter().map(|on| &on[..]).collect::<Vec<_>>());
+    scene.leaders = (0..120).map(|n| (n + 1, node(4 + n % leaders))).collect();
+    scene.sizes = (1..=120).map(|group| (group, bytes)).collect();
+    scene.round();
+    scene
+}
+
+#[test]
+fn thirty_nodes_have_six_times_the_budget_of_five() {
+    for (mib, moves) in [(1, 48), (64, 24)] {
+        assert_eq!(replacements(&mut large_cluster(28, mib * MIB)), moves, "{mib} MiB");
+        assert_eq!(drains(&large_cluster(28, mib * MIB)).len(), moves, "{mib} MiB");
+    }
+}
+
+#[test]
+fn a_node_of_a_large_cluster_sends_no_more_at_once_than_one_of_a_small_cluster() {
+    for (mib, moves) in [(1, 8), (64, 4), (90, 2)] {
+        assert_eq!(replacements(&mut large_cluster(1, mib * MIB)), moves, "{mib} MiB");
+        assert_eq!(drains(&large_cluster(1, mib * MIB)).len(), moves, "{mib} MiB");
+    }
+}
+
+#[test]
+fn a_node_of_a_large_cluster_receives_no_more_at_once_than_one_of_a_small_cluster() {
+    let mut scene = large_cluster(27, MIB);
+    scene.full = (1..=30).map(node).collect();
+    assert_eq!(replacements(&mut scene), 8);
 }
