@@ -135,7 +135,10 @@ impl<'a> Review<'a> {
     }
 
     fn take(&mut self, shards: &[&ShardDescriptor], cost: &Cost, decision: Decision) -> bool {
-        let is_refused = || matches!(&decision, Decision::Begin(request, ..) if self.refused.contains_key(&request.to_string()));
+        let is_refused = || match &decision {
+            Decision::Begin(request, ..) => self.refused.contains_key(&request.to_string()),
+            Decision::Transfer { .. } => false,
+        };
         if !self.is_open() || shards.iter().any(|shard| self.is_taken(shard)) || is_refused() {
             return false;
         }
