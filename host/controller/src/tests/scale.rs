@@ -5,25 +5,28 @@
 //! fewer slots than the large form has shards.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     mem::take,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use raft_kv_formats::peer::{OrderResponse, order::Kind};
 use raft_kv_topology::{
     ShardDescriptor,
     meta::{
-        Change, META_GROUP, META_REPLICAS, Movement, Observe, OperationId, OperationKind, Outcome,
+        Change, META_GROUP, META_REPLICAS, Movement, NodeEntry, Observe, OperationId,
+        OperationKind, Outcome,
     },
+    node_number,
 };
-use raft_lite::{Epoch, GroupId, MembershipChange};
+use raft_lite::{Epoch, GroupId, MembershipChange, NodeId};
 
 use super::{
     cluster::{Cluster, FIRST_PLUGIN},
     world::World,
 };
-use crate::{Action, BalancerConfig, Call, Controller, Event, Metric, Now, Observation};
+use crate::{Action, Answer, BalancerConfig, Call, Controller, Event, Metric, Now, Observation};
 
 /// The controller reviews the cluster once in each tick.
 const TICK: Duration = Duration::from_millis(250);
@@ -119,9 +122,19 @@ impl Run {
             true => self.reviews.push(began.elapsed()),
             false => self.besides += began.elapsed(),
         }
-        let mut answers = Vec::new();
+        let (mut answers, mut groups) = (Vec::new(), None);
         for action in actions {
             match action {
+                Action::Call(id, call)
+                    if let Call::Order { node, kind: Kind::Report(_) } = *call =>
+                {
+                    let cluster = &self.world.cluster;
+                    let groups = groups.get_or_insert_with(|| groups_by_node(cluster));
+                    let (node, groups) = &groups[&node];
+                    let report = Some(cluster.node_report(node, groups.iter()));
+                    let response = Box::new(OrderResponse { report, ..OrderResponse::default() });
+                    answers.push(Event::Answer(id, Ok(Answer::Response(response))));
+                }
                 Action::Call(id, call) => {
                     let is_told = matches!(*call, Call::TellMeta(_));
                     let queue = if is_told { &mut self.told } else { &mut answers };
@@ -169,6 +182,18 @@ impl Run {
     }
 }
 
+/// Each node's id and groups. Without this list, each report would walk over all groups.
+fn groups_by_node(cluster: &Cluster) -> BTreeMap<NodeId, (String, Vec<GroupId>)> {
+    let nodes = cluster.meta.nodes.keys().map(|id| (node_number(id), (id.clone(), Vec::new())));
+    let mut nodes: BTreeMap<_, _> = nodes.collect();
+    for (id, group) in &cluster.groups {
+        for node in group.record.nodes.keys() {
+            nodes.get_mut(node).unwrap().1.push(*id);
+        }
+    }
+    nodes
+}
+
 /// The leaders' duties, for the groups of running operations only.
 fn announce(cluster: &mut Cluster) {
     let running = cluster.meta.operations.values().filter(|operation| operation.is_running());
@@ -201,25 +226,27 @@ fn lose_a_node(nodes: u64, shards: u64) {
     }
     run.world.cluster.dead.insert(lost.clone());
     let waited = run.until(2 * REPLACE_AFTER, |run| !run.decisions.is_empty());
-    // One move begins in each review. The last few take some more ticks.
-    let healed = run.until(TICK * (replicas as u32 + 20), |run| {
+    let first_review = run.reviews.len();
+    // Each review begins one move for every five nodes. The last few take some more ticks.
+    let reviews = replicas as u32 / ((nodes as u32 - 1) / 5).max(1);
+    let healed = run.until(TICK * (reviews + 20), |run| {
         run.world.cluster.meta.shards_on(&lost).next().is_none()
     });
     assert_eq!(run.decisions, vec!["gone"; replicas]);
+    let mut healing = run.reviews[first_review..].to_vec();
 
     let rests = (0..nodes).any(|_| run.rest() == 0);
     assert!(rests, "it does not come to rest: {:?}", &run.decisions[replicas..]);
     assert_eq!(run.rest(), 0, "it has begun again");
     let cluster = &run.world.cluster;
-    let counts: BTreeSet<usize> =
-        (0..nodes - 1).map(|place| cluster.meta.replicas_on(&node(place))).collect();
+    let counts: BTreeSet<usize> = cluster.meta.replica_counts().into_values().collect();
     assert!(counts.last().unwrap() - counts.first().unwrap() <= 1, "{counts:?}");
     assert!(cluster.has_kept_voters(3));
     let further = run.brought.len() - replicas;
     assert!(further < nodes as usize, "{further} further moves");
 
-    run.reviews.sort();
-    let (median, longest) = (run.reviews[run.reviews.len() / 2], run.reviews.last().unwrap());
+    healing.sort();
+    let (median, longest) = (healing[healing.len() / 2], healing.last().unwrap());
     let busy = run.reviews.iter().sum::<Duration>() + run.besides;
     println!("{nodes} nodes, {shards} shards; the lost node had {replicas} replicas");
     println!("simulated: {waited:.1?} until the first move (replace-after is {REPLACE_AFTER:?})");
@@ -227,10 +254,7 @@ fn lose_a_node(nodes: u64, shards: u64) {
     println!("simulated: {healed:.1?} more to heal, at {rate:.1} decisions a second");
     let transfers = run.decisions.len() - run.brought.len();
     println!("afterwards: {further} moves and {transfers} leader transfers, then none");
-    let rate = 1.0 / median.as_secs_f64();
-    println!(
-        "wall time of a review: median {median:.1?} ({rate:.0} a second), longest {longest:.1?}"
-    );
+    println!("wall time of a review while healing: median {median:.1?}, longest {longest:.1?}");
     let share = 100.0 * busy.div_duration_f64(run.now - began);
     println!("wall time of the controller, reports included: {share:.1} % of the simulated time");
 }
@@ -238,6 +262,32 @@ fn lose_a_node(nodes: u64, shards: u64) {
 #[test]
 fn ten_nodes_with_a_thousand_shards_heal_a_lost_node_and_rest_without_moving_a_replica_twice() {
     lose_a_node(10, 1000);
+}
+
+#[test]
+fn thirty_one_nodes_heal_a_lost_node_with_six_moves_a_review() {
+    lose_a_node(31, 620);
+}
+
+/// The fullest and the emptiest node change with each move and each transfer.
+#[test]
+fn ten_new_nodes_get_their_replicas_within_half_a_minute_and_then_their_leaders() {
+    let mut cluster = even_cluster(20, 300);
+    cluster.meta.nodes.extend((20..30).map(|place| (node(place), NodeEntry::default())));
+    let mut run = Run::new(cluster);
+    run.until(Duration::from_secs(30), |run| run.brought.len() == 300);
+    assert!((0..10).any(|_| run.rest() == 0), "it does not come to rest");
+
+    let cluster = &run.world.cluster;
+    assert_eq!(run.brought.len(), 300);
+    assert_eq!(cluster.meta.replica_counts().into_values().collect::<Vec<_>>(), [30; 30]);
+    let mut led: BTreeMap<String, usize> = BTreeMap::new();
+    for shard in cluster.meta.user_shards() {
+        *led.entry(cluster.leader(shard.group).unwrap()).or_default() += 1;
+    }
+    assert!(led.len() == 30 && led.values().all(|led| (8..=12).contains(led)), "{led:?}");
+    let transfers = run.decisions.len() - 300;
+    assert!(transfers <= 120, "{transfers} transfers for 100 leaders");
 }
 
 #[test]
