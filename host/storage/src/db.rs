@@ -19,6 +19,11 @@ use super::{
 /// The least size of a shard of the block cache. A block that exceeds its shard is never cached, and the
 /// small rows in the block of a large value would pay for decompressing it at every read.
 const CACHE_SHARD_BYTES: usize = 16 << 20;
+/// Writes are slowed down once all but one wait to be flushed: after a burst of 96 MiB by default.
+const MOST_MEMTABLES: i32 = 7;
+/// The largest size of the level below level 0. Each compaction of level 0 rewrites it, so it is
+/// only twice as large as the four files of default size that start one.
+const BASE_LEVEL_BYTES: u64 = 128 << 20;
 /// Files that RocksDB keeps open at most.
 const MOST_OPEN_FILES: u64 = 1024;
 
@@ -67,7 +72,8 @@ impl StorageError {
 /// Settings of the database.
 #[derive(Clone, Copy, Debug)]
 pub struct StorageOptions {
-    /// Size of one memtable; a structural entry waits for it to be flushed.
+    /// Size of one memtable; a structural entry waits for it to be flushed. Every write searches
+    /// its skip list, so a large one costs cache misses; a small one costs compactions.
     pub memtable_bytes: usize,
     /// Size of the cache of uncompressed blocks.
     pub block_cache_bytes: usize,
@@ -75,7 +81,7 @@ pub struct StorageOptions {
 
 impl Default for StorageOptions {
     fn default() -> Self {
-        StorageOptions { memtable_bytes: 32 << 20, block_cache_bytes: 256 << 20 }
+        StorageOptions { memtable_bytes: 16 << 20, block_cache_bytes: 256 << 20 }
     }
 }
 
@@ -410,7 +416,8 @@ fn database_options(settings: StorageOptions) -> Options {
     options.set_block_based_table_factory(&table);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_write_buffer_size(settings.memtable_bytes);
-    options.set_max_write_buffer_number(4);
+    options.set_max_write_buffer_number(MOST_MEMTABLES);
+    options.set_max_bytes_for_level_base(BASE_LEVEL_BYTES);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_max_background_jobs(2);
     options.set_bytes_per_sync(1 << 20);

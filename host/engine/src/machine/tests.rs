@@ -34,7 +34,9 @@ struct Fixture {
 }
 
 fn open(folder: &Path) -> (Arc<Machine>, Arc<PluginStore>) {
-    let storage = Storage::open(&folder.join("state"), StorageOptions::default()).unwrap();
+    // The longest run of tombstones fits: a compaction would drop those that delete nothing.
+    let options = StorageOptions { memtable_bytes: 32 << 20, ..StorageOptions::default() };
+    let storage = Storage::open(&folder.join("state"), options).unwrap();
     let plugins =
         PluginStore::open(folder.join("plugins"), THREADS.executors(), Compiler::Here).unwrap();
     let plugins = Arc::new(plugins);
