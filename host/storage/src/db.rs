@@ -417,6 +417,10 @@ fn database_options(settings: StorageOptions) -> Options {
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_write_buffer_size(settings.memtable_bytes);
     options.set_max_write_buffer_number(MOST_MEMTABLES);
+    // A read of a key that is not in a memtable does not search it. Without a prefix extractor, the
+    // ratio is that of the filter of whole keys.
+    options.set_memtable_whole_key_filtering(true);
+    options.set_memtable_prefix_bloom_ratio(0.01);
     options.set_max_bytes_for_level_base(BASE_LEVEL_BYTES);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_max_background_jobs(2);

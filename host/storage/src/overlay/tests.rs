@@ -344,3 +344,21 @@ fn a_batch_walks_a_run_of_tombstones_once_however_many_scans_cross_it() {
         assert!((walk / 2..2 * walk).contains(&steps), "{steps} steps, {walk} for one walk");
     }
 }
+
+#[test]
+fn a_get_passes_a_memtable_without_its_key_but_sees_the_ranges_deleted_there() {
+    let mut fixture = fixture();
+    fixture.seal_all([1], Some(b"flushed".as_slice()));
+    fixture.write();
+    fixture.storage.flush().unwrap();
+    fixture.seal_all([2], Some(b"new".as_slice()));
+    fixture.write();
+    set_perf_stats(PerfStatsLevel::EnableCount);
+    let mut counters = PerfContext::default();
+    counters.reset();
+    assert_eq!(fixture.get(&[0, 1]), Some(b"flushed".to_vec()));
+    assert_eq!(fixture.get(&[0, 2]), Some(b"new".to_vec()));
+    assert_eq!(counters.metric(PerfMetric::BloomMemtableMissCount), 1);
+    fixture.storage.wipe(&[SlotRange { start: Slot(1), end: Slot(2) }]).unwrap();
+    assert_eq!((fixture.get(&[0, 1]), fixture.get(&[0, 2])), (None, None));
+}
