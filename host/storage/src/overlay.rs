@@ -140,7 +140,10 @@ impl Overlay {
     /// A command begins in `slot`.
     #[inline]
     pub fn begin(&mut self, slot: Slot) {
-        self.command.clear();
+        // `seal` leaves the layer empty, with a node that `clear` would free.
+        if !self.command.is_empty() {
+            self.command.clear();
+        }
         self.scans.clear();
         self.slot = slot;
     }

@@ -42,6 +42,8 @@ const KEPT_IN_ANY_CASE: usize = 1 << 10;
 /// Bytes of rows and of earlier answers that the commands of one log entry may touch; the rest of the
 /// entry is rejected.
 pub(super) const MAX_ENTRY_BYTES: usize = 16 << 20;
+/// Holds an encoded row with a few outcomes.
+const ROW_BUFFER_BYTES: usize = 256;
 
 /// What all shards of the process keep in memory.
 static IN_MEMORY: AtomicUsize = AtomicUsize::new(0);
@@ -195,6 +197,7 @@ impl BatchRows {
     /// Puts the calls' outcomes, by their places, into the rows and adds those to
     /// `writes`. A call that was rejected after all leaves nothing.
     pub(super) fn finish(&mut self, outcomes: &[CommandOutcome], writes: &mut WriteSet) {
+        let mut encoded = Vec::new();
         let changed = self.rows.iter_mut().filter(|(_, row)| row.changed);
         for (key, BatchRow { row, gone, .. }) in changed {
             for sequence in gone.drain(..) {
@@ -206,7 +209,10 @@ impl BatchRows {
             if *row == Row::default() {
                 writes.delete_session(*key);
             } else {
-                writes.put_session(*key, &row.encode_to_vec());
+                encoded.clear();
+                encoded.reserve(ROW_BUFFER_BYTES);
+                row.encode(&mut encoded).expect("a vector grows as needed");
+                writes.put_session(*key, &encoded);
             }
         }
     }
