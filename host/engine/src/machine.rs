@@ -33,6 +33,7 @@ mod compiler;
 mod counters;
 mod executors;
 mod fences;
+mod inline_readers;
 mod meter;
 mod plugin_storage;
 mod plugins;
@@ -72,6 +73,7 @@ use checkpoints::Checkpoints;
 pub use compiler::{COMPILE, CompileError, CompileLimits, Compiler, compile_in_this_process};
 use executors::ExecutorPool;
 use fences::Differed;
+use inline_readers::InlineReaders;
 pub use meter::{PluginCounts, PluginMeter};
 pub use plugin_storage::OverlayStorage;
 pub use plugins::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id};
@@ -230,7 +232,7 @@ pub struct Machine {
     appliers: ExecutorPool,
     applying: Applying,
     /// For queries on the threads that receive them.
-    inline_readers: ExecutorPool,
+    inline_readers: InlineReaders,
     /// For queries that take long, on threads of their own.
     long_readers: ExecutorPool,
     /// Time in scans after which such a query may open no further one.
@@ -277,7 +279,7 @@ impl Machine {
             fresh_from,
             appliers: pool(2 * threads.appliers + 1),
             applying: Applying::default(),
-            inline_readers: pool(threads.servers),
+            inline_readers: InlineReaders::new(plugins.engine().clone(), threads.servers),
             long_readers: pool(threads.servers),
             scan_time: MAX_SCAN_TIME,
             plugins,

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     storage::{ApplyState, Overlay, OwnedSnapshot, ReadView, ScanBounds, Slot, StorageError},
-    wasm::{Call, HostError, PluginResult, QueryResult, Seed},
+    wasm::{Call, Executor, HostError, PluginResult, QueryResult, Seed},
 };
 
 /// Fuel that a query may use on the thread that received it: about a
@@ -192,12 +192,9 @@ impl ShardReader {
         };
         let mut calls = Vec::with_capacity(queries.len());
         calls.extend(queries.iter().filter(|query| owned(query)).map(call));
-        let (readers, fuel, view) = match &self.view {
-            ReadView::Snapshot(snapshot) if inline => {
-                let view = ReadView::Hasty(Arc::clone(snapshot));
-                (&self.machine.inline_readers, Some(INLINE_FUEL), view)
-            }
-            view => (&self.machine.long_readers, None, view.clone()),
+        let view = match &self.view {
+            ReadView::Snapshot(snapshot) if inline => ReadView::Hasty(Arc::clone(snapshot)),
+            view => view.clone(),
         };
         let scan_time = self.machine.scan_time;
         let scan_times = match inline {
@@ -209,7 +206,12 @@ impl ShardReader {
         let ShardPlugin { module, limits, meter, .. } =
             self.shard.plugin.as_ref().ok_or(no_plugin)?;
         let started = Instant::now();
-        let outcome = readers.run(|executor| executor.query(module, limits, fuel, calls, storage));
+        let fuel = inline.then_some(INLINE_FUEL);
+        let run = |executor: &mut Executor| executor.query(module, limits, fuel, calls, storage);
+        let outcome = match inline {
+            true => self.machine.inline_readers.run(|reader| run(&mut reader.executor)),
+            false => self.machine.long_readers.run(run),
+        };
         if outcome.as_ref().is_err_and(is_incomplete) {
             if !inline {
                 return Err(QueryError::ScanTime);

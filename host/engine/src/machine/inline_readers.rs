@@ -1,0 +1,64 @@
+//! The executors of queries that run on the threads that receive them.
+//!
+//! There is one for each such thread, each behind a lock of its own. A thread returns to the one that it
+//! used last, so the threads soon share no lock, and an instance's memory stays in one core's cache.
+
+use std::cell::Cell;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::wasm::{Executor, HostError, PluginEngine, Reuse};
+
+thread_local! {
+    /// The place that this thread used last. Only a hint: all machines of a process share it.
+    static LAST_PLACE: Cell<usize> = const { Cell::new(0) };
+}
+
+/// What a thread keeps from one query to the next.
+pub(super) struct InlineReader {
+    pub(super) executor: Executor,
+}
+
+/// Aligned, so that no two share a cache line.
+#[derive(Default)]
+#[repr(align(128))]
+struct Place(Mutex<Option<InlineReader>>);
+
+pub(super) struct InlineReaders {
+    engine: PluginEngine,
+    places: Vec<Place>,
+}
+
+impl InlineReaders {
+    /// Executors for so many threads, made as needed.
+    pub(super) fn new(engine: PluginEngine, threads: usize) -> Self {
+        InlineReaders { engine, places: (0..threads.max(1)).map(|_| Place::default()).collect() }
+    }
+
+    /// Runs `work` with a reader. One that is in use when `work` panics is not used again.
+    pub(super) fn run<T>(
+        &self,
+        work: impl FnOnce(&mut InlineReader) -> Result<T, HostError>,
+    ) -> Result<T, HostError> {
+        let mut place = self.lock_place();
+        let mut reader = match place.take() {
+            Some(reader) => reader,
+            None => InlineReader { executor: Executor::new(&self.engine, Reuse::Keep)? },
+        };
+        let result = work(&mut reader);
+        *place = Some(reader);
+        result
+    }
+
+    /// A free place. If there is none, the wait is as short as an inline query.
+    fn lock_place(&self) -> MutexGuard<'_, Option<InlineReader>> {
+        let last = LAST_PLACE.get().min(self.places.len() - 1);
+        for number in (last..self.places.len()).chain(0..last) {
+            if let Some(place) = self.places[number].0.try_lock() {
+                LAST_PLACE.set(number);
+                return place;
+            }
+        }
+        self.places[last].0.lock()
+    }
+}
