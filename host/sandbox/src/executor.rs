@@ -2,6 +2,8 @@
 //!
 //! The [crate's documentation](crate) argues why results cannot depend on the batching.
 
+use std::mem;
+
 use super::engine::{PluginEngine, Seat};
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult};
 use super::instance::{Ended, Instance, Visit};
@@ -56,6 +58,18 @@ pub struct QueryOutcome {
     pub storage: Box<dyn PluginStorage>,
 }
 
+/// What a single query came to.
+pub struct SingleOutcome {
+    /// Its result.
+    pub result: QueryResult,
+    /// Bytes of the result.
+    pub output_bytes: usize,
+    /// Whether it asked for its context, which tells it the time.
+    pub asked_context: bool,
+    /// The storage as it was given.
+    pub storage: Box<dyn PluginStorage>,
+}
+
 /// Whether instances are used for more than one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reuse {
@@ -72,6 +86,8 @@ pub struct Executor {
     reuse: Reuse,
     /// Least recently used first. No instance in here ever trapped.
     kept: Vec<(ModuleHash, Instance)>,
+    /// Empty lists for a single query, kept for their allocations.
+    spare: (Vec<Call>, Vec<PluginResult>),
 }
 
 impl Executor {
@@ -80,7 +96,8 @@ impl Executor {
     /// # Errors
     /// If there are already as many as `engine` was made for.
     pub fn new(engine: &PluginEngine, reuse: Reuse) -> Result<Executor, HostError> {
-        Ok(Executor { _seat: engine.take_seat()?, reuse, kept: Vec::new() })
+        let spare = (Vec::new(), Vec::new());
+        Ok(Executor { _seat: engine.take_seat()?, reuse, kept: Vec::new(), spare })
     }
 
     /// Runs commands in order. Each sees the writes of those before it. Which commands of a log entry
@@ -132,6 +149,34 @@ impl Executor {
         }
         let Job { output_bytes, asked_context, storage, .. } = job;
         Ok(QueryOutcome { results, output_bytes, asked_context, storage })
+    }
+
+    /// [`query`](Self::query) for a single call. It allocates nothing but the response.
+    ///
+    /// # Errors
+    /// If this node failed.
+    pub fn query_one(
+        &mut self,
+        module: &PluginModule,
+        limits: &Limits,
+        inline_fuel: Option<u64>,
+        call: Call,
+        storage: Box<dyn PluginStorage>,
+    ) -> Result<SingleOutcome, HostError> {
+        let (mut calls, results) = mem::take(&mut self.spare);
+        calls.push(call);
+        let mut job = Job::with_results(Entry::Query, calls, results, storage);
+        let mut budget = Budget::inline(limits, inline_fuel);
+        self.run(module, &mut budget, &mut job)?;
+        let Job { mut calls, mut results, output_bytes, asked_context, storage, .. } = job;
+        let result = results.pop().expect("a job ends no earlier than with its first call");
+        calls.clear();
+        self.spare = (calls, results);
+        let result = match budget.exceeded {
+            Some(_) => QueryResult::OverBudget,
+            None => QueryResult::Done(result),
+        };
+        Ok(SingleOutcome { result, output_bytes, asked_context, storage })
     }
 
     /// Carries one slot's state over from another version: all of it or, on failure, nothing. It

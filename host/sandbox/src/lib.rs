@@ -91,7 +91,7 @@ pub use check::{
 };
 pub use engine::PluginEngine;
 pub use error::{FailureKind, HostError, ModuleError, PluginFailure, PluginResult, StorageError};
-pub use executor::{BatchOutcome, Executor, QueryOutcome, QueryResult, Reuse};
+pub use executor::{BatchOutcome, Executor, QueryOutcome, QueryResult, Reuse, SingleOutcome};
 pub use idle::idle_module;
 pub use limits::{
     Limits, MAX_ENTRY_COST, MAX_LOG_LINES_PER_SECOND, MAX_MESSAGE_BYTES, MAX_OUTPUT_BYTES,

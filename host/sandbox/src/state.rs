@@ -100,11 +100,22 @@ pub(super) struct Job {
 
 impl Job {
     pub(super) fn new(entry: Entry, calls: Vec<Call>, storage: Box<dyn PluginStorage>) -> Job {
+        let results = Vec::with_capacity(calls.len());
+        Job::with_results(entry, calls, results, storage)
+    }
+
+    /// The same, with an empty list whose allocation takes the results.
+    pub(super) fn with_results(
+        entry: Entry,
+        calls: Vec<Call>,
+        results: Vec<PluginResult>,
+        storage: Box<dyn PluginStorage>,
+    ) -> Job {
         Job {
             entry,
             end: calls.len(),
             until: calls.len(),
-            results: Vec::with_capacity(calls.len()),
+            results,
             calls,
             asked_context: false,
             storage,
