@@ -33,4 +33,4 @@ pub use raft_kv_topology::{
     normalized, overlap, slot_of, split_at, without,
 };
 pub use transfer::{Arrival, ExportedFile};
-pub use view::{OwnedIterator, OwnedSnapshot, ReadView};
+pub use view::{LazySnapshot, OwnedIterator, OwnedSnapshot, ReadView};

@@ -6,9 +6,9 @@
 
 use std::{mem, sync::Arc};
 
-use raft_kv_topology::{ApplyState, ShardRecord};
+use raft_kv_topology::{ApplyState, ShardRecord, Slot};
 use raft_lite::GroupId;
-use rocksdb::{DBRawIterator, ReadOptions, Snapshot};
+use rocksdb::{DBPinnableSlice, DBRawIterator, ReadOptions, Snapshot};
 
 use super::{
     db::{Storage, StorageError, stop_counting},
@@ -59,13 +59,89 @@ impl OwnedSnapshot {
     /// A group's replica as it was on record.
     pub fn record(&self, group: GroupId) -> Result<Option<ShardRecord>, StorageError> {
         let found = self.storage.db.get_pinned_opt(keys::record_key(group), &self.options)?;
-        let decode = |bytes: rocksdb::DBPinnableSlice<'_>| ShardRecord::decode(&bytes);
+        let decode = |bytes: DBPinnableSlice<'_>| ShardRecord::decode(&bytes);
         found.map(decode).transpose().map_err(|reason| StorageError::Damaged { group, reason })
     }
 
     /// The database below.
     pub(super) fn storage(&self) -> &Storage {
         &self.storage
+    }
+}
+
+/// A snapshot that is taken only when a second key is read. One key is read atomically without it, and
+/// taking and releasing a snapshot both lock the database's mutex.
+pub struct LazySnapshot {
+    // Declared before `storage`, so dropped before it.
+    first: Option<FirstRead>,
+    /// The stored key of `first`, kept for its allocation.
+    key: Vec<u8>,
+    options: ReadOptions,
+    storage: Arc<Storage>,
+}
+
+struct FirstRead {
+    value: Option<DBPinnableSlice<'static>>,
+    /// The database's sequence number before the read.
+    sequence: u64,
+}
+
+impl LazySnapshot {
+    /// Nothing is read yet.
+    pub fn new(storage: Arc<Storage>) -> Self {
+        LazySnapshot { first: None, key: Vec::new(), options: ReadOptions::default(), storage }
+    }
+
+    /// Calls `read` with the value of a plugin's key, which is the same each time. Returns false instead
+    /// if another key was read before: that requires [`take`](Self::take).
+    pub fn try_get(
+        &mut self,
+        slot: Slot,
+        key: &[u8],
+        read: impl FnOnce(Option<&[u8]>),
+    ) -> Result<bool, StorageError> {
+        let prefix = keys::data_prefix(slot);
+        if let Some(first) = &self.first {
+            let is_same = self.key.strip_prefix(prefix.as_slice()) == Some(key);
+            if is_same {
+                read(first.value.as_deref());
+            }
+            return Ok(is_same);
+        }
+        self.key.clear();
+        self.key.extend_from_slice(&prefix);
+        self.key.extend_from_slice(key);
+        stop_counting();
+        let sequence = self.storage.db.latest_sequence_number();
+        let value = self.storage.db.get_pinned_opt(&self.key, &self.options)?;
+        read(value.as_deref());
+        // SAFETY: the value borrows the database within `storage`, which lives behind an
+        // `Arc` that `self` holds for as long as the value.
+        let value = unsafe {
+            mem::transmute::<Option<DBPinnableSlice<'_>>, Option<DBPinnableSlice<'static>>>(value)
+        };
+        self.first = Some(FirstRead { value, sequence });
+        Ok(true)
+    }
+
+    /// The state now, or none if the key that was read has another value in it.
+    pub fn take(&self) -> Result<Option<OwnedSnapshot>, StorageError> {
+        let snapshot = OwnedSnapshot::new(Arc::clone(&self.storage));
+        let db = &self.storage.db;
+        if let Some(first) = &self.first
+            && first.sequence != db.latest_sequence_number()
+        {
+            let now = db.get_pinned_opt(&self.key, &snapshot.options)?;
+            if now.as_deref() != first.value.as_deref() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(snapshot))
+    }
+
+    /// Forgets the key that was read, and releases its value.
+    pub fn reset(&mut self) {
+        self.first = None;
     }
 }
 
