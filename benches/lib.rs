@@ -8,7 +8,10 @@ mod replicas;
 use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
-use raft_kv_engine::{Compiler, DEFAULT_PLUGIN, Machine, PluginStore, Threads};
+use raft_kv_engine::{
+    Compiler, DEFAULT_PLUGIN, Freshness, LatestRead, Machine, PluginStore, Query, QueryReply,
+    Threads,
+};
 use raft_kv_plugin_kv::protocol::{Command as KvCommand, Put, Query as KvQuery, Scan};
 use raft_kv_storage::{
     ReplicaState, ShardDescriptor, ShardRecord, Slot, SlotRange, SnapshotFolders, Storage,
@@ -45,6 +48,17 @@ impl Fixture {
     /// One without the shard.
     pub fn empty() -> Self {
         Fixture::with_shard(false)
+    }
+
+    /// Answers a query as the node does one that comes alone.
+    pub fn query(&self, slot: Slot, request: Bytes) -> Bytes {
+        let query = Query { slot, request, key: None };
+        let read =
+            LatestRead::run(&self.machine, GROUP, Freshness::Latest, query).expect("it runs");
+        match read.and_then(LatestRead::verify).expect("the shard does not change").reply {
+            QueryReply::Done(Ok(response)) => response,
+            other => panic!("the query was not answered: {other:?}"),
+        }
     }
 
     fn with_shard(has_shard: bool) -> Self {

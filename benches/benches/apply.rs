@@ -3,8 +3,7 @@
 use std::hint::black_box;
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use raft_kv_benches::{Fixture, GROUP, NativeMachine, PutLog, apply, get_request};
-use raft_kv_engine::{Freshness, Query};
+use raft_kv_benches::{Fixture, NativeMachine, PutLog, apply, get_request};
 use raft_lite::StateMachine;
 
 // The node's allocator.
@@ -49,10 +48,7 @@ fn gets(criterion: &mut Criterion) {
     group.bench_function("plugin", |bencher| {
         bencher.iter(|| {
             let (slot, request) = get_request(&log.next_key());
-            let reader =
-                plugin.machine.reader(GROUP, Freshness::Latest).expect("the shard is there");
-            black_box(reader.query(&[Query { slot, request, key: None }], true))
-                .expect("it answers")
+            black_box(plugin.query(slot, request))
         });
     });
     group.bench_function("native", |bencher| {

@@ -7,10 +7,7 @@
 
 use std::{fs, hint::black_box, time::Instant};
 
-use raft_kv_benches::{
-    Fixture, GROUP, NativeMachine, PutLog, Replicas, apply, get_request, scan_request,
-};
-use raft_kv_engine::{Freshness, Query};
+use raft_kv_benches::{Fixture, NativeMachine, PutLog, Replicas, apply, get_request, scan_request};
 use raft_lite::StateMachine;
 
 // The node's allocator.
@@ -103,8 +100,7 @@ fn reads() -> [Row; 2] {
     }
     let keys: Vec<Vec<u8>> = (0..5_000).map(|_| log.next_key()).collect();
     let ask = |slot, request| {
-        let reader = plugin.machine.reader(GROUP, Freshness::Latest).expect("the shard is there");
-        black_box(reader.query(&[Query { slot, request, key: None }], true)).expect("it answers");
+        black_box(plugin.query(slot, request));
     };
     let get = compare(
         "get",

@@ -34,6 +34,8 @@ mod counters;
 mod executors;
 mod fences;
 mod inline_readers;
+mod latest;
+mod latest_storage;
 mod meter;
 mod plugin_storage;
 mod plugins;
@@ -74,6 +76,7 @@ pub use compiler::{COMPILE, CompileError, CompileLimits, Compiler, compile_in_th
 use executors::ExecutorPool;
 use fences::Differed;
 use inline_readers::InlineReaders;
+pub use latest::{LatestRead, LatestReply};
 pub use meter::{PluginCounts, PluginMeter};
 pub use plugin_storage::OverlayStorage;
 pub use plugins::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id};

@@ -7,6 +7,7 @@ use std::cell::Cell;
 
 use parking_lot::{Mutex, MutexGuard};
 
+use super::latest_storage::LatestStorage;
 use crate::wasm::{Executor, HostError, PluginEngine, Reuse};
 
 thread_local! {
@@ -17,6 +18,8 @@ thread_local! {
 /// What a thread keeps from one query to the next.
 pub(super) struct InlineReader {
     pub(super) executor: Executor,
+    /// For single queries, kept for its allocations. It holds no state between them.
+    pub(super) storage: Option<Box<LatestStorage>>,
 }
 
 /// Aligned, so that no two share a cache line.
@@ -43,7 +46,9 @@ impl InlineReaders {
         let mut place = self.lock_place();
         let mut reader = match place.take() {
             Some(reader) => reader,
-            None => InlineReader { executor: Executor::new(&self.engine, Reuse::Keep)? },
+            None => {
+                InlineReader { executor: Executor::new(&self.engine, Reuse::Keep)?, storage: None }
+            }
         };
         let result = work(&mut reader);
         *place = Some(reader);

@@ -21,9 +21,9 @@ use crate::{
 
 /// Fuel that a query may use on the thread that received it: about a
 /// millisecond. Longer ones move to a thread where nobody waits behind them.
-const INLINE_FUEL: u64 = 1_000_000;
+pub(super) const INLINE_FUEL: u64 = 1_000_000;
 /// The time in scans on that thread.
-const INLINE_SCAN_TIMES: ScanTimes =
+pub(super) const INLINE_SCAN_TIMES: ScanTimes =
     ScanTimes { query: Duration::from_millis(1), job: Duration::from_millis(5) };
 /// Time in scans after which a long read gives up its executor, and has its deadline checked.
 const JOB_SCAN_TIME: Duration = Duration::from_millis(50);
@@ -181,15 +181,7 @@ impl ShardReader {
     /// that take long are given up as [`QueryReply::TooLong`].
     pub fn query(&self, queries: &[Query], inline: bool) -> Result<QueryReplies, QueryError> {
         let owned = |query: &Query| self.shard.record.owns(query.slot);
-        let call = |query: &Query| Call {
-            slot: query.slot.0,
-            index: self.shard.record.shown_index(self.applied.applied.index),
-            time_ms: self.applied.time_ms,
-            position: 0,
-            seed: Seed::Given([0; 32]),
-            payload: query.request.clone(),
-            key: query.key.clone(),
-        };
+        let call = |query: &Query| call_of(&self.shard, &self.applied, query.clone());
         let mut calls = Vec::with_capacity(queries.len());
         calls.extend(queries.iter().filter(|query| owned(query)).map(call));
         let view = match &self.view {
@@ -230,10 +222,7 @@ impl ShardReader {
             if !owned(query) {
                 return Some(QueryReply::SlotNotOwned);
             }
-            Some(match results.next()? {
-                QueryResult::Done(result) => QueryReply::Done(result),
-                QueryResult::OverBudget => QueryReply::TooLong,
-            })
+            results.next().map(reply_of)
         };
         let mut replies = Vec::with_capacity(queries.len());
         replies.extend(queries.iter().map_while(reply));
@@ -241,8 +230,30 @@ impl ShardReader {
     }
 }
 
+/// A query as the plugin of a shard gets it.
+#[inline]
+pub(super) fn call_of(shard: &Shard, applied: &ApplyState, query: Query) -> Call {
+    Call {
+        slot: query.slot.0,
+        index: shard.record.shown_index(applied.applied.index),
+        time_ms: applied.time_ms,
+        position: 0,
+        seed: Seed::Given([0; 32]),
+        payload: query.request,
+        key: query.key,
+    }
+}
+
+#[inline]
+pub(super) fn reply_of(result: QueryResult) -> QueryReply {
+    match result {
+        QueryResult::Done(result) => QueryReply::Done(result),
+        QueryResult::OverBudget => QueryReply::TooLong,
+    }
+}
+
 /// Whether a scan was given up because it had to pass too many removed rows, or had no time left.
-fn is_incomplete(error: &HostError) -> bool {
+pub(super) fn is_incomplete(error: &HostError) -> bool {
     let HostError::Storage(error) = error else { return false };
     error.own().is_some_and(StorageError::is_incomplete) || error.own::<ScanTimeOver>().is_some()
 }

@@ -4,6 +4,7 @@ mod bounds;
 mod conformance;
 mod flushes;
 mod keys;
+mod latest;
 mod meta_rows;
 mod refound;
 mod structural;

@@ -203,14 +203,14 @@ fn a_snapshot_is_not_taken_in_while_another_replica_owns_its_slots() {
 
 impl Fixture {
     #[track_caller]
-    fn changed(&self, group: GroupId, change: &ShardChange) {
+    pub(super) fn changed(&self, group: GroupId, change: &ShardChange) {
         let (outcome, _) = self.change(group, self.record(group).epoch.0, change);
         assert!(matches!(outcome, CommandOutcome::Applied(_)), "{change:?}: {outcome:?}");
     }
 
     /// Two shards, of which the second is frozen to be merged into the first. Gives the index of
     /// the entry that froze it.
-    fn freeze_child(&self) -> Index {
+    pub(super) fn freeze_child(&self) -> Index {
         self.split();
         self.changed(GROUP, &ShardChange::Prepare { merge: MERGE, nodes: node1() });
         let freeze = ShardChange::Freeze { merge: MERGE, target: GROUP, nodes: node1() };
