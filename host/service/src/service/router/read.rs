@@ -4,6 +4,7 @@
 
 use std::{
     collections::BTreeSet,
+    slice,
     sync::atomic::Ordering,
     time::{Duration, Instant},
 };
@@ -15,7 +16,10 @@ use tokio::{sync::oneshot, task, time::timeout_at};
 use super::{Request, RequestKind, RequestRouter, propose::backoff};
 use crate::{
     bounds::Bound,
-    machine::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader},
+    machine::{
+        Freshness, LatestRead, LatestReply, Query, QueryError, QueryReplies, QueryReply,
+        ShardReader,
+    },
     metrics::OperationKind,
     network::{outcome_from_wire, outcome_to_wire},
     service::{
@@ -98,21 +102,28 @@ impl RequestRouter {
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
-        let reader = self.reader(route, consistency, options).await?;
-        let query = |request: &Request| Query {
-            slot: request.slot,
-            request: request.payload.clone(),
-            key: request.key.clone(),
+        let latest = match requests {
+            [request] if !is_long => {
+                read_latest(self, route, request, consistency, options).await?
+            }
+            _ => None,
         };
-        let queries: Vec<Query> = requests.iter().map(query).collect();
-        let time_ms = reader.time_ms();
-        let QueryReplies { mut replies, depends_on_time } =
-            self.run_queries(route, reader, &queries, is_long).await?;
+        let is_long =
+            is_long || matches!(latest, Some(LatestReply { reply: QueryReply::TooLong, .. }));
+        let (mut replies, time_ms) = match latest {
+            Some(LatestReply { reply, time_ms }) if !is_long => (vec![reply], time_ms),
+            _ => {
+                let reader = self.reader(route, consistency, options).await?;
+                let time_ms = reader.time_ms();
+                let answers = self.run_queries(route, reader, requests, is_long).await?;
+                (answers.replies, answers.depends_on_time.then_some(time_ms))
+            }
+        };
         let is_fresh = consistency == Consistency::Linearizable;
-        if depends_on_time && is_fresh && self.lags(route, time_ms) {
+        if is_fresh && time_ms.is_some_and(|time_ms| self.lags(route, time_ms)) {
             Box::pin(self.move_time_on(route, options)).await?;
             let reader = self.reader(route, consistency, options).await?;
-            replies = self.run_queries(route, reader, &queries, is_long).await?.replies;
+            replies = self.run_queries(route, reader, requests, is_long).await?.replies;
         }
         let reply = |reply| match reply {
             QueryReply::Done(result) => Ok(result?),
@@ -131,27 +142,28 @@ impl RequestRouter {
         &self,
         route: &ShardRoute,
         reader: ShardReader,
-        queries: &[Query],
+        requests: &[Request],
         is_long: bool,
     ) -> Result<QueryReplies, ServiceError> {
+        let queries: Vec<Query> = requests.iter().map(query_of).collect();
         if reader.takes_key() && queries.iter().any(|query| query.key.is_none()) {
             return Err(ServiceError::key_not_kept(&route.name));
         }
         let of_query = |error| ServiceError::of_query(error, &route.name);
         if queries.len() <= INLINE_QUERIES
             && !is_long
-            && let Some(answers) = run_inline(&reader, queries).await.map_err(of_query)?
+            && let Some(answers) = run_inline(&reader, &queries).await.map_err(of_query)?
         {
             if answers.replies.iter().any(is_large) {
-                self.admission.large_reads.note(queries, &answers.replies);
+                self.admission.large_reads.note(&queries, &answers.replies);
             }
             return Ok(answers);
         }
-        let owned = queries.to_vec();
+        let owned = queries.clone();
         let answers = Box::pin(self.admission.run_long(move || reader.query(&owned, false)))
             .await?
             .map_err(of_query)?;
-        self.admission.large_reads.note(queries, &answers.replies);
+        self.admission.large_reads.note(&queries, &answers.replies);
         Ok(answers)
     }
 
@@ -163,12 +175,8 @@ impl RequestRouter {
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<ShardReader, ServiceError> {
-        let freshness = match consistency {
-            Consistency::Linearizable => Freshness::Latest,
-            Consistency::Stale => Freshness::Any,
-        };
         let open = || {
-            let reader = self.machine.reader(route.group, freshness);
+            let reader = self.machine.reader(route.group, freshness_of(consistency));
             reader.map_err(|error| ServiceError::of_query(error, &route.name))
         };
         if consistency == Consistency::Stale {
@@ -363,6 +371,45 @@ impl RequestRouter {
             }
         }
     }
+}
+
+/// Answers a single query on this thread, from the latest state. None if it requires a
+/// [`ShardReader`]: the shard or the lease did not hold until its end.
+async fn read_latest(
+    router: &RequestRouter,
+    route: &ShardRoute,
+    request: &Request,
+    consistency: Consistency,
+    options: CallOptions,
+) -> Result<Option<LatestReply>, ServiceError> {
+    let is_fresh = consistency == Consistency::Linearizable;
+    let is_by_lease = is_fresh && router.raft.could_read(route.group);
+    if is_fresh && !is_by_lease {
+        Box::pin(router.read_barrier(route, options)).await?;
+    }
+    let read =
+        LatestRead::run(&router.machine, route.group, freshness_of(consistency), query_of(request));
+    let read = read.map_err(|error| ServiceError::of_query(error, &route.name))?;
+    // As for a snapshot, the lease counts only if it holds after the state was read.
+    let is_valid = |_: &LatestReply| !is_by_lease || router.raft.could_read(route.group);
+    let Some(latest) = read.and_then(LatestRead::verify).filter(is_valid) else {
+        return Ok(None);
+    };
+    if is_large(&latest.reply) {
+        router.admission.large_reads.note(&[query_of(request)], slice::from_ref(&latest.reply));
+    }
+    Ok(Some(latest))
+}
+
+fn freshness_of(consistency: Consistency) -> Freshness {
+    match consistency {
+        Consistency::Linearizable => Freshness::Latest,
+        Consistency::Stale => Freshness::Any,
+    }
+}
+
+fn query_of(request: &Request) -> Query {
+    Query { slot: request.slot, request: request.payload.clone(), key: request.key.clone() }
 }
 
 /// Answers queries on this thread, where long reads of others do not delay them. None if they are long
