@@ -37,15 +37,24 @@ impl NativeMachine {
         NativeMachine { storage, record: shard_record(), _folder: folder }
     }
 
+    /// Answers a query that reads one key. The node takes no snapshot for it either.
+    pub fn get(&self, slot: Slot, request: &[u8]) -> Vec<u8> {
+        answer(ReadView::Latest(Arc::clone(&self.storage)), slot, request)
+    }
+
     /// Answers one query from a snapshot.
     pub fn query(&self, slot: Slot, request: &[u8]) -> Vec<u8> {
         let snapshot = OwnedSnapshot::new(Arc::clone(&self.storage));
-        let view = ReadView::Snapshot(Arc::new(snapshot));
-        let mut host = NativeHost { overlay: Overlay::new(view), place: place(slot.0, 0, 0) };
-        host.overlay.begin(slot);
-        let response = native::query::<KeyValue>(&mut host, request);
-        response.expect("the query is well-formed").into_vec()
+        answer(ReadView::Snapshot(Arc::new(snapshot)), slot, request)
     }
+}
+
+#[inline]
+fn answer(view: ReadView, slot: Slot, request: &[u8]) -> Vec<u8> {
+    let mut host = NativeHost { overlay: Overlay::new(view), place: place(slot.0, 0, 0) };
+    host.overlay.begin(slot);
+    let response = native::query::<KeyValue>(&mut host, request);
+    response.expect("the query is well-formed").into_vec()
 }
 
 impl Default for NativeMachine {

@@ -54,7 +54,7 @@ fn gets(criterion: &mut Criterion) {
     group.bench_function("native", |bencher| {
         bencher.iter(|| {
             let (slot, request) = get_request(&log.next_key());
-            black_box(native.query(slot, &request))
+            black_box(native.get(slot, &request))
         });
     });
     group.finish();

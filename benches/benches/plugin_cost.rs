@@ -109,7 +109,7 @@ fn reads() -> [Row; 2] {
         || {
             seconds(|| {
                 for (slot, request) in keys.iter().map(|key| get_request(key)) {
-                    black_box(native.query(slot, &request));
+                    black_box(native.get(slot, &request));
                 }
             })
         },
