@@ -3,7 +3,7 @@
 //! The database copies a value before its size is known. That takes milliseconds for a large one, in which
 //! the thread serves neither clients nor other nodes.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -12,11 +12,18 @@ use crate::machine::{HEAVY_BYTES, Query, QueryReply};
 const PLACES: usize = 256;
 
 /// Hashes of recent queries with large answers. A newer one replaces an older one in its place.
-pub(in crate::service) struct LargeReads([AtomicU64; PLACES]);
+pub(in crate::service) struct LargeReads {
+    places: [AtomicU64; PLACES],
+    /// Until the first large answer, no query is hashed.
+    is_used: AtomicBool,
+}
 
 impl LargeReads {
     pub(in crate::service) fn new() -> Self {
-        LargeReads([const { AtomicU64::new(0) }; PLACES])
+        LargeReads {
+            places: [const { AtomicU64::new(0) }; PLACES],
+            is_used: AtomicBool::new(false),
+        }
     }
 
     fn place_of(&self, key: Option<&[u8]>, request: &[u8]) -> (&AtomicU64, u64) {
@@ -24,10 +31,13 @@ impl LargeReads {
             Some(key) => xxh3_64_with_seed(request, xxh3_64(key)),
             None => xxh3_64(request),
         };
-        (&self.0[hash as usize % PLACES], hash)
+        (&self.places[hash as usize % PLACES], hash)
     }
 
     pub(in crate::service) fn contains(&self, key: Option<&[u8]>, request: &[u8]) -> bool {
+        if !self.is_used.load(Relaxed) {
+            return false;
+        }
         let (place, hash) = self.place_of(key, request);
         place.load(Relaxed) == hash
     }
@@ -38,6 +48,7 @@ impl LargeReads {
             let (place, hash) = self.place_of(query.key.as_deref(), &query.request);
             if is_large(reply) {
                 place.store(hash, Relaxed);
+                self.is_used.store(true, Relaxed);
             } else if place.load(Relaxed) == hash {
                 place.store(0, Relaxed);
             }
