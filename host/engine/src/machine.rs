@@ -33,6 +33,9 @@ mod compiler;
 mod counters;
 mod executors;
 mod fences;
+mod inline_readers;
+mod latest;
+mod latest_storage;
 mod meter;
 mod plugin_storage;
 mod plugins;
@@ -73,6 +76,8 @@ pub use compiler::{COMPILE, CompileError, CompileLimits, Compiler, compile_in_th
 use executors::ExecutorPool;
 use fences::Differed;
 pub use fences::Fences;
+use inline_readers::InlineReaders;
+pub use latest::{LatestRead, LatestReply};
 pub use meter::{PluginCounts, PluginMeter};
 pub use plugin_storage::OverlayStorage;
 pub use plugins::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id};
@@ -231,7 +236,7 @@ pub struct Machine {
     appliers: ExecutorPool,
     applying: Applying,
     /// For queries on the threads that receive them.
-    inline_readers: ExecutorPool,
+    inline_readers: InlineReaders,
     /// For queries that take long, on threads of their own.
     long_readers: ExecutorPool,
     /// Time in scans after which such a query may open no further one.
@@ -278,7 +283,7 @@ impl Machine {
             fresh_from,
             appliers: pool(2 * threads.appliers + 1),
             applying: Applying::default(),
-            inline_readers: pool(threads.servers),
+            inline_readers: InlineReaders::new(plugins.engine().clone(), threads.servers),
             long_readers: pool(threads.servers),
             scan_time: MAX_SCAN_TIME,
             plugins,
