@@ -237,14 +237,20 @@ impl Group {
     }
 
     /// Proposes the commands and changes that wait, unless the group's time is not known yet.
-    fn propose_waiting(&mut self, now: BootTime) {
+    fn propose_waiting(&mut self, round: &mut Round) {
+        let now = round.now;
         if self.time.is_awaited(&self.replica, &self.clocks, now) {
             return;
         }
         let takes_commands = !self.is_to_succeed_itself();
         let mut time_ms = |replica: &Replica| self.time.of_entry(replica, &self.clocks, now);
         if takes_commands {
-            self.proposals.propose_commands(&mut self.replica, &self.flow, &mut time_ms);
+            self.proposals.propose_commands(
+                &mut self.replica,
+                &self.flow,
+                &mut round.work,
+                &mut time_ms,
+            );
         }
         self.proposals.propose_changes(&mut self.replica, &self.followers, self.now, time_ms);
     }
@@ -258,7 +264,7 @@ impl Group {
             self.replica.step(summons)?;
             self.after_step();
         }
-        self.propose_waiting(round.now);
+        self.propose_waiting(round);
         self.reads.ask(&mut self.replica, round.now);
         let answers = self.reads.take_answers();
         self.send(answers, round);
@@ -282,6 +288,7 @@ impl Group {
             let entries: Vec<LogEntry> = ready.take_entries().into_iter().map(LogEntry).collect();
             if !entries.is_empty() {
                 self.replica.node.mut_store().append(&entries);
+                round.work.appended_entries += entries.len() as u64;
                 round.appended_bytes += self.retention.append(&entries);
                 round.write.push(self.replica.group(), LogChange::Append(entries));
                 round.must_sync = true;

@@ -43,6 +43,7 @@ mod state_machine;
 mod transport;
 mod types;
 mod upkeep;
+mod work;
 mod worker;
 
 pub use clock::{BootTime, Clock, SystemClock};
@@ -73,3 +74,4 @@ pub use transport::{FetchReply, NoTransport, Transport};
 pub use types::{
     Epoch, GroupId, HardState, INITIAL_POSITION, Index, LogPosition, NodeId, ReplicaId, Term,
 };
+pub use work::Work;

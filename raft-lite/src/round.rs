@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     applier::ApplyTask, clock::BootTime, log_store::LogWrite, message::RaftMessage,
-    transport::Transport, types::NodeId,
+    transport::Transport, types::NodeId, work::Work,
 };
 
 pub(crate) struct Round {
@@ -19,6 +19,7 @@ pub(crate) struct Round {
     pub(crate) appended_bytes: usize,
     /// Committed entries and reads for the appliers, in order.
     pub(crate) apply: Vec<ApplyTask>,
+    pub(crate) work: Work,
     outbox: BTreeMap<NodeId, Vec<RaftMessage>>,
 }
 
@@ -30,6 +31,7 @@ impl Round {
             must_sync: false,
             appended_bytes: 0,
             apply: Vec::new(),
+            work: Work { rounds: 1, ..Work::default() },
             outbox: BTreeMap::new(),
         }
     }

@@ -49,6 +49,7 @@ use crate::{
     transport::Transport,
     types::{Epoch, GroupId, NodeId, ReplicaId},
     upkeep::Upkeep,
+    work::Work,
     worker::{Input, Worker, WorkerParts},
 };
 
@@ -98,6 +99,7 @@ pub struct MultiRaft {
     upkeep: Arc<Upkeep>,
     /// What each worker's groups take up.
     usages: Vec<Arc<Usage>>,
+    work: Arc<Mutex<Work>>,
     /// Workers first, then appliers: the order in which they end.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -126,6 +128,7 @@ impl MultiRaft {
             stopping: Arc::default(),
             upkeep: Arc::new(Upkeep::new(Arc::clone(&parts.log), Arc::clone(&parts.state_machine))),
             usages: Vec::new(),
+            work: Arc::default(),
             threads: Mutex::default(),
         };
         let (queues, appliers) = runtime.start_appliers(config.appliers, &parts.state_machine)?;
@@ -138,6 +141,7 @@ impl MultiRaft {
             clock: parts.clock,
             registry: Arc::clone(&runtime.registry),
             upkeep: Arc::clone(&runtime.upkeep),
+            work: Arc::clone(&runtime.work),
             inbox: runtime.inbox(),
             config,
         };
@@ -157,9 +161,9 @@ impl MultiRaft {
             }
         }
         for (i, (worker, inbox)) in workers.into_iter().zip(receivers).enumerate() {
-            let queues = queues.clone();
+            let (queues, work) = (queues.clone(), Arc::clone(&runtime.work));
             let deferred = Deferred::new(Arc::clone(&parts.state_machine), Instant::now());
-            let run = move || run_worker(worker, inbox, deferred, queues);
+            let run = move || run_worker(worker, inbox, deferred, queues, &work);
             runtime.threads.get_mut().push(spawn(format!("raft-{i}"), None, run)?);
         }
         runtime.threads.get_mut().extend(appliers);

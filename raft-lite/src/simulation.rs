@@ -33,6 +33,7 @@ use crate::{
     shared::{GroupShared, GroupStatus},
     types::{Epoch, GroupId, NodeId, ReplicaId},
     upkeep::Upkeep,
+    work::Work,
     worker::{DurableRound, Input, Worker, WorkerParts},
 };
 
@@ -53,6 +54,7 @@ pub struct SteppedRaft {
     round: Option<DurableRound>,
     registry: Arc<Registry>,
     budget: Arc<Budget>,
+    work: Arc<parking_lot::Mutex<Work>>,
 }
 
 impl SteppedRaft {
@@ -87,10 +89,12 @@ impl SteppedRaft {
             clock: parts.clock,
             registry: Arc::clone(&registry),
             upkeep: Arc::clone(&upkeep),
+            work: Arc::default(),
             inbox: Arc::new(move |_, input| {
                 drop(sender.lock().expect("nobody panics with it").send(input));
             }),
         };
+        let work = Arc::clone(&parts.work);
         let mut worker = Worker::new(parts, true);
         for (descriptor, log) in runnable {
             let halted = descriptor.shared();
@@ -119,6 +123,7 @@ impl SteppedRaft {
             round: None,
             registry,
             budget,
+            work,
         };
         Ok((raft, quarantined))
     }
@@ -290,6 +295,11 @@ impl SteppedRaft {
     /// See [`MultiRaft::groups`](crate::MultiRaft::groups).
     pub fn groups(&self) -> Vec<GroupId> {
         self.registry.groups()
+    }
+
+    /// What the worker has done.
+    pub fn work(&self) -> Work {
+        *self.work.lock()
     }
 
     /// See [`MultiRaft::footprint`](crate::MultiRaft::footprint).

@@ -21,6 +21,7 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use rand::{SeedableRng, rngs::SmallRng};
 
 use absent::Absentees;
@@ -46,6 +47,7 @@ use crate::{
     transport::Transport,
     types::{GroupId, HardState, LogPosition, NodeId},
     upkeep::Upkeep,
+    work::Work,
 };
 
 /// What a worker is made of; a simulator gives its own.
@@ -64,6 +66,8 @@ pub(crate) struct WorkerParts {
     pub(crate) registry: Arc<Registry>,
     /// Does what may take long.
     pub(crate) upkeep: Arc<Upkeep>,
+    /// What all workers have done.
+    pub(crate) work: Arc<Mutex<Work>>,
     /// The way back to the worker of a group for those who do something for it.
     pub(crate) inbox: Arc<dyn Fn(GroupId, Input) + Send + Sync>,
 }
@@ -396,7 +400,9 @@ impl Worker {
             let durability =
                 if round.must_sync { Durability::Synced } else { Durability::Buffered };
             self.parts.log.write(write, durability)?;
+            round.work.synced_rounds = round.must_sync.into();
         }
+        round.work.turns = dirty.len() as u64;
         Ok(DurableRound { round, dirty })
     }
 
@@ -421,6 +427,7 @@ impl Worker {
         }
         self.absent.collect(&mut round);
         round.flush(&*self.parts.transport);
+        self.parts.work.lock().add(round.work);
         round.apply
     }
 

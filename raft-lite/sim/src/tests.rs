@@ -3,6 +3,7 @@
 mod bugs;
 mod leases;
 mod members;
+mod rounds;
 mod shards;
 mod sleep;
 

@@ -21,6 +21,7 @@ use crate::{
     planted::forgotten_by,
     proposal::{PendingChange, PendingProposal, PendingReply, RequestError},
     types::{Index, LogPosition},
+    work::Work,
 };
 
 /// How large an entry is, or may be.
@@ -115,6 +116,7 @@ impl Proposals {
         &mut self,
         replica: &mut Replica,
         flow: &Flow,
+        work: &mut Work,
         time_ms: impl FnOnce(&Replica) -> u64,
     ) {
         self.drop_abandoned();
@@ -130,7 +132,10 @@ impl Proposals {
         }
         let time_ms = time_ms(replica);
         for merged in merge(mem::take(&mut self.commands), self.max_entry) {
-            self.propose_entry(replica, flow, merged, time_ms);
+            if let Some(commands) = self.propose_entry(replica, flow, merged, time_ms) {
+                work.proposed_entries += 1;
+                work.proposed_commands += commands as u64;
+            }
         }
     }
 
@@ -142,13 +147,14 @@ impl Proposals {
         }
     }
 
+    /// Returns the number of commands in the entry, unless it was refused.
     fn propose_entry(
         &mut self,
         replica: &mut Replica,
         flow: &Flow,
         merged: Vec<PendingProposal>,
         time_ms: u64,
-    ) {
+    ) -> Option<usize> {
         let mut payload = Payload {
             kind: EntryKind::Commands as i32,
             epoch: replica.epoch().0,
@@ -165,19 +171,21 @@ impl Proposals {
             for (reply, _) in replies {
                 reply.send(Err(RequestError::Unavailable(reason.clone())));
             }
-            return;
+            return None;
         }
         flow.limit_in_flight(replica);
         match replica.node.propose(Vec::new(), payload.encode_entry()) {
             Ok(()) => {
                 let position = replica.last_position();
                 self.in_flight.push_back(InFlight { position, replies });
+                Some(payload.commands.len())
             }
             Err(error) => {
                 tracing::debug!(group = replica.group().0, "proposal dropped: {error}");
                 for (reply, _) in replies {
                     reply.send(Err(RequestError::Overloaded));
                 }
+                None
             }
         }
     }

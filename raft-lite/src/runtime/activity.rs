@@ -1,7 +1,7 @@
 //! How busy the runtime is, for monitoring.
 
 use super::MultiRaft;
-use crate::shared::Elections;
+use crate::{shared::Elections, work::Work};
 
 /// How full a bounded queue is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -12,11 +12,13 @@ pub struct Fill {
     pub limit: usize,
 }
 
-/// The runtime's queues, and the elections since it started.
+/// The runtime's queues, and the elections and rounds since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Activity {
     /// Elections of all groups, including replicas that were removed since.
     pub elections: Elections,
+    /// What the workers have done.
+    pub work: Work,
     /// Bytes of proposals and reads that are not answered yet.
     pub proposal_bytes: Fill,
     /// Bytes of messages from other nodes that wait for a worker.
@@ -32,6 +34,7 @@ impl MultiRaft {
         let fills = inboxes.map(|one| Fill { used: one.len(), limit: one.capacity().unwrap_or(0) });
         Activity {
             elections: self.registry.elections(),
+            work: *self.work.lock(),
             proposal_bytes: self.budget.fill(),
             message_bytes: self.message_budget.fill(),
             inbox_items: fills.max_by_key(|fill| fill.used).unwrap_or_default(),

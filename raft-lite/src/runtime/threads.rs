@@ -8,6 +8,7 @@ use std::{
 };
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use parking_lot::Mutex;
 
 use super::{
     deferred::Deferred,
@@ -21,6 +22,7 @@ use crate::{
     log_store::{LogStore, LogStoreError},
     registry::Registry,
     upkeep::{Upkeep, reclaim},
+    work::Work,
     worker::{Input, Worker},
 };
 
@@ -59,10 +61,15 @@ pub(super) fn run_worker(
     inbox: Receiver<Input>,
     mut deferred: Deferred,
     queues: Vec<Sender<ApplyTask>>,
+    work: &Mutex<Work>,
 ) {
     loop {
         let mut stopping = false;
-        match inbox.recv_timeout(worker.until_tick().min(deferred.until_due())) {
+        let patience = worker.until_tick().min(deferred.until_due());
+        if !patience.is_zero() && inbox.is_empty() {
+            work.lock().wake_ups += 1;
+        }
+        match inbox.recv_timeout(patience) {
             Ok(first) => {
                 let mut bytes = 0;
                 for input in std::iter::once(first).chain(inbox.try_iter()).take(INPUTS_PER_ROUND) {

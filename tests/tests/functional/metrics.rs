@@ -29,6 +29,10 @@ async fn failures_count_as_failures_in_batches_in_pipelines_and_over_http() {
     assert_eq!(metrics.sum("raftkv_operation_duration_seconds_count", &[r#"op="put""#]), 15.0);
     assert!(metrics.sum("raftkv_apply_duration_seconds_count", &[]) > 0.0);
     assert!(metrics.sum("raftkv_raft_fsync_duration_seconds_count", &[]) > 0.0);
+    let raft = |name: &str| metrics.sum(&format!("raftkv_raft_{name}_total"), &[]);
+    assert!(raft("rounds") >= raft("synced_rounds") && raft("synced_rounds") > 0.0);
+    assert!(raft("appended_entries") >= raft("proposed_entries") && raft("proposed_entries") > 0.0);
+    assert!(raft("proposed_commands") >= 15.0 && raft("turns") > 0.0 && raft("wakeups") > 0.0);
     assert_eq!(metrics.sum("raftkv_raft_leader", &[]), 4.0);
 }
 

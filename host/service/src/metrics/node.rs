@@ -92,6 +92,7 @@ impl NodeFigures {
         self.write_health(page);
         self.write_replicas(page);
         self.write_raft(page);
+        self.write_rounds(page);
         self.write_queues(page);
         self.storage.write(page);
         self.write_peers(page);
@@ -165,6 +166,24 @@ impl NodeFigures {
         page.gauge("raftkv_raft_cached_bytes", help).set(self.footprint.cached_bytes);
         let help = "Bytes of committed Raft log entries that are not applied yet";
         page.gauge("raftkv_raft_unapplied_bytes", help).set(self.footprint.unapplied_bytes);
+    }
+
+    fn write_rounds(&self, page: &mut Page) {
+        let work = self.activity.work;
+        let help = "Times that a Raft worker waited for an input or the clock";
+        page.counter("raftkv_raft_wakeups_total", help).set(work.wake_ups);
+        let help = "Rounds of the Raft workers";
+        page.counter("raftkv_raft_rounds_total", help).set(work.rounds);
+        let help = "Rounds that waited for an fsync of the Raft log";
+        page.counter("raftkv_raft_synced_rounds_total", help).set(work.synced_rounds);
+        let help = "Times that a replica took part in a round";
+        page.counter("raftkv_raft_turns_total", help).set(work.turns);
+        let help = "Entries appended to Raft logs, by leaders and followers";
+        page.counter("raftkv_raft_appended_entries_total", help).set(work.appended_entries);
+        let help = "Entries of commands that leaders on this node proposed";
+        page.counter("raftkv_raft_proposed_entries_total", help).set(work.proposed_entries);
+        let help = "Commands in the entries that leaders on this node proposed";
+        page.counter("raftkv_raft_proposed_commands_total", help).set(work.proposed_commands);
     }
 
     fn write_queues(&self, page: &mut Page) {
