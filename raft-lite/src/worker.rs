@@ -73,7 +73,8 @@ pub(crate) struct WorkerParts {
 }
 
 struct Slot {
-    group: Group,
+    /// Boxed, so that the map of all groups is small enough for the processor's cache.
+    group: Box<Group>,
     /// Whether the group was touched since the last round.
     dirty: bool,
 }
@@ -190,7 +191,7 @@ impl Worker {
         let group = catch_unwind(AssertUnwindSafe(new)).unwrap_or(Err(GroupError::Panic))?;
         let shared = Arc::clone(group.shared());
         shared.set_time_ms(self.parts.state_machine.time_ms(id));
-        self.groups.insert(id, Slot { group, dirty: false });
+        self.groups.insert(id, Slot { group: Box::new(group), dirty: false });
         self.parts.registry.insert(Arc::clone(&shared));
         self.touch(id);
         Ok(shared)
@@ -273,7 +274,7 @@ impl Worker {
     fn group(&mut self, id: GroupId) -> Result<&mut Group, RequestError> {
         self.touch(id);
         let slot = self.groups.get_mut(&id);
-        slot.map(|slot| &mut slot.group).ok_or_else(|| no_group(id))
+        slot.map(|slot| &mut *slot.group).ok_or_else(|| no_group(id))
     }
 
     /// Takes in a message from another node.
