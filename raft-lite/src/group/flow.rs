@@ -61,10 +61,13 @@ impl Flow {
 
     /// Cuts appends that `raft` has merged into ones of bounded size, so that what is
     /// urgent need not wait long for them.
-    pub(super) fn cut_large(&self, messages: Vec<eraftpb::Message>) -> Vec<eraftpb::Message> {
+    pub(super) fn cut_large(&self, mut messages: Vec<eraftpb::Message>) -> Vec<eraftpb::Message> {
+        messages.iter_mut().for_each(drop_misplaced_entries);
+        if messages.iter().all(|message| message.entries.len() < 2) {
+            return messages;
+        }
         let mut cut = Vec::with_capacity(messages.len());
         for mut message in messages {
-            drop_misplaced_entries(&mut message);
             if message.get_msg_type() != MessageType::MsgAppend || message.entries.len() < 2 {
                 cut.push(message);
                 continue;

@@ -143,9 +143,11 @@ impl Lease {
         let seen = |voter: &ReplicaId| {
             if *voter == own { self.round } else { self.echoed.get(voter).copied().unwrap_or(0) }
         };
-        let mut rounds: Vec<u64> = voters.keys().map(seen).collect();
-        rounds.sort_unstable_by(|a, b| b.cmp(a));
-        rounds.get(voters.len() / 2).copied().unwrap_or(0)
+        // Voters are few: counting costs less than a list to sort.
+        let rounds = || voters.keys().map(seen);
+        let has_majority =
+            |round: &u64| rounds().filter(|other| other >= round).count() > voters.len() / 2;
+        rounds().filter(has_majority).max().unwrap_or(0)
     }
 }
 

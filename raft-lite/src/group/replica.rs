@@ -272,6 +272,9 @@ impl Replica {
 
     /// Drops what is cached and nobody needs. Gives the bytes of the rest.
     pub(crate) fn evict_cache(&mut self) -> u64 {
+        if self.cached_bytes() == 0 {
+            return 0;
+        }
         let applied = self.shared.applied();
         let done = if self.is_leader() { applied.min(self.least_needed()) } else { applied };
         self.evict_up_to(done)
