@@ -320,9 +320,7 @@ impl Group {
         self.handover.hand_over_rest(&self.replica, &mut self.proposals, round)?;
         self.reads.hand_over(&self.replica.shared, &self.handover, round);
         if self.replica.is_leader() && !self.is_asleep() {
-            let end =
-                self.lease.end(self.replica.shared.replica, self.replica.membership().halves());
-            self.replica.shared.set_lease_end(end.filter(|_| self.may_read_by_lease()));
+            self.lease.publish(&self.replica, self.may_read_by_lease());
         }
         let raft = &self.replica.node.raft;
         let role = match raft.state {
@@ -332,6 +330,21 @@ impl Group {
         };
         self.replica.shared.publish(role, raft.leader_id, raft.term, raft.raft_log.committed);
         Ok(())
+    }
+
+    /// Follows the step of an acknowledgement or a heartbeat's response. Most change nothing but
+    /// the lease, which is renewed here. Returns whether that was all: no round is needed then.
+    pub(crate) fn settle_echo(&mut self) -> bool {
+        let needs_round = !self.replica.is_leader()
+            || self.has_more()
+            || self.proposals.has_waiting()
+            || self.reads.has_confirmed()
+            || self.handover.holds_back()
+            || self.replica.wants_snapshot();
+        if !needs_round && !self.is_asleep() {
+            self.lease.publish(&self.replica, self.may_read_by_lease());
+        }
+        !needs_round
     }
 
     /// Whether another round is due at once.

@@ -375,6 +375,12 @@ impl RaftMessage {
         self.kind == eraftpb::MessageType::MsgAppend as i32
     }
 
+    /// Whether it is a follower's response to an append or a heartbeat.
+    pub(crate) fn is_echo(&self) -> bool {
+        use eraftpb::MessageType::{MsgAppendResponse, MsgHeartbeatResponse};
+        self.kind == MsgAppendResponse as i32 || self.kind == MsgHeartbeatResponse as i32
+    }
+
     /// Whether the message says that its receiver was removed from the group.
     pub(crate) fn is_removal(&self) -> bool {
         self.kind == REMOVED

@@ -305,6 +305,15 @@ impl Worker {
             slot.group.hear_removal(removal);
             return self.touch(id);
         }
+        if message.is_echo() && !slot.dirty {
+            let now = self.parts.clock.now();
+            let step =
+                |group: &mut Group| group.step(from, message, now).map(|()| group.settle_echo());
+            if self.guarded(id, step) == Some(false) {
+                self.touch(id);
+            }
+            return;
+        }
         self.touch(id);
         if let Some(snapshot) = message.snapshot() {
             let worth_it = self.guarded(id, |group| group.replica.gains_by(&snapshot));

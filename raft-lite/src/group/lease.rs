@@ -27,6 +27,7 @@ use std::{
     time::Duration,
 };
 
+use super::Replica;
 use crate::{
     clock::BootTime,
     types::{NodeId, ReplicaId},
@@ -121,9 +122,15 @@ impl Lease {
         }
     }
 
+    /// Publishes the end of a leader's lease, or none if it is not to be used.
+    pub(super) fn publish(&mut self, replica: &Replica, is_usable: bool) {
+        let end = self.end(replica.shared.replica, replica.membership().halves());
+        replica.shared.set_lease_end(end.filter(|_| is_usable));
+    }
+
     /// Until when the lease of `own` reaches, if there is one. In each of the
     /// `halves` a majority must have echoed.
-    pub(super) fn end<'a>(
+    fn end<'a>(
         &mut self,
         own: ReplicaId,
         halves: impl Iterator<Item = &'a BTreeMap<ReplicaId, NodeId>>,

@@ -78,3 +78,17 @@ fn the_proposal_of_an_idle_caller_goes_in_the_same_round() {
         scene.exchange();
     }
 }
+
+#[test]
+fn an_acknowledgement_that_changes_nothing_makes_no_turn_and_no_log_write() {
+    let mut scene = Scene::new();
+    let (leader, group) = (scene.leader, scene.groups[0]);
+    scene.write(group);
+    assert_eq!(scene.round(leader).synced_rounds, 1);
+    scene.round(scene.followers[0]);
+    assert_eq!(scene.round(leader), Work { turns: 1, ..Work::default() }, "it commits");
+    let written = scene.sim.nodes[&leader].log_state(group);
+    assert_eq!(scene.round(scene.followers[1]).synced_rounds, 1);
+    assert_eq!(scene.round(leader), Work::default());
+    assert_eq!(scene.sim.nodes[&leader].log_state(group), written);
+}
