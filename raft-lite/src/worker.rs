@@ -21,6 +21,7 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use rand::{SeedableRng, rngs::SmallRng};
 
 use absent::Absentees;
@@ -46,6 +47,7 @@ use crate::{
     transport::Transport,
     types::{GroupId, HardState, LogPosition, NodeId},
     upkeep::Upkeep,
+    work::Work,
 };
 
 /// What a worker is made of; a simulator gives its own.
@@ -64,12 +66,15 @@ pub(crate) struct WorkerParts {
     pub(crate) registry: Arc<Registry>,
     /// Does what may take long.
     pub(crate) upkeep: Arc<Upkeep>,
+    /// What all workers have done.
+    pub(crate) work: Arc<Mutex<Work>>,
     /// The way back to the worker of a group for those who do something for it.
     pub(crate) inbox: Arc<dyn Fn(GroupId, Input) + Send + Sync>,
 }
 
 struct Slot {
-    group: Group,
+    /// Boxed, so that the map of all groups is small enough for the processor's cache.
+    group: Box<Group>,
     /// Whether the group was touched since the last round.
     dirty: bool,
 }
@@ -186,7 +191,7 @@ impl Worker {
         let group = catch_unwind(AssertUnwindSafe(new)).unwrap_or(Err(GroupError::Panic))?;
         let shared = Arc::clone(group.shared());
         shared.set_time_ms(self.parts.state_machine.time_ms(id));
-        self.groups.insert(id, Slot { group, dirty: false });
+        self.groups.insert(id, Slot { group: Box::new(group), dirty: false });
         self.parts.registry.insert(Arc::clone(&shared));
         self.touch(id);
         Ok(shared)
@@ -269,7 +274,7 @@ impl Worker {
     fn group(&mut self, id: GroupId) -> Result<&mut Group, RequestError> {
         self.touch(id);
         let slot = self.groups.get_mut(&id);
-        slot.map(|slot| &mut slot.group).ok_or_else(|| no_group(id))
+        slot.map(|slot| &mut *slot.group).ok_or_else(|| no_group(id))
     }
 
     /// Takes in a message from another node.
@@ -299,6 +304,15 @@ impl Worker {
             // It goes in the next round, if that was enough.
             slot.group.hear_removal(removal);
             return self.touch(id);
+        }
+        if message.is_echo() && !slot.dirty {
+            let now = self.parts.clock.now();
+            let step =
+                |group: &mut Group| group.step(from, message, now).map(|()| group.settle_echo());
+            if self.guarded(id, step) == Some(false) {
+                self.touch(id);
+            }
+            return;
         }
         self.touch(id);
         if let Some(snapshot) = message.snapshot() {
@@ -396,7 +410,9 @@ impl Worker {
             let durability =
                 if round.must_sync { Durability::Synced } else { Durability::Buffered };
             self.parts.log.write(write, durability)?;
+            round.work.synced_rounds = round.must_sync.into();
         }
+        round.work.turns = dirty.len() as u64;
         Ok(DurableRound { round, dirty })
     }
 
@@ -421,6 +437,7 @@ impl Worker {
         }
         self.absent.collect(&mut round);
         round.flush(&*self.parts.transport);
+        self.parts.work.lock().add(round.work);
         round.apply
     }
 

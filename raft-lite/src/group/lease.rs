@@ -27,6 +27,7 @@ use std::{
     time::Duration,
 };
 
+use super::Replica;
 use crate::{
     clock::BootTime,
     types::{NodeId, ReplicaId},
@@ -121,9 +122,15 @@ impl Lease {
         }
     }
 
+    /// Publishes the end of a leader's lease, or none if it is not to be used.
+    pub(super) fn publish(&mut self, replica: &Replica, is_usable: bool) {
+        let end = self.end(replica.shared.replica, replica.membership().halves());
+        replica.shared.set_lease_end(end.filter(|_| is_usable));
+    }
+
     /// Until when the lease of `own` reaches, if there is one. In each of the
     /// `halves` a majority must have echoed.
-    pub(super) fn end<'a>(
+    fn end<'a>(
         &mut self,
         own: ReplicaId,
         halves: impl Iterator<Item = &'a BTreeMap<ReplicaId, NodeId>>,
@@ -143,9 +150,11 @@ impl Lease {
         let seen = |voter: &ReplicaId| {
             if *voter == own { self.round } else { self.echoed.get(voter).copied().unwrap_or(0) }
         };
-        let mut rounds: Vec<u64> = voters.keys().map(seen).collect();
-        rounds.sort_unstable_by(|a, b| b.cmp(a));
-        rounds.get(voters.len() / 2).copied().unwrap_or(0)
+        // Voters are few: counting costs less than a list to sort.
+        let rounds = || voters.keys().map(seen);
+        let has_majority =
+            |round: &u64| rounds().filter(|other| other >= round).count() > voters.len() / 2;
+        rounds().filter(has_majority).max().unwrap_or(0)
     }
 }
 
