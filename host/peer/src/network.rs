@@ -26,6 +26,7 @@ mod memory;
 mod moves;
 mod orders;
 mod outbox;
+mod traffic;
 mod wire;
 
 use std::{
@@ -71,6 +72,8 @@ use memory::Memory;
 pub use orders::{MetaCopies, ScannedPages, join_cluster, reply_to};
 use outbox::Outbox;
 pub use raft_kv_formats::{Call, PROTOCOL};
+pub use traffic::Traffic;
+use traffic::TrafficCounter;
 pub use wire::{error_to_wire, outcome_from_wire, outcome_to_wire, recode_response};
 
 /// Above the largest frame: a log entry may be as large as a request.
@@ -164,6 +167,7 @@ pub struct Network {
 struct Peer {
     config: PeerConfig,
     outbox: Outbox,
+    sent: TrafficCounter,
     connected: AtomicBool,
     /// The address in its hello on the last connection.
     advertised: Mutex<String>,
@@ -191,6 +195,8 @@ pub struct PeerStatus {
     pub connected: bool,
     /// Raft messages dropped because there was no room or no connection.
     pub dropped_messages: u64,
+    /// The frames sent to it.
+    pub sent: Traffic,
 }
 
 impl Network {
@@ -305,6 +311,7 @@ impl Network {
             address: peer.config.address.clone(),
             connected: peer.connected.load(Ordering::Relaxed),
             dropped_messages: peer.outbox.dropped(),
+            sent: peer.sent.total(),
         };
         self.peers.read().values().map(status).collect()
     }
@@ -397,6 +404,7 @@ impl Peer {
         Peer {
             config,
             outbox: Outbox::new(),
+            sent: TrafficCounter::default(),
             connected: AtomicBool::new(false),
             advertised: Mutex::default(),
             trouble: Mutex::default(),

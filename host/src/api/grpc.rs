@@ -62,6 +62,7 @@ pub(super) fn router(
     health: HealthServer<impl Health>,
     paused: Arc<Paused>,
 ) -> io::Result<Router> {
+    pipeline::register_counters();
     let Doors { parts, network, introduction, limits } = doors;
     // What exceeds the service's own limits is refused by it, with a detail; the
     // decoder's limit only bounds memory and must lie above.

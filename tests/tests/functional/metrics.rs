@@ -33,6 +33,21 @@ async fn failures_count_as_failures_in_batches_in_pipelines_and_over_http() {
 }
 
 #[tokio::test]
+async fn the_chunks_and_frames_of_pipelines_are_counted() {
+    let node = NodeOptions::new().shards(1).start();
+    let client = node.client().await;
+    client.put("k", "v".repeat(1000)).await.unwrap();
+    client.get("k").await.unwrap();
+    let metrics = Metrics::of(&node);
+    for (name, least) in
+        [("chunks", 2.0), ("requests", 2.0), ("sent_frames", 2.0), ("sent_bytes", 1000.0)]
+    {
+        let count = metrics.sum(&format!("raftkv_pipeline_{name}_total"), &[]);
+        assert!(count >= least, "{name}: {count}");
+    }
+}
+
+#[tokio::test]
 async fn the_sessions_of_clients_are_counted() {
     let node = NodeOptions::new().shards(1).start();
     let items = || Metrics::of(&node).sum("raftkv_session_cache_items", &[]);

@@ -122,7 +122,9 @@ async fn connect(
         let mut frame = peer.outbox.next_frame(connection).await?;
         // Some may have given up while theirs waited to be sent.
         frame.requests.retain(|request| peer.is_awaited(request.id));
-        Some((PeerFrame { written: memory.own().write, ..frame }, (peer, memory)))
+        frame.written = memory.own().write;
+        peer.sent.count(&frame);
+        Some((frame, (peer, memory)))
     });
     let frames = stream::iter([first]).chain(rest);
     let mut answers = client.exchange(frames).await?.into_inner();

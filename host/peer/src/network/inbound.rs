@@ -60,10 +60,14 @@ impl Network {
             Hello { others: self.directory.members(), ..self.hello_with_address(&hello.from) };
         let mine = PeerFrame { hello: Some(mine), ..PeerFrame::default() };
         let first = stream::iter([Ok(mine)]);
-        let rest = stream::unfold(outbox, move |outbox| async move {
-            let frame = outbox.next_frame(connection).await?;
-            Some((Ok(frame), outbox))
-        });
+        let rest =
+            stream::unfold((outbox, Arc::clone(&self)), move |(outbox, network)| async move {
+                let frame = outbox.next_frame(connection).await?;
+                if let Some(peer) = network.peers.read().get(&from) {
+                    peer.sent.count(&frame);
+                }
+                Some((Ok(frame), (outbox, network)))
+            });
         let mut hung_up = self.hung_up.subscribe();
         let over = async move {
             // Either way the call is over.

@@ -85,6 +85,12 @@ pub struct PeerFigures {
     pub is_connected: bool,
     /// Raft messages to it that were dropped.
     pub dropped_messages: u64,
+    /// Frames sent to it.
+    pub sent_frames: u64,
+    /// Their bytes.
+    pub sent_bytes: u64,
+    /// The Raft messages, forwarded proposals and answers in them.
+    pub sent_items: u64,
 }
 
 impl NodeFigures {
@@ -201,6 +207,12 @@ impl NodeFigures {
         let help = "Raft messages to the node that were dropped: no connection, or a full queue";
         let dropped = page.counter("raftkv_peer_dropped_messages_total", help);
         each(dropped, |peer| peer.dropped_messages);
+        let help = "Frames sent to the node";
+        each(page.counter("raftkv_peer_sent_frames_total", help), |peer| peer.sent_frames);
+        let help = "Bytes of the frames sent to the node";
+        each(page.counter("raftkv_peer_sent_bytes_total", help), |peer| peer.sent_bytes);
+        let help = "Raft messages, forwarded proposals and answers in the frames sent to the node";
+        each(page.counter("raftkv_peer_sent_items_total", help), |peer| peer.sent_items);
         let help = "How far the node's wall clock is ahead of the cluster's time";
         page.gauge("raftkv_clock_offset_seconds", help).set(self.clock.ahead_ms as f64 / 1000.0);
         let help = "1 if the node's time since boot fell behind the other nodes', so that a \

@@ -1,5 +1,7 @@
 //! `raftkv.v1.StateMachine/Pipeline`: many tagged requests on one stream.
 
+mod counters;
+
 use std::{
     collections::VecDeque,
     convert::identity,
@@ -45,6 +47,8 @@ use crate::{
         RequestKind, ServiceError, ShardRequests,
     },
 };
+
+pub(super) use counters::register_counters;
 
 /// Requests of a pipeline that are taken together, at most.
 const CHUNK_REQUESTS: usize = 512;
@@ -238,6 +242,7 @@ impl Outlet {
                 Box::pin(self.room(&mut waiting, under_way)).await?;
             }
             let (frame, count) = framing::frame(&waiting);
+            counters::count_frame(frame.len());
             // The copy is counted before the answers give their room back.
             let frame = self.held.hold(frame);
             waiting.drain(..count);
@@ -278,6 +283,7 @@ impl Outlet {
 fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> Answers {
     let front = &pipeline.front;
     let Chunk { tags, requests, timeout_ms, .. } = chunk;
+    counters::count_chunk(tags.len());
     let deadline = timeout_ms.map(|longest| Instant::now() + Duration::from_millis(longest.into()));
     // The stream's own deadline holds for each of its requests.
     let deadline = deadline.into_iter().chain(pipeline.options.deadline).min();

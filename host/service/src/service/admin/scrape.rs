@@ -27,6 +27,9 @@ impl AdminFront {
             node_id: peer.node_id,
             is_connected: peer.connected,
             dropped_messages: peer.dropped_messages,
+            sent_frames: peer.sent.frames,
+            sent_bytes: peer.sent.bytes,
+            sent_items: peer.sent.items,
         });
         let peers: Vec<PeerFigures> = peers.collect();
         let unavailable = self.unavailable_shards();

@@ -1,0 +1,58 @@
+//! Counts the frames that are sent to one node.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use prost::Message;
+use raft_kv_proto::v1::PeerFrame;
+
+/// The frames sent to a node, on this node's call and on that node's. Hellos are not counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Their number.
+    pub frames: u64,
+    /// Their encoded length, without the framing of gRPC and HTTP/2.
+    pub bytes: u64,
+    /// The Raft messages, forwarded proposals and answers in them.
+    pub items: u64,
+}
+
+#[derive(Default)]
+pub(super) struct TrafficCounter {
+    frames: AtomicU64,
+    bytes: AtomicU64,
+    items: AtomicU64,
+}
+
+impl TrafficCounter {
+    pub(super) fn count(&self, frame: &PeerFrame) {
+        let items = frame.messages.len() + frame.requests.len() + frame.responses.len();
+        self.frames.fetch_add(1, Relaxed);
+        self.bytes.fetch_add(frame.encoded_len() as u64, Relaxed);
+        self.items.fetch_add(items as u64, Relaxed);
+    }
+
+    pub(super) fn total(&self) -> Traffic {
+        Traffic {
+            frames: self.frames.load(Relaxed),
+            bytes: self.bytes.load(Relaxed),
+            items: self.items.load(Relaxed),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_kv_proto::v1::{ForwardRequest, ForwardResponse};
+
+    use super::*;
+
+    #[test]
+    fn frames_are_counted_with_their_bytes_and_items_of_every_kind() {
+        let counter = TrafficCounter::default();
+        counter.count(&PeerFrame { messages: vec!["abc".into(); 2], ..PeerFrame::default() });
+        let (requests, responses) =
+            (vec![ForwardRequest::default()], vec![ForwardResponse::default()]);
+        counter.count(&PeerFrame { requests, responses, ..PeerFrame::default() });
+        assert_eq!(counter.total(), Traffic { frames: 2, bytes: 14, items: 4 });
+    }
+}
