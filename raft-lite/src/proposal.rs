@@ -144,6 +144,13 @@ pub(crate) struct PendingProposal {
     pub(crate) reply: PendingReply,
 }
 
+impl PendingProposal {
+    /// Bytes that it may add to the log.
+    pub(crate) fn bytes(&self) -> usize {
+        self.commands.iter().map(Command::size).sum()
+    }
+}
+
 /// A change of a group on its way to the leader's log.
 pub(crate) struct PendingChange {
     pub(crate) group: GroupId,

@@ -3,6 +3,7 @@
 mod activity;
 mod deferred;
 mod logs;
+mod proposing;
 mod slow_lane;
 mod threads;
 
@@ -32,7 +33,6 @@ use crate::{
     clock::Clock,
     cluster_time::{ClockStatus, ClusterTime},
     config::{Config, GroupDescriptor},
-    entry::Command,
     footprint::{Footprint, Usage},
     group::MemberProgress,
     liveness::Liveness,
@@ -40,8 +40,8 @@ use crate::{
     membership::{Membership, MembershipChange},
     message::RaftMessage,
     proposal::{
-        Budget, Change, PendingChange, PendingProposal, PendingRead, PendingReply, Proposal,
-        ProposalReply, ReadReply, RequestError,
+        Budget, Change, PendingChange, PendingRead, PendingReply, ProposalReply, ReadReply,
+        RequestError,
     },
     registry::Registry,
     shared::{GroupShared, GroupStatus},
@@ -221,25 +221,6 @@ impl MultiRaft {
             // Fails only when the worker is gone, and then nobody waits.
             let _ = inboxes[index_of(group, inboxes.len())].send(input);
         })
-    }
-
-    /// Proposes commands; see [`Proposer`](crate::Proposer).
-    pub fn propose(&self, proposal: Proposal) {
-        let Proposal { group, commands, makes_room, output_bytes, reply } = proposal;
-        if let Some(error) = self.refusal(group) {
-            return reply.answer(Err(error));
-        }
-        let bytes = match commands.is_empty() {
-            // It takes up room while it waits, too.
-            true => PendingRead::BYTES,
-            false => commands.iter().map(Command::size).sum(),
-        };
-        let Some(permit) = self.budget.take(bytes) else {
-            return reply.answer(Err(RequestError::Overloaded));
-        };
-        let reply = PendingReply::new(reply, permit);
-        let proposal = PendingProposal { group, commands, makes_room, output_bytes, reply };
-        self.send(group, Input::Propose(proposal));
     }
 
     /// Asks for a linearizable read; see [`ReadReply`].
@@ -480,6 +461,18 @@ impl Drop for MultiRaft {
 /// Which of `count` threads a group belongs to.
 fn index_of(group: GroupId, count: usize) -> usize {
     (group.0 % count as u64) as usize
+}
+
+/// Divides items among `count` threads by their groups, in their order.
+fn shares<T>(items: Vec<T>, count: usize, group_of: impl Fn(&T) -> GroupId) -> Vec<Vec<T>> {
+    if count == 1 {
+        return vec![items];
+    }
+    let mut shares: Vec<Vec<T>> = (0..count).map(|_| Vec::new()).collect();
+    for item in items {
+        shares[index_of(group_of(&item), count)].push(item);
+    }
+    shares
 }
 
 /// The appliers' queues and threads.

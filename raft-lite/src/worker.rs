@@ -216,6 +216,9 @@ impl Worker {
                     Err(error) => proposal.reply.send(Err(error)),
                 }
             }
+            Input::ProposeAll(all) => {
+                all.into_iter().for_each(|proposal| self.handle(Input::Propose(proposal)));
+            }
             Input::Read(id, read) => match self.group(id) {
                 Ok(group) => group.read(read),
                 Err(error) => read.send(Err(error)),

@@ -7,6 +7,7 @@ mod disk;
 mod order;
 mod sharing;
 mod slow;
+mod together;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,9 +22,9 @@ use disk::{Disk, DiskLog, Use};
 
 use super::*;
 use crate::{
-    ApplyError, ChangeScope, CommandOutcome, Effects, EntryKind, GroupEntries, INITIAL_POSITION,
-    Index, Membership, MemoryLogStore, NoTransport, NodeId, Payload, Rejection, ReplicaId,
-    ReplicaRecord, SnapshotMeta, SnapshotReply, Stopped, SystemClock,
+    ApplyError, ChangeScope, Command, CommandOutcome, Effects, EntryKind, GroupEntries,
+    INITIAL_POSITION, Index, Membership, MemoryLogStore, NoTransport, NodeId, Payload, Proposal,
+    Rejection, ReplicaId, ReplicaRecord, SnapshotMeta, SnapshotReply, Stopped, SystemClock,
 };
 
 /// Longer than anything here takes on the slowest machine.

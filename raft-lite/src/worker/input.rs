@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use crate::{
     applier::Notice,
-    entry::Command,
     group::MemberProgress,
     membership::Membership,
     message::RaftMessage,
@@ -17,6 +16,8 @@ use crate::{
 /// What a worker is told.
 pub(crate) enum Input {
     Propose(PendingProposal),
+    /// Proposals that arrived together, for any groups of this worker.
+    ProposeAll(Vec<PendingProposal>),
     Read(GroupId, PendingRead),
     /// From another node, for any groups of this worker.
     Messages(NodeId, Vec<RaftMessage>, Option<Permit>),
@@ -46,7 +47,8 @@ impl Input {
     /// Bytes of what it may add to the log.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Input::Propose(proposal) => proposal.commands.iter().map(Command::size).sum(),
+            Input::Propose(proposal) => proposal.bytes(),
+            Input::ProposeAll(proposals) => proposals.iter().map(PendingProposal::bytes).sum(),
             Input::Messages(_, messages, _) => messages.iter().map(RaftMessage::size).sum(),
             _ => 0,
         }
@@ -56,6 +58,7 @@ impl Input {
     pub(crate) fn refuse(self) {
         match self {
             Input::Propose(proposal) => proposal.reply.send(Err(RequestError::Overloaded)),
+            Input::ProposeAll(all) => all.into_iter().map(Input::Propose).for_each(Input::refuse),
             Input::Read(_, read) => read.send(Err(RequestError::Overloaded)),
             Input::Change(change) => change.reply.send(Err(RequestError::Overloaded)),
             Input::Transfer(_, _, answer) => answer(Err(RequestError::Overloaded)),

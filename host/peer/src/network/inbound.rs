@@ -96,9 +96,8 @@ impl Reader {
         while let Some(frame) = frames.message().await? {
             self.memory.note(node, LogMark { write: frame.written, ..*log });
             self.deliver(frame.messages);
-            for request in frame.requests {
-                self.propose(request);
-            }
+            let proposals = frame.requests.into_iter().filter_map(|request| self.proposal(request));
+            self.raft.propose_all(proposals.collect());
         }
         Ok(())
     }
@@ -118,18 +117,20 @@ impl Reader {
         self.raft.deliver(self.from, encoded.into_iter().filter_map(decode).collect());
     }
 
-    fn propose(&self, request: ForwardRequest) {
+    /// The proposal of a request. One that can not be read is answered at once.
+    fn proposal(&self, request: ForwardRequest) -> Option<Proposal> {
         let ForwardRequest { id, group, commands, makes_room, timeout_ms, output_bytes } = request;
         let reply = Box::new(Caller::new(id, Arc::clone(&self.outbox), timeout_ms));
         match wire::commands(commands) {
             Some(commands) => {
                 let output_bytes = usize::try_from(output_bytes).unwrap_or(usize::MAX);
                 let group = GroupId(group);
-                self.raft.propose(Proposal { group, commands, makes_room, output_bytes, reply });
+                Some(Proposal { group, commands, makes_room, output_bytes, reply })
             }
             None => {
                 let reason = "the forwarded commands can not be read".to_owned();
                 reply.answer(Err(RequestError::Unavailable(reason)));
+                None
             }
         }
     }

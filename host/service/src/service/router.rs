@@ -8,6 +8,7 @@ mod older_plugin;
 mod propose;
 mod read;
 mod state_machine;
+mod together;
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use crate::{machine::Machine, network::Network};
 
 pub(super) use propose::backoff;
 pub use state_machine::{Request, RequestKind, ShardRequests};
+pub use together::propose_together;
 
 /// A node's request router. See the module.
 pub struct RequestRouter {

@@ -44,7 +44,7 @@ use crate::{
     bounds::Bound,
     service::{
         self, AtomicReply, CallOptions, KvFront, KvKind, Operation, OperationReply, PutTerms,
-        RequestKind, ServiceError, ShardRequests,
+        RequestKind, ServiceError, ShardRequests, propose_together,
     },
 };
 
@@ -293,7 +293,7 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
     let mut answers: Answers =
         refused.into_iter().map(|(place, error)| answer(&tags[place], Err(error))).collect();
     answers.reserve(groups.iter().map(ShardRequests::queries).sum());
-    for group in groups {
+    let mut start = |group: ShardRequests| {
         let (front, tags) = (Arc::clone(front), Arc::clone(&tags));
         let is_excess = under_way.len() >= GROUPS_UNDER_WAY;
         let excess = is_excess.then(|| Excess::new(&pipeline.excess_bytes, group.bytes()));
@@ -309,7 +309,15 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
             Some(done) => answers.extend::<Answers>(done),
             None => under_way.push(running),
         }
-    }
+    };
+    // The groups of commands come first, and their proposals do not wait for the queries.
+    let mut groups = groups.into_iter().peekable();
+    propose_together(front.router(), || {
+        while let Some(commands) = groups.next_if(|group| group.queries() == 0) {
+            start(commands);
+        }
+    });
+    groups.for_each(start);
     answers
 }
 

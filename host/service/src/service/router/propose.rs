@@ -22,7 +22,7 @@ use raft_lite::{Command, CommandOutcome, NodeId, Proposal, Proposer, Rejection, 
 use tokio::{sync::oneshot, time::timeout_at};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{Request, RequestRouter};
+use super::{Request, RequestRouter, together::propose_here};
 use crate::{
     bounds::Bound,
     failpoint,
@@ -354,13 +354,14 @@ impl RequestRouter {
                     return Err(RequestError::NotLeader { leader: None });
                 }
                 let (sender, receiver) = oneshot::channel();
-                self.raft.propose(Proposal {
+                let proposal = Proposal {
                     group: forward.group,
                     commands: forward.commands.to_vec(),
                     makes_room: forward.makes_room,
                     output_bytes: forward.output_bytes,
                     reply: Box::new(Caller(sender)),
-                });
+                };
+                propose_here(&self.raft, proposal);
                 receiver.await.unwrap_or(Err(RequestError::Stopping))
             }
         }

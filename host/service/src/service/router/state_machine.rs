@@ -1,6 +1,6 @@
 //! Commands and queries for any plugin: the path that everything else takes.
 
-use std::{collections::BTreeMap, sync::Arc, time::Instant};
+use std::{collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use raft_lite::GroupId;
@@ -9,6 +9,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::{
     RequestRouter,
     propose::{backoff, has_time_for_retry},
+    together::propose_together,
 };
 use crate::{
     bounds::Bound,
@@ -161,8 +162,14 @@ impl RequestRouter {
         for (place, error) in refused {
             replies[place] = Some(Err(error));
         }
+        let has_queries = groups.iter().any(|group| group.queries() > 0);
         let running = groups.into_iter().map(|group| self.run_group(group, options));
-        for (place, reply) in futures::future::join_all(running).await.into_iter().flatten() {
+        let mut running = pin!(futures::future::join_all(running));
+        let done = poll_fn(|context| match has_queries {
+            true => running.as_mut().poll(context),
+            false => propose_together(self, || running.as_mut().poll(context)),
+        });
+        for (place, reply) in done.await.into_iter().flatten() {
             replies[place] = Some(reply);
         }
         let lost = || Err(ServiceError::Internal("no reply".to_owned()));

@@ -1,0 +1,100 @@
+//! The way of proposals into the workers' inboxes.
+//!
+//! A worker that is woken by the first of many proposals may run a round, and an fsync, for that one
+//! alone. So proposals that arrived together reach an idle worker as one input.
+
+use crossbeam_channel::Sender;
+
+use super::{MultiRaft, shares};
+use crate::{
+    entry::Command,
+    proposal::{PendingProposal, PendingRead, PendingReply, Proposal, RequestError},
+    worker::Input,
+};
+
+/// The most proposals, and bytes, in one input: small parts of what a round takes in.
+const MOST_TOGETHER: usize = 512;
+const MOST_BYTES_TOGETHER: usize = 1 << 20;
+
+impl MultiRaft {
+    /// Proposes commands; see [`Proposer`](crate::Proposer).
+    pub fn propose(&self, proposal: Proposal) {
+        if let Some(proposal) = self.admit(proposal) {
+            self.send(proposal.group, Input::Propose(proposal));
+        }
+    }
+
+    /// Does [`MultiRaft::propose`] for each proposal in order, but wakes each worker only once.
+    pub fn propose_all(&self, proposals: Vec<Proposal>) {
+        if proposals.len() < 2 {
+            return proposals.into_iter().for_each(|proposal| self.propose(proposal));
+        }
+        let admitted: Vec<_> = proposals.into_iter().filter_map(|one| self.admit(one)).collect();
+        let shares = shares(admitted, self.inboxes.len(), |proposal| proposal.group);
+        for (inbox, share) in self.inboxes.iter().zip(shares) {
+            if is_one_input(&share, inbox) {
+                self.send(share[0].group, Input::ProposeAll(share));
+            } else {
+                share.into_iter().for_each(|one| self.send(one.group, Input::Propose(one)));
+            }
+        }
+    }
+
+    /// Takes a proposal's share of the budget, or answers it with a refusal.
+    fn admit(&self, proposal: Proposal) -> Option<PendingProposal> {
+        let Proposal { group, commands, makes_room, output_bytes, reply } = proposal;
+        if let Some(error) = self.refusal(group) {
+            reply.answer(Err(error));
+            return None;
+        }
+        let bytes = match commands.is_empty() {
+            // It takes up room while it waits, too.
+            true => PendingRead::BYTES,
+            false => commands.iter().map(Command::size).sum(),
+        };
+        let Some(permit) = self.budget.take(bytes) else {
+            reply.answer(Err(RequestError::Overloaded));
+            return None;
+        };
+        let reply = PendingReply::new(reply, permit);
+        Some(PendingProposal { group, commands, makes_room, output_bytes, reply })
+    }
+}
+
+/// Whether proposals enter an inbox as one input. A worker with a backlog is awake already: there each
+/// proposal takes a place of its own, so that the inbox's capacity still bounds their number.
+fn is_one_input(share: &[PendingProposal], inbox: &Sender<Input>) -> bool {
+    (2..=MOST_TOGETHER).contains(&share.len())
+        && inbox.is_empty()
+        && share.iter().map(PendingProposal::bytes).sum::<usize>() <= MOST_BYTES_TOGETHER
+}
+
+#[cfg(test)]
+mod tests {
+    use crossbeam_channel::bounded;
+
+    use super::*;
+    use crate::{GroupId, proposal::Budget};
+
+    fn proposals(count: usize, bytes: usize) -> Vec<PendingProposal> {
+        let proposal = |_| PendingProposal {
+            group: GroupId(1),
+            commands: vec![Command { payload: vec![0; bytes].into(), ..Command::default() }],
+            makes_room: false,
+            output_bytes: 0,
+            reply: PendingReply::new(Box::new(|_| {}), Budget::new(1).take(1).unwrap()),
+        };
+        (0..count).map(proposal).collect()
+    }
+
+    #[test]
+    fn only_a_small_batch_for_an_empty_inbox_is_one_input() {
+        let (inbox, _worker) = bounded(8);
+        assert!(is_one_input(&proposals(MOST_TOGETHER, 1), &inbox));
+        assert!(!is_one_input(&proposals(0, 1), &inbox));
+        assert!(!is_one_input(&proposals(MOST_TOGETHER + 1, 1), &inbox));
+        assert!(!is_one_input(&proposals(2, MOST_BYTES_TOGETHER), &inbox));
+        assert!(inbox.send(Input::Stop).is_ok());
+        assert!(!is_one_input(&proposals(2, 1), &inbox));
+    }
+}
