@@ -1,6 +1,8 @@
 //! Commands and queries for any plugin: the path that everything else takes.
 
-use std::{collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, time::Instant};
+use std::{
+    cell::LazyCell, collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, time::Instant,
+};
 
 use bytes::Bytes;
 use raft_lite::GroupId;
@@ -135,7 +137,7 @@ impl RequestRouter {
             let table = self.routing.table();
             Arc::clone(self.admission.admitted(table.owner_for(slot, operation))?)
         };
-        self.admission.admitted(self.check_once(once, &route))?;
+        self.admission.admitted(self.check_once(once, &route, || self.routing.unix_ms()))?;
         let runs = [(operation, 1)];
         let counting = Counting::start(&self.admission, &route, &runs);
         request.key = route.keeps_key(operation).then(|| Bytes::copy_from_slice(key));
@@ -185,12 +187,13 @@ impl RequestRouter {
         let mut refused = Vec::new();
         let mut groups: BTreeMap<(u8, bool, GroupId), ShardRequests> = BTreeMap::new();
         let table = self.routing.table();
+        let cluster_ms = LazyCell::new(|| self.routing.unix_ms());
         // A node leads about a third of the shards.
         let usual = requests.len().min(1 + 4 * requests.len() / table.shards().len().max(1));
         for (place, request) in requests.into_iter().enumerate() {
             let routed = request.and_then(|mut request| {
                 let route = table.owner_for(request.slot, request.operation)?;
-                self.check_once(request.once, route)?;
+                self.check_once(request.once, route, || *cluster_ms)?;
                 let kind = request.kind;
                 let order = match kind {
                     RequestKind::Apply => 0,
@@ -354,8 +357,13 @@ impl RequestRouter {
         }
     }
 
-    /// Checks what makes a write take effect once.
-    fn check_once(&self, once: Option<Once>, route: &ShardRoute) -> Result<(), ServiceError> {
+    /// Checks what makes a write take effect once. `cluster_ms` gives the cluster's time.
+    fn check_once(
+        &self,
+        once: Option<Once>,
+        route: &ShardRoute,
+        cluster_ms: impl FnOnce() -> u64,
+    ) -> Result<(), ServiceError> {
         let Some(once) = once else { return Ok(()) };
         let refuse = |field: &str, limit: &str| {
             let message = format!("{field} is out of bounds: it has to be {limit}");
@@ -366,6 +374,10 @@ impl RequestRouter {
         }
         if once.acked_below > once.sequence {
             return refuse("acked_below", "at most the write's own sequence number");
+        }
+        // `time_of` is never behind the cluster's time, so most writes pass without a look at the shard.
+        if (1..=cluster_ms().saturating_add(LONGEST_ONCE_MS)).contains(&once.not_after_ms) {
+            return Ok(());
         }
         let unix_ms = self.routing.time_of(route);
         // A node that has not heard enough of the others' clocks can not judge what is far off.
