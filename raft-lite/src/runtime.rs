@@ -346,11 +346,7 @@ impl MultiRaft {
 
     /// Takes in messages from another node. They may be dropped, like on the way.
     pub fn deliver(&self, from: NodeId, messages: Vec<RaftMessage>) {
-        let workers = self.inboxes.len();
-        let mut shares: Vec<Vec<RaftMessage>> = vec![Vec::new(); workers];
-        for message in messages {
-            shares[index_of(message.group(), workers)].push(message);
-        }
+        let shares = shares(messages, self.inboxes.len(), RaftMessage::group);
         for (inbox, share) in self.inboxes.iter().zip(shares) {
             if share.is_empty() {
                 continue;

@@ -114,7 +114,9 @@ impl Reader {
                 None
             }
         };
-        self.raft.deliver(self.from, encoded.into_iter().filter_map(decode).collect());
+        let mut messages = Vec::with_capacity(encoded.len());
+        messages.extend(encoded.into_iter().filter_map(decode));
+        self.raft.deliver(self.from, messages);
     }
 
     /// The proposal of a request. One that can not be read is answered at once.

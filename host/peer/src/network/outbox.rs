@@ -26,6 +26,8 @@ const WAITING_BYTES: usize = 64 << 20;
 /// Bytes after which a frame is closed: what comes next waits for as long as it
 /// takes to send one.
 const FRAME_BYTES: usize = 512 << 10;
+/// The most items of a kind that room is made for before a frame is filled.
+const RESERVED_ITEMS: usize = 1024;
 
 pub(super) struct Outbox {
     state: Mutex<State>,
@@ -76,7 +78,7 @@ impl<T> Queue<T> {
 
     /// The same, but drops the items for which `keep` returns `None`. They take no room in the frame.
     fn take_if<U>(&mut self, taken: &mut usize, mut keep: impl FnMut(T) -> Option<U>) -> Vec<U> {
-        let mut items = Vec::new();
+        let mut items = Vec::with_capacity(self.waiting.len().min(RESERVED_ITEMS));
         while *taken < FRAME_BYTES
             && let Some((bytes, item)) = self.waiting.pop_front()
         {
@@ -217,7 +219,7 @@ impl Outbox {
     fn take_frame(&self) -> Option<PeerFrame> {
         let mut state = self.state.lock();
         let mut taken = 0;
-        let mut messages = state.messages.take(&mut taken);
+        let messages = state.messages.take(&mut taken);
         let responses = state.responses.take(&mut taken);
         let mut now = None;
         // The caller of an expired request needs no answer: it has timed out.
@@ -226,15 +228,23 @@ impl Outbox {
             let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
             Some(ForwardRequest { timeout_ms, ..request })
         });
-        messages.extend(state.appends.take(&mut taken));
+        let appends = state.appends.take(&mut taken);
         drop(state);
+        let messages = encode_all(messages.iter().chain(&appends));
         if messages.is_empty() && responses.is_empty() && requests.is_empty() {
             return None;
         }
-        let encode = |message: RaftMessage| Bytes::from(message.encode_to_vec());
-        let messages = messages.into_iter().map(encode).collect();
         Some(PeerFrame { messages, requests, responses, ..PeerFrame::default() })
     }
+}
+
+/// Encodes messages into one buffer, and gives the part of each.
+fn encode_all<'a>(messages: impl Iterator<Item = &'a RaftMessage> + Clone) -> Vec<Bytes> {
+    let lengths: Vec<usize> = messages.clone().map(Message::encoded_len).collect();
+    let mut buffer = Vec::with_capacity(lengths.iter().sum());
+    messages.for_each(|message| message.encode_raw(&mut buffer));
+    let mut buffer = Bytes::from(buffer);
+    lengths.into_iter().map(|length| buffer.split_to(length)).collect()
 }
 
 #[cfg(test)]
@@ -288,6 +298,13 @@ mod tests {
             first.messages.into_iter().map(|m| RaftMessage::decode(m).unwrap()).collect();
         assert_eq!(kinds.len(), 2, "a frame is closed when it is large enough");
         assert!(!kinds[0].is_append() && kinds[1].is_append());
+    }
+
+    #[test]
+    fn messages_that_share_a_buffer_are_encoded_as_they_would_be_alone() {
+        let messages = [message(HEARTBEAT, 3), RaftMessage::default(), message(APPEND, 300)];
+        let alone: Vec<Vec<u8>> = messages.iter().map(Message::encode_to_vec).collect();
+        assert_eq!(encode_all(messages.iter()), alone);
     }
 
     #[test]
