@@ -60,10 +60,14 @@ impl Network {
             Hello { others: self.directory.members(), ..self.hello_with_address(&hello.from) };
         let mine = PeerFrame { hello: Some(mine), ..PeerFrame::default() };
         let first = stream::iter([Ok(mine)]);
-        let rest = stream::unfold(outbox, move |outbox| async move {
-            let frame = outbox.next_frame(connection).await?;
-            Some((Ok(frame), outbox))
-        });
+        let rest =
+            stream::unfold((outbox, Arc::clone(&self)), move |(outbox, network)| async move {
+                let frame = outbox.next_frame(connection).await?;
+                if let Some(peer) = network.peers.read().get(&from) {
+                    peer.sent.count(&frame);
+                }
+                Some((Ok(frame), (outbox, network)))
+            });
         let mut hung_up = self.hung_up.subscribe();
         let over = async move {
             // Either way the call is over.
@@ -92,9 +96,8 @@ impl Reader {
         while let Some(frame) = frames.message().await? {
             self.memory.note(node, LogMark { write: frame.written, ..*log });
             self.deliver(frame.messages);
-            for request in frame.requests {
-                self.propose(request);
-            }
+            let proposals = frame.requests.into_iter().filter_map(|request| self.proposal(request));
+            self.raft.propose_all(proposals.collect());
         }
         Ok(())
     }
@@ -111,21 +114,25 @@ impl Reader {
                 None
             }
         };
-        self.raft.deliver(self.from, encoded.into_iter().filter_map(decode).collect());
+        let mut messages = Vec::with_capacity(encoded.len());
+        messages.extend(encoded.into_iter().filter_map(decode));
+        self.raft.deliver(self.from, messages);
     }
 
-    fn propose(&self, request: ForwardRequest) {
+    /// The proposal of a request. One that can not be read is answered at once.
+    fn proposal(&self, request: ForwardRequest) -> Option<Proposal> {
         let ForwardRequest { id, group, commands, makes_room, timeout_ms, output_bytes } = request;
         let reply = Box::new(Caller::new(id, Arc::clone(&self.outbox), timeout_ms));
         match wire::commands(commands) {
             Some(commands) => {
                 let output_bytes = usize::try_from(output_bytes).unwrap_or(usize::MAX);
                 let group = GroupId(group);
-                self.raft.propose(Proposal { group, commands, makes_room, output_bytes, reply });
+                Some(Proposal { group, commands, makes_room, output_bytes, reply })
             }
             None => {
                 let reason = "the forwarded commands can not be read".to_owned();
                 reply.answer(Err(RequestError::Unavailable(reason)));
+                None
             }
         }
     }

@@ -1,5 +1,7 @@
 //! `raftkv.v1.StateMachine/Pipeline`: many tagged requests on one stream.
 
+mod counters;
+
 use std::{
     collections::VecDeque,
     convert::identity,
@@ -42,9 +44,11 @@ use crate::{
     bounds::Bound,
     service::{
         self, AtomicReply, CallOptions, KvFront, KvKind, Operation, OperationReply, PutTerms,
-        RequestKind, ServiceError, ShardRequests,
+        RequestKind, ServiceError, ShardRequests, propose_together,
     },
 };
+
+pub(super) use counters::register_counters;
 
 /// Requests of a pipeline that are taken together, at most.
 const CHUNK_REQUESTS: usize = 512;
@@ -238,6 +242,7 @@ impl Outlet {
                 Box::pin(self.room(&mut waiting, under_way)).await?;
             }
             let (frame, count) = framing::frame(&waiting);
+            counters::count_frame(frame.len());
             // The copy is counted before the answers give their room back.
             let frame = self.held.hold(frame);
             waiting.drain(..count);
@@ -278,6 +283,7 @@ impl Outlet {
 fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> Answers {
     let front = &pipeline.front;
     let Chunk { tags, requests, timeout_ms, .. } = chunk;
+    counters::count_chunk(tags.len());
     let deadline = timeout_ms.map(|longest| Instant::now() + Duration::from_millis(longest.into()));
     // The stream's own deadline holds for each of its requests.
     let deadline = deadline.into_iter().chain(pipeline.options.deadline).min();
@@ -287,7 +293,7 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
     let mut answers: Answers =
         refused.into_iter().map(|(place, error)| answer(&tags[place], Err(error))).collect();
     answers.reserve(groups.iter().map(ShardRequests::queries).sum());
-    for group in groups {
+    let mut start = |group: ShardRequests| {
         let (front, tags) = (Arc::clone(front), Arc::clone(&tags));
         let is_excess = under_way.len() >= GROUPS_UNDER_WAY;
         let excess = is_excess.then(|| Excess::new(&pipeline.excess_bytes, group.bytes()));
@@ -303,7 +309,15 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
             Some(done) => answers.extend::<Answers>(done),
             None => under_way.push(running),
         }
-    }
+    };
+    // The groups of commands come first, and their proposals do not wait for the queries.
+    let mut groups = groups.into_iter().peekable();
+    propose_together(front.router(), || {
+        while let Some(commands) = groups.next_if(|group| group.queries() == 0) {
+            start(commands);
+        }
+    });
+    groups.for_each(start);
     answers
 }
 
