@@ -1,8 +1,10 @@
 //! Splits under faults.
 
+use std::mem;
+
 use raft_kv_topology::{
     count,
-    meta::{OperationId, Outcome, Request, SplitRequest},
+    meta::{MergeRequest, OperationId, Outcome, Request, SplitRequest},
 };
 
 use super::{
@@ -48,4 +50,22 @@ fn a_split_is_rolled_back_if_its_slots_went_to_a_shard_that_is_no_more() {
     parent.epoch = parent.epoch.next();
     harness.end_as(id, Outcome::RolledBack);
     assert_eq!(harness.cluster().shards(), ["shard_0"]);
+}
+
+/// A deposed leader has not heard of the merge that brought the slots.
+#[test]
+fn a_split_is_not_rolled_back_because_of_a_record_that_is_older_than_metas() {
+    let (mut harness, shard) = (Harness::new(3, 2), "shard_0");
+    let old = harness.cluster().named(shard).record.clone();
+    let merge = MergeRequest { shard: shard.into(), sources: vec!["shard_1".into()] };
+    let id = harness.begin(Request::Merge(merge));
+    harness.end_as(id, Outcome::Done);
+
+    let split = SplitRequest { shard: shard.into(), new_shard: "half".into() };
+    let id = harness.begin(Request::Split(split));
+    let present = mem::replace(&mut harness.cluster().named_mut(shard).record, old);
+    harness.run_until_call("Look");
+    harness.cluster().named_mut(shard).record = present;
+    harness.end_as(id, Outcome::Done);
+    assert_eq!(harness.cluster().shards(), [shard, "half"]);
 }
