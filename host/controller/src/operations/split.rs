@@ -74,6 +74,10 @@ fn split(at: &Attempt<'_>, cut: Cut, parent: &ShardDescriptor) -> Next {
         // It is split, and its leader is about to tell meta.
         return wait("the new shard is coming into service");
     }
+    if at.copy.shards.get(&parent.group).is_some_and(|known| known.epoch > parent.epoch) {
+        // A deposed leader has answered. It may not know of a merge that brought the slots.
+        return wait("the shard changed meanwhile");
+    }
     if !without(&slots, &parent.slots).is_empty() {
         // A split that was rolled back has taken effect late, and has taken the slots.
         return undone("the shard does not own these slots any more");
