@@ -108,8 +108,8 @@ try 'a rebuild adds no new replica' operations/rebuild.rs \
 try 'a shard is rebuilt beside replicas in service' operations/refound.rs \
     'Ask::All(fences, None)' 'Ask::All(Vec::new(), None)'
 try 'the guard fences no replica' guard.rs \
-    'Call::fence(node_number(node), *group, *replica, reason.clone())' 'Call::flush(node_number(node))'
+    'Call::fence(node_number(node), order)' 'Call::flush(node_number(node))'
 try 'the balancer replaces a dead node too early' balance/replicas.rs \
-    'let lasts = self.lasts(what, wrong, self.config.replace_after' 'let lasts = self.lasts(what, wrong, self.config.settle'
+    'Imbalance::Gone(number), self.config.replace_after' 'Imbalance::Gone(number), self.config.settle'
 
 exit "$failed"
