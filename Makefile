@@ -87,6 +87,7 @@ test-tools: build ## Run the tests that need other tools: Python, Node.js, Prome
 lint: ## Check format, sizes of types and crates, lints, documentation, and the crates depended on
 	@scripts/install-deps.sh lint
 	scripts/count-structure --check
+	scripts/break-controller.sh --dry-run >/dev/null
 	scripts/check-example-operation.sh
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --release -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
