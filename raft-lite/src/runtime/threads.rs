@@ -71,12 +71,13 @@ pub(super) fn run_worker(
         }
         match inbox.recv_timeout(patience) {
             Ok(first) => {
-                let mut bytes = 0;
-                for input in std::iter::once(first).chain(inbox.try_iter()).take(INPUTS_PER_ROUND) {
+                let (mut count, mut bytes) = (0, 0);
+                for input in std::iter::once(first).chain(inbox.try_iter()) {
                     stopping |= matches!(input, Input::Stop);
+                    count += input.count();
                     bytes += input.bytes();
                     worker.handle(input);
-                    if bytes >= BYTES_PER_ROUND {
+                    if count >= INPUTS_PER_ROUND || bytes >= BYTES_PER_ROUND {
                         break;
                     }
                 }

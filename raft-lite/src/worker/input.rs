@@ -44,6 +44,14 @@ pub(crate) enum Input {
 pub(crate) type Answer<T> = Box<dyn FnOnce(Result<T, RequestError>) + Send>;
 
 impl Input {
+    /// How many inputs it stands for.
+    pub(crate) fn count(&self) -> usize {
+        match self {
+            Input::ProposeAll(proposals) => proposals.len(),
+            _ => 1,
+        }
+    }
+
     /// Bytes of what it may add to the log.
     pub(crate) fn bytes(&self) -> usize {
         match self {
