@@ -172,6 +172,12 @@ fn a_follower_that_is_cut_off_with_its_leader_answers_no_stale_read() {
     (0..40).for_each(read_in_a_minority);
 }
 
+/// In this run all followers seemed to need the snapshot for ever, and their groups never slept again.
+#[test]
+fn a_snapshot_is_released_although_the_log_was_longer_when_a_generation_ended() {
+    run(703_977, Options::default());
+}
+
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let first = run(7, Options::default());

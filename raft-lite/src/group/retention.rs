@@ -181,7 +181,8 @@ impl Retention {
     /// A replica that holds less than this still needs the log that is kept for a snapshot.
     pub(super) fn start_without_snapshot(&self, replica: &Replica) -> Index {
         let kept = self.log_size.beginning_of(self.log_bytes_for_laggards);
-        let aging = self.generation_ends[1];
+        // A new leader may have cut the log off below where a generation ended.
+        let aging = self.generation_ends[1].min(replica.last_index());
         replica.node.store().start().index.max(kept).max(aging)
     }
 
