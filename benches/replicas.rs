@@ -17,8 +17,8 @@ use bytes::Bytes;
 use raft_lite::{
     ApplyError, Command, CommandOutcome, Config, Effects, EngineLogStore, EngineOptions, Epoch,
     FetchReply, GroupDescriptor, GroupEntries, GroupId, INITIAL_POSITION, Index, Membership,
-    MultiRaft, NodeId, Parts, Proposal, RaftMessage, ReplicaId, ReplicaRecord, SnapshotMeta,
-    SnapshotReply, StateMachine, SystemClock, Transport,
+    MultiRaft, NodeId, Parts, PendingReply, Proposal, RaftMessage, ReplicaId, ReplicaRecord,
+    SnapshotMeta, SnapshotReply, StateMachine, SystemClock, Transport,
 };
 
 const NODES: u64 = 3;
@@ -107,6 +107,7 @@ impl Replicas {
                 done(result.is_ok());
             });
             let (makes_room, output_bytes) = (false, 0);
+            let reply = PendingReply::new(reply);
             let proposal = Proposal { group, commands, makes_room, output_bytes, reply };
             self.leader(group).propose(proposal);
         });
@@ -123,6 +124,7 @@ impl Replicas {
                 done(result.is_ok());
             });
             let (makes_room, output_bytes) = (false, 0);
+            let reply = PendingReply::new(reply);
             let proposal = Proposal { group, commands, makes_room, output_bytes, reply };
             self.leader(group).propose(proposal);
         });

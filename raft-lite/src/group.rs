@@ -73,7 +73,7 @@ use crate::{
     liveness::Liveness,
     log_store::{LogChange, LogEntry, LogStoreError},
     planted::planted,
-    proposal::{PendingChange, PendingProposal, PendingRead, RequestError},
+    proposal::{PendingChange, PendingRead, Proposal, RequestError},
     round::Round,
     shared::{GroupShared, Role},
     snapshot::SnapshotMeta,
@@ -205,7 +205,7 @@ impl Group {
     }
 
     /// Accepts commands; they are proposed when the round is collected.
-    pub(crate) fn propose(&mut self, proposal: PendingProposal) {
+    pub(crate) fn propose(&mut self, proposal: Proposal) {
         if !proposal.makes_room
             && self.replica.is_leader()
             && let Some(node) = self.replica.full_disk()

@@ -61,7 +61,7 @@ pub use membership::{Membership, MembershipChange, MembershipError, NewReplica};
 pub use message::{InvalidMessage, RaftMessage};
 #[doc(hidden)]
 pub use planted::planted;
-pub use proposal::{Proposal, ProposalReply, Proposer, ReadReply, RequestError};
+pub use proposal::{PendingReply, Proposal, ProposalReply, Proposer, ReadReply, RequestError};
 pub use runtime::{Activity, Fill, MultiRaft, Parts, StartError};
 pub use shared::{Elections, GroupStatus, Role};
 pub use snapshot::SnapshotMeta;

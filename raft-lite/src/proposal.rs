@@ -58,7 +58,14 @@ pub struct Proposal {
     /// an entry with few others.
     pub output_bytes: usize,
     /// Who is told the outcome.
-    pub reply: ProposalReply,
+    pub reply: PendingReply,
+}
+
+impl Proposal {
+    /// Bytes that it may add to the log.
+    pub(crate) fn bytes(&self) -> usize {
+        self.commands.iter().map(Command::size).sum()
+    }
 }
 
 /// Why a request was not carried out, as far as is known.
@@ -134,23 +141,6 @@ impl Drop for Permit {
     }
 }
 
-/// A proposal on its way through the runtime. Dropping it unanswered tells the
-/// caller that the node is stopping.
-pub(crate) struct PendingProposal {
-    pub(crate) group: GroupId,
-    pub(crate) commands: Vec<Command>,
-    pub(crate) makes_room: bool,
-    pub(crate) output_bytes: usize,
-    pub(crate) reply: PendingReply,
-}
-
-impl PendingProposal {
-    /// Bytes that it may add to the log.
-    pub(crate) fn bytes(&self) -> usize {
-        self.commands.iter().map(Command::size).sum()
-    }
-}
-
 /// A change of a group on its way to the leader's log.
 pub(crate) struct PendingChange {
     pub(crate) group: GroupId,
@@ -166,15 +156,17 @@ pub(crate) enum Change {
     Structural { epoch: Epoch, change: Bytes },
 }
 
-/// The reply of a proposal together with its share of the budget.
-pub(crate) struct PendingReply {
+/// The reply of a proposal. Dropping it unanswered tells the proposer that the node is stopping.
+pub struct PendingReply {
     reply: Option<ProposalReply>,
-    _permit: Permit,
+    /// The proposal's share of the budget, once the runtime has admitted it.
+    pub(crate) permit: Option<Permit>,
 }
 
 impl PendingReply {
-    pub(crate) fn new(reply: ProposalReply, permit: Permit) -> Self {
-        PendingReply { reply: Some(reply), _permit: permit }
+    /// A reply that answers this proposer exactly once.
+    pub fn new(reply: ProposalReply) -> Self {
+        PendingReply { reply: Some(reply), permit: None }
     }
 
     pub(crate) fn send(mut self, result: Result<Vec<CommandOutcome>, RequestError>) {

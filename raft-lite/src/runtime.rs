@@ -269,7 +269,8 @@ impl MultiRaft {
         let Some(permit) = self.budget.take(bytes) else {
             return reply.answer(Err(RequestError::Overloaded));
         };
-        let reply = PendingReply::new(reply, permit);
+        let mut reply = PendingReply::new(reply);
+        reply.permit = Some(permit);
         self.send(group, Input::Change(PendingChange { group, change, reply }));
     }
 

@@ -25,8 +25,8 @@ use crate::{
     membership::{Membership, MembershipChange},
     message::RaftMessage,
     proposal::{
-        Budget, Change, PendingChange, PendingProposal, PendingRead, PendingReply, Proposal,
-        ProposalReply, ReadReply, RequestError,
+        Budget, Change, PendingChange, PendingRead, PendingReply, Proposal, ProposalReply,
+        ReadReply, RequestError,
     },
     registry::Registry,
     runtime::{Parts, prepare_logs},
@@ -196,15 +196,8 @@ impl SteppedRaft {
         self.received.push(Input::Messages(from, vec![message], None));
     }
 
-    fn pending(&self, reply: ProposalReply) -> PendingReply {
-        PendingReply::new(reply, self.budget.take(0).expect("nothing always fits"))
-    }
-
     /// See [`MultiRaft::propose`](crate::MultiRaft::propose).
     pub fn propose(&mut self, proposal: Proposal) {
-        let Proposal { group, commands, makes_room, output_bytes, reply } = proposal;
-        let reply = self.pending(reply);
-        let proposal = PendingProposal { group, commands, makes_room, output_bytes, reply };
         self.handle(Input::Propose(proposal));
     }
 
@@ -222,7 +215,7 @@ impl SteppedRaft {
         change: MembershipChange,
         reply: ProposalReply,
     ) {
-        let reply = self.pending(reply);
+        let reply = PendingReply::new(reply);
         let change = Change::Members { epoch, change };
         self.handle(Input::Change(PendingChange { group, change, reply }));
     }
@@ -235,7 +228,7 @@ impl SteppedRaft {
         change: Bytes,
         reply: ProposalReply,
     ) {
-        let reply = self.pending(reply);
+        let reply = PendingReply::new(reply);
         let change = Change::Structural { epoch, change };
         self.handle(Input::Change(PendingChange { group, change, reply }));
     }

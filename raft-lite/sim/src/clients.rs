@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_lite::{
-    Command, CommandOutcome, GroupId, Index, NodeId, Proposal, ReadReply, Rejection, RequestError,
-    Role,
+    Command, CommandOutcome, GroupId, Index, NodeId, PendingReply, Proposal, ReadReply, Rejection,
+    RequestError, Role,
 };
 use rand::Rng;
 
@@ -170,6 +170,7 @@ impl Sim {
             ..Default::default()
         };
         let commands = vec![command];
+        let reply = PendingReply::new(reply);
         let proposal = Proposal { group, commands, makes_room: false, output_bytes: 0, reply };
         self.with_raft(node, |raft| raft.propose(proposal));
     }

@@ -16,10 +16,10 @@ use super::{Flow, LEADER_CHANGED, Replica};
 use crate::{
     applier::EntryReplies,
     config::Config,
-    entry::{Command, EntryKind, Payload},
+    entry::{EntryKind, Payload},
     log_store::LogEntry,
     planted::forgotten_by,
-    proposal::{PendingChange, PendingProposal, PendingReply, RequestError},
+    proposal::{PendingChange, PendingReply, Proposal, RequestError},
     types::{Index, LogPosition},
     work::Work,
 };
@@ -40,10 +40,9 @@ impl EntrySize {
         EntrySize { bytes, output_bytes }
     }
 
-    fn with(self, proposal: &PendingProposal) -> Self {
-        let bytes: usize = proposal.commands.iter().map(Command::size).sum();
+    fn with(self, proposal: &Proposal) -> Self {
         let output_bytes = self.output_bytes.saturating_add(proposal.output_bytes);
-        EntrySize { bytes: self.bytes + bytes, output_bytes }
+        EntrySize { bytes: self.bytes + proposal.bytes(), output_bytes }
     }
 
     fn fits(self, most: EntrySize) -> bool {
@@ -52,8 +51,8 @@ impl EntrySize {
 }
 
 /// Merges proposals, in their order, into as few entries as their sizes allow.
-fn merge(proposals: Vec<PendingProposal>, most: EntrySize) -> Vec<Vec<PendingProposal>> {
-    let mut entries: Vec<Vec<PendingProposal>> = Vec::new();
+fn merge(proposals: Vec<Proposal>, most: EntrySize) -> Vec<Vec<Proposal>> {
+    let mut entries: Vec<Vec<Proposal>> = Vec::new();
     let mut size = EntrySize::default();
     for proposal in proposals {
         let together = size.with(&proposal);
@@ -78,7 +77,7 @@ struct InFlight {
 }
 
 pub(super) struct Proposals {
-    commands: Vec<PendingProposal>,
+    commands: Vec<Proposal>,
     /// Changes of the group and its members to be proposed.
     changes: Vec<PendingChange>,
     /// The last structural entry that this leader proposed.
@@ -98,7 +97,7 @@ impl Proposals {
         }
     }
 
-    pub(super) fn accept(&mut self, proposal: PendingProposal) {
+    pub(super) fn accept(&mut self, proposal: Proposal) {
         self.commands.push(proposal);
     }
 
@@ -141,7 +140,7 @@ impl Proposals {
 
     /// What nobody waits for any more need not cost a log entry on every replica.
     fn drop_abandoned(&mut self) {
-        let is_abandoned = |proposal: &mut PendingProposal| !proposal.reply.is_awaited();
+        let is_abandoned = |proposal: &mut Proposal| !proposal.reply.is_awaited();
         for proposal in self.commands.extract_if(.., is_abandoned) {
             proposal.reply.send(Err(RequestError::Abandoned));
         }
@@ -152,7 +151,7 @@ impl Proposals {
         &mut self,
         replica: &mut Replica,
         flow: &Flow,
-        merged: Vec<PendingProposal>,
+        merged: Vec<Proposal>,
         time_ms: u64,
     ) -> Option<usize> {
         let mut payload = Payload {
@@ -237,20 +236,20 @@ mod tests {
 
     use super::*;
     use crate::{
-        proposal::Budget,
+        entry::Command,
         state_machine::CommandOutcome,
         types::{GroupId, Term},
     };
 
     /// One command without a payload, and what it is expected to come to.
-    fn proposal(output_bytes: usize) -> PendingProposal {
+    fn proposal(output_bytes: usize) -> Proposal {
         let reply = Box::new(|_: Result<Vec<CommandOutcome>, RequestError>| {});
-        PendingProposal {
+        Proposal {
             group: GroupId(1),
             commands: vec![Command::default()],
             makes_room: false,
             output_bytes,
-            reply: PendingReply::new(reply, Budget::new(1).take(1).expect("it is the first")),
+            reply: PendingReply::new(reply),
         }
     }
 
@@ -278,7 +277,7 @@ mod tests {
             let reply = Box::new(move |result: Result<Vec<CommandOutcome>, RequestError>| {
                 let _ = answer.send((index, result.err()));
             });
-            let reply = PendingReply::new(reply, Budget::new(1).take(1).unwrap());
+            let reply = PendingReply::new(reply);
             let position = LogPosition { index: Index(index), term: Term(1) };
             proposals.in_flight.push_back(InFlight { position, replies: vec![(reply, 1)] });
         }

@@ -7,8 +7,7 @@ use crossbeam_channel::Sender;
 
 use super::{MultiRaft, shares};
 use crate::{
-    entry::Command,
-    proposal::{PendingProposal, PendingRead, PendingReply, Proposal, RequestError},
+    proposal::{PendingRead, Proposal, RequestError},
     worker::Input,
 };
 
@@ -41,32 +40,29 @@ impl MultiRaft {
     }
 
     /// Takes a proposal's share of the budget, or answers it with a refusal.
-    fn admit(&self, proposal: Proposal) -> Option<PendingProposal> {
-        let Proposal { group, commands, makes_room, output_bytes, reply } = proposal;
-        if let Some(error) = self.refusal(group) {
-            reply.answer(Err(error));
+    fn admit(&self, mut proposal: Proposal) -> Option<Proposal> {
+        if let Some(error) = self.refusal(proposal.group) {
+            proposal.reply.send(Err(error));
             return None;
         }
-        let bytes = match commands.is_empty() {
-            // It takes up room while it waits, too.
-            true => PendingRead::BYTES,
-            false => commands.iter().map(Command::size).sum(),
-        };
+        // One without commands takes up room while it waits, too.
+        let bytes =
+            if proposal.commands.is_empty() { PendingRead::BYTES } else { proposal.bytes() };
         let Some(permit) = self.budget.take(bytes) else {
-            reply.answer(Err(RequestError::Overloaded));
+            proposal.reply.send(Err(RequestError::Overloaded));
             return None;
         };
-        let reply = PendingReply::new(reply, permit);
-        Some(PendingProposal { group, commands, makes_room, output_bytes, reply })
+        proposal.reply.permit = Some(permit);
+        Some(proposal)
     }
 }
 
 /// Whether proposals enter an inbox as one input. A worker with a backlog is awake already: there each
 /// proposal takes a place of its own, so that the inbox's capacity still bounds their number.
-fn is_one_input(share: &[PendingProposal], inbox: &Sender<Input>) -> bool {
+fn is_one_input(share: &[Proposal], inbox: &Sender<Input>) -> bool {
     (2..=MOST_TOGETHER).contains(&share.len())
         && inbox.is_empty()
-        && share.iter().map(PendingProposal::bytes).sum::<usize>() <= MOST_BYTES_TOGETHER
+        && share.iter().map(Proposal::bytes).sum::<usize>() <= MOST_BYTES_TOGETHER
 }
 
 #[cfg(test)]
@@ -74,15 +70,15 @@ mod tests {
     use crossbeam_channel::bounded;
 
     use super::*;
-    use crate::{GroupId, proposal::Budget};
+    use crate::{Command, GroupId, PendingReply};
 
-    fn proposals(count: usize, bytes: usize) -> Vec<PendingProposal> {
-        let proposal = |_| PendingProposal {
+    fn proposals(count: usize, bytes: usize) -> Vec<Proposal> {
+        let proposal = |_| Proposal {
             group: GroupId(1),
             commands: vec![Command { payload: vec![0; bytes].into(), ..Command::default() }],
             makes_room: false,
             output_bytes: 0,
-            reply: PendingReply::new(Box::new(|_| {}), Budget::new(1).take(1).unwrap()),
+            reply: PendingReply::new(Box::new(|_| {})),
         };
         (0..count).map(proposal).collect()
     }

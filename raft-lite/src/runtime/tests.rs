@@ -252,7 +252,7 @@ impl Fixture {
             commands: payloads.iter().map(command).collect(),
             makes_room,
             output_bytes: 0,
-            reply: Box::new(move |answer| drop(sender.send(answer))),
+            reply: PendingReply::new(Box::new(move |answer| drop(sender.send(answer)))),
         });
         receiver
     }

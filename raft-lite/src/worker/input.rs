@@ -7,7 +7,7 @@ use crate::{
     group::MemberProgress,
     membership::Membership,
     message::RaftMessage,
-    proposal::{PendingChange, PendingProposal, PendingRead, Permit, RequestError},
+    proposal::{PendingChange, PendingRead, Permit, Proposal, RequestError},
     snapshot::SnapshotMeta,
     state_machine::ApplyError,
     types::{Epoch, GroupId, NodeId, ReplicaId},
@@ -15,9 +15,9 @@ use crate::{
 
 /// What a worker is told.
 pub(crate) enum Input {
-    Propose(PendingProposal),
+    Propose(Proposal),
     /// Proposals that arrived together, for any groups of this worker.
-    ProposeAll(Vec<PendingProposal>),
+    ProposeAll(Vec<Proposal>),
     Read(GroupId, PendingRead),
     /// From another node, for any groups of this worker.
     Messages(NodeId, Vec<RaftMessage>, Option<Permit>),
@@ -56,7 +56,7 @@ impl Input {
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Input::Propose(proposal) => proposal.bytes(),
-            Input::ProposeAll(proposals) => proposals.iter().map(PendingProposal::bytes).sum(),
+            Input::ProposeAll(proposals) => proposals.iter().map(Proposal::bytes).sum(),
             Input::Messages(_, messages, _) => messages.iter().map(RaftMessage::size).sum(),
             _ => 0,
         }

@@ -9,7 +9,9 @@ use std::{
 use futures::{FutureExt, Stream, StreamExt, stream};
 use prost::Message;
 use raft_kv_proto::v1::{ForwardRequest, Hello, LogMark, PeerFrame};
-use raft_lite::{GroupId, MultiRaft, NodeId, Proposal, Proposer, RaftMessage, RequestError};
+use raft_lite::{
+    GroupId, MultiRaft, NodeId, PendingReply, Proposal, Proposer, RaftMessage, RequestError,
+};
 use tokio::{sync::oneshot, time::timeout};
 use tonic::{Status, Streaming};
 
@@ -127,6 +129,7 @@ impl Reader {
             Some(commands) => {
                 let output_bytes = usize::try_from(output_bytes).unwrap_or(usize::MAX);
                 let group = GroupId(group);
+                let reply = PendingReply::new(reply);
                 Some(Proposal { group, commands, makes_room, output_bytes, reply })
             }
             None => {

@@ -16,7 +16,8 @@ use raft_kv_topology::{
     meta::{Change, EndShard},
 };
 use raft_lite::{
-    CommandOutcome, Epoch, GroupId, NodeId, Proposal, RequestError, Role, StateMachine,
+    CommandOutcome, Epoch, GroupId, NodeId, PendingReply, Proposal, RequestError, Role,
+    StateMachine,
 };
 
 use super::CallResult;
@@ -55,6 +56,7 @@ pub(super) fn perform(
                 reply(proposed.map(|_| Answer::Done).map_err(unavailable));
             });
             let commands = Vec::new();
+            let reply = PendingReply::new(reply);
             let proposal = Proposal { group, commands, makes_room: true, output_bytes: 0, reply };
             sim.with_raft(id, |raft| raft.propose(proposal));
         }

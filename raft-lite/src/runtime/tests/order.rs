@@ -26,7 +26,7 @@ fn whoever_is_answered_finds_the_index_applied_and_the_new_group_announced() {
     let shared = Arc::clone(&group);
     let reply =
         Box::new(move |_: Answer| sender.send((born.lock().clone(), shared.applied())).unwrap());
-    let reply = PendingReply::new(reply, Budget::new(1).take(1).unwrap());
+    let reply = PendingReply::new(reply);
     applier.run_long(ApplyTask::Entries {
         group,
         entries: vec![entry],
@@ -81,7 +81,7 @@ fn what_nobody_waits_for_does_not_enter_the_log() {
         commands: vec![Command::default()],
         makes_room: false,
         output_bytes: 0,
-        reply: Box::new(Gone(sender)),
+        reply: PendingReply::new(Box::new(Gone(sender))),
     });
     assert_eq!(answered.recv_timeout(PATIENCE), Ok(Err(RequestError::Abandoned)));
     // Those beside it are not kept waiting, and have the place after the last one.

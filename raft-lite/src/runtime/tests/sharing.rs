@@ -32,7 +32,7 @@ impl Queue {
         let index = INITIAL_POSITION.index.next();
         let (sender, answered) = mpsc::channel();
         let reply = Box::new(move |answer: Answer| drop(sender.send(answer)));
-        let reply = PendingReply::new(reply, Budget::new(1).take(1).unwrap());
+        let reply = PendingReply::new(reply);
         self.aside.put(ApplyTask::Entries {
             group: Arc::clone(&group),
             entries: vec![LogEntry::new_structural(index, Term(6), change.encode_entry().into())],

@@ -14,12 +14,13 @@ fn proposals_made_together_keep_their_order_and_each_has_its_own_answer() {
         let group_of = |number: u8| u64::from(number % 3) + 1;
         let proposal = |number: u8| {
             let sender = sender.clone();
+            let reply = Box::new(move |answer: Answer| drop(sender.send((number, answer))));
             Proposal {
                 group: GroupId(group_of(number)),
                 commands: vec![Command { payload: vec![number].into(), ..Command::default() }],
                 makes_room: false,
                 output_bytes: 0,
-                reply: Box::new(move |answer: Answer| drop(sender.send((number, answer)))),
+                reply: PendingReply::new(reply),
             }
         };
         fixture.raft.propose_all((0..30).map(proposal).collect());

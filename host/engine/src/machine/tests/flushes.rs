@@ -3,8 +3,8 @@
 use std::{fs, sync::mpsc, thread, time::Instant};
 
 use raft_lite::{
-    Config, MemoryLogStore, MultiRaft, NoTransport, Parts, Proposal, ProposalReply, RequestError,
-    SystemClock,
+    Config, MemoryLogStore, MultiRaft, NoTransport, Parts, PendingReply, Proposal, ProposalReply,
+    RequestError, SystemClock,
 };
 
 use super::{conformance::image_of, *};
@@ -56,6 +56,7 @@ fn record(number: u32, plugin: PluginId) -> ShardRecord {
 fn write_to(raft: &MultiRaft, number: u32) {
     let (reply, answer) = reply();
     let (group, commands) = (GroupId(number.into()), vec![put(2 * number, "a", "1")]);
+    let reply = PendingReply::new(reply);
     raft.propose(Proposal { group, commands, makes_room: false, output_bytes: 0, reply });
     await_applied(&answer);
 }

@@ -18,7 +18,9 @@ use std::{
 
 use bytes::Bytes;
 use raft_kv_proto::Backoff;
-use raft_lite::{Command, CommandOutcome, NodeId, Proposal, Proposer, Rejection, RequestError};
+use raft_lite::{
+    Command, CommandOutcome, NodeId, PendingReply, Proposal, Proposer, Rejection, RequestError,
+};
 use tokio::{sync::oneshot, time::timeout_at};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -359,7 +361,7 @@ impl RequestRouter {
                     commands: forward.commands.to_vec(),
                     makes_room: forward.makes_room,
                     output_bytes: forward.output_bytes,
-                    reply: Box::new(Caller(sender)),
+                    reply: PendingReply::new(Box::new(Caller(sender))),
                 };
                 propose_here(&self.raft, proposal);
                 receiver.await.unwrap_or(Err(RequestError::Stopping))

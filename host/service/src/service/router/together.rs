@@ -42,7 +42,7 @@ fn keep_back(proposal: Proposal) -> Option<Proposal> {
 
 #[cfg(test)]
 mod tests {
-    use raft_lite::GroupId;
+    use raft_lite::{GroupId, PendingReply};
 
     use super::*;
     use crate::network::Forwarded;
@@ -53,7 +53,7 @@ mod tests {
             commands: Vec::new(),
             makes_room: false,
             output_bytes: 0,
-            reply: Box::new(|_: Forwarded| {}),
+            reply: PendingReply::new(Box::new(|_: Forwarded| {})),
         };
         keep_back(proposal).is_none()
     }
