@@ -18,8 +18,8 @@ use raft_kv_storage::{
     StorageOptions, slot_of,
 };
 use raft_lite::{
-    Command, CommandOutcome, CommittedEntry, Effects, EntryKind, Epoch, GroupEntries, GroupId,
-    INITIAL_POSITION, Index, LogPosition, Payload, ReplicaId, StateMachine, Term,
+    Command, CommandOutcome, Effects, Entry, EntryKind, Epoch, GroupEntries, GroupId,
+    INITIAL_POSITION, Index, LogPosition, ReplicaId, StateMachine, Term,
 };
 
 pub use native::NativeMachine;
@@ -128,13 +128,11 @@ impl PutLog {
     pub fn entry(&mut self, commands: usize) -> [GroupEntries; 1] {
         let commands = (0..commands).map(|_| self.command()).collect();
         let kind = EntryKind::Commands as i32;
-        let payload = Payload { kind, epoch: 1, time_ms: 1, commands, ..Payload::default() };
-        // As it comes out of the log: the commands are pieces of one buffer.
-        let payload = Payload::decode_entry(payload.encode_entry().into());
-        let payload = payload.expect("it was just made");
+        let entry = Entry { kind, epoch: 1, time_ms: 1, commands, ..Entry::default() };
         let position = LogPosition { index: self.next, term: Term(6) };
         self.next = self.next.next();
-        let entry = CommittedEntry { position, payload };
+        // As it comes out of the log: the commands are pieces of one buffer.
+        let entry = Entry::decode(position, entry.encode().into()).expect("it was just made");
         [GroupEntries { group: GROUP, entries: vec![entry] }]
     }
 

@@ -73,8 +73,7 @@ impl StateMachine for NativeMachine {
         let mut ran = Vec::new();
         for entry in entries.clone() {
             state.applied = entry.position;
-            let commands = entry.payload.iter().flat_map(|payload| &payload.commands);
-            for (position, command) in commands.enumerate() {
+            for (position, command) in entry.commands.iter().enumerate() {
                 if !self.record.owns(Slot(command.slot)) || self.record.is_frozen() {
                     ran.push(CommandOutcome::Rejected(Rejection::SlotNotOwned));
                     continue;
@@ -93,7 +92,7 @@ impl StateMachine for NativeMachine {
         for entry in entries {
             let index = entry.position.index.0.to_le_bytes();
             state.state_hash = xxh3_64_with_seed(&index, state.state_hash);
-            for _ in entry.payload.iter().flat_map(|payload| &payload.commands) {
+            for _ in &entry.commands {
                 let outcome = ran.next().expect("each command has an outcome");
                 if let CommandOutcome::Applied(response) = &outcome {
                     let written = written.next().expect("what was applied was sealed");

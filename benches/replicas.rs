@@ -210,7 +210,7 @@ impl StateMachine for Idle {
     fn apply(&self, batch: &[GroupEntries], effects: &mut Effects) -> Result<(), ApplyError> {
         for group in batch {
             for entry in &group.entries {
-                let count = entry.payload.as_ref().map_or(0, |payload| payload.outcomes());
+                let count = entry.outcomes();
                 let nothing = || CommandOutcome::Applied(Bytes::new());
                 effects.outcomes.extend(std::iter::repeat_with(nothing).take(count));
                 self.applied(group.group).store(entry.position.index.0, Ordering::Relaxed);

@@ -29,18 +29,16 @@ pub(crate) use task::{ApplyTask, EntryReplies};
 
 use crate::{
     config::GroupDescriptor,
-    entry::{EntryKind, Payload},
+    entry::Entry,
     log_store::LogEntry,
-    membership::MembershipChange,
     proposal::RequestError,
     registry::Registry,
     shared::{AppliedChange, GroupShared, Role},
     snapshot::SnapshotMeta,
     state_machine::{
-        ApplyError, ChangeScope, CommandOutcome, CommittedEntry, Effects, GroupEntries,
-        StateMachine, Stopped,
+        ApplyError, ChangeScope, CommandOutcome, Effects, GroupEntries, StateMachine, Stopped,
     },
-    types::{GroupId, LogPosition, ReplicaId},
+    types::{GroupId, ReplicaId},
 };
 
 /// What the workers are told by appliers.
@@ -202,12 +200,12 @@ impl Applier {
         work: &[GroupWork],
     ) -> BTreeSet<GroupId> {
         let led = entries.iter().zip(work).filter(|(_, work)| work.group.role() == Role::Leader);
-        let payloads = led.flat_map(|(led, _)| &led.entries).flat_map(|entry| &entry.payload);
+        let changes = led.flat_map(|(led, _)| &led.entries).filter(|entry| entry.is_change());
         let child = |change| match self.state_machine.change_scope(change) {
             ChangeScope::With(other) => Some(other),
             ChangeScope::Own | ChangeScope::Alone => None,
         };
-        payloads.filter(|payload| group_change(payload).is_some()).filter_map(child).collect()
+        changes.filter_map(child).collect()
     }
 
     /// Applies entries of a group one by one, as far as they can be applied. The group had
@@ -355,13 +353,6 @@ fn split_off(
     rest
 }
 
-/// Whether a payload changes the group, and how it changes the members if it does.
-#[expect(clippy::option_option, reason = "a change may be none of members")]
-fn group_change(payload: &Payload) -> Option<Option<&MembershipChange>> {
-    let is_change = payload.kind != EntryKind::Commands as i32;
-    is_change.then_some(payload.membership.as_ref())
-}
-
 /// Publishes what was applied and answers the commands.
 fn finish(entries: Vec<GroupEntries>, work: Vec<GroupWork>, effects: Effects) {
     let Effects { outcomes, epochs, .. } = effects;
@@ -370,12 +361,11 @@ fn finish(entries: Vec<GroupEntries>, work: Vec<GroupWork>, effects: Effects) {
         let mut answers = Vec::new();
         let mut replies = work.replies.into_iter().peekable();
         for entry in &group_entries.entries {
-            let count = entry.payload.as_ref().map_or(0, Payload::outcomes);
-            let mut of_entry = outcomes.by_ref().take(count).peekable();
-            if let Some(change) = entry.payload.as_ref().and_then(group_change)
+            let mut of_entry = outcomes.by_ref().take(entry.outcomes()).peekable();
+            if entry.is_change()
                 && let Some(CommandOutcome::Applied(_)) = of_entry.peek()
             {
-                let (index, change) = (entry.position.index, change.cloned());
+                let (index, change) = (entry.position.index, entry.membership.clone());
                 let epoch = *epochs.get(&group_entries.group).expect("a change gives an epoch");
                 work.group.push_change(AppliedChange { index, change, epoch });
             }
@@ -427,13 +417,10 @@ fn add_entries(
     work.bytes += bytes;
 }
 
-fn decode(entries: &[LogEntry]) -> Result<Vec<CommittedEntry>, String> {
+fn decode(entries: &[LogEntry]) -> Result<Vec<Entry>, String> {
     let decode_one = |entry: &LogEntry| {
-        let position = LogPosition { index: entry.index(), term: entry.term() };
-        match Payload::decode_entry(entry.payload().clone()) {
-            Ok(payload) => Ok(CommittedEntry { position, payload }),
-            Err(error) => Err(format!("log entry {} can not be read: {error}", position.index)),
-        }
+        Entry::decode(entry.position(), entry.payload().clone())
+            .map_err(|error| format!("log entry {} can not be read: {error}", entry.index()))
     };
     entries.iter().map(decode_one).collect()
 }

@@ -8,13 +8,18 @@
 //! that it is told from commands without being decoded; of a change of members `raft`
 //! has its own description as the data.
 
-use bytes::Bytes;
-use prost::Message;
+use bytes::{Buf, Bytes};
+use prost::{
+    Message,
+    encoding::{self, DecodeContext, decode_key, int32, message, skip_field, uint64},
+};
 
-use crate::membership::MembershipChange;
+use crate::{membership::MembershipChange, types::LogPosition};
 
 /// Version of the entry format.
 const FORMAT_VERSION: u8 = 1;
+/// The most that the version, kind, epoch and time take, with the tag and length of a structural change.
+const HEAD_BYTES: usize = 1 + 4 * 11;
 
 /// What kind of change an entry makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -28,28 +33,27 @@ pub enum EntryKind {
     Membership = 2,
 }
 
-/// The payload of a log entry.
-#[derive(Clone, PartialEq, Message)]
-pub struct Payload {
-    /// What kind of change this is.
-    #[prost(enumeration = "EntryKind", tag = "1")]
+/// A log entry, decoded. The comments give the fields' Protobuf tags.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Entry {
+    /// Where it is in its group's log, once it is committed. It is no part of the payload.
+    pub position: LogPosition,
+    /// It is the entry of a new leader, which has no payload and changes nothing but the applied
+    /// position. The fields below are empty.
+    pub is_noop: bool,
+    /// 1: an [`EntryKind`], or a kind of a newer version.
     pub kind: i32,
-    /// The shard's epoch when the entry was proposed. Structural entries, and changes
+    /// 2: the shard's epoch when the entry was proposed. Structural entries, and changes
     /// of members, are valid at exactly this epoch.
-    #[prost(uint64, tag = "2")]
     pub epoch: u64,
-    /// The group's time when it was proposed, milliseconds since 1970. Replicated time
+    /// 3: the group's time when it was proposed, milliseconds since 1970. Replicated time
     /// after the entry is the larger of this and the time before it.
-    #[prost(uint64, tag = "3")]
     pub time_ms: u64,
-    /// The commands, in the order they take effect. Empty in structural entries.
-    #[prost(message, repeated, tag = "4")]
+    /// 4: the commands, in the order they take effect. Empty in structural entries.
     pub commands: Vec<Command>,
-    /// The structural change, encoded by the state machine that defines it.
-    #[prost(bytes = "bytes", tag = "5")]
+    /// 5: the structural change, encoded by the state machine that defines it.
     pub structural: Bytes,
-    /// The change of members.
-    #[prost(message, optional, tag = "6")]
+    /// 6: the change of members.
     pub membership: Option<MembershipChange>,
 }
 
@@ -95,31 +99,68 @@ pub enum PayloadError {
     Malformed(#[from] prost::DecodeError),
 }
 
-impl Payload {
-    /// Encodes the payload for the log.
-    pub fn encode_entry(&self) -> Vec<u8> {
-        let mut buffer = Vec::with_capacity(1 + self.encoded_len());
+impl Entry {
+    /// Encodes the payload for the log. Fields with default values are left out, as Protobuf does.
+    pub fn encode(&self) -> Vec<u8> {
+        if self.is_noop {
+            return Vec::new();
+        }
+        let length = message::encoded_len_repeated(4, &self.commands) + self.structural.len();
+        let mut buffer = Vec::with_capacity(HEAD_BYTES + length);
         buffer.push(FORMAT_VERSION);
-        self.encode(&mut buffer).expect("a growing buffer is never too small");
+        if self.kind != 0 {
+            int32::encode(1, &self.kind, &mut buffer);
+        }
+        if self.epoch != 0 {
+            uint64::encode(2, &self.epoch, &mut buffer);
+        }
+        if self.time_ms != 0 {
+            uint64::encode(3, &self.time_ms, &mut buffer);
+        }
+        message::encode_repeated(4, &self.commands, &mut buffer);
+        if !self.structural.is_empty() {
+            encoding::bytes::encode(5, &self.structural, &mut buffer);
+        }
+        if let Some(change) = &self.membership {
+            message::encode(6, change, &mut buffer);
+        }
         buffer
+    }
+
+    /// Decodes the payload that the log has at `position`. Unknown fields are skipped.
+    pub fn decode(position: LogPosition, mut payload: Bytes) -> Result<Entry, PayloadError> {
+        let mut entry = Entry { position, is_noop: payload.is_empty(), ..Entry::default() };
+        match payload.first() {
+            None => {}
+            Some(&FORMAT_VERSION) => payload.advance(1),
+            Some(&other) => return Err(PayloadError::UnknownVersion(other)),
+        }
+        let rest = &mut payload;
+        while !rest.is_empty() {
+            let (tag, wire) = decode_key(rest)?;
+            let context = DecodeContext::default();
+            match tag {
+                1 => int32::merge(wire, &mut entry.kind, rest, context),
+                2 => uint64::merge(wire, &mut entry.epoch, rest, context),
+                3 => uint64::merge(wire, &mut entry.time_ms, rest, context),
+                4 => message::merge_repeated(wire, &mut entry.commands, rest, context),
+                5 => encoding::bytes::merge(wire, &mut entry.structural, rest, context),
+                6 => message::merge(wire, entry.membership.get_or_insert_default(), rest, context),
+                _ => skip_field(wire, tag, rest, context),
+            }?;
+        }
+        Ok(entry)
+    }
+
+    /// Whether it changes the group itself or its members.
+    pub(crate) fn is_change(&self) -> bool {
+        self.kind != EntryKind::Commands as i32
     }
 
     /// How many outcomes the state machine gives for it: one for each command, or
     /// one for a change of the shard or its members.
     pub fn outcomes(&self) -> usize {
-        if self.kind == EntryKind::Commands as i32 { self.commands.len() } else { 1 }
-    }
-
-    /// Reads a payload from the log; `None` for the empty entry of a new leader.
-    pub fn decode_entry(mut data: Bytes) -> Result<Option<Payload>, PayloadError> {
-        match data.first() {
-            None => Ok(None),
-            Some(&FORMAT_VERSION) => {
-                let message = data.split_off(1);
-                Ok(Some(Payload::decode(message)?))
-            }
-            Some(&other) => Err(PayloadError::UnknownVersion(other)),
-        }
+        if self.is_change() { 1 } else { self.commands.len() }
     }
 }
 
@@ -135,11 +176,18 @@ mod tests {
     use rand::{Rng, SeedableRng, rngs::SmallRng};
 
     use super::*;
+    use crate::types::INITIAL_POSITION;
+
+    fn decode(payload: impl Into<Bytes>) -> Result<Entry, PayloadError> {
+        Entry::decode(INITIAL_POSITION, payload.into())
+    }
 
     #[test]
     fn a_payload_survives_the_log() {
-        let payload = Payload {
-            kind: EntryKind::Commands as i32,
+        let entry = Entry {
+            position: INITIAL_POSITION,
+            is_noop: false,
+            kind: EntryKind::Structural as i32,
             epoch: 3,
             time_ms: 1_700_000_000_000,
             commands: vec![Command {
@@ -152,18 +200,23 @@ mod tests {
                 fingerprint: 5,
                 key: Some(Bytes::from_static(b"key")),
             }],
-            structural: Bytes::new(),
+            structural: Bytes::from_static(b"change"),
             membership: Some(MembershipChange::leave_joint()),
         };
-        let decoded = Payload::decode_entry(payload.encode_entry().into()).unwrap();
-        assert_eq!(decoded, Some(payload));
+        let mut encoded = entry.encode();
+        assert_eq!(decode(encoded.clone()).unwrap(), entry);
+        uint64::encode(7, &1, &mut encoded);
+        assert_eq!(decode(encoded).unwrap(), entry, "an unknown field is skipped");
     }
 
     #[test]
     fn an_empty_payload_is_not_an_empty_entry() {
-        let encoded = Bytes::from(Payload::default().encode_entry());
-        assert_eq!(Payload::decode_entry(encoded).unwrap(), Some(Payload::default()));
-        assert_eq!(Payload::decode_entry(Bytes::new()).unwrap(), None);
+        let empty = Entry { position: INITIAL_POSITION, ..Entry::default() };
+        assert_eq!(empty.encode(), [FORMAT_VERSION]);
+        assert_eq!(decode(empty.encode()).unwrap(), empty);
+        let noop = Entry { is_noop: true, ..empty };
+        assert!(noop.encode().is_empty());
+        assert_eq!(decode(Bytes::new()).unwrap(), noop);
     }
 
     #[test]
@@ -174,15 +227,15 @@ mod tests {
             rng.fill(&mut bytes[..]);
             bytes[0] = FORMAT_VERSION;
             // Read or refused: either will do.
-            let _ = Payload::decode_entry(bytes.into());
+            let _ = decode(bytes);
         }
     }
 
     #[test]
     fn foreign_and_damaged_entries_are_refused() {
-        let foreign = Payload::decode_entry(Bytes::from_static(&[9]));
+        let foreign = decode(Bytes::from_static(&[9]));
         assert!(matches!(foreign, Err(PayloadError::UnknownVersion(9))));
-        let damaged = Payload::decode_entry(Bytes::from_static(&[1, 0xff]));
+        let damaged = decode(Bytes::from_static(&[1, 0xff]));
         assert!(matches!(damaged, Err(PayloadError::Malformed(_))));
     }
 }

@@ -49,7 +49,7 @@ mod worker;
 pub use clock::{BootTime, Clock, SystemClock};
 pub use cluster_time::ClockStatus;
 pub use config::{Config, GroupDescriptor};
-pub use entry::{Command, EntryKind, Payload, PayloadError};
+pub use entry::{Command, Entry, EntryKind, PayloadError};
 pub use fatal::on_abort;
 pub use footprint::Footprint;
 pub use group::MemberProgress;
@@ -67,8 +67,8 @@ pub use shared::{Elections, GroupStatus, Role};
 pub use snapshot::SnapshotMeta;
 pub use startup::ReplicaRecord;
 pub use state_machine::{
-    ApplyError, ChangeScope, CommandFailure, CommandOutcome, CommittedEntry, Effects, GroupEntries,
-    Rejection, SnapshotReply, StateMachine, Stopped,
+    ApplyError, ChangeScope, CommandFailure, CommandOutcome, Effects, GroupEntries, Rejection,
+    SnapshotReply, StateMachine, Stopped,
 };
 pub use transport::{FetchReply, NoTransport, Transport};
 pub use types::{

@@ -6,20 +6,10 @@ use bytes::Bytes;
 
 use crate::{
     config::GroupDescriptor,
-    entry::Payload,
+    entry::Entry,
     snapshot::SnapshotMeta,
-    types::{Epoch, GroupId, Index, LogPosition, ReplicaId},
+    types::{Epoch, GroupId, Index, ReplicaId},
 };
-
-/// A committed entry.
-#[derive(Clone, Debug)]
-pub struct CommittedEntry {
-    /// Where it is in its group's log.
-    pub position: LogPosition,
-    /// What it carries; `None` for the empty entry of a new leader, which
-    /// changes nothing but the applied position.
-    pub payload: Option<Payload>,
-}
 
 /// Committed entries of one group, contiguous and in order.
 #[derive(Clone, Debug)]
@@ -27,7 +17,7 @@ pub struct GroupEntries {
     /// The group.
     pub group: GroupId,
     /// The entries, never empty.
-    pub entries: Vec<CommittedEntry>,
+    pub entries: Vec<Entry>,
 }
 
 /// What became of one command. Part of the replicated state: the same on every
@@ -110,7 +100,7 @@ impl Rejection {
 #[derive(Debug, Default)]
 pub struct Effects {
     /// One for each command in order, and one for each structural entry or change of
-    /// members ([`Payload::outcomes`]).
+    /// members ([`Entry::outcomes`]).
     pub outcomes: Vec<CommandOutcome>,
     /// The epochs of groups after changes that took effect; one for every group whose
     /// epoch changed in the batch.
@@ -186,14 +176,14 @@ pub trait StateMachine: Send + Sync {
     fn apply(&self, batch: &[GroupEntries], effects: &mut Effects) -> Result<(), ApplyError>;
 
     /// The groups that a structural entry or a change of members involves. Does not block.
-    fn change_scope(&self, _change: &Payload) -> ChangeScope {
+    fn change_scope(&self, _change: &Entry) -> ChangeScope {
         ChangeScope::Alone
     }
 
     /// What a change of a group lacks to be applied, if that may still come, such as a
     /// plugin that is being compiled. It is asked again soon; the group's later entries
     /// wait, those of other groups do not. Does not block.
-    fn change_lacks(&self, _group: GroupId, _change: &Payload) -> Option<String> {
+    fn change_lacks(&self, _group: GroupId, _change: &Entry) -> Option<String> {
         None
     }
 

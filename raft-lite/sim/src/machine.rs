@@ -13,9 +13,8 @@ use std::{
 use bytes::Bytes;
 use raft_kv_topology::{ApplyState, ShardChange, ShardRecord, Slot};
 use raft_lite::{
-    ApplyError, ChangeScope, Effects, Epoch, GroupDescriptor, GroupEntries, GroupId, Index,
-    MembershipChange, Payload, ReplicaId, SnapshotMeta, SnapshotReply, StateMachine, Stopped,
-    planted,
+    ApplyError, ChangeScope, Effects, Entry, Epoch, GroupDescriptor, GroupEntries, GroupId, Index,
+    MembershipChange, ReplicaId, SnapshotMeta, SnapshotReply, StateMachine, Stopped, planted,
 };
 
 pub(crate) use stored::{Content, Place, after_write, takes_key};
@@ -343,11 +342,11 @@ impl StateMachine for SimMachine {
         Ok(())
     }
 
-    fn change_scope(&self, change: &Payload) -> ChangeScope {
+    fn change_scope(&self, change: &Entry) -> ChangeScope {
         ShardChange::scope(change)
     }
 
-    fn change_lacks(&self, _group: GroupId, _change: &Payload) -> Option<String> {
+    fn change_lacks(&self, _group: GroupId, _change: &Entry) -> Option<String> {
         self.lacks()
     }
 

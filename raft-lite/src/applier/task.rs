@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{group_change, refuse};
+use super::refuse;
 use crate::{
-    entry::Payload,
+    entry::Entry,
     log_store::LogEntry,
     proposal::{PendingRead, PendingReply},
     shared::GroupShared,
@@ -70,10 +70,11 @@ impl ApplyTask {
     }
 
     /// The change of the group among its entries. One that can not be read fails when it is applied.
-    pub(super) fn change(&self) -> Option<Payload> {
+    pub(super) fn change(&self) -> Option<Entry> {
         let ApplyTask::Entries { entries, .. } = self else { return None };
-        let decode = |entry: &LogEntry| Payload::decode_entry(entry.payload().clone()).ok()?;
-        entries.iter().filter_map(decode).find(|payload| group_change(payload).is_some())
+        let decode =
+            |entry: &LogEntry| Entry::decode(entry.position(), entry.payload().clone()).ok();
+        entries.iter().filter_map(decode).find(Entry::is_change)
     }
 
     /// Answers those who wait for entries that are not applied here.

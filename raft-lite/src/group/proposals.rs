@@ -16,7 +16,7 @@ use super::{Flow, LEADER_CHANGED, Replica};
 use crate::{
     applier::EntryReplies,
     config::Config,
-    entry::{EntryKind, Payload},
+    entry::{Entry, EntryKind},
     log_store::LogEntry,
     planted::forgotten_by,
     proposal::{PendingChange, PendingReply, Proposal, RequestError},
@@ -154,7 +154,7 @@ impl Proposals {
         merged: Vec<Proposal>,
         time_ms: u64,
     ) -> Option<usize> {
-        let mut payload = Payload {
+        let mut entry = Entry {
             kind: EntryKind::Commands as i32,
             epoch: replica.epoch().0,
             time_ms,
@@ -163,7 +163,7 @@ impl Proposals {
         let mut replies = Vec::with_capacity(merged.len());
         for proposal in merged {
             replies.push((proposal.reply, proposal.commands.len()));
-            payload.commands.extend(proposal.commands);
+            entry.commands.extend(proposal.commands);
         }
         if replica.node.raft.lead_transferee.is_some() {
             let reason = "its leadership is being handed over".to_owned();
@@ -173,11 +173,11 @@ impl Proposals {
             return None;
         }
         flow.limit_in_flight(replica);
-        match replica.node.propose(Vec::new(), payload.encode_entry()) {
+        match replica.node.propose(Vec::new(), entry.encode()) {
             Ok(()) => {
                 let position = replica.last_position();
                 self.in_flight.push_back(InFlight { position, replies });
-                Some(payload.commands.len())
+                Some(entry.commands.len())
             }
             Err(error) => {
                 tracing::debug!(group = replica.group().0, "proposal dropped: {error}");

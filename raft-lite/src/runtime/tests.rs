@@ -22,9 +22,9 @@ use disk::{Disk, DiskLog, Use};
 
 use super::*;
 use crate::{
-    ApplyError, ChangeScope, Command, CommandOutcome, Effects, EntryKind, GroupEntries,
-    INITIAL_POSITION, Index, Membership, MemoryLogStore, NoTransport, NodeId, Payload, Proposal,
-    Rejection, ReplicaId, ReplicaRecord, SnapshotMeta, SnapshotReply, Stopped, SystemClock,
+    ApplyError, ChangeScope, Command, CommandOutcome, Effects, Entry, EntryKind, GroupEntries,
+    INITIAL_POSITION, Index, Membership, MemoryLogStore, NoTransport, NodeId, Proposal, Rejection,
+    ReplicaId, ReplicaRecord, SnapshotMeta, SnapshotReply, Stopped, SystemClock,
 };
 
 /// Longer than anything here takes on the slowest machine.
@@ -62,17 +62,17 @@ struct Echo {
 }
 
 impl Echo {
-    fn change(&self, group: GroupId, payload: &Payload, effects: &mut Effects) {
+    fn change(&self, group: GroupId, entry: &Entry, effects: &mut Effects) {
         let mut epochs = self.epochs.lock();
         let epoch = epochs.entry(group).or_insert(1);
-        if payload.epoch != *epoch {
+        if entry.epoch != *epoch {
             effects.outcomes.push(CommandOutcome::Rejected(Rejection::StaleEpoch));
             return;
         }
         *epoch += 1;
         effects.epochs.insert(group, Epoch(*epoch));
         effects.outcomes.push(CommandOutcome::Applied(Bytes::new()));
-        let Some(other) = payload.structural.first().copied().map(u64::from) else { return };
+        let Some(other) = entry.structural.first().copied().map(u64::from) else { return };
         if epochs.insert(GroupId(other), 1).is_none() {
             effects.born.push(descriptor(other, false));
         } else {
@@ -90,7 +90,7 @@ impl StateMachine for Echo {
         }
         for (place, group) in batch.iter().enumerate() {
             for (applied, entry) in (1..).zip(&group.entries) {
-                for command in entry.payload.iter().flat_map(|payload| &payload.commands) {
+                for command in &entry.commands {
                     if command.payload == SLOW {
                         drop(self.slow_gate.read());
                     }
@@ -100,13 +100,10 @@ impl StateMachine for Echo {
                     }
                     effects.outcomes.push(CommandOutcome::Applied(command.payload.clone()));
                 }
-                if let Some(payload) = &entry.payload
-                    && payload.kind == EntryKind::Structural as i32
-                {
-                    self.change(group.group, payload, effects);
+                if entry.kind == EntryKind::Structural as i32 {
+                    self.change(group.group, entry, effects);
                 }
-                let mut commands = entry.payload.iter().flat_map(|payload| &payload.commands);
-                if commands.any(|command| command.payload == HEAVY) {
+                if entry.commands.iter().any(|command| command.payload == HEAVY) {
                     effects.stopped = Some(Stopped { group: place, entries: applied });
                     return Ok(());
                 }
@@ -122,7 +119,7 @@ impl StateMachine for Echo {
         Ok(())
     }
 
-    fn change_scope(&self, change: &Payload) -> ChangeScope {
+    fn change_scope(&self, change: &Entry) -> ChangeScope {
         match change.structural[..] {
             [] => ChangeScope::Own,
             [other] => ChangeScope::With(GroupId(other.into())),
@@ -130,7 +127,7 @@ impl StateMachine for Echo {
         }
     }
 
-    fn change_lacks(&self, group: GroupId, _change: &Payload) -> Option<String> {
+    fn change_lacks(&self, group: GroupId, _change: &Entry) -> Option<String> {
         self.lacking.lock().contains(&group).then(|| "a test holds it back".to_owned())
     }
 

@@ -1,7 +1,7 @@
 //! raft-lite: log entries, messages between replicas, and the log store's own records.
 
 use bytes::Bytes;
-use raft_lite::{Payload, fuzzing};
+use raft_lite::{Entry, INITIAL_POSITION, fuzzing};
 
 use crate::{
     Seeds,
@@ -10,7 +10,7 @@ use crate::{
 
 pub(crate) fn entry(input: &[u8]) {
     check_round_trip(input, |bytes| {
-        Some(Payload::decode_entry(Bytes::copy_from_slice(bytes)).ok()??.encode_entry())
+        Some(Entry::decode(INITIAL_POSITION, Bytes::copy_from_slice(bytes)).ok()?.encode())
     });
 }
 

@@ -8,8 +8,8 @@ use raft_kv_topology::{
     first_replica, node_number,
 };
 use raft_lite::{
-    CommittedEntry, Effects, EntryKind, Epoch, GroupEntries, GroupId, Index, LogPosition,
-    Membership, MembershipChange, NewReplica, Payload, ReplicaId, Term,
+    Effects, Entry, EntryKind, Epoch, GroupEntries, GroupId, Index, LogPosition, Membership,
+    MembershipChange, NewReplica, ReplicaId, Term,
 };
 
 use crate::{Subject, show};
@@ -136,7 +136,7 @@ pub(crate) enum Command {
 struct Node<S> {
     subject: Option<S>,
     /// Every group's entries, to be applied again after a crash.
-    logs: BTreeMap<GroupId, Vec<CommittedEntry>>,
+    logs: BTreeMap<GroupId, Vec<Entry>>,
 }
 
 /// Runs a script on two nodes.
@@ -187,7 +187,7 @@ impl<S: Subject> Node<S> {
         found.map_or(Index(0), |(_, state)| state.applied.index)
     }
 
-    fn apply(&self, group: GroupId, entry: CommittedEntry) -> Result<Effects, String> {
+    fn apply(&self, group: GroupId, entry: Entry) -> Result<Effects, String> {
         let mut effects = Effects::default();
         let batch = [GroupEntries { group, entries: vec![entry] }];
         self.subject().machine().apply(&batch, &mut effects).map_err(|error| error.to_string())?;
@@ -195,10 +195,10 @@ impl<S: Subject> Node<S> {
     }
 
     /// Applies a group's next entry. Gives what came of it.
-    fn next(&mut self, group: GroupId, payload: Payload) -> Result<String, String> {
+    fn next(&mut self, group: GroupId, entry: Entry) -> Result<String, String> {
         self.record(group)?;
         let position = LogPosition { index: self.applied(group).next(), term: Term(6) };
-        let entry = CommittedEntry { position, payload: Some(payload) };
+        let entry = Entry { position, ..entry };
         let effects = self.apply(group, entry.clone())?;
         self.logs.entry(group).or_default().push(entry);
         Ok(show::effects(&effects))
@@ -213,13 +213,13 @@ impl<S: Subject> Node<S> {
         let group = GroupId(shard);
         let epoch = epoch.map_or_else(|| self.record(group).map(|record| record.epoch.0), Ok)?;
         let (kind, structural) = (EntryKind::Structural as i32, change.encode());
-        self.next(group, Payload { kind, epoch, structural, ..Payload::default() })
+        self.next(group, Entry { kind, epoch, structural, ..Entry::default() })
     }
 
     fn change_members(&mut self, shard: u64, change: MembershipChange) -> Result<String, String> {
         let epoch = self.record(GroupId(shard))?.epoch.0;
         let (kind, membership) = (EntryKind::Membership as i32, Some(change));
-        self.next(GroupId(shard), Payload { kind, epoch, membership, ..Payload::default() })
+        self.next(GroupId(shard), Entry { kind, epoch, membership, ..Entry::default() })
     }
 
     /// What was not on the disk is in the logs still.
@@ -257,9 +257,8 @@ impl<S: Subject> Node<S> {
                     raft_lite::Command { not_after_ms: *until, ..self.subject().put(*slot) };
                 let epoch = self.record(GroupId(*shard))?.epoch.0;
                 let (kind, commands) = (EntryKind::Commands as i32, vec![command]);
-                let payload =
-                    Payload { kind, epoch, time_ms: *time, commands, ..Payload::default() };
-                self.next(GroupId(*shard), payload)
+                let entry = Entry { kind, epoch, time_ms: *time, commands, ..Entry::default() };
+                self.next(GroupId(*shard), entry)
             }
             Command::Split { shard, child, slots, epoch } => {
                 let (child, name) = (GroupId(*child), format!("s{child}"));

@@ -25,8 +25,8 @@ use raft_kv_topology::{
     node_number,
 };
 use raft_lite::{
-    Command, EntryKind, Epoch, GroupId, Index, LogPosition, Membership, MembershipChange,
-    NewReplica, Payload, ReplicaId, Term,
+    Command, Entry, EntryKind, Epoch, GroupId, Index, LogPosition, Membership, MembershipChange,
+    NewReplica, ReplicaId, Term,
 };
 
 fn slots(start: u32, end: u32) -> Vec<SlotRange> {
@@ -309,7 +309,7 @@ fn meta() -> MetaState {
     }
 }
 
-fn entry(kind: EntryKind) -> Payload {
+fn entry(kind: EntryKind) -> Entry {
     let command = Command {
         slot: 1,
         session: 2,
@@ -322,11 +322,11 @@ fn entry(kind: EntryKind) -> Payload {
     };
     let new = NewReplica { replica: 1, node: 2, context: Bytes::from_static(b"node2") };
     let membership = MembershipChange { add: vec![new], promote: vec![3], remove: vec![4] };
-    let payload = Payload { kind: kind as i32, epoch: 6, time_ms: 7, ..Payload::default() };
+    let entry = Entry { kind: kind as i32, epoch: 6, time_ms: 7, ..Entry::default() };
     match kind {
-        EntryKind::Commands => Payload { commands: vec![command], ..payload },
-        EntryKind::Structural => Payload { structural: Bytes::from_static(b"change"), ..payload },
-        EntryKind::Membership => Payload { membership: Some(membership), ..payload },
+        EntryKind::Commands => Entry { commands: vec![command], ..entry },
+        EntryKind::Structural => Entry { structural: Bytes::from_static(b"change"), ..entry },
+        EntryKind::Membership => Entry { membership: Some(membership), ..entry },
     }
 }
 
@@ -351,9 +351,9 @@ fn what_is_stored_stays_as_it_is() {
             "rows of meta",
             meta().rows().into_iter().flat_map(|(key, row)| [key, row]).flatten().collect(),
         ),
-        ("entry: commands", entry(EntryKind::Commands).encode_entry()),
-        ("entry: structural", entry(EntryKind::Structural).encode_entry()),
-        ("entry: membership", entry(EntryKind::Membership).encode_entry()),
+        ("entry: commands", entry(EntryKind::Commands).encode()),
+        ("entry: structural", entry(EntryKind::Structural).encode()),
+        ("entry: membership", entry(EntryKind::Membership).encode()),
     ]);
     samples.extend(changes().map(|(name, change)| (name, change.encode().to_vec())));
     samples.extend(meta_commands().map(|(name, change)| (name, change.to_bytes().to_vec())));

@@ -7,7 +7,7 @@
 use std::{any::Any, ops::ControlFlow, sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use raft_lite::{GroupId, Payload};
+use raft_lite::{Entry, GroupId};
 use semver::Version;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -169,10 +169,10 @@ impl Machine {
     }
 
     /// What a change of a shard lacks to be applied: the plugin that it activates.
-    pub(super) fn lacks_for_change(&self, group: GroupId, payload: &Payload) -> Option<String> {
+    pub(super) fn lacks_for_change(&self, group: GroupId, entry: &Entry) -> Option<String> {
         // One that does not take effect needs nothing.
-        self.shard(group).filter(|shard| shard.record.epoch.0 == payload.epoch)?;
-        let Ok(ShardChange::Activate { plugin, .. }) = ShardChange::decode(&payload.structural)
+        self.shard(group).filter(|shard| shard.record.epoch.0 == entry.epoch)?;
+        let Ok(ShardChange::Activate { plugin, .. }) = ShardChange::decode(&entry.structural)
         else {
             return None;
         };

@@ -5,8 +5,8 @@ use std::cell::LazyCell;
 
 use raft_kv_topology::check_key;
 use raft_lite::{
-    ApplyError, Command, CommandOutcome, CommittedEntry, EntryKind, Epoch, GroupId,
-    MembershipChange, Payload, Rejection,
+    ApplyError, Command, CommandOutcome, Entry, EntryKind, Epoch, GroupId, MembershipChange,
+    Rejection,
 };
 
 use super::{
@@ -40,11 +40,10 @@ pub(super) struct Batch {
 
 impl Batch {
     /// How many of its `entries` it takes to hold the first `calls` calls; at least one.
-    pub(super) fn entries_for(&self, calls: usize, entries: &[CommittedEntry]) -> usize {
+    pub(super) fn entries_for(&self, calls: usize, entries: &[Entry]) -> usize {
         let (mut admissions, mut found) = (self.admissions.iter(), 0);
         let last = entries[..self.entries].iter().position(|entry| {
-            let commands = entry.payload.as_ref().map_or(0, |payload| payload.commands.len());
-            let of_entry = admissions.by_ref().take(commands);
+            let of_entry = admissions.by_ref().take(entry.commands.len());
             found += of_entry.filter(|admission| matches!(admission, Admission::Run)).count();
             found >= calls
         });
@@ -66,10 +65,9 @@ impl Machine {
         &self,
         shard: &Shard,
         group: GroupId,
-        entries: &[CommittedEntry],
+        entries: &[Entry],
     ) -> Result<Batch, Box<dyn std::error::Error>> {
-        let payloads = entries.iter().filter_map(|entry| entry.payload.as_ref());
-        let commands = payloads.map(|payload| payload.commands.len()).sum();
+        let commands = entries.iter().map(|entry| entry.commands.len()).sum();
         let mut batch = Batch {
             state: shard.applied(),
             admissions: Vec::with_capacity(commands),
@@ -84,16 +82,14 @@ impl Machine {
                 break;
             }
             batch.state.applied = entry.position;
-            match &entry.payload {
-                None => {}
-                Some(payload) => match membership_change(group, payload)? {
-                    None => self.admit_commands(shard, payload, &mut batch)?,
-                    Some(change) => {
-                        let epoch = Epoch(payload.epoch);
-                        let outcome = change_members(&mut batch.record, shard, epoch, change);
-                        batch.changes.push(outcome);
-                    }
-                },
+            match membership_change(group, entry)? {
+                None if entry.is_noop => {}
+                None => self.admit_commands(shard, entry, &mut batch)?,
+                Some(change) => {
+                    let epoch = Epoch(entry.epoch);
+                    let outcome = change_members(&mut batch.record, shard, epoch, change);
+                    batch.changes.push(outcome);
+                }
             }
             batch.entries += 1;
         }
@@ -104,17 +100,17 @@ impl Machine {
     fn admit_commands(
         &self,
         shard: &Shard,
-        payload: &Payload,
+        entry: &Entry,
         batch: &mut Batch,
     ) -> Result<(), Box<dyn std::error::Error>> {
         let (record, sessions) = (&shard.record, LazyCell::new(|| shard.sessions.lock()));
         let before_ms = batch.state.time_ms;
-        batch.state.time_ms = record.time_after(before_ms, Epoch(payload.epoch), payload.time_ms);
+        batch.state.time_ms = record.time_after(before_ms, Epoch(entry.epoch), entry.time_ms);
         let now_ms = record.session_time(batch.state.time_ms);
         batch.sessions.begin_entry();
         let mut is_full = false;
         let takes_key = shard.takes_key();
-        for (position, command) in payload.commands.iter().enumerate() {
+        for (position, command) in entry.commands.iter().enumerate() {
             let checked =
                 record.check(command, now_ms).and_then(|()| check_key(command, takes_key));
             let admission = match checked {
@@ -158,11 +154,11 @@ fn sessions_to_sweep(record: &ShardRecord, index: u64) -> Option<Slot> {
 /// are not known were written by a newer version.
 pub(super) fn membership_change(
     group: GroupId,
-    payload: &Payload,
+    entry: &Entry,
 ) -> Result<Option<&MembershipChange>, ApplyError> {
-    match &payload.membership {
-        None if payload.kind == EntryKind::Commands as i32 => Ok(None),
-        Some(change) if is_membership(payload) => Ok(Some(change)),
+    match &entry.membership {
+        None if entry.kind == EntryKind::Commands as i32 => Ok(None),
+        Some(change) if is_membership(entry) => Ok(Some(change)),
         _ => {
             let message = "its log holds a change that this version does not know".to_owned();
             Err(ApplyError { group, message })

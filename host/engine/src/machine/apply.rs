@@ -9,9 +9,9 @@ use std::{
 
 use bytes::Bytes;
 use raft_lite::{
-    ApplyError, ChangeScope, Command, CommandFailure, CommandOutcome, CommittedEntry, Effects,
-    EntryKind, Epoch, GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange, Payload,
-    Rejection, ReplicaId, SnapshotMeta, SnapshotReply, StateMachine, Stopped,
+    ApplyError, ChangeScope, Command, CommandFailure, CommandOutcome, Effects, Entry, EntryKind,
+    Epoch, GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange, Rejection, ReplicaId,
+    SnapshotMeta, SnapshotReply, StateMachine, Stopped,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -45,9 +45,7 @@ impl StateMachine for Machine {
                 message: "this node has no record of it".to_owned(),
             })?;
             progress.push(match structural_entry(group)? {
-                Some((entry, payload)) => {
-                    self.apply_change(shard, (entry, payload), &mut writes, outcomes)?
-                }
+                Some(entry) => self.apply_change(shard, entry, &mut writes, outcomes)?,
                 None if group.group == META_GROUP => {
                     self.apply_meta(shard, group, &mut writes, outcomes)?
                 }
@@ -118,11 +116,11 @@ impl StateMachine for Machine {
         self.applying.expensive_groups()
     }
 
-    fn change_scope(&self, change: &Payload) -> ChangeScope {
+    fn change_scope(&self, change: &Entry) -> ChangeScope {
         ShardChange::scope(change)
     }
 
-    fn change_lacks(&self, group: GroupId, change: &Payload) -> Option<String> {
+    fn change_lacks(&self, group: GroupId, change: &Entry) -> Option<String> {
         self.lacks_for_change(group, change)
     }
 
@@ -265,7 +263,7 @@ impl Machine {
         outcomes: &mut Vec<CommandOutcome>,
     ) -> Result<Part, ApplyError> {
         let fail = |error: &dyn std::error::Error| host_failure(group.group, error);
-        let admit = |entries: &[CommittedEntry]| {
+        let admit = |entries: &[Entry]| {
             self.admit(&shard, group.group, entries).map_err(|error| fail(&*error))
         };
         let mut batch = admit(&group.entries)?;
@@ -328,13 +326,13 @@ impl Machine {
         for entry in &group.entries[..entries] {
             let index = entry.position.index.0.to_le_bytes();
             state.state_hash = xxh3_64_with_seed(&index, state.state_hash);
-            if entry.payload.as_ref().is_some_and(is_membership) {
+            if is_membership(entry) {
                 let outcome = changes.next().expect("each change has an outcome");
                 let is_applied = matches!(outcome, CommandOutcome::Applied(_));
                 state.state_hash = xxh3_64_with_seed(&[u8::from(is_applied)], !state.state_hash);
                 outcomes.push(outcome);
             }
-            for command in entry.payload.iter().flat_map(|payload| &payload.commands) {
+            for command in &entry.commands {
                 let hash = state.state_hash;
                 let admission = admissions.next().expect("each command has an admission");
                 let (hash, outcome) = match admission {
@@ -383,15 +381,9 @@ pub(super) fn in_service(record: &ShardRecord) -> Option<Box<ShardRecord>> {
 }
 
 /// The entry, if it is one that changes the shard itself: it is its group's only one in a batch.
-fn structural_entry(
-    group: &GroupEntries,
-) -> Result<Option<(&CommittedEntry, &Payload)>, ApplyError> {
-    let is_structural = |payload: &&Payload| payload.kind == EntryKind::Structural as i32;
-    let mut found = group
-        .entries
-        .iter()
-        .filter_map(|entry| Some((entry, entry.payload.as_ref().filter(is_structural)?)));
-    match (found.next(), group.entries.len()) {
+fn structural_entry(group: &GroupEntries) -> Result<Option<&Entry>, ApplyError> {
+    let found = group.entries.iter().find(|entry| entry.kind == EntryKind::Structural as i32);
+    match (found, group.entries.len()) {
         (Some(_), 2..) => {
             let message = "a change of the shard does not come alone".to_owned();
             Err(ApplyError { group: group.group, message })
@@ -417,8 +409,8 @@ pub(super) fn change_members(
     }
 }
 
-pub(super) fn is_membership(payload: &Payload) -> bool {
-    payload.kind == EntryKind::Membership as i32
+pub(super) fn is_membership(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Membership as i32
 }
 
 /// The rolling state hash after one more command that ran.

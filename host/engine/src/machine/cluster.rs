@@ -10,8 +10,8 @@ use raft_kv_topology::{
     Changed, Refounded, Refusal, ShardChange, Surroundings, bars_founding, refound,
 };
 use raft_lite::{
-    ApplyError, CommandFailure, CommandOutcome, CommittedEntry, Effects, Epoch, GroupEntries,
-    GroupId, INITIAL_POSITION, Payload, Rejection, ReplicaId,
+    ApplyError, CommandFailure, CommandOutcome, Effects, Entry, Epoch, GroupEntries, GroupId,
+    INITIAL_POSITION, Rejection, ReplicaId,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -51,7 +51,7 @@ impl Machine {
     pub(super) fn apply_change(
         &self,
         shard: Arc<Shard>,
-        (entry, payload): (&CommittedEntry, &Payload),
+        entry: &Entry,
         writes: &mut WriteSet,
         outcomes: &mut Vec<CommandOutcome>,
     ) -> Result<Progress, ApplyError> {
@@ -59,12 +59,12 @@ impl Machine {
         let state = advanced(&shard, shard.applied(), entry);
         let record = in_service(&shard.record);
         let mut switch = None;
-        let (outcome, changed) = if !shard.record.is_current(Epoch(payload.epoch)) {
+        let (outcome, changed) = if !shard.record.is_current(Epoch(entry.epoch)) {
             (CommandOutcome::Rejected(Rejection::StaleEpoch), None)
         } else {
             let before = record.as_deref().unwrap_or(&shard.record);
             let fail = |message| ApplyError { group, message };
-            let change = ShardChange::decode(&payload.structural).map_err(fail)?;
+            let change = ShardChange::decode(&entry.structural).map_err(fail)?;
             let mut applied = change.applied_to(before, state, self).map_err(fail)?;
             let mut reason = None;
             if let (Ok(changed), ShardChange::Activate { force, .. }) = (&applied, &change) {
@@ -155,16 +155,15 @@ impl Machine {
         let mut is_structural = false;
         for entry in &group.entries {
             state = advanced(&shard, state, entry);
-            let Some(payload) = &entry.payload else { continue };
-            if is_membership(payload) {
-                if let Some(change) = membership_change(group.group, payload)? {
-                    let outcome = change_members(&mut record, &shard, Epoch(payload.epoch), change);
+            if is_membership(entry) {
+                if let Some(change) = membership_change(group.group, entry)? {
+                    let outcome = change_members(&mut record, &shard, Epoch(entry.epoch), change);
                     is_structural |= matches!(outcome, CommandOutcome::Applied(_));
                     outcomes.push(outcome);
                 }
                 continue;
             }
-            for command in &payload.commands {
+            for command in &entry.commands {
                 let reply: Bytes =
                     meta.apply(&command.payload, state.time_ms).encode_to_vec().into();
                 state.state_hash = xxh3_64_with_seed(&reply, state.state_hash);
@@ -306,12 +305,9 @@ impl Machine {
 }
 
 /// A group's state after one more entry.
-fn advanced(shard: &Shard, mut state: ApplyState, entry: &CommittedEntry) -> ApplyState {
+fn advanced(shard: &Shard, mut state: ApplyState, entry: &Entry) -> ApplyState {
     state.applied = entry.position;
-    if let Some(payload) = &entry.payload {
-        state.time_ms =
-            shard.record.time_after(state.time_ms, Epoch(payload.epoch), payload.time_ms);
-    }
+    state.time_ms = shard.record.time_after(state.time_ms, Epoch(entry.epoch), entry.time_ms);
     let index = entry.position.index.0.to_le_bytes();
     state.state_hash = xxh3_64_with_seed(&index, state.state_hash);
     state

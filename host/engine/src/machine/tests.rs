@@ -15,9 +15,9 @@ use std::{path::Path, sync::Arc};
 use bytes::Bytes;
 use raft_kv_plugin_kv::protocol::{self, Command as KvCommand, Put, Query as KvQuery};
 use raft_lite::{
-    Command, CommandOutcome, CommittedEntry, Effects, EntryKind, Epoch, GroupEntries, GroupId,
-    Index, LogPosition, Membership, MembershipChange, NewReplica, Payload, Rejection, ReplicaId,
-    SnapshotMeta, StateMachine, Term,
+    Command, CommandOutcome, Effects, Entry, EntryKind, Epoch, GroupEntries, GroupId, Index,
+    LogPosition, Membership, MembershipChange, NewReplica, Rejection, ReplicaId, SnapshotMeta,
+    StateMachine, Term,
 };
 
 use super::*;
@@ -72,15 +72,14 @@ fn put(slot: u32, key: &str, value: &str) -> Command {
     Command { slot, payload: KvCommand::Put(put).encode().into(), ..Command::default() }
 }
 
-fn entry(index: u64, time_ms: u64, commands: Vec<Command>) -> CommittedEntry {
+fn entry(index: u64, time_ms: u64, commands: Vec<Command>) -> Entry {
     let kind = EntryKind::Commands as i32;
-    let payload = Payload { kind, epoch: 1, time_ms, commands, ..Payload::default() };
     let position = LogPosition { index: Index(index), term: Term(6) };
-    CommittedEntry { position, payload: Some(payload) }
+    Entry { position, kind, epoch: 1, time_ms, commands, ..Entry::default() }
 }
 
 impl Fixture {
-    fn apply(&self, mut entries: Vec<CommittedEntry>) -> Vec<CommandOutcome> {
+    fn apply(&self, mut entries: Vec<Entry>) -> Vec<CommandOutcome> {
         let mut outcomes = Vec::new();
         while !entries.is_empty() {
             let mut effects = Effects::default();
@@ -197,7 +196,7 @@ fn a_failed_command_leaves_nothing_and_spares_its_neighbours() {
 
 #[test]
 fn state_and_hash_do_not_depend_on_how_entries_are_batched() {
-    let entries = || -> Vec<CommittedEntry> {
+    let entries = || -> Vec<Entry> {
         let commands = |i: u64| {
             let key = format!("key{}", i % 5);
             let malformed = Command { slot: 2, payload: vec![9].into(), ..Command::default() };
@@ -223,7 +222,7 @@ fn an_entry_of_a_newer_version_stops_the_replica_without_advancing_it() {
     let fixture = fixture();
     fixture.apply(vec![entry(6, 1, vec![put(1, "a", "1")])]);
     let mut unknown = entry(7, 1, vec![]);
-    unknown.payload.as_mut().unwrap().kind = EntryKind::Structural as i32;
+    unknown.kind = EntryKind::Structural as i32;
     let batch = [GroupEntries { group: GROUP, entries: vec![unknown] }];
     let error = fixture.machine.apply(&batch, &mut Effects::default()).unwrap_err();
     assert_eq!(error.group, GROUP);
@@ -284,15 +283,9 @@ fn a_module_that_another_engine_compiled_counts_as_missing() {
     assert!(plugins.has(&plugin));
 }
 
-fn change(index: u64, epoch: u64, change: MembershipChange) -> CommittedEntry {
-    let payload = Payload {
-        kind: EntryKind::Membership as i32,
-        epoch,
-        membership: Some(change),
-        ..Payload::default()
-    };
-    let position = LogPosition { index: Index(index), term: Term(6) };
-    CommittedEntry { position, payload: Some(payload) }
+fn change(index: u64, epoch: u64, change: MembershipChange) -> Entry {
+    let (kind, membership) = (EntryKind::Membership as i32, Some(change));
+    Entry { kind, epoch, membership, ..entry(index, 0, Vec::new()) }
 }
 
 fn add(replica: u64, node: &str) -> MembershipChange {

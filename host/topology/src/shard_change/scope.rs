@@ -3,13 +3,13 @@
 //! Each change of a batch sees the replicas as they were before the batch. So a change that asks its
 //! `Surroundings` for another group has to name that group here.
 
-use raft_lite::{ChangeScope, EntryKind, Payload};
+use raft_lite::{ChangeScope, Entry, EntryKind};
 
 use super::ShardChange;
 
 impl ShardChange {
     /// The groups involved in an entry that changes a shard or its members.
-    pub fn scope(entry: &Payload) -> ChangeScope {
+    pub fn scope(entry: &Entry) -> ChangeScope {
         if entry.kind == EntryKind::Membership as i32 {
             return ChangeScope::Own;
         }
@@ -47,7 +47,7 @@ mod tests {
     fn splits_and_absorbs_name_their_other_group_and_slow_changes_run_alone() {
         let scope = |change: ShardChange| {
             let (kind, structural) = (EntryKind::Structural as i32, change.encode());
-            ShardChange::scope(&Payload { kind, structural, ..Payload::default() })
+            ShardChange::scope(&Entry { kind, structural, ..Entry::default() })
         };
         let (other, merge) = (GroupId(2), MergeId(7));
         let slots = vec![SlotRange { start: Slot(0), end: Slot(1) }];

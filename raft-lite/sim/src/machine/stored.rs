@@ -9,8 +9,8 @@ use raft_kv_topology::{
     SlotRange, Surroundings, bars_founding, check_key, gets_back, install, unowned,
 };
 use raft_lite::{
-    ApplyError, Command, CommandFailure, CommandOutcome, CommittedEntry, Effects, EntryKind, Epoch,
-    GroupDescriptor, GroupId, INITIAL_POSITION, MembershipChange, Payload, Rejection, ReplicaId,
+    ApplyError, Command, CommandFailure, CommandOutcome, Effects, Entry, EntryKind, Epoch,
+    GroupDescriptor, GroupId, INITIAL_POSITION, MembershipChange, Rejection, ReplicaId,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -131,49 +131,47 @@ impl Stored {
     pub(super) fn apply(
         &mut self,
         group: GroupId,
-        entry: &CommittedEntry,
+        entry: &Entry,
         outcome: &mut Outcome,
     ) -> Result<(), ApplyError> {
         let replica = self.replicas.get(&group).ok_or_else(|| no_replica(group))?;
         let (mut record, mut state) = (Arc::clone(&replica.record), replica.state);
         let (position, epoch) = (entry.position, record.epoch);
         assert_eq!(position.index, state.applied.index.next(), "entries have a gap");
-        let proposed_at = entry.payload.as_ref().map(|payload| Epoch(payload.epoch));
+        let proposed_at = (!entry.is_noop).then_some(Epoch(entry.epoch));
         let id = EntryId { group, index: position.index, epoch: proposed_at };
         if !record.local.started || record.local.applied_by_snapshot {
             record = Arc::new(record.in_service());
         }
         state.applied = position;
         state.state_hash = fold(state.state_hash, position.index.0);
-        if let Some(payload) = &entry.payload {
-            state.time_ms = record.time_after(state.time_ms, Epoch(payload.epoch), payload.time_ms);
-            if let Some(change) = &payload.membership {
-                let (after, came) = change_members(&record, Epoch(payload.epoch), change);
+        state.time_ms = record.time_after(state.time_ms, Epoch(entry.epoch), entry.time_ms);
+        if let Some(change) = &entry.membership {
+            let (after, came) = change_members(&record, Epoch(entry.epoch), change);
+            outcome.effects.outcomes.push(came);
+            record = after.map_or(record, |after| {
+                outcome.events.push(Event::Moved(id, change.clone()));
+                Arc::new(after)
+            });
+        } else if entry.kind == EntryKind::Structural as i32 {
+            let (after, came) = self.change(&record, state, (id, entry), outcome)?;
+            outcome.effects.outcomes.push(came);
+            if let Some((after, then)) = after {
+                (record, state) = (Arc::new(after), then);
+            }
+        } else {
+            for command in &entry.commands {
+                let came = match self.write(&record, &state, command, outcome) {
+                    Ok(place) => {
+                        state.state_hash = fold(state.state_hash, place.writes);
+                        CommandOutcome::Applied(place.encode())
+                    }
+                    Err(rejection) => {
+                        state.state_hash = fold(!state.state_hash, rejection.number().into());
+                        CommandOutcome::Rejected(rejection)
+                    }
+                };
                 outcome.effects.outcomes.push(came);
-                record = after.map_or(record, |after| {
-                    outcome.events.push(Event::Moved(id, change.clone()));
-                    Arc::new(after)
-                });
-            } else if payload.kind == EntryKind::Structural as i32 {
-                let (after, came) = self.change(&record, state, (id, payload), outcome)?;
-                outcome.effects.outcomes.push(came);
-                if let Some((after, then)) = after {
-                    (record, state) = (Arc::new(after), then);
-                }
-            } else {
-                for command in &payload.commands {
-                    let came = match self.write(&record, &state, command, outcome) {
-                        Ok(place) => {
-                            state.state_hash = fold(state.state_hash, place.writes);
-                            CommandOutcome::Applied(place.encode())
-                        }
-                        Err(rejection) => {
-                            state.state_hash = fold(!state.state_hash, rejection.number().into());
-                            CommandOutcome::Rejected(rejection)
-                        }
-                    };
-                    outcome.effects.outcomes.push(came);
-                }
             }
         }
         if record.epoch != epoch {
@@ -219,15 +217,15 @@ impl Stored {
         &mut self,
         record: &ShardRecord,
         state: ApplyState,
-        (id, payload): (EntryId, &Payload),
+        (id, entry): (EntryId, &Entry),
         outcome: &mut Outcome,
     ) -> Result<(Option<(ShardRecord, ApplyState)>, CommandOutcome), ApplyError> {
         let group = record.group;
         let fail = |message| ApplyError { group, message };
-        if !record.is_current(Epoch(payload.epoch)) {
+        if !record.is_current(Epoch(entry.epoch)) {
             return Ok((None, CommandOutcome::Rejected(Rejection::StaleEpoch)));
         }
-        let change = ShardChange::decode(&payload.structural).map_err(fail)?;
+        let change = ShardChange::decode(&entry.structural).map_err(fail)?;
         let changed = match change.applied_to(record, state, self).map_err(fail)? {
             Ok(changed) => changed,
             Err(refusal) => return Ok((None, refused(refusal))),

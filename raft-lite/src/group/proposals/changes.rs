@@ -10,7 +10,7 @@ use std::mem;
 use super::{InFlight, Proposals};
 use crate::{
     clock::BootTime,
-    entry::{EntryKind, Payload},
+    entry::{Entry, EntryKind},
     group::{Followers, Replica},
     membership::MembershipChange,
     planted::planted,
@@ -62,14 +62,14 @@ impl Proposals {
         time_ms: u64,
     ) -> Result<LogPosition, RequestError> {
         self.check_structural(replica, epoch)?;
-        let payload = Payload {
+        let entry = Entry {
             kind: EntryKind::Structural as i32,
             epoch: epoch.0,
             time_ms,
             structural: change,
             ..Default::default()
         };
-        match replica.node.propose(payload.encode_entry(), Vec::new()) {
+        match replica.node.propose(entry.encode(), Vec::new()) {
             Ok(()) => {
                 self.proposed_structural = replica.last_index();
                 Ok(replica.last_position())
@@ -130,7 +130,7 @@ pub(in crate::group) fn propose_change_of_members(
             return Err(refused(format!("replica {learner} has not caught up")));
         }
     }
-    let payload = Payload {
+    let entry = Entry {
         kind: EntryKind::Membership as i32,
         epoch: replica.epoch().0,
         membership: Some(change.clone()),
@@ -138,7 +138,7 @@ pub(in crate::group) fn propose_change_of_members(
     };
     let raft_change = replica.membership().to_raft(change);
     let pending = replica.node.raft.pending_conf_index;
-    match replica.node.propose_conf_change(payload.encode_entry(), raft_change) {
+    match replica.node.propose_conf_change(entry.encode(), raft_change) {
         Ok(()) => Ok(replica.last_position()),
         Err(_) => {
             // raft-rs 0.7.0 takes it for pending although it is not in the log, and

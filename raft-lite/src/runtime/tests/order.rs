@@ -14,14 +14,14 @@ fn whoever_is_answered_finds_the_index_applied_and_the_new_group_announced() {
     });
     let applier = Applier::new(Arc::new(Echo::default()), Arc::default(), notify);
     let group = Arc::new(descriptor(1, true).shared());
-    let split = Payload {
+    let split = Entry {
         kind: EntryKind::Structural as i32,
         epoch: 1,
         structural: Bytes::from_static(&[9]),
-        ..Payload::default()
+        ..Entry::default()
     };
     let index = INITIAL_POSITION.index.next();
-    let entry = LogEntry::new_structural(index, Term(6), split.encode_entry().into());
+    let entry = LogEntry::new_structural(index, Term(6), split.encode().into());
     let (sender, answered) = mpsc::channel();
     let shared = Arc::clone(&group);
     let reply =

@@ -28,14 +28,14 @@ impl Queue {
     ) -> (Arc<GroupShared>, mpsc::Receiver<Answer>) {
         let group = Arc::new(descriptor(group, true).shared());
         let (kind, structural) = (EntryKind::Structural as i32, Bytes::from_static(what));
-        let change = Payload { kind, epoch: 1, structural, ..Payload::default() };
+        let change = Entry { kind, epoch: 1, structural, ..Entry::default() };
         let index = INITIAL_POSITION.index.next();
         let (sender, answered) = mpsc::channel();
         let reply = Box::new(move |answer: Answer| drop(sender.send(answer)));
         let reply = PendingReply::new(reply);
         self.aside.put(ApplyTask::Entries {
             group: Arc::clone(&group),
-            entries: vec![LogEntry::new_structural(index, Term(6), change.encode_entry().into())],
+            entries: vec![LogEntry::new_structural(index, Term(6), change.encode().into())],
             replies: vec![EntryReplies { index, replies: vec![(reply, 1)] }],
             bytes: 0,
             structural: true,

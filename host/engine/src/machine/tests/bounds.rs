@@ -6,7 +6,7 @@ use crate::wasm::MAX_OUTPUT_BYTES;
 const MIB: usize = 1 << 20;
 
 /// An entry of `count` puts of one MiB each.
-fn large(index: u64, count: usize) -> CommittedEntry {
+fn large(index: u64, count: usize) -> Entry {
     let value = "v".repeat(MIB);
     entry(index, index, (0..count).map(|n| put(1, &format!("{index} {n}"), &value)).collect())
 }

@@ -30,8 +30,7 @@ fn a_command_without_its_key_is_rejected_after_an_activation_and_leaves_no_trace
     let allowance = Allowance::default();
     let activate = ShardChange::Activate { plugin, allowance, force: true, restores: None };
     let (kind, structural) = (EntryKind::Structural as i32, activate.encode());
-    let payload = Payload { kind, epoch: 1, time_ms: 1, structural, ..Payload::default() };
-    let activation = CommittedEntry { payload: Some(payload), ..entry(6, 1, Vec::new()) };
+    let activation = Entry { kind, structural, ..entry(6, 1, Vec::new()) };
     assert!(matches!(fixture.apply(vec![activation])[..], [CommandOutcome::Applied(_)]));
 
     let keyless =

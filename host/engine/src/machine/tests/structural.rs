@@ -24,9 +24,9 @@ impl Fixture {
         let applied = self.machine.shard(group).unwrap().applied().applied;
         let kind = EntryKind::Structural as i32;
         let structural = change.encode();
-        let payload = Payload { kind, epoch, time_ms: 1, structural, ..Payload::default() };
         let position = LogPosition { index: applied.index.next(), term: Term(6) };
-        let entries = vec![CommittedEntry { position, payload: Some(payload) }];
+        let entries =
+            vec![Entry { position, kind, epoch, time_ms: 1, structural, ..Entry::default() }];
         let mut effects = Effects::default();
         self.machine.apply(&[GroupEntries { group, entries }], &mut effects).unwrap();
         (effects.outcomes.remove(0), effects)
@@ -182,7 +182,7 @@ fn a_shard_with_data_is_retired_by_force_alone() {
     let refused = retire(false);
     assert!(matches!(refused, CommandOutcome::Failed(f) if f.code == Refusal::NotEmpty as u32));
     assert!(matches!(retire(true), CommandOutcome::Applied(_)));
-    let frozen = fixture.apply(vec![CommittedEntry {
+    let frozen = fixture.apply(vec![Entry {
         position: LogPosition { index: Index(9), term: Term(6) },
         ..entry(9, 8, vec![put(1, "a", "2")])
     }]);
@@ -261,8 +261,7 @@ fn a_write_takes_effect_once_though_the_time_is_set_back_and_its_outcome_was_for
     let fixture = fixture();
     let at = |index, epoch, time_ms, command: Command| {
         let mut entry = entry(index, time_ms, vec![command]);
-        let payload = entry.payload.as_mut().unwrap();
-        payload.epoch = epoch;
+        entry.epoch = epoch;
         fixture.apply(vec![entry]).remove(0)
     };
     let once = |sequence, not_after_ms| {
