@@ -163,7 +163,12 @@ impl Proposals {
         let mut replies = Vec::with_capacity(merged.len());
         for proposal in merged {
             replies.push((proposal.reply, proposal.commands.len()));
-            entry.commands.extend(proposal.commands);
+            if entry.commands.is_empty() {
+                // Most entries of a node with many groups have one proposal, and need no list of their own.
+                entry.commands = proposal.commands;
+            } else {
+                entry.commands.extend(proposal.commands);
+            }
         }
         if replica.node.raft.lead_transferee.is_some() {
             let reason = "its leadership is being handed over".to_owned();
