@@ -54,7 +54,9 @@ pub use kv::{
 pub use meta_watch::MetaWatch;
 pub use plugins::{ActiveShard, Plugin, PluginKeeper, PluginView, describe_plugin};
 pub use raft_kv_controller::BalancerConfig;
-pub use router::{Request, RequestKind, RequestRouter, ShardRequests, propose_together};
+pub use router::{
+    Request, RequestKind, RequestRouter, RequestTerms, ShardRequests, propose_together,
+};
 pub use routing::{LeaderRoute, Routing, RoutingTable};
 
 /// The plugin's response to one command or query.

@@ -15,7 +15,7 @@ use raft_kv_plugin_kv::protocol;
 use super::{
     CallOptions, Consistency, LocalNode, Once, ServiceError, WriteOptions,
     admission::Admission,
-    router::{Request, RequestKind, RequestRouter},
+    router::{Request, RequestKind, RequestRouter, RequestTerms},
     routing::Routing,
 };
 use crate::{metrics::OperationKind, network::Network};
@@ -123,14 +123,7 @@ impl KvFront {
     ) -> Result<Request, ServiceError> {
         let payload = self.put_command(&key, value, terms)?;
         let (kind, operation) = (RequestKind::Apply, OperationKind::Put);
-        Ok(Request {
-            slot: self.router.slot_of(&key),
-            key: Some(key),
-            payload,
-            kind,
-            once,
-            operation,
-        })
+        Ok(Request { key, payload, terms: RequestTerms { kind, once, operation } })
     }
 
     /// Reads a key.
@@ -141,10 +134,9 @@ impl KvFront {
         options: CallOptions,
     ) -> Result<Option<Versioned>, ServiceError> {
         let payload = self.admission.admitted(self.get_request(key))?;
-        let (slot, kind) = (self.router.slot_of(key), RequestKind::Query(consistency));
-        let request =
-            Request { slot, key: None, payload, kind, once: None, operation: OperationKind::Get };
-        read_get(self.router.run_one(key, request, options).await?)
+        let kind = RequestKind::Query(consistency);
+        let terms = RequestTerms { kind, once: None, operation: OperationKind::Get };
+        read_get(self.router.run_one(key, payload, terms, options).await?)
     }
 
     /// Removes a key. Returns whether it existed.
@@ -176,9 +168,8 @@ impl KvFront {
         options: WriteOptions,
         operation: OperationKind,
     ) -> Result<Bytes, ServiceError> {
-        let (slot, kind) = (self.router.slot_of(key), RequestKind::Apply);
-        let request = Request { slot, key: None, payload, kind, once: options.once, operation };
-        self.router.run_one(key, request, options.call).await
+        let terms = RequestTerms { kind: RequestKind::Apply, once: options.once, operation };
+        self.router.run_one(key, payload, terms, options.call).await
     }
 
     fn put_command(

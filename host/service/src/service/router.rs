@@ -18,7 +18,7 @@ use super::{LocalNode, NodeInfo, admission::Admission, meta_watch::MetaWatch, ro
 use crate::{machine::Machine, network::Network};
 
 pub(super) use propose::backoff;
-pub use state_machine::{Request, RequestKind, ShardRequests};
+pub use state_machine::{Request, RequestKind, RequestTerms, ShardRequests};
 pub use together::propose_together;
 
 /// A node's request router. See the module.

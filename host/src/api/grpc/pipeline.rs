@@ -335,9 +335,9 @@ fn parse(
     request: Option<ProtoRequest>,
 ) -> (Kind, Result<service::Request, ServiceError>) {
     let kv = |operation: Operation| (Kind::Kv(operation.kind()), front.request_of(&operation));
-    let any_plugin = |key: Bytes, payload, kind, once| {
-        let request = front.router().plugin_request(&key, payload, kind, once);
-        request.map(|request| service::Request { key: Some(key), ..request })
+    let any_plugin = |key: Bytes, payload: Bytes, kind, once| {
+        let terms = front.router().plugin_terms(&key, &payload, kind, once);
+        terms.map(|terms| service::Request { key, payload, terms })
     };
     match request {
         Some(ProtoRequest::Put(request)) => {
@@ -353,8 +353,7 @@ fn parse(
         },
         Some(ProtoRequest::Atomic(request)) => match atomic::request(request) {
             Ok((request, once)) => {
-                let (kinds, request) = (request.kinds(), front.atomic_request(&request));
-                (Kind::Atomic(kinds), request.map(|request| service::Request { once, ..request }))
+                (Kind::Atomic(request.kinds()), front.atomic_request(&request, once))
             }
             Err(error) => (Kind::Atomic(Vec::new()), Err(error)),
         },

@@ -16,9 +16,9 @@ use crate::{
     bounds::Bound,
     metrics::OperationKind,
     service::{
-        Consistency, ServiceError, WriteOptions,
+        Consistency, Once, ServiceError, WriteOptions,
         admission::check_length,
-        router::{Request, RequestKind},
+        router::{Request, RequestKind, RequestTerms},
     },
 };
 
@@ -157,11 +157,14 @@ impl KvFront {
     }
 
     /// An atomic request as the shard's plugin is asked for it.
-    pub fn atomic_request(&self, request: &AtomicRequest) -> Result<Request, ServiceError> {
+    pub fn atomic_request(
+        &self,
+        request: &AtomicRequest,
+        once: Option<Once>,
+    ) -> Result<Request, ServiceError> {
         let (key, payload) = self.atomic_command(request)?;
-        let slot = self.router.slot_of(&key);
         let (kind, operation) = (RequestKind::Apply, OperationKind::Atomic);
-        Ok(Request { slot, key: Some(key), payload, kind, once: None, operation })
+        Ok(Request { key, payload, terms: RequestTerms { kind, once, operation } })
     }
 
     /// Checks an atomic request. Gives its routing key and its command.

@@ -22,7 +22,7 @@ use crate::{
     service::{
         CallOptions, Consistency, Once, ServiceError,
         admission::check_length,
-        router::{Request, RequestKind},
+        router::{Request, RequestKind, RequestTerms},
     },
 };
 
@@ -222,8 +222,7 @@ impl KvFront {
                 (self.increment_command(key, *delta)?, RequestKind::Apply, *once)
             }
         };
-        let slot = self.router.slot_of(&key);
-        Ok(Request { slot, key: Some(key), payload, kind, once, operation: operation_kind })
+        Ok(Request { key, payload, terms: RequestTerms { kind, once, operation: operation_kind } })
     }
 }
 

@@ -10,6 +10,7 @@
 mod parts;
 
 use std::{
+    borrow::Cow,
     cell::LazyCell,
     collections::BTreeSet,
     sync::atomic::Ordering,
@@ -24,16 +25,18 @@ use raft_lite::{
 use tokio::{sync::oneshot, time::timeout_at};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{Request, RequestRouter, together::propose_here};
+use super::{RequestRouter, RequestTerms, together::propose_here};
 use crate::{
     bounds::Bound,
     failpoint,
     metrics::OperationKind,
     network::{Forward, Forwarded},
     service::{CallOptions, Reply, ServiceError, caller, routing::ShardRoute},
+    storage::Slot,
 };
 
-use parts::{Asked, is_open_ended};
+pub(super) use parts::Asked;
+use parts::is_open_ended;
 
 /// Pauses while there is no leader.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
@@ -49,23 +52,31 @@ fn removes(operation: &OperationKind) -> bool {
     *operation == OperationKind::Delete
 }
 
-/// The command for the log. `takes_key`: the shard's plugin asks for routing keys.
-fn command(request: Request, takes_key: bool) -> Command {
-    let Request { slot, key, payload, once, operation, .. } = request;
+/// The command of a request. The caller attaches the routing key if the shard may need it.
+pub(super) fn command(slot: Slot, key: &[u8], payload: Bytes, terms: RequestTerms) -> Command {
     let mut command = Command { slot: slot.0, payload, ..Default::default() };
-    if let Some(once) = once {
+    if let Some(once) = terms.once {
         command.session = once.session;
         command.sequence = once.sequence;
         command.not_after_ms = once.not_after_ms;
         command.acked_below = once.acked_below;
         // The payloads of the key-value store contain their keys. A retry has the same fingerprint
         // whether or not its key enters the log.
-        let seed = key.as_deref().filter(|_| operation == OperationKind::Apply).map_or(0, xxh3_64);
+        let seed = if terms.operation == OperationKind::Apply { xxh3_64(key) } else { 0 };
         let hash = xxh3_64_with_seed(&command.payload, seed);
         command.fingerprint = FINGERPRINT | (hash as u32 >> 8);
     }
-    command.key = key.filter(|_| takes_key);
     command
+}
+
+/// Commands as they enter the log: with their routing keys only if the shard's plugin asks for them.
+fn for_log(commands: &[Command], takes_key: bool) -> Cow<'_, [Command]> {
+    if takes_key || commands.iter().all(|command| command.key.is_none()) {
+        return Cow::Borrowed(commands);
+    }
+    let keyless =
+        |command: &Command| Command { key: None, payload: command.payload.clone(), ..*command };
+    Cow::Owned(commands.iter().map(keyless).collect())
 }
 
 /// The expected answers and fuel of a proposal.
@@ -101,26 +112,21 @@ async fn pause_for_retry(pauses: &mut Backoff, deadline: Instant) -> bool {
 
 impl RequestRouter {
     /// Proposes commands of one shard, in order, and waits until they are applied. Once a full disk
-    /// has refused one, only deletes follow it, even if space is freed meanwhile.
+    /// has refused one, only deletes follow it, even if space is freed meanwhile. `options` must have
+    /// a deadline, so that all parts share it.
     pub(super) async fn propose(
         &self,
         route: &ShardRoute,
-        requests: Vec<Request>,
+        Asked { commands, operations }: Asked<'_>,
         options: CallOptions,
-    ) -> Result<Vec<Reply>, ServiceError> {
-        let deadline = self.admission.deadline(options);
-        let options = CallOptions { deadline: Some(deadline), ..options };
-        let operations: Vec<OperationKind> =
-            requests.iter().map(|request| request.operation).collect();
-        let takes_key = route.takes_key();
-        let commands: Vec<Command> =
-            requests.into_iter().map(|request| command(request, takes_key)).collect();
-        let all = Asked { commands: &commands, operations: &operations };
+    ) -> Vec<Reply> {
+        let commands = for_log(commands, route.takes_key());
+        let all = Asked { commands: &commands, operations };
         let mut replies = self.propose_in_parts(route, all, options).await;
         if replies.last().is_some_and(is_disk_full) && !operations.iter().all(removes) {
             Box::pin(self.propose_deletes(route, all, &mut replies, options)).await;
         }
-        Ok(replies)
+        replies
     }
 
     /// Proposes the deletes that a full disk refused along with other commands.
@@ -134,9 +140,7 @@ impl RequestRouter {
         let places: Vec<usize> = (0..replies.len())
             .filter(|place| removes(&all.operations[*place]) && is_disk_full(&replies[*place]))
             .collect();
-        let commands: Vec<Command> =
-            places.iter().map(|place| all.commands[*place].clone()).collect();
-        let operations = vec![OperationKind::Delete; commands.len()];
+        let (commands, operations) = all.pick(&places);
         let deletes = Asked { commands: &commands, operations: &operations };
         let deleted = self.propose_in_parts(route, deletes, options).await;
         for (place, reply) in places.into_iter().zip(deleted) {
@@ -438,17 +442,19 @@ mod tests {
 
     #[test]
     fn a_key_enters_the_log_only_for_a_plugin_that_asks_and_a_retry_keeps_its_fingerprint() {
-        let request = |key: &'static str| Request {
-            slot: crate::storage::Slot(0),
-            key: Some(key.into()),
-            payload: "add".into(),
-            kind: RequestKind::Apply,
-            once: Some(Once { session: 1, sequence: 1, not_after_ms: 1, acked_below: 0 }),
-            operation: OperationKind::Apply,
+        let logged = |key: &'static str, takes_key| {
+            let terms = RequestTerms {
+                kind: RequestKind::Apply,
+                once: Some(Once { session: 1, sequence: 1, not_after_ms: 1, acked_below: 0 }),
+                operation: OperationKind::Apply,
+            };
+            let command = command(Slot(0), key.as_bytes(), "add".into(), terms);
+            let commands = [Command { key: Some(key.into()), ..command }];
+            for_log(&commands, takes_key).into_owned().remove(0)
         };
-        let (without, with) = (command(request("a"), false), command(request("a"), true));
+        let (without, with) = (logged("a", false), logged("a", true));
         assert_eq!(without.key, None);
         assert_eq!(with, Command { key: Some("a".into()), ..without });
-        assert_ne!(with.fingerprint, command(request("b"), true).fingerprint);
+        assert_ne!(with.fingerprint, logged("b", true).fingerprint);
     }
 }

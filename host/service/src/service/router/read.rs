@@ -10,17 +10,16 @@ use std::{
 };
 
 use raft_kv_proto::v1::{QueryAnswer, QueryOrder, SlotQuery};
-use raft_lite::{CommandFailure, CommandOutcome, GroupId, Rejection, RequestError};
+use raft_lite::{Command, CommandFailure, CommandOutcome, GroupId, Rejection, RequestError};
 use tokio::{sync::oneshot, task, time::timeout_at};
 
-use super::{Request, RequestKind, RequestRouter, propose::backoff};
+use super::{RequestRouter, propose::backoff};
 use crate::{
     bounds::Bound,
     machine::{
         Freshness, LatestRead, LatestReply, Query, QueryError, QueryReplies, QueryReply,
         ShardReader,
     },
-    metrics::OperationKind,
     network::{outcome_from_wire, outcome_to_wire},
     service::{
         CallOptions, Consistency, Reply, ServiceError,
@@ -43,7 +42,7 @@ impl RequestRouter {
     pub(super) async fn read(
         &self,
         route: &ShardRoute,
-        requests: &[Request],
+        requests: &[Command],
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
@@ -86,7 +85,7 @@ impl RequestRouter {
     }
 
     /// Whether one of these queries had a large answer when it was last asked.
-    fn was_large(&self, requests: &[Request]) -> bool {
+    fn was_large(&self, requests: &[Command]) -> bool {
         requests.iter().any(|request| {
             self.admission.large_reads.contains(request.key.as_deref(), &request.payload)
         })
@@ -97,7 +96,7 @@ impl RequestRouter {
     async fn read_here(
         &self,
         route: &ShardRoute,
-        requests: &[Request],
+        requests: &[Command],
         is_long: bool,
         consistency: Consistency,
         options: CallOptions,
@@ -142,7 +141,7 @@ impl RequestRouter {
         &self,
         route: &ShardRoute,
         reader: ShardReader,
-        requests: &[Request],
+        requests: &[Command],
         is_long: bool,
     ) -> Result<QueryReplies, ServiceError> {
         let queries: Vec<Query> = requests.iter().map(query_of).collect();
@@ -198,7 +197,7 @@ impl RequestRouter {
     async fn read_elsewhere(
         &self,
         route: &ShardRoute,
-        requests: &[Request],
+        requests: &[Command],
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
@@ -280,15 +279,13 @@ impl RequestRouter {
             return Err(gone());
         }
         let consistency = if order.stale { Consistency::Stale } else { Consistency::Linearizable };
-        let request = |query: SlotQuery| Request {
-            slot: Slot(query.slot),
+        let request = |query: SlotQuery| Command {
+            slot: query.slot,
             key: query.key,
             payload: query.request,
-            kind: RequestKind::Query(consistency),
-            once: None,
-            operation: OperationKind::Query,
+            ..Command::default()
         };
-        let requests: Vec<Request> = order.queries.into_iter().map(request).collect();
+        let requests: Vec<Command> = order.queries.into_iter().map(request).collect();
         let deadline = Instant::now() + Duration::from_millis(order.timeout_ms.into());
         let options = CallOptions { direct: false, deadline: Some(deadline) };
         let replies =
@@ -378,7 +375,7 @@ impl RequestRouter {
 async fn read_latest(
     router: &RequestRouter,
     route: &ShardRoute,
-    request: &Request,
+    request: &Command,
     consistency: Consistency,
     options: CallOptions,
 ) -> Result<Option<LatestReply>, ServiceError> {
@@ -408,8 +405,8 @@ fn freshness_of(consistency: Consistency) -> Freshness {
     }
 }
 
-fn query_of(request: &Request) -> Query {
-    Query { slot: request.slot, request: request.payload.clone(), key: request.key.clone() }
+fn query_of(request: &Command) -> Query {
+    Query { slot: Slot(request.slot), request: request.payload.clone(), key: request.key.clone() }
 }
 
 /// Answers queries on this thread, where long reads of others do not delay them. None if they are long
@@ -445,12 +442,12 @@ async fn run_inline(
 /// The order that has another node answer queries in the time that is left.
 fn query_order(
     group: GroupId,
-    requests: &[Request],
+    requests: &[Command],
     consistency: Consistency,
     deadline: Instant,
 ) -> QueryOrder {
-    let query = |request: &Request| SlotQuery {
-        slot: request.slot.0,
+    let query = |request: &Command| SlotQuery {
+        slot: request.slot,
         request: request.payload.clone(),
         key: request.key.clone(),
     };

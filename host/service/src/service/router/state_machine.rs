@@ -1,16 +1,19 @@
 //! Commands and queries for any plugin: the path that everything else takes.
+//!
+//! Once it is routed, a request is a [`Command`], which attempts and retries borrow. A query is one
+//! without a session that never enters the log.
 
 use std::{
     cell::LazyCell, collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, time::Instant,
 };
 
 use bytes::Bytes;
-use raft_lite::GroupId;
+use raft_lite::{Command, GroupId};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
     RequestRouter,
-    propose::{backoff, has_time_for_retry},
+    propose::{Asked, backoff, command, has_time_for_retry},
     together::propose_together,
 };
 use crate::{
@@ -24,15 +27,20 @@ use crate::{
     storage::{Slot, slot_of},
 };
 
-/// A command or a query, from the front that accepts it until it is proposed or answered.
+/// A command or a query of a batch or pipeline, until it is routed with the others.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The slot of its routing key.
-    pub slot: Slot,
     /// The routing key. The router keeps it only if the shard may need it.
-    pub key: Option<Bytes>,
+    pub key: Bytes,
     /// What the plugin is given.
     pub payload: Bytes,
+    /// How it is run.
+    pub terms: RequestTerms,
+}
+
+/// What the router needs to know of a command or query besides its bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestTerms {
     /// Command or query.
     pub kind: RequestKind,
     /// Of a command: told from itself when it is sent again.
@@ -50,30 +58,24 @@ pub enum RequestKind {
     Query(Consistency),
 }
 
-impl Request {
-    /// The memory that it takes, roughly.
-    fn bytes(&self) -> usize {
-        self.payload.len() + self.key.as_ref().map_or(0, Bytes::len) + OVERHEAD_BYTES
-    }
-}
-
 /// Requests of one kind for one shard, with their places among all.
 pub struct ShardRequests {
     kind: RequestKind,
     route: Arc<ShardRoute>,
     places: Vec<usize>,
-    requests: Vec<Request>,
+    commands: Vec<Command>,
+    operations: Vec<OperationKind>,
 }
 
 impl ShardRequests {
     /// The number of queries among them.
     pub fn queries(&self) -> usize {
-        if self.kind == RequestKind::Apply { 0 } else { self.requests.len() }
+        if self.kind == RequestKind::Apply { 0 } else { self.places.len() }
     }
 
     /// The memory that they take, roughly.
     pub fn bytes(&self) -> usize {
-        self.requests.iter().map(Request::bytes).sum()
+        memory_of(&self.commands)
     }
 }
 
@@ -85,8 +87,8 @@ const LONGEST_ONCE_MS: u64 = 3_600_000;
 impl RequestRouter {
     /// Runs a command in the slot of `key`.
     pub async fn apply(&self, key: &[u8], command: Bytes, options: WriteOptions) -> Reply {
-        let checked = self.plugin_request(key, command, RequestKind::Apply, options.once);
-        self.run_one(key, self.admission.admitted(checked)?, options.call).await
+        let checked = self.plugin_terms(key, &command, RequestKind::Apply, options.once);
+        self.run_one(key, command, self.admission.admitted(checked)?, options.call).await
     }
 
     /// Answers a query in the slot of `key`.
@@ -97,18 +99,18 @@ impl RequestRouter {
         consistency: Consistency,
         options: CallOptions,
     ) -> Reply {
-        let checked = self.plugin_request(key, request, RequestKind::Query(consistency), None);
-        self.run_one(key, self.admission.admitted(checked)?, options).await
+        let checked = self.plugin_terms(key, &request, RequestKind::Query(consistency), None);
+        self.run_one(key, request, self.admission.admitted(checked)?, options).await
     }
 
-    /// Checks a request for any plugin. The caller still has to attach its key.
-    pub fn plugin_request(
+    /// Checks a request for any plugin, and gives its terms.
+    pub fn plugin_terms(
         &self,
         key: &[u8],
-        payload: Bytes,
+        payload: &[u8],
         kind: RequestKind,
         once: Option<Once>,
-    ) -> Result<Request, ServiceError> {
+    ) -> Result<RequestTerms, ServiceError> {
         let (field, operation) = match kind {
             RequestKind::Apply => ("command", OperationKind::Apply),
             RequestKind::Query(_) => ("request", OperationKind::Query),
@@ -116,23 +118,20 @@ impl RequestRouter {
         self.admission.check_key(key)?;
         let limit = self.admission.limits.command_bytes();
         check_length(field, payload.len(), limit, Bound::ValueBytes)?;
-        Ok(Request { slot: self.slot_of(key), key: None, payload, kind, once, operation })
+        Ok(RequestTerms { kind, once, operation })
     }
 
-    /// The slot of a routing key. The number of slots never changes, so this needs no table.
-    pub(in crate::service) fn slot_of(&self, key: &[u8]) -> Slot {
-        slot_of(key, self.info.slots)
-    }
-
-    /// One validated request on the shortest way. `key` is copied into it only if the shard may
+    /// One validated request on the shortest way. `key` is copied only if the shard may
     /// need it.
     pub(in crate::service) async fn run_one(
         &self,
         key: &[u8],
-        mut request: Request,
+        payload: Bytes,
+        terms: RequestTerms,
         options: CallOptions,
     ) -> Reply {
-        let Request { slot, kind, once, operation, .. } = request;
+        let RequestTerms { kind, once, operation } = terms;
+        let slot = slot_of(key, self.info.slots);
         let route = {
             let table = self.routing.table();
             Arc::clone(self.admission.admitted(table.owner_for(slot, operation))?)
@@ -140,8 +139,11 @@ impl RequestRouter {
         self.admission.admitted(self.check_once(once, &route, || self.routing.unix_ms()))?;
         let runs = [(operation, 1)];
         let counting = Counting::start(&self.admission, &route, &runs);
-        request.key = route.keeps_key(operation).then(|| Bytes::copy_from_slice(key));
-        let replies = self.run_on_shard(kind, &route, vec![request], options).await;
+        let kept = route.keeps_key(operation).then(|| Bytes::copy_from_slice(key));
+        let commands = [Command { key: kept, ..command(slot, key, payload, terms) }];
+        let operations = [operation];
+        let asked = Asked { commands: &commands, operations: &operations };
+        let replies = self.run_on_shard(kind, &route, asked, options).await;
         let reply = replies.and_then(|mut replies| {
             replies.pop().unwrap_or_else(|| Err(ServiceError::Internal("no reply".to_owned())))
         });
@@ -191,31 +193,35 @@ impl RequestRouter {
         // A node leads about a third of the shards.
         let usual = requests.len().min(1 + 4 * requests.len() / table.shards().len().max(1));
         for (place, request) in requests.into_iter().enumerate() {
-            let routed = request.and_then(|mut request| {
-                let route = table.owner_for(request.slot, request.operation)?;
-                self.check_once(request.once, route, || *cluster_ms)?;
-                let kind = request.kind;
+            let routed = request.and_then(|Request { key, payload, terms }| {
+                let RequestTerms { kind, once, operation } = terms;
+                let slot = slot_of(&key, self.info.slots);
+                let route = table.owner_for(slot, operation)?;
+                self.check_once(once, route, || *cluster_ms)?;
                 let order = match kind {
                     RequestKind::Apply => 0,
                     RequestKind::Query(Consistency::Linearizable) => 1,
                     RequestKind::Query(Consistency::Stale) => 2,
                 };
-                if !route.keeps_key(request.operation) {
-                    request.key = None;
-                }
+                let mut command = command(slot, &key, payload, terms);
+                command.key = route.keeps_key(operation).then_some(key);
                 // Large reads are paced, and small ones must not wait with them.
                 let is_large = kind != RequestKind::Apply
                     && self
                         .admission
                         .large_reads
-                        .contains(request.key.as_deref(), &request.payload);
-                let group = groups.entry((order, is_large, route.group)).or_insert_with(|| {
-                    let route = Arc::clone(route);
-                    let (places, requests) = (Vec::with_capacity(usual), Vec::with_capacity(usual));
-                    ShardRequests { kind, route, places, requests }
-                });
+                        .contains(command.key.as_deref(), &command.payload);
+                let group =
+                    groups.entry((order, is_large, route.group)).or_insert_with(|| ShardRequests {
+                        kind,
+                        route: Arc::clone(route),
+                        places: Vec::with_capacity(usual),
+                        commands: Vec::with_capacity(usual),
+                        operations: Vec::with_capacity(usual),
+                    });
                 group.places.push(place);
-                group.requests.push(request);
+                group.commands.push(command);
+                group.operations.push(operation);
                 Ok(())
             });
             if let Err(error) = self.admission.admitted(routed) {
@@ -231,11 +237,12 @@ impl RequestRouter {
         group: ShardRequests,
         options: CallOptions,
     ) -> impl Iterator<Item = (usize, Result<Bytes, ServiceError>)> + use<> {
-        let ShardRequests { kind, route, places, requests } = group;
-        let runs = requests.chunk_by(|one, next| one.operation == next.operation);
-        let counts: Vec<_> = runs.map(|run| (run[0].operation, run.len())).collect();
+        let ShardRequests { kind, route, places, commands, operations } = group;
+        let runs = operations.chunk_by(|one, next| one == next);
+        let counts: Vec<_> = runs.map(|run| (run[0], run.len())).collect();
         let counting = Counting::start(&self.admission, &route, &counts);
-        let replies = self.run_on_shard(kind, &route, requests, options).await;
+        let asked = Asked { commands: &commands, operations: &operations };
+        let replies = self.run_on_shard(kind, &route, asked, options).await;
         let replies = replies.unwrap_or_else(|error| vec![Err(error); places.len()]);
         counting.finish(&replies);
         places.into_iter().zip(replies)
@@ -248,15 +255,13 @@ impl RequestRouter {
         &self,
         kind: RequestKind,
         route: &ShardRoute,
-        requests: Vec<Request>,
+        asked: Asked<'_>,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
         let options = CallOptions { deadline: Some(self.admission.deadline(options)), ..options };
-        let _room = room_for(&requests, &self.admission.request_room)?;
-        let asked: Vec<(Slot, OperationKind)> =
-            requests.iter().map(|request| (request.slot, request.operation)).collect();
-        let kept = (!options.direct).then(|| requests.clone());
-        let first = self.run_once(kind, route, requests, options).await;
+        let Asked { commands, operations } = asked;
+        let _room = room_for(commands, &self.admission.request_room)?;
+        let first = self.run_once(kind, route, asked, options).await;
         let is_passing = match &first {
             Ok(replies) => replies.iter().any(is_passing),
             Err(error) => error.is_passing(),
@@ -264,24 +269,22 @@ impl RequestRouter {
         let mut replies = match first {
             Ok(replies) => replies,
             Err(error) if !is_passing => return Err(error),
-            Err(error) => vec![Err(error); asked.len()],
+            Err(error) => vec![Err(error); commands.len()],
         };
         if is_passing {
-            match kept {
-                Some(requests) => {
-                    Box::pin(self.run_again(kind, requests, &mut replies, options)).await
-                }
-                None => self.name_owners(&asked, &mut replies),
+            match options.direct {
+                true => self.name_owners(commands, &mut replies),
+                false => Box::pin(self.run_again(kind, asked, &mut replies, options)).await,
             }
         }
-        for ((slot, operation), reply) in asked.into_iter().zip(&mut replies) {
+        for ((command, operation), reply) in commands.iter().zip(operations).zip(&mut replies) {
             match reply {
                 Err(ServiceError::NotOpen { unix_ms, is_over }) => {
                     // A shard that finds a limit too far off is far behind the cluster's time.
                     let own = self.routing.own_time_of(route).filter(|_| !*is_over);
                     *unix_ms = own.unwrap_or_else(|| self.routing.time_of(route));
                 }
-                Err(error) => self.explain(error, slot, operation),
+                Err(error) => self.explain(error, Slot(command.slot), *operation),
                 Ok(_) => {}
             }
         }
@@ -292,7 +295,7 @@ impl RequestRouter {
     async fn run_again(
         &self,
         kind: RequestKind,
-        requests: Vec<Request>,
+        asked: Asked<'_>,
         replies: &mut [Reply],
         options: CallOptions,
     ) {
@@ -301,6 +304,7 @@ impl RequestRouter {
             RequestKind::Apply => has_time_for_retry(deadline),
             RequestKind::Query(_) => Instant::now() < deadline,
         };
+        let Asked { commands, operations } = asked;
         let mut pauses = backoff();
         loop {
             pauses.wait().await;
@@ -310,9 +314,9 @@ impl RequestRouter {
             let table = self.routing.table();
             let mut groups: BTreeMap<GroupId, (Arc<ShardRoute>, Vec<usize>)> = BTreeMap::new();
             let mut refused = Vec::new();
-            for place in (0..requests.len()).filter(|place| is_passing(&replies[*place])) {
-                match table.owner_for(requests[place].slot, requests[place].operation) {
-                    Ok(route) if route.takes_key() && requests[place].key.is_none() => {
+            for place in (0..commands.len()).filter(|place| is_passing(&replies[*place])) {
+                match table.owner_for(Slot(commands[place].slot), operations[place]) {
+                    Ok(route) if route.takes_key() && commands[place].key.is_none() => {
                         refused.push((place, ServiceError::key_not_kept(&route.name)));
                     }
                     Ok(route) => {
@@ -333,7 +337,8 @@ impl RequestRouter {
                 if !has_time() {
                     return;
                 }
-                let again = places.iter().map(|place| requests[*place].clone()).collect();
+                let (commands, operations) = asked.pick(&places);
+                let again = Asked { commands: &commands, operations: &operations };
                 let results = self.run_once(kind, &route, again, options).await;
                 let results = results.unwrap_or_else(|error| vec![Err(error); places.len()]);
                 for (place, result) in places.into_iter().zip(results) {
@@ -344,11 +349,11 @@ impl RequestRouter {
     }
 
     /// Tells clients that go to the leaders themselves where to go.
-    fn name_owners(&self, asked: &[(Slot, OperationKind)], replies: &mut [Reply]) {
+    fn name_owners(&self, commands: &[Command], replies: &mut [Reply]) {
         let table = self.routing.table();
-        for ((slot, _), reply) in asked.iter().zip(replies) {
+        for (command, reply) in commands.iter().zip(replies) {
             if let Err(ServiceError::StaleRouting { version, owner, leader, .. }) = reply
-                && let Ok(route) = table.owner(*slot)
+                && let Ok(route) = table.owner(Slot(command.slot))
             {
                 *version = table.version();
                 *owner = route.name.to_string();
@@ -394,26 +399,32 @@ impl RequestRouter {
         &self,
         kind: RequestKind,
         route: &ShardRoute,
-        requests: Vec<Request>,
+        asked: Asked<'_>,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
         match kind {
             // Boxed, or every read would copy its large future.
-            RequestKind::Apply => Box::pin(self.propose(route, requests, options)).await,
+            RequestKind::Apply => Ok(Box::pin(self.propose(route, asked, options)).await),
             RequestKind::Query(consistency) => {
-                self.read(route, &requests, consistency, options).await
+                self.read(route, asked.commands, consistency, options).await
             }
         }
     }
 }
 
+/// The memory that requests take, roughly.
+fn memory_of(commands: &[Command]) -> usize {
+    let bytes =
+        |command: &Command| command.payload.len() + command.key.as_ref().map_or(0, Bytes::len);
+    commands.iter().map(bytes).sum::<usize>() + commands.len() * OVERHEAD_BYTES
+}
+
 /// Room for requests, which may have to wait for a leader.
 fn room_for<'a>(
-    requests: &[Request],
+    commands: &[Command],
     room: &'a Semaphore,
 ) -> Result<SemaphorePermit<'a>, ServiceError> {
-    let bytes: usize = requests.iter().map(Request::bytes).sum();
-    let room = room.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
+    let room = room.try_acquire_many(u32::try_from(memory_of(commands)).unwrap_or(u32::MAX));
     room.map_err(|_| ServiceError::of_bound(Bound::NodeRequestBytes))
 }
 
@@ -425,14 +436,13 @@ fn is_passing(reply: &Reply) -> bool {
 mod tests {
     use super::*;
 
-    fn command(key: Option<Bytes>, payload: Bytes) -> Request {
-        let (kind, operation) = (RequestKind::Apply, OperationKind::Apply);
-        Request { slot: Slot(0), key, payload, kind, once: None, operation }
+    fn request(key: Option<Bytes>, payload: Bytes) -> Command {
+        Command { key, payload, ..Command::default() }
     }
 
     #[test]
     fn requests_beyond_node_request_bytes_are_refused_until_others_end() {
-        let requests = [command(None, Bytes::from(vec![0; 1000]))];
+        let requests = [request(None, Bytes::from(vec![0; 1000]))];
         let room = Semaphore::new(2000);
         let first = room_for(&requests, &room).unwrap();
         let refused = room_for(&requests, &room).unwrap_err();
@@ -443,7 +453,7 @@ mod tests {
 
     #[test]
     fn a_routing_key_counts_towards_the_size_of_its_request() {
-        let request = command(Some(Bytes::from(vec![0; 1000])), "a".into());
-        assert_eq!(request.bytes(), 1001 + OVERHEAD_BYTES);
+        let requests = [request(Some(Bytes::from(vec![0; 1000])), "a".into())];
+        assert_eq!(memory_of(&requests), 1001 + OVERHEAD_BYTES);
     }
 }

@@ -15,9 +15,9 @@ const SHORT_ANSWER_BYTES: usize = 64;
 
 /// Commands of one shard, in order, and the kind of each.
 #[derive(Clone, Copy)]
-pub(super) struct Asked<'a> {
-    pub(super) commands: &'a [Command],
-    pub(super) operations: &'a [OperationKind],
+pub(in crate::service::router) struct Asked<'a> {
+    pub(in crate::service::router) commands: &'a [Command],
+    pub(in crate::service::router) operations: &'a [OperationKind],
 }
 
 impl<'a> Asked<'a> {
@@ -57,6 +57,14 @@ impl<'a> Asked<'a> {
             count += 1;
         }
         (Asked { commands: &self.commands[..count], operations: &self.operations[..count] }, fuel)
+    }
+
+    /// Copies of those at these places.
+    pub(in crate::service::router) fn pick(
+        self,
+        places: &[usize],
+    ) -> (Vec<Command>, Vec<OperationKind>) {
+        places.iter().map(|place| (self.commands[*place].clone(), self.operations[*place])).unzip()
     }
 
     /// Those behind the first `count`.
