@@ -1,22 +1,97 @@
-//! Compiles the protocol definitions without needing `protoc`.
+//! Compiles the protocol definitions without needing `protoc`, and writes `operation_calls!`.
 
-use std::{env, error::Error, fs, path::PathBuf};
+use std::{env, error::Error, fmt::Write, fs, path::PathBuf};
 
 use prost::Message;
+use protox::prost_reflect::{
+    DescriptorPool, FieldDescriptor, FileDescriptor, Kind, MethodDescriptor,
+};
 
-fn main() -> Result<(), Box<dyn Error>> {
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// Calls with a `request_id` that get no row: an upload carries a module, an activation has a
+/// builder in the client library, and a leader transfer begins no operation.
+const IRREGULAR_CALLS: [&str; 3] = ["UploadPlugin", "ActivatePlugin", "TransferLeader"];
+/// Fields that say how a call is made, not what its operation does.
+const CALL_FIELDS: [&str; 3] = ["timeout_ms", "request_id", "dry_run"];
+
+fn main() -> Result<()> {
     let files = ["kv", "state_machine", "admin", "raft_service"]
         .map(|name| format!("raftkv/v1/{name}.proto"));
     println!("cargo:rerun-if-changed=proto");
     println!("cargo:rerun-if-changed=formats/proto");
 
     let descriptors = protox::compile(&files, ["proto", "formats/proto"])?;
-    let out = PathBuf::from(env::var("OUT_DIR")?).join("raftkv_descriptor.bin");
-    fs::write(out, descriptors.encode_to_vec())?;
+    let out = PathBuf::from(env::var("OUT_DIR")?);
+    fs::write(out.join("raftkv_descriptor.bin"), descriptors.encode_to_vec())?;
+    let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
+    fs::write(out.join("operation_calls.rs"), operation_calls(&pool)?)?;
     tonic_prost_build::configure()
         .bytes(".")
         .codec_path("crate::codec::BoundedCodec")
         .extern_path(".raftkv.peer", "::raft_kv_formats::peer")
         .compile_fds(descriptors)?;
     Ok(())
+}
+
+/// The source of `operation_calls!`; the crate's documentation describes its rows.
+fn operation_calls(pool: &DescriptorPool) -> Result<String> {
+    let admin = pool.get_service_by_name("raftkv.v1.Admin").ok_or("there is no service Admin")?;
+    let begins_operation = |call: &MethodDescriptor| {
+        call.input().get_field_by_name("request_id").is_some()
+            && !IRREGULAR_CALLS.contains(&call.name())
+    };
+    let calls = admin.methods().filter(begins_operation);
+    let rows = calls.map(|call| row(&call)).collect::<Result<String>>()?;
+    Ok(format!(
+        "/// Passes [the table of operations](crate#the-table-of-operations) to a macro.\n\
+         #[macro_export]\n\
+         macro_rules! operation_calls {{ ($reader:ident) => {{ $reader! {{\n{rows}}} }} }}\n"
+    ))
+}
+
+fn row(call: &MethodDescriptor) -> Result<String> {
+    let (name, request, response) = (call.name(), call.input(), call.output());
+    let mut row = doc(&call.parent_file(), call.path(), call.full_name())?;
+    let method = snake_case(name);
+    writeln!(row, "{name} = {method}({}) -> {} {{", request.name(), response.name())?;
+    for field in request.fields().filter(|field| !CALL_FIELDS.contains(&field.name())) {
+        row += &doc(&field.parent_file(), field.path(), field.full_name())?;
+        let name = field.name();
+        writeln!(row, "{} = {name}: {},", name.trim_end_matches("_id"), rust_type(&field)?)?;
+    }
+    Ok(row + "}\n")
+}
+
+/// The comment above a call or field, as an attribute. It is required: it is the command line's help.
+fn doc(file: &FileDescriptor, path: &[i32], name: &str) -> Result<String> {
+    let source = file.file_descriptor_proto().source_code_info.as_ref();
+    let place = source.and_then(|source| source.location.iter().find(|place| place.path == path));
+    let comment = place.and_then(|place| place.leading_comments.as_deref());
+    let comment = comment.ok_or_else(|| format!("{name} requires a comment above it"))?;
+    Ok(format!("#[doc = {:?}]\n", comment.trim_end()))
+}
+
+fn rust_type(field: &FieldDescriptor) -> Result<&'static str> {
+    match (field.kind(), field.is_list()) {
+        (Kind::String, false) => Ok("String"),
+        (Kind::String, true) => Ok("Vec<String>"),
+        (Kind::Bool, false) => Ok("bool"),
+        (Kind::Uint64, false) => Ok("u64"),
+        _ => {
+            let name = field.full_name();
+            Err(format!("{name} must be a string, a repeated string, a bool or a uint64").into())
+        }
+    }
+}
+
+fn snake_case(name: &str) -> String {
+    let mut snake = String::new();
+    for letter in name.chars() {
+        if letter.is_ascii_uppercase() && !snake.is_empty() {
+            snake.push('_');
+        }
+        snake.push(letter.to_ascii_lowercase());
+    }
+    snake
 }

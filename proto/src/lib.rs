@@ -1,6 +1,22 @@
 //! RaftKV's gRPC services and messages (package `raftkv.v1`), how an error
 //! travels with its machine-readable detail, how retries are paced, and how keys find their
 //! slots. What nodes tell each other, and the slots, come from `raft-kv-formats`.
+//!
+//! # The table of operations
+//!
+//! `operation_calls!(reader)` invokes the macro `reader` with a row for each call of `Admin` that
+//! begins an operation. `build.rs` derives the rows from `admin.proto`, with its comments:
+//!
+//! ```text
+//! /// Moves all replicas off a node and removes it from the cluster.
+//! RemoveNode = remove_node(RemoveNodeRequest) -> OperationResponse {
+//!     /// The node's id.
+//!     node = node_id: String,
+//! }
+//! ```
+//!
+//! A field has its name for callers, which drops `_id`, and then its name in the message. The
+//! fields `timeout_ms`, `request_id` and `dry_run` are left out.
 
 #![warn(missing_docs)]
 
@@ -20,6 +36,8 @@ pub mod v1 {
     pub const FILE_DESCRIPTOR_SET: &[u8] =
         include_bytes!(concat!(env!("OUT_DIR"), "/raftkv_descriptor.bin"));
 }
+
+include!(concat!(env!("OUT_DIR"), "/operation_calls.rs"));
 
 pub use backoff::Backoff;
 pub use cluster::{CLUSTER_METADATA, ClusterId};
