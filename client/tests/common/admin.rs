@@ -1,11 +1,12 @@
 //! The administrator's service of the test node, over a made-up cluster.
 
-use raft_kv_proto::v1::admin_server::Admin;
+use raft_kv_proto::{operation_calls, v1::admin_server::Admin};
 use tonic::{Request, Response};
 
-use super::*;
-
-type Answer<T> = Result<Response<T>, Status>;
+use super::{
+    begins::{Answer, Begins, forward},
+    *,
+};
 
 /// How an operation goes.
 #[derive(Clone, Copy, Debug)]
@@ -147,9 +148,8 @@ fn plugin(operation: v1::ClusterOperation) -> Response<v1::PluginResponse> {
     Response::new(v1::PluginResponse { operation: Some(operation), plugin, trials: Vec::new() })
 }
 
-#[tonic::async_trait]
-impl Admin for Node {
-    async fn create_shard(
+impl Begins for Node {
+    fn create_shard(
         &self,
         request: Request<v1::CreateShardRequest>,
     ) -> Answer<v1::OperationResponse> {
@@ -158,7 +158,7 @@ impl Admin for Node {
         self.operate(&shard, description, request_id).map(operation)
     }
 
-    async fn delete_shard(
+    fn delete_shard(
         &self,
         request: Request<v1::DeleteShardRequest>,
     ) -> Answer<v1::OperationResponse> {
@@ -167,7 +167,7 @@ impl Admin for Node {
         self.operate(&shard, description, request_id).map(operation)
     }
 
-    async fn migrate_shard(
+    fn migrate_shard(
         &self,
         request: Request<v1::MigrateShardRequest>,
     ) -> Answer<v1::OperationResponse> {
@@ -176,7 +176,7 @@ impl Admin for Node {
         self.operate(&shard, description, request_id).map(operation)
     }
 
-    async fn split_shard(
+    fn split_shard(
         &self,
         request: Request<v1::SplitShardRequest>,
     ) -> Answer<v1::OperationResponse> {
@@ -185,7 +185,7 @@ impl Admin for Node {
         self.operate(&shard, description, request_id).map(operation)
     }
 
-    async fn rebuild_shard(
+    fn rebuild_shard(
         &self,
         request: Request<v1::RebuildShardRequest>,
     ) -> Answer<v1::RebuildShardResponse> {
@@ -214,7 +214,7 @@ impl Admin for Node {
         Ok(Response::new(v1::RebuildShardResponse { operation, ..Default::default() }))
     }
 
-    async fn merge_shards(
+    fn merge_shards(
         &self,
         request: Request<v1::MergeShardsRequest>,
     ) -> Answer<v1::OperationResponse> {
@@ -223,23 +223,44 @@ impl Admin for Node {
         self.operate(&target, description, request_id).map(operation)
     }
 
-    async fn add_replica(
-        &self,
-        request: Request<v1::ReplicaRequest>,
-    ) -> Answer<v1::ReplicaResponse> {
+    fn add_replica(&self, request: Request<v1::ReplicaRequest>) -> Answer<v1::ReplicaResponse> {
         let v1::ReplicaRequest { shard, node, request_id, .. } = request.into_inner();
         let description = format!("add {node} to {shard}");
         self.operate(&shard, description, request_id).map(replica)
     }
 
-    async fn remove_replica(
-        &self,
-        request: Request<v1::ReplicaRequest>,
-    ) -> Answer<v1::ReplicaResponse> {
+    fn remove_replica(&self, request: Request<v1::ReplicaRequest>) -> Answer<v1::ReplicaResponse> {
         let v1::ReplicaRequest { shard, node, request_id, .. } = request.into_inner();
         let description = format!("remove {node} from {shard}");
         self.operate(&shard, description, request_id).map(replica)
     }
+
+    fn add_node(&self, request: Request<v1::AddNodeRequest>) -> Answer<v1::OperationResponse> {
+        let v1::AddNodeRequest { node_id, address, request_id, .. } = request.into_inner();
+        let description = format!("add {node_id} at {address}");
+        self.operate(&node_id, description, request_id).map(operation)
+    }
+
+    fn remove_node(
+        &self,
+        request: Request<v1::RemoveNodeRequest>,
+    ) -> Answer<v1::OperationResponse> {
+        let v1::RemoveNodeRequest { node_id, request_id, .. } = request.into_inner();
+        self.operate(&node_id, format!("remove {node_id}"), request_id).map(operation)
+    }
+
+    fn roll_back_plugin(
+        &self,
+        request: Request<v1::RollBackPluginRequest>,
+    ) -> Answer<v1::PluginResponse> {
+        let v1::RollBackPluginRequest { name, request_id, .. } = request.into_inner();
+        self.operate("plugins", format!("roll back {name}"), request_id).map(plugin)
+    }
+}
+
+#[tonic::async_trait]
+impl Admin for Node {
+    operation_calls!(forward);
 
     async fn transfer_leader(
         &self,
@@ -263,23 +284,6 @@ impl Admin for Node {
             "missing" => Err(Status::not_found("there is no shard missing")),
             _ => Ok(Response::new(v1::SetShardTimeResponse { from_unix_ms: 90_000, to_unix_ms })),
         }
-    }
-
-    async fn add_node(
-        &self,
-        request: Request<v1::AddNodeRequest>,
-    ) -> Answer<v1::OperationResponse> {
-        let v1::AddNodeRequest { node_id, address, request_id, .. } = request.into_inner();
-        let description = format!("add {node_id} at {address}");
-        self.operate(&node_id, description, request_id).map(operation)
-    }
-
-    async fn remove_node(
-        &self,
-        request: Request<v1::RemoveNodeRequest>,
-    ) -> Answer<v1::OperationResponse> {
-        let v1::RemoveNodeRequest { node_id, request_id, .. } = request.into_inner();
-        self.operate(&node_id, format!("remove {node_id}"), request_id).map(operation)
     }
 
     async fn operation(
@@ -330,14 +334,6 @@ impl Admin for Node {
         }
         let description = format!("activate {name} {version}");
         self.operate("plugins", description, request_id).map(plugin)
-    }
-
-    async fn roll_back_plugin(
-        &self,
-        request: Request<v1::RollBackPluginRequest>,
-    ) -> Answer<v1::PluginResponse> {
-        let v1::RollBackPluginRequest { name, request_id, .. } = request.into_inner();
-        self.operate("plugins", format!("roll back {name}"), request_id).map(plugin)
     }
 
     async fn delete_plugin(

@@ -33,6 +33,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Code, Status, transport::Server};
 
 mod admin;
+mod begins;
 mod proxy;
 mod services;
 mod store;
