@@ -1,5 +1,6 @@
 //! The commands and their options. Doc comments here are the text of `--help` and the man pages.
 
+mod begin;
 mod cluster;
 mod plugin;
 
@@ -189,7 +190,7 @@ pub enum Command {
     /// List, upload, activate and roll back plugins.
     #[command(subcommand)]
     Plugin(PluginCommand),
-    /// List, inspect and cancel cluster operations.
+    /// List, inspect, begin and cancel cluster operations.
     #[command(subcommand)]
     Operation(OperationCommand),
     /// Turn automatic rebalancing of replicas and leaders on or off.

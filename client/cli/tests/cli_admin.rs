@@ -19,6 +19,24 @@ async fn node(course: Course) -> (Running, String) {
 }
 
 #[tokio::test]
+async fn an_operation_is_begun_by_the_name_of_its_call() {
+    let (node, at) = node(Course::DONE).await;
+    for (call, description) in [
+        ("create-shard --shard a", "create a on "),
+        ("create-shard --shard a,b --nodes c --nodes d", "create a,b on c,d"),
+        ("delete-shard --shard a --force", "delete a, force true"),
+        ("rebuild-shard --shard a --from b", "rebuild a from b, force false"),
+        ("add-node --node a --address b", "add a at b"),
+    ] {
+        run(&at, format!("operation begin {call}").split(' ')).await.text();
+        assert_eq!(node.node.store.operations.descriptions().last().unwrap(), description);
+    }
+    for call in ["delete-shard", "rebuild-shard --shard a --from b --dry-run"] {
+        run(&at, format!("operation begin {call}").split(' ')).await.failure(2);
+    }
+}
+
+#[tokio::test]
 async fn every_change_is_a_command() {
     let (node, at) = node(Course::DONE).await;
     for (command, description) in [

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually};
+use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, cli, eventually};
 use serde_json::Value;
 
 use crate::support::{Data, OVER_WITHIN, client_of, done, ended, four_nodes, id, three_nodes};
@@ -384,4 +384,34 @@ fn an_unknown_operation_is_not_waited_for_on_a_node_without_a_meta_replica() {
     let asked = Instant::now();
     assert_eq!(cluster.request(3, "GET", "/admin/operation/999999?timeout=20s", "").status, 404);
     assert!(asked.elapsed().as_secs() < 15, "{:?}", asked.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operations_are_begun_by_the_names_of_their_calls() {
+    let cluster = four_nodes(1);
+    let data = Data::put(&cluster.client().await, "kept/", KEYS).await;
+    let begin = |call: &str| {
+        let line = format!("--output json operation begin {call}");
+        cli::run(&cluster.node(1).endpoint(), line.split(' '))
+    };
+    let carry_out = |call: &str, kind: &str| {
+        let ran = begin(call);
+        assert_eq!(ran.code, 0, "{call}: {}", ran.stderr);
+        assert_eq!(ran.json()[0]["kind"], kind, "{call}");
+        assert_eq!(ran.json()[0]["state"], "done", "{call}");
+    };
+    let replicas = |shard: &str| cluster.agreed_view().replicas(shard);
+
+    carry_out("split-shard --shard shard_0 --new-shards shard_0,half", "split");
+    assert!(replicas("half").is_some());
+    carry_out("add-replica --shard half --node node4", "add_replica");
+    assert_eq!(replicas("half").unwrap(), ["node1", "node2", "node3", "node4"]);
+    carry_out("remove-replica --shard half --node node4", "remove_replica");
+    carry_out("merge-shards --sources shard_0,half --target shard_0", "merge");
+    assert_eq!(replicas("half"), None);
+    check(&cluster, &data).await;
+
+    assert_eq!(begin("delete-shard --shard half").code, 1);
+    carry_out("delete-shard --shard shard_0 --force", "delete");
+    assert_eq!(replicas("shard_0"), None);
 }

@@ -5,6 +5,8 @@ use std::time::SystemTime;
 use clap::Subcommand;
 use raft_kv_client::Change;
 
+use super::begin::Begin;
+
 #[derive(Debug, Subcommand)]
 pub enum ShardCommand {
     /// List the shards.
@@ -160,6 +162,9 @@ pub enum OperationCommand {
         /// The operation's id.
         id: u64,
     },
+    /// Begin an operation by the name of its gRPC call, and wait until it ends.
+    #[command(subcommand)]
+    Begin(Begin),
     /// Roll back an operation if that is still safe, and wait until it ends.
     Cancel {
         /// The operation's id.

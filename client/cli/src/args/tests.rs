@@ -42,18 +42,38 @@ fn global_options_may_follow_the_lines_of_an_atomic_batch() {
     assert_eq!(args.output, Output::Json);
 }
 
-/// The commands that have no subcommands, each with the words that select it.
+/// The commands that have no subcommands, each with the words that select it. `operation begin` counts
+/// as one: `admin.proto` describes its subcommands.
 fn leaves(command: &clap::Command) -> Vec<(String, &clap::Command)> {
     let mut found = Vec::new();
     for child in command.get_subcommands() {
         let name = child.get_name();
-        if !child.has_subcommands() {
+        if !child.has_subcommands() || (command.get_name(), name) == ("operation", "begin") {
             found.push((name.to_owned(), child));
+            continue;
         }
         found
             .extend(leaves(child).into_iter().map(|(path, leaf)| (format!("{name} {path}"), leaf)));
     }
     found
+}
+
+#[test]
+fn each_operation_and_each_of_its_options_has_help() {
+    let root = Args::command();
+    let begin = root.find_subcommand("operation").unwrap().find_subcommand("begin").unwrap();
+    let split = begin.find_subcommand("split-shard").unwrap();
+    assert_eq!(split.get_about().unwrap().to_string(), "Splits a shard in two");
+    let options: Vec<&str> = split.get_arguments().filter_map(clap::Arg::get_long).collect();
+    assert_eq!(options, ["shard", "new-shards"]);
+    for call in begin.get_subcommands() {
+        assert!(call.get_about().is_some(), "{call}");
+        for option in call.get_arguments() {
+            assert!(option.get_help().is_some(), "{call} {}", option.get_id());
+            let hides = root.get_arguments().any(|global| global.get_id() == option.get_id());
+            assert!(!hides, "{call} hides the global option {}", option.get_id());
+        }
+    }
 }
 
 /// The names of the options in a piece of the page.

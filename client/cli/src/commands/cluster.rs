@@ -64,6 +64,7 @@ impl<W: Write> Session<'_, W> {
                 let text = text::cluster::operation(&operation, now());
                 self.print(&text, [json::cluster::operation(&operation)])
             }
+            OperationCommand::Begin(begin) => self.change(begin.into()).await,
             OperationCommand::Cancel { id } => {
                 let ended = self.admin().await?.cancel(id).await;
                 self.ended(ended)
