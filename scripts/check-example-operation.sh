@@ -1,6 +1,6 @@
 #!/bin/sh
-# Checks that docs/examples/add-operation.patch still applies, that it touches at most six files of the
-# node, and that its files are those in the table of docs/development.md. Tests are not counted.
+# Checks that docs/examples/add-operation.patch still applies, that it touches at most six files in all,
+# and that its files are those in the table of docs/development.md.
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -12,8 +12,8 @@ fail() {
 }
 
 git apply --check "$patch" || fail "it no longer applies: apply it with --3way, and write it again"
-touched=$(git apply --numstat "$patch" | cut -f3 | grep -v /tests/ | sort)
+touched=$(git apply --numstat "$patch" | cut -f3 | sort)
 # shellcheck disable=SC2016 # The backquotes are Markdown's.
 listed=$(sed -n '/^## Adding an admin operation/,/^## /s/^|[^|]*| `\([^`]*\)`.*/\1/p' docs/development.md | sort)
 [ "$touched" = "$listed" ] || fail "its files are not those that docs/development.md lists"
-[ "$(echo "$touched" | grep -vc ^client/)" -le 6 ] || fail "it touches more than six files of the node"
+[ "$(echo "$touched" | wc -l)" -le 6 ] || fail "it touches more than six files"
