@@ -27,11 +27,8 @@
 set -euo pipefail
 export LC_ALL=C
 
-quit() { # quit CODE MESSAGE
-    echo "compare: $2" >&2
-    exit "$1"
-}
-has() { command -v "$1" >/dev/null; }
+scripts=$(dirname "$0")
+. "$scripts/helpers.sh"
 
 programs=${1:-} page=${2:-}
 [[ -x $programs/raft-kv && -x $programs/raft-kv-benchmark ]] ||
@@ -58,7 +55,6 @@ kills=${COMPARE_KILLS:-10}
 seconds=${BASH_REMATCH[1]}
 [[ ${BASH_REMATCH[2]} != m ]] || seconds=$((seconds * 60))
 
-scripts=$(dirname "$0")
 . "$scripts/compare/figures.sh"
 figures=${figures//,/ }
 [[ $figures != all ]] || figures=$all_figures

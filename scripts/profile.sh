@@ -16,11 +16,8 @@
 set -euo pipefail
 export LC_ALL=C
 
-quit() { # quit CODE MESSAGE
-    echo "profile: $2" >&2
-    exit "$1"
-}
-has() { command -v "$1" >/dev/null; }
+scripts=$(dirname "$0")
+. "$scripts/helpers.sh"
 
 programs=${1:-} out=${2:-}
 [[ -x $programs/raft-kv && -x $programs/raft-kv-benchmark && -n $out ]] ||
@@ -38,7 +35,6 @@ has python3 || quit 3 "python3 is not on the PATH"
 flamegraph=$(command -v inferno-flamegraph || command -v flamegraph.pl) ||
     quit 3 "neither inferno-flamegraph nor flamegraph.pl is on the PATH: use make profile, or cargo install inferno"
 
-scripts=$(dirname "$0")
 port=20501
 mkdir -p "$out"
 work=$(mktemp -d "$out/work.XXXXXX")
