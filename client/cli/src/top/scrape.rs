@@ -98,7 +98,7 @@ async fn read_node(address: &str, cluster_id: &str) -> io::Result<(String, Readi
 
 /// Why a GET gave no body.
 #[derive(Debug, PartialEq, thiserror::Error)]
-enum NoBody {
+enum FetchError {
     #[error("gave no HTTP response")]
     NoHttp,
     #[error("gave status {}", .0.as_u16())]
@@ -112,7 +112,7 @@ enum NoBody {
 async fn get(address: &str, path: &str) -> io::Result<String> {
     let mut body = exchange(TcpStream::connect(address).await?, address, path).await;
     // A node on loopback refuses the name of a tunnel as `Host`, to keep web pages out.
-    if body == Err(NoBody::Status(StatusCode::FORBIDDEN)) {
+    if body == Err(FetchError::Status(StatusCode::FORBIDDEN)) {
         body = exchange(TcpStream::connect(address).await?, "localhost", path).await;
     }
     body.map_err(|why| io::Error::other(format!("{path} {why}")))
@@ -123,18 +123,18 @@ async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     host: &str,
     path: &str,
-) -> Result<String, NoBody> {
+) -> Result<String, FetchError> {
     let request = Request::get(path).header(HOST, host).body(Empty::<Bytes>::new());
-    let request = request.map_err(|_| NoBody::NoHttp)?;
+    let request = request.map_err(|_| FetchError::NoHttp)?;
     let handshake = http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|_| NoBody::NoHttp)?;
+    let (mut sender, connection) = handshake.map_err(|_| FetchError::NoHttp)?;
     let body = async move {
-        let response = sender.send_request(request).await.map_err(|_| NoBody::NoHttp)?;
+        let response = sender.send_request(request).await.map_err(|_| FetchError::NoHttp)?;
         if response.status() != StatusCode::OK {
-            return Err(NoBody::Status(response.status()));
+            return Err(FetchError::Status(response.status()));
         }
         let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
-        let body = body.map_err(|_| NoBody::Incomplete)?.to_bytes();
+        let body = body.map_err(|_| FetchError::Incomplete)?.to_bytes();
         Ok(String::from_utf8_lossy(&body).into_owned())
     };
     // The connection ends when the sender is dropped, and its errors reach the response too.
