@@ -1,4 +1,8 @@
+mod nodes;
+mod plugins;
+mod rebuilds;
 mod rows;
+mod storage;
 
 use raft_lite::{Epoch, Index, Membership, ReplicaId};
 
@@ -88,6 +92,29 @@ fn delete(shard: &str) -> Request {
     Request::Delete(DeleteRequest { shard: shard.into(), force: false })
 }
 
+fn rebuild(shard: &str, from: &str) -> Request {
+    Request::RebuildShard(RebuildShardRequest {
+        shard: shard.into(),
+        from: from.into(),
+        force: false,
+    })
+}
+
+/// Makes a plugin known, and begins to switch a shard to it.
+fn begin_activation(state: &mut MetaState, shard: &str) -> OperationId {
+    let (plugin, version) = ("p".to_owned(), "1.0.0".to_owned());
+    let description = PluginDescription {
+        plugin: vec![7; 32].into(),
+        name: plugin.clone(),
+        version: version.clone(),
+        ..PluginDescription::default()
+    };
+    let put = PutPlugin { description, node: "node1".into(), folder: 1 };
+    tell(state, Change::PutPlugin(put)).unwrap();
+    let terms = Activation { plugin, version, shards: vec![shard.into()], ..Activation::default() };
+    begin(state, Request::ActivatePlugin(terms)).unwrap()
+}
+
 /// The fields of an operation whose kind the test knows.
 macro_rules! fields {
     ($kind:ident, $of:expr) => {
@@ -97,19 +124,12 @@ macro_rules! fields {
         }
     };
 }
+use fields;
 
 fn first_record(state: &MetaState, id: OperationId) -> ShardDescriptor {
     let operation = &state.operations[&id];
     let create = fields!(Create, &operation.kind);
     create.first_record(state, operation.merge(), "node4", Default::default())
-}
-
-#[test]
-fn the_state_survives_storage() {
-    let mut state = state();
-    begin(&mut state, split("shard_0", "shard_9")).unwrap();
-    tell(&mut state, end(2)).unwrap();
-    assert_eq!(MetaState::decode(&state.encode()), Ok(state));
 }
 
 #[test]
@@ -274,137 +294,6 @@ fn what_the_balancer_split_is_known_until_it_is_no_more() {
 }
 
 #[test]
-fn a_node_that_comes_with_another_folder_has_lost_what_it_had() {
-    let mut state = state();
-    let node = |address: &str, folder| {
-        let (node, address) = ("node1".to_owned(), address.to_owned());
-        Change::PutNode(PutNode { node, address, folder, ..PutNode::default() })
-    };
-    tell(&mut state, node("127.0.0.1:9", 1)).unwrap();
-    assert_eq!(state.nodes["node1"].fresh_from, GroupId(0));
-    let noted = tell(&mut state, node("127.0.0.1:9", 11)).unwrap().folder_noted();
-    assert_eq!(noted, FolderNoted { fresh_from: 3, since: state.version });
-    assert_eq!(state.nodes["node1"].fresh_from, GroupId(3));
-    // Asked again, after more groups were made.
-    state.next_group = GroupId(7);
-    assert_eq!(tell(&mut state, node("127.0.0.1:9", 11)).unwrap().fresh_from, 3);
-    assert!(tell(&mut state, node("127.0.0.1:2", 11)).is_err(), "another node's address");
-    assert!(tell(&mut state, Change::DropNode("node1".into())).is_err(), "it has replicas");
-    tell(&mut state, Change::DropNode("node4".into())).unwrap();
-}
-
-#[test]
-fn two_running_nodes_can_swap_their_addresses() {
-    let mut state = state();
-    for (node, folder, address) in [("node1", 1, "127.0.0.1:2"), ("node2", 2, "127.0.0.1:1")] {
-        let put =
-            PutNode { node: node.into(), address: address.into(), folder, ..PutNode::default() };
-        tell(&mut state, Change::PutNode(PutNode { was_known: true, moved: true, ..put })).unwrap();
-        assert_eq!(state.nodes[node].address, address);
-    }
-}
-
-#[test]
-fn a_node_that_took_the_address_of_a_dead_one_comes_back_there_with_a_new_folder() {
-    let mut state = state();
-    let put = |node: &str, folder, moved| {
-        let (node, address) = (node.into(), "127.0.0.1:2".into());
-        Change::PutNode(PutNode { node, address, folder, moved, ..PutNode::default() })
-    };
-    tell(&mut state, put("node1", 1, true)).unwrap();
-    tell(&mut state, put("node1", 9, false)).unwrap();
-    assert_eq!(state.nodes["node1"].folder, Some(FolderId(9)));
-    assert!(tell(&mut state, put("node3", 8, false)).is_err());
-}
-
-#[test]
-fn a_folder_that_was_replaced_or_removed_does_not_come_back_by_itself() {
-    let mut state = state();
-    let put = |node: &str, folder| PutNode {
-        node: node.into(),
-        address: format!("127.0.0.1:{node}"),
-        folder,
-        ..PutNode::default()
-    };
-    tell(&mut state, Change::PutNode(put("node4", 11))).unwrap();
-    let before = state.clone();
-    let late = PutNode { was_known: true, ..put("node4", 4) };
-    assert!(matches!(tell(&mut state, Change::PutNode(late)), Err(MetaError::Conflict(_))));
-    let removed = tell(&mut state, Change::PutNode(put("node5", 5)));
-    assert!(matches!(removed, Err(MetaError::NotFound { .. })), "{removed:?}");
-    assert_eq!(state, before);
-    let joins = PutNode { joins: true, ..put("node5", 5) };
-    tell(&mut state, Change::PutNode(joins)).unwrap();
-}
-
-fn rebuild(shard: &str, from: &str) -> Request {
-    Request::RebuildShard(RebuildShardRequest {
-        shard: shard.into(),
-        from: from.into(),
-        force: false,
-    })
-}
-
-/// The group that takes the place of group 1.
-fn heir(phase: Phase) -> ShardDescriptor {
-    let absorbed = vec![GroupId(1)];
-    ShardDescriptor { phase, absorbed, rebuilt_from: Some(GroupId(1)), ..record(3, 9, &[(0, 8)]) }
-}
-
-#[test]
-fn a_rebuilt_shard_takes_the_place_of_the_old_group_once_it_is_open() {
-    let mut state = state();
-    let id = begin(&mut state, rebuild("shard_0", "node2")).unwrap();
-    assert_eq!(fields!(RebuildShard, &state.operations[&id].kind).nodes.len(), 3);
-    assert!(begin(&mut state, split("shard_0", "shard_9")).is_err());
-    observe(&mut state, &[heir(Phase::Creating { creation: MergeId(1) })]);
-    assert!(state.shards.contains_key(&GroupId(1)) && !state.shards.contains_key(&GroupId(3)));
-    observe(&mut state, &[heir(Phase::Serving)]);
-    assert!(state.has_ended(GroupId(1)));
-    assert_eq!(state.shards[&GroupId(3)].slots, [range(0, 8)]);
-    // A replica of the old group that comes back changes nothing.
-    observe(&mut state, &[record(1, 99, &[(0, 8)])]);
-    assert!(!state.shards.contains_key(&GroupId(1)));
-}
-
-#[test]
-fn a_rebuild_that_is_undone_never_takes_the_place_of_the_old_group() {
-    let mut state = state();
-    let id = begin(&mut state, rebuild("shard_0", "node2")).unwrap();
-    let mut undone = state.operations[&id].clone();
-    undone.outcome = Outcome::RolledBack;
-    tell(&mut state, Change::Step(Step::to(&undone))).unwrap();
-    // Its node may found the group yet, and open it.
-    observe(&mut state, &[heir(Phase::Serving)]);
-    assert!(state.has_ended(GroupId(3)));
-    assert_eq!(state.shards[&GroupId(1)].slots, [range(0, 8)]);
-    // It can be begun again, with another number.
-    let again = begin(&mut state, rebuild("shard_0", "node1")).unwrap();
-    assert_eq!(state.operations[&again].kind.child(), Some(GroupId(4)));
-}
-
-#[test]
-fn a_rebuild_whose_new_group_may_have_taken_writes_is_undone_only_once_these_are_lost() {
-    let mut state = state();
-    let id = begin(&mut state, rebuild("shard_0", "node2")).unwrap();
-    let mut opening = state.operations[&id].clone();
-    fields!(RebuildShard, &mut opening.kind).step = RebuildShardStep::Respread;
-    tell(&mut state, Change::Step(Step::to(&opening))).unwrap();
-    let mut undone = state.operations[&id].clone();
-    undone.outcome = Outcome::RolledBack;
-    let undo = || Change::Step(Step::to(&undone));
-    let refused = tell(&mut state, undo());
-    assert!(matches!(refused, Err(MetaError::Conflict(_))), "{refused:?}");
-    assert!(!state.has_ended(GroupId(3)));
-    // Its node comes with another data folder.
-    let (node, address) = ("node2".to_owned(), "127.0.0.1:2".to_owned());
-    let put = PutNode { node, address, folder: 22, ..PutNode::default() };
-    tell(&mut state, Change::PutNode(put)).unwrap();
-    tell(&mut state, undo()).unwrap();
-    assert!(state.has_ended(GroupId(3)) && !state.has_ended(GroupId(1)));
-}
-
-#[test]
 fn a_group_that_ended_stays_so_however_many_ended_before_it() {
     let mut state = state();
     state.next_group = GroupId(20_000);
@@ -534,48 +423,6 @@ fn a_merge_is_over_once_its_operation_is_and_later_attempts_have_higher_numbers(
 }
 
 #[test]
-fn what_a_node_said_of_a_plugin_counts_as_long_as_it_is_a_member() {
-    let mut state = state();
-    let plugin = bytes::Bytes::from(vec![7; 32]);
-    let description = PluginDescription {
-        plugin: plugin.clone(),
-        name: "p".into(),
-        version: "1.0.0".into(),
-        ..PluginDescription::default()
-    };
-    let put = Change::PutPlugin(PutPlugin { description, node: "node1".into(), folder: 1 });
-    let refuse = |node: &str| {
-        let (plugin, node) = (plugin.clone(), node.to_owned());
-        Change::HavePlugin(HavePlugin { plugin, node, folder: 4, refusal: "too large".into() })
-    };
-    tell(&mut state, put.clone()).unwrap();
-    tell(&mut state, refuse("node4")).unwrap();
-    tell(&mut state, Change::DropNode("node4".into())).unwrap();
-    assert!(state.plugins[&[7; 32]].refusals.is_empty());
-    tell(&mut state, refuse("node2")).unwrap();
-    // Uploaded again, it is tried again.
-    tell(&mut state, put).unwrap();
-    assert!(state.plugins[&[7; 32]].refusals.is_empty());
-}
-
-#[test]
-fn limits_that_a_node_can_not_afford_are_refused_by_name() {
-    let mut state = state();
-    let activate = |fuel, memory_bytes| {
-        Request::ActivatePlugin(Activation { fuel, memory_bytes, ..Activation::default() })
-    };
-    for (request, name) in
-        [(activate(u64::MAX, 0), "fuel"), (activate(0, u64::MAX), "memory_bytes")]
-    {
-        let refused = begin(&mut state, request);
-        assert!(matches!(&refused, Err(MetaError::Invalid { field, .. }) if *field == name));
-    }
-    // This one is asked for a plugin that there is not.
-    let unknown = begin(&mut state, activate(4_000_000_000, 1 << 30));
-    assert!(matches!(unknown, Err(MetaError::NotFound { .. })), "{unknown:?}");
-}
-
-#[test]
 fn a_late_child_of_a_deleted_shard_takes_no_slots_from_its_successor() {
     let mut state = state();
     observe(&mut state, &[record(1, 50, &[(0, 8)])]);
@@ -612,95 +459,6 @@ fn a_replica_that_moves_counts_once_and_at_its_new_node() {
     assert_eq!(loads(&state), [1, 2, 1]);
 }
 
-/// Makes a plugin known, and begins to switch a shard to it.
-fn begin_activation(state: &mut MetaState, shard: &str) -> OperationId {
-    let (plugin, version) = ("p".to_owned(), "1.0.0".to_owned());
-    let description = PluginDescription {
-        plugin: vec![7; 32].into(),
-        name: plugin.clone(),
-        version: version.clone(),
-        ..PluginDescription::default()
-    };
-    let put = PutPlugin { description, node: "node1".into(), folder: 1 };
-    tell(state, Change::PutPlugin(put)).unwrap();
-    let terms = Activation { plugin, version, shards: vec![shard.into()], ..Activation::default() };
-    begin(state, Request::ActivatePlugin(terms)).unwrap()
-}
-
-#[test]
-fn a_plugin_that_an_undo_would_restore_as_the_target_of_a_rollback_is_not_dropped() {
-    let mut state = state();
-    let id = begin_activation(&mut state, "shard_0");
-    let shard = ShardDescriptor { previous: Some([8; 32]), ..record(1, 1, &[(0, 8)]) };
-    let activate = fields!(Activate, &mut state.operations.get_mut(&id).unwrap().kind);
-    activate.switched.insert(GroupId(1), Switch::of(&shard, [7; 32]));
-    let dropped = tell(&mut state, Change::DropPlugin(vec![8; 32].into()));
-    assert!(matches!(dropped, Err(MetaError::Conflict(_))), "{dropped:?}");
-}
-
-#[test]
-fn an_activation_is_about_the_shards_split_off_those_it_names() {
-    let mut state = state();
-    let id = begin_activation(&mut state, "shard_0");
-    begin(&mut state, split("shard_0", "shard_2")).unwrap();
-    observe(&mut state, &[record(1, 2, &[(0, 4)]), record(3, 2, &[(4, 8)])]);
-    let meant = state.shards_to_switch(fields!(Activate, &state.operations[&id].kind));
-    assert_eq!(meant.map(|shard| shard.group.0).collect::<Vec<_>>(), [1, 3]);
-}
-
-#[test]
-fn an_activation_gives_up_the_slots_of_a_shard_that_was_deleted() {
-    let mut state = state();
-    let activation = begin_activation(&mut state, "shard_1");
-    tell(&mut state, end(2)).unwrap();
-    let create = create("new", &["node1"]);
-    let id = begin(&mut state, create).unwrap();
-    assert_eq!(fields!(Create, &state.operations[&id].kind).slots, [range(8, 16)]);
-    assert_eq!(fields!(Activate, &state.operations[&activation].kind).slots, []);
-}
-
-#[test]
-fn each_kind_of_operation_and_each_origin_survives_storage() {
-    let (shard, node) = (|| "shard_0".to_owned(), || "node1".to_owned());
-    let requests = [
-        create("new", &["node4"]),
-        split("shard_0", "new"),
-        migrate("shard_0", "node1", "node4"),
-        Request::Move(MoveRequest {
-            shard: shard(),
-            movement: Movement::Add { to: "node4".into() },
-        }),
-        Request::Move(MoveRequest { shard: shard(), movement: Movement::Remove { from: node() } }),
-        merge("shard_0", "shard_1"),
-        Request::Delete(DeleteRequest { shard: shard(), force: true }),
-        Request::RemoveNode(RemoveNodeRequest { node: node() }),
-        Request::AddPlugin(AddPlugin { plugin: "p".into(), version: "1.0.0".into() }),
-        Request::Rebuild(RebuildRequest { shard: shard(), node: node() }),
-        rebuild("shard_0", "node1"),
-    ];
-    let origins = [
-        Origin::Operator,
-        Origin::Balancer("a".into()),
-        Origin::Guard { reason: "b".into(), differed_at: None },
-        Origin::Guard { reason: "c".into(), differed_at: Some(Index(64)) },
-        Origin::Removal(node()),
-    ];
-    for (request, origin) in requests.into_iter().zip(origins.iter().cycle()) {
-        let mut state = state();
-        let id = begin_activation(&mut state, "shard_1");
-        let activate = fields!(Activate, &mut state.operations.get_mut(&id).unwrap().kind);
-        let switch = Switch { index: Some(5), ..Switch::of(&record(2, 1, &[(8, 16)]), [7; 32]) };
-        activate.switched.insert(GroupId(2), switch);
-        activate.terms.canary = Some(Canary { shard: "shard_1".into(), watch_ms: 3 });
-        activate.step = ActivateStep::Watch { until_ms: 9 };
-        let begin = Change::Begin(Begin::new(request.clone(), 0, origin));
-        let id = tell(&mut state, begin).unwrap().begun();
-        let operation = &state.operations[&id];
-        assert_eq!((operation.kind.request(), &operation.origin), (request, origin));
-        assert_eq!(MetaState::decode(&state.encode()), Ok(state));
-    }
-}
-
 #[test]
 fn a_step_of_another_kind_of_operation_is_refused() {
     let mut state = state();
@@ -715,13 +473,4 @@ fn a_step_of_another_kind_of_operation_is_refused() {
         assert!(matches!(refused, Err(MetaError::Invalid { .. })), "{refused:?}");
     }
     assert_eq!(state, before);
-}
-
-#[test]
-fn an_unknown_origin_is_refused() {
-    let mut state = state();
-    let mut begin = Begin::new(delete("shard_1"), 0, &Origin::Operator);
-    begin.origin.party = 4;
-    let refused = tell(&mut state, Change::Begin(begin));
-    assert!(matches!(refused, Err(MetaError::Invalid { .. })), "{refused:?}");
 }
