@@ -1,9 +1,11 @@
 //! The threads at work: one voter a group, in-memory logs.
 
 mod backlog;
+mod changes;
 mod cluster;
 mod deferring;
 mod disk;
+mod halts;
 mod order;
 mod sharing;
 mod slow;
@@ -377,64 +379,6 @@ fn a_read_sees_what_was_acknowledged() {
 }
 
 #[test]
-fn a_group_that_can_not_be_applied_halts_alone() {
-    let fixture = start();
-    let poisoned = fixture.propose(1, &[POISON]).recv_timeout(PATIENCE).unwrap();
-    // It is in the log: a later version may be able to apply it.
-    assert!(matches!(poisoned, Err(RequestError::OutcomeUnknown(_))), "{poisoned:?}");
-    let later = fixture.propose(1, &[b"x"]).recv_timeout(PATIENCE).unwrap();
-    assert!(matches!(later, Err(RequestError::Unavailable(_))), "{later:?}");
-    assert!(!fixture.raft.could_read(GroupId(1)));
-    assert!(fixture.raft.status(GroupId(1)).unwrap().halted.unwrap().contains("poisoned"));
-    let other = fixture.propose(2, &[b"x"]).recv_timeout(PATIENCE).unwrap();
-    assert_eq!(other, echo(&[b"x"]));
-}
-
-#[test]
-fn entries_before_the_one_that_can_not_be_applied_are_applied() {
-    let fixture = start();
-    fixture.propose(1, &[b"x"]).recv_timeout(PATIENCE).unwrap().unwrap();
-    let held = fixture.machine.gate.write();
-    let commit = || fixture.raft.status(GroupId(1)).unwrap().commit;
-    // Each has an entry of its own; all but the first wait for the applier together.
-    let propose = |payload: &'static [u8]| {
-        let before = commit();
-        let answer = fixture.propose(1, &[payload]);
-        let began = Instant::now();
-        while commit() == before {
-            assert!(began.elapsed() < PATIENCE, "the entry is not committed");
-            thread::yield_now();
-        }
-        answer
-    };
-    let answers = [(); 3].map(|()| propose(b"good"));
-    let last_good = commit();
-    let (poisoned, later) = (propose(POISON), propose(b"later"));
-    drop(held);
-    for answer in answers {
-        assert_eq!(answer.recv_timeout(PATIENCE).unwrap(), echo(&[b"good"]));
-    }
-    for answer in [poisoned, later] {
-        let answer = answer.recv_timeout(PATIENCE).unwrap();
-        assert!(matches!(answer, Err(RequestError::OutcomeUnknown(_))), "{answer:?}");
-    }
-    let status = fixture.raft.status(GroupId(1)).unwrap();
-    assert_eq!(status.applied, last_good);
-    assert!(status.halted.unwrap().contains("poisoned"));
-}
-
-#[test]
-fn a_replica_on_record_as_out_of_service_stays_out() {
-    let reason = "its state is not that of the others";
-    let fenced = GroupDescriptor { halted: Some(reason.to_owned()), ..descriptor(1, true) };
-    let fixture = start_with(Config::default(), vec![fenced, descriptor(2, false)]);
-    fixture.propose(2, &[b"x"]).recv_timeout(PATIENCE).unwrap().unwrap();
-    assert!(fixture.raft.is_halted(GroupId(1)) && !fixture.raft.is_halted(GroupId(2)));
-    let refused = fixture.propose(1, &[b"x"]).recv_timeout(PATIENCE).unwrap();
-    assert_eq!(refused, Err(RequestError::Unavailable(reason.to_owned())));
-}
-
-#[test]
 fn what_exceeds_the_budget_is_refused_at_once() {
     let config = Config { proposal_budget_bytes: 1000, ..Config::default() };
     let fixture = start_with(config, vec![descriptor(1, false)]);
@@ -483,15 +427,6 @@ fn requests_are_answered_when_the_node_stops() {
 }
 
 #[test]
-fn a_replica_that_lost_its_log_is_quarantined() {
-    let fixture = start_with(Config::default(), vec![descriptor(1, true), descriptor(2, false)]);
-    let halted = fixture.raft.status(GroupId(1)).unwrap().halted.unwrap();
-    assert!(halted.contains("log is missing"), "{halted}");
-    assert!(matches!(fixture.read(1), Err(RequestError::Unavailable(_))));
-    assert!(fixture.read(2).is_ok());
-}
-
-#[test]
 fn a_log_that_belongs_to_nobody_is_removed() {
     let fixture = start();
     fixture.propose(1, &[b"x"]).recv_timeout(PATIENCE).unwrap().unwrap();
@@ -506,63 +441,4 @@ fn a_log_that_belongs_to_nobody_is_removed() {
     let raft = MultiRaft::start(Config::default(), parts, descriptors).unwrap();
     assert_eq!(fixture.log.groups(), [GroupId(1)]);
     assert!(raft.status(GroupId(2)).is_none());
-}
-
-#[test]
-fn a_change_takes_effect_at_its_epoch_only() {
-    let fixture = start();
-    fixture.await_led(1, true);
-    assert!(matches!(fixture.change(1, 2, 3), Err(RequestError::Refused(_))));
-    assert_eq!(fixture.change(1, 1, 3), echo(&[b""]));
-    assert!(matches!(fixture.change(1, 1, 4), Err(RequestError::Refused(_))));
-    assert_eq!(fixture.change(1, 2, 4), echo(&[b""]));
-    // The next answer comes after the worker took the change up.
-    assert!(matches!(fixture.change(1, 2, 5), Err(RequestError::Refused(_))));
-    assert_eq!(fixture.raft.status(GroupId(1)).unwrap().epoch, Epoch(3));
-}
-
-#[test]
-fn a_change_that_lacks_something_holds_up_no_other_group() {
-    let fixture = start();
-    fixture.await_led(1, true);
-    fixture.await_led(2, true);
-    fixture.machine.lacking.lock().insert(GroupId(1));
-    let waiting = fixture.begin_change(1, 1, &[]);
-    let after_it = fixture.propose(1, &[b"x"]);
-    assert_eq!(fixture.change(2, 1, 3), echo(&[b""]));
-    assert_eq!(waiting.try_recv(), Err(mpsc::TryRecvError::Empty));
-    fixture.machine.lacking.lock().clear();
-    assert_eq!(waiting.recv_timeout(PATIENCE).unwrap(), echo(&[b""]));
-    assert_eq!(after_it.recv_timeout(PATIENCE).unwrap(), echo(&[b"x"]));
-}
-
-#[test]
-fn what_is_born_elects_at_once_and_what_is_absorbed_is_gone_with_its_log() {
-    let fixture = start();
-    fixture.await_led(1, true);
-    fixture.change(1, 1, 3).unwrap();
-    fixture.await_led(3, true);
-    let answer = fixture.propose(3, &[b"x"]).recv_timeout(PATIENCE).unwrap();
-    assert_eq!(answer, echo(&[b"x"]));
-    fixture.change(1, 2, 3).unwrap();
-    fixture.await_led(3, false);
-    // The log is cleaned by the worker's next write, after the replica has left the registry.
-    wait_until("the log is cleaned", || fixture.log.groups() == [GroupId(1), GroupId(2)]);
-    // It was here: nothing brings it back.
-    fixture.raft.add_replica(descriptor(3, false));
-    assert!(fixture.read(1).is_ok());
-    assert!(fixture.raft.status(GroupId(3)).is_none());
-}
-
-#[test]
-fn a_replica_of_a_group_that_is_created_can_be_added_more_than_once() {
-    let fixture = start();
-    fixture.raft.add_replica(descriptor(4, false));
-    fixture.raft.add_replica(descriptor(4, false));
-    fixture.await_led(4, true);
-    let answer = fixture.propose(4, &[b"x"]).recv_timeout(PATIENCE).unwrap();
-    assert_eq!(answer, echo(&[b"x"]));
-    fixture.raft.add_replica(descriptor(4, false));
-    let again = fixture.propose(4, &[b"y"]).recv_timeout(PATIENCE).unwrap();
-    assert_eq!(again, echo(&[b"y"]));
 }
