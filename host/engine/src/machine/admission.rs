@@ -107,7 +107,7 @@ impl Machine {
         payload: &Payload,
         batch: &mut Batch,
     ) -> Result<(), Box<dyn std::error::Error>> {
-        let (record, sessions) = (&shard.record, LazyCell::new(|| shard.sessions.lock()));
+        let (record, mut sessions) = (&shard.record, LazyCell::new(|| shard.sessions.lock()));
         let before_ms = batch.state.time_ms;
         batch.state.time_ms = record.time_after(before_ms, Epoch(payload.epoch), payload.time_ms);
         let now_ms = record.session_time(batch.state.time_ms);

@@ -69,9 +69,16 @@ pub(super) enum Admission {
 #[derive(Default)]
 pub(super) struct Sessions {
     /// As they are stored. A row that was looked for in vain is an empty one.
-    rows: BTreeMap<SessionKey, Row>,
+    rows: BTreeMap<SessionKey, CachedRow>,
     /// How many rows and outcomes that is.
     held: usize,
+}
+
+struct CachedRow {
+    /// None once a batch has taken it. If that batch is never stored, the next one reads the database.
+    row: Option<Row>,
+    /// Its share of [`Sessions::held`], also while it is taken.
+    weight: usize,
 }
 
 /// A batch's rows: nothing of it counts before the batch is stored.
@@ -91,6 +98,8 @@ pub(super) struct BatchRows {
 struct BatchRow {
     row: Row,
     changed: bool,
+    /// It was taken from the cache, and returns there even if it is unchanged.
+    was_cached: bool,
     /// The last entry that was charged for it.
     entry: usize,
     /// Outcomes that were stored by themselves, and are to go.
@@ -101,7 +110,7 @@ impl Sessions {
     /// What is to be done with a command of a session, as call `next_call` of its
     /// batch if it runs, at replicated time `now_ms`.
     pub(super) fn admit(
-        &self,
+        &mut self,
         batch: &mut BatchRows,
         storage: &Storage,
         command: &Command,
@@ -114,9 +123,11 @@ impl Sessions {
         let row = match batch.rows.entry(key) {
             Entry::Occupied(row) => row.into_mut(),
             Entry::Vacant(place) => {
-                let row = self.stored(storage, key)?;
+                let cached = self.rows.get_mut(&key).and_then(|cached| cached.row.take());
+                let was_cached = cached.is_some();
+                let row = cached.map_or_else(|| load(storage, key), Ok)?;
                 batch.bytes += row.bytes();
-                place.insert(BatchRow { row, ..BatchRow::default() })
+                place.insert(BatchRow { row, was_cached, ..BatchRow::default() })
             }
         };
         if row.entry != batch.entry {
@@ -145,9 +156,9 @@ impl Sessions {
         Ok(what)
     }
 
-    /// A row as it is stored; an empty one if there is none.
+    /// A copy of a row as it is stored; an empty one if there is none.
     fn stored(&self, storage: &Storage, key: SessionKey) -> Result<Row, StorageError> {
-        match self.rows.get(&key) {
+        match self.rows.get(&key).and_then(|cached| cached.row.as_ref()) {
             Some(row) => Ok(row.clone()),
             None => load(storage, key),
         }
@@ -156,9 +167,13 @@ impl Sessions {
     /// The batch was stored.
     pub(super) fn keep(&mut self, batch: BatchRows) {
         let before = self.held;
-        for (key, BatchRow { row, .. }) in batch.rows.into_iter().filter(|(_, row)| row.changed) {
-            self.held += row.weight();
-            self.held -= self.rows.insert(key, row).map_or(0, |old| old.weight());
+        let kept = batch.rows.into_iter().filter(|(_, row)| row.changed || row.was_cached);
+        for (key, BatchRow { mut row, .. }) in kept {
+            row.trim();
+            let weight = row.weight();
+            let old = self.rows.insert(key, CachedRow { row: Some(row), weight });
+            self.held += weight;
+            self.held -= old.map_or(0, |old| old.weight);
         }
         let of_node = if self.held >= before {
             IN_MEMORY.fetch_add(self.held - before, Relaxed) + self.held - before

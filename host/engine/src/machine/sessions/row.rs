@@ -117,6 +117,13 @@ impl Row {
         1 + self.answered.len()
     }
 
+    /// Frees the room that an earlier burst left, so that its memory stays in proportion to its weight.
+    pub(super) fn trim(&mut self) {
+        if self.answered.capacity() > 4 * self.weight() {
+            self.answered.shrink_to(2 * self.weight());
+        }
+    }
+
     /// What is written whenever it changes, roughly: the same whether its outcomes are known yet.
     pub(super) fn bytes(&self) -> usize {
         self.answered.len() * OUTCOME_BYTES
@@ -323,6 +330,15 @@ pub fn row_after(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_trimmed_row_keeps_no_room_for_a_past_burst() {
+        let mut row = Row { answered: vec![Answered::default(); 1000], ..Row::default() };
+        row.answered.truncate(1);
+        row.trim();
+        assert_eq!(row.weight(), 2);
+        assert!(row.answered.capacity() <= 8, "room for {}", row.answered.capacity());
+    }
 
     #[test]
     fn the_bytes_of_a_row_stay_as_they_are() {

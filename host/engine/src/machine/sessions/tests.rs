@@ -106,8 +106,23 @@ fn what_the_client_has_is_forgotten_and_not_run_again() {
     fixture.batch(10, &[command(2, 2, 100)], &[applied("two")]);
     let late = fixture.batch(10, &[command(1, 0, 100)], &[]);
     assert_eq!(late, [Admission::Rejected(Rejection::Answered)]);
-    let row = &fixture.sessions.rows[&(Slot(SLOT), 9)];
+    let row = fixture.sessions.rows[&(Slot(SLOT), 9)].row.as_ref().expect("it is cached again");
     assert_eq!(row.weight(), 2, "a row with one outcome");
+}
+
+#[test]
+fn a_batch_that_is_never_stored_leaves_no_trace_and_loses_no_outcome() {
+    let mut fixture = Fixture::new();
+    fixture.batch(10, &[command(1, 0, 100)], &[applied("one")]);
+    let mut rows = BatchRows::default();
+    rows.begin_entry();
+    let second = command(2, 2, 100);
+    let admitted = fixture.sessions.admit(&mut rows, &fixture.storage, &second, (10, 0));
+    assert_eq!(admitted.unwrap(), Admission::Run);
+    drop(rows);
+    let again = fixture.batch(10, &[command(1, 0, 100), command(2, 0, 100)], &[applied("two")]);
+    assert_eq!(again, [Admission::Known(applied("one")), Admission::Run]);
+    assert_eq!(fixture.sessions.held, 3, "a row with two outcomes");
 }
 
 #[test]
@@ -256,7 +271,8 @@ fn the_cache_is_dropped_beyond_its_caps_and_loses_no_outcome() {
         let commands: Vec<_> = (1..weight as u64).map(of).collect();
         fixture.batch(10, &commands, &vec![applied("x"); commands.len()]);
         let held = fixture.sessions.held;
-        assert_eq!(held, fixture.sessions.rows.values().map(Row::weight).sum::<usize>());
+        let rows = fixture.sessions.rows.values().filter_map(|cached| cached.row.as_ref());
+        assert_eq!(held, rows.map(Row::weight).sum::<usize>());
         held
     };
     let mut shard = Fixture::new();
