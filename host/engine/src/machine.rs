@@ -37,6 +37,7 @@ mod inline_readers;
 mod latest;
 mod latest_storage;
 mod meter;
+mod overlays;
 mod plugin_storage;
 mod plugins;
 mod query;
@@ -79,6 +80,7 @@ pub use fences::Fences;
 use inline_readers::InlineReaders;
 pub use latest::{LatestRead, LatestReply};
 pub use meter::{PluginCounts, PluginMeter};
+use overlays::Overlays;
 pub use plugin_storage::OverlayStorage;
 pub use plugins::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id};
 pub use query::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader};
@@ -234,6 +236,7 @@ pub struct Machine {
     fresh_from: GroupId,
     /// For the threads that apply entries.
     appliers: ExecutorPool,
+    overlays: Overlays,
     applying: Applying,
     /// For queries on the threads that receive them.
     inline_readers: InlineReaders,
@@ -278,6 +281,7 @@ impl Machine {
             differed: Differed::default(),
             changing: Mutex::default(),
             writing: RwLock::default(),
+            overlays: Overlays::new(Arc::clone(&storage)),
             storage,
             meta: watch::Sender::default(),
             fresh_from,

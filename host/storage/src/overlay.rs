@@ -42,6 +42,9 @@ type Shared = Arc<[u8]>;
 type Write = Option<Shared>;
 type Layer = BTreeMap<Shared, Write>;
 
+/// The hashes of this many commands keep their room from one batch to the next.
+const KEPT_HASHES: usize = 1024;
+
 /// Stored keys `start <= key < end`, and the direction.
 #[derive(Clone, Debug)]
 pub struct ScanBounds {
@@ -170,6 +173,12 @@ impl Overlay {
         mem::take(&mut self.write_hashes)
     }
 
+    /// The same hashes, left in place.
+    #[inline]
+    pub fn write_hashes(&self) -> &[u64] {
+        &self.write_hashes
+    }
+
     /// Calls `read` with the value of a key of the running command's slot.
     pub fn get<R>(
         &mut self,
@@ -270,12 +279,20 @@ impl Overlay {
 
     /// Adds the sealed commands' writes to `writes`.
     pub fn drain_into(&mut self, writes: &mut WriteSet) {
-        for (key, write) in self.sealed.take_batch() {
-            match write {
-                Some(value) => writes.put(&key, &value),
-                None => writes.delete(&key),
-            }
-        }
+        self.sealed.drain(|key, write| match write {
+            Some(value) => writes.put(&key, &value),
+            None => writes.delete(&key),
+        });
+    }
+
+    /// Makes it like a new one over the same view, but keeps small allocations. Its scans end, so
+    /// it pins nothing in the database.
+    pub fn reset(&mut self) {
+        self.begin(Slot(0));
+        self.sealed.drain(|_, _| {});
+        self.clock = ScanClock::default();
+        self.write_hashes.clear();
+        self.write_hashes.shrink_to(KEPT_HASHES);
     }
 }
 

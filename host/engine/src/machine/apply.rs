@@ -26,7 +26,7 @@ use super::{
 use crate::{
     failpoint,
     meta::{META_GROUP, MetaState},
-    storage::{ApplyState, Overlay, ReadView, ShardRecord, SlotRange, StorageError, WriteSet},
+    storage::{ApplyState, ShardRecord, SlotRange, StorageError, WriteSet},
     wasm::{BatchOutcome, MAX_OUTPUT_BYTES, PluginResult},
 };
 
@@ -278,8 +278,7 @@ impl Machine {
         let no_plugin = || ApplyError { group: group.group, message: "it has no plugin".into() };
         let ShardPlugin { module, limits, meter, tally } =
             shard.plugin.as_ref().ok_or_else(no_plugin)?;
-        let view = ReadView::Latest(Arc::clone(&self.storage));
-        let overlay = Box::new(OverlayStorage(Overlay::new(view)));
+        let overlay = self.overlays.take();
         let started = Instant::now();
         let outcome = self
             .appliers
@@ -288,10 +287,10 @@ impl Machine {
         let BatchOutcome { results, output_bytes, storage, fuel, memory_bytes } = outcome;
         meter.count_commands(&results, fuel, started.elapsed());
         let storage: Box<dyn Any> = storage;
-        let OverlayStorage(mut overlay) = *storage
+        let mut overlay = storage
             .downcast::<OverlayStorage>()
             .expect("the executor gives back what it was given");
-        let fuel = scheduling_fuel(fuel, overlay.busy_scan_time());
+        let fuel = scheduling_fuel(fuel, overlay.0.busy_scan_time());
         let mut tally = tally.lock();
         tally.count(&results);
         tally.note_fuel(fuel, results.len());
@@ -301,7 +300,7 @@ impl Machine {
             self.applying.note_output(output_bytes);
         }
         meter.note_memory(memory_bytes);
-        let mut written = overlay.take_write_hashes().into_iter();
+        let mut written = overlay.0.write_hashes().iter().copied();
         let mut ran: Vec<CommandOutcome> = results.into_iter().map(outcome_of).collect();
         if ran.len() < asked {
             // What is left of the last one's entry is rejected, the entries behind it have to wait.
@@ -365,7 +364,8 @@ impl Machine {
                 checkpoints.push((entry.position.index.0, state.state_hash));
             }
         }
-        overlay.drain_into(writes);
+        overlay.0.drain_into(writes);
+        self.overlays.give_back(overlay);
         writes.put_apply_state(group.group, &state);
         if let Some(record) = &record {
             writes.put_record(record);

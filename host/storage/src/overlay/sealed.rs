@@ -13,9 +13,11 @@ use crate::{
 
 /// A run of this many tombstones takes as long as a few seeks, and is remembered.
 const LONG_RUN: u64 = 128;
+/// A batch layer of this many rows fits one node of its tree.
+const FEW_ROWS: usize = 8;
 
 /// The rows that the database and the sealed commands leave. The stored rows must not change
-/// until [`take_batch`](Self::take_batch).
+/// until [`drain`](Self::drain).
 pub(super) struct Sealed {
     pub(super) view: ReadView,
     batch: Layer,
@@ -44,11 +46,18 @@ impl Sealed {
         self.batch.insert(key, write);
     }
 
-    /// Empties the batch layer, so that it can be stored.
-    pub(super) fn take_batch(&mut self) -> Layer {
+    /// Empties the batch layer into `each`, in key order.
+    pub(super) fn drain(&mut self, mut each: impl FnMut(Shared, Write)) {
         self.stored_gaps.clear();
         self.batch_gaps.clear();
-        mem::take(&mut self.batch)
+        if self.batch.len() > FEW_ROWS {
+            mem::take(&mut self.batch).into_iter().for_each(|(key, write)| each(key, write));
+        } else {
+            // This keeps the node for the next batch, but would rebalance a larger tree at every step.
+            while let Some((key, write)) = self.batch.pop_first() {
+                each(key, write);
+            }
+        }
     }
 }
 

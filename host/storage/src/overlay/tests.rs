@@ -362,3 +362,23 @@ fn a_get_passes_a_memtable_without_its_key_but_sees_the_ranges_deleted_there() {
     fixture.storage.wipe(&[SlotRange { start: Slot(1), end: Slot(2) }]).unwrap();
     assert_eq!((fixture.get(&[0, 1]), fixture.get(&[0, 2])), (None, None));
 }
+
+#[test]
+fn a_reset_overlay_keeps_nothing_of_its_last_batch() {
+    let mut fixture = fixture();
+    fixture.seal_all([1], Some(b"stored".as_slice()));
+    fixture.write();
+    fixture.seal_all([2], Some(b"sealed".as_slice()));
+    fixture.overlay.begin(Slot(1));
+    fixture.overlay.put(&[0, 3], b"running");
+    fixture.overlay.scan_open(7, &[], None, false);
+    assert_eq!(fixture.take(7, 1).len(), 1);
+    assert_eq!(fixture.overlay.write_hashes().len(), 2);
+
+    fixture.overlay.reset();
+    assert!(fixture.overlay.scans.is_empty() && fixture.overlay.command.is_empty());
+    assert!(fixture.overlay.write_hashes().is_empty());
+    assert_eq!(fixture.overlay.scan_time(), Duration::ZERO);
+    fixture.overlay.begin(Slot(1));
+    assert_eq!(fixture.scan(&[], None, false), [(vec![0, 1], b"stored".to_vec())]);
+}
