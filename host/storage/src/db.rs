@@ -19,8 +19,11 @@ use super::{
 /// The least size of a shard of the block cache. A block that exceeds its shard is never cached, and the
 /// small rows in the block of a large value would pay for decompressing it at every read.
 const CACHE_SHARD_BYTES: usize = 16 << 20;
+/// The memtables that are flushed into one file. Smaller skip lists cost inserts fewer cache misses, and
+/// files and compactions stay as large; but a scan has to seek in each.
+const MEMTABLES_PER_FLUSH: i32 = 2;
 /// Writes are slowed down once all but one wait to be flushed: after a burst of 96 MiB by default.
-const MOST_MEMTABLES: i32 = 7;
+const MOST_MEMTABLES: i32 = 6 * MEMTABLES_PER_FLUSH + 1;
 /// The largest size of the level below level 0. Each compaction of level 0 rewrites it, so it is
 /// only twice as large as the four files of default size that start one.
 const BASE_LEVEL_BYTES: u64 = 128 << 20;
@@ -72,8 +75,8 @@ impl StorageError {
 /// Settings of the database.
 #[derive(Clone, Copy, Debug)]
 pub struct StorageOptions {
-    /// Size of one memtable; a structural entry waits for it to be flushed. Every write searches
-    /// its skip list, so a large one costs cache misses; a small one costs compactions.
+    /// Size of the memtables that are flushed together; a structural entry waits for that. Every write
+    /// searches a skip list, so large ones cost cache misses; small ones cost compactions.
     pub memtable_bytes: usize,
     /// Size of the cache of uncompressed blocks.
     pub block_cache_bytes: usize,
@@ -415,7 +418,8 @@ fn database_options(settings: StorageOptions) -> Options {
     options.create_if_missing(true);
     options.set_block_based_table_factory(&table);
     options.set_compression_type(DBCompressionType::Lz4);
-    options.set_write_buffer_size(settings.memtable_bytes);
+    options.set_write_buffer_size(settings.memtable_bytes / MEMTABLES_PER_FLUSH as usize);
+    options.set_min_write_buffer_number_to_merge(MEMTABLES_PER_FLUSH);
     options.set_max_write_buffer_number(MOST_MEMTABLES);
     // A read of a key that is not in a memtable does not search it. Without a prefix extractor, the
     // ratio is that of the filter of whole keys.
@@ -442,44 +446,4 @@ fn most_open_files() -> i32 {
 }
 
 #[cfg(test)]
-mod tests {
-    use raft_lite::{Index, LogPosition, Term};
-
-    use super::*;
-
-    fn state(index: u64) -> ApplyState {
-        let applied = LogPosition { index: Index(index), term: Term(6) };
-        ApplyState { applied, time_ms: 1, state_hash: 2 }
-    }
-
-    #[test]
-    fn only_what_was_flushed_counts_as_persisted() {
-        let folder = tempfile::tempdir().unwrap();
-        let storage = Storage::open(folder.path(), StorageOptions::default()).unwrap();
-        let group = GroupId(1);
-        let write = |index| {
-            let mut writes = WriteSet::new();
-            writes.put_apply_state(group, &state(index));
-            storage.write(writes).unwrap();
-        };
-        write(10);
-        assert_eq!(storage.apply_state(group).unwrap(), state(10));
-        assert_eq!(storage.persisted_apply_state(group).unwrap(), ApplyState::INITIAL);
-        storage.flush().unwrap();
-        write(11);
-        assert_eq!(storage.apply_state(group).unwrap(), state(11));
-        assert_eq!(storage.persisted_apply_state(group).unwrap(), state(10));
-    }
-
-    #[test]
-    fn the_block_of_the_largest_value_is_cached() {
-        let folder = tempfile::tempdir().unwrap();
-        let storage = Storage::open(folder.path(), StorageOptions::default()).unwrap();
-        let mut writes = WriteSet::new();
-        writes.put(b"large", &vec![7; 8 << 20]);
-        storage.write(writes).unwrap();
-        storage.flush().unwrap();
-        assert!(storage.get(b"large", |value| value.is_some()).unwrap());
-        assert!(storage.property("rocksdb.block-cache-usage") >= 8 << 20);
-    }
-}
+mod tests;
