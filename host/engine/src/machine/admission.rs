@@ -103,7 +103,7 @@ impl Machine {
         entry: &Entry,
         batch: &mut Batch,
     ) -> Result<(), Box<dyn std::error::Error>> {
-        let (record, sessions) = (&shard.record, LazyCell::new(|| shard.sessions.lock()));
+        let (record, mut sessions) = (&shard.record, LazyCell::new(|| shard.sessions.lock()));
         let before_ms = batch.state.time_ms;
         batch.state.time_ms = record.time_after(before_ms, Epoch(entry.epoch), entry.time_ms);
         let now_ms = record.session_time(batch.state.time_ms);
