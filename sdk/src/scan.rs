@@ -2,7 +2,8 @@
 //!
 //! Rows cross from the host to the plugin many at a time, into one buffer. The first crossing asks
 //! for few and each further one for twice as many, so that a scan that stops early reads little
-//! ahead, and a long one crosses seldom.
+//! ahead, and a long one crosses seldom. A scan that [expects](Scan::expect_rows) a number of rows
+//! asks for no more bytes than these are likely to have.
 
 use std::cmp::Ordering;
 
@@ -13,6 +14,9 @@ const FIRST_CHUNK: usize = 4 * 1024;
 
 /// Most bytes asked for at one crossing, unless a single row has more.
 const LAST_CHUNK: usize = 64 * 1024;
+
+/// Bytes assumed for an expected row until the first rows were read.
+const ASSUMED_ROW: usize = 512;
 
 /// Bytes of a row before its key: the lengths of key and value.
 const ROW_HEADER: usize = 8;
@@ -25,11 +29,12 @@ pub struct Scan<'c, 'h> {
     start: Buffer,
     end: Option<Buffer>,
     reverse: bool,
+    expected_rows: usize,
 }
 
 impl<'c, 'h> Scan<'c, 'h> {
     pub(crate) fn new(context: &'c QueryContext<'h>) -> Self {
-        Self { context, start: Buffer::new(), end: None, reverse: false }
+        Self { context, start: Buffer::new(), end: None, reverse: false, expected_rows: 0 }
     }
 
     /// Only keys that begin with `prefix`.
@@ -78,6 +83,13 @@ impl<'c, 'h> Scan<'c, 'h> {
         self
     }
 
+    /// Announces that about `rows` rows will be taken, so that few are read ahead, which saves time
+    /// and fuel. The scan gives the same rows as without it, also beyond that number.
+    pub fn expect_rows(mut self, rows: usize) -> Self {
+        self.expected_rows = rows;
+        self
+    }
+
     /// Opens the scan. It does not see what the same command writes from here on.
     ///
     /// At most [`MAX_OPEN_SCANS`](crate::MAX_OPEN_SCANS) can be open at once; one closes when its
@@ -92,7 +104,15 @@ impl<'c, 'h> Scan<'c, 'h> {
                 reverse: self.reverse,
             })
         });
-        Rows { context: self.context, handle, chunk: Buffer::new(), at: 0, ask: FIRST_CHUNK }
+        Rows {
+            context: self.context,
+            handle,
+            chunk: Buffer::new(),
+            at: 0,
+            taken: 0,
+            expected: self.expected_rows,
+            ask: FIRST_CHUNK,
+        }
     }
 }
 
@@ -139,7 +159,11 @@ pub struct Rows<'c, 'h> {
     chunk: Buffer,
     /// Where in `chunk` the next row begins.
     at: usize,
-    /// How many bytes to ask for next.
+    /// Rows of `chunk` that were given out.
+    taken: usize,
+    /// Rows that are expected from the beginning of `chunk` on; 0 if that is not known.
+    expected: usize,
+    /// Most bytes to ask for next.
     ask: usize,
 }
 
@@ -149,6 +173,7 @@ impl Rows<'_, '_> {
         if self.at == self.chunk.len() && !self.refill() {
             return None;
         }
+        self.taken += 1;
         let key_at = self.at + ROW_HEADER;
         let value_at = key_at + self.len_at(self.at);
         self.at = value_at + self.len_at(self.at + 4);
@@ -165,14 +190,28 @@ impl Rows<'_, '_> {
         let Some(handle) = self.handle else {
             return false;
         };
-        self.at = 0;
+        self.expected = self.expected.saturating_sub(self.taken);
+        let max_bytes = self.next_chunk_bytes();
+        (self.at, self.taken) = (0, 0);
         self.chunk.clear();
-        self.context.backend().scan_next(handle, self.ask, &mut self.chunk);
+        self.context.backend().scan_next(handle, max_bytes, &mut self.chunk);
         self.ask = LAST_CHUNK.min(2 * self.ask);
         if self.chunk.is_empty() {
             self.close();
         }
         !self.chunk.is_empty()
+    }
+
+    /// The expected rows are taken to be as long as those of the last chunk.
+    fn next_chunk_bytes(&self) -> usize {
+        if self.expected == 0 {
+            return self.ask;
+        }
+        let row_bytes = match self.taken {
+            0 => ASSUMED_ROW,
+            taken => self.chunk.len().div_ceil(taken),
+        };
+        self.ask.min(self.expected.saturating_mul(row_bytes))
     }
 
     fn close(&mut self) {
@@ -199,6 +238,54 @@ pub(crate) fn successor(prefix: &[u8]) -> Option<Buffer> {
 #[cfg(test)]
 mod tests {
     use super::successor;
+    use crate::testing::TestHost;
+    use crate::{Context, Failure, QueryContext, Response, StateMachine};
+
+    /// Expects and takes the numbers of rows that a request's two bytes say. Answers with the first
+    /// byte of each key, and then with the number of bytes that were read ahead.
+    struct Taker;
+
+    impl StateMachine for Taker {
+        fn apply(_: &Context<'_>, _: &[u8]) -> Result<Response, Failure> {
+            Ok(Response::empty())
+        }
+
+        fn query(context: &QueryContext<'_>, request: &[u8]) -> Result<Response, Failure> {
+            let mut rows = context.scan().expect_rows(request[0].into()).rows();
+            let mut answer: Vec<u8> =
+                (0..request[1]).map_while(|_| rows.next_row().map(|row| row.key[0])).collect();
+            answer.extend_from_slice(&(rows.chunk.len() - rows.at).to_le_bytes());
+            Ok(answer.into())
+        }
+    }
+
+    /// The keys that were taken from 100 rows, and the bytes that were read ahead.
+    fn take(value_len: fn(usize) -> usize, expected: u8, taken: u8) -> (Vec<u8>, usize) {
+        let mut host = TestHost::<Taker>::new();
+        for key in 0..100 {
+            host.stored().insert(vec![key], vec![0; value_len(key.into())]);
+        }
+        let answer = host.query(&[expected, taken]).unwrap();
+        let (keys, ahead) = answer.split_last_chunk().unwrap();
+        (keys.to_vec(), usize::from_le_bytes(*ahead))
+    }
+
+    #[test]
+    fn a_scan_reads_no_row_beyond_those_it_expects_if_they_are_alike() {
+        assert_eq!(take(|_| 280, 31, 31), ((0..31).collect(), 0));
+        assert!(take(|_| 280, 0, 31).1 > 0);
+    }
+
+    #[test]
+    fn expected_rows_do_not_change_what_a_scan_gives() {
+        let lengths: [fn(usize) -> usize; 3] =
+            [|_| 0, |key| key * key, |key| 10_000_usize >> (key % 14)];
+        for expected in [0, 1, 2, 31, 100, 255] {
+            for value_len in lengths {
+                assert_eq!(take(value_len, expected, 255), ((0..100).collect(), 0));
+            }
+        }
+    }
 
     #[test]
     fn the_successor_of_a_prefix_drops_trailing_0xff() {

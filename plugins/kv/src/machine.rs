@@ -189,7 +189,8 @@ fn scan(context: &QueryContext<'_>, scan: &Scan<'_>) -> Result<Response, Failure
         check_key(after)?;
         range = range.after(after);
     }
-    let mut rows = range.rows();
+    // One more row shows whether another page follows.
+    let mut rows = range.expect_rows((scan.max_rows as usize).saturating_add(1)).rows();
     let mut page = Buffer::new();
     let mut writer = PageWriter::new(&mut page, scan.max_rows, scan.max_bytes);
     let mut left_out = 0;
