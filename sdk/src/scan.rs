@@ -169,6 +169,7 @@ pub struct Rows<'c, 'h> {
 
 impl Rows<'_, '_> {
     /// The next row, or `None` at the end.
+    #[cfg_attr(not(feature = "small-allocator"), inline(always))]
     pub fn next_row(&mut self) -> Option<Row<'_>> {
         if self.at == self.chunk.len() && !self.refill() {
             return None;
@@ -180,12 +181,14 @@ impl Rows<'_, '_> {
         Some(Row { key: &self.chunk[key_at..value_at], value: &self.chunk[value_at..self.at] })
     }
 
+    #[inline]
     fn len_at(&self, at: usize) -> usize {
         let bytes = self.chunk[at..].first_chunk().expect("the host gives whole rows only");
         u32::from_le_bytes(*bytes) as usize
     }
 
     /// Reads more rows and says whether there were any.
+    #[inline(never)]
     fn refill(&mut self) -> bool {
         let Some(handle) = self.handle else {
             return false;

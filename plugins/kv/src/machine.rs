@@ -21,8 +21,9 @@
 //!
 //! # Speed
 //!
-//! Most commands are plain puts. What such a one does not need is kept out of its functions
-//! (`inline(never)`, `cold`): in WebAssembly a function with much in it is slow to enter.
+//! A call in WebAssembly checks the stack and saves the fuel, and a function with much in it is slow
+//! to enter. So the usual cases make no calls (`inline(always)`), and all other cases are kept out of
+//! their functions (`inline(never)`, `cold`).
 
 mod atomic;
 mod expiry;
@@ -149,9 +150,16 @@ fn check_version(context: &QueryContext<'_>, key: &[u8], expected: u64) -> Resul
 /// The version of a key's value, or the one that stands for none.
 fn found_version(context: &QueryContext<'_>, key: &[u8]) -> Result<u64, Failure> {
     let Some(stored) = context.get(key) else { return Ok(version::NONE) };
-    let value = Row::parse(&stored)?.value;
-    let value = value.filter(|value| value.is_there(context));
-    Ok(value.map_or(version::NONE, |value| value.version))
+    Ok(live_value(context, &stored)?.map_or(version::NONE, |value| value.version))
+}
+
+/// The value of a stored row, unless it has none or has expired.
+#[inline(never)]
+fn live_value<'a>(
+    context: &QueryContext<'_>,
+    stored: &'a [u8],
+) -> Result<Option<Value<'a>>, Failure> {
+    Ok(Row::parse(stored)?.value.filter(|value| value.is_there(context)))
 }
 
 #[inline(never)]
@@ -182,6 +190,7 @@ fn get(context: &QueryContext<'_>, key: &[u8]) -> Result<Response, Failure> {
     row::into_answer(context, stored)
 }
 
+#[inline(never)]
 fn scan(context: &QueryContext<'_>, scan: &Scan<'_>) -> Result<Response, Failure> {
     check_key(scan.prefix)?;
     let mut range = context.scan().prefix(scan.prefix);
@@ -195,8 +204,11 @@ fn scan(context: &QueryContext<'_>, scan: &Scan<'_>) -> Result<Response, Failure
     let mut writer = PageWriter::new(&mut page, scan.max_rows, scan.max_bytes);
     let mut left_out = 0;
     while let Some(row) = rows.next_row() {
-        let value = Row::parse(row.value)?.value;
-        if let Some(value) = value.filter(|value| value.is_there(context)) {
+        let value = match Value::parse_plain(row.value) {
+            Some(value) => Some(value),
+            None => live_value(context, row.value)?,
+        };
+        if let Some(value) = value {
             if !writer.push(row.key, value.version, value.bytes) {
                 break;
             }

@@ -56,6 +56,15 @@ impl<'a> Row<'a> {
 }
 
 impl<'a> Value<'a> {
+    /// The value of a row of the first kind, which most rows are.
+    #[inline(always)]
+    pub(super) fn parse_plain(stored: &'a [u8]) -> Option<Self> {
+        let (word, bytes) = stored.split_first_chunk()?;
+        let word = u64::from_le_bytes(*word);
+        let is_plain = word != version::NONE && word & HAS_END == 0;
+        is_plain.then_some(Self { version: word, ends_ms: None, bytes })
+    }
+
     fn parse(stored: &'a [u8]) -> Result<Self, Failure> {
         let (word, rest) = take_word(stored)?;
         if word & HAS_END == 0 {

@@ -159,6 +159,7 @@ impl<'a> PageWriter<'a> {
 
     /// Appends a row if the limits allow it; else marks the page as having more to come and says
     /// `false`.
+    #[inline(always)]
     pub fn push(&mut self, key: &[u8], version: u64, value: &[u8]) -> bool {
         let len = ROW_HEADER + key.len() + value.len();
         let first = self.page.len() == 1;
@@ -173,15 +174,19 @@ impl<'a> PageWriter<'a> {
     }
 
     /// Ends the page here, with more to come behind `key`, which has no value.
+    #[inline]
     pub fn pause(&mut self, key: &[u8]) {
         self.page[0] = u8::from(true);
         self.append(key, version::NONE, &[]);
     }
 
+    #[inline(always)]
     fn append(&mut self, key: &[u8], version: u64, value: &[u8]) {
-        self.page.extend_from_slice(&(key.len() as u32).to_le_bytes());
-        self.page.extend_from_slice(&(value.len() as u32).to_le_bytes());
-        self.page.extend_from_slice(&version.to_le_bytes());
+        let mut header = [0; ROW_HEADER];
+        header[..4].copy_from_slice(&(key.len() as u32).to_le_bytes());
+        header[4..8].copy_from_slice(&(value.len() as u32).to_le_bytes());
+        header[8..].copy_from_slice(&version.to_le_bytes());
+        self.page.extend_from_slice(&header);
         self.page.extend_from_slice(key);
         self.page.extend_from_slice(value);
     }
