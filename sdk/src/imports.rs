@@ -186,6 +186,7 @@ pub fn exchange_placed(response: &[u8], command: &mut Vec<u8>) -> Option<Place> 
 
 /// `place` has room for [`PLACE_LEN`] bytes, or is null.
 #[cfg_attr(feature = "small-allocator", inline(never))]
+#[cfg_attr(not(feature = "small-allocator"), inline(always))]
 fn turn(mut response: &[u8], command: &mut Vec<u8>, place: *mut u8) -> bool {
     command.clear();
     append(command, |buf, cap| {

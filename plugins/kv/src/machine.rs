@@ -47,13 +47,11 @@ const LEFT_OUT_ROW: usize = 1 << 10;
 pub struct KeyValue;
 
 impl StateMachine for KeyValue {
+    #[inline(always)]
     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
-        match Command::decode(command).map_err(malformed)? {
-            Command::Atomic(atomic) => atomic::run(context, &atomic),
-            Command::Put(put @ Put { ttl_ms: Some(ttl_ms), .. }) => {
-                put_ending(context, &put, ttl_ms)
-            }
-            command => write(context, &command),
+        match Put::decode_plain(command) {
+            Some(put) => self::put(context, &put),
+            None => apply_any(context, command),
         }
     }
 
@@ -68,6 +66,15 @@ impl StateMachine for KeyValue {
     }
 }
 
+#[inline(never)]
+fn apply_any(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
+    match Command::decode(command).map_err(malformed)? {
+        Command::Atomic(atomic) => atomic::run(context, &atomic),
+        Command::Put(put @ Put { ttl_ms: Some(ttl_ms), .. }) => put_ending(context, &put, ttl_ms),
+        command => write(context, &command),
+    }
+}
+
 /// Carries out a command that writes one key.
 #[inline]
 fn write(context: &Context<'_>, command: &Command<'_>) -> Result<Response, Failure> {
@@ -79,11 +86,11 @@ fn write(context: &Context<'_>, command: &Command<'_>) -> Result<Response, Failu
     }
 }
 
+#[inline(always)]
 fn put(context: &Context<'_>, put: &Put<'_>) -> Result<Response, Failure> {
     check_key(put.key)?;
     if put.value.len() > MAX_VALUE_LEN - MAX_HEADER_LEN {
-        let message = format!("the value has {} bytes, too many", put.value.len());
-        return Err(Failure::new(failure::MALFORMED, message));
+        return Err(too_long("value", put.value.len()));
     }
     if let Some(expected) = put.expected {
         check_version(context, put.key, expected)?;
@@ -106,14 +113,13 @@ fn put_ending(context: &Context<'_>, put: &Put<'_>, ttl_ms: u64) -> Result<Respo
 }
 
 /// The version of what this command writes.
-#[inline]
+#[inline(always)]
 fn next_version(context: &Context<'_>) -> Result<u64, Failure> {
-    let too_long = || Failure::new(failure::ENTRY_TOO_LONG, "the entry has too many commands");
-    version::pack(context.log_index(), context.position()).ok_or_else(too_long)
+    version::pack(context.log_index(), context.position()).ok_or_else(entry_too_long)
 }
 
 /// Stores a value, and leaves alone what else is stored under its key.
-#[inline]
+#[inline(always)]
 fn store(context: &Context<'_>, key: &[u8], value: &Value<'_>) {
     let mut stored = Buffer::new();
     stored.reserve(MAX_HEADER_LEN + value.bytes.len());
@@ -224,14 +230,28 @@ fn scan(context: &QueryContext<'_>, scan: &Scan<'_>) -> Result<Response, Failure
 }
 
 /// A longer key would end the command as a bad call; this way the caller learns what is the matter.
+#[inline(always)]
 fn check_key(key: &[u8]) -> Result<(), Failure> {
     if key.len() <= MAX_KEY_LEN {
         return Ok(());
     }
-    Err(Failure::new(failure::MALFORMED, format!("the key has {} bytes, too many", key.len())))
+    Err(too_long("key", key.len()))
 }
 
 #[cold]
+#[inline(never)]
+fn too_long(part: &str, len: usize) -> Failure {
+    Failure::new(failure::MALFORMED, format!("the {part} has {len} bytes, too many"))
+}
+
+#[cold]
+#[inline(never)]
+fn entry_too_long() -> Failure {
+    Failure::new(failure::ENTRY_TOO_LONG, "the entry has too many commands")
+}
+
+#[cold]
+#[inline(never)]
 fn malformed(what: Malformed) -> Failure {
     Failure::new(failure::MALFORMED, what.to_string())
 }

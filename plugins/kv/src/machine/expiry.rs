@@ -51,11 +51,13 @@ const FIRST_KEY: &[u8] = b"";
 type Place<'a> = (u64, &'a [u8]);
 
 /// Whether a key is one of the index, besides what it is to users.
+#[inline(always)]
 pub(super) fn is_entry(context: &Context<'_>, key: &[u8]) -> bool {
     key.len() >= HEADER_LEN && key.starts_with(&PREFIX) && is_stored_entry(context, key)
 }
 
 #[cold]
+#[inline(never)]
 fn is_stored_entry(context: &Context<'_>, key: &[u8]) -> bool {
     context.get(key).is_some_and(|stored| Row::parse(&stored).is_ok_and(|row| row.is_entry))
 }

@@ -57,6 +57,18 @@ pub struct Put<'a> {
     pub ttl_ms: Option<u64>,
 }
 
+impl<'a> Put<'a> {
+    /// What [`Command::decode`] gives for a put without an expected version and a time to live. None
+    /// for all other bytes.
+    #[inline(always)]
+    pub(crate) fn decode_plain(bytes: &'a [u8]) -> Option<Self> {
+        let [PUT, 0, rest @ ..] = bytes else { return None };
+        let (key_len, rest) = rest.split_first_chunk()?;
+        let (key, value) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
+        Some(Self { key, value, expected: None, ttl_ms: None })
+    }
+}
+
 /// What is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Query<'a> {

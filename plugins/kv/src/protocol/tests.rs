@@ -217,6 +217,20 @@ fn responses_decode_to_ranges() {
 }
 
 #[test]
+fn a_plain_put_decodes_the_same_in_both_ways() {
+    for (expected, ttl_ms) in [(None, None), (Some(0), None), (None, Some(0))] {
+        let bytes = Command::Put(Put { key: b"key", value: b"value", expected, ttl_ms }).encode();
+        for len in 0..=bytes.len() {
+            let plain = match Command::decode(&bytes[..len]) {
+                Ok(Command::Put(put @ Put { expected: None, ttl_ms: None, .. })) => Some(put),
+                _ => None,
+            };
+            assert_eq!(Put::decode_plain(&bytes[..len]), plain, "{len} bytes");
+        }
+    }
+}
+
+#[test]
 fn a_page_reads_back_as_written_and_no_part_of_a_row_does() {
     let mut bytes = Vec::new();
     let mut writer = PageWriter::new(&mut bytes, 2, 1_000);
