@@ -108,6 +108,7 @@ impl<'h> QueryContext<'h> {
     }
 
     /// Appends the value of `key` to `buffer` and says whether there is one.
+    #[inline]
     pub fn get_into(&self, key: &[u8], buffer: &mut Buffer) -> bool {
         self.backend.get(key, buffer)
     }

@@ -55,6 +55,7 @@ impl StateMachine for KeyValue {
         }
     }
 
+    #[inline(always)]
     fn query(context: &QueryContext<'_>, request: &[u8]) -> Result<Response, Failure> {
         match Query::decode(request).map_err(malformed)? {
             Query::Get { key } => get(context, key),
@@ -188,11 +189,16 @@ fn delete(context: &Context<'_>, key: &[u8], expected: Option<u64>) -> Result<Re
     Ok([u8::from(value.is_there(context))].into())
 }
 
+#[inline(always)]
 fn get(context: &QueryContext<'_>, key: &[u8]) -> Result<Response, Failure> {
     check_key(key)?;
-    let Some(stored) = context.get(key) else {
+    let mut stored = Buffer::new();
+    if !context.get_into(key, &mut stored) {
         return Ok(Response::empty());
-    };
+    }
+    if Value::parse_plain(&stored).is_some() {
+        return Ok(stored.into());
+    }
     row::into_answer(context, stored)
 }
 

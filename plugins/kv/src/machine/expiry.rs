@@ -192,6 +192,7 @@ fn place_of(entry: &[u8]) -> Place<'_> {
 }
 
 /// Whether a value may end after the present time and not after `until_ms`.
+#[inline(never)]
 pub(super) fn is_due(context: &QueryContext<'_>, until_ms: u64) -> bool {
     let Some(from_ms) = context.time_ms().checked_add(1) else { return false };
     let mut rows = due(context, (from_ms, FIRST_KEY), until_ms);

@@ -99,6 +99,7 @@ pub(super) fn write_entry(stored: &mut Vec<u8>) {
 }
 
 /// The answer to a get that found `stored`: mostly just that.
+#[inline(never)]
 pub(super) fn into_answer(
     context: &QueryContext<'_>,
     mut stored: Buffer,

@@ -251,6 +251,7 @@ impl<'a> Query<'a> {
     }
 
     /// The query that `bytes` stand for.
+    #[inline(always)]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
         match reader.u8("tag")? {
