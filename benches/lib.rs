@@ -14,8 +14,8 @@ use raft_kv_engine::{
 };
 use raft_kv_plugin_kv::protocol::{Command as KvCommand, Put, Query as KvQuery, Scan};
 use raft_kv_storage::{
-    ReplicaState, ShardDescriptor, ShardRecord, Slot, SlotRange, SnapshotFolders, Storage,
-    StorageOptions, slot_of,
+    ApplyState, ReplicaState, ShardDescriptor, ShardRecord, Slot, SlotRange, SnapshotFolders,
+    Storage, StorageOptions, WriteSet, slot_of,
 };
 use raft_lite::{
     Command, CommandOutcome, CommittedEntry, Effects, EntryKind, Epoch, GroupEntries, GroupId,
@@ -73,12 +73,19 @@ impl Fixture {
         let plugin = plugins
             .add(DEFAULT_PLUGIN, Path::new("the embedded plugin"))
             .expect("the embedded plugin can be used");
+        // Not by `Machine::create`, which flushes: every scan would then merge the memtable with a
+        // table file, which the database of a `NativeMachine` does not have.
+        let mut writes = WriteSet::new();
+        writes.put_founded();
+        if has_shard {
+            let mut record = shard_record();
+            record.shard.plugin = plugin;
+            writes.put_record(&record);
+            writes.put_apply_state(GROUP, &ApplyState::INITIAL);
+        }
+        storage.write(writes).expect("a shard can be made");
         let machine = Machine::open(storage, plugins, Arc::clone(&snapshots), threads, GroupId(0))
             .expect("a new machine opens");
-        let mut record = shard_record();
-        record.shard.plugin = plugin;
-        let shards = if has_shard { vec![record] } else { Vec::new() };
-        machine.create(shards, None).expect("a shard can be made");
         Fixture { machine: Arc::new(machine), snapshots, _folder: folder }
     }
 }
