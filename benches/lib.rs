@@ -4,6 +4,7 @@
 
 mod native;
 mod replicas;
+mod stand_in;
 
 use std::{path::Path, sync::Arc};
 
@@ -43,6 +44,14 @@ impl Fixture {
     /// One whose shard is empty, in a folder that goes with it.
     pub fn new() -> Self {
         Fixture::with_shard(true)
+    }
+
+    /// The same, with the plugin's code compiled natively in place of its module.
+    pub fn without_webassembly() -> Self {
+        let fixture = Fixture::new();
+        let shard = fixture.machine.shard(GROUP).expect("it has the shard");
+        shard.module().expect("the shard has a plugin").set_stand_in(stand_in::KEY_VALUE);
+        fixture
     }
 
     /// One without the shard.

@@ -2,6 +2,9 @@
 //! table. Both run in turn within one process, so that what else the machine does meets both; a row
 //! shows medians, and the median of the rounds' ratios.
 //!
+//! The last column is the ratio in a second comparison, in which the node's own path runs the native
+//! code. Its distance from 1 is the node's cost; its distance from the plugin's ratio is WebAssembly's.
+//!
 //! An argument (`put`, `read` or `cluster`) chooses a part of the table. Without one and
 //! with `RAFTKV_TABLE=FILE` the table is also written into that file, between its two marks.
 
@@ -19,6 +22,7 @@ const VALUE_BYTES: usize = 256;
 const ROUNDS: usize = 101;
 /// Of what takes longer.
 const FEW_ROUNDS: usize = 15;
+const HEAD: &str = "| 256-byte values | plugin | native | ratio | ratio without WebAssembly |\n|---|---|---|---|---|\n";
 const BEGIN: &str = "<!-- plugin cost: begin -->\n";
 const END: &str = "<!-- plugin cost: end -->";
 
@@ -70,8 +74,8 @@ fn seconds(work: impl FnOnce()) -> f64 {
     began.elapsed().as_secs_f64()
 }
 
-fn puts(batch: usize, commands: usize) -> Row {
-    let (plugin, native) = (Fixture::new(), NativeMachine::new());
+fn puts(fixture: fn() -> Fixture, batch: usize, commands: usize) -> Row {
+    let (plugin, native) = (fixture(), NativeMachine::new());
     let run = |machine: &dyn StateMachine, log: &mut PutLog| {
         let entries: Vec<_> = (0..commands / batch).map(|_| log.entry(batch)).collect();
         seconds(|| entries.iter().for_each(|entry| apply(machine, entry)))
@@ -89,9 +93,9 @@ fn puts(batch: usize, commands: usize) -> Row {
     )
 }
 
-/// Gets, and scans of a hundred rows.
-fn reads() -> [Row; 2] {
-    let (plugin, native) = (Fixture::new(), NativeMachine::new());
+/// Gets, and scans of thirty rows.
+fn reads(fixture: fn() -> Fixture) -> [Row; 2] {
+    let (plugin, native) = (fixture(), NativeMachine::new());
     let mut log = PutLog::new(KEYS, VALUE_BYTES);
     for _ in 0..400 {
         let entry = log.entry(64);
@@ -131,8 +135,8 @@ fn reads() -> [Row; 2] {
 }
 
 /// Puts through three nodes in one process: Raft, its log with fsync, and the state machine.
-fn replicated(at_once: u64, commands: u64) -> Row {
-    let plugins: Vec<Fixture> = (0..3).map(|_| Fixture::new()).collect();
+fn replicated(fixture: fn() -> Fixture, at_once: u64, commands: u64) -> Row {
+    let plugins: Vec<Fixture> = (0..3).map(|_| fixture()).collect();
     let plugin = Replicas::of(|node| plugins[node].machine.clone() as _);
     let native = Replicas::of(|_| std::sync::Arc::new(NativeMachine::new()) as _);
     let run = |replicas: &Replicas, log: &mut PutLog| {
@@ -149,14 +153,31 @@ fn replicated(at_once: u64, commands: u64) -> Row {
     )
 }
 
-fn table(rows: &[Row]) -> String {
-    let mut text = "| 256-byte values | plugin | native | ratio |\n|---|---|---|---|\n".to_owned();
-    for Row { what, plugin, native, ratio } in rows {
+/// The rows of one part of the table, or of all.
+fn measure(fixture: fn() -> Fixture, part: Option<&str>) -> Vec<Row> {
+    let is_chosen = |name: &str| part.is_none_or(|part| part == name);
+    let mut rows = Vec::new();
+    if is_chosen("read") {
+        rows.extend(reads(fixture));
+    }
+    if is_chosen("put") {
+        rows.splice(..0, [puts(fixture, 64, 64 * 100), puts(fixture, 1, 2_000)]);
+    }
+    if is_chosen("cluster") {
+        rows.extend([replicated(fixture, 1, 300), replicated(fixture, 100, 5_000)]);
+    }
+    rows
+}
+
+fn table(rows: &[Row], without_webassembly: &[Row]) -> String {
+    let mut text = HEAD.to_owned();
+    for (Row { what, plugin, native, ratio }, without) in rows.iter().zip(without_webassembly) {
         let time = |nanos: f64| format!("{:.2} µs", nanos / 1e3);
         text.push_str(&format!(
-            "| {what} | {} | {} | {ratio:.2} |\n",
+            "| {what} | {} | {} | {ratio:.2} | {:.2} |\n",
             time(*plugin),
-            time(*native)
+            time(*native),
+            without.ratio
         ));
     }
     text
@@ -176,18 +197,8 @@ fn main() {
         return;
     }
     let part = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
-    let is_chosen = |name: &str| part.as_deref().is_none_or(|part| part == name);
-    let mut rows = Vec::new();
-    if is_chosen("read") {
-        rows.extend(reads());
-    }
-    if is_chosen("put") {
-        rows.splice(..0, [puts(64, 64 * 100), puts(1, 2_000)]);
-    }
-    if is_chosen("cluster") {
-        rows.extend([replicated(1, 300), replicated(100, 5_000)]);
-    }
-    let table = table(&rows);
+    let rows = measure(Fixture::new, part.as_deref());
+    let table = table(&rows, &measure(Fixture::without_webassembly, part.as_deref()));
     println!("{table}");
     if let Ok(file) = std::env::var("RAFTKV_TABLE")
         && part.is_none()

@@ -255,6 +255,10 @@ impl Executor {
         budget: &mut Budget,
         job: &mut Job,
     ) -> Result<(), HostError> {
+        if let Some(stand_in) = module.stand_in() {
+            stand_in.run(job);
+            return Ok(());
+        }
         let is_fresh = self.reuse == Reuse::Never || budget.limits.fresh_instances;
         while !job.is_done() {
             if is_fresh || !self.run_kept(module, budget, job)? {

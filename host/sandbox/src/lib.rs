@@ -78,6 +78,7 @@ mod module;
 mod outline;
 mod read_cost;
 mod seed;
+mod stand_in;
 mod state;
 mod storage;
 #[cfg(test)]
@@ -101,5 +102,6 @@ pub use manifest::{Manifest, is_plugin_name};
 pub use memory::{MemoryStorage, Writes};
 pub use module::{ModuleHash, PluginModule, instrumentation_fault};
 pub use seed::Seed;
+pub use stand_in::{StandIn, StandInFn};
 pub use state::Call;
 pub use storage::{PluginStorage, RowFn, ScanId, ScanRange};

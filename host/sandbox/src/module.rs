@@ -1,7 +1,7 @@
 //! A module that passed all checks and is compiled, ready to be instantiated.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use sha2::{Digest, Sha256};
 use wasmtime::{InstancePre, Module};
@@ -12,6 +12,7 @@ use super::engine::{FEATURES, PluginEngine};
 use super::error::ModuleError;
 use super::instrument::instrument;
 use super::log::PluginLog;
+use super::stand_in::StandIn;
 use super::state::GuestState;
 use super::validate::{Halt, validate};
 
@@ -50,6 +51,7 @@ struct Inner {
     label: Arc<str>,
     log: Arc<PluginLog>,
     pre: InstancePre<GuestState>,
+    stand_in: OnceLock<StandIn>,
 }
 
 impl PluginModule {
@@ -77,7 +79,7 @@ impl PluginModule {
         let pre = engine.linker().instantiate_pre(module).map_err(ModuleError::Compile)?;
         let label: Arc<str> = format!("{} {}", info.manifest.name, info.manifest.version).into();
         let log = Arc::new(PluginLog::new(Arc::clone(&label), engine.log_lines_per_second));
-        let inner = Inner { hash, info, label, log, pre };
+        let inner = Inner { hash, info, label, log, pre, stand_in: OnceLock::new() };
         Ok(PluginModule { inner: Arc::new(inner) })
     }
 
@@ -91,6 +93,16 @@ impl PluginModule {
     #[inline]
     pub fn info(&self) -> &ModuleInfo {
         &self.inner.info
+    }
+
+    /// For benchmarks: from now on, executors run `stand_in` instead of this module and its clones.
+    /// Only the first call counts.
+    pub fn set_stand_in(&self, stand_in: StandIn) {
+        self.inner.stand_in.get_or_init(|| stand_in);
+    }
+
+    pub(super) fn stand_in(&self) -> Option<&StandIn> {
+        self.inner.stand_in.get()
     }
 
     /// Where all its instances log.
