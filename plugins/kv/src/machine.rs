@@ -21,8 +21,9 @@
 //!
 //! # Speed
 //!
-//! Most commands are plain puts. What such a one does not need is kept out of its functions
-//! (`inline(never)`, `cold`): in WebAssembly a function with much in it is slow to enter.
+//! A call in WebAssembly checks the stack and saves the fuel, and a function with much in it is slow
+//! to enter. So the usual cases make no calls (`inline(always)`), and all other cases are kept out of
+//! their functions (`inline(never)`, `cold`).
 
 mod atomic;
 mod expiry;
@@ -46,16 +47,15 @@ const LEFT_OUT_ROW: usize = 1 << 10;
 pub struct KeyValue;
 
 impl StateMachine for KeyValue {
+    #[inline(always)]
     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
-        match Command::decode(command).map_err(malformed)? {
-            Command::Atomic(atomic) => atomic::run(context, &atomic),
-            Command::Put(put @ Put { ttl_ms: Some(ttl_ms), .. }) => {
-                put_ending(context, &put, ttl_ms)
-            }
-            command => write(context, &command),
+        match Put::decode_plain(command) {
+            Some(put) => self::put(context, &put),
+            None => apply_any(context, command),
         }
     }
 
+    #[inline(always)]
     fn query(context: &QueryContext<'_>, request: &[u8]) -> Result<Response, Failure> {
         match Query::decode(request).map_err(malformed)? {
             Query::Get { key } => get(context, key),
@@ -64,6 +64,15 @@ impl StateMachine for KeyValue {
                 Ok([u8::from(expiry::is_due(context, until_ms))].into())
             }
         }
+    }
+}
+
+#[inline(never)]
+fn apply_any(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
+    match Command::decode(command).map_err(malformed)? {
+        Command::Atomic(atomic) => atomic::run(context, &atomic),
+        Command::Put(put @ Put { ttl_ms: Some(ttl_ms), .. }) => put_ending(context, &put, ttl_ms),
+        command => write(context, &command),
     }
 }
 
@@ -78,11 +87,11 @@ fn write(context: &Context<'_>, command: &Command<'_>) -> Result<Response, Failu
     }
 }
 
+#[inline(always)]
 fn put(context: &Context<'_>, put: &Put<'_>) -> Result<Response, Failure> {
     check_key(put.key)?;
     if put.value.len() > MAX_VALUE_LEN - MAX_HEADER_LEN {
-        let message = format!("the value has {} bytes, too many", put.value.len());
-        return Err(Failure::new(failure::MALFORMED, message));
+        return Err(too_long("value", put.value.len()));
     }
     if let Some(expected) = put.expected {
         check_version(context, put.key, expected)?;
@@ -105,14 +114,13 @@ fn put_ending(context: &Context<'_>, put: &Put<'_>, ttl_ms: u64) -> Result<Respo
 }
 
 /// The version of what this command writes.
-#[inline]
+#[inline(always)]
 fn next_version(context: &Context<'_>) -> Result<u64, Failure> {
-    let too_long = || Failure::new(failure::ENTRY_TOO_LONG, "the entry has too many commands");
-    version::pack(context.log_index(), context.position()).ok_or_else(too_long)
+    version::pack(context.log_index(), context.position()).ok_or_else(entry_too_long)
 }
 
 /// Stores a value, and leaves alone what else is stored under its key.
-#[inline]
+#[inline(always)]
 fn store(context: &Context<'_>, key: &[u8], value: &Value<'_>) {
     let mut stored = Buffer::new();
     stored.reserve(MAX_HEADER_LEN + value.bytes.len());
@@ -149,9 +157,16 @@ fn check_version(context: &QueryContext<'_>, key: &[u8], expected: u64) -> Resul
 /// The version of a key's value, or the one that stands for none.
 fn found_version(context: &QueryContext<'_>, key: &[u8]) -> Result<u64, Failure> {
     let Some(stored) = context.get(key) else { return Ok(version::NONE) };
-    let value = Row::parse(&stored)?.value;
-    let value = value.filter(|value| value.is_there(context));
-    Ok(value.map_or(version::NONE, |value| value.version))
+    Ok(live_value(context, &stored)?.map_or(version::NONE, |value| value.version))
+}
+
+/// The value of a stored row, unless it has none or has expired.
+#[inline(never)]
+fn live_value<'a>(
+    context: &QueryContext<'_>,
+    stored: &'a [u8],
+) -> Result<Option<Value<'a>>, Failure> {
+    Ok(Row::parse(stored)?.value.filter(|value| value.is_there(context)))
 }
 
 #[inline(never)]
@@ -174,14 +189,20 @@ fn delete(context: &Context<'_>, key: &[u8], expected: Option<u64>) -> Result<Re
     Ok([u8::from(value.is_there(context))].into())
 }
 
+#[inline(always)]
 fn get(context: &QueryContext<'_>, key: &[u8]) -> Result<Response, Failure> {
     check_key(key)?;
-    let Some(stored) = context.get(key) else {
+    let mut stored = Buffer::new();
+    if !context.get_into(key, &mut stored) {
         return Ok(Response::empty());
-    };
+    }
+    if Value::parse_plain(&stored).is_some() {
+        return Ok(stored.into());
+    }
     row::into_answer(context, stored)
 }
 
+#[inline(never)]
 fn scan(context: &QueryContext<'_>, scan: &Scan<'_>) -> Result<Response, Failure> {
     check_key(scan.prefix)?;
     let mut range = context.scan().prefix(scan.prefix);
@@ -189,13 +210,17 @@ fn scan(context: &QueryContext<'_>, scan: &Scan<'_>) -> Result<Response, Failure
         check_key(after)?;
         range = range.after(after);
     }
-    let mut rows = range.rows();
+    // One more row shows whether another page follows.
+    let mut rows = range.expect_rows((scan.max_rows as usize).saturating_add(1)).rows();
     let mut page = Buffer::new();
     let mut writer = PageWriter::new(&mut page, scan.max_rows, scan.max_bytes);
     let mut left_out = 0;
     while let Some(row) = rows.next_row() {
-        let value = Row::parse(row.value)?.value;
-        if let Some(value) = value.filter(|value| value.is_there(context)) {
+        let value = match Value::parse_plain(row.value) {
+            Some(value) => Some(value),
+            None => live_value(context, row.value)?,
+        };
+        if let Some(value) = value {
             if !writer.push(row.key, value.version, value.bytes) {
                 break;
             }
@@ -211,14 +236,28 @@ fn scan(context: &QueryContext<'_>, scan: &Scan<'_>) -> Result<Response, Failure
 }
 
 /// A longer key would end the command as a bad call; this way the caller learns what is the matter.
+#[inline(always)]
 fn check_key(key: &[u8]) -> Result<(), Failure> {
     if key.len() <= MAX_KEY_LEN {
         return Ok(());
     }
-    Err(Failure::new(failure::MALFORMED, format!("the key has {} bytes, too many", key.len())))
+    Err(too_long("key", key.len()))
 }
 
 #[cold]
+#[inline(never)]
+fn too_long(part: &str, len: usize) -> Failure {
+    Failure::new(failure::MALFORMED, format!("the {part} has {len} bytes, too many"))
+}
+
+#[cold]
+#[inline(never)]
+fn entry_too_long() -> Failure {
+    Failure::new(failure::ENTRY_TOO_LONG, "the entry has too many commands")
+}
+
+#[cold]
+#[inline(never)]
 fn malformed(what: Malformed) -> Failure {
     Failure::new(failure::MALFORMED, what.to_string())
 }
