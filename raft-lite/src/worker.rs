@@ -14,7 +14,7 @@ mod ticks;
 mod votes;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     mem,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
@@ -77,9 +77,19 @@ struct Slot {
     group: Box<Group>,
     /// Whether the group was touched since the last round.
     dirty: bool,
+    /// Whether the group is in [`Worker::ticked`].
+    is_ticked: bool,
 }
 
 impl Slot {
+    /// Has the group ticked from now on, if it is awake.
+    fn note_awake(&mut self, id: GroupId, ticked: &mut BTreeSet<GroupId>) {
+        if !self.is_ticked && !self.group.is_asleep() {
+            self.is_ticked = true;
+            ticked.insert(id);
+        }
+    }
+
     /// The replica does not come back: the snapshot that it had made for others is released.
     fn discard(mut self, upkeep: &Upkeep) {
         if let Some(snapshot) = self.group.replica.take_snapshot() {
@@ -101,6 +111,9 @@ pub(crate) struct Worker {
     absent: Absentees,
     expected: Expected,
     dirty: Vec<GroupId>,
+    /// Every group that is awake is here or in `dirty`, so a tick looks at no other. The tick removes
+    /// those that have fallen asleep or are gone.
+    ticked: BTreeSet<GroupId>,
     next_tick: BootTime,
     ticks: u64,
     /// Does what one worker does for all of the node: tells the others that it is alive.
@@ -148,6 +161,7 @@ impl Worker {
             absent: Absentees::default(),
             expected: Expected::default(),
             dirty: Vec::new(),
+            ticked: BTreeSet::new(),
             next_tick,
             ticks: 0,
             is_first,
@@ -191,7 +205,7 @@ impl Worker {
         let group = catch_unwind(AssertUnwindSafe(new)).unwrap_or(Err(GroupError::Panic))?;
         let shared = Arc::clone(group.shared());
         shared.set_time_ms(self.parts.state_machine.time_ms(id));
-        self.groups.insert(id, Slot { group: Box::new(group), dirty: false });
+        self.groups.insert(id, Slot { group: Box::new(group), dirty: false, is_ticked: false });
         self.parts.registry.insert(Arc::clone(&shared));
         self.touch(id);
         Ok(shared)
@@ -345,7 +359,10 @@ impl Worker {
     ) -> Option<T> {
         let slot = self.groups.get_mut(&id)?;
         let error = match catch_unwind(AssertUnwindSafe(|| step(&mut slot.group))) {
-            Ok(Ok(value)) => return Some(value),
+            Ok(Ok(value)) => {
+                slot.note_awake(id, &mut self.ticked);
+                return Some(value);
+            }
             Ok(Err(error)) => error,
             Err(_) => GroupError::Panic,
         };

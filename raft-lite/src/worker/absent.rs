@@ -297,7 +297,7 @@ impl Worker {
         if !is_gone && shared.halted().is_some() {
             return;
         }
-        slot.dirty = false;
+        (slot.dirty, slot.is_ticked) = (false, false);
         // A snapshot that was being made for others may have come while it was away.
         slot.group.replica.snapshot_made(None);
         self.groups.insert(id, slot);

@@ -22,11 +22,26 @@ impl Worker {
         self.ticks += 1;
         self.tick_liveness();
         self.expected.forget(now, self.parts.config.election_timeout());
-        let awake = self.groups.iter().filter(|(_, slot)| !slot.group.is_asleep());
-        let awake: Vec<GroupId> = awake.map(|(id, _)| *id).collect();
+        for id in &self.dirty {
+            if let Some(slot) = self.groups.get_mut(id) {
+                slot.note_awake(*id, &mut self.ticked);
+            }
+        }
+        debug_assert!(
+            self.groups.iter().all(|(id, slot)| slot.group.is_asleep() || self.ticked.contains(id)),
+            "a group is awake and would not be ticked"
+        );
         // Those that sleep have nothing in memory.
         let (mut cached, mut backlog) = (0, 0);
-        for id in awake {
+        for id in self.ticked.iter().copied().collect::<Vec<_>>() {
+            let is_awake = self.groups.get_mut(&id).is_some_and(|slot| {
+                slot.is_ticked = !slot.group.is_asleep();
+                slot.is_ticked
+            });
+            if !is_awake {
+                self.ticked.remove(&id);
+                continue;
+            }
             let ticked = self.guarded(id, |group| {
                 cached += group.replica.evict_cache();
                 backlog += group.unapplied_bytes();
