@@ -269,11 +269,14 @@ impl Group {
         let answers = self.reads.take_answers();
         self.send(answers, round);
         self.farewell.send(round);
-        let has_ready = self.replica.node.has_ready();
         let hard_state = self.replica.hard_state();
         let ballot_changed =
             (hard_state.term, hard_state.vote) != (self.written.term, self.written.vote);
-        if has_ready {
+        if !ballot_changed {
+            let bare = self.replica.take_bare_messages();
+            self.send(bare, round);
+        }
+        if self.replica.node.has_ready() {
             let mut ready = self.replica.node.ready();
             let mut late = ready.take_persisted_messages();
             let early = ready.take_messages();

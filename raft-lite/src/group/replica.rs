@@ -220,6 +220,16 @@ impl Replica {
         }
     }
 
+    /// Takes the messages that wait, if a `Ready` would hold nothing else: heartbeats and their
+    /// answers, mostly. They may leave at once, since earlier rounds have stored all they speak of.
+    pub(super) fn take_bare_messages(&mut self) -> Vec<eraftpb::Message> {
+        let mut messages = mem::take(&mut self.node.raft.msgs);
+        if messages.is_empty() || self.node.has_ready() {
+            mem::swap(&mut messages, &mut self.node.raft.msgs);
+        }
+        messages
+    }
+
     /// Becomes a follower of nobody, in the same term.
     pub(super) fn step_down(&mut self) {
         let raft = &mut self.node.raft;
@@ -350,6 +360,33 @@ mod tests {
         assert_eq!(replica.node_of(ReplicaId(2)), Some(NodeId(2)));
         assert!(replica.admit(ReplicaId(9), NodeId(3)));
         assert_eq!(replica.node_of(ReplicaId(9)), Some(NodeId(3)));
+    }
+
+    #[test]
+    fn an_answer_needs_no_ready_unless_something_else_has_to_be_stored_or_applied() {
+        let mut replica = follower();
+        let hear = |replica: &mut Replica, kind, commit, entries: Vec<eraftpb::Entry>| {
+            let mut message = eraftpb::Message { from: 2, to: 1, term: 6, ..Default::default() };
+            (message.index, message.log_term, message.commit) = (20, 6, commit);
+            message.set_msg_type(kind);
+            message.set_entries(entries.into());
+            replica.step(message).unwrap();
+            let bare = replica.take_bare_messages().len();
+            if !replica.node.has_ready() {
+                return (bare, 0);
+            }
+            let mut ready = replica.node.ready();
+            let late = ready.take_persisted_messages().len();
+            replica.node.advance_append_async(ready);
+            (bare, late)
+        };
+        let (heartbeat, append) =
+            (eraftpb::MessageType::MsgHeartbeat, eraftpb::MessageType::MsgAppend);
+        assert_eq!(hear(&mut replica, heartbeat, 10, vec![]), (0, 1), "the leader is new");
+        assert_eq!(hear(&mut replica, heartbeat, 10, vec![]), (1, 0));
+        assert_eq!(hear(&mut replica, heartbeat, 11, vec![]), (0, 1), "an entry is committed");
+        let entry = eraftpb::Entry { index: 21, term: 6, ..Default::default() };
+        assert_eq!(hear(&mut replica, append, 11, vec![entry]), (0, 1), "an entry is new");
     }
 
     #[test]
