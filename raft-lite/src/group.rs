@@ -28,6 +28,7 @@ mod fixtures;
 mod flow;
 mod followers;
 mod handover;
+mod heartbeats;
 mod leadership;
 mod lease;
 mod members;

@@ -12,7 +12,7 @@ use std::{
 
 use raft::{ProgressState, SnapshotStatus};
 
-use super::Replica;
+use super::{Replica, heartbeats::Heartbeats};
 use crate::{
     clock::BootTime,
     config::Config,
@@ -52,6 +52,7 @@ pub(super) struct Followers {
     heard: BTreeMap<ReplicaId, BootTime>,
     /// Followers that take in no entries for now.
     overfed: BTreeSet<ReplicaId>,
+    pub(super) heartbeats: Heartbeats,
 }
 
 impl Followers {
@@ -62,6 +63,7 @@ impl Followers {
             installers: BTreeMap::new(),
             heard: BTreeMap::new(),
             overfed: BTreeSet::new(),
+            heartbeats: Heartbeats::new(config),
         }
     }
 
@@ -70,6 +72,7 @@ impl Followers {
         self.installers.clear();
         self.heard.clear();
         self.overfed.clear();
+        self.heartbeats.reset();
     }
 
     /// A follower answered in this term.

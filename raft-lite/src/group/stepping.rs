@@ -211,7 +211,8 @@ impl Group {
         if self.is_asleep() {
             return Ok(false);
         }
-        let ticked = self.replica.node.tick();
+        let are_marked = self.quiescence.marks_heartbeats();
+        let ticked = self.followers.heartbeats.tick(&mut self.replica, are_marked, now);
         self.after_step();
         self.succeed_itself()?;
         let has_work = self.replica.hard_state() != self.written
