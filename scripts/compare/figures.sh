@@ -2,7 +2,7 @@
 # The measurements behind the table of targets, for scripts/compare.sh, which sources this file. Rates go to
 # $work/rows through `measure`; other figures go to $work/probes, as lines of name, value and errors.
 
-all_figures="unary-put unary-get client nats batches cpu ledger idle-shards failover idle-node"
+all_figures="unary-put unary-get client nats batches cpu ledger idle-shards many-shards failover idle-node"
 
 wanted() { # wanted FIGURE...: whether one of them was asked for
     local figure
@@ -53,13 +53,20 @@ figure_cpu() {
     for ((round = 1; round <= rounds; round++)); do in_turn cpu 100 etcd shards-1 shards-10 shards-1000; done
 }
 
-probe_idle_cpu() { # probe_idle_cpu NAME PID...: percent of one core, once elections and leader transfers are over
-    local before began
+# The nodes' own counters leave out orders, and with them the reports to the controller.
+loopback_bytes() { awk '{ sub(/:/, " ") } $1 == "lo" { print $2 }' /proc/net/dev; }
+
+# Measures once elections and leader transfers are over: NAME is percent of one core, NAME-bytes are bytes a second.
+probe_idle() { # probe_idle NAME PID...
+    local ticks bytes began
     sleep "$idle_seconds"
-    before=$(cpu_ticks "${@:2}") began=$(microseconds)
+    ticks=$(cpu_ticks "${@:2}") bytes=$(loopback_bytes) began=$(microseconds)
     sleep "$idle_seconds"
-    probe "$1" "$(cores $(($(cpu_ticks "${@:2}") - before)) "$began" 100)"
+    probe "$1" "$(cores $(($(cpu_ticks "${@:2}") - ticks)) "$began" 100)"
+    probe "$1-bytes" $((($(loopback_bytes) - bytes) * 1000000 / ($(microseconds) - began)))
 }
+
+seconds_since() { awk -v micros=$(($(microseconds) - $1)) 'BEGIN { print micros / 1e6 }'; } # seconds_since BEGAN
 
 kill_node() { # kill_node PID: as a crash does
     kill -KILL "$1"
@@ -69,9 +76,21 @@ kill_node() { # kill_node PID: as a crash does
 
 figure_idle_shards() {
     start_server probe 1000
-    probe_idle_cpu idle-all-up "${nodes[@]}"
-    kill_node "${nodes[2]}"
-    probe_idle_cpu idle-one-down "${nodes[@]}"
+    probe_idle idle-all-up "${nodes[@]}"
+    if wanted idle-shards; then
+        kill_node "${nodes[2]}"
+        probe_idle idle-one-down "${nodes[@]}"
+    fi
+    stop_probe
+}
+
+figure_many_shards() {
+    local began pid
+    began=$(microseconds)
+    start_server probe 10000
+    probe many-ready "$(seconds_since "$began")"
+    probe_idle many-idle "${nodes[@]}"
+    for pid in "${nodes[@]}"; do probe many-memory "$(awk '/^VmHWM:/ { print $2 / 1024 }' "/proc/$pid/status")"; done
     stop_probe
 }
 
@@ -120,19 +139,21 @@ figure_idle_node() {
             ((tries < 1000)) || quit 3 "a single node does not get ready: $(tail -n 5 "$work/probe-alone.log")"
             sleep 0.01
         done
-        probe ready "$(awk -v micros=$(($(microseconds) - began)) 'BEGIN { print micros / 1e6 }')"
+        probe ready "$(seconds_since "$began")"
         sleep 2
         probe memory "$(awk '/^VmRSS:/ { print $2 / 1024 }' "/proc/${nodes[0]}/status")"
         stop_probe
     done
 }
 
-# The figures that need clusters of their own. The last three have the machine to themselves.
+# The figures that need clusters of their own. The last four have the machine to themselves.
 measure_other_figures() {
     if wanted batches; then figure_batches; fi
     if wanted cpu; then figure_cpu; fi
     stop_nodes
-    if wanted idle-shards; then figure_idle_shards; fi
+    # The traffic of many shards is shown beside that of a thousand.
+    if wanted idle-shards many-shards; then figure_idle_shards; fi
+    if wanted many-shards; then figure_many_shards; fi
     if wanted failover; then figure_failover; fi
     if wanted idle-node; then figure_idle_node; fi
 }

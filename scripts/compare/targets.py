@@ -50,7 +50,7 @@ def probed(name, summary=median):
 
 
 def targets():
-    """Yields figure, description, result, direction, must and aim."""
+    """Yields figure, description, result, direction, must and aim. Without a must it is only reported."""
     for callers, must, aim in (1, 1.5, 1.8), (10, 1.5, 2), (100, 2, 2.5):
         yield "unary-put", f"any node, callers: {callers}, x etcd", ratio(f"put {callers}", "unary", "etcd"), AT_LEAST, must, aim
     yield "unary-get", "any node, callers: 100, x etcd", ratio("get 100", "unary", "etcd"), AT_LEAST, 1.8, 2.3
@@ -67,6 +67,11 @@ def targets():
         yield "ledger", f"{keys}, x PostgreSQL", ratio(f"{keys} 64", "client", "postgres"), AT_LEAST, must, aim
     yield "idle-shards", "all up, % of a core", probed("idle-all-up"), AT_MOST, 3, 2
     yield "idle-shards", "one node down, % of a core", probed("idle-one-down"), AT_MOST, 6, 4
+    yield "many-shards", "ready after, s", probed("many-ready"), AT_MOST, 60, None
+    yield "many-shards", "peak memory of a node, MiB", probed("many-memory", max), AT_MOST, 3072, None
+    yield "many-shards", "idle, % of a core", probed("many-idle"), AT_MOST, 20, None
+    for shards, name in (10_000, "many-idle-bytes"), (1000, "idle-all-up-bytes"):
+        yield "many-shards", f"idle, shards: {shards}, bytes a second", probed(name), AT_MOST, None, None
     yield "failover", "pause, median, s", probed("pause"), AT_MOST, 0.7, 0.5
     yield "failover", "pause, largest, s", probed("pause", max), AT_MOST, 1, 0.8
     yield "idle-node", "memory, MiB", probed("memory"), AT_MOST, 80, None
@@ -79,6 +84,8 @@ def verdict(result, direction, must, aim):
 
     if result.errors:
         return f"NO: {result.errors} errors"
+    if must is None:
+        return ""
     if not reaches(must):
         return "NO"
     return "yes, aim too" if aim is not None and reaches(aim) else "yes"
@@ -93,7 +100,7 @@ def main(rows_file, probes_file, *figures):
     for figure, description, result, direction, must, aim in targets():
         if figure not in figures:
             continue
-        bounds = [f"{direction} {must}", "" if aim is None else f"{direction} {aim}"]
+        bounds = ["" if bound is None else f"{direction} {bound}" for bound in (must, aim)]
         if result is None:
             rows.append([figure, description, "-", *bounds, "not measured", "", ""])
             continue
