@@ -13,7 +13,7 @@ use std::{
 
 use raft_kv_formats::peer::FenceOrder;
 use raft_kv_topology::{
-    Allowance, ShardChange, ShardDescriptor, ShardRecord,
+    Allowance, ShardChange, ShardDescriptor,
     meta::{Begin, Change, MetaState, Origin, RebuildRequest, Request},
     node_number,
 };
@@ -24,6 +24,7 @@ use crate::{
     context::Context,
     error::ControlError,
     exchange::{Exchange, Job, Metric, Reply},
+    observed::ReplicaSeen,
     repair::{Broken, Rebuilds, differed_lately, to_rebuild},
     reports::Seen,
 };
@@ -74,11 +75,11 @@ enum Duty {
 pub(crate) struct Guard(VecDeque<Duty>);
 
 impl Guard {
-    /// Takes up a round of reports, unless it is busy with an earlier one.
+    /// Takes up a round of reports that `cx` has noted, unless it is busy with an earlier one.
     pub(crate) fn check(&mut self, seen: &Seen, cx: &Context, exchange: &mut Exchange) {
         if self.0.is_empty() {
             let copy = &cx.newest.state;
-            self.0.extend(compare_replicas(copy, seen, cx.unix_ms));
+            self.0.extend(compare_replicas(seen, cx));
             self.0.extend(to_rebuild(copy, seen, cx.unix_ms).into_iter().map(Duty::Rebuild));
             self.begin_next(exchange);
         }
@@ -166,19 +167,29 @@ impl Guard {
 }
 
 /// Compares the replicas that reported.
-fn compare_replicas(copy: &MetaState, seen: &Seen, now_ms: u64) -> Vec<Duty> {
-    let mut said: BTreeMap<GroupId, Vec<Said>> = BTreeMap::new();
-    for (node, report) in &seen.nodes {
-        for replica in report.replicas.iter().filter(|replica| replica.halted.is_empty()) {
-            let Ok(record) = ShardRecord::decode(&replica.record) else { continue };
-            let hashes = replica.checkpoints.iter().map(|c| (c.index, c.state_hash)).collect();
-            let one = Said { node: node.clone(), replica: record.local.replica, hashes };
-            said.entry(record.group).or_default().push(one);
+fn compare_replicas(seen: &Seen, cx: &Context) -> Vec<Duty> {
+    let mut working: BTreeMap<GroupId, Vec<(&String, &ReplicaSeen)>> = BTreeMap::new();
+    for node in seen.nodes.keys() {
+        for (group, replica) in cx.observed.replicas_on(node) {
+            if replica.halted.is_empty() {
+                working.entry(*group).or_default().push((node, replica));
+            }
         }
     }
+    let said_by = |&(node, replica): &(&String, &ReplicaSeen)| {
+        let hashes = replica.checkpoints.iter().map(|c| (c.index, c.state_hash)).collect();
+        Said { node: node.clone(), replica: replica.replica, hashes }
+    };
+    let copy = &cx.newest.state;
     let duties = copy.user_shards().filter_map(|shard| {
-        let divergence = compare(said.get(&shard.group)?, shard.membership.voters.len())?;
-        Some(duties_of(copy, shard, divergence, now_ms))
+        let replicas = working.get(&shard.group)?;
+        // The replicas of an idle shard all say the same.
+        if replicas.windows(2).all(|pair| pair[0].1.checkpoints == pair[1].1.checkpoints) {
+            return None;
+        }
+        let said: Vec<Said> = replicas.iter().map(said_by).collect();
+        let divergence = compare(&said, shard.membership.voters.len())?;
+        Some(duties_of(copy, shard, divergence, cx.unix_ms))
     });
     duties.flatten().collect()
 }

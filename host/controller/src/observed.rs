@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_formats::peer::{NodeReport, ReplicaReport};
+use raft_kv_formats::peer::{Checkpoint, NodeReport, ReplicaReport};
 use raft_kv_topology::{ShardDescriptor, ShardRecord, SlotRange, meta::MetaState};
 use raft_lite::{Epoch, GroupId, Index, ReplicaId};
 
@@ -60,6 +60,7 @@ pub(crate) struct ReplicaSeen {
     pub(crate) halted: String,
     /// The index at which its state differed from the majority's, if it was fenced for that.
     pub(crate) differed_at: Option<Index>,
+    pub(crate) checkpoints: Vec<Checkpoint>,
 }
 
 impl Report {
@@ -87,6 +88,7 @@ impl Report {
                 rate,
                 halted: report.halted.clone(),
                 differed_at: report.differed_at.map(Index),
+                checkpoints: report.checkpoints.clone(),
             };
             Some((record.group, seen))
         };
@@ -176,6 +178,12 @@ impl Observed {
     /// What a node that is up said of its replica of a group.
     pub(crate) fn replica(&self, node: &str, group: GroupId, now: Instant) -> Option<&ReplicaSeen> {
         self.report(node, now)?.replicas.get(&group)
+    }
+
+    /// The replicas in a node's last report, however old that is.
+    pub(crate) fn replicas_on(&self, node: &str) -> impl Iterator<Item = (&GroupId, &ReplicaSeen)> {
+        let report = self.nodes.get(node).and_then(|seen| seen.report.as_ref());
+        report.into_iter().flat_map(|report| &report.replicas)
     }
 
     /// What the nodes that are up said of a shard as it is now. What they said before it changed

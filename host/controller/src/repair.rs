@@ -81,6 +81,9 @@ pub(crate) fn differed_lately(copy: &MetaState, shard: &str, now_ms: u64) -> boo
 pub(crate) fn to_rebuild(copy: &MetaState, seen: &Seen, now_ms: u64) -> Vec<Broken> {
     // One whose log contradicts another's may hold the only copy of acknowledged writes.
     let is_halted = |replica: &ReplicaReport| !replica.halted.is_empty() && !replica.disputed;
+    if !seen.nodes.values().flat_map(|report| &report.replicas).any(is_halted) {
+        return Vec::new();
+    }
     let mut broken: BTreeMap<GroupId, Vec<(&str, ReplicaId, &ReplicaReport)>> = BTreeMap::new();
     // How far the leaders have applied their logs.
     let mut led = BTreeMap::new();
