@@ -1,9 +1,9 @@
-//! The nodes' network: one gRPC call from each node to each other one, over which
-//! everything between the two goes.
+//! The nodes' network: one [`link`] from each node to each other one. Orders, snapshots
+//! and the cluster's birth are gRPC calls beside it.
 //!
-//! On its own call a node sends its Raft messages, of all groups in batches, and
-//! the commands it forwards; the answers to those come back on the same call. The
-//! other node's Raft messages come on the call that the other node made.
+//! On its own link a node sends its Raft messages, of all groups in batches, and
+//! the commands it forwards; the answers to those come back on the same link. The
+//! other node's Raft messages come on the link that the other node made.
 //!
 //! - What waits for a node is bounded by its bytes ([`outbox`]). Raft messages
 //!   that find no room, or no connection, are dropped: Raft sends them again.
@@ -22,6 +22,7 @@ mod directory;
 mod fetch;
 mod hello;
 mod inbound;
+mod link;
 mod memory;
 mod moves;
 mod orders;
@@ -67,7 +68,7 @@ use directory::Directory;
 pub use fetch::Chunks;
 use fetch::Pace;
 use hello::RefusalLog;
-pub use inbound::Answers;
+pub use link::{ByteStream, LINK_PREFACE, refuse_link};
 use memory::Memory;
 pub use orders::{MetaCopies, ScannedPages, join_cluster, reply_to};
 use outbox::Outbox;
@@ -369,7 +370,9 @@ impl Network {
 
 impl Transport for Network {
     fn send(&self, to: NodeId, messages: Vec<RaftMessage>) {
-        if let Some(peer) = self.peers.read().get(&to) {
+        // The lock is not held during the write.
+        let peer = self.peers.read().get(&to).cloned();
+        if let Some(peer) = peer {
             peer.outbox.push_messages(messages);
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! The database and the log need file handles too, and a node that can not open a file of its
 //! log has to end. So connections get a share of them. One that says nothing, or stops in the
-//! first bytes from which HTTP/1 and HTTP/2 are told apart, is closed soon. So is one whose client
-//! takes nothing, once others need the room that its answers have.
+//! first bytes from which HTTP/1, HTTP/2 and a node's link are told apart, is closed soon. So is one
+//! whose client takes nothing, once others need the room that its answers have.
 
 use std::{
     sync::Arc,
@@ -29,11 +29,16 @@ use super::{
     Entrance,
     audit::Audited,
     bare_errors::Explained,
+    grpc::node_unavailable,
     limits::{OpenConnection, ServerLimits},
-    places::{Guest, Places},
+    places::{Claim, Guest, Places},
     untaken::Untaken,
 };
-use crate::{bounds::Bound, network::Coalesced, service::Answers};
+use crate::{
+    bounds::Bound,
+    network::{Coalesced, Introduction, LINK_PREFACE, Network, refuse_link},
+    service::Answers,
+};
 
 /// Bytes a client may send ahead on one HTTP/2 stream, and on one connection.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
@@ -75,6 +80,21 @@ pub(super) struct Server {
     limits: ServerLimits,
     /// All that wait to be sent, if there can be large ones.
     answers: Option<Answers>,
+    links: Links,
+}
+
+/// What becomes of other nodes' links.
+pub(super) enum Links {
+    Served(Arc<Network>),
+    /// The node takes no part in a cluster yet, and says why.
+    Refused(Introduction),
+}
+
+/// What a connection begins with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Speech {
+    Http,
+    Link,
 }
 
 /// Takes connections until `stop` resolves. Returns those there are then.
@@ -116,29 +136,32 @@ pub(super) async fn accept(
 }
 
 impl Server {
-    pub(super) fn new(limits: ServerLimits, answers: Option<Answers>) -> Self {
+    pub(super) fn new(limits: ServerLimits, answers: Option<Answers>, links: Links) -> Self {
         let connections = Mutex::new(Some(GracefulShutdown::new()));
-        Server { builder: connection_builder(&limits), connections, limits, answers }
+        Server { builder: connection_builder(&limits), connections, limits, answers, links }
     }
 
     /// Serves one connection until it ends.
     async fn serve(self: Arc<Self>, stream: TcpStream, guest: Guest<Entrance>) {
         let _open = OpenConnection::count();
-        if !has_spoken(&stream).await {
-            return;
+        let Some(speech) = speech_of(&stream).await else { return };
+        let silence = self.limits.silence;
+        prepare(&stream, silence);
+        let watcher = self.connections.lock().as_ref().map(GracefulShutdown::watcher);
+        // A node that stops waits for the connections that hold one.
+        let Some(watcher) = watcher else { return };
+        if speech == Speech::Link {
+            // The guest keeps the connection's place until the link ends.
+            return self.serve_link(stream, guest.claim()).await;
         }
         let Ok(caller) = stream.peer_addr() else { return };
         let guest = Audited::new(guest, caller);
-        let silence = self.limits.silence;
-        prepare(&stream, silence);
         let untaken = Arc::new(Untaken::default());
         let (stream, unanswered) = Explained::new(Coalesced::new(stream), Arc::clone(&untaken));
         let stream = TokioIo::new(stream);
         let counted = Arc::clone(&untaken);
         let service = MapResponse::new(guest, move |answer: Response| counted.count(answer));
         let connection = self.builder.serve_connection(stream, TowerToHyperService::new(service));
-        let watcher = self.connections.lock().as_ref().map(GracefulShutdown::watcher);
-        let Some(watcher) = watcher else { return };
         let room_is_short = || self.answers.as_ref().is_some_and(Answers::are_many);
         tokio::select! {
             ended = watcher.watch(connection) => if let Err(error) = ended {
@@ -151,6 +174,17 @@ impl Server {
             }
         }
     }
+
+    async fn serve_link(&self, stream: TcpStream, claim: Claim) {
+        match &self.links {
+            Links::Served(network) => {
+                Arc::clone(network).accept(stream.into(), move || claim.confirm()).await;
+            }
+            Links::Refused(introduction) => {
+                refuse_link(stream.into(), node_unavailable(introduction.hindrance())).await;
+            }
+        }
+    }
 }
 
 /// How many connections leave enough for the node's own files.
@@ -159,22 +193,25 @@ fn half_of_file_handles() -> usize {
     usize::try_from(handles / SHARE).unwrap_or(usize::MAX)
 }
 
-/// Whether the client says enough, in time, for hyper to know which HTTP it speaks: until then
-/// hyper waits without a limit.
-async fn has_spoken(stream: &TcpStream) -> bool {
+/// What the client speaks, if it says enough in time. Hyper would wait without a limit to know which
+/// HTTP it is.
+async fn speech_of(stream: &TcpStream) -> Option<Speech> {
     let speaking = async {
         let mut first = [0; PREFACE.len()];
         loop {
-            match stream.peek(&mut first).await {
-                Ok(0) | Err(_) => return false,
-                Ok(length) if length < first.len() && PREFACE.starts_with(&first[..length]) => {
-                    sleep(LOOK_EVERY).await;
-                }
-                Ok(_) => return true,
+            let length = stream.peek(&mut first).await.ok().filter(|length| *length > 0)?;
+            let said = &first[..length];
+            if said.starts_with(LINK_PREFACE) {
+                return Some(Speech::Link);
             }
+            let may_be_http2 = length < PREFACE.len() && PREFACE.starts_with(said);
+            if !may_be_http2 && !LINK_PREFACE.starts_with(said) {
+                return Some(Speech::Http);
+            }
+            sleep(LOOK_EVERY).await;
         }
     };
-    timeout(PREFACE_WITHIN, speaking).await.unwrap_or(false)
+    timeout(PREFACE_WITHIN, speaking).await.ok().flatten()
 }
 
 fn prepare(stream: &TcpStream, silence: Duration) {

@@ -48,8 +48,6 @@ const LEAST_PACE: usize = 256 << 10;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Pipelines for each connection that there may be: the client library opens no more.
 const PIPELINES: usize = 2;
-/// The stream that another node keeps open.
-const EXCHANGE: &str = "/raftkv.v1.Raft/Exchange";
 /// Bytes of a node's request that need no room: enough for a hello and an order.
 const FREE_BYTES_OF_NODES: usize = 16 << 10;
 
@@ -130,11 +128,7 @@ where
         };
         // The path decides how a body is read, whatever its content type says.
         let is_own_service = path.starts_with("/raftkv.v1.");
-        let sequel = match path {
-            EXCHANGE => Sequel::Trusted,
-            _ if is_own_service && !is_stream => Sequel::End,
-            _ => Sequel::Watched,
-        };
+        let sequel = if is_own_service && !is_stream { Sequel::End } else { Sequel::Watched };
         let arriving = Arriving {
             paced_since: (request.version() < Version::HTTP_2).then(Instant::now),
             _place: place.clone(),
@@ -171,8 +165,6 @@ fn keeping(body: Body, place: Option<Arc<OwnedSemaphorePermit>>) -> Body {
 enum Sequel {
     /// More messages, under the same bounds.
     Watched,
-    /// A node's messages. They are read only if the hello in the first one was accepted.
-    Trusted,
     /// Nothing.
     End,
 }
@@ -222,9 +214,6 @@ impl Arriving {
     async fn next(&mut self, body: &mut BodyDataStream) -> Option<Result<Bytes, BoxError>> {
         if self.is_at(Sequel::End) {
             return None;
-        }
-        if self.is_at(Sequel::Trusted) {
-            return Some(body.next().await?.map_err(axum::Error::into_inner));
         }
         let piece = self.receive(body).await?;
         if self.is_at(Sequel::End) {
@@ -305,7 +294,6 @@ impl Arriving {
                 }
                 match self.sequel {
                     Sequel::End if self.has_message => self.held,
-                    Sequel::Trusted if self.has_message => 0,
                     _ => messages.held.saturating_sub(self.free_bytes),
                 }
             }

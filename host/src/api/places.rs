@@ -61,6 +61,13 @@ pub(super) struct Guest<S> {
     right: Option<Arc<Right>>,
 }
 
+impl<S> Guest<S> {
+    /// The claim of a connection that is a link, and so has no requests.
+    pub(super) fn claim(&self) -> Claim {
+        Claim(self.right.as_ref().map(Arc::downgrade).unwrap_or_default())
+    }
+}
+
 /// What entitles a connection that has a place kept for nodes to be served.
 #[derive(Debug)]
 struct Right {
@@ -263,7 +270,7 @@ mod tests {
 
     #[test]
     fn nodes_are_known_by_what_they_ask_for() {
-        assert!(is_of_node("/raftkv.v1.Raft/Exchange"));
+        assert!(is_of_node("/raftkv.v1.Raft/Order"));
         for path in ["/raftkv.v1.Kv/Get", "/kv/raftkv.v1.Raft/", "/raftkv.v1.Raft", "/", ""] {
             assert!(!is_of_node(path), "{path}");
         }

@@ -1,4 +1,4 @@
-//! The server: one port, HTTP/1.1 and HTTP/2, gRPC among the latter.
+//! The server: one port, HTTP/1.1 and HTTP/2, gRPC among the latter, and other nodes' links.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use tonic_health::server::HealthReporter;
 
 use super::{
     Doors,
-    connections::{Server, accept},
+    connections::{Links, Server, accept},
     grpc, http,
     intake::Intake,
     limits::ServerLimits,
@@ -48,7 +48,8 @@ pub async fn serve(
     let health_task = tokio::spawn(supervise("health", report));
     let own =
         Own { cluster_id: routing.cluster().0.to_owned(), node_id: routing.node_id().to_owned() };
-    let server = Server::new(limits, Some(admission.answers().clone()));
+    let links = Links::Served(Arc::clone(&doors.network));
+    let server = Server::new(limits, Some(admission.answers().clone()), links);
     let pacer = admission.pacer();
     let hosts = Hosts::new(routing.published_address(), allowed_hosts, is_on_loopback(&listener)?);
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
@@ -87,7 +88,8 @@ pub async fn serve_birth<T>(
     let hosts =
         Hosts::new(&introduction.published_address(), allowed_hosts, is_on_loopback(listener)?);
     let entrance = SameSite::new(entrance, hosts);
-    let serving = accept(Server::new(limits, None), entrance, listener, closing);
+    let server = Server::new(limits, None, Links::Refused(introduction.clone()));
+    let serving = accept(server, entrance, listener, closing);
     let waiting = async {
         let outcome = waiting.await;
         let _ = found.send(());

@@ -3,14 +3,48 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_kv_proto::v1::{Hello, PeerFrame, ScanShardRequest, raft_client::RaftClient};
+use raft_kv_proto::{
+    decode_message, encode_message,
+    v1::{Hello, PeerFrame, ScanShardRequest, raft_client::RaftClient},
+};
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually, http};
 use rand::{Rng, RngCore};
-use tonic::{Code, Status, Streaming};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::timeout,
+};
+use tokio_stream::StreamExt;
+use tonic::{Code, Status};
 
-async fn call(cluster: &Cluster, frames: Vec<PeerFrame>) -> Result<Streaming<PeerFrame>, Status> {
-    let mut raft = RaftClient::new(cluster.node(0).channel().await);
-    Ok(raft.exchange(tokio_stream::iter(frames)).await?.into_inner())
+const LINK_PREFACE: &[u8] = b"\0raftkv link\r\n\r\n";
+
+/// Sends frames on a link to node1. Returns its hello once it has read them all and closed the link.
+async fn call(cluster: &Cluster, frames: Vec<PeerFrame>) -> Result<Hello, Status> {
+    let mut bytes = Vec::new();
+    for frame in frames {
+        let mut encoded = Vec::new();
+        encode_message(&frame, 0, &mut encoded);
+        bytes.extend((encoded.len() as u32).to_be_bytes());
+        bytes.extend(encoded);
+    }
+    call_with_bytes(cluster, &bytes).await
+}
+
+async fn call_with_bytes(cluster: &Cluster, bytes: &[u8]) -> Result<Hello, Status> {
+    let mut link = TcpStream::connect(cluster.node(0).address()).await?;
+    link.write_all(&[LINK_PREFACE, bytes].concat()).await?;
+    link.shutdown().await?;
+    let mut answers = Vec::new();
+    let ended = timeout(Duration::from_secs(60), link.read_to_end(&mut answers)).await;
+    ended.expect("the node closes the link")?;
+    let (length, rest) = answers.split_first_chunk::<4>().expect("the node answers");
+    let first = Bytes::copy_from_slice(&rest[..u32::from_be_bytes(*length) as usize]);
+    let first: PeerFrame = decode_message(first)?;
+    match first.refusal {
+        Some(refusal) => Err(Status::new(Code::from_i32(refusal.code), refusal.message)),
+        None => Ok(first.hello.expect("the first frame holds the hello")),
+    }
 }
 
 fn introduced(hello: Hello) -> PeerFrame {
@@ -51,9 +85,21 @@ async fn who_does_not_belong_is_refused_and_told_why() {
     }
     let status = call(&cluster, vec![PeerFrame::default()]).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
-    let mut answers = call(&cluster, vec![introduced(right)]).await.unwrap();
-    let first = answers.message().await.unwrap().unwrap();
-    assert_eq!(first.hello.unwrap().from, "node1");
+    let status = call_with_bytes(&cluster, &(1u32 << 20).to_be_bytes()).await.unwrap_err();
+    assert_eq!(status.code(), Code::OutOfRange, "{status:?}");
+    assert_eq!(call(&cluster, vec![introduced(right)]).await.unwrap().from, "node1");
+}
+
+#[tokio::test]
+async fn a_node_that_sends_its_messages_over_grpc_is_told_to_run_the_same_version() {
+    let cluster = Cluster::start();
+    let first = introduced(hello(&cluster).await);
+    // Such a node keeps its call open.
+    let frames = tokio_stream::iter([first]).chain(tokio_stream::pending());
+    let mut raft = RaftClient::new(cluster.node(0).channel().await);
+    let status = raft.exchange(frames).await.unwrap_err();
+    assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
+    assert!(status.message().contains("run the same version of RaftKV"), "{status:?}");
 }
 
 #[tokio::test]
@@ -78,8 +124,7 @@ async fn nonsense_from_a_peer_is_dropped_and_the_node_goes_on() {
         let messages = vec![Bytes::from(bytes), Bytes::from(plausible)];
         frames.push(PeerFrame { messages, ..Default::default() });
     }
-    let mut answers = call(&cluster, frames).await.unwrap();
-    while let Ok(Some(_)) = answers.message().await {}
+    call(&cluster, frames).await.unwrap();
     for n in 0..50 {
         client.put(format!("after {n}"), "v").await.unwrap();
     }

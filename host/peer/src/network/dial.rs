@@ -6,34 +6,33 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, stream};
-use http::Uri;
-use hyper_util::rt::TokioIo;
 use raft_kv_proto::{
     Backoff,
     v1::{Hello, PeerFrame, raft_client::RaftClient},
 };
-use tokio::{
-    net::TcpStream,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 use tonic::{
-    Code, Status, Streaming,
+    Code, Status,
     transport::{Channel, Endpoint},
 };
-use tower::service_fn;
 
-use super::{Coalesced, MAX_FRAME_BYTES, Peer, directory::Directory, memory::Memory, wire};
+use super::{
+    MAX_FRAME_BYTES, Peer,
+    directory::Directory,
+    link::{self, ByteStream, Link, Side},
+    memory::Memory,
+    wire,
+};
 
 /// Making a connection takes at most so long.
 pub(super) const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// Pauses between attempts grow from one to the other.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// A node that is gone without a word is found out after these two together.
+/// Over gRPC, a node that is gone without a word is found out after these two together.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1000);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(2000);
-/// Room for large appends before the sender waits for the receiver.
+/// Room for large answers before the sender waits for the receiver.
 const WINDOW_BYTES: u32 = 8 << 20;
 
 /// Connects to a node, again and again, until it is aborted.
@@ -52,11 +51,11 @@ pub(super) async fn keep_connected(
         let hello =
             Hello { log: Some(memory.own()), remembered: Some(memory.of(&node)), ..hello.clone() };
         let failure = match connect(&peer, hello, &memory, &directory).await {
-            Ok(answers) => {
+            Ok(link) => {
                 tracing::info!("connected to node {node} at {}", peer.config.dial);
                 backoff.reset();
                 last_said.clear();
-                read(&peer, answers).await
+                describe(&run(&peer, link, &memory).await)
             }
             Err(status) => {
                 if status.code() == Code::NotFound {
@@ -94,42 +93,21 @@ pub(super) fn client(channel: Channel) -> RaftClient<Channel> {
         .max_encoding_message_size(MAX_FRAME_BYTES)
 }
 
-/// A connection whose small writes go out together.
-async fn open_stream(address: Uri) -> io::Result<TokioIo<Coalesced<TcpStream>>> {
-    let authority = address.authority().map(|authority| authority.to_string());
-    let opened = TcpStream::connect(authority.unwrap_or_default());
-    let stream = timeout(CONNECT_WITHIN, opened).await.map_err(io::Error::from)??;
-    stream.set_nodelay(true)?;
-    Ok(TokioIo::new(Coalesced::new(stream)))
+async fn open_link(address: &str) -> Result<Link, Status> {
+    let opened = timeout(CONNECT_WITHIN, ByteStream::connect(address)).await;
+    let opened = opened.unwrap_or_else(|late| Err(io::Error::from(late)));
+    opened.map(Link::new).map_err(link::broken)
 }
 
-/// Makes the call. It counts as made once the other node has said who it is.
+/// Makes the link. It counts as made once the other node has said who it is.
 async fn connect(
-    peer: &Arc<Peer>,
-    hello: Hello,
-    memory: &Arc<Memory>,
+    peer: &Peer,
+    wanted: Hello,
+    memory: &Memory,
     directory: &Directory,
-) -> Result<Streaming<PeerFrame>, Status> {
-    let unreachable = |error: tonic::transport::Error| Status::from_error(error.into());
-    let endpoint = endpoint(&peer.config.dial).map_err(unreachable)?;
-    let channel = endpoint.connect_with_connector(service_fn(open_stream)).await;
-    let mut client = client(channel.map_err(unreachable)?);
-    let wanted = hello.clone();
-    let first = PeerFrame { hello: Some(hello), ..PeerFrame::default() };
-    let connection = peer.outbox.begin();
-    let sender = (Arc::clone(peer), Arc::clone(memory));
-    let rest = stream::unfold(sender, move |(peer, memory)| async move {
-        let mut frame = peer.outbox.next_frame(connection).await?;
-        // Some may have given up while theirs waited to be sent.
-        frame.requests.retain(|request| peer.is_awaited(request.id));
-        frame.written = memory.own().write;
-        peer.sent.count(&frame);
-        Some((frame, (peer, memory)))
-    });
-    let frames = stream::iter([first]).chain(rest);
-    let mut answers = client.exchange(frames).await?.into_inner();
-    let answer = answers.message().await?.and_then(|frame| frame.hello);
-    let theirs = answer.ok_or_else(|| Status::internal("it did not say who it is"))?;
+) -> Result<Link, Status> {
+    let mut link = open_link(&peer.config.dial).await?;
+    let theirs = link.greet(wanted.clone()).await?;
     if (&theirs.cluster_id, &theirs.from) != (&wanted.cluster_id, &wanted.to) {
         let message = format!("it says it is node {} of {}", theirs.from, theirs.cluster_id);
         return Err(Status::failed_precondition(message));
@@ -139,34 +117,30 @@ async fn connect(
     }
     theirs.others.iter().for_each(|other| directory.hint(&other.node_id, &other.address));
     *peer.advertised.lock() = theirs.address;
-    peer.outbox.open();
-    peer.connected.store(true, Ordering::Relaxed);
-    Ok(answers)
+    Ok(link)
 }
 
-/// Makes a call that carries only the hellos. Returns the other node's, if it accepts the call.
+/// Makes a link that carries only the hellos. Returns the other node's, if it accepts the link.
 pub(super) async fn greet(address: &str, hello: Hello) -> Option<Hello> {
-    let endpoint = endpoint(address).ok()?;
-    let channel = endpoint.connect().await.ok()?;
-    let mut client = client(channel);
-    let first = PeerFrame { hello: Some(hello), ..PeerFrame::default() };
-    let mut answers = client.exchange(stream::iter([first])).await.ok()?.into_inner();
-    answers.message().await.ok()??.hello
+    open_link(address).await.ok()?.greet(hello).await.ok()
 }
 
-/// Reads the answers until the call ends. Returns why it did.
-async fn read(peer: &Peer, mut answers: Streaming<PeerFrame>) -> String {
-    loop {
-        match answers.message().await {
-            Ok(Some(frame)) => {
-                for response in frame.responses {
-                    peer.answer(response.id, wire::result(response));
-                }
-            }
-            Ok(None) => return "it ended the call".to_owned(),
-            Err(status) => return describe(&status),
+/// Sends what the outbox is given and reads the answers, until the link ends. Returns why it did.
+async fn run(peer: &Arc<Peer>, link: Link, memory: &Arc<Memory>) -> Status {
+    let (to, memory) = (Arc::clone(peer), Arc::clone(memory));
+    let outbox = peer.outbox.open(link.writer, move |frame| {
+        // Some may have given up while theirs waited to be sent.
+        frame.requests.retain(|request| to.is_awaited(request.id));
+        frame.written = memory.own().write;
+        to.sent.count(frame);
+    });
+    peer.connected.store(true, Ordering::Relaxed);
+    let receive = |frame: PeerFrame| {
+        for response in frame.responses {
+            peer.answer(response.id, wire::result(response));
         }
-    }
+    };
+    link::run(Side::Caller, link.reader, outbox, receive).await
 }
 
 /// What went wrong, in a few words: the first cause says most.

@@ -1,86 +1,58 @@
-//! What other nodes send: their calls, from the hello to the end.
+//! What other nodes send: their links, from the hello to the end.
 
 use std::{
-    pin::Pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use futures::{FutureExt, Stream, StreamExt, stream};
 use prost::Message;
 use raft_kv_proto::v1::{ForwardRequest, Hello, LogMark, PeerFrame};
 use raft_lite::{GroupId, MultiRaft, NodeId, Proposal, Proposer, RaftMessage, RequestError};
-use tokio::{sync::oneshot, time::timeout};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
-use super::{Forwarded, Network, memory::Memory, outbox::Outbox, wire};
-
-/// Within this a caller has said who it is.
-const HELLO_WITHIN: Duration = Duration::from_secs(5);
-
-/// The answers to another node's call.
-pub type Answers = Pin<Box<dyn Stream<Item = Result<PeerFrame, Status>> + Send>>;
+use super::{
+    Forwarded, Network,
+    link::{self, ByteStream, Link, Side},
+    memory::Memory,
+    outbox::Outbox,
+    wire,
+};
 
 impl Network {
-    /// Takes another node's call, if it may call.
-    pub async fn accept(
-        self: Arc<Self>,
-        mut frames: Streaming<PeerFrame>,
-    ) -> Result<Answers, Status> {
-        let first = timeout(HELLO_WITHIN, frames.message()).await;
-        let first = first.map_err(|_| Status::deadline_exceeded("no hello came"))??;
-        let Some(hello) = first.and_then(|frame| frame.hello) else {
-            return Err(Status::invalid_argument("the first frame has to hold the hello"));
-        };
-        let from = self.check_hello(&hello).map_err(|refused| {
-            self.refusals.log(&refused);
-            Status::from(refused)
-        })?;
-        let Some(raft) = self.raft.get().map(Arc::clone) else {
-            return Err(Status::unavailable("the node is starting"));
-        };
-        self.follow(&hello);
-        let outbox = Arc::new(Outbox::new());
-        let connection = outbox.begin();
-        outbox.open();
-        let (ended, end) = oneshot::channel::<()>();
-        let name = hello.from.clone();
-        let memory = Arc::clone(&self.memory);
-        let told = (hello.from.clone(), hello.log.unwrap_or_default());
-        let reader = Reader { from, raft, outbox: Arc::clone(&outbox), memory, told };
-        tokio::spawn(async move {
-            if let Err(status) = reader.run(frames).await {
-                tracing::debug!("the call of node {name} ended: {status}");
+    /// Serves another node's link until it ends. `accepted` is called once its hello is accepted.
+    pub async fn accept(self: Arc<Self>, stream: ByteStream, accepted: impl FnOnce()) {
+        let mut link = Link::new(stream);
+        let reader = match link.hello().await.and_then(|hello| Reader::admit(&self, hello)) {
+            Ok(reader) => reader,
+            Err(status) => {
+                // The caller may be gone.
+                let _ = link.send_first(Err(&status)).await;
+                return;
             }
-            // The answers may have ended before.
-            let _ = ended.send(());
-        });
+        };
+        accepted();
+        let (from, name) = (reader.from, &reader.told.0);
         // After following: of two nodes that moved and call at once, one is told of the other.
-        let mine =
-            Hello { others: self.directory.members(), ..self.hello_with_address(&hello.from) };
-        let mine = PeerFrame { hello: Some(mine), ..PeerFrame::default() };
-        let first = stream::iter([Ok(mine)]);
-        let rest =
-            stream::unfold((outbox, Arc::clone(&self)), move |(outbox, network)| async move {
-                let frame = outbox.next_frame(connection).await?;
-                if let Some(peer) = network.peers.read().get(&from) {
-                    peer.sent.count(&frame);
-                }
-                Some((Ok(frame), (outbox, network)))
-            });
+        let mine = Hello { others: self.directory.members(), ..self.hello_with_address(name) };
+        if link.send_first(Ok(mine)).await.is_err() {
+            return;
+        }
         let mut hung_up = self.hung_up.subscribe();
-        let over = async move {
-            // Either way the call is over.
-            tokio::select! {
-                _ = end => {}
-                _ = hung_up.wait_for(|hung_up| *hung_up) => {}
+        let outbox = reader.outbox.open(link.writer, move |frame| {
+            if let Some(peer) = self.peers.read().get(&from) {
+                peer.sent.count(frame);
             }
-        };
-        Ok(first.chain(rest.take_until(over.boxed())).boxed())
+        });
+        tokio::select! {
+            status = link::run(Side::Callee, link.reader, outbox, |frame| reader.receive(frame)) => {
+                tracing::debug!("the call of node {name} ended: {}", status.message());
+            }
+            _ = hung_up.wait_for(|hung_up| *hung_up) => {}
+        }
     }
 }
 
-/// Reads one call.
+/// Hands over what one link brings.
 struct Reader {
     from: NodeId,
     raft: Arc<MultiRaft>,
@@ -91,15 +63,26 @@ struct Reader {
 }
 
 impl Reader {
-    async fn run(&self, mut frames: Streaming<PeerFrame>) -> Result<(), Status> {
+    /// Checks a caller's hello, and follows the caller to its address.
+    fn admit(network: &Network, hello: Hello) -> Result<Self, Status> {
+        let from = network.check_hello(&hello).map_err(|refused| {
+            network.refusals.log(&refused);
+            Status::from(refused)
+        })?;
+        let Some(raft) = network.raft.get().map(Arc::clone) else {
+            return Err(Status::unavailable("the node is starting"));
+        };
+        network.follow(&hello);
+        let (outbox, memory) = (Arc::new(Outbox::new()), Arc::clone(&network.memory));
+        Ok(Reader { from, raft, outbox, memory, told: (hello.from, hello.log.unwrap_or_default()) })
+    }
+
+    fn receive(&self, frame: PeerFrame) {
         let (node, log) = &self.told;
-        while let Some(frame) = frames.message().await? {
-            self.memory.note(node, LogMark { write: frame.written, ..*log });
-            self.deliver(frame.messages);
-            let proposals = frame.requests.into_iter().filter_map(|request| self.proposal(request));
-            self.raft.propose_all(proposals.collect());
-        }
-        Ok(())
+        self.memory.note(node, LogMark { write: frame.written, ..*log });
+        self.deliver(frame.messages);
+        let proposals = frame.requests.into_iter().filter_map(|request| self.proposal(request));
+        self.raft.propose_all(proposals.collect());
     }
 
     /// Hands Raft messages over; one that can not be read is as good as lost.

@@ -4,28 +4,36 @@
 //! - appends of a group keep their order; everything else may overtake them, and
 //!   leaves first;
 //! - a request leaves with the time that its caller has left, or not at all;
-//! - nothing is kept while there is no connection.
+//! - nothing is kept while there is no connection;
+//! - one thread at a time writes. It takes the [`Sender`] out of the state, so no lock is held during a write,
+//!   and it wakes the link's task if anything is left when it puts the sender back.
+//!
+//! A Raft thread writes its messages itself if the link is idle and they are small, and never waits for the
+//! socket. Requests and responses wake the task, which gathers those that come at about the same time.
 
 use std::{
     collections::VecDeque,
+    io,
     sync::atomic::{AtomicU64, Ordering},
     time::Instant,
 };
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use raft_kv_proto::v1::{ForwardRequest, ForwardResponse, PeerFrame};
 use raft_lite::{RaftMessage, RequestError};
 use tokio::sync::Notify;
 
-use super::wire;
+use super::{link::FrameWriter, wire};
 
 /// Bytes of each kind that may wait.
 const WAITING_BYTES: usize = 64 << 20;
 /// Bytes after which a frame is closed: what comes next waits for as long as it
 /// takes to send one.
 const FRAME_BYTES: usize = 512 << 10;
+/// Bytes that a Raft thread encodes and writes itself, at most: more would delay its groups.
+const DIRECT_BYTES: usize = 64 << 10;
 /// The most items of a kind that room is made for before a frame is filled.
 const RESERVED_ITEMS: usize = 1024;
 
@@ -38,14 +46,84 @@ pub(super) struct Outbox {
 #[derive(Default)]
 struct State {
     open: bool,
-    /// Number of the connection that may take frames.
+    /// Counts the connections that have ended.
     connection: u64,
+    /// None without a connection, and while a thread writes.
+    sender: Option<Sender>,
     /// All messages but appends.
     messages: Queue<RaftMessage>,
     appends: Queue<RaftMessage>,
     /// Each with its caller's deadline.
     requests: Queue<(ForwardRequest, Instant)>,
     responses: Queue<ForwardResponse>,
+}
+
+impl State {
+    fn waiting_bytes(&self) -> usize {
+        self.messages.bytes + self.appends.bytes + self.requests.bytes + self.responses.bytes
+    }
+
+    fn is_empty(&self) -> bool {
+        self.messages.waiting.is_empty()
+            && self.appends.waiting.is_empty()
+            && self.requests.waiting.is_empty()
+            && self.responses.waiting.is_empty()
+    }
+
+    /// The sender, unless it is in use or has unsent bytes.
+    fn take_idle_sender(&mut self) -> Option<Sender> {
+        self.sender.take_if(|sender| sender.writer.is_idle())
+    }
+
+    fn take_batch(&mut self) -> Batch {
+        let mut taken = 0;
+        let messages = self.messages.take(&mut taken);
+        let responses = self.responses.take(&mut taken);
+        let mut now = None;
+        // The caller of an expired request needs no answer: it has timed out.
+        let requests = self.requests.take_if(&mut taken, |(request, until)| {
+            let left = until.checked_duration_since(*now.get_or_insert_with(Instant::now))?;
+            let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
+            Some(ForwardRequest { timeout_ms, ..request })
+        });
+        Batch { messages, responses, requests, appends: self.appends.take(&mut taken) }
+    }
+}
+
+/// The items of one frame. They are encoded outside the lock.
+#[derive(Default)]
+struct Batch {
+    messages: Vec<RaftMessage>,
+    responses: Vec<ForwardResponse>,
+    requests: Vec<ForwardRequest>,
+    appends: Vec<RaftMessage>,
+}
+
+impl Batch {
+    fn into_frame(self) -> Option<PeerFrame> {
+        let Batch { messages, responses, requests, appends } = self;
+        let messages = encode_all(messages.iter().chain(&appends));
+        if messages.is_empty() && responses.is_empty() && requests.is_empty() {
+            return None;
+        }
+        Some(PeerFrame { messages, requests, responses, ..PeerFrame::default() })
+    }
+}
+
+/// The writing end of one connection.
+struct Sender {
+    connection: u64,
+    writer: FrameWriter,
+    prepare: Box<dyn Fn(&mut PeerFrame) + Send>,
+}
+
+impl Sender {
+    fn add(&mut self, batch: Batch) {
+        if let Some(mut frame) = batch.into_frame() {
+            (self.prepare)(&mut frame);
+            self.writer.add(&frame);
+        }
+    }
 }
 
 struct Queue<T> {
@@ -116,17 +194,18 @@ impl Outbox {
         Outbox { state: Mutex::default(), filled: Notify::new(), dropped: AtomicU64::new(0) }
     }
 
-    /// A connection is being made: frames are for it alone from now on. Returns its
-    /// number.
-    pub(super) fn begin(&self) -> u64 {
+    /// A connection is there: what is given from now on is kept for it. `prepare` sees each frame just
+    /// before it is encoded, on the thread that writes it.
+    pub(super) fn open(
+        &self,
+        writer: FrameWriter,
+        prepare: impl Fn(&mut PeerFrame) + Send + 'static,
+    ) -> Opened<'_> {
         let mut state = self.state.lock();
-        state.connection += 1;
-        state.connection
-    }
-
-    /// The connection is there: what is given from now on is kept for it.
-    pub(super) fn open(&self) {
-        self.state.lock().open = true;
+        let connection = state.connection;
+        state.open = true;
+        state.sender = Some(Sender { connection, writer, prepare: Box::new(prepare) });
+        Opened { outbox: self }
     }
 
     /// There is none any more. Returns the requests that never left.
@@ -135,7 +214,6 @@ impl Outbox {
         let connection = state.connection + 1;
         let left = std::mem::replace(&mut *state, State { connection, ..State::default() });
         drop(state);
-        self.filled.notify_one();
         left.requests.waiting.into_iter().map(|(_, (request, _))| request).collect()
     }
 
@@ -144,6 +222,7 @@ impl Outbox {
         self.dropped.load(Ordering::Relaxed)
     }
 
+    /// Queues messages, and writes them at once if they are small and the link is idle.
     pub(super) fn push_messages(&self, messages: Vec<RaftMessage>) {
         let mut dropped = 0;
         let mut state = self.state.lock();
@@ -156,11 +235,18 @@ impl Outbox {
         } else {
             dropped = messages.len() as u64;
         }
-        drop(state);
+        let is_small = state.waiting_bytes() <= DIRECT_BYTES;
+        if is_small && let Some(mut sender) = state.take_idle_sender() {
+            let batch = state.take_batch();
+            drop(state);
+            sender.add(batch);
+            self.write_now(sender);
+        } else {
+            self.wake_task(state);
+        }
         if dropped > 0 {
             self.dropped.fetch_add(dropped, Ordering::Relaxed);
         }
-        self.filled.notify_one();
     }
 
     pub(super) fn push_request(
@@ -193,48 +279,87 @@ impl Outbox {
             return Err(NotTaken::Disconnected);
         }
         let taken = push(&mut state);
-        drop(state);
-        self.filled.notify_one();
+        self.wake_task(state);
         if taken { Ok(()) } else { Err(NotTaken::Full) }
     }
 
-    /// The next frame for a connection, as soon as there is something to send;
-    /// none once the connection is over.
-    pub(super) async fn next_frame(&self, connection: u64) -> Option<PeerFrame> {
-        loop {
-            if self.state.lock().connection != connection {
-                // The call may have been for the connection after this one.
-                self.filled.notify_one();
-                return None;
-            }
-            if let Some(frame) = self.take_frame() {
-                return Some(frame);
-            }
-            self.filled.notified().await;
-            // Whoever is ready adds to the same frame.
-            tokio::task::yield_now().await;
+    /// Wakes the link's task, unless a thread is writing: that one looks at the queues afterwards.
+    fn wake_task(&self, state: MutexGuard<'_, State>) {
+        let is_needed = state.sender.is_some();
+        drop(state);
+        if is_needed {
+            self.filled.notify_one();
         }
     }
 
-    fn take_frame(&self) -> Option<PeerFrame> {
+    /// Makes one write, and leaves the rest to the link's task.
+    fn write_now(&self, mut sender: Sender) {
+        // After an error the bytes stay unsent, so the task meets the error too.
+        let _ = sender.writer.write_now();
+        self.put_back(sender);
+    }
+
+    fn put_back(&self, sender: Sender) {
         let mut state = self.state.lock();
-        let mut taken = 0;
-        let messages = state.messages.take(&mut taken);
-        let responses = state.responses.take(&mut taken);
-        let mut now = None;
-        // The caller of an expired request needs no answer: it has timed out.
-        let requests = state.requests.take_if(&mut taken, |(request, until)| {
-            let left = until.checked_duration_since(*now.get_or_insert_with(Instant::now))?;
-            let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-            Some(ForwardRequest { timeout_ms, ..request })
-        });
-        let appends = state.appends.take(&mut taken);
-        drop(state);
-        let messages = encode_all(messages.iter().chain(&appends));
-        if messages.is_empty() && responses.is_empty() && requests.is_empty() {
-            return None;
+        if state.connection != sender.connection {
+            return;
         }
-        Some(PeerFrame { messages, requests, responses, ..PeerFrame::default() })
+        let is_done = sender.writer.is_idle() && state.is_empty();
+        state.sender = Some(sender);
+        if !is_done {
+            self.wake_task(state);
+        }
+    }
+
+    /// The sender if it is not in use, with the next frame's items if it has sent the last frame.
+    fn take_work(&self) -> Option<(Sender, Batch)> {
+        let mut state = self.state.lock();
+        let sender = state.sender.take()?;
+        let batch = if sender.writer.is_idle() { state.take_batch() } else { Batch::default() };
+        Some((sender, batch))
+    }
+}
+
+/// An outbox with a connection, for the link's task. Dropping it closes the connection's writing end;
+/// the requests that never left stay for [`Outbox::close`].
+pub(super) struct Opened<'a> {
+    outbox: &'a Outbox,
+}
+
+impl Opened<'_> {
+    /// Writes all that other threads leave, until the connection fails.
+    pub(super) async fn write(&self) -> io::Error {
+        loop {
+            self.outbox.filled.notified().await;
+            // Whoever is ready adds to the same frame.
+            tokio::task::yield_now().await;
+            let Some((mut sender, batch)) = self.outbox.take_work() else { continue };
+            sender.add(batch);
+            if let Err(error) = sender.writer.flush().await {
+                return error;
+            }
+            self.outbox.put_back(sender);
+        }
+    }
+
+    /// Sends an empty frame, unless other bytes are on their way.
+    pub(super) fn send_keep_alive(&self) {
+        let sender = self.outbox.state.lock().take_idle_sender();
+        if let Some(mut sender) = sender {
+            sender.writer.add(&PeerFrame::default());
+            self.outbox.write_now(sender);
+        }
+    }
+}
+
+impl Drop for Opened<'_> {
+    fn drop(&mut self) {
+        let mut state = self.outbox.state.lock();
+        state.open = false;
+        state.connection += 1;
+        let sender = state.sender.take();
+        drop(state);
+        drop(sender);
     }
 }
 
@@ -248,98 +373,4 @@ fn encode_all<'a>(messages: impl Iterator<Item = &'a RaftMessage> + Clone) -> Ve
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    fn in_an_hour() -> Instant {
-        Instant::now() + Duration::from_secs(3600)
-    }
-
-    fn request(id: u64, bytes: usize) -> ForwardRequest {
-        let commands = vec![vec![0; bytes].into()];
-        ForwardRequest { id, group: 1, commands, ..ForwardRequest::default() }
-    }
-
-    fn message(kind: i32, context: usize) -> RaftMessage {
-        // A message as it comes from the wire: kind (2), context (13).
-        let mut bytes = vec![0x10, kind as u8];
-        prost::encoding::bytes::encode(13, &vec![0u8; context], &mut bytes);
-        RaftMessage::decode(bytes.as_slice()).unwrap()
-    }
-
-    const APPEND: i32 = 3;
-    const HEARTBEAT: i32 = 8;
-
-    #[test]
-    fn nothing_is_kept_without_a_connection() {
-        let outbox = Outbox::new();
-        outbox.push_messages(vec![message(HEARTBEAT, 0)]);
-        assert_eq!(outbox.push_request(request(1, 10), in_an_hour()), Err(NotTaken::Disconnected));
-        assert_eq!(outbox.dropped(), 1);
-        assert!(outbox.take_frame().is_none());
-        outbox.open();
-        assert_eq!(outbox.push_request(request(2, 10), in_an_hour()), Ok(()));
-        let left: Vec<u64> = outbox.close().into_iter().map(|request| request.id).collect();
-        assert_eq!(left, [2]);
-        assert_eq!(outbox.push_request(request(3, 10), in_an_hour()), Err(NotTaken::Disconnected));
-    }
-
-    #[test]
-    fn heartbeats_leave_before_large_appends() {
-        let outbox = Outbox::new();
-        outbox.open();
-        let appends = (0..4).map(|_| message(APPEND, FRAME_BYTES)).collect();
-        outbox.push_messages(appends);
-        outbox.push_messages(vec![message(HEARTBEAT, 3)]);
-        let first = outbox.take_frame().unwrap();
-        let kinds: Vec<RaftMessage> =
-            first.messages.into_iter().map(|m| RaftMessage::decode(m).unwrap()).collect();
-        assert_eq!(kinds.len(), 2, "a frame is closed when it is large enough");
-        assert!(!kinds[0].is_append() && kinds[1].is_append());
-    }
-
-    #[test]
-    fn messages_that_share_a_buffer_are_encoded_as_they_would_be_alone() {
-        let messages = [message(HEARTBEAT, 3), RaftMessage::default(), message(APPEND, 300)];
-        let alone: Vec<Vec<u8>> = messages.iter().map(Message::encode_to_vec).collect();
-        assert_eq!(encode_all(messages.iter()), alone);
-    }
-
-    #[test]
-    fn what_waits_is_bounded_by_bytes() {
-        let outbox = Outbox::new();
-        outbox.open();
-        let mut taken = 0;
-        while outbox.push_request(request(taken, 1 << 20), in_an_hour()).is_ok() {
-            taken += 1;
-            assert!(taken < 1000, "there is no bound");
-        }
-        assert_eq!(outbox.push_request(request(taken, 1 << 20), in_an_hour()), Err(NotTaken::Full));
-        // Kinds do not take each other's room.
-        outbox.push_messages(vec![message(HEARTBEAT, 3)]);
-        assert_eq!(outbox.dropped(), 0);
-        let frame = outbox.take_frame().unwrap();
-        assert_eq!((frame.messages.len(), frame.requests.len()), (1, 1));
-        assert_eq!(outbox.push_request(request(taken, 1 << 20), in_an_hour()), Ok(()));
-    }
-
-    #[test]
-    fn time_in_the_queue_counts_against_the_deadline_of_a_request() {
-        let outbox = Outbox::new();
-        outbox.open();
-        let (soon, later) = (Instant::now() + Duration::from_millis(5), in_an_hour());
-        outbox.push_request(request(1, FRAME_BYTES), soon).unwrap();
-        outbox.push_request(request(2, 10), later).unwrap();
-        while Instant::now() <= soon {
-            std::thread::yield_now();
-        }
-        let most_ms = (later - Instant::now()).as_millis();
-        let requests = outbox.take_frame().unwrap().requests;
-        assert_eq!(requests.iter().map(|request| request.id).collect::<Vec<_>>(), [2]);
-        let timeout_ms = u128::from(requests[0].timeout_ms);
-        assert!((3_000_000..=most_ms).contains(&timeout_ms), "{timeout_ms}");
-        assert!(outbox.take_frame().is_none());
-    }
-}
+mod tests;

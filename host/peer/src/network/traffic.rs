@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use prost::Message;
 use raft_kv_proto::v1::PeerFrame;
 
-/// The frames sent to a node, on this node's call and on that node's. Hellos are not counted.
+/// The frames sent to a node, on this node's link and on that node's. Hellos and keep-alives are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Their number.
     pub frames: u64,
-    /// Their encoded length, without the framing of gRPC and HTTP/2.
+    /// Their encoded length, without the four bytes that precede each.
     pub bytes: u64,
     /// The Raft messages, forwarded proposals and answers in them.
     pub items: u64,

@@ -11,7 +11,7 @@ use super::status::{node_unavailable, status_of};
 use crate::{
     api::{Parts, places::Claim},
     meta::Watcher,
-    network::{Answers, Chunks, Introduction, MetaCopies, Network, ScannedPages, error_to_wire},
+    network::{Chunks, Introduction, MetaCopies, Network, PROTOCOL, ScannedPages, error_to_wire},
     service::{KvFront, Pair, Scanner},
 };
 
@@ -50,16 +50,14 @@ impl Raft for RaftApi {
         Ok(Response::new(self.introduction.meet(request.get_ref())?))
     }
 
-    type ExchangeStream = Answers;
-
     async fn exchange(
         &self,
-        request: Request<Streaming<v1::PeerFrame>>,
-    ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let claim = Claim::of(request.extensions());
-        let answers = self.network()?.accept(request.into_inner()).await?;
-        claim.confirm();
-        Ok(Response::new(answers))
+        _request: Request<Streaming<v1::PeerFrame>>,
+    ) -> Result<Response<v1::PeerFrame>, Status> {
+        Err(Status::failed_precondition(format!(
+            "the caller speaks an older version of the protocol between nodes, this node version \
+             {PROTOCOL}: run the same version of RaftKV on both"
+        )))
     }
 
     type FetchSnapshotStream = Chunks;

@@ -1,0 +1,168 @@
+//! A link: the connection on which one node sends its Raft messages and forwarded commands to another.
+//!
+//! The caller sends [`LINK_PREFACE`] to the other node's only port. Then both send [`frames`]. The first
+//! of each side holds its hello, or the reason why the caller is refused. One task a side does the rest:
+//! it reads, writes what the [`Outbox`](super::outbox::Outbox) leaves to it, and watches for silence.
+//!
+//! An empty frame is a keep-alive. The caller sends one at each tick, and the callee only if bytes
+//! have arrived since its last tick. So the caller notices a loss in either direction.
+
+mod frames;
+mod stream;
+
+use std::{
+    io,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
+
+use raft_kv_proto::v1::{Hello, LinkRefusal, PeerFrame};
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+use super::{MAX_FRAME_BYTES, outbox::Opened};
+pub(super) use frames::{FrameReader, FrameWriter};
+pub use stream::ByteStream;
+
+/// How a link begins. No HTTP request begins like it, and an HTTP server refuses it at once.
+pub const LINK_PREFACE: &[u8; 16] = b"\0raftkv link\r\n\r\n";
+/// Time that a caller has for its preface and hello.
+const HELLO_WITHIN: Duration = Duration::from_secs(5);
+/// The largest first frame of a caller, which may be anybody.
+const MAX_HELLO_BYTES: usize = 16 << 10;
+/// Time that the callee has to answer a hello.
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// Between two keep-alives.
+const TICK: Duration = Duration::from_millis(500);
+
+/// One end of a link.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Side {
+    Caller,
+    Callee,
+}
+
+impl Side {
+    /// Ticks without a byte after which the link is given up. Ticks are counted instead of time, so that
+    /// a node which stood still does not blame the other.
+    fn patience_ticks(self) -> u32 {
+        match self {
+            // A node that is gone without a word is found out within three seconds.
+            Side::Caller => 5,
+            // Nothing waits for the callee: it only frees the connection's place.
+            Side::Callee => 60,
+        }
+    }
+}
+
+/// A link before and during the hellos.
+pub(super) struct Link {
+    pub(super) reader: FrameReader,
+    pub(super) writer: FrameWriter,
+}
+
+impl Link {
+    pub(super) fn new(stream: ByteStream) -> Self {
+        let (incoming, outgoing) = stream.split();
+        Link { reader: FrameReader::new(incoming), writer: FrameWriter::new(outgoing) }
+    }
+
+    /// Begins as the caller. Returns the callee's hello, or its refusal.
+    pub(super) async fn greet(&mut self, hello: Hello) -> Result<Hello, Status> {
+        self.writer.add_preface();
+        let greeting = async {
+            self.send_first(Ok(hello)).await?;
+            self.reader.first(MAX_FRAME_BYTES).await
+        };
+        let answer = timeout(ANSWER_WITHIN, greeting).await;
+        let answer = answer.map_err(|_| Status::unavailable("it does not answer the hello"))??;
+        if let Some(LinkRefusal { code, message }) = answer.refusal {
+            return Err(Status::new(Code::from_i32(code), message));
+        }
+        answer.hello.ok_or_else(|| Status::internal("it did not say who it is"))
+    }
+
+    /// Begins as the callee. Returns the caller's hello.
+    pub(super) async fn hello(&mut self) -> Result<Hello, Status> {
+        let reading = async {
+            self.reader.preface().await?;
+            self.reader.first(MAX_HELLO_BYTES).await
+        };
+        let first = timeout(HELLO_WITHIN, reading).await;
+        let first = first.map_err(|_| Status::deadline_exceeded("no hello came"))??;
+        first.hello.ok_or_else(|| Status::invalid_argument("the first frame has to hold the hello"))
+    }
+
+    /// Sends this side's first frame.
+    pub(super) async fn send_first(&mut self, hello: Result<Hello, &Status>) -> Result<(), Status> {
+        let mut frame = PeerFrame::default();
+        match hello {
+            Ok(hello) => frame.hello = Some(hello),
+            Err(status) => {
+                let (code, message) = (status.code().into(), status.message().to_owned());
+                frame.refusal = Some(LinkRefusal { code, message });
+            }
+        }
+        self.writer.add(&frame);
+        self.writer.flush().await.map_err(broken)
+    }
+}
+
+/// Refuses a link, whoever calls: for a node that takes no part in a cluster yet.
+pub async fn refuse_link(stream: ByteStream, reason: Status) {
+    let mut link = Link::new(stream);
+    // Closing with the hello unread would reset the connection, and might lose the reason.
+    let status = link.hello().await.err().unwrap_or(reason);
+    // The caller may be gone.
+    let _ = link.send_first(Err(&status)).await;
+}
+
+/// Runs a link after the hellos, and returns why it ended. Frames that arrive together are received as one.
+pub(super) async fn run(
+    side: Side,
+    mut reader: FrameReader,
+    outbox: Opened<'_>,
+    mut receive: impl FnMut(PeerFrame),
+) -> Status {
+    let heard = AtomicBool::new(true);
+    let reading = async {
+        loop {
+            match reader.take_all() {
+                Ok(Some(frame)) => receive(frame),
+                Ok(None) => {}
+                Err(status) => return status,
+            }
+            if let Err(status) = reader.fill().await {
+                return status;
+            }
+            heard.store(true, Relaxed);
+        }
+    };
+    // The reader comes last: it alone can use up the task's turn.
+    tokio::select! {
+        biased;
+        () = keep_alive(side, &heard, &outbox) => Status::unavailable("keep-alive timed out"),
+        error = outbox.write() => broken(error),
+        status = reading => status,
+    }
+}
+
+/// Sends keep-alives. Resolves when the other side has been silent for too long.
+async fn keep_alive(side: Side, heard: &AtomicBool, outbox: &Opened<'_>) {
+    let mut silent_ticks = 0;
+    while silent_ticks < side.patience_ticks() {
+        sleep(TICK).await;
+        silent_ticks = if heard.swap(false, Relaxed) { 0 } else { silent_ticks + 1 };
+        if side == Side::Caller || silent_ticks == 0 {
+            outbox.send_keep_alive();
+        }
+    }
+}
+
+/// Not tonic's conversion: that can give `NotFound`, which tells a node that it was removed.
+pub(super) fn broken(error: io::Error) -> Status {
+    Status::unavailable(error.to_string())
+}
+
+#[cfg(test)]
+mod tests;

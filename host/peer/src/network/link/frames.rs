@@ -1,0 +1,197 @@
+//! Frames on a stream of bytes: a length of four bytes, big-endian, and a `PeerFrame` of that length.
+//!
+//! Invariants:
+//! - a length is checked before memory is allocated for it;
+//! - the payloads of a frame share the memory of that frame and of no other. Log entries are kept for
+//!   long, and a short one must not pin a read buffer. So a short frame is copied out of the buffer, which
+//!   is used again, and a long one is read into memory of its own.
+
+use std::{io, mem};
+
+use bytes::Bytes;
+use prost::Message;
+use raft_kv_proto::{decode_message, encode_message, v1::PeerFrame};
+use tokio::task::yield_now;
+use tonic::Status;
+
+use super::{
+    LINK_PREFACE, broken,
+    stream::{Incoming, Outgoing},
+};
+use crate::network::{MAX_FRAME_BYTES, PROTOCOL};
+
+const LENGTH_BYTES: usize = 4;
+/// The size of the read buffer.
+pub(super) const BUFFER_BYTES: usize = 64 << 10;
+/// Bytes of one write. The task yields between two.
+const WRITE_BYTES: usize = 256 << 10;
+/// A larger write buffer is freed once it is sent.
+const KEPT_BYTES: usize = 1 << 20;
+
+/// Reads frames.
+pub(in crate::network) struct FrameReader {
+    incoming: Incoming,
+    buffer: Vec<u8>,
+    /// Bytes at the start of the buffer that are parsed.
+    parsed: usize,
+}
+
+impl FrameReader {
+    pub(super) fn new(incoming: Incoming) -> Self {
+        FrameReader { incoming, buffer: Vec::with_capacity(BUFFER_BYTES), parsed: 0 }
+    }
+
+    /// Waits for more bytes. All whole frames must have been taken.
+    pub(super) async fn fill(&mut self) -> Result<(), Status> {
+        self.drop_parsed();
+        match self.incoming.read(&mut self.buffer).await.map_err(broken)? {
+            0 => Err(Status::unavailable("it ended the call")),
+            _ => Ok(()),
+        }
+    }
+
+    fn drop_parsed(&mut self) {
+        self.buffer.drain(..mem::take(&mut self.parsed));
+    }
+
+    /// Reads what precedes a caller's frames.
+    pub(super) async fn preface(&mut self) -> Result<(), Status> {
+        while self.buffer.len() < LINK_PREFACE.len() {
+            self.fill().await?;
+        }
+        if !self.buffer.starts_with(LINK_PREFACE) {
+            return Err(Status::invalid_argument("a link has to begin with its preface"));
+        }
+        self.parsed = LINK_PREFACE.len();
+        Ok(())
+    }
+
+    /// Waits for one frame, which may have `most_bytes`.
+    pub(super) async fn first(&mut self, most_bytes: usize) -> Result<PeerFrame, Status> {
+        loop {
+            if let Some(encoded) = self.take(most_bytes)? {
+                return decode_message(encoded);
+            }
+            self.fill().await?;
+        }
+    }
+
+    /// All frames that have arrived whole, as one. Keep-alives are left out.
+    pub(super) fn take_all(&mut self) -> Result<Option<PeerFrame>, Status> {
+        let mut all: Option<PeerFrame> = None;
+        while let Some(encoded) = self.take(MAX_FRAME_BYTES)? {
+            if encoded.is_empty() {
+                continue;
+            }
+            let frame: PeerFrame = decode_message(encoded)?;
+            match &mut all {
+                None => all = Some(frame),
+                Some(all) => {
+                    all.written = frame.written;
+                    all.messages.extend(frame.messages);
+                    all.requests.extend(frame.requests);
+                    all.responses.extend(frame.responses);
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// The next frame if it is whole. Otherwise the buffer gets room for it.
+    fn take(&mut self, most_bytes: usize) -> Result<Option<Bytes>, Status> {
+        let Some((prefix, rest)) = self.buffer[self.parsed..].split_first_chunk::<LENGTH_BYTES>()
+        else {
+            return Ok(None);
+        };
+        let length = u32::from_be_bytes(*prefix) as usize;
+        if length > most_bytes {
+            return Err(oversized(*prefix, most_bytes));
+        }
+        let Some((frame, rest)) = rest.split_at_checked(length) else {
+            self.drop_parsed();
+            self.buffer.reserve_exact(LENGTH_BYTES + length - self.buffer.len());
+            return Ok(None);
+        };
+        if LENGTH_BYTES + length <= BUFFER_BYTES {
+            let frame = Bytes::copy_from_slice(frame);
+            self.parsed += LENGTH_BYTES + length;
+            return Ok(Some(frame));
+        }
+        let mut next = Vec::with_capacity(BUFFER_BYTES);
+        next.extend_from_slice(rest);
+        let start = mem::take(&mut self.parsed) + LENGTH_BYTES;
+        Ok(Some(Bytes::from(mem::replace(&mut self.buffer, next)).slice(start..start + length)))
+    }
+}
+
+fn oversized(prefix: [u8; LENGTH_BYTES], most_bytes: usize) -> Status {
+    // A node from before there were links answers the preface as a bad request.
+    if &prefix == b"HTTP" {
+        return Status::unavailable(format!(
+            "it answers with HTTP instead of version {PROTOCOL} of the protocol between nodes: \
+             check the address, and run the same version of RaftKV on both"
+        ));
+    }
+    let length = u32::from_be_bytes(prefix);
+    Status::out_of_range(format!("a frame has {length} bytes, the limit is {most_bytes}"))
+}
+
+/// Writes frames, and keeps the bytes that the connection has not taken yet.
+pub(in crate::network) struct FrameWriter {
+    outgoing: Outgoing,
+    buffer: Vec<u8>,
+    /// Bytes at the start of the buffer that are sent.
+    sent: usize,
+}
+
+impl FrameWriter {
+    pub(super) fn new(outgoing: Outgoing) -> Self {
+        FrameWriter { outgoing, buffer: Vec::new(), sent: 0 }
+    }
+
+    pub(super) fn add_preface(&mut self) {
+        self.buffer.extend_from_slice(LINK_PREFACE);
+    }
+
+    /// Encodes a frame behind the unsent bytes.
+    pub(in crate::network) fn add(&mut self, frame: &PeerFrame) {
+        let length = frame.encoded_len();
+        self.buffer.reserve(LENGTH_BYTES + length);
+        // The receiver refuses any length that is too large.
+        self.buffer.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
+        encode_message(frame, length, &mut self.buffer);
+    }
+
+    /// Whether all bytes are sent.
+    pub(in crate::network) fn is_idle(&self) -> bool {
+        self.buffer.is_empty()
+    }
+
+    /// Makes one write, which never waits.
+    pub(in crate::network) fn write_now(&mut self) -> io::Result<()> {
+        let unsent = &self.buffer[self.sent..];
+        if unsent.is_empty() {
+            return Ok(());
+        }
+        self.sent += self.outgoing.write_now(&unsent[..unsent.len().min(WRITE_BYTES)])?;
+        if self.sent == self.buffer.len() {
+            self.sent = 0;
+            self.buffer.clear();
+            if self.buffer.capacity() > KEPT_BYTES {
+                self.buffer = Vec::new();
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends all unsent bytes.
+    pub(in crate::network) async fn flush(&mut self) -> io::Result<()> {
+        self.write_now()?;
+        while !self.is_idle() {
+            yield_now().await;
+            self.outgoing.writable().await?;
+            self.write_now()?;
+        }
+        Ok(())
+    }
+}
