@@ -16,7 +16,7 @@ mod slots;
 pub const STORED_FORMAT: u32 = 9;
 
 /// Version of what nodes say to each other; only equals talk.
-pub const PROTOCOL: u32 = 11;
+pub const PROTOCOL: u32 = 12;
 
 /// What nodes tell each other. Generated from `proto/raftkv/peer.proto`; see there.
 #[allow(unused_qualifications, clippy::all, clippy::pedantic)]

@@ -54,7 +54,7 @@ fn introduced(hello: Hello) -> PeerFrame {
 /// What node2 says to node1.
 async fn hello(cluster: &Cluster) -> Hello {
     Hello {
-        protocol: 11,
+        protocol: 12,
         cluster_id: cluster.status(0).await.cluster_id,
         from: "node2".into(),
         to: "node1".into(),
@@ -69,7 +69,7 @@ async fn who_does_not_belong_is_refused_and_told_why() {
     let right = hello(&cluster).await;
     let refused = Code::FailedPrecondition;
     for (wrong, code, reason) in [
-        (Hello { protocol: 12, ..right.clone() }, refused, "version 12"),
+        (Hello { protocol: 13, ..right.clone() }, refused, "version 13"),
         (
             Hello { cluster_id: "other".into(), ..right.clone() },
             refused,
