@@ -20,6 +20,7 @@
 
 mod batch;
 mod commit_queue;
+mod files;
 mod guard;
 mod progress;
 mod record;
@@ -41,11 +42,12 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
-use raft_engine::{Config, Engine, LogBatch, ReadableSize, RecoveryMode};
+use raft_engine::{Config, LogBatch, ReadableSize, RecoveryMode};
 
 use self::{
     batch::{Batch, EntryCodec, Pending, STORE_GROUP, States},
     commit_queue::{CommitQueue, Outcome, Request},
+    files::LogFiles,
     guard::{with_own_cache, without_panic},
     witness::{Nonce, Witness},
 };
@@ -54,6 +56,8 @@ use super::{
     Durability, LogChange, LogEntry, LogState, LogStore, LogStoreError, LogWrite, contract,
 };
 use crate::types::{GroupId, Index};
+
+type Engine = raft_engine::Engine<LogFiles>;
 
 /// Most bytes of entries in one write. Raft-engine's own limit is 2 GiB a batch.
 const WRITE_LIMIT_BYTES: usize = 512 << 20;
@@ -166,7 +170,8 @@ impl EngineLogStore {
         let folder = path.to_str().ok_or_else(|| failed("its name is not UTF-8".to_owned()))?;
         let config = engine_config(folder, options);
         let mut witness = Witness::open(path).map_err(failed)?;
-        let engine = without_panic(|| Engine::open(config)).map_err(failed)?;
+        let open = || Engine::open_with_file_system(config, Arc::new(LogFiles));
+        let engine = without_panic(open).map_err(failed)?;
         // Raft-engine does not make its first file's name durable.
         sync_folder(path).map_err(|error| failed(error.to_string()))?;
         let marker = engine.get(STORE_GROUP.0, MARKER_KEY);

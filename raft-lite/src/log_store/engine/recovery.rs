@@ -9,10 +9,10 @@
 
 use std::collections::BTreeMap;
 
-use raft_engine::{Command, Engine, LogBatch};
+use raft_engine::{Command, LogBatch};
 
 use super::{
-    Slot,
+    Engine, Slot,
     batch::STORE_GROUP,
     record::{self, RECORD_KEY},
 };

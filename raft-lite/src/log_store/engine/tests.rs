@@ -245,7 +245,7 @@ fn damaged_group_is_reported_and_can_be_replaced_while_others_go_on() {
     }
     subject.store = None;
     let config = engine_config(subject.folder().to_str().unwrap(), subject.options);
-    let engine = Engine::open(config).unwrap();
+    let engine = raft_engine::Engine::open(config).unwrap();
     engine.compact_to(damaged.0, 8);
     drop(engine);
     subject.open();
