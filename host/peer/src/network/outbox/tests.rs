@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+use raft_kv_proto::MAX_MESSAGE_ITEMS;
+
 use super::*;
 
 /// As if there were a connection on which a thread is writing.
@@ -99,4 +101,18 @@ fn time_in_the_queue_counts_against_the_deadline_of_a_request() {
     let timeout_ms = u128::from(requests[0].timeout_ms);
     assert!((3_000_000..=most_ms).contains(&timeout_ms), "{timeout_ms}");
     assert!(take_frame(&outbox).is_none());
+}
+
+#[test]
+fn answers_for_a_caller_that_reads_none_are_bounded() {
+    let outbox = Outbox::new();
+    open(&outbox);
+    outbox.state.lock().responses.bytes = WAITING_BYTES;
+    for id in 1..=MAX_MESSAGE_ITEMS as u64 + 1 {
+        outbox.push_response(ForwardResponse { id, ..ForwardResponse::default() });
+    }
+    let notices = take_frame(&outbox).unwrap().responses;
+    assert!(notices[0].id == 1 && notices[0].error.is_some(), "the first caller is told");
+    assert!(notices.len() <= MAX_MESSAGE_ITEMS, "the caller would refuse the frame");
+    assert!(take_frame(&outbox).is_none(), "the rest was dropped");
 }
