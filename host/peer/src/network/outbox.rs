@@ -29,6 +29,8 @@ use super::{link::FrameWriter, wire};
 
 /// Bytes of each kind that may wait.
 const WAITING_BYTES: usize = 64 << 20;
+/// Responses that may wait before one that finds no room is dropped without a notice.
+const WAITING_RESPONSES: usize = 100_000;
 /// Bytes after which a frame is closed: what comes next waits for as long as it
 /// takes to send one.
 const FRAME_BYTES: usize = 512 << 10;
@@ -258,7 +260,8 @@ impl Outbox {
         self.push(|state| state.requests.push(bytes, (request, until)))
     }
 
-    /// Answers a request. Whoever asked is told at least that there was an answer, and no room for it.
+    /// Answers a request. If there is no room the caller gets a notice of that, unless it has left very
+    /// many responses unread: then its request times out.
     pub(super) fn push_response(&self, response: ForwardResponse) {
         let (id, bytes) = (response.id, response.encoded_len());
         let pushed = self.push(|state| state.responses.push(bytes, response));
@@ -267,8 +270,11 @@ impl Outbox {
             let lost = wire::forward_response(id, Err(RequestError::OutcomeUnknown(reason)));
             // Nobody waits any more if the connection broke meanwhile.
             let _ = self.push(|state| {
-                state.responses.waiting.push_back((0, lost));
-                true
+                let has_room = state.responses.waiting.len() < WAITING_RESPONSES;
+                if has_room {
+                    state.responses.waiting.push_back((0, lost));
+                }
+                has_room
             });
         }
     }
