@@ -343,6 +343,16 @@ mod tests {
     }
 
     #[test]
+    fn entries_that_replace_others_do_not_take_over_their_age() {
+        let replica = follower();
+        let mut retention = Retention::new(INITIAL_POSITION.index, Index(20), &Config::default());
+        retention.age_log(&replica, KEPT_GENERATIONS, 0);
+        assert_eq!(retention.start_without_snapshot(&replica), Index(20));
+        retention.append(&entries(11, 20));
+        assert_eq!(retention.start_without_snapshot(&replica), Index(10));
+    }
+
+    #[test]
     fn the_log_is_truncated_up_to_the_least_of_applied_persisted_and_replicated() {
         let mut replica = follower();
         let mut retention = Retention::new(INITIAL_POSITION.index, Index(20), &Config::default());
