@@ -148,6 +148,11 @@ impl Retention {
 
     /// Counts entries that are appended; gives their bytes.
     pub(super) fn append(&mut self, entries: &[LogEntry]) -> usize {
+        if let Some(first) = entries.first().filter(|first| first.index() <= self.log_size.end.0) {
+            // They replace others, and are younger than every generation that has ended.
+            let before = Index(first.index().0 - 1);
+            self.generation_ends = self.generation_ends.map(|end| end.min(before));
+        }
         self.log_size.append(entries)
     }
 
@@ -181,7 +186,7 @@ impl Retention {
     /// A replica that holds less than this still needs the log that is kept for a snapshot.
     pub(super) fn start_without_snapshot(&self, replica: &Replica) -> Index {
         let kept = self.log_size.beginning_of(self.log_bytes_for_laggards);
-        // A new leader may have cut the log off below where a generation ended.
+        // A snapshot may have cut the log off below where a generation ended.
         let aging = self.generation_ends[1].min(replica.last_index());
         replica.node.store().start().index.max(kept).max(aging)
     }
