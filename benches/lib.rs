@@ -193,3 +193,35 @@ pub fn apply(machine: &dyn StateMachine, batch: &[GroupEntries]) {
     machine.apply(batch, &mut effects).expect("entries can be applied");
     assert!(effects.outcomes.iter().all(|outcome| matches!(outcome, CommandOutcome::Applied(_))));
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn outcomes(machine: &dyn StateMachine, batch: &[GroupEntries]) -> Vec<CommandOutcome> {
+        let mut effects = Effects::default();
+        machine.apply(batch, &mut effects).expect("entries can be applied");
+        effects.outcomes
+    }
+
+    #[test]
+    fn the_machines_that_are_compared_give_the_same_answers() {
+        let fixtures = [Fixture::new(), Fixture::without_webassembly()];
+        let native = NativeMachine::new();
+        let mut log = PutLog::new(10, 256);
+        for commands in [64, 1, 3] {
+            let batch = log.entry(commands);
+            let expected = outcomes(&native, &batch);
+            for fixture in &fixtures {
+                assert_eq!(outcomes(&*fixture.machine, &batch), expected);
+            }
+            let key = log.next_key();
+            for (slot, request) in [get_request(&key), scan_request(&key, 30)] {
+                let expected = native.query(slot, &request);
+                for fixture in &fixtures {
+                    assert_eq!(fixture.query(slot, request.clone()), expected);
+                }
+            }
+        }
+    }
+}

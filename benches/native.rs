@@ -4,7 +4,10 @@
 //! and answered into the state hash) but cross into WebAssembly. What the node
 //! does once a batch it leaves out.
 
-use std::{ops::ControlFlow, sync::Arc};
+use std::{
+    ops::ControlFlow,
+    sync::{Arc, Mutex},
+};
 
 use bytes::Bytes;
 use raft_kv_plugin_kv::KeyValue;
@@ -26,6 +29,8 @@ use crate::{GROUP, open_storage, shard_record};
 pub struct NativeMachine {
     storage: Arc<Storage>,
     record: ShardRecord,
+    /// Kept from one batch to the next for its allocations, as the node keeps its own.
+    overlay: Mutex<Option<Overlay>>,
     _folder: tempfile::TempDir,
 }
 
@@ -34,7 +39,12 @@ impl NativeMachine {
     pub fn new() -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         let storage = open_storage(&folder.path().join("state"));
-        NativeMachine { storage, record: shard_record(), _folder: folder }
+        NativeMachine {
+            storage,
+            record: shard_record(),
+            overlay: Mutex::default(),
+            _folder: folder,
+        }
     }
 
     /// Answers a query that reads one key. The node takes no snapshot for it either.
@@ -66,7 +76,9 @@ impl Default for NativeMachine {
 impl StateMachine for NativeMachine {
     fn apply(&self, batch: &[GroupEntries], effects: &mut Effects) -> Result<(), ApplyError> {
         let mut writes = WriteSet::new();
-        let overlay = Overlay::new(ReadView::Latest(Arc::clone(&self.storage)));
+        let mut kept = self.overlay.lock().expect("no batch has panicked");
+        let new = || Overlay::new(ReadView::Latest(Arc::clone(&self.storage)));
+        let overlay = kept.take().unwrap_or_else(new);
         let mut host = NativeHost { overlay, place: place(0, 0, 0) };
         let mut state = ApplyState::INITIAL;
         let entries = batch.iter().flat_map(|group| &group.entries);
@@ -87,7 +99,7 @@ impl StateMachine for NativeMachine {
                 ran.push(CommandOutcome::Applied(response.into()));
             }
         }
-        let mut written = host.overlay.take_write_hashes().into_iter();
+        let mut written = host.overlay.write_hashes().iter().copied();
         let mut ran = ran.into_iter();
         for entry in entries {
             let index = entry.position.index.0.to_le_bytes();
@@ -103,6 +115,8 @@ impl StateMachine for NativeMachine {
             }
         }
         host.overlay.drain_into(&mut writes);
+        host.overlay.reset();
+        *kept = Some(host.overlay);
         writes.put_apply_state(GROUP, &state);
         let failed = |error: StorageError| ApplyError { group: GROUP, message: error.to_string() };
         self.storage.write(writes).map_err(failed)
