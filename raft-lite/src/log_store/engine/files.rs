@@ -5,7 +5,8 @@
 //! written ahead pay this once for many batches. Large batches get none: they would be written twice.
 //!
 //! Invariant: zeros go only where space was reserved and nothing was written since. Those bytes read as
-//! zeros already, so neither the contents nor the length of a file depend on this module.
+//! zeros already, so the contents of a file do not depend on this module. Where the file system cannot
+//! reserve space, the zeros lengthen the file: closing cuts them off, and so does recovery.
 
 use std::{
     io::{self, Seek, SeekFrom, Write},
@@ -90,7 +91,7 @@ impl<W: Write + Seek> Write for ZeroAhead<W> {
         if position > self.unwritten.start {
             self.unwritten.start = position;
             if bytes.len() <= SMALL_BATCH_BYTES && !self.unwritten.is_empty() {
-                // The batch does not need the zeros, and a disk that fails also fails its sync.
+                // The batch is written, and does not need the zeros.
                 let _ = self.write_zeros();
                 self.file.seek(SeekFrom::Start(position))?;
             }
