@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, ops::ControlFlow, path::Path};
 use raft_kv_topology::{ApplyState, ShardRecord, SlotRange, meta::ChangedRows};
 use raft_lite::{GroupId, ReplicaId};
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, ErrorKind, FlushOptions, LruCacheOptions,
-    Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
+    BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, ErrorKind, FlushOptions,
+    LruCacheOptions, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
     perf::{PerfStatsLevel, set_perf_stats},
 };
 use rustix::process::{Resource, getrlimit};
@@ -409,6 +409,9 @@ fn database_options(settings: StorageOptions) -> Options {
     );
     table.set_block_cache(&Cache::new_lru_cache_opts(&cache));
     table.set_block_size(16 << 10);
+    // A get finds its key in a block by a hash, and walks few keys from there.
+    table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
+    table.set_block_restart_interval(4);
     table.set_bloom_filter(10.0, false);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
