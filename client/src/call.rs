@@ -144,7 +144,7 @@ impl Cluster {
         let target = match route.leader {
             _ if self.is_for_any_node(&request) => self.any_node(),
             Some(leader) if leader.health.admits(now) => Target::leader(leader),
-            _ => self.find(key_of(&request), false, attempts.deadline).await,
+            _ => Box::pin(self.find(key_of(&request), false, attempts.deadline)).await,
         };
         let until = target.until(&request, &attempts, now);
         match self.attempt(&target, request.clone(), now, until).await {
@@ -309,7 +309,8 @@ impl Cluster {
         if bytes > LARGEST_SHARED_BYTES {
             check_size(bytes).map_err(|error| Failure { error, kind: Kind::Final })?;
             let answer = call_alone(node.channel_until(by), request, is_leader);
-            return self.answer(node, by, Probe::Prompt, answer).await;
+            // On the heap: a gRPC call's future would be copied with every short request.
+            return Box::pin(self.answer(node, by, Probe::Prompt, answer)).await;
         }
         let pipeline = if is_leader { &node.direct } else { &node.forwarding };
         match pipeline.ask(request, now, by).await {

@@ -333,3 +333,19 @@ impl RaftKVClient {
         &self.cluster
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn future_bytes<'a, F: Future>(_: impl FnOnce(&'a RaftKVClient) -> F) -> usize {
+        size_of::<F>()
+    }
+
+    #[test]
+    fn the_futures_of_gets_and_puts_leave_rare_paths_to_the_heap() {
+        let get = future_bytes(|client| client.get("key"));
+        let put = future_bytes(|client| client.put("key", "value"));
+        assert!(get.max(put) <= 2304, "get: {get} bytes, put: {put} bytes");
+    }
+}
