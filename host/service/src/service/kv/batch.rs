@@ -280,6 +280,10 @@ fn error_of_successors(error: &ServiceError) -> Option<ServiceError> {
 
 /// Cuts operations into waves.
 fn waves(operations: Vec<Operation>) -> Vec<Vec<Operation>> {
+    // Keys are compared only if reads and writes are mixed.
+    if operations.iter().all(Operation::is_read) || !operations.iter().any(Operation::is_read) {
+        return vec![operations];
+    }
     let mut waves = Vec::new();
     let mut wave = Vec::new();
     // For each key of the wave whether it is read or written in it.
@@ -341,6 +345,12 @@ mod tests {
     #[test]
     fn operations_on_different_keys_share_a_wave() {
         assert_eq!(lengths(vec![put("a"), get("b"), put("c"), put("a")]), [4]);
+    }
+
+    #[test]
+    fn only_reads_or_only_writes_are_one_wave() {
+        assert_eq!(lengths(vec![get("a"), get("a")]), [2]);
+        assert_eq!(lengths(vec![put("a"), put("a")]), [2]);
     }
 
     #[test]
