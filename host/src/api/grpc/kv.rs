@@ -117,10 +117,11 @@ impl Kv for KvApi {
         request: Request<v1::BatchRequest>,
     ) -> Result<Response<v1::BatchResponse>, Status> {
         let call = options(request.metadata());
-        let operations = request.into_inner().operations;
-        let operations = operations.into_iter().enumerate();
-        let operations: Result<_, _> = operations.map(|(place, o)| operation(place, o)).collect();
-        let operations = operations.map_err(status_of)?;
+        let sent = request.into_inner().operations;
+        let mut operations = Vec::with_capacity(sent.len());
+        for (place, sent) in sent.into_iter().enumerate() {
+            operations.push(operation(place, sent).map_err(status_of)?);
+        }
         let replies = self.kv.batch(operations, call).await.map_err(status_of)?;
         let results = replies.into_iter().map(operation_result).collect();
         Ok(Response::new(v1::BatchResponse { results }))
