@@ -9,7 +9,7 @@ mod scan;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use raft_kv_plugin_kv::protocol;
 
 use super::{
@@ -224,12 +224,11 @@ fn read_increment(response: &[u8]) -> Result<Number, ServiceError> {
     Ok(Number { value, version })
 }
 
-fn read_get(response: Bytes) -> Result<Option<Versioned>, ServiceError> {
+fn read_get(mut response: Bytes) -> Result<Option<Versioned>, ServiceError> {
     let found = protocol::decode_get(&response).map_err(ServiceError::foreign_response)?;
-    let versioned = |found: protocol::Found| Versioned {
-        value: response.slice(found.value),
-        version: found.version,
-        ttl_ms: found.ttl_ms,
-    };
-    Ok(found.map(versioned))
+    let Some(found) = found else { return Ok(None) };
+    // Cut in place: `slice` allocates a reference count for bytes that were not shared yet.
+    response.truncate(found.value.end);
+    response.advance(found.value.start);
+    Ok(Some(Versioned { value: response, version: found.version, ttl_ms: found.ttl_ms }))
 }
