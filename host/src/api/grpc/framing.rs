@@ -33,8 +33,6 @@ pub(in crate::api) const PREFIX_BYTES: usize = 5;
 const GROWTH: usize = 8;
 /// A frame takes no further message once it has this length.
 const FRAME_BYTES: usize = 16 << 10;
-/// The capacity that a frame begins with.
-const USUAL_FRAME_BYTES: usize = 1 << 10;
 
 /// The length of the message that follows a prefix.
 pub(in crate::api) fn message_length([_, length @ ..]: [u8; PREFIX_BYTES]) -> usize {
@@ -115,21 +113,24 @@ impl<U: Message + Default + 'static> Stream for Messages<U> {
     }
 }
 
-/// Encodes the first messages, at least one, and tells how many.
+/// Encodes the first messages, at least one, and tells how many. The frame is allocated once.
 pub(super) fn frame<'a, T: Message + 'a>(
-    messages: impl IntoIterator<Item = &'a T>,
+    messages: impl IntoIterator<Item = &'a T> + Copy,
 ) -> (Bytes, usize) {
-    let (mut frame, mut count) = (Vec::with_capacity(USUAL_FRAME_BYTES), 0);
+    let (mut bytes, mut count) = (0, 0);
     for message in messages {
+        bytes += PREFIX_BYTES + message.encoded_len();
+        count += 1;
+        if bytes >= FRAME_BYTES {
+            break;
+        }
+    }
+    let mut frame = Vec::with_capacity(bytes);
+    for message in messages.into_iter().take(count) {
         let length = message.encoded_len();
-        frame.reserve(PREFIX_BYTES + length);
         frame.put_u8(0);
         frame.put_u32(u32::try_from(length).expect("an answer is far below 4 GiB"));
         encode_message(message, length, &mut frame);
-        count += 1;
-        if frame.len() >= FRAME_BYTES {
-            break;
-        }
     }
     (frame.into(), count)
 }
