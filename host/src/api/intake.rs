@@ -18,7 +18,7 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
-use futures::{StreamExt, future::BoxFuture, stream};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use http::{Request, Version};
 use http_body_util::BodyExt;
 use tokio::{
@@ -241,6 +241,9 @@ impl Arriving {
     async fn receive(&mut self, body: &mut BodyDataStream) -> Option<Result<Bytes, BoxError>> {
         let piece = if self.rests() {
             body.next().await
+        } else if let Some(piece) = body.next().now_or_never() {
+            // Most bodies arrive with their heads, and need neither a clock nor a timer.
+            piece
         } else {
             let asked = Instant::now();
             let Ok(piece) = timeout(self.patience(), body.next()).await else {
