@@ -17,7 +17,7 @@ use tokio::{
 };
 use tonic::{
     Code, Status,
-    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
+    codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
 };
 
 use crate::{
@@ -32,6 +32,8 @@ pub const MAX_MESSAGE_ITEMS: usize = 500_000;
 const LARGE_MESSAGE_BYTES: usize = 4 << 20;
 /// A shorter message is not checked for padding.
 const LEAST_PADDED_BYTES: usize = 16 << 10;
+/// The capacity that a node's buffers begin with in a call for one key. They grow to their message.
+const SINGLE_KEY_BUFFER_BYTES: usize = 256;
 
 /// A field that is counted, by its number.
 #[derive(Clone, Copy)]
@@ -170,6 +172,23 @@ pub fn encode_message(message: &impl Message, length: usize, buffer: &mut impl B
     }
 }
 
+/// The buffers of a codec that decodes `U`. Tonic's default is 8 KiB in each direction of each call.
+fn buffers_for<U: 'static>() -> BufferSettings {
+    let single_key = [
+        TypeId::of::<v1::GetRequest>(),
+        TypeId::of::<v1::PutRequest>(),
+        TypeId::of::<v1::DeleteRequest>(),
+        TypeId::of::<v1::IncrementRequest>(),
+        TypeId::of::<v1::ApplyRequest>(),
+        TypeId::of::<v1::QueryRequest>(),
+    ];
+    match single_key.contains(&TypeId::of::<U>()) {
+        // There is one answer, so it need not wait for others to fill a frame.
+        true => BufferSettings::new(SINGLE_KEY_BUFFER_BYTES, 0),
+        false => BufferSettings::default(),
+    }
+}
+
 /// The codec of all services: it encodes `T` and decodes `U`.
 pub struct BoundedCodec<T, U>(PhantomData<(T, U)>);
 
@@ -198,7 +217,7 @@ where
     }
 }
 
-impl<T: Message, U> Encoder for BoundedCodec<T, U> {
+impl<T: Message, U: 'static> Encoder for BoundedCodec<T, U> {
     type Item = T;
     type Error = Status;
 
@@ -208,6 +227,10 @@ impl<T: Message, U> Encoder for BoundedCodec<T, U> {
         encode_message(&message, length, buffer);
         Ok(())
     }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffers_for::<U>()
+    }
 }
 
 impl<T, U: Message + Default + 'static> Decoder for BoundedCodec<T, U> {
@@ -216,6 +239,10 @@ impl<T, U: Message + Default + 'static> Decoder for BoundedCodec<T, U> {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         decode_message(buffer.copy_to_bytes(buffer.remaining())).map(Some)
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffers_for::<U>()
     }
 }
 
