@@ -21,7 +21,7 @@ mod nats;
 mod nats;
 mod unary;
 
-use std::{error::Error, time::Duration};
+use std::{error::Error, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_client::{Endpoint, duration};
@@ -263,11 +263,12 @@ fn answer_of(operations: usize, result: Result<Answer, Broken>) -> Answer {
     })
 }
 
-/// The answer to a call of so many operations, if there is one in time.
+/// The answer to a call of so many operations, if there is one in time. The call is pinned by its
+/// maker, so that its large future is not copied, whichever system it goes to.
 async fn within(
     limit: Duration,
     operations: usize,
-    call: impl Future<Output = Result<Answer, Broken>>,
+    call: Pin<&mut impl Future<Output = Result<Answer, Broken>>>,
 ) -> Answer {
     let in_time = timeout(limit, call).await;
     let late =

@@ -1,7 +1,7 @@
 //! etcd doing the same work: puts, and gets that are linearizable unless asked
 //! otherwise, as RaftKV's are. A batch is a transaction without a condition.
 
-use std::{error::Error as _, time::Duration};
+use std::{error::Error as _, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use etcd_client::{Client, ConnectOptions, Error, GetOptions, KvClient, Txn, TxnOp, TxnOpResponse};
@@ -55,7 +55,7 @@ impl Etcd {
 
     /// Carries out one operation with a call of its own.
     pub async fn single(&mut self, operation: Operation) -> Answer {
-        let call = async {
+        let call = pin!(async {
             let mut answer = Answer::default();
             match operation {
                 Operation::Put { key, value } => {
@@ -68,7 +68,7 @@ impl Etcd {
                 }
             }
             Ok(answer)
-        };
+        });
         within(self.timeout, 1, call).await
     }
 
@@ -79,10 +79,10 @@ impl Etcd {
         let mut end = RECORD_PREFIX.to_vec();
         end.push(u8::MAX);
         let options = GetOptions::new().with_range(end).with_limit(records as i64);
-        let call = async {
+        let call = pin!(async {
             let response = self.client.get(first, Some(options)).await?;
             Ok(Answer::scanned(response.kvs().len()))
-        };
+        });
         within(self.timeout, 1, call).await
     }
 
@@ -94,7 +94,7 @@ impl Etcd {
             Operation::Get { key } => TxnOp::get(key, None),
         });
         let txn = Txn::new().and_then(operations.collect::<Vec<_>>());
-        let call = async {
+        let call = pin!(async {
             let mut answer = Answer::default();
             for response in self.client.txn(txn).await?.op_responses() {
                 match response {
@@ -103,7 +103,7 @@ impl Etcd {
                 }
             }
             Ok(answer)
-        };
+        });
         within(self.timeout, count, call).await
     }
 }

@@ -5,7 +5,7 @@
 //! replica may answer with a stale value. The leader does not confirm its leadership for a get, so
 //! gets are still not linearizable.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use async_nats::{
     ConnectOptions,
@@ -69,7 +69,8 @@ impl Nats {
 
     /// Carries out one operation with a call of its own.
     pub async fn single(&self, operation: Operation) -> Answer {
-        within(self.timeout, 1, self.call(operation)).await
+        let call = pin!(self.call(operation));
+        within(self.timeout, 1, call).await
     }
 
     /// Carries out the operations one after the other, since a bucket has no batches. Only the

@@ -1,7 +1,7 @@
 //! RaftKV as any gRPC client has it, without retries, redirects or coalescing:
 //! what a node answers is what is counted.
 
-use std::{error::Error, time::Duration};
+use std::{error::Error, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_proto::{
@@ -37,7 +37,7 @@ impl Unary {
 
     /// Carries out one operation with a call of its own.
     pub async fn single(&mut self, operation: Operation) -> Answer {
-        let call = async {
+        let call = pin!(async {
             let mut answer = Answer::default();
             match operation {
                 Operation::Put { key, value } => {
@@ -50,14 +50,14 @@ impl Unary {
                 }
             }
             Ok(answer)
-        };
+        });
         within(self.timeout, 1, call).await
     }
 
     /// Reads up to `records` records whose keys follow `after`, with further calls if the node
     /// ends one early.
     pub async fn scan(&mut self, after: Bytes, records: u64) -> Answer {
-        let call = async {
+        let call = pin!(async {
             let (mut cursor, mut read) = (after, 0_usize);
             while !cursor.is_empty() && (read as u64) < records {
                 let request = v1::ScanRequest {
@@ -73,16 +73,16 @@ impl Unary {
                 }
             }
             Ok(Answer::scanned(read))
-        };
+        });
         within(self.timeout, 1, call).await
     }
 
     /// Runs a command of the cluster's plugin.
     pub async fn apply(&mut self, key: Bytes, command: Bytes) -> Answer {
-        let call = async {
+        let call = pin!(async {
             self.machine.apply(v1::ApplyRequest { key, command, ..Default::default() }).await?;
             Ok(Answer::applied())
-        };
+        });
         within(self.timeout, 1, call).await
     }
 
@@ -90,10 +90,10 @@ impl Unary {
     pub async fn batch(&mut self, operations: Vec<Operation>) -> Answer {
         let count = operations.len();
         let operations = operations.into_iter().map(to_wire).collect();
-        let call = async {
+        let call = pin!(async {
             let response = self.client.batch(v1::BatchRequest { operations }).await?;
             from_results(count, response.into_inner().results)
-        };
+        });
         within(self.timeout, count, call).await
     }
 }
