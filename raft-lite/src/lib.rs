@@ -23,6 +23,7 @@ mod footprint;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group;
+mod group_map;
 mod group_storage;
 mod liveness;
 mod log_store;

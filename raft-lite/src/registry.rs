@@ -1,10 +1,11 @@
 //! All groups of a node, for those who are not their worker.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
 use crate::{
+    group_map::GroupMap,
     shared::{Elections, GroupShared},
     types::GroupId,
 };
@@ -12,7 +13,7 @@ use crate::{
 /// Written only when a replica comes or goes.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
-    groups: RwLock<BTreeMap<GroupId, Arc<GroupShared>>>,
+    groups: RwLock<GroupMap<Arc<GroupShared>>>,
     /// Of replicas that are gone. Locked while `groups` is, so that the sum never falls.
     past_elections: Mutex<Elections>,
 }

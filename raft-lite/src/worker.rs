@@ -35,6 +35,7 @@ use crate::{
     config::{Config, GroupDescriptor},
     footprint::Usage,
     group::{Group, GroupError},
+    group_map::GroupMap,
     group_storage::GroupStorage,
     liveness::Liveness,
     log_store::{Durability, LogChange, LogState, LogStore, LogStoreError, LogWrite},
@@ -106,7 +107,7 @@ pub(crate) struct DurableRound {
 
 pub(crate) struct Worker {
     parts: WorkerParts,
-    groups: BTreeMap<GroupId, Slot>,
+    groups: GroupMap<Slot>,
     /// Replicas that are not in service: coming, going, or being replaced.
     absent: Absentees,
     expected: Expected,
@@ -157,7 +158,7 @@ impl Worker {
         }
         Worker {
             parts,
-            groups: BTreeMap::new(),
+            groups: GroupMap::default(),
             absent: Absentees::default(),
             expected: Expected::default(),
             dirty: Vec::new(),

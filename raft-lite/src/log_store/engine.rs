@@ -31,7 +31,6 @@ mod witness;
 mod tests;
 
 use std::{
-    collections::BTreeMap,
     fs::{self, File},
     mem,
     path::Path,
@@ -55,7 +54,10 @@ pub use self::{record::recode_record, witness::recode_witness};
 use super::{
     Durability, LogChange, LogEntry, LogState, LogStore, LogStoreError, LogWrite, contract,
 };
-use crate::types::{GroupId, Index};
+use crate::{
+    group_map::GroupMap,
+    types::{GroupId, Index},
+};
 
 type Engine = raft_engine::Engine<LogFiles>;
 
@@ -122,7 +124,7 @@ pub struct EngineLogStore {
     progress: Arc<LogProgress>,
     /// Locked while space is reclaimed.
     witness: Mutex<Witness>,
-    slots: RwLock<BTreeMap<GroupId, Slot>>,
+    slots: RwLock<GroupMap<Slot>>,
     queue: CommitQueue,
     tail: Mutex<Tail>,
 }

@@ -95,7 +95,7 @@ impl Worker {
             return;
         }
         let mut woken = Vec::new();
-        for (id, slot) in &mut self.groups {
+        for (id, slot) in self.groups.iter_mut() {
             if changed.iter().any(|node| slot.group.wake_for(*node)) {
                 woken.push(*id);
             }

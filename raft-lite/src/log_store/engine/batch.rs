@@ -16,6 +16,7 @@ use super::{
     record::{self, RECORD_KEY},
 };
 use crate::{
+    group_map::GroupMap,
     log_store::{LogChange, LogEntry, LogState, LogStoreError, LogWrite, contract},
     types::GroupId,
 };
@@ -61,14 +62,14 @@ impl From<LogBatch> for Pending {
 
 /// A batch being filled.
 pub(super) struct Batch<'a> {
-    slots: &'a BTreeMap<GroupId, Slot>,
+    slots: &'a GroupMap<Slot>,
     pending: Pending,
     states: States,
 }
 
 impl<'a> Batch<'a> {
     /// A batch that begins with what is pending. `slots` are the groups after it.
-    pub(super) fn new(slots: &'a BTreeMap<GroupId, Slot>, pending: Pending) -> Self {
+    pub(super) fn new(slots: &'a GroupMap<Slot>, pending: Pending) -> Self {
         Batch { slots, pending, states: States::new() }
     }
 

@@ -7,8 +7,6 @@
 //! log without entries needs a clean for that: what came back may have been
 //! overwritten before it was compacted, and reach beyond the log's end.
 
-use std::collections::BTreeMap;
-
 use raft_engine::{Command, LogBatch};
 
 use super::{
@@ -17,6 +15,7 @@ use super::{
     record::{self, RECORD_KEY},
 };
 use crate::{
+    group_map::GroupMap,
     log_store::LogState,
     types::{GroupId, Index},
 };
@@ -24,7 +23,7 @@ use crate::{
 /// What was found in a log.
 pub(super) struct Recovered {
     /// All groups that have a log.
-    pub(super) slots: BTreeMap<GroupId, Slot>,
+    pub(super) slots: GroupMap<Slot>,
     /// What to write to remove entries that came back; often empty.
     pub(super) repairs: LogBatch,
 }
@@ -42,7 +41,7 @@ enum Fit {
 
 /// Reads the states of all groups.
 pub(super) fn recover(engine: &Engine) -> Recovered {
-    let mut recovered = Recovered { slots: BTreeMap::new(), repairs: LogBatch::default() };
+    let mut recovered = Recovered { slots: GroupMap::default(), repairs: LogBatch::default() };
     for group in engine.raft_groups().into_iter().map(GroupId) {
         if group != STORE_GROUP {
             recovered.add(engine, group);
