@@ -43,7 +43,7 @@ pub(super) type States = BTreeMap<GroupId, Option<LogState>>;
 pub(super) struct Pending {
     /// What has to be done to entries.
     log: LogBatch,
-    /// The groups whose record has to be written.
+    /// The groups of deferred writes, whose record has to be written.
     groups: BTreeSet<GroupId>,
 }
 
@@ -75,30 +75,36 @@ impl<'a> Batch<'a> {
 
     /// Adds a write as a whole, or nothing of it.
     pub(super) fn add(&mut self, write: LogWrite) -> Result<(), LogStoreError> {
-        let states = self.check(&write)?;
+        let mut states = self.check(&write)?;
         for (group, change) in write.changes {
             self.encode(group, change)?;
         }
-        self.pending.groups.extend(states.keys());
-        self.states.extend(states);
+        // The first write's map is taken as it is; most batches have no other.
+        self.states.append(&mut states);
         Ok(())
     }
 
     /// Leaves everything to a later batch. Also returns the states of the groups
     /// that were changed.
-    pub(super) fn defer(self) -> (Pending, States) {
+    pub(super) fn defer(mut self) -> (Pending, States) {
+        self.pending.groups.extend(self.states.keys());
         (self.pending, self.states)
     }
 
     /// Everything as raft-engine takes it. Also returns the states of the groups
     /// that were changed, once it is written.
     pub(super) fn finish(self) -> (LogBatch, States) {
-        let mut log = self.pending.log;
-        for group in self.pending.groups {
-            let state = match (self.states.get(&group), self.slots.get(&group)) {
-                (Some(Some(state)), _) | (None, Some(Slot::Sound(state))) => state,
-                _ => continue,
-            };
+        let Pending { mut log, groups } = self.pending;
+        let deferred = groups.into_iter().filter(|group| !self.states.contains_key(group));
+        let deferred = deferred.filter_map(|group| match self.slots.get(&group)? {
+            Slot::Sound(state) => Some((group, state)),
+            Slot::Damaged(_) => None,
+        });
+        let changed =
+            self.states.iter().filter_map(|(group, state)| Some((*group, state.as_ref()?)));
+        let mut records: Vec<_> = deferred.chain(changed).collect();
+        records.sort_unstable_by_key(|(group, _)| *group);
+        for (group, state) in records {
             log.put(group.0, RECORD_KEY.to_vec(), record::encode(state))
                 .expect("the key is not one of raft-engine's own");
         }
