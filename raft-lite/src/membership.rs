@@ -119,8 +119,13 @@ impl Membership {
 
     /// All members and their nodes, each once.
     pub fn members(&self) -> BTreeMap<ReplicaId, NodeId> {
+        self.seats().collect()
+    }
+
+    /// All members and their nodes, without an allocation. A voter of both halves comes twice.
+    pub(crate) fn seats(&self) -> impl Iterator<Item = (ReplicaId, NodeId)> {
         let all = self.voters.iter().chain(&self.outgoing).chain(&self.learners);
-        all.map(|(replica, node)| (*replica, *node)).collect()
+        all.map(|(replica, node)| (*replica, *node))
     }
 
     /// The node of a member.

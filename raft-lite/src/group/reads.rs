@@ -136,6 +136,9 @@ impl Reads {
     /// Takes back reads whose confirmation did not come in time: the message may
     /// have been lost. They are asked again under a new context.
     pub(super) fn retry_stale(&mut self, timeout: Duration, now: BootTime) {
+        if self.unconfirmed.is_empty() {
+            return;
+        }
         let stale = self.unconfirmed.extract_if(.., |_, waiting| now >= waiting.asked + timeout);
         let stale: Vec<_> = stale.flat_map(|(_, waiting)| waiting.reads).collect();
         self.new_reads.extend(forgotten_by("stale read forgotten", stale));

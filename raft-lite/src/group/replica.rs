@@ -34,6 +34,8 @@ pub(crate) struct Replica {
     pub(super) node: RawNode<GroupStorage>,
     pub(super) liveness: Arc<Liveness>,
     membership: Membership,
+    /// What `membership` says of this replica: each tick asks.
+    is_removed: bool,
     epoch: Epoch,
     /// The nodes of replicas that sent messages and are not known as members: this
     /// replica may lag behind.
@@ -70,6 +72,7 @@ impl Replica {
             shared: Arc::new(descriptor.shared()),
             node: RawNode::new(&raft_config, storage, &logger())?,
             liveness,
+            is_removed: descriptor.membership.was_removed(descriptor.replica),
             membership: descriptor.membership,
             epoch: descriptor.epoch,
             strangers: BTreeMap::new(),
@@ -130,7 +133,7 @@ impl Replica {
 
     /// Whether this replica knows by itself that it was removed. It has no say any more.
     pub(super) fn is_removed(&self) -> bool {
-        self.membership.was_removed(self.shared.replica)
+        self.is_removed
     }
 
     /// Whether all there is is committed and has taken effect here.
@@ -182,7 +185,7 @@ impl Replica {
     pub(super) fn dead_members(&self) -> Option<BTreeSet<ReplicaId>> {
         let most = self.node.raft.election_timeout() / 2;
         let mut dead = BTreeSet::new();
-        for (replica, node) in self.membership.members() {
+        for (replica, node) in self.membership.seats() {
             if replica == self.shared.replica || self.liveness.silence(node) <= most {
                 continue;
             }
@@ -266,6 +269,7 @@ impl Replica {
             return Err(wrong(format!("{after:?} and {state:?}")));
         }
         self.strangers.retain(|replica, _| after.node_of(*replica).is_none());
+        self.is_removed = after.was_removed(self.shared.replica);
         let before = mem::replace(&mut self.membership, after);
         self.shared.set_membership(self.membership.clone(), self.epoch);
         let raft = &mut self.node.raft;
