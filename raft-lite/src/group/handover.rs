@@ -135,7 +135,10 @@ impl Handover {
             }
             self.hand_over_entries(entries, &replica.shared, proposals, round);
         }
-        replica.shared.wants_wake.store(false, Ordering::SeqCst);
+        // Only this thread writes the flag, and the store is a full barrier.
+        if replica.shared.wants_wake.load(Ordering::Relaxed) {
+            replica.shared.wants_wake.store(false, Ordering::SeqCst);
+        }
         Ok(())
     }
 
