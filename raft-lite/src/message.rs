@@ -316,6 +316,7 @@ impl RaftMessage {
         };
         message.set_msg_type(kind);
         let mut previous = self.index;
+        let mut entries = Vec::with_capacity(self.entries.len());
         for entry in self.entries {
             if !is_read {
                 if Some(entry.index) != previous.checked_add(1) {
@@ -323,8 +324,9 @@ impl RaftMessage {
                 }
                 previous = entry.index;
             }
-            message.entries.push(entry.into_raft()?);
+            entries.push(entry.into_raft()?);
         }
+        message.set_entries(entries.into());
         if kind == eraftpb::MessageType::MsgSnapshot {
             let meta = SnapshotMeta::decode(self.snapshot).ok_or(InvalidMessage::NoSnapshot)?;
             message.set_snapshot(meta.to_raft());

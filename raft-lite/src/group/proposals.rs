@@ -8,7 +8,7 @@
 
 mod changes;
 
-use std::{collections::VecDeque, mem};
+use std::{collections::VecDeque, iter, mem};
 
 pub(super) use changes::propose_change_of_members;
 
@@ -51,23 +51,22 @@ impl EntrySize {
 }
 
 /// Merges proposals, in their order, into as few entries as their sizes allow.
-fn merge(proposals: Vec<Proposal>, most: EntrySize) -> Vec<Vec<Proposal>> {
-    let mut entries: Vec<Vec<Proposal>> = Vec::new();
-    let mut size = EntrySize::default();
-    for proposal in proposals {
-        let together = size.with(&proposal);
-        match entries.last_mut().filter(|_| together.fits(most)) {
-            Some(entry) => {
-                size = together;
-                entry.push(proposal);
-            }
-            None => {
-                size = EntrySize::default().with(&proposal);
-                entries.push(vec![proposal]);
-            }
-        }
-    }
-    entries
+fn merge(proposals: Vec<Proposal>, most: EntrySize) -> impl Iterator<Item = Vec<Proposal>> {
+    let mut rest = proposals.into_iter();
+    iter::from_fn(move || {
+        let (first, others) = rest.as_slice().split_first()?;
+        let mut size = EntrySize::default().with(first);
+        let fitting = others.iter().take_while(|proposal| {
+            size = size.with(proposal);
+            size.fits(most)
+        });
+        let count = 1 + fitting.count();
+        Some(match count == rest.len() {
+            // Usually all fit: collecting the whole iterator reuses its allocation.
+            true => mem::take(&mut rest).collect(),
+            false => rest.by_ref().take(count).collect(),
+        })
+    })
 }
 
 /// Proposals that share an entry, waiting for it to be applied.
@@ -261,7 +260,7 @@ mod tests {
     fn merged(outputs: &[usize]) -> Vec<usize> {
         let most = EntrySize { bytes: 3 * Command::default().size(), output_bytes: 100 };
         let proposals = outputs.iter().copied().map(proposal).collect();
-        merge(proposals, most).iter().map(Vec::len).collect()
+        merge(proposals, most).map(|entry| entry.len()).collect()
     }
 
     #[test]
