@@ -137,9 +137,14 @@ impl Call {
         Call::OrderLeader { group, kind: Kind::TrySwitch(order), within: TRY_WITHIN }
     }
 
-    /// Asks a node for its report.
+    /// Asks a node for its whole report.
     pub fn report(node: NodeId) -> Self {
-        Call::Order { node, kind: Kind::Report(ReportOrder {}) }
+        Call::report_since(node, None)
+    }
+
+    /// Asks a node for its report, without the replicas if they have this digest.
+    pub(crate) fn report_since(node: NodeId, known_digest: Option<u64>) -> Self {
+        Call::Order { node, kind: Kind::Report(ReportOrder { known_digest }) }
     }
 
     /// Asks a node for the state of its replica, whether or not that leads.

@@ -153,7 +153,7 @@ impl Controller {
                 self.balancer.run(cx, exchange, |balancer, _| {
                     balancer.note(&cx.observed, &cx.newest.state, cx.now);
                 });
-                self.guard.run(cx, exchange, |guard, exchange| guard.check(&seen, cx, exchange));
+                self.guard.run(cx, exchange, |guard, exchange| guard.check(seen, cx, exchange));
             }
             Job::Guard => {
                 self.guard.run(cx, exchange, |guard, exchange| guard.resume(reply, exchange))

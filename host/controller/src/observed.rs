@@ -41,6 +41,8 @@ struct Report {
     disk_full: bool,
     room_bytes: u64,
     received_bytes: u64,
+    /// The digest of the reports that `replicas` was read from.
+    digest: Option<u64>,
     replicas: BTreeMap<GroupId, ReplicaSeen>,
 }
 
@@ -69,7 +71,30 @@ impl Report {
         !self.disk_full && bytes <= self.room_bytes
     }
 
-    fn of(report: &NodeReport, at: Instant, before: Option<&Report>) -> Self {
+    fn of(report: &NodeReport, at: Instant, before: Option<Report>) -> Self {
+        let replicas = match before {
+            // Nothing has changed, so no operation was answered either.
+            Some(mut before) if report.has_digest(before.digest) => {
+                before.replicas.values_mut().for_each(|replica| replica.rate = 0.0);
+                before.replicas
+            }
+            before => Report::replicas_of(report, at, before.as_ref()),
+        };
+        Report {
+            at,
+            disk_full: report.disk_full,
+            room_bytes: report.disk_room_bytes,
+            received_bytes: report.snapshot_bytes_received,
+            digest: report.replicas_digest,
+            replicas,
+        }
+    }
+
+    fn replicas_of(
+        report: &NodeReport,
+        at: Instant,
+        before: Option<&Report>,
+    ) -> BTreeMap<GroupId, ReplicaSeen> {
         let replica = |report: &ReplicaReport| {
             let record = ShardRecord::decode(&report.record).ok()?;
             let earlier = before.and_then(|b| Some((b.at, b.replicas.get(&record.group)?)));
@@ -92,13 +117,7 @@ impl Report {
             };
             Some((record.group, seen))
         };
-        Report {
-            at,
-            disk_full: report.disk_full,
-            room_bytes: report.disk_room_bytes,
-            received_bytes: report.snapshot_bytes_received,
-            replicas: report.replicas.iter().filter_map(replica).collect(),
-        }
+        report.replicas.iter().filter_map(replica).collect()
     }
 }
 
@@ -112,7 +131,7 @@ impl Observed {
     pub fn note_reports(&mut self, reports: &BTreeMap<String, NodeReport>, at: Instant) {
         for (node, report) in reports {
             let seen = self.nodes.entry(node.clone()).or_insert_with(|| NodeSeen::new(at));
-            seen.report = Some(Report::of(report, at, seen.report.as_ref()));
+            seen.report = Some(Report::of(report, at, seen.report.take()));
         }
     }
 

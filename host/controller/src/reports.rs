@@ -1,4 +1,7 @@
 //! The rounds in which all nodes are asked for their reports.
+//!
+//! A node leaves its replicas out if they are as in the last round. They are put back here, so the rest of
+//! the controller sees whole reports only.
 
 use std::{
     collections::BTreeMap,
@@ -30,6 +33,8 @@ pub(crate) struct Reports {
     began: Option<Instant>,
     /// The nodes of the round under way.
     asked: Option<Vec<String>>,
+    /// The last round that has ended. The orders of the round under way name its digests.
+    last: Option<Seen>,
 }
 
 impl Reports {
@@ -40,15 +45,24 @@ impl Reports {
         }
         let nodes = cx.newest.state.nodes.keys().filter(|node| cx.is_reachable(node));
         let nodes: Vec<String> = nodes.cloned().collect();
-        let calls = nodes.iter().map(|node| Call::report(node_number(node))).collect();
+        let known = |node: &str| self.last.as_ref()?.nodes.get(node)?.replicas_digest;
+        let calls = nodes.iter().map(|node| Call::report_since(node_number(node), known(node)));
+        let calls = calls.collect();
         exchange.ask(Job::Reports, Ask::All(calls, Some(cx.now + ANSWER_WITHIN)), cx.now);
         (self.began, self.asked) = (Some(cx.now), Some(nodes));
     }
 
     /// Ends the round under way.
-    pub(crate) fn finish(&mut self, reply: Reply) -> Option<Seen> {
+    pub(crate) fn finish(&mut self, reply: Reply) -> Option<&Seen> {
         let answers = self.asked.take()?.into_iter().zip(reply.responses());
-        let nodes = answers.filter_map(|(node, answer)| Some((node, answer.ok()?.report?)));
-        Some(Seen { at: self.began?, nodes: nodes.collect() })
+        let mut before = self.last.take().map(|seen| seen.nodes).unwrap_or_default();
+        let nodes = answers.filter_map(|(node, answer)| {
+            let mut report = answer.ok()?.report?;
+            if let Some(known) = before.remove(&node) {
+                report.complete_from(known);
+            }
+            Some((node, report))
+        });
+        Some(self.last.insert(Seen { at: self.began?, nodes: nodes.collect() }))
     }
 }

@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod call;
+mod report;
 mod slots;
 
 /// Number of the format of a data folder. It rises when what is on disks already would be read

@@ -208,7 +208,7 @@ fn orders() -> [(&'static str, Kind); 9] {
         peer::TrySwitchOrder { group, plugin: bytes(), fuel: 2, memory_bytes: 3, force: true };
     let step = peer::MoveOrder { group, from: text(), to: "b".into(), epoch: 2 };
     [
-        ("order: report", Kind::Report(peer::ReportOrder {})),
+        ("order: report", Kind::Report(peer::ReportOrder { known_digest: Some(1) })),
         ("order: move", Kind::Move(step)),
         ("order: found", Kind::Found(peer::FoundOrder { record: bytes(), folder: 2 })),
         ("order: query", Kind::Query(query)),
@@ -260,6 +260,7 @@ fn order_response() -> peer::OrderResponse {
         folder: 3,
         disk_room_bytes: 4,
         snapshot_bytes_received: 5,
+        replicas_digest: Some(6),
     };
     let failure = peer::CommandFailure { kind: 1, code: 2, message: "a".into() };
     let outcome = |outcome| Some(CommandOutcome { outcome: Some(outcome) });

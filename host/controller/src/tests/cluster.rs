@@ -294,7 +294,9 @@ impl Cluster {
         }
         let mut response = OrderResponse::default();
         match kind {
-            Kind::Report(_) => response.report = Some(self.node_report(node, self.groups.keys())),
+            Kind::Report(order) => {
+                response.report = Some(self.node_report(node, self.groups.keys()).answering(order));
+            }
             Kind::Look(look) => response.replica = self.report(GroupId(look.group), node),
             Kind::Change(order) => {
                 let change = ShardChange::decode(&order.change).unwrap();

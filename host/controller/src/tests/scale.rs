@@ -69,6 +69,8 @@ struct Run {
     checked: OperationId,
     /// The replicas that moves have brought, by group and node.
     brought: BTreeSet<(GroupId, String)>,
+    /// The replicas in all reports so far.
+    replicas_sent: usize,
     /// The wall time of each review.
     reviews: Vec<Duration>,
     /// The controller's wall time for all other events, which is mostly that for reports.
@@ -88,6 +90,7 @@ impl Run {
             told: Vec::new(),
             decisions: Vec::new(),
             brought: BTreeSet::new(),
+            replicas_sent: 0,
             reviews: Vec::new(),
             besides: Duration::ZERO,
         }
@@ -126,12 +129,14 @@ impl Run {
         for action in actions {
             match action {
                 Action::Call(id, call)
-                    if let Call::Order { node, kind: Kind::Report(_) } = *call =>
+                    if let Call::Order { node, kind: Kind::Report(order) } = *call =>
                 {
                     let cluster = &self.world.cluster;
                     let groups = groups.get_or_insert_with(|| groups_by_node(cluster));
                     let (node, groups) = &groups[&node];
-                    let report = Some(cluster.node_report(node, groups.iter()));
+                    let report = cluster.node_report(node, groups.iter()).answering(order);
+                    self.replicas_sent += report.replicas.len();
+                    let report = Some(report);
                     let response = Box::new(OrderResponse { report, ..OrderResponse::default() });
                     answers.push(Event::Answer(id, Ok(Answer::Response(response))));
                 }
@@ -262,6 +267,20 @@ fn lose_a_node(nodes: u64, shards: u64) {
 #[test]
 fn ten_nodes_with_a_thousand_shards_heal_a_lost_node_and_rest_without_moving_a_replica_twice() {
     lose_a_node(10, 1000);
+}
+
+#[test]
+fn idle_nodes_send_their_replicas_once_to_each_controller_and_again_after_a_change() {
+    let mut run = Run::new(even_cluster(5, 20));
+    // Twelve shards and meta.
+    let of_one_node = 13;
+    assert_eq!((run.rest(), run.replicas_sent), (0, 5 * of_one_node));
+
+    run.world.cluster.group_mut(GroupId(1)).figures.bytes += 1;
+    assert_eq!((run.rest(), run.replicas_sent), (0, (5 + 3) * of_one_node));
+
+    let mut next = Run::new(run.world.cluster);
+    assert_eq!((next.rest(), next.replicas_sent), (0, 5 * of_one_node));
 }
 
 #[test]

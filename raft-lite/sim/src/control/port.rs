@@ -96,12 +96,12 @@ fn outcome_of(proposed: Proposed) -> Result<ChangeOutcome, RequestError> {
 fn carry_out(sim: &mut Sim, id: NodeId, kind: Kind) -> Result<OrderResponse, RequestError> {
     let mut response = OrderResponse::default();
     match kind {
-        Kind::Report(_) => {
+        Kind::Report(order) => {
             let node = &sim.nodes[&id];
             let records = node.machine.records();
             let replicas = records.iter().map(|record| report(node, record)).collect();
-            response.report =
-                Some(NodeReport { replicas, disk_room_bytes: u64::MAX, ..NodeReport::default() });
+            let whole = NodeReport { replicas, disk_room_bytes: u64::MAX, ..NodeReport::default() };
+            response.report = Some(whole.answering(order));
         }
         Kind::Look(LookOrder { group, anywhere: true }) => {
             let node = &sim.nodes[&id];

@@ -42,7 +42,7 @@ impl NodeAgent {
     async fn carry_out_kind(&self, order: Order) -> Result<OrderResponse, RequestError> {
         let nothing = || RequestError::Refused("it is an order this version does not know".into());
         match order.kind.ok_or_else(nothing)? {
-            Kind::Report(_) => self.report().await.map(ReportOrder::respond),
+            Kind::Report(order) => self.report(order).await.map(ReportOrder::respond),
             Kind::Change(order) => {
                 self.change_here(order).await.map(outcome_to_wire).map(ChangeOrder::respond)
             }
@@ -282,22 +282,23 @@ impl NodeAgent {
     }
 
     /// What is here. Reads the data folder: not for a hot path.
-    async fn report(&self) -> Result<NodeReport, RequestError> {
+    async fn report(&self, order: ReportOrder) -> Result<NodeReport, RequestError> {
         let folder = self.info.data_folder.clone();
         let size = task::spawn_blocking(move || folder_bytes(&folder)).await;
         let replicas = self.machine.replicas();
-        // How large they are is looked up in files.
-        let reports = || replicas.iter().map(|shard| self.replica_report(shard)).collect();
-        Ok(NodeReport {
+        let whole = || NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             disk_usage_bytes: size.unwrap_or(0),
             disk_free_bytes: self.metrics.disk_free(),
             disk_full: self.metrics.is_disk_full(),
             disk_room_bytes: self.metrics.disk_room(),
             snapshot_bytes_received: self.network.received_bytes(),
-            replicas: task::block_in_place(reports),
+            replicas: replicas.iter().map(|shard| self.replica_report(shard)).collect(),
+            replicas_digest: None,
             folder: self.network.folder().0,
-        })
+        };
+        // The replicas' sizes are looked up in files.
+        Ok(task::block_in_place(|| whole().answering(order)))
     }
 
     fn replica_report(&self, shard: &Shard) -> ReplicaReport {
