@@ -40,6 +40,7 @@ mod retention;
 mod sending;
 mod standstill;
 mod stepping;
+mod succession;
 mod time;
 
 use std::{mem, sync::Arc};

@@ -50,6 +50,8 @@ pub(crate) struct PeerLife {
     pub(crate) lives: u64,
     /// Whether it said that its disk is nearly full.
     pub(crate) disk_full: bool,
+    /// Whether the transport had a connection to it when last asked.
+    is_connected: bool,
 }
 
 impl Liveness {
@@ -83,8 +85,18 @@ impl Liveness {
         let before = peers.get(&node);
         let goes_on = before.is_some_and(|peer| peer.start == start && !self.is_dead(peer));
         let lives = before.map_or(0, |peer| peer.lives) + u64::from(!goes_on);
-        peers.insert(node, PeerLife { silent_ticks: 0, start, lives, disk_full });
+        peers.insert(
+            node,
+            PeerLife { silent_ticks: 0, start, lives, disk_full, is_connected: true },
+        );
         self.look_at_disks(&peers);
+    }
+
+    /// Notes whether the transport has a connection to a node.
+    pub(crate) fn note_connection(&self, node: NodeId, is_connected: bool) {
+        if let Some(peer) = self.peers.write().get_mut(&node) {
+            peer.is_connected = is_connected;
+        }
     }
 
     /// Forgets the nodes that do not belong to the cluster any more.
@@ -140,6 +152,12 @@ impl Liveness {
     /// Whether a node does not answer: it is dead, or was never heard.
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         self.silence(node) >= self.dead_after_ticks
+    }
+
+    /// Whether a node is dead and has no connection either. One that only stalls keeps its
+    /// connections.
+    pub(crate) fn is_gone(&self, node: NodeId) -> bool {
+        self.peers.read().get(&node).is_some_and(|peer| self.is_dead(peer) && !peer.is_connected)
     }
 
     /// Ticks since a node was last heard.

@@ -22,6 +22,13 @@ pub trait Transport: Send + Sync {
     /// All other nodes; they are told now and then that this one is alive.
     fn peers(&self) -> Vec<NodeId>;
 
+    /// Whether there is a connection to a node. A leader on a node that is silent and has none is
+    /// replaced without the random part of the election timeout. Does not block. A transport that
+    /// cannot tell says yes.
+    fn is_connected(&self, _node: NodeId) -> bool {
+        true
+    }
+
     /// Fetches a snapshot's data from a node, all of it and verified, apart from
     /// messages. `data` is what that node's state machine calls it. Does not block.
     fn fetch_snapshot(&self, from: NodeId, group: GroupId, data: Bytes, reply: FetchReply);

@@ -382,6 +382,10 @@ impl Transport for Network {
         self.peers.read().keys().copied().collect()
     }
 
+    fn is_connected(&self, node: NodeId) -> bool {
+        self.peers.read().get(&node).is_some_and(|peer| peer.connected.load(Ordering::Relaxed))
+    }
+
     fn fetch_snapshot(&self, from: NodeId, group: GroupId, data: Bytes, reply: FetchReply) {
         let Some(peer) = self.peers.read().get(&from).cloned() else {
             // Not on this thread: it is the one that waits for the reply.

@@ -269,6 +269,7 @@ impl Sim {
     /// Starts a node from what its disk holds.
     fn start(&mut self, id: NodeId) {
         self.starts += 1;
+        self.network.lock().unwrap().down.remove(&id);
         let config = self.config();
         self.nodes.get_mut(&id).unwrap().start(config, Arc::clone(&self.network));
     }
@@ -278,6 +279,7 @@ impl Sim {
     fn crash(&mut self, id: NodeId) {
         let node = self.nodes.get_mut(&id).unwrap();
         self.summary.crashes += u64::from(node.crash(&mut self.rng));
+        self.network.lock().unwrap().down.insert(id);
         self.orders.forget(id);
     }
 

@@ -47,6 +47,8 @@ pub(crate) struct Network {
     fetches: Vec<Fetch>,
     /// Directions that are cut: from, to.
     cut: BTreeSet<(NodeId, NodeId)>,
+    /// Nodes that crashed and have not started again.
+    pub(crate) down: BTreeSet<NodeId>,
     pub(crate) loss: f64,
     pub(crate) duplication: f64,
     pub(crate) most_delay: Duration,
@@ -169,6 +171,11 @@ impl Transport for SimTransport {
 
     fn peers(&self) -> Vec<NodeId> {
         self.others.clone()
+    }
+
+    fn is_connected(&self, node: NodeId) -> bool {
+        let network = self.network.lock().unwrap();
+        !network.down.contains(&node) && !network.is_cut(self.from, node)
     }
 
     fn fetch_snapshot(&self, from: NodeId, _group: GroupId, data: Bytes, reply: FetchReply) {

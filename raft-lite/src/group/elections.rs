@@ -8,7 +8,7 @@
 //!   effect here: what is a majority of the members that the replica goes by need not be
 //!   one any more, and two leaders could commit different entries (tikv/raft-rs#530);
 //! - the election timeout comes from the injected generator, one draw for each change of term,
-//!   role or leader.
+//!   role or leader. If the leader's node is gone, turns by rank come first (`succession.rs`).
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use raft::{
 };
 use rand::{Rng, rngs::SmallRng};
 
-use super::{GroupError, Handover, Replica};
-use crate::{clock::BootTime, planted::planted};
+use super::{GroupError, Handover, Replica, succession::Succession};
+use crate::{clock::BootTime, planted::planted, types::ReplicaId};
 
 /// `raft`'s mark on a vote request that a leader's transfer asked for.
 const TRANSFER_CONTEXT: &[u8] = b"CampaignTransfer";
@@ -42,6 +42,7 @@ pub(super) struct Elections {
     drawn_for: (u64, StateRole, u64),
     /// The leader asked this replica to take over, and something was in the way.
     summons: Option<Summons>,
+    succession: Succession,
 }
 
 impl Elections {
@@ -55,6 +56,7 @@ impl Elections {
             drawn_timeout: 0,
             drawn_for: (0, StateRole::Follower, u64::MAX),
             summons: None,
+            succession: Succession::default(),
         }
     }
 
@@ -79,7 +81,8 @@ impl Elections {
     }
 
     /// The leader of the present term was heard, in this round of its messages.
-    pub(super) fn hear_leader(&mut self, term: u64, round: u64, now: BootTime) {
+    pub(super) fn hear_leader(&mut self, leader: ReplicaId, term: u64, round: u64, now: BootTime) {
+        self.succession.hear_leader(leader, term);
         self.last_contact = now;
         self.leader_round = (term, self.seen_round(term).max(round));
     }
@@ -109,6 +112,23 @@ impl Elections {
 
     pub(super) fn open_gate(&mut self, now: BootTime) {
         self.last_contact = now.saturating_sub(self.timeout);
+    }
+
+    /// Comes before each tick: takes this replica's turn, or waits for it, if the leader is gone.
+    pub(super) fn take_turn(&mut self, replica: &mut Replica, now: BootTime) {
+        if !replica.is_leader() && !self.gate_closed(replica, now) {
+            self.succession.tick(replica);
+        }
+    }
+
+    /// Follows the step of a request for a pre-vote. Returns whether to campaign at once.
+    pub(super) fn follow_pre_vote(
+        &mut self,
+        replica: &mut Replica,
+        candidate: ReplicaId,
+        now: BootTime,
+    ) -> bool {
+        !self.gate_closed(replica, now) && self.succession.follow_pre_vote(replica, candidate)
     }
 
     /// Whether the next tick would start an election that has to be put off.
@@ -171,7 +191,7 @@ mod tests {
         request.set_msg_type(MessageType::MsgRequestVote);
         assert!(elections.withholds_vote(&replica, &request, at(109)));
         assert!(!elections.withholds_vote(&replica, &request, at(110)));
-        elections.hear_leader(6, 1, at(110));
+        elections.hear_leader(ReplicaId(2), 6, 1, at(110));
         assert!(elections.withholds_vote(&replica, &request, at(119)));
         request.context = TRANSFER_CONTEXT.into();
         assert!(!elections.withholds_vote(&replica, &request, at(119)));
@@ -180,10 +200,10 @@ mod tests {
     #[test]
     fn the_round_seen_never_goes_back_within_a_term_and_counts_in_no_other() {
         let mut elections = started_at(at(0));
-        elections.hear_leader(6, 50, at(1));
-        elections.hear_leader(6, 40, at(2));
+        elections.hear_leader(ReplicaId(2), 6, 50, at(1));
+        elections.hear_leader(ReplicaId(2), 6, 40, at(2));
         assert_eq!((elections.seen_round(6), elections.seen_round(7)), (50, 0));
-        elections.hear_leader(7, 3, at(3));
+        elections.hear_leader(ReplicaId(2), 7, 3, at(3));
         assert_eq!((elections.seen_round(6), elections.seen_round(7)), (0, 3));
     }
 }

@@ -26,6 +26,11 @@ use crate::{
 
 /// One of two replicas. Its log goes up to index 20, committed as far as it knows up to 10.
 pub(super) fn follower() -> Replica {
+    follower_among(1, 2)
+}
+
+/// The same as replica `own` of `count`.
+pub(super) fn follower_among(own: u64, count: u64) -> Replica {
     let (id, start) = (GroupId(1), INITIAL_POSITION);
     let hard_state = HardState { term: Term(6), vote: None, commit: Index(10) };
     let entry = |index| LogEntry::new(Index(index), Term(6), Bytes::new());
@@ -36,8 +41,8 @@ pub(super) fn follower() -> Replica {
     write.push(id, LogChange::Append(entries));
     let log = Arc::new(MemoryLogStore::new());
     log.write(write, Durability::Synced).unwrap();
-    let voters = [1, 2].map(|id| (ReplicaId(id), NodeId(id)));
-    let membership = Membership::of_voters(BTreeMap::from(voters));
+    let voters = (1..=count).map(|id| (ReplicaId(id), NodeId(id)));
+    let membership = Membership::of_voters(BTreeMap::from_iter(voters));
     let log = GroupStorage::new(
         id,
         log,
@@ -48,7 +53,7 @@ pub(super) fn follower() -> Replica {
     let record = ReplicaRecord { applied: start, started: true, applied_by_snapshot: false };
     let descriptor = GroupDescriptor {
         group: id,
-        replica: ReplicaId(1),
+        replica: ReplicaId(own),
         membership,
         epoch: Epoch(1),
         record,

@@ -69,6 +69,11 @@ impl Group {
             sleeps_without: envelope.sleeps_without.iter().copied().map(ReplicaId).collect(),
         });
         self.replica.step(message)?;
+        if kind == MessageType::MsgRequestPreVote
+            && self.elections.follow_pre_vote(&mut self.replica, ReplicaId(from), now)
+        {
+            self.campaign()?;
+        }
         if term == self.replica.node.raft.term {
             self.hear(kind, ReplicaId(from), &envelope, now);
         }
@@ -151,7 +156,7 @@ impl Group {
             if envelope.round >= self.elections.seen_round(term) {
                 self.time.hear(envelope.time_ms, &self.replica.shared, now);
             }
-            self.elections.hear_leader(term, envelope.round, now);
+            self.elections.hear_leader(from, term, envelope.round, now);
             self.retention.note_replicated(Index(envelope.replicated_by_all));
         } else if is_echo(kind) && self.replica.is_leader() {
             if planted("lease from acknowledgement") {
@@ -199,6 +204,7 @@ impl Group {
             // It leads, so that only a voter that went meanwhile can refuse.
             let _ = self.transfer(next);
         }
+        self.elections.take_turn(&mut self.replica, now);
         if self.elections.puts_off(&self.replica, &self.handover, now)? {
             // `raft` ignores those who ask for a vote until this clock has reached the election
             // timeout: it must not stand still a tick before.

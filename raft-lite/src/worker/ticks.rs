@@ -76,6 +76,7 @@ impl Worker {
                 liveness.forget_others(&peers);
                 time.look(&peers);
                 for node in peers {
+                    liveness.note_connection(node, transport.is_connected(node));
                     transport.send(node, vec![liveness.sign(time.sign(node))]);
                 }
             }

@@ -1,0 +1,24 @@
+//! How soon a leader that crashed is replaced.
+
+use super::*;
+
+#[test]
+fn a_crashed_leader_is_replaced_in_one_election_right_after_the_timeout() {
+    for seed in 0..30 {
+        let quiesce_after_ticks = if seed % 2 == 0 { 0 } else { 3 };
+        let mut sim = Sim::new(seed, Climate { quiesce_after_ticks, ..CALM }, 3, 1);
+        sim.settle();
+        sim.nodes.values_mut().for_each(|node| node.speed = 1.0);
+        sim.network.lock().unwrap().most_delay = Duration::ZERO;
+        (0..100).for_each(|_| sim.step());
+        let (group, config) = (sim.groups[0], sim.config());
+        let (leader, before) = sim.leader(group).unwrap();
+        sim.crash(leader);
+        let crashed = sim.now;
+        sim.await_steps("elected a leader", |sim| sim.leader(group).is_some());
+        // A tick to notice, one to ask again, and four messages of up to half a tick each.
+        let most = config.election_timeout() + 4 * config.tick_interval;
+        assert!(sim.now - crashed <= most, "seed {seed}: {:?}", sim.now - crashed);
+        assert_eq!(sim.leader(group).unwrap().1.term.0, before.term.0 + 1, "seed {seed}");
+    }
+}
