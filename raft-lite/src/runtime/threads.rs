@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Select, Sender};
 use parking_lot::Mutex;
 
 use super::{
@@ -34,6 +34,8 @@ const BYTES_PER_ROUND: usize = 64 << 20;
 /// end are not answered before all of it is applied.
 const TASKS_PER_BATCH: usize = 256;
 const BYTES_PER_BATCH: usize = 1 << 20;
+/// A worker that waited so long for its last input does not spin for the next.
+const IDLE_AFTER: Duration = Duration::from_millis(5);
 /// What was parked, because something was missing, is asked again after so long.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
@@ -63,13 +65,21 @@ pub(super) fn run_worker(
     queues: Vec<Sender<ApplyTask>>,
     work: &Mutex<Work>,
 ) {
+    let mut is_idle = true;
     loop {
         let mut stopping = false;
         let patience = worker.until_tick().min(deferred.until_due());
         if !patience.is_zero() && inbox.is_empty() {
             work.lock().wake_ups += 1;
         }
-        match inbox.recv_timeout(patience) {
+        let began = Instant::now();
+        let received = if is_idle {
+            recv_without_spinning(&inbox, patience)
+        } else {
+            inbox.recv_timeout(patience)
+        };
+        is_idle = began.elapsed() >= IDLE_AFTER;
+        match received {
             Ok(first) => {
                 let (mut count, mut bytes) = (0, 0);
                 for input in std::iter::once(first).chain(inbox.try_iter()) {
@@ -98,6 +108,14 @@ pub(super) fn run_worker(
             return;
         }
     }
+}
+
+/// Like `recv_timeout`, which spins and yields before it sleeps.
+fn recv_without_spinning<T>(inbox: &Receiver<T>, timeout: Duration) -> Result<T, RecvTimeoutError> {
+    let mut select = Select::new();
+    select.recv(inbox);
+    let selected = select.select_timeout(timeout).map_err(|_| RecvTimeoutError::Timeout)?;
+    selected.recv(inbox).map_err(|_| RecvTimeoutError::Disconnected)
 }
 
 /// What is on disk is unknown after a failed write. Only a restart can find out.
