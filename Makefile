@@ -4,7 +4,7 @@
 # resolves the same features each time and RocksDB, which takes the longest by far, is built once.
 # The simulator is built apart: cargo would give its features to the node as well. Chosen as a program
 # of the whole workspace it shares all that others wrote; only our own crates below it are compiled again.
-# `make bench` and `make compare` take PROFILE=dist, which links the release build's RocksDB.
+# `make bench` and `make compare` use the profile dist, which links the release build's RocksDB.
 
 CARGO ?= cargo
 # More for cargo, for example --locked.
@@ -127,7 +127,7 @@ fmt: ## Format the code
 	$(CARGO) fmt --all
 
 # The build profile of the next two: dist or release.
-PROFILE ?= release
+PROFILE ?= dist
 PROFILE_ENV := CARGO='$(CARGO)' CARGO_FLAGS='$(CARGO_FLAGS)'
 PROFILE_CARGO := $(PROFILE_ENV) scripts/cargo-profile.sh '$(PROFILE)'
 WORKSPACE := --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
