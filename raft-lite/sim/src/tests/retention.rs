@@ -95,6 +95,24 @@ fn old_entries_are_not_kept_for_a_dead_node_although_the_logs_are_within_their_b
 }
 
 #[test]
+fn entries_age_within_a_burst_that_is_over_before_the_next_compaction() {
+    // Some of these bursts lie between two compactions.
+    for pause in (300..340).step_by(8) {
+        let mut sim = with_a_dead_node(20_000);
+        let groups = sim.groups.clone();
+        (0..pause).for_each(|_| sim.step());
+        write_in_turn(&mut sim, &[groups[0]; 16], 16);
+        (0..15).for_each(|_| sim.step());
+        write_in_turn(&mut sim, &groups[1..].repeat(6), 900);
+        (0..300).for_each(|_| sim.step());
+        for node in [node(1), node(2)] {
+            let state = sim.nodes[&node].log.state(groups[0]).unwrap().unwrap();
+            assert_eq!(state.start.index, state.last.index, "after {pause} steps");
+        }
+    }
+}
+
+#[test]
 fn what_all_groups_keep_for_a_dead_node_is_bounded_together() {
     let node_bytes = 40_000;
     let mut sim = with_a_dead_node(node_bytes);
