@@ -56,6 +56,8 @@ impl Worker {
             }
         }
         self.limit_memory(cached, backlog);
+        // At every tick: all that was appended between two looks counts as equally old.
+        self.age_logs();
         if self.is_first && self.ticks.is_multiple_of(REMINDER_INTERVAL_TICKS) {
             // Whatever was said before may have been lost.
             self.parts.registry.all().iter().for_each(|shared| self.absent.tell_of_halted(shared));
@@ -109,7 +111,6 @@ impl Worker {
     /// Truncates logs up to what the state machine has on disk and no replica needs.
     /// How much that is of those that could be shorter is there at the next look.
     fn compact(&mut self) {
-        self.age_logs();
         let mut truncatable = Vec::new();
         let ids: Vec<GroupId> = self.groups.keys().copied().collect();
         let usual = self.parts.config.compact_threshold_entries;
