@@ -4,16 +4,18 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::{
+    fs::{self, File},
     path::Path,
+    process::Command,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use raft_kv_client::RaftKVClient;
 use raft_kv_tests::{
-    Load, Node, NodeOptions, Signal,
+    Load, Node, NodeOptions, Signal, binary,
     files::{copy_folder, cut, files_with_suffix, flip_byte, newest_raft_log, used_length},
-    generator, http, wait_for,
+    generator, http, wait_for, workspace,
 };
 use rand::{Rng, rngs::StdRng};
 use serde_json::Value;
@@ -136,6 +138,31 @@ async fn crashes_while_the_cluster_is_born_leave_a_folder_that_starts() {
         client.put("born", "v").await.unwrap();
         assert_eq!(node.status()["shards"].as_array().unwrap().len(), 4);
     }
+}
+
+/// The compiler of a node that was killed runs on, beside that of the node's next start.
+#[test]
+fn two_compilers_do_not_write_the_same_artifact_at_once() {
+    let folder = TempDir::new().unwrap();
+    let artifact = folder.path().join("kv.cwasm");
+    let other = File::open(folder.path()).unwrap();
+    other.lock().unwrap();
+    let mut compiler = Command::new(binary("raft-kv"))
+        .arg("compile-plugin")
+        .args([&workspace().join("plugins/dist/kv.wasm"), &artifact])
+        .args(["2147483648", "60"])
+        .spawn()
+        .unwrap();
+    let pid = format!(" {} ", compiler.id());
+    wait_for("the compiler to wait for the other", DECIDED_WITHIN, || {
+        assert_eq!(compiler.try_wait().unwrap(), None, "it did not wait");
+        let locks = fs::read_to_string("/proc/locks").unwrap();
+        locks.lines().any(|line| line.contains("-> FLOCK") && line.contains(&pid)).then_some(())
+    });
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    other.unlock().unwrap();
+    assert!(compiler.wait().unwrap().success());
+    assert!(artifact.exists());
 }
 
 const KEYS: usize = 400;
