@@ -4,7 +4,7 @@
 
 use std::{
     fs,
-    io::Read,
+    io::{self, Read},
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::{Child, Command, ExitCode, Stdio},
@@ -220,7 +220,7 @@ pub fn compile_in_this_process(arguments: &[String]) -> ExitCode {
         let compiled = PluginModule::compile(&engine, &bytes).and_then(|module| module.artifact());
         Ok(match compiled {
             Ok(code) => {
-                write_durably(Path::new(artifact), &code)?;
+                write_in_turn(Path::new(artifact), &code)?;
                 Ok(())
             }
             Err(error) => Err(error),
@@ -237,6 +237,16 @@ pub fn compile_in_this_process(arguments: &[String]) -> ExitCode {
             ExitCode::from(FAILED)
         }
     }
+}
+
+/// Writes an artifact while its folder is locked. The compiler of a node that was killed runs on,
+/// and would share its draft with the compiler of the node's next start.
+fn write_in_turn(artifact: &Path, code: &[u8]) -> io::Result<()> {
+    let folder = artifact.parent().filter(|folder| !folder.as_os_str().is_empty());
+    let folder = fs::File::open(folder.unwrap_or(Path::new(".")))?;
+    // A file system without locks on folders is still good for one compiler.
+    let _ = folder.lock();
+    write_durably(artifact, code)
 }
 
 /// Limits what this process may take, and lets others go first.
