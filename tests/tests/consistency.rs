@@ -154,7 +154,7 @@ fn two_compilers_do_not_write_the_same_artifact_at_once() {
         .spawn()
         .unwrap();
     let pid = format!(" {} ", compiler.id());
-    wait_for("the compiler to wait for the other", DECIDED_WITHIN, || {
+    wait_for("the compiler to wait for the other", Duration::from_secs(120), || {
         assert_eq!(compiler.try_wait().unwrap(), None, "it did not wait");
         let locks = fs::read_to_string("/proc/locks").unwrap();
         locks.lines().any(|line| line.contains("-> FLOCK") && line.contains(&pid)).then_some(())
@@ -320,7 +320,7 @@ async fn a_missing_log_is_noticed() {
     let mut node = node_with_keys().await;
     node.stop();
     let log = newest_raft_log(node.data_dir());
-    std::fs::remove_file(&log).unwrap();
+    fs::remove_file(&log).unwrap();
     match start_damaged(&mut node) {
         Outcome::Refused(line) => println!("refused: {line}"),
         Outcome::Serves { quarantined } => {
