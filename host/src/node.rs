@@ -3,9 +3,11 @@
 mod addresses;
 mod aside;
 mod assembly;
+mod checks;
 mod disk;
 #[cfg(test)]
 mod documented;
+mod error;
 mod founding;
 mod identity;
 mod joining;
@@ -14,17 +16,13 @@ mod returning;
 
 use std::{
     collections::BTreeMap,
-    io,
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use raft_lite::{
-    EngineLogStore, EngineOptions, GroupId, LogStoreError, MultiRaft, Parts, StartError,
-    SystemClock,
-};
+use raft_lite::{EngineLogStore, EngineOptions, GroupId, MultiRaft, Parts, SystemClock};
 use tokio::{
     net::TcpListener,
     task::{AbortHandle, JoinSet},
@@ -32,15 +30,12 @@ use tokio::{
 
 use crate::{
     api,
-    machine::{Compiler, Machine, OpenError, PluginFileError, PluginStore, Threads, plugin_id},
+    machine::{Compiler, Machine, PluginStore, Threads, plugin_id},
     meta::{FolderId, META_GROUP, MetaState, Table},
     metrics::Metrics,
-    network::{BirthError, Introduction, Network, NetworkConfig, PeerConfig},
+    network::{Introduction, Network, NetworkConfig, PeerConfig},
     service::{BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits},
-    storage::{
-        MAX_SLOTS, PluginId, ShardRecord, SnapshotFolders, Storage, StorageError, StorageOptions,
-        node_number,
-    },
+    storage::{PluginId, ShardRecord, SnapshotFolders, Storage, StorageOptions, node_number},
 };
 
 pub use crate::{
@@ -48,6 +43,7 @@ pub use crate::{
     network::{Address, InvalidAddress, host_and_port},
 };
 use disk::Disk;
+pub use error::NodeError;
 use founding::PluginFile;
 pub use identity::IdentityError;
 use identity::{DataFolder, Identity};
@@ -124,99 +120,6 @@ const PEERS_STAY: Duration = Duration::from_millis(200);
 /// For so long a node that was removed goes on, so that whoever asked it for that hears of it.
 const REMOVED_STAYS: Duration = Duration::from_secs(1);
 
-/// Why a node does not start.
-#[derive(Debug, thiserror::Error)]
-pub enum NodeError {
-    /// A setting is wrong.
-    #[error("{0}")]
-    Config(String),
-    /// The data folder belongs to something else, or can not be used.
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-    /// The node can not take part in its cluster.
-    #[error(transparent)]
-    Birth(#[from] BirthError),
-    /// The address can not be listened on.
-    #[error("cannot listen on {address}: {source}; {advice}")]
-    Listen {
-        /// `host:port`.
-        address: String,
-        /// What to do about it.
-        advice: &'static str,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The disk has no room for a node to start.
-    #[error(
-        "the disk of the data folder {} has {} KiB free, and a node needs {} MiB to start: make room \
-         there, nothing is lost",
-        folder.display(), free >> 10, disk::LEAST_BYTES >> 20
-    )]
-    DiskFull {
-        /// The folder.
-        folder: PathBuf,
-        /// Bytes that are free.
-        free: u64,
-    },
-    /// The database can not be used.
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    /// The folder of snapshots can not be used.
-    #[error("cannot use the folder of snapshots: {source}")]
-    Snapshots {
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The data folder went back in time.
-    #[error(
-        "the data folder {folder} {reason}: it was brought back from a backup or an image, or \
-         another process has joined with this node's id; started again, the node begins anew and \
-         gets its data from the others (if it is to be used as it is, because nothing newer \
-         exists, start the node once with --folder-moved)"
-    )]
-    Outdated {
-        /// The folder.
-        folder: String,
-        /// What shows it.
-        reason: String,
-    },
-    /// The Raft log can not be used.
-    #[error(transparent)]
-    Log(#[from] LogStoreError),
-    /// A plugin can not be used.
-    #[error(transparent)]
-    Plugin(#[from] PluginFileError),
-    /// The Raft groups can not be started.
-    #[error(transparent)]
-    Start(#[from] StartError),
-    /// A server can not be set up.
-    #[error("cannot set up the server: {0}")]
-    Server(String),
-}
-
-impl From<OpenError> for NodeError {
-    fn from(error: OpenError) -> Self {
-        match error {
-            OpenError::Storage(error) => error.into(),
-            OpenError::Plugin(error) => error.into(),
-            OpenError::Thread(error) => StartError::Thread(error).into(),
-        }
-    }
-}
-
-impl NodeError {
-    /// Whether the user asked for something that can not be, as against
-    /// something in the way.
-    pub fn is_usage(&self) -> bool {
-        match self {
-            NodeError::Config(_) | NodeError::Birth(_) => true,
-            NodeError::Identity(error) => error.is_usage(),
-            NodeError::Plugin(PluginFileError::Module { .. }) => true,
-            _ => false,
-        }
-    }
-}
-
 /// A running node.
 pub struct Node {
     raft: Arc<MultiRaft>,
@@ -237,7 +140,7 @@ impl Node {
     /// Starts a node from its data folder. A new folder makes a cluster of one
     /// node, or waits for the other nodes of the cluster it is told of.
     pub async fn start(mut config: NodeConfig) -> Result<Node, NodeError> {
-        check(&config)?;
+        checks::check(&config)?;
         let plugin_path = config.initial.plugin.clone();
         let plugin = plugin_path.as_deref().map(PluginFile::read).transpose()?;
         // First of all, so that nothing is touched if the port is taken.
@@ -449,40 +352,4 @@ fn node_info(config: &NodeConfig, identity: &Identity, default_plugin: PluginId)
         data_folder: config.data_dir.clone(),
         started: Instant::now(),
     }
-}
-
-/// Checks what can be checked without touching anything.
-fn check(config: &NodeConfig) -> Result<(), NodeError> {
-    let fail = |message: String| Err(NodeError::Config(message));
-    let id = &config.node_id;
-    check_node_id("--node-id", id)?;
-    if config.join.is_some()
-        && (config.cluster.is_some()
-            || config.initial.shards.is_some()
-            || config.initial.slots.is_some())
-    {
-        return fail("--join: a cluster that is running has its nodes, shards and slots; leave --cluster, --shards and --slots out".to_owned());
-    }
-    if let Some(cluster) = &config.cluster {
-        for node in cluster.keys() {
-            check_node_id("--cluster", node)?;
-        }
-        if !cluster.contains_key(id) {
-            return fail(format!("--cluster: this node, {id}, is not in the list"));
-        }
-    }
-    let slots = config.initial.slots.unwrap_or(DEFAULT_SLOTS);
-    if !(1..=MAX_SLOTS).contains(&slots) {
-        return fail(format!("--slots {slots}: must be 1 to {MAX_SLOTS}"));
-    }
-    let shards = config.initial.shards.unwrap_or(DEFAULT_SHARDS.min(slots));
-    if !(1..=slots).contains(&shards) {
-        return fail(format!("--shards {shards}: must be 1 to the number of slots, {slots}"));
-    }
-    Ok(())
-}
-
-fn check_node_id(option: &str, id: &str) -> Result<(), NodeError> {
-    crate::meta::check_node_id(id)
-        .map_err(|message| NodeError::Config(format!("{option} {message}")))
 }

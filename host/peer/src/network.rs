@@ -27,6 +27,7 @@ mod memory;
 mod moves;
 mod orders;
 mod outbox;
+mod peer;
 mod traffic;
 mod wire;
 
@@ -403,61 +404,6 @@ impl Transport for Network {
             // It may have to wait for room.
             drop(tokio::task::spawn_blocking(move || reply(fetched)).await);
         });
-    }
-}
-
-impl Peer {
-    fn new(config: PeerConfig) -> Self {
-        Peer {
-            config,
-            outbox: Outbox::new(),
-            sent: TrafficCounter::default(),
-            connected: AtomicBool::new(false),
-            advertised: Mutex::default(),
-            trouble: Mutex::default(),
-            next_request: AtomicU64::new(0),
-            dialer: OnceLock::new(),
-            channel: OnceLock::new(),
-            scan_channel: OnceLock::new(),
-            waiting: Mutex::default(),
-        }
-    }
-
-    /// Ends the connection for good.
-    fn hang_up(&self, reason: &str) {
-        if let Some(dialer) = self.dialer.get() {
-            dialer.abort();
-        }
-        self.disconnect(reason);
-    }
-
-    fn answer(&self, id: u64, result: Forwarded) {
-        if let Some(waiting) = self.waiting.lock().remove(&id) {
-            // The caller may have given up.
-            let _ = waiting.send(result);
-        }
-    }
-
-    /// Whether somebody waits for the answer to a request.
-    fn is_awaited(&self, id: u64) -> bool {
-        self.waiting.lock().contains_key(&id)
-    }
-
-    /// Drops what waits to be sent, and answers what waits for answers.
-    fn disconnect(&self, reason: &str) {
-        self.connected.store(false, Ordering::Relaxed);
-        let node = &self.config.node_id;
-        for request in self.outbox.close() {
-            // It never left.
-            let reason = format!("there is no connection to its leader {node}: {reason}");
-            self.answer(request.id, Err(RequestError::Unavailable(reason)));
-        }
-        let waiting = std::mem::take(&mut *self.waiting.lock());
-        for sender in waiting.into_values() {
-            let reason = format!("the connection to the leader {node} broke: {reason}");
-            // The caller may have given up.
-            let _ = sender.send(Err(RequestError::OutcomeUnknown(reason)));
-        }
     }
 }
 

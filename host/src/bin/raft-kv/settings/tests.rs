@@ -49,7 +49,7 @@ fn tables_are_set_by_variables_too() {
     let variables = [("RAFT_KV_LIMITS_KEY_BYTES", "9"), ("RAFT_KV_PEERS", "node2=[::1]:2")];
     let node = load("", &variables, "[peers]\nnode3 = \"a:3\"").unwrap().node;
     assert_eq!(node.limits.key_bytes, 9);
-    assert_eq!(node.peers, BTreeMap::from([("node2".to_owned(), "[::1]:2".to_owned())]));
+    assert_eq!(node.peers, [("node2".to_owned(), "[::1]:2".to_owned())].into());
 }
 
 #[test]

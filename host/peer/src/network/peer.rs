@@ -1,0 +1,66 @@
+//! The connection to one other node: its state, and the forwarded proposals that wait on it.
+
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicBool, AtomicU64, Ordering},
+};
+
+use parking_lot::Mutex;
+use raft_lite::RequestError;
+
+use super::{Forwarded, Peer, PeerConfig, outbox::Outbox, traffic::TrafficCounter};
+
+impl Peer {
+    pub(super) fn new(config: PeerConfig) -> Self {
+        Peer {
+            config,
+            outbox: Outbox::new(),
+            sent: TrafficCounter::default(),
+            connected: AtomicBool::new(false),
+            advertised: Mutex::default(),
+            trouble: Mutex::default(),
+            next_request: AtomicU64::new(0),
+            dialer: OnceLock::new(),
+            channel: OnceLock::new(),
+            scan_channel: OnceLock::new(),
+            waiting: Mutex::default(),
+        }
+    }
+
+    /// Ends the connection for good.
+    pub(super) fn hang_up(&self, reason: &str) {
+        if let Some(dialer) = self.dialer.get() {
+            dialer.abort();
+        }
+        self.disconnect(reason);
+    }
+
+    pub(super) fn answer(&self, id: u64, result: Forwarded) {
+        if let Some(waiting) = self.waiting.lock().remove(&id) {
+            // The caller may have given up.
+            let _ = waiting.send(result);
+        }
+    }
+
+    /// Whether somebody waits for the answer to a request.
+    pub(super) fn is_awaited(&self, id: u64) -> bool {
+        self.waiting.lock().contains_key(&id)
+    }
+
+    /// Drops what waits to be sent, and answers what waits for answers.
+    pub(super) fn disconnect(&self, reason: &str) {
+        self.connected.store(false, Ordering::Relaxed);
+        let node = &self.config.node_id;
+        for request in self.outbox.close() {
+            // It never left.
+            let reason = format!("there is no connection to its leader {node}: {reason}");
+            self.answer(request.id, Err(RequestError::Unavailable(reason)));
+        }
+        let waiting = std::mem::take(&mut *self.waiting.lock());
+        for sender in waiting.into_values() {
+            let reason = format!("the connection to the leader {node} broke: {reason}");
+            // The caller may have given up.
+            let _ = sender.send(Err(RequestError::OutcomeUnknown(reason)));
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The errors of a node that does not start or cannot go on.
+
+use std::{io, path::PathBuf};
+
+use raft_lite::{LogStoreError, StartError};
+
+use super::{IdentityError, disk};
+use crate::{
+    machine::{OpenError, PluginFileError},
+    network::BirthError,
+    storage::StorageError,
+};
+
+/// Why a node does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    /// A setting is wrong.
+    #[error("{0}")]
+    Config(String),
+    /// The data folder belongs to something else, or can not be used.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The node can not take part in its cluster.
+    #[error(transparent)]
+    Birth(#[from] BirthError),
+    /// The address can not be listened on.
+    #[error("cannot listen on {address}: {source}; {advice}")]
+    Listen {
+        /// `host:port`.
+        address: String,
+        /// What to do about it.
+        advice: &'static str,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// The disk has no room for a node to start.
+    #[error(
+        "the disk of the data folder {} has {} KiB free, and a node needs {} MiB to start: make room \
+         there, nothing is lost",
+        folder.display(), free >> 10, disk::LEAST_BYTES >> 20
+    )]
+    DiskFull {
+        /// The folder.
+        folder: PathBuf,
+        /// Bytes that are free.
+        free: u64,
+    },
+    /// The database can not be used.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The folder of snapshots can not be used.
+    #[error("cannot use the folder of snapshots: {source}")]
+    Snapshots {
+        /// What the system said.
+        source: io::Error,
+    },
+    /// The data folder went back in time.
+    #[error(
+        "the data folder {folder} {reason}: it was brought back from a backup or an image, or \
+         another process has joined with this node's id; started again, the node begins anew and \
+         gets its data from the others (if it is to be used as it is, because nothing newer \
+         exists, start the node once with --folder-moved)"
+    )]
+    Outdated {
+        /// The folder.
+        folder: String,
+        /// What shows it.
+        reason: String,
+    },
+    /// The Raft log can not be used.
+    #[error(transparent)]
+    Log(#[from] LogStoreError),
+    /// A plugin can not be used.
+    #[error(transparent)]
+    Plugin(#[from] PluginFileError),
+    /// The Raft groups can not be started.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// A server can not be set up.
+    #[error("cannot set up the server: {0}")]
+    Server(String),
+}
+
+impl From<OpenError> for NodeError {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Storage(error) => error.into(),
+            OpenError::Plugin(error) => error.into(),
+            OpenError::Thread(error) => StartError::Thread(error).into(),
+        }
+    }
+}
+
+impl NodeError {
+    /// Whether the user asked for something that can not be, as against
+    /// something in the way.
+    pub fn is_usage(&self) -> bool {
+        match self {
+            NodeError::Config(_) | NodeError::Birth(_) => true,
+            NodeError::Identity(error) => error.is_usage(),
+            NodeError::Plugin(PluginFileError::Module { .. }) => true,
+            _ => false,
+        }
+    }
+}
