@@ -43,6 +43,7 @@ pub use kinds::*;
 pub use node::{FolderId, NodeEntry};
 pub use operation::{Operation, OperationId, Origin, Outcome};
 pub use plugin::{PluginDescription, PluginEntry};
+pub use raft_kv_formats::FeatureLevel;
 pub use state::{EPOCHS_SKIPPED, MetaState};
 pub use stored::{ChangedRows, StoredOperation, StoredOrigin, StoredRequest, StoredSwitch};
 pub use table::Table;

@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod call;
+mod level;
 mod report;
 mod slots;
 
@@ -32,4 +33,5 @@ pub mod stored {
 }
 
 pub use call::Call;
+pub use level::{FeatureLevel, LevelTooLow};
 pub use slots::{routing_key, slot_of};

@@ -294,6 +294,7 @@ fn meta() -> MetaState {
     };
     let operation = Operation::new(OperationId(1), OperationKind::Split(split), Origin::Operator);
     MetaState {
+        level: raft_kv_formats::FeatureLevel::BASE,
         version: 5,
         slots: 64,
         next_group: GroupId(9),

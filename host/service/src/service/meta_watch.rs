@@ -6,13 +6,13 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
 
 use parking_lot::Mutex;
-use raft_kv_proto::v1::MetaCopy;
+use raft_kv_proto::{FeatureLevel, v1::MetaCopy};
 use raft_lite::{MultiRaft, NodeId};
 use tokio::{
     sync::watch,
@@ -43,6 +43,8 @@ pub struct MetaWatch {
     machine: Arc<Machine>,
     /// The cluster's own state, as far as this node knows.
     copy: watch::Sender<Arc<MetaState>>,
+    /// The copy's feature level, for requests, which read it without a lock.
+    level: AtomicU32,
     /// Whether another node has told of it since this one was started.
     was_told: AtomicBool,
     /// The last copies, for deltas to other nodes. The one that the node started with is not among
@@ -59,6 +61,7 @@ impl MetaWatch {
             raft: Arc::clone(&node.raft),
             network: Arc::clone(&node.network),
             machine: Arc::clone(&node.machine),
+            level: AtomicU32::new(copy.level.number()),
             copy: watch::Sender::new(Arc::new(copy)),
             was_told: AtomicBool::new(false),
             history: Mutex::default(),
@@ -69,6 +72,12 @@ impl MetaWatch {
     /// The copy. It is locked until the reference is dropped.
     pub(super) fn copy(&self) -> watch::Ref<'_, Arc<MetaState>> {
         self.copy.borrow()
+    }
+
+    /// The cluster's feature level, as far as this node knows: the true one is never lower. All
+    /// nodes can read whatever this level has. It costs one atomic load.
+    pub fn level(&self) -> FeatureLevel {
+        FeatureLevel::from_wire(self.level.load(Ordering::Acquire))
     }
 
     /// The last copies.
@@ -83,6 +92,7 @@ impl MetaWatch {
             if is_newer {
                 self.history.lock().push(Arc::clone(&state));
                 self.wants_whole.store(false, Ordering::Relaxed);
+                self.level.fetch_max(state.level.number(), Ordering::AcqRel);
                 *copy = state;
             }
             is_newer

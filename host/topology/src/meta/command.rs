@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
+use raft_kv_formats::LevelTooLow;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -33,6 +34,12 @@ pub enum MetaError {
         /// What is the matter with it.
         message: String,
     },
+}
+
+impl From<LevelTooLow> for MetaError {
+    fn from(refusal: LevelTooLow) -> Self {
+        MetaError::Conflict(refusal.to_string())
+    }
 }
 
 /// A command.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message;
+use raft_kv_formats::FeatureLevel;
 use raft_lite::{Epoch, GroupId, NodeId, planted};
 
 use super::{
@@ -34,6 +35,9 @@ pub const EPOCHS_SKIPPED: u64 = 1 << 16;
 pub struct MetaState {
     /// Grows with each change.
     pub version: u64,
+    /// The cluster's feature level. A command of a later level begins with
+    /// `self.level.require(..)?`, so that it changes nothing here, as on a node that does not know it.
+    pub level: FeatureLevel,
     /// Number of slots of the cluster.
     pub slots: u32,
     /// The number that the next group gets.

@@ -7,6 +7,7 @@ mod rows;
 use std::collections::BTreeMap;
 
 use prost::Message;
+use raft_kv_formats::FeatureLevel;
 use raft_lite::{Epoch, GroupId};
 
 use super::{
@@ -51,6 +52,8 @@ struct StoredState {
     split_off: BTreeMap<u64, u64>,
     #[prost(uint64, tag = "13")]
     last_epoch: u64,
+    #[prost(uint32, tag = "14")]
+    level: u32,
 }
 
 /// [`NodeEntry`] as it is stored and sent.
@@ -91,6 +94,7 @@ impl StoredState {
     fn header_of(state: &MetaState) -> Self {
         StoredState {
             version: state.version,
+            level: state.level.to_wire(),
             slots: state.slots,
             next_group: state.next_group.0,
             next_operation: state.next_operation.0,
@@ -134,6 +138,7 @@ impl MetaState {
         }
         Ok(MetaState {
             version: stored.version,
+            level: FeatureLevel::from_wire(stored.level),
             slots: stored.slots,
             next_group: GroupId(stored.next_group),
             next_operation: OperationId(stored.next_operation),

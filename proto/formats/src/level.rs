@@ -1,0 +1,78 @@
+//! The cluster's feature level: which formats and behaviour its nodes may use.
+
+use std::fmt;
+
+/// A set of formats and behaviour that every node of a cluster supports. A cluster's level never falls.
+///
+/// Nodes write nothing of a level, to a disk or to each other, before the cluster has it. The apply of a
+/// shard never reads it: nodes learn of a raise at different times, so the proposer decides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct FeatureLevel(u32);
+
+impl FeatureLevel {
+    /// Stored format 9 and protocol 12. The release that has only this level does not know of levels.
+    pub const BASE: Self = FeatureLevel(1);
+    /// Callers in log entries, numbered semantics of plugins, join tokens, restores and recoveries.
+    pub const TRUST: Self = FeatureLevel(2);
+
+    /// The lowest level that this build runs at.
+    pub const OLDEST: Self = Self::BASE;
+    /// The highest level that this build runs at.
+    pub const NEWEST: Self = Self::TRUST;
+
+    /// Reads a field of a message or a file. It is absent, and so 0, at level 1.
+    pub fn from_wire(number: u32) -> Self {
+        FeatureLevel(number.max(Self::BASE.0))
+    }
+
+    /// The inverse of [`FeatureLevel::from_wire`]: level 1 adds no byte to a message.
+    pub fn to_wire(self) -> u32 {
+        if self == Self::BASE { 0 } else { self.0 }
+    }
+
+    /// The number that people see, from 1.
+    pub fn number(self) -> u32 {
+        self.0
+    }
+
+    /// Checks that a cluster at this level may use a feature, such as `"a join token"`.
+    ///
+    /// # Errors
+    /// If the feature needs a higher level.
+    pub fn require(self, needed: Self, feature: &'static str) -> Result<(), LevelTooLow> {
+        if self >= needed { Ok(()) } else { Err(LevelTooLow { feature, needed, level: self }) }
+    }
+}
+
+impl Default for FeatureLevel {
+    fn default() -> Self {
+        Self::BASE
+    }
+}
+
+impl fmt::Display for FeatureLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The refusal of a feature that the cluster's level does not have yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LevelTooLow {
+    feature: &'static str,
+    needed: FeatureLevel,
+    level: FeatureLevel,
+}
+
+impl fmt::Display for LevelTooLow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let LevelTooLow { feature, needed, level } = self;
+        write!(
+            f,
+            "{feature} requires feature level {needed}, and the cluster is at level {level}: \
+             finish the upgrade of all nodes; `raft-kv-client cluster level` shows what is left"
+        )
+    }
+}
+
+impl std::error::Error for LevelTooLow {}
