@@ -46,6 +46,7 @@ pub struct ClientBuilder {
     request_timeout: Duration,
     connect_timeout: Duration,
     direct: bool,
+    token: Option<String>,
 }
 
 impl ClientBuilder {
@@ -79,6 +80,12 @@ impl ClientBuilder {
         self
     }
 
+    /// Sets the user's token, which each request then carries.
+    pub fn token(mut self, token: impl Into<String>) -> Self {
+        self.token = Some(token.into());
+        self
+    }
+
     /// Connects to the endpoints and prefers the first of them that answers. A dead endpoint
     /// delays this by some tens of milliseconds. The client stays with the cluster it meets here.
     ///
@@ -109,6 +116,7 @@ impl RaftKVClient {
             request_timeout: DEFAULT_REQUEST_TIMEOUT,
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
             direct: true,
+            token: None,
         }
     }
 

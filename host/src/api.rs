@@ -6,6 +6,7 @@
 mod audit;
 mod bare_errors;
 mod connections;
+mod gate;
 mod grpc;
 mod http;
 mod intake;
@@ -30,6 +31,7 @@ use crate::{
 };
 
 pub use self::http::recode_scan_url;
+use gate::Gate;
 use intake::Intake;
 pub use limits::ServerLimits;
 use same_cluster::SameCluster;
@@ -37,7 +39,7 @@ use same_site::SameSite;
 pub use server::{serve, serve_birth};
 
 /// What each connection comes to.
-type Entrance = SameSite<SameCluster<Intake<Router>>>;
+type Entrance = SameSite<SameCluster<Gate<Intake<Router>>>>;
 
 /// The parts of the service. The server gives each handler those that it needs.
 pub struct Parts {

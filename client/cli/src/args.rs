@@ -2,6 +2,7 @@
 
 mod begin;
 mod cluster;
+mod credentials;
 mod plugin;
 
 use std::{
@@ -92,6 +93,9 @@ pub struct Args {
     /// Connect only to the given endpoints, never to other nodes: for tunnels, proxies and NAT.
     #[arg(long, global = true, help_heading = "Global options")]
     pub no_direct: bool,
+
+    #[command(flatten)]
+    pub credentials: credentials::Credentials,
 
     #[command(subcommand)]
     pub command: Command,

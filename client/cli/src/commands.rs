@@ -38,6 +38,7 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         .request_timeout(timeout)
         .connect_timeout(timeout.min(DEFAULT_TIMEOUT))
         .direct(!args.no_direct);
+    let builder = args.credentials.add_to(builder)?;
     let session = Session { builder, timeout: args.timeout, output: args.output, progress, out };
     match args.command {
         Command::Put { key, value, literal, ttl, if_version, if_absent } => {

@@ -1,5 +1,7 @@
 //! What can be asked for on the command line.
 
+mod credentials;
+
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
@@ -45,6 +47,9 @@ pub struct Args {
         default_value = "http://127.0.0.1:5001"
     )]
     pub endpoints: Vec<Endpoint>,
+
+    #[command(flatten)]
+    pub credentials: credentials::Credentials,
 
     /// Callers, each with one call in flight.
     #[arg(long, value_name = "N", default_value = "100", value_parser = count)]

@@ -14,6 +14,7 @@
 //! 5. [`KvFront`], [`PluginKeeper`] and [`NodeAgent`], which do not know each other.
 //! 6. [`AdminFront`]: operations and views.
 
+mod access;
 mod admin;
 mod admission;
 mod agent;
@@ -38,6 +39,7 @@ pub use crate::{
     storage::SlotRange,
     wasm::MAX_MODULE_BYTES,
 };
+pub use access::Caller;
 pub use admin::{
     AdminFront, Checksum, ClusterView, FailedReplica, MemberStatus, NodeStatus, NodeView,
     OperationView, RebuildPreview, ReplicaView, ShardStatus, ShardTrial, ShardView, Slots,
@@ -79,6 +81,8 @@ pub struct CallOptions {
     pub direct: bool,
     /// The caller waits no longer than this.
     pub deadline: Option<Instant>,
+    /// The authenticated user; none if the node has no users, or asks on its own behalf.
+    pub caller: Option<Caller>,
 }
 
 /// How a write is to be dealt with.

@@ -166,7 +166,7 @@ fn options(metadata: &MetadataMap) -> CallOptions {
         metadata.get("grpc-timeout").and_then(|timeout| timeout_of(timeout.to_str().ok()?));
     let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let direct = metadata.get(DIRECT_METADATA).is_some_and(|value| value == "1" || value == "true");
-    CallOptions { direct, deadline }
+    CallOptions { direct, deadline, caller: None }
 }
 
 /// Runs `work` until the caller's deadline, and drops it then.

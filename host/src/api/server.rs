@@ -14,6 +14,7 @@ use tonic_health::server::HealthReporter;
 use super::{
     Doors,
     connections::{Links, Server, accept},
+    gate::Gate,
     grpc, http,
     intake::Intake,
     limits::ServerLimits,
@@ -55,7 +56,8 @@ pub async fn serve(
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let router = grpc::router(doors, health_service, Arc::clone(&paused))?;
     let router = router.merge(http::router(parts)).fallback(http::not_found);
-    let entrance = SameCluster::new(Intake::new(router, limits, paused, Some(pacer)), Some(own));
+    let intake = Intake::new(router, limits, paused, Some(pacer));
+    let entrance = SameCluster::new(Gate::new(intake), Some(own));
     let entrance = SameSite::new(entrance, hosts);
     let connections = accept(server, entrance, &listener, stop).await;
     drop(listener);
@@ -84,7 +86,7 @@ pub async fn serve_birth<T>(
     let router = router.fallback(move |request| http::not_born(asked, request));
     let limits = ServerLimits::default();
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
-    let entrance = SameCluster::new(Intake::new(router, limits, paused, None), None);
+    let entrance = SameCluster::new(Gate::new(Intake::new(router, limits, paused, None)), None);
     let hosts =
         Hosts::new(&introduction.published_address(), allowed_hosts, is_on_loopback(listener)?);
     let entrance = SameSite::new(entrance, hosts);

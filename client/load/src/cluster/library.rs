@@ -13,7 +13,8 @@ use crate::{args::Args, keys::RECORD_PREFIX, workload::Operation};
 /// If no endpoint answers within the timeout of a call.
 pub async fn client(args: &Args) -> Result<RaftKVClient, Unreachable> {
     let endpoints: Vec<String> = args.endpoints.iter().map(ToString::to_string).collect();
-    RaftKVClient::builder()
+    args.credentials
+        .add_to(RaftKVClient::builder())
         .endpoints(endpoints)
         .request_timeout(args.timeout)
         .connect_timeout(args.timeout)

@@ -86,7 +86,8 @@ pub(super) async fn serve(State(pipelines): State<Pipelines>, request: Request) 
     let requests = Requests::new(body, front.admission().limits().message_bytes());
     let (frames, receiver) = mpsc::channel(FRAMES_WAITING);
     let outlet = Outlet { frames, held: front.admission().answers().clone(), paused, silence };
-    let options = options(&MetadataMap::from_headers(head.headers));
+    let caller = head.extensions.get().copied();
+    let options = CallOptions { caller, ..options(&MetadataMap::from_headers(head.headers)) };
     tokio::spawn(run_pipeline(
         Pipeline { front, options, outlet, excess_bytes: Arc::default() },
         requests,

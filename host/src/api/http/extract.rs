@@ -17,7 +17,7 @@ use super::error::ApiError;
 use crate::service::{CallOptions, Consistency, RequestRouter, WriteOptions};
 
 /// Requests over HTTP are forwarded to wherever they belong.
-pub(super) const CALL: CallOptions = CallOptions { direct: false, deadline: None };
+pub(super) const CALL: CallOptions = CallOptions { direct: false, deadline: None, caller: None };
 
 /// Carries a percent-encoded key that a path cannot: one beyond a URL's 64 KiB, `.` or `..`.
 pub(super) const KEY_HEADER: HeaderName = HeaderName::from_static("raftkv-key");

@@ -65,7 +65,7 @@ pub struct ScanRequest {
 
 impl ScanRequest {
     fn options(&self) -> CallOptions {
-        CallOptions { direct: false, deadline: self.deadline }
+        CallOptions { direct: false, deadline: self.deadline, caller: None }
     }
 
     /// The time left, rounded up; 0 if there is no deadline, or if it is too far off to be sent.

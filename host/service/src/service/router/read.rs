@@ -287,7 +287,7 @@ impl RequestRouter {
         };
         let requests: Vec<Command> = order.queries.into_iter().map(request).collect();
         let deadline = Instant::now() + Duration::from_millis(order.timeout_ms.into());
-        let options = CallOptions { direct: false, deadline: Some(deadline) };
+        let options = CallOptions { direct: false, deadline: Some(deadline), caller: None };
         let replies =
             self.read_here(route, &requests, self.was_large(&requests), consistency, options).await;
         // It does not wait for room: that would keep a stream from the other node's orders.
