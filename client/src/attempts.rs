@@ -180,7 +180,7 @@ impl Attempts {
     fn explains_timeout(&self, kind: &Kind) -> bool {
         match kind {
             Kind::Unknown => true,
-            Kind::Refused | Kind::Stale(None) => self.is_read,
+            Kind::Refused | Kind::Throttled(_) | Kind::Stale(None) => self.is_read,
             Kind::NotLeader(hint) => self.is_read && hint.address.is_empty(),
             _ => false,
         }
@@ -211,7 +211,7 @@ impl Attempts {
     /// # Errors
     /// If the deadline comes first, or so soon after the pause that the attempt would hardly end.
     pub async fn pause(&mut self) -> Result<()> {
-        let pause = Backoff::jitter(self.longest_pause());
+        let pause = self.advised_pause() + Backoff::jitter(self.longest_pause());
         if !has_time_after(pause, self.left(), self.request_timeout) {
             return Err(self.verdict());
         }
@@ -222,10 +222,18 @@ impl Attempts {
         Ok(())
     }
 
-    /// How long to wait before the next attempt, at most.
+    /// The time for which the node has said that it refuses this caller.
+    fn advised_pause(&self) -> Duration {
+        match self.last.as_ref().map(|last| &last.kind) {
+            Some(Kind::Throttled(pause)) => LONGEST_TIMEOUT.min(*pause),
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// How long to wait before the next attempt, at most, beyond the node's advice.
     fn longest_pause(&self) -> Duration {
         let kind = self.last.as_ref().map(|last| &last.kind);
-        let costs_work = matches!(kind, Some(Kind::Unknown | Kind::Refused));
+        let costs_work = matches!(kind, Some(Kind::Unknown | Kind::Refused | Kind::Throttled(_)));
         let usual = self.backoff.pause();
         if costs_work { self.budget.pause(usual, self.left()) } else { usual }
     }
@@ -361,6 +369,21 @@ mod tests {
         attempts.deadline = Instant::now() + LONGEST_PAUSE;
         assert!(!attempts.may_hop());
         assert!(matches!(attempts.pause().await, Err(Error::Unavailable { .. })));
+    }
+
+    #[tokio::test]
+    async fn a_throttled_request_waits_as_advised_or_ends_at_once_and_keeps_its_doubt() {
+        let throttled = |ms| {
+            let kind = Kind::Throttled(Duration::from_millis(ms));
+            Failure { kind, ..answered(Code::ResourceExhausted) }
+        };
+        let (mut attempts, start) = (attempts(Duration::from_secs(60)), Instant::now());
+        attempts.failed(answered(Code::DeadlineExceeded)).unwrap();
+        attempts.failed(throttled(30)).unwrap();
+        attempts.pause().await.unwrap();
+        assert!(start.elapsed() >= Duration::from_millis(30));
+        attempts.failed(throttled(u64::MAX)).unwrap();
+        assert!(attempts.pause().await.unwrap_err().may_have_taken_effect());
     }
 
     #[test]

@@ -258,7 +258,7 @@ impl Cluster {
                 }
                 refresh = true;
             }
-            Kind::Refused | Kind::Expired(_) | Kind::Final => {}
+            Kind::Refused | Kind::Throttled(_) | Kind::Expired(_) | Kind::Final => {}
         }
         attempts.pause().await?;
         Ok(self.find(key, refresh, attempts.deadline).await)

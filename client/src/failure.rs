@@ -26,6 +26,8 @@ pub(crate) enum Kind {
     Unreachable,
     /// The node has no room or cannot serve the shard now. Nothing happened.
     Refused,
+    /// The caller is at one of its own limits, for this time. Nothing happened.
+    Throttled(Duration),
     /// The request was routed by an old table: the address of the node to ask instead, if
     /// known. Nothing happened.
     Stale(Option<String>),
@@ -61,8 +63,11 @@ impl Failure {
         Self { kind: kind(Code::from(error.code), detail), error: error.into() }
     }
 
-    /// No connection to `endpoint` can be made.
+    /// No connection to `endpoint` can be made, or no stream on it.
     pub fn unreachable(endpoint: &Endpoint, source: Arc<Status>) -> Self {
+        if is_caller_limit(&source) {
+            return Self::from_call(Status::clone(&source), endpoint);
+        }
         let error = Error::Connect { endpoint: endpoint.to_string(), source };
         Self { error, kind: Kind::Unreachable }
     }
@@ -99,6 +104,11 @@ pub(crate) fn is_of_other_cluster(status: &Status) -> bool {
     matches!(detail_of(status), Some(Detail::OtherCluster(_)))
 }
 
+/// Whether a node refused a call because its caller is at one of its own limits.
+pub(crate) fn is_caller_limit(status: &Status) -> bool {
+    matches!(kind(status.code(), detail_of(status)), Kind::Throttled(_))
+}
+
 fn kind(code: Code, detail: Option<Detail>) -> Kind {
     match (detail, code) {
         (Some(Detail::NotLeader(not_leader)), _) => Kind::NotLeader(Box::new(not_leader)),
@@ -107,6 +117,9 @@ fn kind(code: Code, detail: Option<Detail>) -> Kind {
         }
         (Some(Detail::ShardUnavailable(_)), _) => Kind::Stale(None),
         (Some(Detail::OtherCluster(_)), _) => Kind::OtherCluster,
+        (Some(Detail::ResourceExhausted(limit)), _) if limit.retry_after_ms != 0 => {
+            Kind::Throttled(Duration::from_millis(limit.retry_after_ms))
+        }
         (Some(Detail::ResourceExhausted(_)), _) | (None, Code::ResourceExhausted) => Kind::Refused,
         (Some(Detail::InvalidArgument(invalid)), _) if invalid.unix_ms != 0 => {
             Kind::Expired(invalid.unix_ms)

@@ -39,7 +39,7 @@ use tokio::{
 use tonic::{Code, Status};
 
 use crate::{
-    failure::is_of_other_cluster,
+    failure::{is_caller_limit, is_of_other_cluster},
     health::Health,
     request::{Reply, Request},
     rpc::{Connection, is_there, machine, set_direct},
@@ -212,6 +212,7 @@ async fn exchange(
     }
     let mut answers = match client.pipeline(request).await {
         Ok(answers) => answers.into_inner(),
+        Err(status) if is_caller_limit(&status) => return Lost::Unreachable(Arc::new(status)),
         // A node that has no place for a connection looked at nothing that came on it.
         Err(status)
             if raft_kv_proto::never_connected(&status)

@@ -17,6 +17,7 @@ mod places;
 mod same_cluster;
 mod same_site;
 mod server;
+mod throttle;
 mod untaken;
 
 use std::sync::Arc;
@@ -37,9 +38,11 @@ pub use limits::ServerLimits;
 use same_cluster::SameCluster;
 use same_site::SameSite;
 pub use server::{serve, serve_birth};
+use throttle::Throttled;
+pub use throttle::{CallerLimits, Quota, TRACKED_CALLERS, Throttle};
 
 /// What each connection comes to.
-type Entrance = SameSite<SameCluster<Gate<Intake<Router>>>>;
+type Entrance = SameSite<SameCluster<Gate<Throttled<Intake<Router>>>>>;
 
 /// The parts of the service. The server gives each handler those that it needs.
 pub struct Parts {
@@ -51,6 +54,7 @@ pub struct Parts {
     pub plugins: Arc<PluginKeeper>,
     pub agent: Arc<NodeAgent>,
     pub admin: Arc<AdminFront>,
+    pub throttle: Throttle,
 }
 
 /// What is behind the ways in.

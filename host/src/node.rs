@@ -39,7 +39,7 @@ use crate::{
 };
 
 pub use crate::{
-    api::ServerLimits,
+    api::{CallerLimits, Quota, ServerLimits, TRACKED_CALLERS},
     network::{Address, InvalidAddress, host_and_port},
 };
 use disk::Disk;
@@ -81,6 +81,8 @@ pub struct NodeConfig {
     pub limits: RequestLimits,
     /// What may come in at once.
     pub server: ServerLimits,
+    /// The limits per caller.
+    pub callers: CallerLimits,
     /// Settings of the database.
     pub storage: StorageOptions,
     /// Bytes that have to stay free on the disk, for writes to be taken; 1 GiB or a

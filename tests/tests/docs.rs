@@ -48,6 +48,7 @@ run_pages! {
     the_examples_of_health_work: "docs/health.md",
     the_examples_of_http_work: "docs/http.md",
     the_examples_of_the_load_generator_work: "docs/load-tool.md",
+    the_examples_of_limits_per_caller_work: "docs/operate/limits.md",
     the_examples_of_metrics_work: "docs/metrics.md",
     the_examples_of_operations_work: "docs/operations.md",
     the_examples_of_settings_work: "docs/settings.md",

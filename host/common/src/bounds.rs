@@ -65,11 +65,21 @@ pub enum Bound {
     CompileMemoryBytes,
     /// Its processor time.
     CompileCpuSeconds,
+    /// One caller's requests a second.
+    CallerRequests,
+    /// One caller's bytes a second.
+    CallerBytes,
+    /// One caller's connections.
+    CallerConnections,
+    /// One caller's requests and streams at once.
+    CallerStreams,
+    /// Callers that are counted apart.
+    TrackedCallers,
 }
 
 impl Bound {
     /// All of them.
-    pub const ALL: [Bound; 27] = [
+    pub const ALL: [Bound; 32] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
@@ -97,6 +107,11 @@ impl Bound {
         Bound::HeavyCpu,
         Bound::CompileMemoryBytes,
         Bound::CompileCpuSeconds,
+        Bound::CallerRequests,
+        Bound::CallerBytes,
+        Bound::CallerConnections,
+        Bound::CallerStreams,
+        Bound::TrackedCallers,
     ];
 
     /// Its name.
@@ -129,6 +144,11 @@ impl Bound {
             Bound::HeavyCpu => "heavy-cpu-percent",
             Bound::CompileMemoryBytes => "compile-memory-bytes",
             Bound::CompileCpuSeconds => "compile-cpu-seconds",
+            Bound::CallerRequests => "caller-requests",
+            Bound::CallerBytes => "caller-bytes",
+            Bound::CallerConnections => "caller-connections",
+            Bound::CallerStreams => "caller-streams",
+            Bound::TrackedCallers => "tracked-callers",
         }
     }
 

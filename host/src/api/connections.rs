@@ -32,6 +32,7 @@ use super::{
     grpc::node_unavailable,
     limits::{OpenConnection, ServerLimits},
     places::{Claim, Guest, Places},
+    throttle::Throttle,
     untaken::Untaken,
 };
 use crate::{
@@ -81,6 +82,7 @@ pub(super) struct Server {
     /// All that wait to be sent, if there can be large ones.
     answers: Option<Answers>,
     links: Links,
+    throttle: Throttle,
 }
 
 /// What becomes of other nodes' links.
@@ -138,7 +140,20 @@ pub(super) async fn accept(
 impl Server {
     pub(super) fn new(limits: ServerLimits, answers: Option<Answers>, links: Links) -> Self {
         let connections = Mutex::new(Some(GracefulShutdown::new()));
-        Server { builder: connection_builder(&limits), connections, limits, answers, links }
+        let throttle = Throttle::default();
+        Server {
+            builder: connection_builder(&limits),
+            connections,
+            limits,
+            answers,
+            links,
+            throttle,
+        }
+    }
+
+    /// Applies limits per caller to its connections.
+    pub(super) fn with_throttle(self, throttle: Throttle) -> Self {
+        Server { throttle, ..self }
     }
 
     /// Serves one connection until it ends.
@@ -155,6 +170,8 @@ impl Server {
             return self.serve_link(stream, guest.claim()).await;
         }
         let Ok(caller) = stream.peer_addr() else { return };
+        let watched = self.throttle.watch(caller.ip());
+        let guest = watched.mark(guest);
         let guest = Audited::new(guest, caller);
         let untaken = Arc::new(Untaken::default());
         let (stream, unanswered) = Explained::new(Coalesced::new(stream), Arc::clone(&untaken));
@@ -168,6 +185,7 @@ impl Server {
                 tracing::debug!("a connection ended: {error}");
                 unanswered.explain(error).await;
             },
+            () = watched.is_surplus() => tracing::debug!("{caller} has too many connections"),
             () = untaken.stalls(silence, room_is_short) => {
                 Bound::Silence.reached();
                 tracing::debug!("a client that takes no answers was cut off");

@@ -21,6 +21,7 @@ use super::{
     paused::Paused,
     same_cluster::{Own, SameCluster},
     same_site::{Hosts, SameSite},
+    throttle::Throttled,
 };
 use crate::{network::Introduction, service::AdminFront, supervisor::supervise};
 
@@ -51,12 +52,13 @@ pub async fn serve(
         Own { cluster_id: routing.cluster().0.to_owned(), node_id: routing.node_id().to_owned() };
     let links = Links::Served(Arc::clone(&doors.network));
     let server = Server::new(limits, Some(admission.answers().clone()), links);
+    let server = server.with_throttle(parts.throttle.clone());
     let pacer = admission.pacer();
     let hosts = Hosts::new(routing.published_address(), allowed_hosts, is_on_loopback(&listener)?);
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let router = grpc::router(doors, health_service, Arc::clone(&paused))?;
     let router = router.merge(http::router(parts)).fallback(http::not_found);
-    let intake = Intake::new(router, limits, paused, Some(pacer));
+    let intake = Throttled(Intake::new(router, limits, paused, Some(pacer)));
     let entrance = SameCluster::new(Gate::new(intake), Some(own));
     let entrance = SameSite::new(entrance, hosts);
     let connections = accept(server, entrance, &listener, stop).await;
@@ -86,7 +88,8 @@ pub async fn serve_birth<T>(
     let router = router.fallback(move |request| http::not_born(asked, request));
     let limits = ServerLimits::default();
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
-    let entrance = SameCluster::new(Gate::new(Intake::new(router, limits, paused, None)), None);
+    let entrance =
+        SameCluster::new(Gate::new(Throttled(Intake::new(router, limits, paused, None))), None);
     let hosts =
         Hosts::new(&introduction.published_address(), allowed_hosts, is_on_loopback(listener)?);
     let entrance = SameSite::new(entrance, hosts);

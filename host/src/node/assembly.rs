@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 
 use super::NodeConfig;
 use crate::{
-    api::Parts,
+    api::{Parts, Throttle},
     meta::MetaState,
     service::{
         AdminFront, Admission, KvFront, LocalNode, MetaWatch, NodeAgent, PluginKeeper,
@@ -28,7 +28,8 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
     let agent = Arc::new(NodeAgent::new(node, Arc::clone(&router), config.balancer));
     let admin =
         AdminFront::new(node, Arc::clone(&router), Arc::clone(&plugins), Arc::clone(&agent));
-    Parts { meta, routing, admission, router, kv, plugins, agent, admin: Arc::new(admin) }
+    let throttle = Throttle::new(&config.callers);
+    Parts { meta, routing, admission, router, kv, plugins, agent, admin: Arc::new(admin), throttle }
 }
 
 /// Starts what a node does by itself; it ends when the set is dropped.

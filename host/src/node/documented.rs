@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use super::ServerLimits;
+use super::{Quota, ServerLimits, TRACKED_CALLERS};
 use crate::{
     bounds::{self, Bound},
     machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES},
@@ -31,7 +31,14 @@ fn defaults() -> BTreeMap<&'static str, String> {
     let (limits, plugin) = (RequestLimits::default(), Limits::default());
     let (raft, compiler) = (raft_lite::Config::default(), CompileLimits::default());
     let server = ServerLimits::default();
+    let caller = Quota::default();
+    let or_none = |limit: u64| if limit == 0 { "none".to_owned() } else { count(limit) };
     BTreeMap::from([
+        ("caller-requests", or_none(caller.requests_per_second)),
+        ("caller-bytes", or_none(caller.bytes_per_second)),
+        ("caller-connections", or_none(caller.connections)),
+        ("caller-streams", or_none(caller.streams)),
+        ("tracked-callers", count(TRACKED_CALLERS as u64)),
         ("max-connections", count(server.connections as u64)),
         ("max-requests", count(server.requests as u64)),
         ("max-incoming-bytes", bytes(server.incoming_bytes as u64)),

@@ -1,3 +1,5 @@
 //! Trust: TLS, the identities of nodes and callers, roles, and limits per caller.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod limits;

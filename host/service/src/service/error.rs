@@ -106,6 +106,14 @@ pub enum ServiceError {
         /// What is used up.
         resource: String,
     },
+    /// The caller is at one of its own limits. Nothing happened.
+    #[error("{limit}, and has to wait {retry_after_ms} ms")]
+    CallerLimit {
+        /// Names the caller and the limit.
+        limit: String,
+        /// The time until the caller is served again; above 0.
+        retry_after_ms: u64,
+    },
     /// A disk is nearly full. Nothing happened.
     #[error(
         "the disk of node {node} is nearly full: shard {shard} takes reads and deletes only; free \
@@ -223,6 +231,11 @@ impl ServiceError {
             Bound::HeavyCpu => "requests with very long answers give way to light ones",
             Bound::CompileMemoryBytes => "compiling a module takes too much memory",
             Bound::CompileCpuSeconds => "compiling a module takes too long",
+            Bound::CallerRequests
+            | Bound::CallerBytes
+            | Bound::CallerConnections
+            | Bound::CallerStreams => "the caller is at its limit",
+            Bound::TrackedCallers => "there are too many callers",
         };
         ServiceError::ResourceExhausted { resource: bound.refusal(what) }
     }

@@ -1,6 +1,9 @@
 //! `raftkv.v1.Kv`.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures::{FutureExt, StreamExt, future, stream::BoxStream};
 use raft_kv_proto::v1::{
@@ -11,6 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::{
+    super::throttle::Account,
     atomic, options,
     status::{operation_error, scan_interrupted, status_of},
     until,
@@ -117,6 +121,10 @@ impl Kv for KvApi {
         request: Request<v1::BatchRequest>,
     ) -> Result<Response<v1::BatchResponse>, Status> {
         let call = options(request.metadata());
+        if let Some(account) = request.extensions().get::<Arc<Account>>() {
+            let operations = request.get_ref().operations.len();
+            account.admit_batch(operations, Instant::now()).map_err(status_of)?;
+        }
         let sent = request.into_inner().operations;
         let mut operations = Vec::with_capacity(sent.len());
         for (place, sent) in sent.into_iter().enumerate() {

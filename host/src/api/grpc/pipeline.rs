@@ -1,5 +1,6 @@
 //! `raftkv.v1.StateMachine/Pipeline`: many tagged requests on one stream.
 
+mod charges;
 mod counters;
 
 use std::{
@@ -48,6 +49,7 @@ use crate::{
     },
 };
 
+use charges::Charges;
 pub(super) use counters::register_counters;
 
 /// Requests of a pipeline that are taken together, at most.
@@ -86,10 +88,11 @@ pub(super) async fn serve(State(pipelines): State<Pipelines>, request: Request) 
     let requests = Requests::new(body, front.admission().limits().message_bytes());
     let (frames, receiver) = mpsc::channel(FRAMES_WAITING);
     let outlet = Outlet { frames, held: front.admission().answers().clone(), paused, silence };
+    let charges = Charges::of(&head.extensions);
     let caller = head.extensions.get().copied();
     let options = CallOptions { caller, ..options(&MetadataMap::from_headers(head.headers)) };
     tokio::spawn(run_pipeline(
-        Pipeline { front, options, outlet, excess_bytes: Arc::default() },
+        Pipeline { front, options, outlet, charges, excess_bytes: Arc::default() },
         requests,
     ));
     framing::response(ReceiverStream::new(receiver))
@@ -100,6 +103,7 @@ struct Pipeline {
     front: Arc<KvFront>,
     options: CallOptions,
     outlet: Outlet,
+    charges: Charges,
     /// Bytes of the groups that are under way beyond [`GROUPS_UNDER_WAY`].
     excess_bytes: Arc<AtomicUsize>,
 }
@@ -143,11 +147,15 @@ struct Chunk {
 
 impl Chunk {
     /// Takes the requests that have arrived. Pending if there are none, so nothing is lost by giving up.
-    fn poll_from(stream: &mut Requests, front: &KvFront, context: &mut Context<'_>) -> Poll<Chunk> {
+    fn poll_from(
+        stream: &mut Requests,
+        pipeline: &Pipeline,
+        context: &mut Context<'_>,
+    ) -> Poll<Chunk> {
         let mut chunk = Chunk { tags: vec![], requests: vec![], timeout_ms: Some(0), end: None };
         while chunk.tags.len() < CHUNK_REQUESTS && chunk.end.is_none() {
             match stream.poll_next_unpin(context) {
-                Poll::Ready(Some(Ok(message))) => chunk.push(front, message),
+                Poll::Ready(Some(Ok(message))) => chunk.push(pipeline, message),
                 Poll::Ready(Some(Err(status))) => chunk.end = Some(Err(status)),
                 Poll::Ready(None) => chunk.end = Some(Ok(())),
                 Poll::Pending if chunk.tags.is_empty() => return Poll::Pending,
@@ -158,15 +166,19 @@ impl Chunk {
     }
 
     /// Parses a message at once: decoded, it can take far more memory than its command.
-    fn push(&mut self, front: &KvFront, message: v1::PipelineRequest) {
+    fn push(&mut self, pipeline: &Pipeline, message: v1::PipelineRequest) {
         if self.tags.is_empty() {
             self.tags.reserve(USUAL_REQUESTS);
             self.requests.reserve(USUAL_REQUESTS);
         }
+        let admitted = pipeline.charges.admit(&message);
         let v1::PipelineRequest { tag, timeout_ms, request } = message;
         let limited = self.timeout_ms.filter(|_| timeout_ms != 0);
         self.timeout_ms = limited.map(|longest| longest.max(timeout_ms));
-        let (kind, request) = parse(front, request);
+        let (kind, request) = match admitted {
+            Ok(()) => parse(&pipeline.front, request),
+            Err(refusal) => (Kind::Query, Err(refusal)),
+        };
         self.tags.push((tag, kind));
         self.requests.push(request);
     }
@@ -198,6 +210,7 @@ async fn answer_requests(pipeline: &Pipeline, mut requests: Requests) -> Result<
     let stopped = front.admission().stopped();
     tokio::pin!(stopped);
     let mut allowed = GROUPS_UNDER_WAY;
+    let mut next_read = None;
     while end.is_none() {
         if under_way.len() < GROUPS_UNDER_WAY / 2 {
             allowed = GROUPS_UNDER_WAY;
@@ -205,12 +218,17 @@ async fn answer_requests(pipeline: &Pipeline, mut requests: Requests) -> Result<
         let is_heavy = pipeline.excess_bytes.load(Relaxed) >= MAX_EXCESS_BYTES;
         let is_full = under_way.len() >= if is_heavy { GROUPS_UNDER_WAY } else { allowed };
         let stuck = async { sleep(STUCK_AFTER).await };
-        let arrived = poll_fn(|context| Chunk::poll_from(&mut requests, front, context));
+        let unread = &mut requests;
+        let arrived = async move {
+            charges::wait_until(next_read).await;
+            poll_fn(|context| Chunk::poll_from(unread, pipeline, context)).await
+        };
         let done = tokio::select! {
             // What is under way is answered still.
             () = &mut stopped => break,
             mut chunk = arrived, if !is_full => {
                 end = chunk.end.take();
+                next_read = pipeline.charges.next_read(&chunk.requests);
                 start_chunk(pipeline, chunk, &mut under_way)
             }
             Some(done) = under_way.next() => done,
@@ -296,12 +314,13 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
     answers.reserve(groups.iter().map(ShardRequests::queries).sum());
     let mut start = |group: ShardRequests| {
         let (front, tags) = (Arc::clone(front), Arc::clone(&tags));
+        let charges = pipeline.charges.clone();
         let is_excess = under_way.len() >= GROUPS_UNDER_WAY;
         let excess = is_excess.then(|| Excess::new(&pipeline.excess_bytes, group.bytes()));
         let running = async move {
             let _excess = excess;
             let replies = front.router().run_group(group, options).await;
-            replies.map(|(place, reply)| answer(&tags[place], reply)).collect()
+            charges.answered(replies.map(|(place, reply)| answer(&tags[place], reply)).collect())
         };
         // The first poll proposes, of all that is in the group: so cheap commands keep
         // their order. It must not be cut short to be fair to others.

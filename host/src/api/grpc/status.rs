@@ -100,7 +100,7 @@ fn with_detail_of_code(status: &Status) -> Status {
         Code::NotFound => Detail::NotFound(v1::NotFound::default()),
         Code::FailedPrecondition => Detail::Conflict(v1::Conflict { message: text() }),
         Code::ResourceExhausted => {
-            Detail::ResourceExhausted(v1::ResourceExhausted { resource: text() })
+            Detail::ResourceExhausted(v1::ResourceExhausted { resource: text(), retry_after_ms: 0 })
         }
         // Nothing says how far the call had come.
         Code::DeadlineExceeded | Code::Unavailable | Code::Cancelled => {
@@ -159,14 +159,9 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
             let detail = v1::PluginError { kind: plugin_kind(kind) as i32, code, message };
             (status, Detail::PluginError(detail))
         }
-        ServiceError::ResourceExhausted { resource } => {
-            let detail = v1::ResourceExhausted { resource };
-            (Code::ResourceExhausted, Detail::ResourceExhausted(detail))
-        }
-        ServiceError::DiskFull { node, .. } => {
-            let detail = v1::ResourceExhausted { resource: format!("disk of node {node}") };
-            (Code::ResourceExhausted, Detail::ResourceExhausted(detail))
-        }
+        ServiceError::ResourceExhausted { resource } => exhausted(resource, 0),
+        ServiceError::CallerLimit { limit, retry_after_ms } => exhausted(limit, retry_after_ms),
+        ServiceError::DiskFull { node, .. } => exhausted(format!("disk of node {node}"), 0),
         ServiceError::OtherPlugin { shard, plugin } => {
             (Code::FailedPrecondition, Detail::OtherPlugin(v1::OtherPlugin { shard, plugin }))
         }
@@ -178,6 +173,11 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
         }
         ServiceError::Internal(_) => (Code::Internal, Detail::InternalError(v1::InternalError {})),
     }
+}
+
+fn exhausted(resource: String, retry_after_ms: u64) -> (Code, Detail) {
+    let detail = v1::ResourceExhausted { resource, retry_after_ms };
+    (Code::ResourceExhausted, Detail::ResourceExhausted(detail))
 }
 
 fn plugin_kind(kind: FailureKind) -> Kind {

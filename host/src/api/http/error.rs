@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::service::{FailureKind, ServiceError};
 
 /// Seconds after which a request that met a busy or unavailable shard is worth repeating.
-const RETRY_AFTER: &str = "1";
+const RETRY_AFTER: u32 = 1;
 
 /// An error answer: `{"error": {"code", "message"}}`.
 #[derive(Debug)]
@@ -21,6 +21,8 @@ pub(in crate::api) struct ApiError {
     code: &'static str,
     message: String,
     plugin_code: Option<u32>,
+    /// Seconds for `Retry-After`, if the status has one.
+    retry_after: u32,
 }
 
 /// The body of every error.
@@ -46,7 +48,13 @@ impl ApiError {
         code: &'static str,
         message: impl Into<String>,
     ) -> Self {
-        ApiError { status, code, message: message.into(), plugin_code: None }
+        ApiError {
+            status,
+            code,
+            message: message.into(),
+            plugin_code: None,
+            retry_after: RETRY_AFTER,
+        }
     }
 
     /// The error of a command or query whose plugin need not be the key-value store, so that the
@@ -120,7 +128,7 @@ impl From<ServiceError> for ApiError {
             },
             ServiceError::Plugin { .. } => (StatusCode::INTERNAL_SERVER_ERROR, "plugin_error"),
             ServiceError::OtherPlugin { .. } => (StatusCode::CONFLICT, "other_plugin"),
-            ServiceError::ResourceExhausted { .. } => {
+            ServiceError::ResourceExhausted { .. } | ServiceError::CallerLimit { .. } => {
                 (StatusCode::TOO_MANY_REQUESTS, "resource_exhausted")
             }
             ServiceError::DiskFull { .. } => {
@@ -134,18 +142,24 @@ impl From<ServiceError> for ApiError {
             ServiceError::Plugin { kind: FailureKind::Failed, code, .. } => Some(*code),
             _ => None,
         };
-        ApiError { status, code, message: error.to_string(), plugin_code }
+        let retry_after = retry_after(&error);
+        ApiError { status, code, message: error.to_string(), plugin_code, retry_after }
     }
+}
+
+fn retry_after(error: &ServiceError) -> u32 {
+    let ServiceError::CallerLimit { retry_after_ms, .. } = error else { return RETRY_AFTER };
+    u32::try_from(retry_after_ms.div_ceil(1000)).unwrap_or(u32::MAX)
 }
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let status = self.status;
+        let (status, retry_after) = (self.status, self.retry_after);
         let mut response = (status, Json(self.into_body())).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         if status == StatusCode::TOO_MANY_REQUESTS || status == StatusCode::SERVICE_UNAVAILABLE {
-            headers.insert(header::RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER));
+            headers.insert(header::RETRY_AFTER, HeaderValue::from(retry_after));
         }
         response
     }

@@ -1,6 +1,7 @@
 //! The node's settings: their names, defaults and valid ranges. [`sources`] finds their values.
 
 mod addresses;
+mod caller_limits;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -171,6 +172,7 @@ impl Settings {
             },
             limits: limits(&mut sources)?,
             server: server(&mut sources)?,
+            callers: caller_limits::read(&mut sources)?,
             storage: storage(&mut sources)?,
             disk_reserve_bytes: sources.optional(
                 "storage.disk-reserve-bytes",

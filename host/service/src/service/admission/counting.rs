@@ -30,7 +30,9 @@ fn cause_of(error: &ServiceError) -> Cause {
         }
         ServiceError::Plugin { kind: FailureKind::Failed, .. } => Cause::PluginRefused,
         ServiceError::Plugin { .. } => Cause::PluginFault,
-        ServiceError::ResourceExhausted { .. } => Cause::ResourceExhausted,
+        ServiceError::ResourceExhausted { .. } | ServiceError::CallerLimit { .. } => {
+            Cause::ResourceExhausted
+        }
         ServiceError::DiskFull { .. } => Cause::DiskFull,
         ServiceError::OutcomeUnknown { .. } => Cause::OutcomeUnknown,
         ServiceError::Internal(_) => Cause::Internal,

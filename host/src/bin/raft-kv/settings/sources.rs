@@ -15,6 +15,9 @@ const PREFIX: &str = "RAFT_KV_";
 /// The only key in a table that also has a flag. Its variable is named after the flag.
 pub const REPLACE_AFTER: &str = "balancer.replace-after";
 
+/// The only table that has tables in it. Each is read as a list, `key=value,...`.
+pub const USER_LIMITS: &str = "user-limits";
+
 /// Durations that the file also takes as a bare number, under the key with this suffix.
 const NUMBERED: [(&str, &str, &str); 7] = [
     ("server.silence", "-ms", "ms"),
@@ -216,6 +219,10 @@ fn flatten(text: &str) -> Result<BTreeMap<String, String>, String> {
                 Value::String(text) => text,
                 Value::Integer(number) => number.to_string(),
                 Value::Boolean(switch) => switch.to_string(),
+                Value::Table(inner) if split(&key).0 == USER_LIMITS => {
+                    let pairs = inner.iter().map(|(key, value)| format!("{key}={value}"));
+                    pairs.collect::<Vec<_>>().join(",")
+                }
                 _ => return Err(format!("{key} must be a string, a whole number or a boolean")),
             };
             values.insert(key, text);

@@ -53,6 +53,18 @@ fn tables_are_set_by_variables_too() {
 }
 
 #[test]
+fn a_user_has_the_default_limits_but_for_those_of_its_own() {
+    let file = "[caller-limits]\nstreams = 8\nconnections = 4\n[user-limits.\"a.b\"]\nstreams = 0";
+    let first = load("", &[], file).unwrap();
+    let quota = first.node.callers.users["a.b"];
+    assert_eq!((quota.streams, quota.connections, first.node.callers.default.streams), (0, 4, 8));
+    assert_eq!(load("", &[], &first.report).unwrap().node.callers, first.node.callers);
+    let variable = [("RAFT_KV_USER_LIMITS", "c:streams=1,connections=2;d:")];
+    let users = load("", &variable, file).unwrap().node.callers.users;
+    assert_eq!((users.len(), users["c"].connections, users["d"].connections), (2, 2, 4));
+}
+
+#[test]
 fn a_duration_has_a_unit_or_a_key_that_names_one() {
     for (flags, file) in [
         ("--replace-after 120", "[server]\nsilence = \"2m\""),
@@ -76,6 +88,8 @@ fn a_wrong_setting_is_refused_by_name() {
         ("", "[server]\nsilence = 5", "not a duration"),
         ("", "[raft]\ntick = \"5ms\"\ntick-ms = 5", "keep one"),
         ("", "[peers]\nnode2 = \"nowhere\"", "node2"),
+        ("", "[user-limits.a]\nstream = 1", "user-limits.a: stream is not a limit"),
+        ("", "[user-limits.a]\nstreams = -1", "user-limits.a: streams: \"-1\""),
         ("", "host = \"\"", "--host"),
         ("--host 10.0.0.1:5001", "", "--host"),
         ("--allowed-hosts a.example,http://b.example", "", "--allowed-hosts \"http"),
