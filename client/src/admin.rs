@@ -5,6 +5,7 @@
 //! again begins nothing new, and then asked for until it has ended.
 
 mod change;
+mod join_token;
 mod plugin;
 mod view;
 
@@ -29,6 +30,7 @@ use crate::{
 };
 
 pub use change::Change;
+pub use join_token::JoinToken;
 pub use plugin::Activation;
 pub use view::{ClusterNode, ClusterShard, ClusterState, RebuildPreview, TimeChange};
 

@@ -79,7 +79,8 @@ mod ttl;
 mod value;
 
 pub use admin::{
-    Activation, Admin, Change, ClusterNode, ClusterShard, ClusterState, RebuildPreview, TimeChange,
+    Activation, Admin, Change, ClusterNode, ClusterShard, ClusterState, JoinToken, RebuildPreview,
+    TimeChange,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};

@@ -55,6 +55,8 @@ pub struct Parts {
     pub agent: Arc<NodeAgent>,
     pub admin: Arc<AdminFront>,
     pub throttle: Throttle,
+    /// A node without a certificate joins through this one only with a token.
+    pub requires_join_token: bool,
 }
 
 /// What is behind the ways in.

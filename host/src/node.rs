@@ -47,6 +47,7 @@ pub use error::NodeError;
 use founding::PluginFile;
 pub use identity::IdentityError;
 use identity::{DataFolder, Identity};
+pub use joining::{JoinSecret, Joining};
 
 /// What a node is started with.
 #[derive(Clone, Debug)]
@@ -67,8 +68,8 @@ pub struct NodeConfig {
     /// All nodes of a new cluster, this one among them, by their ids: `host:port`
     /// that each is reached at. A cluster of one node unless given.
     pub cluster: Option<BTreeMap<String, String>>,
-    /// `host:port` of a node of a running cluster that this one is to join.
-    pub join: Option<String>,
+    /// How this node joins a running cluster, and how others do.
+    pub join: Joining,
     /// The data folder was moved by its operator, and is to be used as it is.
     pub folder_moved: bool,
     /// Where this node reaches others, if not where the cluster's list says.
@@ -339,7 +340,7 @@ fn network_config(
         peers: others.map(peer).collect(),
         detours: config.peers.clone(),
         hints: config.cluster.clone().unwrap_or_default(),
-        seed: config.join.clone(),
+        seed: config.join.through.clone(),
     }
 }
 

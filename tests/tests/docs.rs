@@ -47,6 +47,7 @@ run_pages! {
     the_examples_of_concepts_work: "docs/concepts.md",
     the_examples_of_health_work: "docs/health.md",
     the_examples_of_http_work: "docs/http.md",
+    the_examples_of_joining_work: "docs/operate/joining.md",
     the_examples_of_the_load_generator_work: "docs/load-tool.md",
     the_examples_of_limits_per_caller_work: "docs/operate/limits.md",
     the_examples_of_metrics_work: "docs/metrics.md",

@@ -344,6 +344,13 @@ impl Admin for Node {
         Ok(Response::new(v1::DeletePluginResponse {}))
     }
 
+    async fn create_join_token(
+        &self,
+        _: Request<v1::CreateJoinTokenRequest>,
+    ) -> Answer<v1::CreateJoinTokenResponse> {
+        Err(Status::unimplemented("real nodes are tested for this"))
+    }
+
     async fn set_balancer(
         &self,
         request: Request<v1::SetBalancerRequest>,

@@ -41,9 +41,9 @@ pub use crate::{
 };
 pub use access::Caller;
 pub use admin::{
-    AdminFront, Checksum, ClusterView, FailedReplica, MemberStatus, NodeStatus, NodeView,
-    OperationView, RebuildPreview, ReplicaView, ShardStatus, ShardTrial, ShardView, Slots,
-    TimeChange, UnavailableShard, canary_of, split_request,
+    AdminFront, Checksum, ClusterView, FailedReplica, JoinProof, MemberStatus, NewJoinToken,
+    NodeStatus, NodeView, OperationView, RebuildPreview, ReplicaView, ShardStatus, ShardTrial,
+    ShardView, Slots, TimeChange, UnavailableShard, canary_of, split_request,
 };
 pub use admission::{Admission, Answers, Pacer, RequestLimits, Share, heavy_cpu_percent};
 pub use agent::{COPY_FILE, NodeAgent};

@@ -87,7 +87,7 @@ fn choose(config: &NodeConfig, bound: SocketAddr) -> Result<Address, String> {
 
 /// The node that is joined checks this too, and also if it is given by name.
 fn check_join(config: &NodeConfig, advertised: &Address) -> Result<(), NodeError> {
-    let Some(at) = config.join.as_ref().and_then(|at| at.parse::<Address>().ok()) else {
+    let Some(at) = config.join.through.as_ref().and_then(|at| at.parse::<Address>().ok()) else {
         return Ok(());
     };
     if advertised.is_loopback() && at.ip().is_some_and(|ip| !ip.is_loopback()) {
@@ -111,7 +111,7 @@ pub(super) fn check_move(config: &NodeConfig, folder: &DataFolder) -> Result<(),
     if before == now {
         return Ok(());
     }
-    let all_move_here = config.join.as_deref().is_some_and(is_loopback)
+    let all_move_here = config.join.through.as_deref().is_some_and(is_loopback)
         || config.cluster.as_ref().is_some_and(|list| list.values().all(|at| is_loopback(at)));
     if is_loopback(&now)
         && !is_loopback(&before)

@@ -28,8 +28,20 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
     let agent = Arc::new(NodeAgent::new(node, Arc::clone(&router), config.balancer));
     let admin =
         AdminFront::new(node, Arc::clone(&router), Arc::clone(&plugins), Arc::clone(&agent));
+    let requires_join_token = config.join.requires_token;
     let throttle = Throttle::new(&config.callers);
-    Parts { meta, routing, admission, router, kv, plugins, agent, admin: Arc::new(admin), throttle }
+    Parts {
+        meta,
+        routing,
+        admission,
+        router,
+        kv,
+        plugins,
+        agent,
+        admin: Arc::new(admin),
+        throttle,
+        requires_join_token,
+    }
 }
 
 /// Starts what a node does by itself; it ends when the set is dropped.

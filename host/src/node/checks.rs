@@ -8,7 +8,7 @@ pub(super) fn check(config: &NodeConfig) -> Result<(), NodeError> {
     let fail = |message: String| Err(NodeError::Config(message));
     let id = &config.node_id;
     check_node_id("--node-id", id)?;
-    if config.join.is_some()
+    if config.join.through.is_some()
         && (config.cluster.is_some()
             || config.initial.shards.is_some()
             || config.initial.slots.is_some())

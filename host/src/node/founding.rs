@@ -48,7 +48,7 @@ pub(super) async fn settle(
         }
         return Ok(());
     }
-    if let Some(at) = &config.join {
+    if let Some(at) = &config.join.through {
         return joining::join(config, at, folder, listener).await;
     }
     if let Some(plugin) = plugin {

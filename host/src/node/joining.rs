@@ -1,6 +1,6 @@
 //! How a node joins a cluster that is running.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use raft_kv_proto::{
     Backoff,
@@ -22,6 +22,33 @@ use crate::{
 
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(300);
+
+/// The settings of joins.
+#[derive(Clone, Debug, Default)]
+pub struct Joining {
+    /// `host:port` of a node of a running cluster that this one is to join.
+    pub through: Option<String>,
+    /// The token with which this node joins, or comes back with a new data folder.
+    pub token: Option<JoinSecret>,
+    /// Another node joins through this one only with a token or a node's certificate.
+    pub requires_token: bool,
+}
+
+/// The text of a join token, which `Debug` does not show.
+#[derive(Clone)]
+pub struct JoinSecret(pub String);
+
+impl fmt::Debug for JoinSecret {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("JoinSecret(..)")
+    }
+}
+
+impl Joining {
+    pub(super) fn token_to_send(&self) -> String {
+        self.token.as_ref().map(|token| token.0.clone()).unwrap_or_default()
+    }
+}
 
 /// Asks a node of the cluster to be made one of it, until it answers; puts what it says on
 /// disk.
@@ -53,6 +80,7 @@ async fn ask(
         from: Some(me),
         election_timeout_ms: config.raft.election_timeout().as_millis() as u64,
         cluster_id: String::new(),
+        token: config.join.token_to_send(),
     };
     let mut backoff = Backoff::constant(PAUSE);
     loop {

@@ -71,7 +71,7 @@ async fn ask(
     // The others may have moved since the folder was written.
     addresses.extend(config.cluster.clone().unwrap_or_default());
     addresses.retain(|(node, _)| *node != identity.node_id);
-    if let Some(at) = &config.join
+    if let Some(at) = &config.join.through
         && addresses.iter().all(|(_, known)| known != at)
     {
         addresses.insert(("the node of --join".to_owned(), at.clone()));
@@ -83,6 +83,7 @@ async fn ask(
         from: Some(from),
         election_timeout_ms: config.raft.election_timeout().as_millis() as u64,
         cluster_id: identity.cluster_id.clone(),
+        token: config.join.token_to_send(),
     };
     let mut backoff = Backoff::constant(PAUSE);
     loop {

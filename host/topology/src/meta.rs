@@ -20,6 +20,7 @@
 mod begin;
 mod command;
 mod feed;
+mod join_token;
 mod kinds;
 mod node;
 mod operation;
@@ -39,6 +40,7 @@ pub use command::{
     PutNode, PutPlugin, Step,
 };
 pub use feed::{History, Watcher};
+pub use join_token::{JoinToken, MAX_JOIN_TOKENS, PutJoinToken, SpendJoinToken};
 pub use kinds::*;
 pub use node::{FolderId, NodeEntry};
 pub use operation::{Operation, OperationId, Origin, Outcome};

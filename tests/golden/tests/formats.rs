@@ -308,6 +308,7 @@ fn meta() -> MetaState {
         operations: [(operation.id, operation)].into(),
         plugins: [(plugin.id(), plugin)].into(),
         split_off: [(GroupId(8), GroupId(7))].into(),
+        join_tokens: Default::default(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The commands that manage shards, nodes, operations and the balancer.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use clap::Subcommand;
 use raft_kv_client::Change;
@@ -145,6 +145,14 @@ pub enum NodeCommand {
         node: String,
         /// The node's address, as HOST:PORT.
         address: String,
+    },
+    /// Make a token with which a node can join once. It replaces the id's earlier token.
+    Token {
+        /// The node's id.
+        node: String,
+        /// The time until the token expires; at most 7d.
+        #[arg(long, value_name = "DURATION", value_parser = super::ttl, default_value = "1h")]
+        valid_for: Duration,
     },
     /// Move all replicas off a node and remove it from the cluster.
     Remove {

@@ -47,6 +47,7 @@ impl<W: Write> Session<'_, W> {
             NodeCommand::Add { node, address } => {
                 self.change(Change::AddNode { node, address }).await
             }
+            NodeCommand::Token { node, valid_for } => self.join_token(&node, valid_for).await,
             NodeCommand::Remove { node } => self.change(Change::RemoveNode { node }).await,
         }
     }
@@ -83,6 +84,18 @@ impl<W: Write> Session<'_, W> {
         };
         let text = format!("the balancer is {}\n", text::on_or_off(on));
         self.print(&text, [json::cluster::balancer(on)])
+    }
+
+    /// Text output is the token alone, for `$(...)`.
+    async fn join_token(self, node: &str, valid_for: Duration) -> Result<(), Failure> {
+        let token = self.admin().await?.create_join_token(node, valid_for).await?;
+        if token.replaces_member && self.output == Output::Text {
+            eprintln!(
+                "warning: {node} is a member: a node that joins with this token takes its place, and \
+                 its replicas are rebuilt"
+            );
+        }
+        self.print(&format!("{}\n", token.secret), [json::cluster::join_token(node, &token)])
     }
 
     async fn list_shards(self) -> Result<(), Failure> {

@@ -152,3 +152,12 @@ pub fn slots(slots: &[SlotRange]) -> Value {
 pub fn plugin(plugin: &PluginInfo) -> Value {
     json!({ "name": plugin.name, "version": plugin.version, "sha256": plugin.sha256 })
 }
+
+pub fn join_token(node: &str, token: &raft_kv_client::JoinToken) -> Value {
+    json!({
+        "node_id": node,
+        "token": token.secret,
+        "valid_for_ms": token.valid_for.as_millis() as u64,
+        "replaces_member": token.replaces_member,
+    })
+}

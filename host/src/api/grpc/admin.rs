@@ -23,7 +23,8 @@ use super::{
 use crate::{
     meta::{RebuildShardRequest, RollBackRequest},
     service::{
-        AdminFront, MAX_MODULE_BYTES, OperationId, OperationRequest, TimeChange, with_deadline,
+        AdminFront, MAX_MODULE_BYTES, NewJoinToken, OperationId, OperationRequest, TimeChange,
+        with_deadline,
     },
 };
 
@@ -165,6 +166,18 @@ impl Admin for AdminApi {
         let v1::AddNodeRequest { node_id, address, .. } = request.into_inner();
         let operation = operation::add_node(&self.admin, node_id, address).await;
         operation.map(wire::operation).map(answer).map_err(status_of)
+    }
+
+    async fn create_join_token(
+        &self,
+        request: Request<v1::CreateJoinTokenRequest>,
+    ) -> Answer<v1::CreateJoinTokenResponse> {
+        let v1::CreateJoinTokenRequest { node_id, valid_for_ms } = request.into_inner();
+        audit::describe(&format!("node {node_id}"));
+        let valid_for = (valid_for_ms != 0).then(|| Duration::from_millis(valid_for_ms));
+        let made = self.admin.create_join_token(node_id, valid_for).await.map_err(status_of)?;
+        let NewJoinToken { token, valid_for_ms, replaces_member } = made;
+        Ok(Response::new(v1::CreateJoinTokenResponse { token, valid_for_ms, replaces_member }))
     }
 
     async fn upload_plugin(

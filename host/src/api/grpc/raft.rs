@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
 use raft_kv_proto::v1::{self, raft_server::Raft};
+use raft_kv_tls::Identity;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -12,7 +13,7 @@ use crate::{
     api::{Parts, places::Claim},
     meta::Watcher,
     network::{Chunks, Introduction, MetaCopies, Network, PROTOCOL, ScannedPages, error_to_wire},
-    service::{KvFront, Pair, Scanner},
+    service::{JoinProof, KvFront, Pair, Scanner},
 };
 
 /// Between two signs of life to whoever follows the cluster's state.
@@ -163,7 +164,14 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::JoinRequest>,
     ) -> Result<Response<v1::JoinResponse>, Status> {
-        let joined = self.parts()?.admin.join(request.into_inner()).await;
+        let (_, extensions, request) = request.into_parts();
+        let certified_id = match extensions.get::<Identity>() {
+            Some(Identity::Node(id)) => Some(&**id),
+            _ => None,
+        };
+        let parts = self.parts()?;
+        let proof = JoinProof { certified_id, is_required: parts.requires_join_token };
+        let joined = parts.admin.join(request, proof).await;
         joined.map(Response::new).map_err(status_of)
     }
 }

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod caller_limits;
+mod joining;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -76,9 +77,8 @@ pub struct Arguments {
     /// All nodes of a new cluster, the same on each: node1=127.0.0.1:5001,node2=...
     #[arg(long, value_name = "NODES")]
     cluster: Option<String>,
-    /// A node of a running cluster that this one is to join
-    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["cluster", "shards", "slots"])]
-    join: Option<String>,
+    #[command(flatten)]
+    joining: joining::JoinArguments,
     /// Use the data folder although it is a copy: it was moved on purpose while the node was
     /// stopped, and nothing newer exists. For one start
     #[arg(long)]
@@ -155,7 +155,7 @@ impl Settings {
             port,
             advertise,
             cluster,
-            join,
+            join: joining::read(&mut sources, arguments.joining, join)?,
             peers,
             insecure: sources.option("insecure", arguments.insecure.then_some(true), false)?,
             allowed_hosts: allowed_hosts(&mut sources, arguments.allowed_hosts)?,

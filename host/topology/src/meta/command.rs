@@ -6,6 +6,7 @@ use raft_kv_formats::LevelTooLow;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    join_token::{PutJoinToken, SpendJoinToken},
     kinds::Request,
     operation::{Operation, OperationId, Origin},
     plugin::PluginDescription,
@@ -46,7 +47,7 @@ impl From<LevelTooLow> for MetaError {
 #[derive(Clone, PartialEq, Message)]
 pub struct MetaCommand {
     /// What is to be done.
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21")]
     pub change: Option<Change>,
 }
 
@@ -87,6 +88,12 @@ pub enum Change {
     /// A plugin is forgotten, unless a shard runs it or ran it before.
     #[prost(bytes = "bytes", tag = "11")]
     DropPlugin(Bytes),
+    /// A node id gets a join token. Level 2.
+    #[prost(message, tag = "20")]
+    PutJoinToken(PutJoinToken),
+    /// A [`Change::PutNode`] that spends a join token. Level 2.
+    #[prost(message, tag = "21")]
+    SpendJoinToken(SpendJoinToken),
 }
 
 /// See [`Change::PutPlugin`].

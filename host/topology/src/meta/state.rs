@@ -11,6 +11,7 @@ use super::{
     META_GROUP,
     begin::{begin, invalid},
     command::{Change, EndShard, MetaCommand, MetaError, MetaReply, Observe, Step},
+    join_token::{JoinToken, remove_expired},
     kinds::{Create, MoveReplica, OperationKind, RebuildShard, RebuildShardStep},
     node::NodeEntry,
     operation::{Operation, OperationId, Outcome},
@@ -63,6 +64,8 @@ pub struct MetaState {
     pub plugins: BTreeMap<PluginId, PluginEntry>,
     /// Shards that the balancer made, and what it split each off.
     pub split_off: BTreeMap<GroupId, GroupId>,
+    /// By the node ids that they admit. Expired ones go with the next change of the state.
+    pub join_tokens: BTreeMap<String, JoinToken>,
 }
 
 impl MetaState {
@@ -72,6 +75,7 @@ impl MetaState {
         let unknown = || MetaError::Conflict("this version does not know the command".to_owned());
         let node = match &change {
             Some(Change::PutNode(put)) => put.node.clone(),
+            Some(Change::SpendJoinToken(spend)) => spend.put.node.clone(),
             _ => String::new(),
         };
         let carried_out =
@@ -114,6 +118,8 @@ impl MetaState {
             }
             Change::Step(step) => self.step(step, now_ms)?,
             Change::PutNode(node) => self.put_node(node)?,
+            Change::PutJoinToken(token) => token.apply(self, now_ms)?,
+            Change::SpendJoinToken(spend) => spend.apply(self, now_ms)?,
             Change::DropNode(node) => self.drop_node(&node)?,
             Change::Balancer(on) => std::mem::replace(&mut self.balancer, on) != on,
             Change::PutPlugin(plugin) => self.put_plugin(plugin, now_ms)?,
@@ -132,6 +138,9 @@ impl MetaState {
                 }
             }
         };
+        if has_changed {
+            remove_expired(self, now_ms);
+        }
         self.version = self.version.saturating_add(u64::from(has_changed));
         Ok(operation)
     }

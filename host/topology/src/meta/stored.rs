@@ -11,6 +11,7 @@ use raft_kv_formats::FeatureLevel;
 use raft_lite::{Epoch, GroupId};
 
 use super::{
+    join_token::JoinToken,
     node::{FolderId, NodeEntry},
     operation::OperationId,
     plugin::PluginEntry,
@@ -50,6 +51,8 @@ struct StoredState {
     plugins: Vec<PluginEntry>,
     #[prost(btree_map = "uint64, uint64", tag = "12")]
     split_off: BTreeMap<u64, u64>,
+    #[prost(btree_map = "string, message", tag = "20")]
+    join_tokens: BTreeMap<String, JoinToken>,
     #[prost(uint64, tag = "13")]
     last_epoch: u64,
     #[prost(uint32, tag = "14")]
@@ -116,6 +119,7 @@ impl MetaState {
             plugins: self.plugins.values().cloned().collect(),
             unborn: self.unborn.iter().map(|group| group.0).collect(),
             split_off: self.split_off.iter().map(|(child, of)| (child.0, of.0)).collect(),
+            join_tokens: self.join_tokens.clone(),
             ..StoredState::header_of(self)
         }
         .encode_to_vec()
@@ -149,6 +153,7 @@ impl MetaState {
             last_index: stored.last_index,
             last_epoch: Epoch(stored.last_epoch),
             operations,
+            join_tokens: stored.join_tokens,
             plugins: stored.plugins.into_iter().map(|plugin| (plugin.id(), plugin)).collect(),
             split_off: stored
                 .split_off

@@ -1,3 +1,4 @@
+mod join_tokens;
 mod nodes;
 mod plugins;
 mod rebuilds;

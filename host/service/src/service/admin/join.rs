@@ -5,9 +5,9 @@ use std::time::Duration;
 use raft_kv_proto::v1::{self, JoinRequest, JoinResponse};
 use tokio::time::timeout;
 
-use super::AdminFront;
+use super::{AdminFront, JoinProof};
 use crate::{
-    meta::{Change, FolderId, META_GROUP, META_NAME, PutNode, check_node_id},
+    meta::{FolderId, FolderNoted, META_GROUP, META_NAME, PutNode, check_node_id},
     network::{Address, PROTOCOL, is_loopback},
     service::{NodeInfo, ServiceError},
     wasm::ModuleHash,
@@ -41,8 +41,12 @@ impl AdminFront {
     /// Makes a node one of the cluster's.
     ///
     /// # Errors
-    /// If it does not fit, or a node of its id is up; nothing has changed then.
-    pub async fn join(&self, request: JoinRequest) -> Result<JoinResponse, ServiceError> {
+    /// If it lacks a proof, does not fit, or a node of its id is up; nothing has changed then.
+    pub async fn join(
+        &self,
+        request: JoinRequest,
+        proof: JoinProof<'_>,
+    ) -> Result<JoinResponse, ServiceError> {
         let refuse = |message: String| Err(ServiceError::Conflict { message });
         let v1::Member { node_id: node, address, folder } = request.from.unwrap_or_default();
         if request.protocol != PROTOCOL {
@@ -64,6 +68,14 @@ impl AdminFront {
             ServiceError::invalid("node_id", "an id", &format!("node_id {message}"))
         })?;
         let comes_back = !request.cluster_id.is_empty();
+        let put = PutNode {
+            node: node.clone(),
+            address: address.clone(),
+            folder,
+            joins: !comes_back,
+            ..PutNode::default()
+        };
+        let change = self.admit_node(put, &request.token, proof).await?;
         if comes_back && request.cluster_id != self.info.cluster_id {
             let (theirs, mine) = (&request.cluster_id, &self.info.cluster_id);
             return refuse(format!("node {node} belongs to cluster {theirs}, not to {mine}"));
@@ -78,15 +90,17 @@ impl AdminFront {
                 "there is a node {node} in the cluster, and it is up: choose another --node-id"
             ));
         }
-        let put = PutNode { node, address, folder, joins: !comes_back, ..PutNode::default() };
-        let Ok(answer) = timeout(PATIENCE, self.router.tell_meta(Change::PutNode(put))).await
-        else {
+        let Ok(answer) = timeout(PATIENCE, self.router.tell_meta(change)).await else {
             let (shard, missing) = (META_NAME.to_owned(), self.routing.missing_votes(META_GROUP));
             let reason = format!("there is no answer from a majority of its members{missing}");
             return Err(ServiceError::ShardUnavailable { shard, reason });
         };
         // What this node knows may be older than what the other has lost; the answer is not.
-        let noted = answer?.folder_noted();
+        Ok(self.welcome(answer?.folder_noted()))
+    }
+
+    /// The answer to a node whose folder is on record.
+    fn welcome(&self, noted: FolderNoted) -> JoinResponse {
         let copy = self.meta.copy().clone();
         let member = |(id, entry): (&String, &crate::meta::NodeEntry)| v1::Member {
             node_id: id.clone(),
@@ -94,7 +108,7 @@ impl AdminFront {
             folder: FolderId::to_wire(entry.folder),
         };
         let plugin = ModuleHash(self.info.default_plugin).to_string();
-        Ok(JoinResponse {
+        JoinResponse {
             cluster_id: self.info.cluster_id.clone(),
             slots: self.info.slots,
             fresh_from: noted.fresh_from,
@@ -102,6 +116,6 @@ impl AdminFront {
             plugin,
             shards: copy.user_shards().count().max(1) as u32,
             members: copy.nodes.iter().map(member).collect(),
-        })
+        }
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn addresses(
     let advertise = advertise.map_err(|error| format!("--advertise: {error}"))?;
     let usual = listed.cloned().unwrap_or_else(|| host_and_port(&host, port));
     let advertise = sources.optional("advertise", advertise, &usual)?;
-    let join = sources.optional("join", arguments.join.clone(), "none")?;
+    let join = sources.optional("join", arguments.joining.join.clone(), "none")?;
     let join = join.as_deref().map(parse_join).transpose()?;
     let peers = sources.table("peers", parse_nodes)?;
     for (node, address) in &peers {

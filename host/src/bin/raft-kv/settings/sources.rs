@@ -67,6 +67,11 @@ impl Sources {
         Ok(Some(value))
     }
 
+    /// A setting whose `to_toml` hides it. The report has it as a comment, and so stays a valid file.
+    pub fn secret<T: Setting>(&mut self, key: &str, flag: Option<T>) -> Result<Option<T>, String> {
+        self.outside_file(key, flag)
+    }
+
     /// A setting that may be absent; `unset` describes the effect of that.
     pub fn optional<T: Setting>(
         &mut self,

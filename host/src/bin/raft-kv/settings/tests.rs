@@ -104,6 +104,14 @@ fn a_wrong_setting_is_refused_by_name() {
 }
 
 #[test]
+fn a_join_token_is_never_shown() {
+    let settings = load("", &[("RAFT_KV_JOIN_TOKEN", "s3cret")], "").unwrap();
+    assert!(!format!("{settings:?}").contains("s3cret"));
+    assert!(load("", &[], &settings.report).unwrap().node.join.token.is_none());
+    assert_eq!(settings.node.join.token.unwrap().0, "s3cret");
+}
+
+#[test]
 fn the_report_is_a_file_with_the_same_settings() {
     let flags = "--host [::1] --advertise [::1]:9 --insecure --folder-moved --replace-after 90";
     let first = load(flags, &[("RAFT_KV_PEERS", "node2=a:2")], "").unwrap();

@@ -23,6 +23,7 @@ const UNBORN: u8 = b'u';
 const OPERATION: u8 = b'o';
 const PLUGIN: u8 = b'p';
 const SPLIT_OFF: u8 = b'c';
+const JOIN_TOKEN: u8 = b'j';
 
 /// The rows in which a state differs from an earlier one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,6 +101,11 @@ impl MetaState {
                 stored.split_off.insert(child.0, parent.0);
             });
         });
+        diff(&before.join_tokens, &self.join_tokens, PartialEq::eq, |id, token| {
+            rows.note((JOIN_TOKEN, id.as_bytes()), token, |stored, token| {
+                stored.join_tokens.insert(id.clone(), token.clone());
+            });
+        });
         rows
     }
 
@@ -121,8 +127,11 @@ impl MetaState {
             let (from, to, own) = (delta.base, put.version, self.version);
             return Err(format!("a delta from version {from} to {to} does not apply to {own}"));
         }
-        let MetaState { nodes, shards, unborn, operations, plugins, split_off, .. } = self.clone();
-        let mut next = MetaState { nodes, shards, unborn, operations, plugins, split_off, ..put };
+        let MetaState {
+            nodes, shards, unborn, operations, plugins, split_off, join_tokens, ..
+        } = self.clone();
+        let mut next =
+            MetaState { nodes, shards, unborn, operations, plugins, split_off, join_tokens, ..put };
         for key in &delta.removed {
             remove_row(&mut next, key).ok_or("a delta removes a row with a malformed key")?;
         }
@@ -132,6 +141,7 @@ impl MetaState {
         next.operations.insert_all(&put.operations);
         next.plugins.extend(put.plugins);
         next.split_off.extend(put.split_off);
+        next.join_tokens.extend(put.join_tokens);
         Ok(next)
     }
 }
@@ -147,6 +157,7 @@ fn remove_row(state: &mut MetaState, key: &[u8]) -> Option<()> {
         OPERATION => _ = state.operations.remove(&OperationId(number()?)),
         PLUGIN => _ = state.plugins.remove(&PluginId::try_from(id).ok()?),
         SPLIT_OFF => _ = state.split_off.remove(&GroupId(number()?)),
+        JOIN_TOKEN => _ = state.join_tokens.remove(str::from_utf8(id).ok()?),
         _ => return None,
     }
     Some(())

@@ -1,0 +1,42 @@
+//! The settings of joins.
+
+use raft_kv::node::{JoinSecret, Joining};
+
+use super::{sources::Sources, value::Setting};
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(super) struct JoinArguments {
+    /// A node of a running cluster that this one is to join
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["cluster", "shards", "slots"])]
+    pub join: Option<String>,
+    /// The token from `raft-kv-client node token`, for a join or a new data folder. Prefer the variable:
+    /// other users of the machine see a command line
+    #[arg(long, value_name = "TOKEN", value_parser = JoinSecret::parse)]
+    join_token: Option<JoinSecret>,
+    /// Let another node join through this one only with a token or a node's certificate
+    /// [default: on with a file of users]
+    #[arg(long)]
+    require_join_token: bool,
+}
+
+impl Setting for JoinSecret {
+    fn parse(text: &str) -> Result<Self, String> {
+        Ok(JoinSecret(text.to_owned()))
+    }
+
+    fn to_toml(&self) -> String {
+        "(hidden)".to_owned()
+    }
+}
+
+pub(super) fn read(
+    sources: &mut Sources,
+    arguments: JoinArguments,
+    through: Option<String>,
+) -> Result<Joining, String> {
+    let token = sources.secret("join-token", arguments.join_token)?;
+    let flag = arguments.require_join_token.then_some(true);
+    let requires_token = sources.option("require-join-token", flag, false)?;
+    Ok(Joining { through, token, requires_token })
+}
