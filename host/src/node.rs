@@ -78,12 +78,8 @@ pub struct NodeConfig {
     pub initial: InitialShards,
     /// Further names under which HTTP is served. If there are any, no other name is.
     pub allowed_hosts: Vec<String>,
-    /// What clients may ask for.
-    pub limits: RequestLimits,
-    /// What may come in at once.
-    pub server: ServerLimits,
-    /// The limits per caller.
-    pub callers: CallerLimits,
+    /// The limits of requests, connections and callers.
+    pub limits: NodeLimits,
     /// Settings of the database.
     pub storage: StorageOptions,
     /// Bytes that have to stay free on the disk, for writes to be taken; 1 GiB or a
@@ -97,6 +93,17 @@ pub struct NodeConfig {
     pub compiler: Compiler,
     /// Settings of the Raft runtime.
     pub raft: raft_lite::Config,
+}
+
+/// A node's limits.
+#[derive(Clone, Debug)]
+pub struct NodeLimits {
+    /// What clients may ask for.
+    pub requests: RequestLimits,
+    /// What may come in at once.
+    pub server: ServerLimits,
+    /// The limits per caller.
+    pub callers: CallerLimits,
 }
 
 /// The shards that a cluster is bootstrapped with.
@@ -200,7 +207,7 @@ impl Node {
             listener,
             address,
             folder,
-            limits: config.server,
+            limits: config.limits.server,
             allowed_hosts: config.allowed_hosts,
         })
     }
@@ -275,12 +282,12 @@ fn open_machine(
     let threads = Threads { appliers: config.raft.appliers, servers };
     let folder = config.data_dir.join("plugins");
     let plugins = PluginStore::open(folder, threads.executors(), config.compiler.clone())?;
-    let plugins = Arc::new(plugins.with_log_lines(config.limits.plugin_log_lines));
+    let plugins = Arc::new(plugins.with_log_lines(config.limits.requests.plugin_log_lines));
     let (store, folders) = (Arc::clone(&plugins), Arc::clone(folders));
     // Nothing starts before the cluster has taken note of the folder.
     let fresh_from = GroupId(identity.noted.map_or(u64::MAX, |noted| noted.fresh_from));
     let machine = Machine::open(Arc::clone(storage), store, folders, threads, fresh_from)?;
-    let machine = Arc::new(machine.with_scan_time(config.limits.scan_time));
+    let machine = Arc::new(machine.with_scan_time(config.limits.requests.scan_time));
     let is_founded = machine.is_founded()?;
     if !is_founded {
         founding::store_plugin(&plugins, plugin)?;

@@ -19,7 +19,7 @@ use crate::{
 pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) -> Parts {
     let meta = Arc::new(MetaWatch::new(node, copy));
     let routing = Arc::new(Routing::new(node, Arc::clone(&meta)));
-    let admission = Arc::new(Admission::new(node, config.limits));
+    let admission = Arc::new(Admission::new(node, config.limits.requests));
     let router =
         RequestRouter::new(node, Arc::clone(&meta), Arc::clone(&routing), Arc::clone(&admission));
     let router = Arc::new(router);
@@ -29,7 +29,7 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
     let admin =
         AdminFront::new(node, Arc::clone(&router), Arc::clone(&plugins), Arc::clone(&agent));
     let requires_join_token = config.join.requires_token;
-    let throttle = Throttle::new(&config.callers);
+    let throttle = Throttle::new(&config.limits.callers);
     Parts {
         meta,
         routing,

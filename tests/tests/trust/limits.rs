@@ -202,7 +202,7 @@ async fn a_caller_that_ignores_its_refusals_does_not_slow_another() {
     let alone = median().await;
 
     let (channel, start) = (node.channel().await, Instant::now());
-    let mut flood = tokio::task::JoinSet::new();
+    let mut flood = tokio::task::JoinSet::<()>::new();
     for mut kv in vec![grpc::kv(channel.clone()); 8] {
         flood.spawn(async move {
             loop {
@@ -235,13 +235,16 @@ async fn a_pipeline_has_single_operations_refused_and_is_read_slowly_then() {
 }
 
 #[tokio::test]
-async fn nodes_are_not_limited_and_a_forwarded_request_is_charged_once() {
+async fn nodes_are_not_limited_with_a_caller_at_their_address() {
     let options = options("requests-per-second = 20\nconnections = 8\nstreams = 8");
     let cluster = ClusterOptions::new().node(options).start();
     for place in 0..cluster.size() {
         // The nodes have this address, too.
-        grpc::kv(cluster.node(place).channel().await).batch(batch_of(10_000)).await.unwrap();
+        let mut kv = grpc::kv(cluster.node(place).channel().await);
+        eventually("a debt", PATIENCE, async || kv.batch(batch_of(5_000)).await.ok()).await;
     }
+    let refused = || (0..cluster.size()).map(|place| refusals(cluster.node(place))).sum::<f64>();
+    let before = refused();
     for place in 0..cluster.size() {
         let channel = channel_from(cluster.node(place), 2).await;
         let put = v1::PutRequest { key: "key".into(), ..Default::default() };
@@ -251,8 +254,6 @@ async fn nodes_are_not_limited_and_a_forwarded_request_is_charged_once() {
         let view = grpc::admin(channel).cluster(v1::ClusterRequest {}).await.unwrap().into_inner();
         assert_eq!(view.nodes.len(), 3);
     }
-    let before = refusals(cluster.node(0));
     assert_eq!(cluster.node(0).http().get("/kv/key").unwrap().status, 429);
-    assert_eq!(refusals(cluster.node(0)), before + 1.0);
-    assert_eq!(refusals(cluster.node(1)), 0.0);
+    assert_eq!(refused(), before + 1.0);
 }

@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Reverse,
-    io::Write,
+    io::{self, Write},
     time::{Duration, SystemTime},
 };
 
@@ -90,7 +90,9 @@ impl<W: Write> Session<'_, W> {
     async fn join_token(self, node: &str, valid_for: Duration) -> Result<(), Failure> {
         let token = self.admin().await?.create_join_token(node, valid_for).await?;
         if token.replaces_member && self.output == Output::Text {
-            eprintln!(
+            // A closed stderr cannot be reported anywhere.
+            let _ = writeln!(
+                io::stderr(),
                 "warning: {node} is a member: a node that joins with this token takes its place, and \
                  its replicas are rebuilt"
             );

@@ -21,7 +21,7 @@ use raft_kv::{
     machine::{CompileLimits, Compiler},
     node::{
         DEFAULT_SHARDS, DEFAULT_SLOTS, DEFAULT_SNAPSHOT_RATE, InitialShards, NodeConfig,
-        ServerLimits,
+        NodeLimits, ServerLimits,
     },
     service::{BalancerConfig, RequestLimits},
     storage::StorageOptions,
@@ -170,9 +170,7 @@ impl Settings {
                 slots: sources.optional("slots", arguments.slots, &DEFAULT_SLOTS.to_string())?,
                 plugin: sources.optional("plugin", arguments.plugin, "the key-value store")?,
             },
-            limits: limits(&mut sources)?,
-            server: server(&mut sources)?,
-            callers: caller_limits::read(&mut sources)?,
+            limits: node_limits(&mut sources)?,
             storage: storage(&mut sources)?,
             disk_reserve_bytes: sources.optional(
                 "storage.disk-reserve-bytes",
@@ -213,6 +211,11 @@ fn balancer(
 fn spare_cores(raft: &raft_lite::Config) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     cores.saturating_sub(raft.workers + raft.appliers).max(1)
+}
+
+fn node_limits(sources: &mut Sources) -> Result<NodeLimits, String> {
+    let (requests, server) = (limits(sources)?, server(sources)?);
+    Ok(NodeLimits { requests, server, callers: caller_limits::read(sources)? })
 }
 
 fn server(sources: &mut Sources) -> Result<ServerLimits, String> {

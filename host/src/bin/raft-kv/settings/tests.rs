@@ -48,7 +48,7 @@ fn every_option_has_a_variable() {
 fn tables_are_set_by_variables_too() {
     let variables = [("RAFT_KV_LIMITS_KEY_BYTES", "9"), ("RAFT_KV_PEERS", "node2=[::1]:2")];
     let node = load("", &variables, "[peers]\nnode3 = \"a:3\"").unwrap().node;
-    assert_eq!(node.limits.key_bytes, 9);
+    assert_eq!(node.limits.requests.key_bytes, 9);
     assert_eq!(node.peers, [("node2".to_owned(), "[::1]:2".to_owned())].into());
 }
 
@@ -56,11 +56,17 @@ fn tables_are_set_by_variables_too() {
 fn a_user_has_the_default_limits_but_for_those_of_its_own() {
     let file = "[caller-limits]\nstreams = 8\nconnections = 4\n[user-limits.\"a.b\"]\nstreams = 0";
     let first = load("", &[], file).unwrap();
-    let quota = first.node.callers.users["a.b"];
-    assert_eq!((quota.streams, quota.connections, first.node.callers.default.streams), (0, 4, 8));
-    assert_eq!(load("", &[], &first.report).unwrap().node.callers, first.node.callers);
+    let quota = first.node.limits.callers.users["a.b"];
+    assert_eq!(
+        (quota.streams, quota.connections, first.node.limits.callers.default.streams),
+        (0, 4, 8)
+    );
+    assert_eq!(
+        load("", &[], &first.report).unwrap().node.limits.callers,
+        first.node.limits.callers
+    );
     let variable = [("RAFT_KV_USER_LIMITS", "c:streams=1,connections=2;d:")];
-    let users = load("", &variable, file).unwrap().node.callers.users;
+    let users = load("", &variable, file).unwrap().node.limits.callers.users;
     assert_eq!((users.len(), users["c"].connections, users["d"].connections), (2, 2, 4));
 }
 
@@ -72,7 +78,7 @@ fn a_duration_has_a_unit_or_a_key_that_names_one() {
         ("", "[server]\nsilence = \"120s\"\n[balancer]\nreplace-after-seconds = 120"),
     ] {
         let node = load(flags, &[], file).unwrap().node;
-        let both = [node.server.silence, node.balancer.replace_after];
+        let both = [node.limits.server.silence, node.balancer.replace_after];
         assert_eq!(both, [Duration::from_secs(120); 2], "{flags} {file}");
     }
 }
