@@ -82,6 +82,7 @@ fn the_table_of_bounds_is_that_of_the_code() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let page = fs::read_to_string(root.join("docs/bounds.md")).unwrap();
     let settings = fs::read_to_string(root.join("docs/settings.md")).unwrap();
+    crate::api::Throttle::new(&super::CallerLimits::default());
     Bound::ALL.into_iter().for_each(Bound::reached);
     let shown = Metrics::default().text(&NodeFigures::default());
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));

@@ -150,7 +150,8 @@ async fn a_caller_gets_no_stream_beyond_its_limit_until_one_ends() {
     let node = options("streams = 2").start();
     let channel = node.channel().await;
     let mut machine = grpc::state_machine(channel.clone());
-    let first = machine.pipeline(stream::pending::<v1::PipelineRequest>()).await.unwrap();
+    let (first, requests) = futures::channel::mpsc::channel::<v1::PipelineRequest>(1);
+    let _answers = machine.pipeline(requests).await.unwrap();
     let _second = machine.pipeline(stream::pending::<v1::PipelineRequest>()).await.unwrap();
     let mut kv = grpc::kv(channel);
     advice(&kv.get(get()).await.unwrap_err(), "caller-streams");
