@@ -24,7 +24,7 @@ export PATH := /usr/lib/ccache:$(PATH)
 
 .DEFAULT_GOAL := help
 .PHONY: help run cluster build check lint sim balancer-scale hostile fuzz fmt bench compare profile plugins clean-data
-.PHONY: test test-unit test-integration test-doc test-sim test-long test-tools
+.PHONY: test test-unit test-integration test-doc test-sim test-long test-tools upgrade-test
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
 
@@ -83,6 +83,11 @@ test-tools: build ## Run the tests that need other tools: Python, Node.js, Prome
 	PATH='$(TOOLS)/bin:$(TOOLS)/venv/bin:$(TOOLS)/node_modules/.bin':"$$PATH":/usr/sbin \
 		NODE_PATH='$(TOOLS)/node_modules' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
 		$(CARGO) test $(RELEASE) --test tools -- --ignored
+
+upgrade-test: build ## Roll three nodes from the commit FROM to this build, back and forward again, under load
+	$(PROFILE_ENV) scripts/build-base.sh '$(FROM)' '$(abspath $(TARGET_DIR))' release
+	RAFTKV_TEST_PREVIOUS='$(abspath $(TARGET_DIR))/base/bin' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
+		$(CARGO) test $(RELEASE) --test cluster -- --ignored --nocapture --test-threads 1 upgrade::rolling
 
 lint: ## Check format, sizes of types and crates, lints, documentation, and the crates depended on
 	@scripts/install-deps.sh lint

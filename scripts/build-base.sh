@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the programs of an earlier commit, to be measured beside today's.
+# Builds the programs of an earlier commit, to be measured beside today's or upgraded from.
 #
 # Usage: scripts/build-base.sh COMMIT TARGET_DIR [PROFILE]
 #

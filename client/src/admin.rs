@@ -6,6 +6,7 @@
 
 mod change;
 mod join_token;
+mod level;
 mod plugin;
 mod view;
 

@@ -8,6 +8,7 @@ mod disk;
 #[cfg(test)]
 mod documented;
 mod error;
+mod format;
 mod founding;
 mod identity;
 mod joining;
@@ -33,14 +34,16 @@ use crate::{
     machine::{Compiler, Machine, PluginStore, Threads, plugin_id},
     meta::{FolderId, META_GROUP, MetaState, Table},
     metrics::Metrics,
-    network::{Introduction, Network, NetworkConfig, PeerConfig},
-    service::{BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits},
+    network::{Introduction, Levels, Network, NetworkConfig, PeerConfig},
+    service::{
+        BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits, transfer_leaderships,
+    },
     storage::{PluginId, ShardRecord, SnapshotFolders, Storage, StorageOptions, node_number},
 };
 
 pub use crate::{
     api::{CallerLimits, Quota, ServerLimits, TRACKED_CALLERS},
-    network::{Address, InvalidAddress, host_and_port},
+    network::{Address, InvalidAddress, UpgradeConfig, host_and_port},
 };
 use disk::Disk;
 pub use error::NodeError;
@@ -89,6 +92,8 @@ pub struct NodeConfig {
     pub snapshot_bytes_per_second: u64,
     /// When the balancer does what.
     pub balancer: BalancerConfig,
+    /// When the feature level rises by itself.
+    pub upgrade: UpgradeConfig,
     /// Where modules of plugins are compiled.
     pub compiler: Compiler,
     /// Settings of the Raft runtime.
@@ -172,7 +177,14 @@ impl Node {
         let usual = EngineOptions::for_logs_of(config.raft.node_log_bytes);
         let options = EngineOptions { history: identity.history, ..usual };
         let log = EngineLogStore::open(&config.data_dir.join("raft"), options)?;
-        let network_config = network_config(&config, &identity, &copy, FolderId(folder.number()));
+        let levels = format::levels(config.upgrade, &folder, copy.level)?;
+        let network_config = network_config(
+            &config,
+            &identity,
+            &copy,
+            FolderId(folder.number()),
+            Arc::clone(&levels),
+        );
         let network = Network::new(network_config, folders, log.progress());
         let parts = Parts {
             log: Arc::new(log),
@@ -189,7 +201,7 @@ impl Node {
         let metrics = Arc::new(Metrics::default());
         let disk_watch = disk::watch(disk, Arc::clone(&raft), Arc::clone(&metrics));
         let info = node_info(&config, &identity, default_plugin);
-        let local = LocalNode { raft, network, machine, metrics, info };
+        let local = LocalNode { raft, network, machine, levels, metrics, info };
         let parts = Arc::new(assembly::construct(&local, copy, &config));
         let LocalNode { raft, network, .. } = local;
         let introduction = founding::introduction(&folder, &identity);
@@ -230,9 +242,10 @@ impl Node {
                 () = told => {}
             }
         };
+        let agent = Arc::clone(&parts.agent);
         let stop = async move {
             tokio::select! {
-                () = stop => {}
+                () = stop => transfer_leaderships(&agent).await,
                 () = removed => {
                     let advice = "to bring it back, delete its data folder and have it join";
                     tracing::info!("this node was removed from the cluster and ends; {advice}");
@@ -327,6 +340,7 @@ fn network_config(
     identity: &Identity,
     copy: &MetaState,
     folder: FolderId,
+    levels: Arc<Levels>,
 ) -> NetworkConfig {
     let others = copy.nodes.iter().filter(|(id, _)| **id != identity.node_id);
     let peer = |(id, node): (&String, &crate::meta::NodeEntry)| PeerConfig {
@@ -348,6 +362,7 @@ fn network_config(
         detours: config.peers.clone(),
         hints: config.cluster.clone().unwrap_or_default(),
         seed: config.join.through.clone(),
+        levels,
     }
 }
 

@@ -16,6 +16,7 @@
 //! |---|---|
 //! | `RAFTKV_TEST_PLUGIN` | plugin of every node whose test does not give its own |
 //! | `RAFTKV_TEST_BINARIES` | folder of programs to test instead of building any |
+//! | `RAFTKV_TEST_PREVIOUS` | folder of the previous release's programs, for `make upgrade-test` |
 //! | `RAFTKV_TEST_SEED` | seed of the tests that kill at random |
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]

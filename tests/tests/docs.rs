@@ -52,6 +52,7 @@ run_pages! {
     the_examples_of_limits_per_caller_work: "docs/operate/limits.md",
     the_examples_of_metrics_work: "docs/metrics.md",
     the_examples_of_operations_work: "docs/operations.md",
+    the_examples_of_upgrades_work: "docs/operate/upgrade.md",
     the_examples_of_settings_work: "docs/settings.md",
 }
 

@@ -18,7 +18,8 @@ use raft_kv_client::duration;
 use crate::{Failure, text};
 
 pub use cluster::{
-    BalancerCommand, NodeCommand, OperationCommand, Replica, ShardChange, ShardCommand,
+    BalancerCommand, ClusterCommand, NodeCommand, OperationCommand, Replica, ShardChange,
+    ShardCommand,
 };
 pub use plugin::{Activate, Call, PluginCommand};
 
@@ -200,6 +201,9 @@ pub enum Command {
     /// Turn automatic rebalancing of replicas and leaders on or off.
     #[command(subcommand)]
     Balancer(BalancerCommand),
+    /// Show, hold or raise the feature level, during an upgrade.
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
     /// Print a completion script for a shell.
     Completions {
         /// The shell.

@@ -2,6 +2,7 @@
 
 mod atomic;
 mod cluster;
+mod level;
 mod manual;
 mod plugin;
 mod top;
@@ -64,6 +65,7 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         Command::Call(call) => session.call(call).await,
         Command::Node(command) => session.node(command).await,
         Command::Operation(command) => session.operation(command).await,
+        Command::Cluster(command) => session.level(command).await,
         Command::Balancer(command) => session.balancer(command).await,
         Command::Completions { shell } => manual::completions(shell, session.out),
         Command::Man(man) => manual::man(man, session.out),

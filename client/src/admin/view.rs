@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use raft_kv_proto::v1::{self, FailedReplica, PluginInfo, ShardReplica, SlotRange};
+use raft_kv_proto::v1::{self, FailedReplica, LevelStatus, PluginInfo, ShardReplica, SlotRange};
 
 use crate::{
     cluster_operation::{ClusterOperation, OperationState},
@@ -23,6 +23,8 @@ pub struct ClusterState {
     pub unowned_slots: Vec<SlotRange>,
     /// Whether it spreads replicas and leaders over its nodes by itself.
     pub balancer: bool,
+    /// Its feature level; `None` if the node that answered runs a release that has only level 1.
+    pub level: Option<LevelStatus>,
     /// Its nodes.
     pub nodes: Vec<ClusterNode>,
     /// Its shards.
@@ -132,6 +134,7 @@ impl TryFrom<v1::ClusterResponse> for ClusterState {
             slots: answer.slots,
             unowned_slots: answer.unowned_slots,
             balancer: answer.balancer,
+            level: answer.level,
             nodes: answer.nodes.into_iter().map(ClusterNode::from).collect(),
             shards: answer.shards.into_iter().map(ClusterShard::from).collect(),
             operations: operations.collect::<Result<_>>()?,

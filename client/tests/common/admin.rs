@@ -351,6 +351,14 @@ impl Admin for Node {
         Err(Status::unimplemented("real nodes are tested for this"))
     }
 
+    async fn hold_level(&self, _: Request<v1::HoldLevelRequest>) -> Answer<v1::LevelResponse> {
+        Err(Status::unimplemented("no levels"))
+    }
+
+    async fn raise_level(&self, _: Request<v1::RaiseLevelRequest>) -> Answer<v1::LevelResponse> {
+        Err(Status::unimplemented("no levels"))
+    }
+
     async fn set_balancer(
         &self,
         request: Request<v1::SetBalancerRequest>,
@@ -370,6 +378,7 @@ impl Admin for Node {
             slots: SLOTS,
             unowned_slots: vec![v1::SlotRange { start: 200, end: SLOTS }],
             balancer: *operations.balancer.lock().unwrap(),
+            level: None,
             nodes: nodes(),
             shards: shards(),
             operations: begun.values().map(|begun| begun.operation.clone()).collect(),

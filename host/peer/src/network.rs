@@ -9,8 +9,9 @@
 //!   that find no room, or no connection, are dropped: Raft sends them again.
 //! - Small messages leave before the large appends that wait.
 //! - Each call begins with a hello of both sides. Who speaks another version of
-//!   the protocol, belongs to another cluster, is not who it was thought to be, or
-//!   measures elections differently, is refused with the reason.
+//!   the protocol, lacks the cluster's feature level ([`levels`]), belongs to another
+//!   cluster, is not who it was thought to be, or measures elections differently, is
+//!   refused with the reason.
 //! - A broken connection is made anew, with growing pauses.
 //! - A node that restarts at another address is followed there ([`moves`]).
 
@@ -22,6 +23,7 @@ mod directory;
 mod fetch;
 mod hello;
 mod inbound;
+mod levels;
 mod link;
 mod memory;
 mod moves;
@@ -46,7 +48,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use raft_kv_common::folders::SnapshotFolders;
-use raft_kv_proto::v1;
+use raft_kv_proto::{FeatureLevel, v1};
 use raft_kv_topology::{meta::FolderId, node_number};
 use raft_lite::{
     Command, CommandOutcome, FetchReply, GroupId, LogProgress, MultiRaft, NodeId, RaftMessage,
@@ -69,6 +71,7 @@ use directory::Directory;
 pub use fetch::Chunks;
 use fetch::Pace;
 use hello::RefusalLog;
+pub use levels::{FolderFormat, Levels, UpgradeConfig};
 pub use link::{ByteStream, LINK_PREFACE, refuse_link};
 use memory::Memory;
 pub use orders::{MetaCopies, ScannedPages, join_cluster, reply_to};
@@ -113,6 +116,8 @@ pub struct NetworkConfig {
     pub hints: BTreeMap<String, String>,
     /// Where some node of the cluster may be if all have moved.
     pub seed: Option<String>,
+    /// This node's feature levels.
+    pub levels: Arc<Levels>,
 }
 
 /// Another node.
@@ -439,6 +444,8 @@ impl Network {
             log: Some(self.memory.own()),
             remembered: Some(self.memory.of(to)),
             since: self.config.folder_since,
+            level: self.config.levels.cluster().to_wire(),
+            newest_level: FeatureLevel::NEWEST.to_wire(),
             ..v1::Hello::default()
         }
     }

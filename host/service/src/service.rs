@@ -31,7 +31,12 @@ use std::{path::PathBuf, sync::Arc, time::Instant};
 use bytes::Bytes;
 use raft_lite::{MultiRaft, NodeId};
 
-use crate::{machine::Machine, metrics::Metrics, network::Network, storage::PluginId};
+use crate::{
+    machine::Machine,
+    metrics::Metrics,
+    network::{Levels, Network},
+    storage::PluginId,
+};
 
 pub use crate::{
     meta::{Activation, OperationId, Request as OperationRequest},
@@ -46,7 +51,7 @@ pub use admin::{
     ShardView, Slots, TimeChange, UnavailableShard, canary_of, split_request,
 };
 pub use admission::{Admission, Answers, Pacer, RequestLimits, Share, heavy_cpu_percent};
-pub use agent::{COPY_FILE, NodeAgent};
+pub use agent::{COPY_FILE, LevelKeeper, LevelView, NodeAgent, keep_level, transfer_leaderships};
 pub use caller::with_deadline;
 pub use error::{FailureKind, ServiceError};
 pub use kv::{
@@ -137,6 +142,8 @@ pub struct LocalNode {
     pub network: Arc<Network>,
     /// What the groups' logs are applied to.
     pub machine: Arc<Machine>,
+    /// The node's feature levels.
+    pub levels: Arc<Levels>,
     /// Where to count.
     pub metrics: Arc<Metrics>,
     /// Who the node is.

@@ -15,7 +15,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::identity::{DataFolder, IDENTITY_FILE, Identity, IdentityError, write};
+use super::{
+    format,
+    identity::{DataFolder, IDENTITY_FILE, Identity, IdentityError},
+};
 use crate::meta::FolderNoted;
 
 /// What is moved: the shards' state, their logs.
@@ -66,7 +69,9 @@ impl DataFolder {
             let name = format!("{PREFIX}{}", now.as_secs());
             let aside = self.path().join(&name);
             fs::create_dir_all(&aside).map_err(|source| self.error(source))?;
-            write(&aside, IDENTITY_FILE, &doubted.before)?;
+            format::level_of(self.path())
+                .and_then(|level| format::write(&aside.join(IDENTITY_FILE), &doubted.before, level))
+                .map_err(|source| self.error(source))?;
             identity.moving_to = Some(name);
         }
         self.join(identity)?;

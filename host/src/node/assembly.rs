@@ -10,7 +10,7 @@ use crate::{
     meta::MetaState,
     service::{
         AdminFront, Admission, KvFront, LocalNode, MetaWatch, NodeAgent, PluginKeeper,
-        RequestRouter, Routing,
+        RequestRouter, Routing, keep_level,
     },
     supervisor::supervise,
 };
@@ -52,6 +52,7 @@ pub(super) fn start_following(parts: &Parts) -> JoinSet<()> {
     keep(&mut tasks, "shards", &parts.agent, NodeAgent::keep_shards);
     keep(&mut tasks, "merges", &parts.agent, NodeAgent::end_merges);
     keep(&mut tasks, "plugins", &parts.plugins, PluginKeeper::keep_plugins);
+    keep(&mut tasks, "level", &parts.agent, keep_level);
     keep(&mut tasks, "controller", &parts.agent, NodeAgent::control);
     tasks
 }

@@ -15,8 +15,8 @@ use crate::{
     api,
     machine::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id},
     meta::{
-        FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState, NodeEntry,
-        OperationId, PluginEntry, REPLICAS,
+        FeatureLevel, FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState,
+        NodeEntry, OperationId, PluginEntry, REPLICAS,
     },
     network::{Born, Founding, Introduction, Member, find_cluster},
     service::describe_plugin,
@@ -63,7 +63,8 @@ pub(super) async fn settle(
         plugin: plugin.to_string(),
     };
     let me = me(config, folder.number());
-    let introduction = Introduction::unborn(me.clone(), founding);
+    let introduction =
+        Introduction::unborn(me.clone(), founding).holding(config.upgrade.hold_level);
     let others = others(config, &me);
     // Others may meet this node as long as it looks for them.
     let searching = find_cluster(&introduction, &others, |born| join(folder, &me, born));
@@ -136,6 +137,7 @@ fn join(folder: &mut DataFolder, me: &Member, born: &Born) -> Result<(), NodeErr
         shards: born.founding.shards,
         plugin: born.founding.plugin.clone(),
         members: born.founding.members.iter().map(member).map(own).collect(),
+        first_level: born.level.to_wire(),
         came_back,
         joined: false,
         noted: (!came_back).then_some(FolderNoted::AT_BIRTH),
@@ -167,7 +169,8 @@ pub(super) fn introduction(folder: &DataFolder, identity: &Identity) -> Introduc
         address: own.map_or_else(String::new, |own| own.address.clone()),
         folder: folder.number(),
     };
-    Introduction::born(me, Born { cluster_id: identity.cluster_id.clone(), founding })
+    let level = FeatureLevel::from_wire(identity.first_level);
+    Introduction::born(me, Born { cluster_id: identity.cluster_id.clone(), founding, level })
 }
 
 /// What was fixed when the cluster was born can be named again, but not changed.
@@ -311,6 +314,7 @@ pub(super) fn first_state(
     };
     MetaState {
         version: 1,
+        level: FeatureLevel::from_wire(identity.first_level),
         slots: identity.slots,
         next_group: GroupId(u64::from(identity.shards) + 1),
         next_operation: OperationId(1),

@@ -9,14 +9,15 @@ use std::{
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::aside::Doubted;
+use super::{aside::Doubted, format};
 use crate::{
-    meta::FolderNoted,
-    storage::{draft_of, write_durably},
+    meta::{FeatureLevel, FolderNoted},
+    storage::draft_of,
 };
 
-/// Version of the data folder's layout.
-const FORMAT: u32 = raft_kv_formats::STORED_FORMAT;
+/// The formats of a data folder that this program reads.
+const OLDEST_FORMAT: u32 = FeatureLevel::OLDEST.stored_format();
+const NEWEST_FORMAT: u32 = FeatureLevel::NEWEST.stored_format();
 pub(super) const IDENTITY_FILE: &str = "identity.json";
 /// There until the folder belongs to a cluster.
 const UNBORN_FILE: &str = "unborn.json";
@@ -35,6 +36,9 @@ pub(super) struct Identity {
     pub(super) plugin: String,
     /// The nodes it was born with, in the order of their ids.
     pub(super) members: Vec<MemberRecord>,
+    /// The cluster's feature level when it was born, or when this node joined; 0 for level 1.
+    #[serde(default)]
+    pub(super) first_level: u32,
     /// The cluster was born with another folder of this node, which was lost: this
     /// one began without replicas.
     #[serde(default)]
@@ -80,6 +84,7 @@ impl Identity {
             shards: 4,
             plugin: "p".into(),
             members: vec![member],
+            first_level: 0,
             came_back: false,
             joined: false,
             noted: Some(FolderNoted::AT_BIRTH),
@@ -109,14 +114,6 @@ struct Unborn {
     folder: u64,
 }
 
-/// A file of the folder, which says first how to read it.
-#[derive(Serialize, Deserialize)]
-struct Stored<T> {
-    format: u32,
-    #[serde(flatten)]
-    content: T,
-}
-
 /// Why a data folder can not be used.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
@@ -142,7 +139,10 @@ pub enum IdentityError {
         folder: PathBuf,
     },
     /// It was written by a program with another layout.
-    #[error("the data folder {folder} has format {found}, this program knows {FORMAT}")]
+    #[error(
+        "the data folder {folder} has format {found}, this program knows {OLDEST_FORMAT} to \
+         {NEWEST_FORMAT}: run the release that wrote it, or the one after that"
+    )]
     Format {
         /// The folder.
         folder: PathBuf,
@@ -283,7 +283,9 @@ impl DataFolder {
 
     /// The folder belongs to a cluster from now on, whatever happens.
     pub(super) fn join(&mut self, identity: Identity) -> Result<(), IdentityError> {
-        write(&self.path, IDENTITY_FILE, &identity)?;
+        let (file, level) =
+            (self.path.join(IDENTITY_FILE), FeatureLevel::from_wire(identity.first_level));
+        format::write(&file, &identity, level).map_err(|source| self.error(source))?;
         self.content = Content::Born(identity);
         // What is left of it after a crash does no harm.
         match fs::remove_file(self.path.join(UNBORN_FILE)) {
@@ -304,10 +306,7 @@ pub(super) fn write<T: Serialize>(
     name: &str,
     content: &T,
 ) -> Result<(), IdentityError> {
-    let stored = Stored { format: FORMAT, content };
-    let bytes = serde_json::to_vec_pretty(&stored).map_err(io::Error::from);
-    bytes
-        .and_then(|bytes| write_durably(&folder.join(name), &bytes))
+    format::write(&folder.join(name), content, FeatureLevel::OLDEST)
         .map_err(|source| io_error(folder, source))
 }
 
@@ -328,11 +327,10 @@ fn read<T: DeserializeOwned>(folder: &Path, name: &str) -> Result<Option<T>, Ide
         IdentityError::Damaged { file, reason: error.to_string() }
     };
     let Format { format } = serde_json::from_slice(&bytes).map_err(damaged)?;
-    if format != FORMAT {
+    if FeatureLevel::of_stored_format(format).is_none() {
         return Err(IdentityError::Format { folder: folder.to_owned(), found: format });
     }
-    let stored: Stored<T> = serde_json::from_slice(&bytes).map_err(damaged)?;
-    Ok(Some(stored.content))
+    serde_json::from_slice(&bytes).map(Some).map_err(damaged)
 }
 
 fn lock(folder: &Path) -> Result<File, IdentityError> {

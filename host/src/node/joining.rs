@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use raft_kv_proto::{
-    Backoff,
+    Backoff, FeatureLevel,
     v1::{self, JoinRequest, JoinResponse},
 };
 use tokio::net::TcpListener;
@@ -77,6 +77,7 @@ async fn ask(
     let me = v1::Member { node_id: config.node_id.clone(), address: config.advertised(), folder };
     let request = JoinRequest {
         protocol: PROTOCOL,
+        newest_level: FeatureLevel::NEWEST.to_wire(),
         from: Some(me),
         election_timeout_ms: config.raft.election_timeout().as_millis() as u64,
         cluster_id: String::new(),
@@ -122,6 +123,7 @@ fn identity(config: &NodeConfig, folder: u64, answer: JoinResponse) -> Result<Id
         shards: answer.shards,
         plugin: answer.plugin,
         members,
+        first_level: answer.level,
         came_back: false,
         joined: true,
         noted: Some(FolderNoted { fresh_from: answer.fresh_from, since: answer.since }),

@@ -15,14 +15,14 @@ use std::{
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_proto::{
-    Backoff,
+    Backoff, FeatureLevel,
     v1::{self, JoinRequest},
 };
 use tokio::net::TcpListener;
 use tonic::Code;
 
 use super::{
-    NodeConfig, NodeError, founding,
+    NodeConfig, NodeError, format, founding,
     identity::{DataFolder, Identity},
     origin, stored_copy,
 };
@@ -48,20 +48,23 @@ pub(super) async fn come_back(
     let asking = ask(config, identity, folder.number(), &introduction);
     let noted = api::serve_birth(&introduction, listener, &config.allowed_hosts, asking).await;
     let noted = noted.map_err(|error| NodeError::Server(error.to_string()))?;
-    folder.note(noted?)?;
+    let (noted, level) = noted?;
+    format::raise(folder.path(), level).map_err(|source| folder.error(source))?;
+    folder.note(noted)?;
     // What was copied is set aside.
     origin::mark(folder.path()).map_err(|source| folder.error(source))?;
     tracing::info!("the cluster has taken note of the new data folder of this node");
     Ok(())
 }
 
-/// Asks all other nodes, again and again, until one of them has the cluster's answer.
+/// Asks all other nodes, again and again, until one of them has the cluster's answer, which
+/// includes the feature level.
 async fn ask(
     config: &NodeConfig,
     identity: &Identity,
     folder: u64,
     introduction: &Introduction,
-) -> Result<FolderNoted, NodeError> {
+) -> Result<(FolderNoted, FeatureLevel), NodeError> {
     let mut addresses: BTreeMap<String, String> =
         identity.members.iter().map(|m| (m.node_id.clone(), m.address.clone())).collect();
     if let Some(copy) = stored_copy(&config.data_dir) {
@@ -80,6 +83,7 @@ async fn ask(
         v1::Member { node_id: identity.node_id.clone(), address: config.advertised(), folder };
     let request = JoinRequest {
         protocol: PROTOCOL,
+        newest_level: FeatureLevel::NEWEST.to_wire(),
         from: Some(from),
         election_timeout_ms: config.raft.election_timeout().as_millis() as u64,
         cluster_id: identity.cluster_id.clone(),
@@ -96,8 +100,8 @@ async fn ask(
         let mut missing = Vec::new();
         while let Some((node, address, answer)) = asked.next().await {
             let status = match answer {
-                Ok(v1::JoinResponse { fresh_from, since, .. }) => {
-                    return Ok(FolderNoted { fresh_from, since });
+                Ok(v1::JoinResponse { fresh_from, since, level, .. }) => {
+                    return Ok((FolderNoted { fresh_from, since }, FeatureLevel::from_wire(level)));
                 }
                 Err(status) => status,
             };

@@ -22,6 +22,7 @@ mod command;
 mod feed;
 mod join_token;
 mod kinds;
+mod level;
 mod node;
 mod operation;
 mod plugin;
@@ -42,6 +43,7 @@ pub use command::{
 pub use feed::{History, Watcher};
 pub use join_token::{JoinToken, MAX_JOIN_TOKENS, PutJoinToken, SpendJoinToken};
 pub use kinds::*;
+pub use level::RaiseLevel;
 pub use node::{FolderId, NodeEntry};
 pub use operation::{Operation, OperationId, Origin, Outcome};
 pub use plugin::{PluginDescription, PluginEntry};

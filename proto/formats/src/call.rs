@@ -1,9 +1,9 @@
 //! The reply that belongs to each order. On the wire all replies share one message.
 
 use crate::peer::{
-    ChangeOrder, CommandOutcome, FenceOrder, FlushOrder, FoundOrder, LookOrder, MoveAnswer,
-    MoveOrder, NodeReport, Order, OrderResponse, QueryAnswer, QueryOrder, ReplicaReport,
-    ReportOrder, SwitchTrial, TransferOrder, TrySwitchOrder, order::Kind,
+    ChangeOrder, CommandOutcome, FenceOrder, FlushOrder, FoundOrder, LevelOrder, LevelReport,
+    LookOrder, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, QueryAnswer, QueryOrder,
+    ReplicaReport, ReportOrder, SwitchTrial, TransferOrder, TrySwitchOrder, order::Kind,
 };
 
 /// An order from one node to another, and the type of its reply.
@@ -87,3 +87,4 @@ call!(FoundOrder, Found);
 call!(FlushOrder, Flush);
 call!(TransferOrder, Transfer);
 call!(FenceOrder, Fence);
+call!(LevelOrder, Level, required level: LevelReport);

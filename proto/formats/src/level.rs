@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::STORED_FORMAT;
+
 /// A set of formats and behaviour that every node of a cluster supports. A cluster's level never falls.
 ///
 /// Nodes write nothing of a level, to a disk or to each other, before the cluster has it. The apply of a
@@ -33,6 +35,36 @@ impl FeatureLevel {
     /// The number that people see, from 1.
     pub fn number(self) -> u32 {
         self.0
+    }
+
+    /// The level after this one.
+    pub fn next(self) -> Self {
+        FeatureLevel(self.0.saturating_add(1))
+    }
+
+    /// The format number of a data folder that may hold this level. Older releases refuse it.
+    pub const fn stored_format(self) -> u32 {
+        STORED_FORMAT.saturating_add(self.0 - Self::BASE.0)
+    }
+
+    /// The inverse of [`FeatureLevel::stored_format`], for the levels that this build runs at.
+    pub fn of_stored_format(format: u32) -> Option<Self> {
+        let mut levels = (Self::OLDEST.0..=Self::NEWEST.0).map(FeatureLevel);
+        levels.find(|level| level.stored_format() == format)
+    }
+
+    /// Checks that a cluster at this level may have a node whose program supports levels up to `newest`.
+    ///
+    /// # Errors
+    /// The refusal, which names the node and both levels.
+    pub fn admit(self, node: &str, newest: Self) -> Result<(), String> {
+        if newest >= self {
+            return Ok(());
+        }
+        Err(format!(
+            "node {node} supports feature level {newest} at most, and the cluster is at level \
+             {self}: run a newer release of RaftKV on {node}"
+        ))
     }
 
     /// Checks that a cluster at this level may use a feature, such as `"a join token"`.

@@ -13,11 +13,11 @@ mod level;
 mod report;
 mod slots;
 
-/// Number of the format of a data folder. It rises when what is on disks already would be read
-/// wrongly, or not at all, and when commands of a log would come to something else than they did.
+/// Number of the format of a data folder at feature level 1. Each later level has the next number:
+/// see [`FeatureLevel::stored_format`].
 pub const STORED_FORMAT: u32 = 9;
 
-/// Version of what nodes say to each other; only equals talk.
+/// Version of what nodes say to each other; only equals talk. Additions take a [`FeatureLevel`] instead.
 pub const PROTOCOL: u32 = 12;
 
 /// What nodes tell each other. Generated from `proto/raftkv/peer.proto`; see there.

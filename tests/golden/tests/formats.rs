@@ -176,6 +176,7 @@ fn meta_commands() -> [(&'static str, Change); 11] {
         joins: true,
         was_known: true,
         moved: true,
+        newest_level: 0,
     };
     let put_plugin = PutPlugin { description: description(), node: node(), folder: 2 };
     let have = HavePlugin { plugin: bytes(), node: node(), folder: 2, refusal: "a".into() };
@@ -274,6 +275,7 @@ fn order_response() -> peer::OrderResponse {
         answers: vec![peer::QueryAnswer { outcome: outcome(Outcome::Applied(vec![1].into())) }],
         replica: Some(replica),
         trial: Some(trial),
+        level: None,
     }
 }
 
@@ -382,6 +384,8 @@ fn what_nodes_say_to_each_other_stays_as_it_is() {
         log,
         remembered: Some(Remembered { log, folder: 4, version: 5 }),
         since: 6,
+        level: 0,
+        newest_level: 0,
         address: "host:1".to_owned(),
         others: vec![peer::Member { node_id: "node3".to_owned(), ..peer::Member::default() }],
     };

@@ -20,3 +20,4 @@ mod partitions;
 mod pauses;
 mod sleep;
 mod strangers;
+mod upgrade;

@@ -59,6 +59,7 @@ async fn hello(cluster: &Cluster) -> Hello {
         from: "node2".into(),
         to: "node1".into(),
         election_timeout_ms: 500,
+        newest_level: 2,
         ..Hello::default()
     }
 }

@@ -189,3 +189,13 @@ pub enum BalancerCommand {
     /// Show whether automatic rebalancing is on.
     Status,
 }
+
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Show the feature level, and why it does not rise.
+    Level,
+    /// Keep the feature level from rising by itself, so that nodes can go back to the older release.
+    HoldLevel,
+    /// Raise the feature level now, and lift a hold. This cannot be undone.
+    RaiseLevel,
+}

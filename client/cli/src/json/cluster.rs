@@ -4,8 +4,8 @@
 use std::time::SystemTime;
 
 use raft_kv_client::{
-    ClusterNode, ClusterOperation, ClusterShard, ClusterState, FailedReplica, PluginInfo,
-    RebuildPreview, ShardReplica, SlotRange, TimeChange,
+    ClusterNode, ClusterOperation, ClusterShard, ClusterState, FailedReplica, LevelStatus,
+    PluginInfo, RebuildPreview, ShardReplica, SlotRange, TimeChange,
 };
 use serde_json::{Value, json};
 
@@ -17,10 +17,21 @@ pub fn state(cluster: &ClusterState) -> Value {
         "slots": cluster.slots,
         "unowned_slots": slots(&cluster.unowned_slots),
         "balancer": cluster.balancer,
+        "level": cluster.level.as_ref().map(level),
         "nodes": cluster.nodes.iter().map(node).collect::<Vec<_>>(),
         "shards": cluster.shards.iter().map(shard).collect::<Vec<_>>(),
         "unavailable_shards": cluster.shards.iter().filter_map(unavailable).collect::<Vec<_>>(),
         "operations": cluster.operations.iter().map(operation).collect::<Vec<_>>(),
+    })
+}
+
+/// The feature level.
+pub fn level(status: &LevelStatus) -> Value {
+    json!({
+        "level": status.level,
+        "newest_level": status.newest_level,
+        "held": status.held,
+        "waiting_for": status.waiting_for,
     })
 }
 

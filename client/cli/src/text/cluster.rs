@@ -7,8 +7,8 @@ use std::{
 };
 
 use raft_kv_client::{
-    ClusterNode, ClusterOperation, ClusterShard, ClusterState, FailedReplica, OperationState,
-    RebuildPreview, TimeChange,
+    ClusterNode, ClusterOperation, ClusterShard, ClusterState, FailedReplica, LevelStatus,
+    OperationState, RebuildPreview, TimeChange,
 };
 
 use super::{
@@ -31,6 +31,9 @@ pub fn overview(cluster: &ClusterState, now: Duration) -> String {
     if !cluster.unowned_slots.is_empty() {
         let _ = writeln!(text, "unowned slots: {}", slots(&cluster.unowned_slots));
     }
+    if let Some(status) = cluster.level.as_ref().filter(|s| s.level < s.newest_level || s.held) {
+        text += &level(status);
+    }
     let _ = write!(text, "\n{}\n{}", nodes(&cluster.nodes), shards(&cluster.shards));
     let mut shown: Vec<ClusterOperation> = cluster.operations.clone();
     shown.sort_by_key(|operation| Reverse(operation.id));
@@ -41,6 +44,20 @@ pub fn overview(cluster: &ClusterState, now: Duration) -> String {
     });
     if !shown.is_empty() {
         let _ = write!(text, "\n{}", operations(&shown, now));
+    }
+    text
+}
+
+/// The feature level in a line, and a line for each reason why it does not rise.
+pub fn level(status: &LevelStatus) -> String {
+    let mut text = format!("feature level {}", status.level);
+    // Writing to a string cannot fail.
+    if status.level < status.newest_level {
+        let _ = write!(text, " of {}", status.newest_level);
+    }
+    text += if status.held { ", held\n" } else { "\n" };
+    for reason in &status.waiting_for {
+        let _ = writeln!(text, "  {reason}");
     }
     text
 }

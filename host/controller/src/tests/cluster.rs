@@ -316,6 +316,7 @@ impl Cluster {
                 }
             }
             Kind::Flush(_) => {}
+            Kind::Level(_) => panic!("the controller does not raise the level"),
             Kind::Query(_) => panic!("the controller reads no data"),
         }
         Ok(response)

@@ -17,7 +17,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use raft_kv_proto::{
-    Backoff,
+    Backoff, FeatureLevel,
     v1::{self, MeetRequest, MeetResponse},
 };
 use tokio::time::timeout;
@@ -70,6 +70,8 @@ pub struct Born {
     pub cluster_id: String,
     /// What it was founded with, the members' folders included.
     pub founding: Founding,
+    /// The feature level that it was born with: the highest that all members accepted.
+    pub level: FeatureLevel,
 }
 
 /// Why this node can not take part in a cluster.
@@ -163,6 +165,8 @@ struct State {
     me: Member,
     founding: Founding,
     cluster_id: Option<String>,
+    /// The level that the cluster was born with; before, the highest that this node accepts.
+    level: FeatureLevel,
     /// Why this node takes no part in a cluster yet.
     hindrance: String,
     /// Whom it waits for, and why.
@@ -173,8 +177,16 @@ impl Introduction {
     /// A node that belongs to no cluster yet.
     pub fn unborn(me: Member, founding: Founding) -> Self {
         let hindrance = "the cluster is not born yet".to_owned();
-        let state = State { me, founding, cluster_id: None, hindrance, missing: Vec::new() };
+        let level = FeatureLevel::NEWEST;
+        let state = State { me, founding, cluster_id: None, level, hindrance, missing: Vec::new() };
         Introduction { state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// Has a new cluster be born at no higher feature level than `hold`.
+    #[must_use]
+    pub fn holding(self, hold: Option<FeatureLevel>) -> Self {
+        self.state.lock().level = hold.unwrap_or(FeatureLevel::NEWEST).max(FeatureLevel::OLDEST);
+        self
     }
 
     /// A node that is about to join a cluster, of which it knows nothing yet.
@@ -195,6 +207,7 @@ impl Introduction {
     fn bear(&self, born: Born) {
         let mut state = self.state.lock();
         state.founding = born.founding;
+        state.level = born.level;
         state.cluster_id = Some(born.cluster_id);
         state.missing.clear();
     }
@@ -210,7 +223,13 @@ impl Introduction {
         if state.founding.members.is_empty() {
             return Err(Status::unavailable("the node is about to join a cluster"));
         }
+        if state.cluster_id.is_some() {
+            let other = request.from.as_ref().map_or("", |from| from.node_id.as_str());
+            let newest = FeatureLevel::from_wire(request.newest_level);
+            state.level.admit(other, newest).map_err(Status::failed_precondition)?;
+        }
         Ok(MeetResponse {
+            level: state.level.to_wire(),
             protocol: PROTOCOL,
             from: Some(state.me.to_wire()),
             founding: Some(state.founding.to_wire()),
@@ -254,6 +273,7 @@ impl Introduction {
     fn request(&self) -> MeetRequest {
         let state = self.state.lock();
         MeetRequest {
+            newest_level: FeatureLevel::NEWEST.to_wire(),
             protocol: PROTOCOL,
             from: Some(state.me.to_wire()),
             founding: Some(state.founding.to_wire()),
@@ -277,9 +297,9 @@ pub async fn find_cluster<E: From<BirthError>>(
     others: &[(Member, String)],
     mut found: impl FnMut(&Born) -> Result<(), E>,
 ) -> Result<Born, E> {
-    let (me, founding) = {
+    let (me, founding, accepted) = {
         let state = introduction.state.lock();
-        (state.me.clone(), state.founding.clone())
+        (state.me.clone(), state.founding.clone(), state.level)
     };
     let founder = founding.members.first().is_some_and(|first| first.node_id == me.node_id);
     let mut backoff = Backoff::constant(PAUSE);
@@ -287,7 +307,7 @@ pub async fn find_cluster<E: From<BirthError>>(
         let request = introduction.request();
         let asked = others.iter().map(|(member, dial)| ask(member, dial, request.clone()));
         let mut missing = BTreeSet::new();
-        let mut members = vec![me.clone()];
+        let (mut members, mut level) = (vec![me.clone()], accepted);
         for ((expected, _), answer) in others.iter().zip(join_all(asked).await) {
             match answer {
                 Ok(answer) => match check(&me, &founding, expected, answer)? {
@@ -296,7 +316,10 @@ pub async fn find_cluster<E: From<BirthError>>(
                         introduction.bear(born.clone());
                         return Ok(born);
                     }
-                    Met::Unborn(member) => members.push(member),
+                    Met::Unborn(member, accepted) => {
+                        members.push(member);
+                        level = level.min(accepted);
+                    }
                 },
                 Err(reason) => {
                     let Member { node_id, address, .. } = expected;
@@ -309,6 +332,7 @@ pub async fn find_cluster<E: From<BirthError>>(
             let born = Born {
                 cluster_id: format!("{:032x}", rand::random::<u128>()),
                 founding: Founding { members, ..founding },
+                level,
             };
             found(&born)?;
             introduction.bear(born.clone());
@@ -322,8 +346,8 @@ pub async fn find_cluster<E: From<BirthError>>(
 /// What a member turned out to be.
 enum Met {
     Born(Born),
-    /// It belongs to no cluster; its folder is known.
-    Unborn(Member),
+    /// It belongs to no cluster; its folder is known, and the highest level that it accepts.
+    Unborn(Member, FeatureLevel),
 }
 
 fn check(
@@ -353,10 +377,11 @@ fn check(
         let (mine, theirs) = (founding.describe(), theirs.describe());
         return Err(BirthError::Contradiction { other, mine, theirs });
     }
+    let level = FeatureLevel::from_wire(answer.level);
     if answer.cluster_id.is_empty() {
-        return Ok(Met::Unborn(Member { folder: from.folder, ..expected.clone() }));
+        return Ok(Met::Unborn(Member { folder: from.folder, ..expected.clone() }, level));
     }
-    Ok(Met::Born(Born { cluster_id: answer.cluster_id, founding: theirs }))
+    Ok(Met::Born(Born { cluster_id: answer.cluster_id, founding: theirs, level }))
 }
 
 /// Asks a member how things are; the error says why it does not answer.
@@ -391,7 +416,7 @@ mod tests {
             None => Introduction::unborn(member(number, 70 + number), founding),
             Some(id) => Introduction::born(
                 member(number, 70 + number),
-                Born { cluster_id: id.into(), founding },
+                Born { cluster_id: id.into(), founding, level: FeatureLevel::BASE },
             ),
         };
         let request = MeetRequest { protocol: PROTOCOL, ..Default::default() };
@@ -405,7 +430,7 @@ mod tests {
     #[test]
     fn a_member_that_belongs_to_no_cluster_is_met_with_its_folder() {
         let met = check_as(answer(2, founding([0; 3]), None)).unwrap();
-        assert!(matches!(met, Met::Unborn(member) if member.folder == 72));
+        assert!(matches!(met, Met::Unborn(member, _) if member.folder == 72));
     }
 
     #[test]

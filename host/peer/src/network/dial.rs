@@ -48,8 +48,12 @@ pub(super) async fn keep_connected(
     // This may be a new beginning after a panic.
     peer.disconnect("it is not made yet");
     loop {
-        let hello =
-            Hello { log: Some(memory.own()), remembered: Some(memory.of(&node)), ..hello.clone() };
+        let hello = Hello {
+            level: memory.levels.cluster().to_wire(),
+            log: Some(memory.own()),
+            remembered: Some(memory.of(&node)),
+            ..hello.clone()
+        };
         let failure = match connect(&peer, hello, &memory, &directory).await {
             Ok(link) => {
                 tracing::info!("connected to node {node} at {}", peer.config.dial);
@@ -112,6 +116,8 @@ async fn connect(
         let message = format!("it says it is node {} of {}", theirs.from, theirs.cluster_id);
         return Err(Status::failed_precondition(message));
     }
+    let levels = memory.levels.check(&theirs).and_then(|()| memory.levels.follow(&theirs));
+    levels.map_err(Status::unavailable)?;
     if !memory.check(&theirs.from, theirs.remembered) {
         return Err(Status::failed_precondition("this node's data folder is old"));
     }

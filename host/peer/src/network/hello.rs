@@ -60,6 +60,9 @@ pub(super) enum Refused {
         /// Its version.
         found: u32,
     },
+    /// The two have no feature level in common, or this node's folder cannot take the cluster's.
+    #[error("{0}")]
+    Level(String),
     /// It belongs to another cluster.
     #[error(
         "node {from} belongs to cluster {found}, this node {me} to cluster {mine}: one of them has \
@@ -162,13 +165,19 @@ impl Network {
             let (found, mine) = (hello.election_timeout_ms, mine.election_timeout_ms);
             return Err(Refused::ElectionTimeout { from, me, found, mine });
         }
+        self.config.levels.check(hello).map_err(Refused::Level)?;
         self.check_address(hello)?;
         if !self.memory.check(&from, hello.remembered) {
             return Err(Refused::Outdated { from, me });
         }
         let peers = self.peers.read();
-        match peers.values().find(|peer| peer.config.node_id == from) {
-            Some(peer) => Ok(peer.config.number),
+        let caller = peers.values().find(|peer| peer.config.node_id == from);
+        let caller = caller.map(|peer| peer.config.number);
+        drop(peers);
+        match caller {
+            Some(caller) => {
+                self.config.levels.follow(hello).map(|()| caller).map_err(Refused::Level)
+            }
             None if self.memory.of(&from).version >= hello.since.max(1) => {
                 Err(Refused::Removed { from })
             }

@@ -19,7 +19,7 @@ use raft_kv_topology::meta::FolderId;
 use raft_lite::LogProgress;
 use tokio::{sync::watch, time::sleep};
 
-use super::NetworkConfig;
+use super::{Levels, NetworkConfig};
 
 /// Where it is kept in the data folder.
 const FILE: &str = "peers.json";
@@ -49,6 +49,8 @@ pub(super) struct Memory {
     outdated: watch::Sender<Option<String>>,
     /// Whether this node was removed from the cluster.
     removed: watch::Sender<bool>,
+    /// A folder that went back in time may also have missed a raise.
+    pub(super) levels: Arc<Levels>,
 }
 
 impl Memory {
@@ -65,6 +67,7 @@ impl Memory {
             heard: Mutex::new(heard.unwrap_or_default()),
             outdated: watch::Sender::default(),
             removed: watch::Sender::default(),
+            levels: Arc::clone(&config.levels),
         }
     }
 
@@ -185,6 +188,7 @@ mod tests {
             detours: BTreeMap::new(),
             hints: BTreeMap::new(),
             seed: None,
+            levels: Arc::new(crate::network::levels::tests::levels(data_folder.path(), true)),
         };
         let memory = Memory::load(&config, log.progress());
         let said = |folder, version| Some(Remembered { log: None, folder, version });

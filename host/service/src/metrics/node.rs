@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raft_kv_proto::FeatureLevel;
 use raft_lite::{Activity, ClockStatus, Fill, Footprint, GroupStatus, Role};
 
 use super::{
@@ -16,6 +17,8 @@ pub struct NodeFigures {
     pub node_id: String,
     /// The cluster's id.
     pub cluster_id: String,
+    /// The cluster's feature level.
+    pub feature_level: FeatureLevel,
     /// Whether `/readyz` succeeds.
     pub is_ready: bool,
     /// Shards of the cluster.
@@ -113,6 +116,10 @@ impl NodeFigures {
         ];
         let help = "Always 1; the labels name the node and the version of its program";
         page.gauge("raftkv_build_info", help).sample(&labels, 1);
+        let help = "The cluster's feature level";
+        page.gauge("raftkv_feature_level", help).set(self.feature_level.number());
+        let help = "The highest feature level that this node supports";
+        page.gauge("raftkv_feature_level_supported", help).set(FeatureLevel::NEWEST.number());
         page.gauge("raftkv_ready", "1 if /readyz succeeds").set(u8::from(self.is_ready));
         page.gauge("raftkv_shards", "Shards of the cluster").set(self.shards);
         let help = "Shards that cannot serve on this node, as /readyz?verbose lists them";

@@ -20,8 +20,13 @@ use std::sync::Arc;
 use raft_lite::MultiRaft;
 
 use super::{
-    LocalNode, NodeInfo, ServiceError, admission::Admission, agent::NodeAgent,
-    meta_watch::MetaWatch, plugins::PluginKeeper, router::RequestRouter, routing::Routing,
+    LocalNode, NodeInfo, ServiceError,
+    admission::Admission,
+    agent::{LevelKeeper, NodeAgent},
+    meta_watch::MetaWatch,
+    plugins::PluginKeeper,
+    router::RequestRouter,
+    routing::Routing,
 };
 use crate::{machine::Machine, metrics::Metrics, network::Network};
 
@@ -75,6 +80,11 @@ impl AdminFront {
     /// The keeper of this node's modules, which takes uploads and lists plugins.
     pub fn plugins(&self) -> &PluginKeeper {
         &self.plugins
+    }
+
+    /// The keeper of the cluster's feature level.
+    pub fn level(&self) -> LevelKeeper<'_> {
+        LevelKeeper::of(&self.agent)
     }
 
     /// Has the cluster forget a plugin.

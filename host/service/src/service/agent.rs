@@ -5,10 +5,12 @@
 
 mod driver;
 mod follow;
+mod level;
 mod moves;
 mod orders;
 mod plugins;
 mod port;
+mod stop;
 mod walk;
 
 use std::sync::Arc;
@@ -24,7 +26,9 @@ use super::{
 use crate::{machine::Machine, metrics::Metrics, network::Network};
 
 pub use follow::COPY_FILE;
+pub use level::{LevelKeeper, LevelView, keep_level};
 pub(super) use port::{reports_within, survey};
+pub use stop::transfer_leaderships;
 
 /// A node's agent. See the module.
 pub struct NodeAgent {

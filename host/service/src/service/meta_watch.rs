@@ -6,7 +6,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -23,7 +23,7 @@ use super::LocalNode;
 use crate::{
     machine::Machine,
     meta::{History, META_GROUP, MetaState},
-    network::Network,
+    network::{Levels, Network},
 };
 
 /// Between two checks that this node's replica of meta still works.
@@ -41,10 +41,9 @@ pub struct MetaWatch {
     raft: Arc<MultiRaft>,
     network: Arc<Network>,
     machine: Arc<Machine>,
+    pub(super) levels: Arc<Levels>,
     /// The cluster's own state, as far as this node knows.
     copy: watch::Sender<Arc<MetaState>>,
-    /// The copy's feature level, for requests, which read it without a lock.
-    level: AtomicU32,
     /// Whether another node has told of it since this one was started.
     was_told: AtomicBool,
     /// The last copies, for deltas to other nodes. The one that the node started with is not among
@@ -61,7 +60,7 @@ impl MetaWatch {
             raft: Arc::clone(&node.raft),
             network: Arc::clone(&node.network),
             machine: Arc::clone(&node.machine),
-            level: AtomicU32::new(copy.level.number()),
+            levels: Arc::clone(&node.levels),
             copy: watch::Sender::new(Arc::new(copy)),
             was_told: AtomicBool::new(false),
             history: Mutex::default(),
@@ -77,7 +76,7 @@ impl MetaWatch {
     /// The cluster's feature level, as far as this node knows: the true one is never lower. All
     /// nodes can read whatever this level has. It costs one atomic load.
     pub fn level(&self) -> FeatureLevel {
-        FeatureLevel::from_wire(self.level.load(Ordering::Acquire))
+        self.levels.cluster()
     }
 
     /// The last copies.
@@ -92,7 +91,7 @@ impl MetaWatch {
             if is_newer {
                 self.history.lock().push(Arc::clone(&state));
                 self.wants_whole.store(false, Ordering::Relaxed);
-                self.level.fetch_max(state.level.number(), Ordering::AcqRel);
+                self.levels.note_cluster(state.level);
                 *copy = state;
             }
             is_newer

@@ -279,6 +279,16 @@ impl Admin for AdminApi {
         Ok(Response::new(v1::SetShardTimeResponse { from_unix_ms, to_unix_ms }))
     }
 
+    async fn hold_level(&self, _: Request<v1::HoldLevelRequest>) -> Answer<v1::LevelResponse> {
+        let level = self.admin.level().hold().await.map_err(status_of)?;
+        Ok(Response::new(v1::LevelResponse { status: Some(wire::level(level)) }))
+    }
+
+    async fn raise_level(&self, _: Request<v1::RaiseLevelRequest>) -> Answer<v1::LevelResponse> {
+        let level = self.admin.level().raise().await.map_err(status_of)?;
+        Ok(Response::new(v1::LevelResponse { status: Some(wire::level(level)) }))
+    }
+
     async fn set_balancer(
         &self,
         request: Request<v1::SetBalancerRequest>,

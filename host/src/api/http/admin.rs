@@ -5,6 +5,7 @@
 
 mod answer;
 mod join_token;
+mod level;
 mod plugin;
 mod request;
 
@@ -61,7 +62,7 @@ static DETACHED_TRANSFERS: Semaphore = Semaphore::const_new(1024);
 struct Description;
 
 pub(super) fn add_to(routes: Routes) -> Routes {
-    let routes = join_token::add_to(routes);
+    let routes = join_token::add_to(level::add_to(routes));
     operation::table::add_to(plugin::add_to(routes))
         .describe::<Description>()
         .serve(Get, "/admin/cluster", cluster)

@@ -6,6 +6,7 @@ mod joining;
 mod sources;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod value;
 
 use std::{
@@ -178,6 +179,7 @@ impl Settings {
                 usual_reserve,
             )?,
             balancer: balancer(&mut sources, arguments.replace_after)?,
+            upgrade: upgrade::upgrade(&mut sources)?,
             compiler: compiler(&mut sources)?,
             raft: raft(&mut sources)?,
             snapshot_bytes_per_second: sources

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     join_token::{PutJoinToken, SpendJoinToken},
     kinds::Request,
+    level::RaiseLevel,
     operation::{Operation, OperationId, Origin},
     plugin::PluginDescription,
     stored::{StoredOperation, StoredOrigin, StoredRequest},
@@ -47,7 +48,7 @@ impl From<LevelTooLow> for MetaError {
 #[derive(Clone, PartialEq, Message)]
 pub struct MetaCommand {
     /// What is to be done.
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21")]
     pub change: Option<Change>,
 }
 
@@ -88,6 +89,9 @@ pub enum Change {
     /// A plugin is forgotten, unless a shard runs it or ran it before.
     #[prost(bytes = "bytes", tag = "11")]
     DropPlugin(Bytes),
+    /// The feature level rises, if the data folders of all nodes are prepared for it.
+    #[prost(message, tag = "12")]
+    RaiseLevel(RaiseLevel),
     /// A node id gets a join token. Level 2.
     #[prost(message, tag = "20")]
     PutJoinToken(PutJoinToken),
@@ -213,6 +217,9 @@ pub struct PutNode {
     /// two nodes that swap addresses would each wait for the other.
     #[prost(bool, tag = "6")]
     pub moved: bool,
+    /// The highest feature level that the node's program supports; 0 for level 1.
+    #[prost(uint32, tag = "7")]
+    pub newest_level: u32,
 }
 
 /// That the cluster has taken note of a node's data folder: what it answers to the
@@ -252,6 +259,9 @@ pub struct MetaReply {
     /// What is the matter.
     #[prost(string, tag = "6")]
     pub(super) message: String,
+    /// The feature level after the command; 0 for level 1.
+    #[prost(uint32, tag = "20")]
+    pub level: u32,
 }
 
 impl Change {

@@ -45,6 +45,7 @@ impl NodeEntry {
 
 impl MetaState {
     pub(super) fn put_node(&mut self, node: PutNode) -> Result<bool, MetaError> {
+        super::level::check_node(self, &node)?;
         let taken = self
             .nodes
             .iter()

@@ -13,6 +13,7 @@ use super::{
     command::{Change, EndShard, MetaCommand, MetaError, MetaReply, Observe, Step},
     join_token::{JoinToken, remove_expired},
     kinds::{Create, MoveReplica, OperationKind, RebuildShard, RebuildShardStep},
+    level,
     node::NodeEntry,
     operation::{Operation, OperationId, Outcome},
     plugin::PluginEntry,
@@ -72,16 +73,17 @@ impl MetaState {
     /// Carries out a command at replicated time `now_ms`. Gives the answer.
     pub fn apply(&mut self, command: &Bytes, now_ms: u64) -> MetaReply {
         let change = MetaCommand::decode(command.clone()).ok().and_then(|command| command.change);
-        let unknown = || MetaError::Conflict("this version does not know the command".to_owned());
         let node = match &change {
             Some(Change::PutNode(put)) => put.node.clone(),
             Some(Change::SpendJoinToken(spend)) => spend.put.node.clone(),
             _ => String::new(),
         };
-        let carried_out =
-            change.ok_or_else(unknown).and_then(|change| self.carry_out(change, now_ms));
+        let carried_out = change
+            .ok_or_else(level::unknown_command)
+            .and_then(|change| self.carry_out(change, now_ms));
         let reply = MetaReply {
             version: self.version,
+            level: self.level.to_wire(),
             fresh_from: self.nodes.get(&node).map_or(0, |node| node.fresh_from.0),
             ..MetaReply::default()
         };
@@ -120,6 +122,7 @@ impl MetaState {
             Change::PutNode(node) => self.put_node(node)?,
             Change::PutJoinToken(token) => token.apply(self, now_ms)?,
             Change::SpendJoinToken(spend) => spend.apply(self, now_ms)?,
+            Change::RaiseLevel(raise) => level::raise(self, &raise)?,
             Change::DropNode(node) => self.drop_node(&node)?,
             Change::Balancer(on) => std::mem::replace(&mut self.balancer, on) != on,
             Change::PutPlugin(plugin) => self.put_plugin(plugin, now_ms)?,

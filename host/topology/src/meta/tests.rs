@@ -1,4 +1,5 @@
 mod join_tokens;
+mod levels;
 mod nodes;
 mod plugins;
 mod rebuilds;

@@ -36,7 +36,8 @@ const HAND_OVER_WITHIN: Duration = Duration::from_secs(8);
 impl AdminFront {
     /// The cluster as it is now. Asks all nodes: not for a hot path.
     pub async fn cluster_view(&self) -> Result<ClusterView, ServiceError> {
-        let reports = self.agent.reports().await;
+        let keeper = self.level();
+        let (reports, level) = tokio::join!(self.agent.reports(), keeper.view());
         let copy = self.meta.copy().clone();
         let mut replicas: BTreeMap<GroupId, Vec<(NodeId, ReplicaReport)>> = BTreeMap::new();
         let mut leads: BTreeMap<&str, u32> = BTreeMap::new();
@@ -89,6 +90,7 @@ impl AdminFront {
             slots: self.info.slots,
             unowned_slots: copy.unowned().iter().map(Slots::of).collect(),
             balancer: copy.balancer,
+            level,
             nodes: copy.nodes.iter().map(node).collect(),
             unavailable_shards: shards.iter().filter_map(UnavailableShard::of).collect(),
             shards,

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::{AdminFront, JoinProof};
 use crate::{
-    meta::{FolderId, FolderNoted, META_GROUP, META_NAME, PutNode, check_node_id},
+    meta::{FolderId, META_GROUP, META_NAME, MetaReply, PutNode, check_node_id},
     network::{Address, PROTOCOL, is_loopback},
     service::{NodeInfo, ServiceError},
     wasm::ModuleHash,
@@ -73,6 +73,7 @@ impl AdminFront {
             address: address.clone(),
             folder,
             joins: !comes_back,
+            newest_level: request.newest_level,
             ..PutNode::default()
         };
         let change = self.admit_node(put, &request.token, proof).await?;
@@ -96,11 +97,12 @@ impl AdminFront {
             return Err(ServiceError::ShardUnavailable { shard, reason });
         };
         // What this node knows may be older than what the other has lost; the answer is not.
-        Ok(self.welcome(answer?.folder_noted()))
+        Ok(self.welcome(&answer?))
     }
 
     /// The answer to a node whose folder is on record.
-    fn welcome(&self, noted: FolderNoted) -> JoinResponse {
+    fn welcome(&self, answer: &MetaReply) -> JoinResponse {
+        let noted = answer.folder_noted();
         let copy = self.meta.copy().clone();
         let member = |(id, entry): (&String, &crate::meta::NodeEntry)| v1::Member {
             node_id: id.clone(),
@@ -113,6 +115,7 @@ impl AdminFront {
             slots: self.info.slots,
             fresh_from: noted.fresh_from,
             since: noted.since,
+            level: answer.level,
             plugin,
             shards: copy.user_shards().count().max(1) as u32,
             members: copy.nodes.iter().map(member).collect(),

@@ -37,6 +37,7 @@ impl AdminFront {
         let figures = NodeFigures {
             node_id: self.info.node_id.clone(),
             cluster_id: self.info.cluster_id.clone(),
+            feature_level: self.meta.level(),
             is_ready: self.readiness().is_ok(),
             shards: table.shards().len(),
             unavailable_shards: STATES.into_iter().map(|state| (state, in_state(state))).collect(),

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     machine::{Refusal, ShardChange},
-    meta::{Change, EndShard, MetaState, Observe, PutNode},
+    meta::{Change, EndShard, FeatureLevel, MetaState, Observe, PutNode},
     storage::{Frozen, Phase, ShardDescriptor, ShardRecord, write_durably},
 };
 
@@ -33,6 +33,7 @@ impl NodeAgent {
     pub async fn keep_table(self: Arc<Self>) {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
         let (mut nodes, mut only_here) = (BTreeMap::new(), BTreeSet::new());
+        let mut level = FeatureLevel::OLDEST;
         // A copy that was stored is one of a member.
         let mut was_member = self.meta.copy().version > 0;
         loop {
@@ -50,8 +51,8 @@ impl NodeAgent {
             // The next start has to know what would be lost with the data folder.
             let alone: BTreeSet<GroupId> =
                 copy.only_on(self.info.number).map(|shard| shard.group).collect();
-            if is_news || alone != only_here {
-                only_here = alone;
+            if is_news || alone != only_here || copy.level != level {
+                (only_here, level) = (alone, copy.level);
                 // Who has just joined may follow a node that has not heard of it yet.
                 let is_member = copy.version > 0 && copy.nodes.contains_key(&self.info.node_id);
                 if is_member || was_member {
@@ -112,6 +113,7 @@ impl NodeAgent {
             joins: false,
             was_known: true,
             moved: true,
+            newest_level: FeatureLevel::NEWEST.to_wire(),
         };
         if let Err(error) = self.router.tell_meta(Change::PutNode(put)).await {
             let error = error.to_string();

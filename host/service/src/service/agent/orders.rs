@@ -10,9 +10,9 @@ use raft_kv_controller::{ChangeOutcome, Look, Move};
 use raft_kv_proto::{
     Backoff,
     v1::{
-        ChangeOrder, Checkpoint, FenceOrder, FlushOrder, FoundOrder, LookOrder, MemberReport,
-        MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, QueryOrder, ReplicaReport,
-        ReportOrder, TransferOrder, TrySwitchOrder, order::Kind,
+        ChangeOrder, Checkpoint, FenceOrder, FlushOrder, FoundOrder, LevelOrder, LookOrder,
+        MemberReport, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, QueryOrder,
+        ReplicaReport, ReportOrder, TransferOrder, TrySwitchOrder, order::Kind,
     },
 };
 use raft_lite::{
@@ -74,6 +74,9 @@ impl NodeAgent {
             }
             Kind::TrySwitch(order) => {
                 self.try_switch_here(order).await.map(TrySwitchOrder::respond)
+            }
+            Kind::Level(order) => {
+                super::level::level_here(self, order).await.map(LevelOrder::respond)
             }
             Kind::Fence(order) => self.fence_here(order).await.map(FenceOrder::respond),
         }

@@ -3,9 +3,9 @@
 use raft_kv_proto::v1;
 
 use crate::service::{
-    Activation, ActiveShard, ClusterView, FailedReplica, MemberStatus, NodeStatus, NodeView,
-    OperationView, Plugin, PluginView, RebuildPreview, ReplicaView, ShardStatus, ShardTrial,
-    ShardView, Slots, canary_of,
+    Activation, ActiveShard, ClusterView, FailedReplica, LevelView, MemberStatus, NodeStatus,
+    NodeView, OperationView, Plugin, PluginView, RebuildPreview, ReplicaView, ShardStatus,
+    ShardTrial, ShardView, Slots, canary_of,
 };
 
 pub(super) fn status(status: NodeStatus) -> v1::StatusResponse {
@@ -60,10 +60,16 @@ pub(super) fn cluster(view: ClusterView) -> v1::ClusterResponse {
         slots: view.slots,
         unowned_slots: slots(&view.unowned_slots),
         balancer: view.balancer,
+        level: Some(level(view.level)),
         nodes: view.nodes.into_iter().map(node).collect(),
         shards: view.shards.into_iter().map(shard).collect(),
         operations: view.operations.into_iter().map(operation).collect(),
     }
+}
+
+pub(super) fn level(view: LevelView) -> v1::LevelStatus {
+    let LevelView { level, newest_level, held, waiting_for } = view;
+    v1::LevelStatus { level, newest_level, held, waiting_for }
 }
 
 fn node(node: NodeView) -> v1::ClusterNode {

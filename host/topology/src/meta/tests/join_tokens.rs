@@ -12,7 +12,7 @@ fn issue(node: &str, hash: &'static str) -> Change {
 
 fn join(node: &str, hash: &'static str, folder: u64, port: u16) -> Change {
     let (node, address) = (node.to_owned(), format!("127.0.0.1:{port}"));
-    let put = PutNode { node, address, folder, joins: true, ..PutNode::default() };
+    let put = PutNode { node, address, folder, joins: true, newest_level: 2, ..PutNode::default() };
     Change::SpendJoinToken(SpendJoinToken { put, hash: hash.into() })
 }
 

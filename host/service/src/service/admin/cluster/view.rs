@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use crate::service::{
     admin::{readiness::UnavailableShard, status::Slots},
+    agent::LevelView,
     plugins::Plugin,
 };
 
@@ -127,6 +128,8 @@ pub struct ClusterView {
     pub unowned_slots: Vec<Slots>,
     /// Whether the balancer begins operations by itself.
     pub balancer: bool,
+    /// Its feature level.
+    pub level: LevelView,
     /// Its nodes, in the order of their ids.
     pub nodes: Vec<NodeView>,
     /// Its shards, in the order of their groups.

@@ -1,0 +1,76 @@
+//! Transfers a node's leaderships before it stops, so that its shards need not wait for an election.
+
+use std::time::Duration;
+
+use futures::{StreamExt, stream::FuturesUnordered};
+use raft_lite::{GroupId, MemberProgress, Role};
+use tokio::{
+    sync::oneshot,
+    time::{sleep, timeout},
+};
+
+use super::NodeAgent;
+
+/// Time for all transfers, of the 8 s that a node has to stop. The remaining groups hold elections.
+const TRANSFERS_WITHIN: Duration = Duration::from_secs(2);
+/// Transfers under way at once. They share the workers' inboxes with the clients' requests.
+const AT_ONCE: usize = 256;
+/// Between two checks of whether another replica leads.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// Has other nodes lead the groups that this one leads, meta included. The node serves meanwhile.
+pub async fn transfer_leaderships(agent: &NodeAgent) {
+    let mut groups: Vec<GroupId> =
+        agent.machine.replicas().iter().map(|replica| replica.record().group).collect();
+    groups.retain(|group| leads(agent, *group));
+    if groups.is_empty() || agent.network.any_peer().is_none() {
+        return;
+    }
+    let transfers = async {
+        let mut running = FuturesUnordered::new();
+        for (turn, group) in groups.iter().enumerate() {
+            if running.len() == AT_ONCE {
+                running.next().await;
+            }
+            running.push(transfer_away(agent, *group, turn));
+        }
+        while running.next().await.is_some() {}
+    };
+    // The count below tells how far it came.
+    let _ = timeout(TRANSFERS_WITHIN, transfers).await;
+    let transferred = groups.iter().filter(|group| !leads(agent, **group)).count();
+    tracing::info!("transferred {transferred} of {} leaderships", groups.len());
+}
+
+fn leads(agent: &NodeAgent, group: GroupId) -> bool {
+    agent.raft.status(group).is_some_and(|status| status.role == Role::Leader)
+}
+
+/// Transfers one leadership to a voter that has caught up, if there is one. `turn` spreads the
+/// groups over the voters.
+async fn transfer_away(agent: &NodeAgent, group: GroupId, turn: usize) -> Option<()> {
+    let (sender, receiver) = oneshot::channel();
+    // The receivers may have given up.
+    agent.raft.progress(group, move |result| drop(sender.send(result)));
+    let mut heirs = receiver.await.ok()?.ok()?;
+    let is_connected = |member: &MemberProgress| {
+        // This node is not among its own peers.
+        agent.network.any_of([member.node].into_iter()).is_some()
+    };
+    heirs.retain(|member| member.is_voter && member.is_caught_up && is_connected(member));
+    let heir = heirs.get(turn.checked_rem(heirs.len())?)?;
+    let (sender, receiver) = oneshot::channel();
+    agent.raft.transfer_leader(group, heir.replica, move |result| drop(sender.send(result)));
+    receiver.await.ok()?.ok()?;
+    // The heir may be stopping too, and pass the leadership on or back.
+    let term = agent.raft.status(group)?.term;
+    let is_settled = || {
+        agent.raft.status(group).is_none_or(|status| {
+            status.leader.is_some() && (status.term > term || status.role != Role::Leader)
+        })
+    };
+    while !is_settled() && is_connected(heir) {
+        sleep(PAUSE).await;
+    }
+    Some(())
+}

@@ -1,0 +1,73 @@
+//! The bytes that the last release of each older feature level stored and sent, in `levels/`. They are
+//! never written anew: this build reads them, and writes them back as they were.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+use std::{fs, path::Path};
+
+use bytes::Bytes;
+use prost::Message;
+use raft_kv_formats::{
+    FeatureLevel,
+    peer::{MetaCopy, Order, OrderRequest, OrderResponse, PeerFrame, WatchMetaRequest},
+    stored::SnapshotData,
+};
+use raft_kv_topology::{
+    ApplyState, ShardChange, ShardRecord,
+    meta::{MetaCommand, MetaState},
+};
+use raft_lite::{Entry, Index, LogPosition, Term};
+
+/// The named samples of one kind, of all levels that this build has to upgrade from.
+fn recorded(kind: &str) -> Vec<(String, Vec<u8>)> {
+    let mut samples = Vec::new();
+    for level in FeatureLevel::OLDEST.number()..FeatureLevel::NEWEST.number() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("levels/{level}/{kind}"));
+        for line in fs::read_to_string(path).unwrap().lines().skip(1) {
+            let (name, hex) = line.rsplit_once(' ').unwrap();
+            let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+            samples.push((name.to_owned(), (0..hex.len()).step_by(2).map(byte).collect()));
+        }
+    }
+    assert!(!samples.is_empty());
+    samples
+}
+
+fn recoded<M: Message + Default>(bytes: &[u8]) -> Vec<u8> {
+    M::decode(bytes).unwrap().encode_to_vec()
+}
+
+#[test]
+fn messages_of_older_levels_are_read_without_loss() {
+    for (name, bytes) in recorded("sent") {
+        let again = match name.as_str() {
+            "frame" => recoded::<PeerFrame>(&bytes),
+            "meta: delta" => recoded::<MetaCopy>(&bytes),
+            "meta: watch" => recoded::<WatchMetaRequest>(&bytes),
+            "order's response" => recoded::<OrderResponse>(&bytes),
+            "order: change" => recoded::<OrderRequest>(&bytes),
+            _ => recoded::<Order>(&bytes),
+        };
+        assert_eq!(again, bytes, "{name}");
+    }
+}
+
+#[test]
+fn entries_and_records_of_older_levels_are_read_without_loss() {
+    let position = LogPosition { index: Index(0), term: Term(0) };
+    for (name, bytes) in recorded("stored") {
+        let again = match name.split_inclusive(':').next().unwrap() {
+            "apply state" => ApplyState::decode(&bytes).unwrap().encode().to_vec(),
+            "change:" => ShardChange::decode(&bytes).unwrap().encode().to_vec(),
+            "entry:" => Entry::decode(position, Bytes::from(bytes.clone())).unwrap().encode(),
+            "meta" => MetaState::decode(&bytes).unwrap().encode(),
+            "meta:" => recoded::<MetaCommand>(&bytes),
+            "record" => ShardRecord::decode(&bytes).unwrap().encode(),
+            "snapshot" => recoded::<SnapshotData>(&bytes),
+            // Keys and values are joined here; the recorded data folder has real rows.
+            "rows of meta" => continue,
+            _ => panic!("{name} has no decoder"),
+        };
+        assert_eq!(again, bytes, "{name}");
+    }
+}

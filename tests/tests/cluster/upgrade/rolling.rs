@@ -1,0 +1,170 @@
+//! Clusters of this build and the previous release. `make upgrade-test` runs these tests; they take the
+//! folder of that release's programs from `RAFTKV_TEST_PREVIOUS`.
+
+use std::{env, fs, os::unix::fs::symlink, path::PathBuf};
+
+use raft_kv_client::{Change, RaftKVClient};
+use raft_kv_tests::{Cluster, ClusterOptions, Load, Metrics, NodeOptions, binary, wait_for};
+use tempfile::TempDir;
+
+use super::{
+    WITHIN, cluster_command, format_of, holding, restart, strict_load, wait_for_level,
+    wait_for_reason,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Release {
+    Previous,
+    This,
+}
+
+/// The program that nodes are started from: a link to one of the releases.
+struct Installed(TempDir);
+
+impl Installed {
+    fn new(release: Release) -> Self {
+        let installed = Installed(tempfile::tempdir().unwrap());
+        installed.switch_to(release);
+        installed
+    }
+
+    fn path(&self) -> PathBuf {
+        self.0.path().join("raft-kv")
+    }
+
+    fn switch_to(&self, release: Release) {
+        let previous = env::var_os("RAFTKV_TEST_PREVIOUS").expect("RAFTKV_TEST_PREVIOUS is set");
+        let program = match release {
+            Release::Previous => PathBuf::from(previous).join("raft-kv"),
+            Release::This => binary("raft-kv"),
+        };
+        // There is none at first.
+        let _ = fs::remove_file(self.path());
+        symlink(program.canonicalize().unwrap(), self.path()).unwrap();
+    }
+}
+
+fn id(place: usize) -> String {
+    format!("node{}", place + 1)
+}
+
+/// Has a node lead meta and a shard, and drive operations that send snapshots to and from it.
+async fn exercise(cluster: &Cluster, client: &RaftKVClient, place: usize) {
+    let admin = client.admin();
+    for shard in ["meta", "shard_0"] {
+        admin.transfer_leader(shard, &id(place)).await.unwrap();
+    }
+    let (shard, next) = (|| "shard_0".to_owned(), || id((place + 1) % 3));
+    admin.change(Change::RemoveReplica { shard: shard(), node: next() }).await.unwrap();
+    admin.change(Change::AddReplica { shard: shard(), node: next() }).await.unwrap();
+    for (target, body) in [
+        ("/admin/shard/shard_1/split", r#"{"new_shards": ["shard_1", "half"]}"#),
+        ("/admin/shard/merge", r#"{"sources": ["shard_1", "half"], "target": "shard_1"}"#),
+    ] {
+        let answer = cluster.request(place, "POST", target, body);
+        assert_eq!(answer.status, 200, "{target}: {}", answer.text());
+    }
+    cluster.agreed_view();
+}
+
+/// Checks that the consistency check has taken no replica out of service.
+fn assert_guard_is_quiet(cluster: &Cluster) {
+    for place in 0..3 {
+        let metrics = Metrics::of(cluster.node(place));
+        for metric in ["raftkv_replicas_fenced_total", "raftkv_replicas_quarantined"] {
+            assert_eq!(metrics.sum(metric, &[]), 0.0, "{metric} of {}", id(place));
+        }
+    }
+    let view = cluster.view();
+    let operations = view.json()["operations"].as_array().unwrap();
+    assert!(operations.iter().all(|operation| operation["kind"] != "rebuild"), "{operations:?}");
+}
+
+/// Restarts one node after the other as a release. Each release leads in each mixed cluster.
+async fn roll(cluster: &mut Cluster, load: &Load, installed: &Installed, to: Release) {
+    installed.switch_to(to);
+    let client = cluster.client().await;
+    for place in 0..3 {
+        cluster.node_mut(place).stop();
+        load.wait_for_acknowledged(100).await;
+        restart(cluster, place);
+        exercise(cluster, &client, place).await;
+        exercise(cluster, &client, (place + 1) % 3).await;
+        load.wait_for_acknowledged(300).await;
+        assert_guard_is_quiet(cluster);
+        assert_eq!(format_of(cluster.node(place)), 9);
+        println!("{} runs {to:?}; {:?}", id(place), load.tally());
+        if (to, place) == (Release::This, 0) {
+            wait_for_reason(cluster.node(0), "node node2 runs an older release");
+            let refused = cluster_command(cluster.node(0), "raise-level");
+            assert!(refused.stderr.contains("node node3 runs an older release"), "{refused:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release: make upgrade-test"]
+async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
+    let installed = Installed::new(Release::Previous);
+    let mut cluster = ClusterOptions::new().node(holding().program(installed.path())).start();
+    cluster.stop_balancer();
+    let mut load = strict_load(&cluster).await;
+    load.wait_for_acknowledged(300).await;
+    for release in [Release::This, Release::Previous, Release::This] {
+        roll(&mut cluster, &load, &installed, release).await;
+    }
+    assert_eq!(cluster_command(cluster.node(1), "raise-level").text(), "feature level 2\n");
+    (0..3).for_each(|place| wait_for_level(cluster.node(place), 2));
+    let client = cluster.client().await;
+    exercise(&cluster, &client, 0).await;
+
+    installed.switch_to(Release::Previous);
+    cluster.node_mut(2).stop();
+    cluster.restart(2);
+    assert_eq!(cluster.node_mut(2).wait_until_ended(WITHIN).code(), Some(2));
+    assert!(cluster.node(2).stderr().contains("has format 10, this program knows 9"));
+    let at = cluster.node(0).address().to_string();
+    let options = NodeOptions::new().program(installed.path());
+    let mut old = options.arg("--node-id").arg("node4").arg("--join").arg(at).create();
+    old.launch();
+    assert_eq!(old.wait_until_ended(WITHIN).code(), Some(2));
+    assert!(old.stderr().contains("node4 supports feature level 1 at most"), "{}", old.stderr());
+    installed.switch_to(Release::This);
+    restart(&mut cluster, 2);
+
+    load.wait_for_acknowledged(300).await;
+    load.stop().await;
+    println!("{:?}", load.tally());
+    load.check(&client).await;
+    cluster.assert_replicas_identical().await;
+    assert_guard_is_quiet(&cluster);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release: make upgrade-test"]
+async fn founders_of_both_releases_make_a_cluster_of_level_1_that_both_can_join() {
+    // The first node is the one that founds the cluster.
+    for old in [0, 2] {
+        let installed = Installed::new(Release::This);
+        let options = NodeOptions::new().default_plugin().program(installed.path());
+        let mut cluster = ClusterOptions::new().node(options).create();
+        for place in 0..3 {
+            installed.switch_to(if place == old { Release::Previous } else { Release::This });
+            cluster.launch(place);
+            wait_for("the node", WITHIN, || cluster.node(place).is_listening().then_some(()));
+        }
+        cluster.wait_until_ready();
+        for (release, by) in [(Release::Previous, 1), (Release::This, old)] {
+            installed.switch_to(release);
+            let place = cluster.join(by);
+            cluster.wait_until_ready();
+            assert_eq!(format_of(cluster.node(place)), 9);
+        }
+        wait_for_reason(cluster.node(4), "node node4 runs an older release");
+        let mut load = strict_load(&cluster).await;
+        load.wait_for_acknowledged(300).await;
+        load.stop().await;
+        cluster.assert_replicas_identical().await;
+        assert_guard_is_quiet(&cluster);
+    }
+}
