@@ -319,6 +319,7 @@ impl Cluster {
             Err(Lost::Late) => Err(Failure::late(&node.endpoint, self.request_timeout)),
             Err(Lost::Broken(reason)) => Err(Failure::broken(&node.endpoint, &reason)),
             Err(Lost::OtherCluster(said)) => Err(Failure::other_cluster(&node.endpoint, &said)),
+            Err(Lost::Denied(said)) => Err(Failure::from_call((*said).clone(), &node.endpoint)),
             Err(Lost::Unreachable(status)) => Err(Failure::unreachable(&node.endpoint, status)),
         }
     }

@@ -14,7 +14,7 @@ use std::{
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use raft_kv_proto::ClusterId;
+use raft_kv_proto::{ClusterId, Token};
 use tokio::time::timeout_at;
 use tonic::{
     service::interceptor::InterceptedService,
@@ -55,18 +55,18 @@ pub(crate) struct Node {
     pub forwarding: Pipeline,
     pub health: Arc<Health>,
     transport: Channel,
-    cluster: ClusterId,
+    heading: Heading,
 }
 
 impl Node {
-    fn new(endpoint: Endpoint, channel: Channel, cluster: &ClusterId, health: Health) -> Arc<Self> {
-        let heading = Heading { cluster: cluster.clone(), until: None };
-        let connection = InterceptedService::new(channel.clone(), heading);
+    fn new(endpoint: Endpoint, channel: Channel, heading: &Heading, health: Health) -> Arc<Self> {
+        let cluster = &heading.cluster;
+        let connection = InterceptedService::new(channel.clone(), heading.clone());
         let health = Arc::new(health);
         Arc::new(Self {
             endpoint,
             transport: channel,
-            cluster: cluster.clone(),
+            heading: heading.clone(),
             direct: Pipeline::new(true, cluster, &connection, &health),
             forwarding: Pipeline::new(false, cluster, &connection, &health),
             channel: connection,
@@ -76,7 +76,7 @@ impl Node {
 
     /// For a call whose caller waits no longer than this.
     pub fn channel_until(&self, deadline: Instant) -> Connection {
-        let heading = Heading { cluster: self.cluster.clone(), until: Some(deadline) };
+        let heading = Heading { until: Some(deadline), ..self.heading.clone() };
         InterceptedService::new(self.transport.clone(), heading)
     }
 }
@@ -88,6 +88,7 @@ pub(crate) struct Pool {
     pub cluster: ClusterId,
     /// Whether addresses that nodes name are used, besides the endpoints given.
     pub is_direct: bool,
+    heading: Heading,
     connect_timeout: Duration,
     born: Instant,
     given: usize,
@@ -104,6 +105,7 @@ impl Pool {
         endpoints: Vec<Endpoint>,
         connect_timeout: Duration,
         is_direct: bool,
+        token: Token,
     ) -> Result<Self> {
         let transports = endpoints.iter().map(|endpoint| transport(endpoint, connect_timeout));
         let transports = transports.collect::<Result<Vec<_>>>()?;
@@ -114,12 +116,14 @@ impl Pool {
         })?;
         channels[preferred] = channel;
         let (born, cluster) = (Instant::now(), ClusterId::default());
+        let heading = Heading { cluster: cluster.clone(), token, until: None };
         let nodes = endpoints.into_iter().zip(channels);
-        let node = |(endpoint, channel)| Node::new(endpoint, channel, &cluster, Health::new(born));
+        let node = |(endpoint, channel)| Node::new(endpoint, channel, &heading, Health::new(born));
         let nodes: Vec<_> = nodes.map(node).collect();
         Ok(Self {
             cluster,
             is_direct,
+            heading,
             connect_timeout,
             born,
             given: nodes.len(),
@@ -229,7 +233,7 @@ impl Pool {
             return Ok(node);
         }
         let channel = transport(&endpoint, self.connect_timeout)?.connect_lazy();
-        let node = Node::new(endpoint, channel, &self.cluster, Health::unproven(self.born));
+        let node = Node::new(endpoint, channel, &self.heading, Health::unproven(self.born));
         if nodes.len() == self.given + LEARNED_NODES {
             // The one learned first; whoever uses it keeps it.
             nodes.remove(self.given);

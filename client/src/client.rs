@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use raft_kv_proto::v1;
+use raft_kv_proto::{Token, v1};
 
 use crate::{
     atomic::Atomic,
@@ -46,7 +46,7 @@ pub struct ClientBuilder {
     request_timeout: Duration,
     connect_timeout: Duration,
     direct: bool,
-    token: Option<String>,
+    token: Result<Token, &'static str>,
 }
 
 impl ClientBuilder {
@@ -80,9 +80,10 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the user's token, which each request then carries.
-    pub fn token(mut self, token: impl Into<String>) -> Self {
-        self.token = Some(token.into());
+    /// Sets the user's token, which each request then carries. Without TLS it travels in the clear.
+    /// A wrong one fails the requests with [`Error::Unauthenticated`], not the connection.
+    pub fn token(mut self, token: impl AsRef<str>) -> Self {
+        self.token = Token::new(token.as_ref());
         self
     }
 
@@ -90,11 +91,15 @@ impl ClientBuilder {
     /// delays this by some tens of milliseconds. The client stays with the cluster it meets here.
     ///
     /// # Errors
-    /// [`Error::InvalidEndpoint`] if one of them is none, and [`Error::Connect`]
-    /// if no node answers at any of them.
+    /// [`Error::InvalidEndpoint`] if one of them is none, [`Error::InvalidArgument`] if the token is
+    /// malformed, and [`Error::Connect`] if no node answers at any of them.
     pub async fn connect(self) -> Result<RaftKVClient> {
         let endpoints = Endpoint::parse_list(&self.endpoints)?;
-        let pool = Pool::connect(endpoints, self.connect_timeout, self.direct).await?;
+        let token = self.token.map_err(|reason| Error::InvalidArgument {
+            field: "token".to_owned(),
+            message: reason.to_owned(),
+        })?;
+        let pool = Pool::connect(endpoints, self.connect_timeout, self.direct, token).await?;
         let cluster = Cluster::new(pool, self.request_timeout).await;
         Ok(RaftKVClient { cluster: Arc::new(cluster) })
     }
@@ -116,7 +121,7 @@ impl RaftKVClient {
             request_timeout: DEFAULT_REQUEST_TIMEOUT,
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
             direct: true,
-            token: None,
+            token: Ok(Token::default()),
         }
     }
 

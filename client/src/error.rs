@@ -72,6 +72,18 @@ pub enum Error {
         /// What the plugin says, or what stopped it.
         message: String,
     },
+    /// The cluster has users, and the client has no valid token or certificate; nothing was done.
+    #[error("{message}")]
+    Unauthenticated {
+        /// What is wrong with the credentials.
+        message: String,
+    },
+    /// The user lacks a role that the request needs; nothing was done.
+    #[error("{message}")]
+    PermissionDenied {
+        /// The user, the role and the key.
+        message: String,
+    },
     /// A shard, a node or an operation that was named does not exist.
     #[error("{message}")]
     NotFound {
@@ -254,6 +266,8 @@ impl Error {
             (Some(Detail::OtherCluster(other)), _) => {
                 Self::OtherCluster { endpoint: other.node, message }
             }
+            (_, Code::Unauthenticated) => Self::Unauthenticated { message },
+            (_, Code::PermissionDenied) => Self::PermissionDenied { message },
             (_, Code::FailedPrecondition) => Self::OtherPlugin { message },
             (_, Code::DataLoss) => Self::AnswerNotKept { message },
             (_, Code::Unimplemented) => Self::Unsupported { message },

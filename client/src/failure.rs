@@ -93,8 +93,13 @@ impl Failure {
     /// Whether the attempt certainly changed nothing.
     pub fn is_without_effect(&self) -> bool {
         // Unlike a plugin's answer, these say nothing about earlier attempts.
-        let is_turned_away =
-            matches!(self.error, Error::OtherPlugin { .. } | Error::Unsupported { .. });
+        let is_turned_away = matches!(
+            self.error,
+            Error::OtherPlugin { .. }
+                | Error::Unsupported { .. }
+                | Error::Unauthenticated { .. }
+                | Error::PermissionDenied { .. }
+        );
         is_turned_away || !matches!(self.kind, Kind::Unknown | Kind::Final)
     }
 }
@@ -107,6 +112,11 @@ pub(crate) fn is_of_other_cluster(status: &Status) -> bool {
 /// Whether a node refused a call because its caller is at one of its own limits.
 pub(crate) fn is_caller_limit(status: &Status) -> bool {
     matches!(kind(status.code(), detail_of(status)), Kind::Throttled(_))
+}
+
+/// Whether a node refused a call for its credentials or roles.
+pub(crate) fn is_denial(status: &Status) -> bool {
+    matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
 }
 
 fn kind(code: Code, detail: Option<Detail>) -> Kind {

@@ -39,7 +39,7 @@ use tokio::{
 use tonic::{Code, Status};
 
 use crate::{
-    failure::{is_caller_limit, is_of_other_cluster},
+    failure::{is_caller_limit, is_denial, is_of_other_cluster},
     health::Health,
     request::{Reply, Request},
     rpc::{Connection, is_there, machine, set_direct},
@@ -65,6 +65,8 @@ pub(crate) enum Lost {
     Unreachable(Arc<Status>),
     /// The node belongs to another cluster: it did nothing.
     OtherCluster(Arc<Status>),
+    /// The node does not accept the user: it did nothing.
+    Denied(Arc<Status>),
     /// The stream ended, and it may have been sent.
     Broken(Arc<str>),
     /// The time of the attempt is over.
@@ -225,6 +227,7 @@ async fn exchange(
             health.refused_as_foreign(Instant::now());
             return Lost::OtherCluster(Arc::new(status));
         }
+        Err(status) if is_denial(&status) => return Lost::Denied(Arc::new(status)),
         Err(status) => return Lost::Broken(status.message().into()),
     };
     loop {
@@ -234,6 +237,7 @@ async fn exchange(
                 waiting.answer(answer.tag, answer.result.unwrap_or_else(nothing));
             }
             Ok(None) => return Lost::Broken("the node ended the stream".into()),
+            Err(status) if is_denial(&status) => return Lost::Denied(Arc::new(status)),
             Err(status) => return Lost::Broken(status.message().into()),
         }
     }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raft_kv_proto::{
-    ClusterId, DIRECT_METADATA,
+    ClusterId, DIRECT_METADATA, Token,
     v1::{
         RoutingRequest, admin_client::AdminClient, kv_client::KvClient,
         state_machine_client::StateMachineClient,
@@ -29,11 +29,12 @@ const LEEWAY: Duration = Duration::from_millis(100);
 /// A connection over which each request says what stands in its [`Heading`].
 pub(crate) type Connection = InterceptedService<Channel, Heading>;
 
-/// What each request says besides what it asks for: the cluster that it is meant for, and how long
-/// its caller waits.
-#[derive(Clone, Debug)]
+/// What each request says besides what it asks for: the cluster that it is meant for, its user,
+/// and how long its caller waits.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Heading {
     pub cluster: ClusterId,
+    pub token: Token,
     pub until: Option<Instant>,
 }
 
@@ -48,7 +49,7 @@ impl Interceptor for Heading {
         {
             request.set_timeout(until.saturating_duration_since(Instant::now()) + LEEWAY);
         }
-        self.cluster.call(request)
+        self.cluster.call(self.token.call(request)?)
     }
 }
 
@@ -96,7 +97,7 @@ mod tests {
 
     #[test]
     fn an_open_ended_request_carries_no_deadline() {
-        let mut heading = Heading { cluster: ClusterId::default(), until: Some(Instant::now()) };
+        let mut heading = Heading { until: Some(Instant::now()), ..Heading::default() };
         assert!(heading.call(Request::new(())).unwrap().metadata().contains_key("grpc-timeout"));
         let mut request = Request::new(());
         request.extensions_mut().insert(OpenEnded);

@@ -32,6 +32,7 @@ use crate::{
 };
 
 pub use self::http::recode_scan_url;
+pub use gate::Auth;
 use gate::Gate;
 use intake::Intake;
 pub use limits::ServerLimits;
@@ -69,4 +70,6 @@ pub struct Doors {
     pub introduction: Introduction,
     /// What may come in at once.
     pub limits: ServerLimits,
+    /// The users, and the audit log.
+    pub auth: Auth,
 }

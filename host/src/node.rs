@@ -42,7 +42,7 @@ use crate::{
 };
 
 pub use crate::{
-    api::{CallerLimits, Quota, ServerLimits, TRACKED_CALLERS},
+    api::{Auth, CallerLimits, Quota, ServerLimits, TRACKED_CALLERS},
     network::{Address, InvalidAddress, UpgradeConfig, host_and_port},
 };
 use disk::Disk;
@@ -81,6 +81,8 @@ pub struct NodeConfig {
     pub initial: InitialShards,
     /// Further names under which HTTP is served. If there are any, no other name is.
     pub allowed_hosts: Vec<String>,
+    /// The users, and the audit log.
+    pub auth: Auth,
     /// The limits of requests, connections and callers.
     pub limits: NodeLimits,
     /// Settings of the database.
@@ -148,6 +150,7 @@ pub struct Node {
     address: SocketAddr,
     folder: DataFolder,
     limits: ServerLimits,
+    auth: Auth,
     allowed_hosts: Vec<String>,
 }
 
@@ -156,6 +159,7 @@ impl Node {
     /// node, or waits for the other nodes of the cluster it is told of.
     pub async fn start(mut config: NodeConfig) -> Result<Node, NodeError> {
         checks::check(&config)?;
+        config.auth.open().map_err(NodeError::Config)?;
         let plugin_path = config.initial.plugin.clone();
         let plugin = plugin_path.as_deref().map(PluginFile::read).transpose()?;
         // First of all, so that nothing is touched if the port is taken.
@@ -220,6 +224,7 @@ impl Node {
             address,
             folder,
             limits: config.limits.server,
+            auth: config.auth,
             allowed_hosts: config.allowed_hosts,
         })
     }
@@ -260,7 +265,7 @@ impl Node {
             });
         };
         let (peers, limits) = (Arc::clone(&network), self.limits);
-        let doors = api::Doors { parts, network: peers, introduction, limits };
+        let doors = api::Doors { parts, network: peers, introduction, limits, auth: self.auth };
         tokio::select! {
             served = api::serve(doors, listener, &self.allowed_hosts, stop) => {
                 served.map_err(|error| NodeError::Server(error.to_string()))?;

@@ -24,6 +24,7 @@ mod backoff;
 mod cluster;
 mod codec;
 mod detail;
+mod token;
 
 /// Generated from `proto/raftkv/v1/*.proto`; see there for what each means.
 #[allow(missing_docs, unused_qualifications, clippy::all, clippy::pedantic)]
@@ -44,6 +45,7 @@ pub use cluster::{CLUSTER_METADATA, ClusterId};
 pub use codec::{MAX_MESSAGE_ITEMS, decode_message, encode_message, has_too_many_items};
 pub use detail::{detail_of, never_connected, status_with_detail};
 pub use raft_kv_formats::{FeatureLevel, LevelTooLow, routing_key, slot_of};
+pub use token::Token;
 
 /// Metadata of a call that is not to be forwarded to the shard's leader: a node
 /// that does not lead answers with `NotLeader`. The value is `1` or `true`; any other

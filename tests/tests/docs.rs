@@ -54,6 +54,7 @@ run_pages! {
     the_examples_of_operations_work: "docs/operations.md",
     the_examples_of_upgrades_work: "docs/operate/upgrade.md",
     the_examples_of_settings_work: "docs/settings.md",
+    the_examples_of_users_work: "docs/operate/users.md",
 }
 
 fn run_page(path: &str) {

@@ -4,6 +4,7 @@ mod begin;
 mod cluster;
 mod credentials;
 mod plugin;
+mod user;
 
 use std::{
     ffi::OsString,
@@ -22,6 +23,7 @@ pub use cluster::{
     ShardCommand,
 };
 pub use plugin::{Activate, Call, PluginCommand};
+pub use user::{Rights, UserCommand, Users};
 
 /// The name of the program, which differs from that of its package.
 pub const PROGRAM: &str = "raft-kv-client";
@@ -41,10 +43,11 @@ Commands that change shards, nodes or plugins start an operation and wait for it
 
 Exit codes:
   0  success
-  1  the key, shard, node, operation or plugin does not exist
+  1  the key, shard, node, operation, plugin or user does not exist
   2  bad usage
   3  the cluster could not serve the request, or not in time
-  4  a condition did not hold, or the plugin refused the command";
+  4  a condition did not hold, or the plugin refused the command
+  5  the credentials are not valid, or the user lacks a role";
 
 const AFTER_ATOMIC_HELP: &str = "\
 Each line is a condition or an operation; spaces separate its words:
@@ -204,6 +207,8 @@ pub enum Command {
     /// Show, hold or raise the feature level, during an upgrade.
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Edit the file of users: their tokens, certificate names and roles.
+    User(Users),
     /// Print a completion script for a shell.
     Completions {
         /// The shell.

@@ -6,6 +6,7 @@ mod level;
 mod manual;
 mod plugin;
 mod top;
+mod user;
 
 use std::{
     ffi::OsString,
@@ -59,7 +60,9 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         Command::Scan { prefix, limit, stale } => session.scan(prefix, limit, stale).await,
         Command::Status { node: true } => session.node_status().await,
         Command::Status { node: false } => session.cluster_status().await,
-        Command::Top(top) => session.top(top, &args.endpoints, !args.no_direct).await,
+        Command::Top(top) => {
+            session.top(top, &args.endpoints, !args.no_direct, args.credentials.token()?).await
+        }
         Command::Shard(command) => session.shard(command).await,
         Command::Plugin(command) => session.plugin(command).await,
         Command::Call(call) => session.call(call).await,
@@ -67,6 +70,7 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         Command::Operation(command) => session.operation(command).await,
         Command::Cluster(command) => session.level(command).await,
         Command::Balancer(command) => session.balancer(command).await,
+        Command::User(users) => user::run(users, session.output, session.out),
         Command::Completions { shell } => manual::completions(shell, session.out),
         Command::Man(man) => manual::man(man, session.out),
     }

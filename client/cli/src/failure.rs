@@ -1,6 +1,6 @@
 //! Why a command failed: its exit code, and its message as text or JSON.
 
-use std::{error::Error as _, io};
+use std::{error::Error as _, io, path::PathBuf};
 
 use raft_kv_client::{ClusterOperation, Error, PluginErrorKind};
 use serde_json::{Value, json};
@@ -16,6 +16,8 @@ pub enum Failure {
     NoSuchShard(String),
     #[error("there is no plugin {0}")]
     NoSuchPlugin(String),
+    #[error("there is no user {0} in {path}", path = .1.display())]
+    NoSuchUser(String, PathBuf),
     #[error("shard {0} would refuse the activation: {1}")]
     WouldBeRefused(String, String),
     #[error("{0}")]
@@ -41,6 +43,7 @@ pub enum Exit {
     BadUsage = 2,
     NotServed = 3,
     Refused = 4,
+    Denied = 5,
 }
 
 impl Failure {
@@ -51,9 +54,10 @@ impl Failure {
     /// The exit code, and the code in JSON: HTTP's, where HTTP has the same error.
     fn class(&self) -> (Exit, &'static str) {
         match self {
-            Self::NoSuchKey(_) | Self::NoSuchShard(_) | Self::NoSuchPlugin(_) => {
-                (Exit::NotFound, "not_found")
-            }
+            Self::NoSuchKey(_)
+            | Self::NoSuchShard(_)
+            | Self::NoSuchPlugin(_)
+            | Self::NoSuchUser(..) => (Exit::NotFound, "not_found"),
             Self::BadUsage(_) => (Exit::BadUsage, "invalid_argument"),
             Self::WouldBeRefused(..) => (Exit::Refused, "activation_refused"),
             Self::ConditionFailed { .. } => (Exit::Refused, "condition_failed"),
@@ -101,6 +105,8 @@ fn class_of(error: &Error) -> (Exit, &'static str) {
         Error::InvalidEndpoint { .. } | Error::InvalidArgument { .. } => {
             (Exit::BadUsage, "invalid_argument")
         }
+        Error::Unauthenticated { .. } => (Exit::Denied, "unauthenticated"),
+        Error::PermissionDenied { .. } => (Exit::Denied, "permission_denied"),
         Error::VersionMismatch { .. } => (Exit::Refused, "version_mismatch"),
         Error::Plugin { kind: PluginErrorKind::Failed, .. } => (Exit::Refused, "plugin_error"),
         // A trap or an exceeded limit is a fault of the plugin, not its decision.
@@ -152,6 +158,8 @@ mod tests {
             (Error::Unsupported { message: message() }, "unknown_path"),
             (Error::Internal { message: message() }, "internal"),
             (Error::VersionMismatch { message: message() }, "version_mismatch"),
+            (Error::Unauthenticated { message: message() }, "unauthenticated"),
+            (Error::PermissionDenied { message: message() }, "permission_denied"),
             (Error::Conflict { message: message() }, "conflict"),
             (Error::NotFound { message: message() }, "not_found"),
         ] {

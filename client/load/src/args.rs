@@ -126,6 +126,14 @@ pub struct Args {
     #[arg(long, value_enum, default_value_t)]
     pub route: Route,
 
+    #[command(flatten)]
+    pub report: Reporting,
+}
+
+/// The figures that are reported, and their format.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub struct Reporting {
     /// Report the CPU time per operation of these processes on this machine (Linux only).
     #[arg(long, value_name = "PID,PID", value_delimiter = ',')]
     pub server_pids: Vec<u32>,
@@ -151,6 +159,7 @@ struct Skew {
 impl Args {
     /// Why these arguments make no sense together, if so.
     pub fn check(&self) -> Result<(), String> {
+        self.credentials.token()?;
         if self.target == Target::Nats {
             self.check_nats()?;
         }

@@ -25,7 +25,6 @@ use std::{error::Error, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_client::{Endpoint, duration};
-use raft_kv_proto::ClusterId;
 use tokio::time::timeout;
 
 pub use channels::Unreachable;
@@ -82,8 +81,9 @@ impl Cluster {
         }
         let Channels { channels, answering, unreachable } = Channels::connect(args).await?;
         let leaders = (args.route == Route::Leader).then(|| Leaders::new(&channels, args));
-        let unary =
-            |channel| Connection::Unary(Unary::new(channel, args.timeout, ClusterId::default()));
+        let unary = |channel| {
+            Connection::Unary(Unary::new(channel, args.timeout, unary::Heading::new(args)))
+        };
         let connections = channels.into_iter().map(unary).collect();
         Ok(Self { endpoints: answering, unreachable, connections, leaders })
     }

@@ -120,13 +120,13 @@ fn sum_of(tallies: &[Arc<Mutex<Tally>>]) -> Tally {
 
 /// The CPU time of `--server-pids` within the window; `None` without them, or if one has ended.
 async fn server_cpu(args: &Args, window: Window) -> Option<Duration> {
-    if args.server_pids.is_empty() {
+    if args.report.server_pids.is_empty() {
         return None;
     }
     sleep_until(window.start).await;
-    let before = cpu::time_of(&args.server_pids).ok()?;
+    let before = cpu::time_of(&args.report.server_pids).ok()?;
     sleep_until(window.end).await;
-    cpu::time_of(&args.server_pids).ok()?.checked_sub(before)
+    cpu::time_of(&args.report.server_pids).ok()?.checked_sub(before)
 }
 
 /// Keeps a progress bar up to date. It never returns: the caller drops it.

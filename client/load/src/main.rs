@@ -78,7 +78,7 @@ fn main() -> ExitCode {
     let args = Args::parse();
     let checked = args
         .check()
-        .and_then(|()| cpu::time_of(&args.server_pids).map_err(|error| error.to_string()));
+        .and_then(|()| cpu::time_of(&args.report.server_pids).map_err(|error| error.to_string()));
     if let Err(reason) = checked {
         say(&format!("error: {reason}"));
         return ExitCode::from(BAD_USAGE);
@@ -117,7 +117,7 @@ async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     };
     let population = Population::new(args.keys as u64);
     let setup = Setup::new(args, &cluster);
-    if args.output == Output::Text {
+    if args.report.output == Output::Text {
         out.write_all(report::heading(&setup).as_bytes())?;
         out.flush()?;
     }
@@ -136,7 +136,7 @@ async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
         cluster.begin_phase().await?;
         let tally = load::run_phase(args, *phase, &cluster, &population).await;
         let figures = Figures::new(*phase, args.duration, tally);
-        if args.output == Output::Text {
+        if args.report.output == Output::Text {
             out.write_all(report::row(&figures).as_bytes())?;
             out.flush()?;
         }
@@ -148,7 +148,7 @@ async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     };
     // The figures are printed even if the audit could not be made.
     let audit = audited.as_ref().ok().copied().flatten();
-    match (args.output, audit) {
+    match (args.report.output, audit) {
         (Output::Json, _) => writeln!(out, "{}", report::json(&setup, &all, audit))?,
         (Output::Text, Some(audit)) => out.write_all(report::audit_line(audit).as_bytes())?,
         (Output::Text, None) => {}

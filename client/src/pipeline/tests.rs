@@ -84,7 +84,7 @@ fn a_request_whose_streams_end_as_they_are_opened_is_reported_as_not_sent() {
     let _entered = handle.enter();
     let (cluster, now) = (ClusterId::default(), Instant::now());
     let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
-    let heading = Heading { cluster: cluster.clone(), until: None };
+    let heading = Heading { cluster: cluster.clone(), ..Heading::default() };
     let channel = InterceptedService::new(channel, heading);
     let pipeline = Pipeline::new(false, &cluster, &channel, &Arc::new(Health::new(now)));
     let put = Request::Put(raft_kv_proto::v1::PutRequest::default());

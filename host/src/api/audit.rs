@@ -1,20 +1,27 @@
 //! The audit log: one line for each admin call that may change the cluster, over HTTP or gRPC.
+//! On a node with users, every admin call gets one.
 //!
 //! The line is written when the call ends, also if it was refused or its caller left.
 
+mod log;
+
 use std::{
     net::SocketAddr,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::{Context, Poll},
     time::Instant,
 };
 
 use axum::response::Response;
 use futures::future::{BoxFuture, Either};
-use http::{Method, Request};
+use http::{Extensions, Method, Request};
 use parking_lot::Mutex;
 use tonic::Code;
 use tower::Service;
+
+use crate::service::Caller;
+pub(super) use log::AuditLog;
+use log::Record;
 
 const GRPC_PREFIX: &str = "/raftkv.v1.Admin/";
 /// The methods of `Admin` that change nothing. Any other is audited, so a new one is by default.
@@ -30,8 +37,19 @@ tokio::task_local! {
 
 /// Adds to the line of the call that this task serves what its path does not say.
 pub(super) fn describe(detail: &str) {
-    // Calls that change nothing have no line.
+    // Not every call has a line.
     let _ = DETAIL.try_with(|known| *known.lock() = cut(detail));
+}
+
+/// Travels with an audited request, for the gate to name its user.
+#[derive(Clone, Default)]
+struct User(Arc<OnceLock<Caller>>);
+
+/// Names the user of the request that has these extensions, if it is audited.
+pub(super) fn identify(extensions: &Extensions, caller: Caller) {
+    if let Some(User(user)) = extensions.get::<User>() {
+        user.get_or_init(|| caller);
+    }
 }
 
 fn cut(text: &str) -> String {
@@ -43,11 +61,12 @@ fn cut(text: &str) -> String {
 pub(super) struct Audited<S> {
     inner: S,
     caller: SocketAddr,
+    log: Arc<AuditLog>,
 }
 
 impl<S> Audited<S> {
-    pub(super) fn new(inner: S, caller: SocketAddr) -> Self {
-        Audited { inner, caller }
+    pub(super) fn new(inner: S, caller: SocketAddr, log: Arc<AuditLog>) -> Self {
+        Audited { inner, caller, log }
     }
 }
 
@@ -64,11 +83,13 @@ where
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        let Some(call) = changing_call(&request) else {
+    fn call(&mut self, mut request: Request<B>) -> Self::Future {
+        let Some(call) = audited_call(&request, self.log.has_users) else {
             return Either::Left(self.inner.call(request));
         };
         let mut line = Line {
+            log: Arc::clone(&self.log),
+            user: User::default(),
             caller: self.caller,
             call,
             request_id: request.headers().get(REQUEST_ID).and_then(|id| id.to_str().ok()).map(cut),
@@ -77,6 +98,7 @@ where
             status: "cancelled".to_owned(),
             started: Instant::now(),
         };
+        request.extensions_mut().insert(line.user.clone());
         let answer = DETAIL.scope(Arc::clone(&line.detail), self.inner.call(request));
         Either::Right(Box::pin(async move {
             let answer = answer.await;
@@ -88,14 +110,15 @@ where
     }
 }
 
-/// The name of the call, if it is an admin call that may change something.
-fn changing_call<B>(request: &Request<B>) -> Option<String> {
+/// The name of the call, if it is an admin call that gets a line.
+fn audited_call<B>(request: &Request<B>, with_reads: bool) -> Option<String> {
     let (method, uri) = (request.method(), request.uri());
     let path = uri.path();
     if let Some(name) = path.strip_prefix(GRPC_PREFIX) {
-        return (!GRPC_READS.contains(&name)).then(|| cut(&path[1..]));
+        return (with_reads || !GRPC_READS.contains(&name)).then(|| cut(&path[1..]));
     }
-    if !path.starts_with("/admin/") || matches!(*method, Method::GET | Method::HEAD) {
+    let is_read = matches!(*method, Method::GET | Method::HEAD);
+    if !path.starts_with("/admin/") || (is_read && !with_reads) {
         return None;
     }
     let target = uri.path_and_query().map_or(path, |target| target.as_str());
@@ -104,6 +127,8 @@ fn changing_call<B>(request: &Request<B>) -> Option<String> {
 
 /// A line that is written when this is dropped.
 struct Line {
+    log: Arc<AuditLog>,
+    user: User,
     caller: SocketAddr,
     call: String,
     request_id: Option<String>,
@@ -127,15 +152,14 @@ impl Line {
 impl Drop for Line {
     fn drop(&mut self) {
         let detail = std::mem::take(&mut *self.detail.lock());
-        tracing::info!(
-            target: "audit",
-            caller = %self.caller,
-            call = self.call.as_str(),
-            request_id = self.request_id.as_deref(),
-            detail = detail.as_str(),
-            status = self.status.as_str(),
-            duration_ms = self.started.elapsed().as_millis() as u64,
-            "admin call"
-        );
+        self.log.write(&Record {
+            user: self.user.0.get().map(|user| user.name()),
+            caller: self.caller,
+            call: &self.call,
+            request_id: self.request_id.as_deref(),
+            detail: &detail,
+            status: &self.status,
+            duration_ms: self.started.elapsed().as_millis() as u64,
+        });
     }
 }

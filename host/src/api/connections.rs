@@ -27,7 +27,7 @@ use tower::util::MapResponse;
 
 use super::{
     Entrance,
-    audit::Audited,
+    audit::{AuditLog, Audited},
     bare_errors::Explained,
     grpc::node_unavailable,
     limits::{OpenConnection, ServerLimits},
@@ -83,6 +83,7 @@ pub(super) struct Server {
     answers: Option<Answers>,
     links: Links,
     throttle: Throttle,
+    audit: Arc<AuditLog>,
 }
 
 /// What becomes of other nodes' links.
@@ -138,7 +139,12 @@ pub(super) async fn accept(
 }
 
 impl Server {
-    pub(super) fn new(limits: ServerLimits, answers: Option<Answers>, links: Links) -> Self {
+    pub(super) fn new(
+        limits: ServerLimits,
+        answers: Option<Answers>,
+        links: Links,
+        audit: Arc<AuditLog>,
+    ) -> Self {
         let connections = Mutex::new(Some(GracefulShutdown::new()));
         let throttle = Throttle::default();
         Server {
@@ -147,6 +153,7 @@ impl Server {
             limits,
             answers,
             links,
+            audit,
             throttle,
         }
     }
@@ -172,7 +179,7 @@ impl Server {
         let Ok(caller) = stream.peer_addr() else { return };
         let watched = self.throttle.watch(caller.ip());
         let guest = watched.mark(guest);
-        let guest = Audited::new(guest, caller);
+        let guest = Audited::new(guest, caller, Arc::clone(&self.audit));
         let untaken = Arc::new(Untaken::default());
         let (stream, unanswered) = Explained::new(Coalesced::new(stream), Arc::clone(&untaken));
         let stream = TokioIo::new(stream);

@@ -63,7 +63,7 @@ pub(super) fn router(
     paused: Arc<Paused>,
 ) -> io::Result<Router> {
     pipeline::register_counters();
-    let Doors { parts, network, introduction, limits } = doors;
+    let Doors { parts, network, introduction, limits, .. } = doors;
     // What exceeds the service's own limits is refused by it, with a detail; the
     // decoder's limit only bounds memory and must lie above.
     let limit = parts.admission.limits().message_bytes();
@@ -158,6 +158,11 @@ fn raft_server(api: raft::RaftApi) -> RaftServer<raft::RaftApi> {
     RaftServer::new(api)
         .max_decoding_message_size(MAX_FRAME_BYTES)
         .max_encoding_message_size(MAX_FRAME_BYTES)
+}
+
+/// What a call's metadata asks for, with the caller that the gate has attached.
+fn call_of<T>(request: &tonic::Request<T>) -> CallOptions {
+    CallOptions { caller: request.extensions().get().copied(), ..options(request.metadata()) }
 }
 
 /// What a call's metadata asks for.

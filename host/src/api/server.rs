@@ -14,7 +14,7 @@ use tonic_health::server::HealthReporter;
 use super::{
     Doors,
     connections::{Links, Server, accept},
-    gate::Gate,
+    gate::{Auth, Gate},
     grpc, http,
     intake::Intake,
     limits::ServerLimits,
@@ -40,6 +40,7 @@ pub async fn serve(
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
     let (parts, limits) = (Arc::clone(&doors.parts), doors.limits);
+    let auth = doors.auth.clone();
     let (routing, admission) = (&parts.routing, &parts.admission);
     let (health, health_service) = tonic_health::server::health_reporter();
     // The names must be known before anybody can ask for them.
@@ -51,7 +52,7 @@ pub async fn serve(
     let own =
         Own { cluster_id: routing.cluster().0.to_owned(), node_id: routing.node_id().to_owned() };
     let links = Links::Served(Arc::clone(&doors.network));
-    let server = Server::new(limits, Some(admission.answers().clone()), links);
+    let server = Server::new(limits, Some(admission.answers().clone()), links, auth.audit());
     let server = server.with_throttle(parts.throttle.clone());
     let pacer = admission.pacer();
     let hosts = Hosts::new(routing.published_address(), allowed_hosts, is_on_loopback(&listener)?);
@@ -59,7 +60,7 @@ pub async fn serve(
     let router = grpc::router(doors, health_service, Arc::clone(&paused))?;
     let router = router.merge(http::router(parts)).fallback(http::not_found);
     let intake = Throttled(Intake::new(router, limits, paused, Some(pacer)));
-    let entrance = SameCluster::new(Gate::new(intake), Some(own));
+    let entrance = SameCluster::new(Gate::new(intake, &auth), Some(own));
     let entrance = SameSite::new(entrance, hosts);
     let connections = accept(server, entrance, &listener, stop).await;
     drop(listener);
@@ -77,6 +78,7 @@ pub async fn serve_birth<T>(
     introduction: &Introduction,
     listener: &TcpListener,
     allowed_hosts: &[String],
+    auth: &Auth,
     waiting: impl Future<Output = T>,
 ) -> io::Result<T> {
     let (found, finding) = oneshot::channel::<()>();
@@ -88,12 +90,14 @@ pub async fn serve_birth<T>(
     let router = router.fallback(move |request| http::not_born(asked, request));
     let limits = ServerLimits::default();
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
-    let entrance =
-        SameCluster::new(Gate::new(Throttled(Intake::new(router, limits, paused, None))), None);
+    let entrance = SameCluster::new(
+        Gate::new(Throttled(Intake::new(router, limits, paused, None)), auth),
+        None,
+    );
     let hosts =
         Hosts::new(&introduction.published_address(), allowed_hosts, is_on_loopback(listener)?);
     let entrance = SameSite::new(entrance, hosts);
-    let server = Server::new(limits, None, Links::Refused(introduction.clone()));
+    let server = Server::new(limits, None, Links::Refused(introduction.clone()), auth.audit());
     let serving = accept(server, entrance, listener, closing);
     let waiting = async {
         let outcome = waiting.await;

@@ -68,7 +68,9 @@ pub(super) async fn settle(
     let others = others(config, &me);
     // Others may meet this node as long as it looks for them.
     let searching = find_cluster(&introduction, &others, |born| join(folder, &me, born));
-    let born = api::serve_birth(&introduction, listener, &config.allowed_hosts, searching).await;
+    let born =
+        api::serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, searching)
+            .await;
     let born = born.map_err(|error| NodeError::Server(error.to_string()))?;
     let born = born?;
     if others.is_empty() {

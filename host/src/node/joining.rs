@@ -60,7 +60,9 @@ pub(super) async fn join(
 ) -> Result<(), NodeError> {
     let introduction = Introduction::joining(founding::me(config, folder.number()));
     let asking = ask(config, at, folder.number(), &introduction);
-    let answer = api::serve_birth(&introduction, listener, &config.allowed_hosts, asking).await;
+    let answer =
+        api::serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, asking)
+            .await;
     let answer = answer.map_err(|error| NodeError::Server(error.to_string()))??;
     let identity = identity(config, folder.number(), answer)?;
     tracing::info!("node {} belongs to cluster {}", config.node_id, identity.cluster_id);

@@ -46,7 +46,9 @@ pub(super) async fn come_back(
     let what = identity.doubted.as_ref().map_or("is new", |doubted| &doubted.reason);
     introduction.set_hindrance(format!("the data folder of node {} {what}", identity.node_id));
     let asking = ask(config, identity, folder.number(), &introduction);
-    let noted = api::serve_birth(&introduction, listener, &config.allowed_hosts, asking).await;
+    let noted =
+        api::serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, asking)
+            .await;
     let noted = noted.map_err(|error| NodeError::Server(error.to_string()))?;
     let (noted, level) = noted?;
     format::raise(folder.path(), level).map_err(|source| folder.error(source))?;

@@ -16,6 +16,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     ("raft-kv-sdk", "sdk", &[]),
     ("raft-kv-formats", "proto/formats", &[]),
     ("raft-kv-proto", "proto", &["raft-kv-formats"]),
+    ("raft-kv-users", "proto/users", &[]),
     ("raft-lite", "raft-lite", &[]),
     ("raft-kv-topology", "host/topology", &["raft-kv-formats", "raft-lite"]),
     (
@@ -29,7 +30,11 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         &["raft-kv-controller", "raft-kv-formats", "raft-kv-topology", "raft-lite"],
     ),
     ("raft-kv-client", "client", &["raft-kv-formats", "raft-kv-proto"]),
-    ("raft-kv-cli", "client/cli", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),
+    (
+        "raft-kv-cli",
+        "client/cli",
+        &["raft-kv-client", "raft-kv-formats", "raft-kv-proto", "raft-kv-users"],
+    ),
     ("raft-kv-load", "client/load", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),
     ("raft-kv-common", "host/common", &[]),
     ("raft-kv-sandbox", "host/sandbox", &["raft-kv-common"]),
@@ -70,6 +75,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
             "raft-kv-sdk",
             "raft-kv-storage",
             "raft-kv-topology",
+            "raft-kv-users",
             "raft-lite",
         ],
     ),

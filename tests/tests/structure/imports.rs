@@ -20,9 +20,10 @@ const ROOMS: [(&str, &[&str]); 4] = [
     ("metrics", &[]),
 ];
 
-/// The modules of `host/service/src/service`, and which others each may import from. All may use `caller`
-/// and `error`.
-const SERVICE_PARTS: [(&str, &[&str]); 10] = [
+/// The modules of `host/service/src/service`, and which others each may import from. All may use `access`,
+/// `caller` and `error`.
+const SERVICE_PARTS: [(&str, &[&str]); 11] = [
+    ("access", &[]),
     ("caller", &[]),
     ("error", &[]),
     ("meta_watch", &[]),
@@ -219,7 +220,9 @@ fn parts_of_the_service_depend_on_each_other_in_one_direction() {
         let mut taken = taken_from_root(&code, file.components().count());
         taken.extend(code.split("service::").skip(1).flat_map(first_names));
         for part in taken.iter().filter_map(|name| part_named(name, &root)) {
-            if ![own.as_str(), "caller", "error"].contains(&part) && !allowed.contains(&part) {
+            if ![own.as_str(), "access", "caller", "error"].contains(&part)
+                && !allowed.contains(&part)
+            {
                 wrong.push(format!("{} imports from {part}", file.display()));
             }
         }

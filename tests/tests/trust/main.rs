@@ -4,3 +4,4 @@
 
 mod joining;
 mod limits;
+mod users;

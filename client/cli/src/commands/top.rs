@@ -7,6 +7,7 @@ use std::{
 
 use console::Term;
 use raft_kv_client::{Admin, ClusterState, Endpoint};
+use raft_kv_proto::Token;
 use tokio::time::{sleep, timeout};
 
 use super::{Session, write_json};
@@ -27,13 +28,20 @@ const CLEAR_LINE: &str = "\x1b[2K";
 const CLEAR_BELOW: &str = "\x1b[J";
 
 impl<W: Write> Session<'_, W> {
-    pub(super) async fn top(self, top: Top, endpoints: &str, direct: bool) -> Result<(), Failure> {
+    pub(super) async fn top(
+        self,
+        top: Top,
+        endpoints: &str,
+        direct: bool,
+        token: Token,
+    ) -> Result<(), Failure> {
         let admin = self.admin().await?;
         let mut cluster = admin.cluster().await?;
         // The client has already refused invalid endpoints.
         let endpoints =
             endpoints.split(',').filter_map(|endpoint| endpoint.parse::<Endpoint>().ok()).collect();
-        let scraper = Scraper { endpoints, direct, timeout: self.timeout.unwrap_or(NODE_TIMEOUT) };
+        let scraper =
+            Scraper { endpoints, direct, timeout: self.timeout.unwrap_or(NODE_TIMEOUT), token };
         let is_live =
             self.output == Output::Text && Term::stdout().is_term() && !console::is_dumb();
         let frames = top.frames.unwrap_or(if is_live { u64::MAX } else { 1 });

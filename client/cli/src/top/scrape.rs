@@ -12,9 +12,14 @@ use std::{
 use bytes::Bytes;
 use futures::future::{join, join_all};
 use http_body_util::{BodyExt, Empty, Limited};
-use hyper::{Request, StatusCode, client::conn::http1, header::HOST};
+use hyper::{
+    Request, StatusCode,
+    client::conn::http1,
+    header::{AUTHORIZATION, HOST},
+};
 use hyper_util::rt::TokioIo;
 use raft_kv_client::{ClusterNode, ClusterState, Endpoint};
+use raft_kv_proto::Token;
 use serde_json::Value;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -41,6 +46,7 @@ pub struct Scraper {
     pub direct: bool,
     /// For one node.
     pub timeout: Duration,
+    pub token: Token,
 }
 
 impl Scraper {
@@ -80,18 +86,23 @@ impl Scraper {
 
     /// The id and the counters of the node at an address.
     async fn read(&self, address: &str, cluster: &ClusterState) -> io::Result<(String, Reading)> {
-        let read = timeout(self.timeout, read_node(address, &cluster.cluster_id)).await;
+        let read =
+            timeout(self.timeout, read_node(address, &cluster.cluster_id, &self.token)).await;
         read.map_err(|_| io::Error::other("no response in time"))?
     }
 }
 
-async fn read_node(address: &str, cluster_id: &str) -> io::Result<(String, Reading)> {
-    let status: Value = serde_json::from_str(&get(address, "/status").await?)?;
+async fn read_node(
+    address: &str,
+    cluster_id: &str,
+    token: &Token,
+) -> io::Result<(String, Reading)> {
+    let status: Value = serde_json::from_str(&get(address, "/status", token).await?)?;
     let Some(id) = status["node_id"].as_str().filter(|_| status["cluster_id"] == cluster_id) else {
         return Err(io::Error::other("the address leads to another cluster"));
     };
     let at = Instant::now();
-    let metrics = get(address, "/metrics").await?;
+    let metrics = get(address, "/metrics", token).await?;
     let uptime_seconds = status["uptime_seconds"].as_u64().unwrap_or(0);
     Ok((id.to_owned(), Reading::parse(&metrics, at, uptime_seconds)))
 }
@@ -109,11 +120,11 @@ enum FetchError {
 }
 
 /// The body of a successful GET.
-async fn get(address: &str, path: &str) -> io::Result<String> {
-    let mut body = exchange(TcpStream::connect(address).await?, address, path).await;
+async fn get(address: &str, path: &str, token: &Token) -> io::Result<String> {
+    let mut body = exchange(TcpStream::connect(address).await?, address, path, token).await;
     // A node on loopback refuses the name of a tunnel as `Host`, to keep web pages out.
     if body == Err(FetchError::Status(StatusCode::FORBIDDEN)) {
-        body = exchange(TcpStream::connect(address).await?, "localhost", path).await;
+        body = exchange(TcpStream::connect(address).await?, "localhost", path, token).await;
     }
     body.map_err(|why| io::Error::other(format!("{path} {why}")))
 }
@@ -123,9 +134,13 @@ async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     host: &str,
     path: &str,
+    token: &Token,
 ) -> Result<String, FetchError> {
-    let request = Request::get(path).header(HOST, host).body(Empty::<Bytes>::new());
-    let request = request.map_err(|_| FetchError::NoHttp)?;
+    let mut request = Request::get(path).header(HOST, host);
+    if let Some(bearer) = token.authorization() {
+        request = request.header(AUTHORIZATION, bearer);
+    }
+    let request = request.body(Empty::<Bytes>::new()).map_err(|_| FetchError::NoHttp)?;
     let handshake = http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|_| FetchError::NoHttp)?;
     let body = async move {
@@ -155,7 +170,11 @@ mod tests {
             server.write_all(response.as_bytes()).await.unwrap();
             server.shutdown().await.unwrap();
         };
-        join(exchange(client, "localhost", "/"), serve).await.0.map_err(|why| why.to_string())
+        let token = Token::default();
+        join(exchange(client, "localhost", "/", &token), serve)
+            .await
+            .0
+            .map_err(|why| why.to_string())
     }
 
     #[tokio::test]

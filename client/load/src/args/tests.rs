@@ -53,7 +53,10 @@ fn the_documented_command_line_is_read() {
     assert_eq!(endpoints, ["127.0.0.1:5001", "127.0.0.1:5002"]);
     assert_eq!(args.ops, [Phase::Put, Phase::Get, Phase::Mixed]);
     assert_eq!((args.concurrency, args.value_size(), args.keys), (10, 0, 7));
-    assert_eq!((args.batch, args.target, args.output), (Some(100), Target::Raftkv, Output::Json));
+    assert_eq!(
+        (args.batch, args.target, args.report.output),
+        (Some(100), Target::Raftkv, Output::Json)
+    );
 }
 
 #[test]

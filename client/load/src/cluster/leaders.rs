@@ -7,13 +7,17 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use raft_kv_client::{Endpoint, duration};
 use raft_kv_proto::{
-    ClusterId, slot_of,
+    slot_of,
     v1::{RoutingRequest, RoutingResponse, state_machine_client::StateMachineClient},
 };
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use super::{Answer, channels::connect, unary::Unary};
+use super::{
+    Answer,
+    channels::connect,
+    unary::{Heading, Unary},
+};
 use crate::{args::Args, workload::Operation};
 
 /// A shard has no leader that calls could go to.
@@ -26,7 +30,7 @@ pub struct NoLeaders(String);
 pub struct Leaders {
     /// To any node, for asking who leads.
     channel: Channel,
-    cluster: ClusterId,
+    heading: Heading,
     timeout: Duration,
     connections_each: usize,
     /// Connections to each node that ever led, by its address.
@@ -40,7 +44,7 @@ impl Leaders {
     pub fn new(channels: &[Channel], args: &Args) -> Self {
         Self {
             channel: channels[0].clone(),
-            cluster: ClusterId::default(),
+            heading: Heading::new(args),
             timeout: args.timeout,
             connections_each: args.connections,
             nodes: BTreeMap::new(),
@@ -53,7 +57,8 @@ impl Leaders {
     /// # Errors
     /// If a slot has no leader, or one that cannot be reached.
     pub async fn find(&mut self) -> Result<(), NoLeaders> {
-        let mut client = StateMachineClient::new(self.channel.clone());
+        let mut client =
+            StateMachineClient::with_interceptor(self.channel.clone(), self.heading.token.clone());
         let asked = timeout(self.timeout, client.routing(RoutingRequest {})).await;
         let table = match asked {
             Ok(Ok(response)) => response.into_inner(),
@@ -63,7 +68,7 @@ impl Leaders {
                 return Err(NoLeaders(format!("no answer within {limit}")));
             }
         };
-        if !self.cluster.meet(&table.cluster_id) {
+        if !self.heading.cluster.meet(&table.cluster_id) {
             return Err(NoLeaders("the endpoint leads to another cluster than before".to_owned()));
         }
         let of_slots = leaders_of_slots(&table)?;
@@ -85,7 +90,7 @@ impl Leaders {
             let channel = connect(&endpoint, self.timeout)
                 .await
                 .map_err(|reason| NoLeaders(format!("{address} does not answer ({reason})")))?;
-            connections.push(Unary::new(channel, self.timeout, self.cluster.clone()));
+            connections.push(Unary::new(channel, self.timeout, self.heading.clone()));
         }
         Ok(connections)
     }

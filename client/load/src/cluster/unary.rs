@@ -5,31 +5,56 @@ use std::{error::Error, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_proto::{
-    ClusterId, detail_of,
+    ClusterId, Token, detail_of,
     v1::{
         self, error_detail::Detail, kv_client::KvClient, operation::Operation as WireOperation,
         operation_result::Result as WireResult, state_machine_client::StateMachineClient,
     },
 };
-use tonic::{Code, Status, service::interceptor::InterceptedService, transport::Channel};
+use tonic::{
+    Code, Status,
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::Channel,
+};
 
 use super::{Answer, Broken, root, within};
-use crate::{keys::RECORD_PREFIX, workload::Operation};
+use crate::{args::Args, keys::RECORD_PREFIX, workload::Operation};
+
+/// The metadata of each call: the cluster that it is meant for, and the user's token.
+#[derive(Clone, Debug)]
+pub struct Heading {
+    pub cluster: ClusterId,
+    pub token: Token,
+}
+
+impl Heading {
+    /// For a cluster that is not known yet.
+    pub fn new(args: &Args) -> Self {
+        let token = args.credentials.token().expect("the arguments were checked");
+        Self { cluster: ClusterId::default(), token }
+    }
+}
+
+impl Interceptor for Heading {
+    fn call(&mut self, request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
+        self.cluster.call(self.token.call(request)?)
+    }
+}
 
 /// An HTTP/2 connection to a node, which its clones share.
 #[derive(Clone, Debug)]
 pub struct Unary {
-    client: KvClient<InterceptedService<Channel, ClusterId>>,
-    machine: Box<StateMachineClient<InterceptedService<Channel, ClusterId>>>,
+    client: KvClient<InterceptedService<Channel, Heading>>,
+    machine: Box<StateMachineClient<InterceptedService<Channel, Heading>>>,
     timeout: Duration,
 }
 
 impl Unary {
-    /// Calls over a connection to a node of `cluster`, each of which may take `timeout`.
-    pub fn new(channel: Channel, timeout: Duration, cluster: ClusterId) -> Self {
+    /// Calls over a connection to a node, each of which may take `timeout`.
+    pub fn new(channel: Channel, timeout: Duration, heading: Heading) -> Self {
         let machine =
-            Box::new(StateMachineClient::with_interceptor(channel.clone(), cluster.clone()));
-        let client = KvClient::with_interceptor(channel, cluster)
+            Box::new(StateMachineClient::with_interceptor(channel.clone(), heading.clone()));
+        let client = KvClient::with_interceptor(channel, heading)
             .max_decoding_message_size(usize::MAX)
             .max_encoding_message_size(usize::MAX);
         Self { client, machine, timeout }

@@ -60,6 +60,8 @@ impl OperationKind {
 pub enum Cause {
     /// The request is wrong.
     InvalidArgument,
+    /// The user lacks a role on the key.
+    PermissionDenied,
     /// Another node leads the shard, or none does.
     NotLeader,
     /// The shard no longer owns the key.
@@ -84,8 +86,9 @@ pub enum Cause {
     Other,
 }
 
-pub(super) const CAUSES: [(Cause, &str); 12] = [
+pub(super) const CAUSES: [(Cause, &str); 13] = [
     (Cause::InvalidArgument, "invalid_argument"),
+    (Cause::PermissionDenied, "permission_denied"),
     (Cause::NotLeader, "not_leader"),
     (Cause::StaleRouting, "stale_routing"),
     (Cause::ShardUnavailable, "shard_unavailable"),

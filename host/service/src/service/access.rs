@@ -1,28 +1,138 @@
-//! The authenticated caller of a request.
+//! The authenticated caller of a request, and the checks of its roles.
+
+use std::{
+    fmt,
+    hash::{Hash, Hasher},
+    sync::Arc,
+};
+
+use arc_swap::ArcSwap;
+use raft_kv_users::{Role, Roles};
+use sha2::{Digest, Sha256};
+
+use super::ServiceError;
+
+/// Most bytes of a key that a refusal repeats.
+const SHOWN_BYTES: usize = 64;
 
 /// A user whose token or certificate the node has accepted.
 ///
 /// It is one pointer, and travels in [`CallOptions`](super::CallOptions). All requests of a batch or
-/// pipeline share it. Callers are equal if their names are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+/// pipeline share it. Each check sees the user's current roles. Callers are equal if their names are.
+#[derive(Clone, Copy)]
 pub struct Caller(&'static Account);
 
-#[derive(Debug, PartialEq, Eq, Hash)]
 struct Account {
     name: Box<str>,
+    roles: ArcSwap<Roles>,
 }
 
 impl Caller {
     /// Longest name of a user, in bytes.
-    pub const MAX_NAME_BYTES: usize = 64;
+    pub const MAX_NAME_BYTES: usize = raft_kv_users::MAX_NAME_BYTES;
 
-    /// A caller of this name. Its memory is never freed, so make one for each name, not for each request.
+    /// A caller without roles. Its memory is never freed, so make one for each name, not for each request.
     pub fn new(name: &str) -> Self {
-        Caller(Box::leak(Box::new(Account { name: name.into() })))
+        Caller(Box::leak(Box::new(Account { name: name.into(), roles: ArcSwap::default() })))
     }
 
     /// The user's name: 1 to [`Caller::MAX_NAME_BYTES`] ASCII characters, the same on every node.
     pub fn name(self) -> &'static str {
         &self.0.name
+    }
+
+    /// Replaces the user's roles, also for the pipelines and scans that are open.
+    pub fn set_roles(self, roles: Roles) {
+        self.0.roles.store(Arc::new(roles));
+    }
+
+    /// Checks a role that does not depend on a key. For `Read` and `Write`, any prefix will do.
+    ///
+    /// # Errors
+    /// [`ServiceError::PermissionDenied`].
+    pub fn check_role(self, role: Role) -> Result<(), ServiceError> {
+        let roles = self.0.roles.load();
+        match role {
+            Role::Read | Role::Write if roles.allow_some_key() => Ok(()),
+            Role::Read | Role::Write => Err(self.lacks(role, "on any key")),
+            _ if roles.allow(role, b"") => Ok(()),
+            _ => Err(self.lacks(role, "that this request needs")),
+        }
+    }
+
+    pub(super) fn check_key(self, role: Role, key: &[u8]) -> Result<(), ServiceError> {
+        self.check(role, key, || format!("on the key \"{}\"", shown(key)))
+    }
+
+    /// A scan has to lie within one of the user's prefixes: it is refused, not filtered.
+    pub(super) fn check_scan(self, prefix: &[u8]) -> Result<(), ServiceError> {
+        self.check(Role::Read, prefix, || format!("on all keys with prefix \"{}\"", shown(prefix)))
+    }
+
+    /// Only its plugin knows the keys of an opaque command or query, whatever its routing key is.
+    pub(super) fn check_opaque(self, role: Role) -> Result<(), ServiceError> {
+        self.check(role, b"", || "on all keys, which a call of a plugin needs".to_owned())
+    }
+
+    /// The id under which a session of this user is stored. It keeps one user from replaying or
+    /// discarding another's results, so it must be hard to invert. Every node derives the same one, and
+    /// the derivation must not change between versions.
+    pub(super) fn own_session(self, session: u64) -> u64 {
+        let hash = Sha256::new().chain_update(session.to_le_bytes()).chain_update(self.name());
+        let first = *hash.finalize().first_chunk().expect("a hash has 32 bytes");
+        u64::from_le_bytes(first).max(1)
+    }
+
+    fn check(
+        self,
+        role: Role,
+        key: &[u8],
+        scope: impl FnOnce() -> String,
+    ) -> Result<(), ServiceError> {
+        if self.0.roles.load().allow(role, key) { Ok(()) } else { Err(self.lacks(role, &scope())) }
+    }
+
+    fn lacks(self, role: Role, scope: &str) -> ServiceError {
+        let message = format!(
+            "user {} lacks the role {role} {scope}: an operator can add it with \
+             `raft-kv-client user grant`",
+            self.name()
+        );
+        ServiceError::PermissionDenied { user: self.name(), role, message }
+    }
+}
+
+fn shown(key: &[u8]) -> String {
+    let shown = key[..key.len().min(SHOWN_BYTES)].escape_ascii().to_string();
+    if key.len() > SHOWN_BYTES { shown + "…" } else { shown }
+}
+
+impl PartialEq for Caller {
+    fn eq(&self, other: &Self) -> bool {
+        self.name() == other.name()
+    }
+}
+
+impl Eq for Caller {}
+
+impl Hash for Caller {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.name().hash(state);
+    }
+}
+
+impl fmt::Debug for Caller {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_tuple("Caller").field(&self.name()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_derivation_of_sessions_stays_the_same() {
+        assert_eq!(Caller::new("alice").own_session(7), 0x4fe3_89ec_96b3_10d5);
     }
 }

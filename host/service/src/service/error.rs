@@ -1,6 +1,7 @@
 //! The one vocabulary of errors that clients are given. It is mapped to gRPC and
 //! to HTTP in one place each, under `api`.
 
+use raft_kv_users::Role;
 use raft_lite::{CommandFailure, Rejection, RequestError};
 
 use crate::{bounds::Bound, machine::QueryError, meta::MetaError, wasm::PluginFailure};
@@ -63,6 +64,22 @@ pub enum ServiceError {
     Frozen {
         /// The shard.
         shard: String,
+    },
+    /// The request has no valid token or certificate. Nothing happened.
+    #[error("{message}")]
+    Unauthenticated {
+        /// What is wrong with its credentials.
+        message: String,
+    },
+    /// The user lacks a role that the request needs. Nothing happened.
+    #[error("{message}")]
+    PermissionDenied {
+        /// The user's name.
+        user: &'static str,
+        /// The missing role.
+        role: Role,
+        /// The same for people, with the key.
+        message: String,
     },
     /// What is named does not exist.
     #[error("there is no {what} {name}")]

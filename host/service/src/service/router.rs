@@ -1,6 +1,7 @@
 //! The request router: carries commands and queries for any plugin to their shards' leaders, and
 //! the answers back. It owns the retries; it has no state of its own.
 
+mod authorize;
 mod idempotency;
 mod idle_time;
 mod meta;

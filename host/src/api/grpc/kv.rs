@@ -15,13 +15,13 @@ use tonic::{Request, Response, Status};
 
 use super::{
     super::throttle::Account,
-    atomic, options,
+    atomic, call_of,
     status::{operation_error, scan_interrupted, status_of},
     until,
 };
 use crate::service::{
-    Consistency, Expected, KvFront, Number, Once, Operation, OperationReply, Pair, PutTerms,
-    ScanRequest, Scanner, ServiceError, Share, Versioned, WriteOptions,
+    CallOptions, Consistency, Expected, KvFront, Number, Once, Operation, OperationReply, Pair,
+    PutTerms, ScanRequest, Scanner, ServiceError, Share, Versioned, WriteOptions,
 };
 
 pub(super) struct KvApi {
@@ -36,7 +36,7 @@ impl Kv for KvApi {
         &self,
         request: Request<v1::PutRequest>,
     ) -> Result<Response<v1::PutResponse>, Status> {
-        let call = options(request.metadata());
+        let call = call_of(&request);
         let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms } =
             request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
@@ -50,7 +50,7 @@ impl Kv for KvApi {
         &self,
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::GetResponse>, Status> {
-        let call = options(request.metadata());
+        let call = call_of(&request);
         let request = request.into_inner();
         let consistency = consistency(request.consistency).map_err(status_of)?;
         let found = self.kv.get(&request.key, consistency, call).await.map_err(status_of)?;
@@ -61,7 +61,7 @@ impl Kv for KvApi {
         &self,
         request: Request<v1::DeleteRequest>,
     ) -> Result<Response<v1::DeleteResponse>, Status> {
-        let call = options(request.metadata());
+        let call = call_of(&request);
         let v1::DeleteRequest { key, once: sent, expected_version } = request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
         let delete = self.kv.delete(&key, expected(expected_version), write);
@@ -73,7 +73,7 @@ impl Kv for KvApi {
         &self,
         request: Request<v1::IncrementRequest>,
     ) -> Result<Response<v1::IncrementResponse>, Status> {
-        let call = options(request.metadata());
+        let call = call_of(&request);
         let v1::IncrementRequest { key, delta, once: sent } = request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
         let number = self.kv.increment(&key, delta, write).await.map_err(status_of)?;
@@ -84,7 +84,7 @@ impl Kv for KvApi {
         &self,
         request: Request<v1::AtomicRequest>,
     ) -> Result<Response<v1::AtomicResponse>, Status> {
-        let call = options(request.metadata());
+        let call = call_of(&request);
         let (request, once) = atomic::request(request.into_inner()).map_err(status_of)?;
         let reply = self.kv.atomic(request, WriteOptions { call, once }).await;
         Ok(Response::new(atomic::response(reply.map_err(status_of)?)))
@@ -96,12 +96,12 @@ impl Kv for KvApi {
         &self,
         request: Request<v1::ScanRequest>,
     ) -> Result<Response<Self::ScanStream>, Status> {
-        let deadline = options(request.metadata()).deadline;
+        let CallOptions { deadline, caller, .. } = call_of(&request);
         let request = request.into_inner();
         let consistency = consistency(request.consistency).map_err(status_of)?;
         let limit = (request.limit != 0).then_some(request.limit);
         let (prefix, after) = (request.prefix, request.cursor);
-        let request = ScanRequest { prefix, after, limit, consistency, deadline };
+        let request = ScanRequest { prefix, after, limit, consistency, deadline, caller };
         let kv = Arc::clone(&self.kv);
         let scanner = until(deadline, self.kv.scan(request)).await?.map_err(status_of)?;
         let (pages, receiver) = mpsc::channel(1);
@@ -120,7 +120,7 @@ impl Kv for KvApi {
         &self,
         request: Request<v1::BatchRequest>,
     ) -> Result<Response<v1::BatchResponse>, Status> {
-        let call = options(request.metadata());
+        let call = call_of(&request);
         if let Some(account) = request.extensions().get::<Arc<Account>>() {
             let operations = request.get_ref().operations.len();
             account.admit_batch(operations, Instant::now()).map_err(status_of)?;

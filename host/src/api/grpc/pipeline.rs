@@ -308,7 +308,7 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
     let deadline = deadline.into_iter().chain(pipeline.options.deadline).min();
     let options = CallOptions { deadline, ..pipeline.options };
     let tags = Arc::new(tags);
-    let (refused, groups) = front.router().group_by_shard(requests);
+    let (refused, groups) = front.router().group_by_shard(requests, options.caller);
     let mut answers: Answers =
         refused.into_iter().map(|(place, error)| answer(&tags[place], Err(error))).collect();
     answers.reserve(groups.iter().map(ShardRequests::queries).sum());

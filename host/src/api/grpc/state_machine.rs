@@ -7,8 +7,8 @@ use raft_kv_proto::v1::{self, state_machine_server::StateMachine};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
+    call_of,
     kv::{consistency, once},
-    options,
     status::{node_unavailable, status_of},
 };
 use crate::service::{LeaderRoute, RequestRouter, Routing, SlotRange, WriteOptions};
@@ -24,7 +24,7 @@ impl StateMachine for StateMachineApi {
         &self,
         request: Request<v1::ApplyRequest>,
     ) -> Result<Response<v1::ApplyResponse>, Status> {
-        let call = options(request.metadata());
+        let call = call_of(&request);
         let v1::ApplyRequest { key, command, once: sent } = request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
         let response = self.router.apply(&key, command, write).await.map_err(status_of)?;
@@ -35,7 +35,7 @@ impl StateMachine for StateMachineApi {
         &self,
         request: Request<v1::QueryRequest>,
     ) -> Result<Response<v1::QueryResponse>, Status> {
-        let call = options(request.metadata());
+        let call = call_of(&request);
         let v1::QueryRequest { key, request, consistency: freshness } = request.into_inner();
         let freshness = consistency(freshness).map_err(status_of)?;
         let response = self.router.query(&key, request, freshness, call).await;

@@ -144,6 +144,13 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
             let detail = v1::ShardUnavailable { shard, reason: "it is frozen".to_owned() };
             (Code::Unavailable, Detail::ShardUnavailable(detail))
         }
+        ServiceError::Unauthenticated { .. } => {
+            (Code::Unauthenticated, Detail::Unauthenticated(v1::Unauthenticated {}))
+        }
+        ServiceError::PermissionDenied { user, role, .. } => {
+            let detail = v1::PermissionDenied { user: user.to_owned(), role: role.to_string() };
+            (Code::PermissionDenied, Detail::PermissionDenied(detail))
+        }
         ServiceError::NotFound { what, name } => {
             (Code::NotFound, Detail::NotFound(v1::NotFound { what, name }))
         }

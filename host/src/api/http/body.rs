@@ -169,6 +169,8 @@ fn broken_off(what: &str, error: BoxError) -> ApiError {
     let error = Status::from_error(error);
     let (status, code) = match error.code() {
         Code::ResourceExhausted => (StatusCode::TOO_MANY_REQUESTS, "resource_exhausted"),
+        Code::Unauthenticated => (StatusCode::UNAUTHORIZED, "unauthenticated"),
+        Code::PermissionDenied => (StatusCode::FORBIDDEN, "permission_denied"),
         Code::DeadlineExceeded => (StatusCode::REQUEST_TIMEOUT, "request_timeout"),
         _ => return ApiError::bad_request(error.message()),
     };

@@ -120,6 +120,8 @@ impl From<ServiceError> for ApiError {
                 (StatusCode::SERVICE_UNAVAILABLE, "shard_unavailable")
             }
             ServiceError::StaleRouting { .. } => (StatusCode::SERVICE_UNAVAILABLE, "stale_routing"),
+            ServiceError::Unauthenticated { .. } => (StatusCode::UNAUTHORIZED, "unauthenticated"),
+            ServiceError::PermissionDenied { .. } => (StatusCode::FORBIDDEN, "permission_denied"),
             ServiceError::NotFound { .. } => (StatusCode::NOT_FOUND, "not_found"),
             ServiceError::Conflict { .. } => (StatusCode::CONFLICT, "conflict"),
             ServiceError::Plugin { kind: FailureKind::Failed, code, .. } => match *code {
@@ -160,6 +162,9 @@ impl IntoResponse for ApiError {
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         if status == StatusCode::TOO_MANY_REQUESTS || status == StatusCode::SERVICE_UNAVAILABLE {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(retry_after));
+        }
+        if status == StatusCode::UNAUTHORIZED {
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         response
     }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use axum::extract::{FromRequestParts, Query};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, Uri, request::Parts};
+use http::{Extensions, HeaderMap, HeaderName, Uri, request::Parts};
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, de::DeserializeOwned};
 use utoipa::openapi::{
@@ -16,9 +16,6 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::error::ApiError;
 use crate::service::{CallOptions, Consistency, RequestRouter, WriteOptions};
 
-/// Requests over HTTP are forwarded to wherever they belong.
-pub(super) const CALL: CallOptions = CallOptions { direct: false, deadline: None, caller: None };
-
 /// Carries a percent-encoded key that a path cannot: one beyond a URL's 64 KiB, `.` or `..`.
 pub(super) const KEY_HEADER: HeaderName = HeaderName::from_static("raftkv-key");
 const IDEMPOTENCY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
@@ -26,6 +23,12 @@ const IDEMPOTENCY_HEADER: HeaderName = HeaderName::from_static("idempotency-key"
 const MAX_TOKEN_BYTES: usize = 255;
 /// Characters of a client's text that an error repeats.
 const SHOWN_CHARACTERS: usize = 64;
+
+/// The options of a request, with the caller that the gate has attached. Requests over HTTP are
+/// forwarded to wherever they belong.
+pub(super) fn call_of(extensions: &Extensions) -> CallOptions {
+    CallOptions { caller: extensions.get().copied(), ..CallOptions::default() }
+}
 
 /// Describes a parameter whose value is a string.
 pub(super) fn text_parameter(name: &str, place: ParameterIn, description: &str) -> Parameter {
@@ -136,8 +139,8 @@ impl Freshness {
     }
 }
 
-/// The token by which a write is recognised when it is sent again.
-pub(super) struct IdempotencyKey(Option<String>);
+/// The token by which a write is recognised when it is sent again, and the options of its request.
+pub(super) struct IdempotencyKey(Option<String>, CallOptions);
 
 impl IdempotencyKey {
     /// The options of a write of `key`.
@@ -147,7 +150,7 @@ impl IdempotencyKey {
         key: &[u8],
     ) -> Result<WriteOptions, ApiError> {
         let once = self.0.as_ref().map(|token| router.once_of_token(key, token.as_bytes()));
-        Ok(WriteOptions { call: CALL, once: once.transpose()? })
+        Ok(WriteOptions { call: self.1, once: once.transpose()? })
     }
 
     /// The request id of the operation that `content` stands for; 0 without a token.
@@ -166,7 +169,7 @@ impl<S: Sync> FromRequestParts<S> for IdempotencyKey {
             let message = format!("Idempotency-Key has to have 1 to {MAX_TOKEN_BYTES} characters");
             return Err(ApiError::bad_request(message));
         }
-        Ok(IdempotencyKey(token.map(str::to_owned)))
+        Ok(IdempotencyKey(token.map(str::to_owned), call_of(&parts.extensions)))
     }
 }
 

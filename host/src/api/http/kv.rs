@@ -17,7 +17,7 @@ use super::{
     body::{self, RawBytes},
     condition::{Precondition, entity_tag, is_unmodified, mismatch},
     error::{ApiError, ErrorBody},
-    extract::{CALL, Freshness, IdempotencyKey, KEY_HEADER, Key, parameters},
+    extract::{Freshness, IdempotencyKey, KEY_HEADER, Key, call_of, parameters},
     routes::Routes,
 };
 use crate::{
@@ -114,7 +114,7 @@ pub(super) fn ttl_ms(text: &str) -> Result<u64, ApiError> {
 async fn get_key(State(kv): AtKv, Key(key): Key, request: Request) -> Answer {
     let (head, _) = request.into_parts();
     let consistency = Freshness::of(&head.uri)?;
-    let Some(found) = kv.get(&key, consistency, CALL).await? else {
+    let Some(found) = kv.get(&key, consistency, call_of(&head.extensions)).await? else {
         return Err(ApiError::new(StatusCode::NOT_FOUND, "not_found", "the key does not exist"));
     };
     let mut response = match is_unmodified(&head.headers, found.version)? {

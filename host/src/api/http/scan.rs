@@ -18,7 +18,7 @@ use utoipa::openapi::path::{HttpMethod::Get, Parameter, ParameterIn};
 use super::{
     Answer, AtKv, blocking,
     error::ApiError,
-    extract::{Freshness, decode, parameters, query_pairs, single_header, text_parameter},
+    extract::{Freshness, call_of, decode, parameters, query_pairs, single_header, text_parameter},
     routes::Routes,
 };
 use crate::{
@@ -116,7 +116,8 @@ async fn scan(State(kv): AtKv, request: Request) -> Answer {
     let Limit { limit } = parameters(&head.uri)?;
     let limit = Some(page_pairs(limit, kv.admission().limits().scan_pairs)?);
     let consistency = Freshness::of(&head.uri)?;
-    let request = ScanRequest { prefix, after, limit, consistency, deadline: None };
+    let caller = call_of(&head.extensions).caller;
+    let request = ScanRequest { prefix, after, limit, consistency, deadline: None, caller };
     let deadline = Instant::now() + kv.admission().limits().timeout;
     let mut scanner = kv.scan(request).await?;
     let mut pairs = Vec::new();

@@ -1,14 +1,17 @@
 //! `/apply/{key}` and `/query/{key}`: commands and queries for any plugin, raw bytes in and out.
 
-use axum::{body::Body, extract::State, response::IntoResponse};
-use http::Uri;
+use axum::{
+    body::Body,
+    extract::{Request, State},
+    response::IntoResponse,
+};
 use utoipa::openapi::path::HttpMethod::Post;
 
 use super::{
     Answer, AtRouter,
     body::{self, RawBytes},
     error::{ApiError, ErrorBody},
-    extract::{CALL, Freshness, IdempotencyKey, Key},
+    extract::{Freshness, IdempotencyKey, Key, call_of},
     routes::Routes,
 };
 use crate::bounds::Bound;
@@ -58,10 +61,11 @@ async fn apply(
         (status = 409, description = "The plugin refused the query.", body = ErrorBody),
     )
 )]
-async fn query(State(router): AtRouter, Key(key): Key, uri: Uri, body: Body) -> Answer {
-    let consistency = Freshness::of(&uri)?;
+async fn query(State(router): AtRouter, Key(key): Key, request: Request) -> Answer {
+    let (head, body) = request.into_parts();
+    let consistency = Freshness::of(&head.uri)?;
     let limit = router.admission().limits().command_bytes();
     let request = body::read(body, "query", limit, Some(Bound::ValueBytes)).await?;
-    let response = router.query(&key, request, consistency, CALL).await;
+    let response = router.query(&key, request, consistency, call_of(&head.extensions)).await;
     Ok(RawBytes(response.map_err(ApiError::of_any_plugin)?).into_response())
 }

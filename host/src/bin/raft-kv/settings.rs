@@ -1,6 +1,7 @@
 //! The node's settings: their names, defaults and valid ranges. [`sources`] finds their values.
 
 mod addresses;
+mod auth;
 mod caller_limits;
 mod joining;
 mod sources;
@@ -75,6 +76,8 @@ pub struct Arguments {
     /// DNS rebinding
     #[arg(long, value_name = "NAME,...")]
     allowed_hosts: Option<String>,
+    #[command(flatten)]
+    auth: auth::AuthArguments,
     /// All nodes of a new cluster, the same on each: node1=127.0.0.1:5001,node2=...
     #[arg(long, value_name = "NODES")]
     cluster: Option<String>,
@@ -160,6 +163,7 @@ impl Settings {
             peers,
             insecure: sources.option("insecure", arguments.insecure.then_some(true), false)?,
             allowed_hosts: allowed_hosts(&mut sources, arguments.allowed_hosts)?,
+            auth: arguments.auth.settings(&mut sources)?,
             data_dir: sources.option("data-dir", arguments.data_dir, usual_folder)?,
             folder_moved: folder_moved.unwrap_or(false),
             initial: InitialShards {

@@ -23,6 +23,7 @@ fn cause_of(error: &ServiceError) -> Cause {
         ServiceError::InvalidArgument { .. }
         | ServiceError::NotOpen { .. }
         | ServiceError::OtherPlugin { .. } => Cause::InvalidArgument,
+        ServiceError::PermissionDenied { .. } => Cause::PermissionDenied,
         ServiceError::NotLeader { .. } => Cause::NotLeader,
         ServiceError::StaleRouting { .. } => Cause::StaleRouting,
         ServiceError::ShardUnavailable { .. } | ServiceError::Frozen { .. } => {

@@ -33,7 +33,7 @@ use super::KvFront;
 use crate::{
     bounds::Bound,
     service::{
-        CallOptions, Consistency, ServiceError,
+        CallOptions, Caller, Consistency, ServiceError,
         admission::{Admission, ScanCounting, Share, check_length, timed},
         router::backoff,
         routing::ShardRoute,
@@ -61,11 +61,17 @@ pub struct ScanRequest {
     pub consistency: Consistency,
     /// When the caller drops the scan. Other nodes that work for it are told.
     pub deadline: Option<Instant>,
+    /// The user, whose roles are checked for each page.
+    pub caller: Option<Caller>,
 }
 
 impl ScanRequest {
+    fn authorize(&self) -> Result<(), ServiceError> {
+        self.caller.map_or(Ok(()), |caller| caller.check_scan(&self.prefix))
+    }
+
     fn options(&self) -> CallOptions {
-        CallOptions { direct: false, deadline: self.deadline, caller: None }
+        CallOptions { direct: false, deadline: self.deadline, caller: self.caller }
     }
 
     /// The time left, rounded up; 0 if there is no deadline, or if it is too far off to be sent.
@@ -238,18 +244,10 @@ impl KvFront {
     /// Opens a scan: takes a snapshot of each shard it runs over.
     pub async fn scan(&self, request: ScanRequest) -> Result<Scanner, ServiceError> {
         let limit = self.admission.limits.key_bytes;
-        self.admission.admitted(check_length(
-            "prefix",
-            request.prefix.len(),
-            limit,
-            Bound::KeyBytes,
-        ))?;
-        self.admission.admitted(check_length(
-            "cursor",
-            request.after.len(),
-            limit,
-            Bound::KeyBytes,
-        ))?;
+        for (field, key) in [("prefix", &request.prefix), ("cursor", &request.after)] {
+            self.admission.admitted(check_length(field, key.len(), limit, Bound::KeyBytes))?;
+        }
+        self.admission.admitted(request.authorize())?;
         let left = request.limit.unwrap_or(u64::MAX);
         let mut counting = ScanCounting::default();
         counting.start_step();
@@ -266,6 +264,7 @@ impl KvFront {
     ) -> Result<(Scanner, Vec<Pair>), ServiceError> {
         scanner.counting.start_step();
         let page = self.next_page(&mut scanner).await;
+        let page = page.and_then(|page| scanner.request.authorize().map(|()| page));
         scanner.counting.end_step(&self.admission, page.as_ref().err());
         if scanner.is_done() {
             scanner.counting.finish(None);
@@ -441,6 +440,7 @@ impl KvFront {
             consistency: stale,
             deadline: (asked.timeout_ms != 0)
                 .then(|| Instant::now() + Duration::from_millis(asked.timeout_ms.into())),
+            caller: None,
         };
         // Each slot holds a chunk, so repeated ones would multiply the scan's memory.
         let distinct: BTreeSet<u32> = asked.slots.into_iter().collect();

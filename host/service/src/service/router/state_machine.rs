@@ -13,6 +13,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
     RequestRouter,
+    authorize::authorize,
     propose::{Asked, backoff, command, has_time_for_retry},
     together::propose_together,
 };
@@ -20,7 +21,7 @@ use crate::{
     bounds::Bound,
     metrics::OperationKind,
     service::{
-        CallOptions, Consistency, Once, Reply, ServiceError, WriteOptions,
+        CallOptions, Caller, Consistency, Once, Reply, ServiceError, WriteOptions,
         admission::{Counting, check_length},
         routing::ShardRoute,
     },
@@ -130,6 +131,7 @@ impl RequestRouter {
         terms: RequestTerms,
         options: CallOptions,
     ) -> Reply {
+        let terms = self.admission.admitted(authorize(options.caller, key, &payload, terms))?;
         let RequestTerms { kind, once, operation } = terms;
         let slot = slot_of(key, self.info.slots);
         let route = {
@@ -162,7 +164,7 @@ impl RequestRouter {
     ) -> Vec<Reply> {
         let mut replies: Vec<Option<Reply>> = Vec::new();
         replies.resize_with(requests.len(), || None);
-        let (refused, groups) = self.group_by_shard(requests);
+        let (refused, groups) = self.group_by_shard(requests, options.caller);
         for (place, error) in refused {
             replies[place] = Some(Err(error));
         }
@@ -185,6 +187,7 @@ impl RequestRouter {
     pub fn group_by_shard(
         &self,
         requests: Vec<Result<Request, ServiceError>>,
+        caller: Option<Caller>,
     ) -> (Vec<(usize, ServiceError)>, Vec<ShardRequests>) {
         let mut refused = Vec::new();
         let mut groups: BTreeMap<(u8, bool, GroupId), ShardRequests> = BTreeMap::new();
@@ -194,6 +197,7 @@ impl RequestRouter {
         let usual = requests.len().min(1 + 4 * requests.len() / table.shards().len().max(1));
         for (place, request) in requests.into_iter().enumerate() {
             let routed = request.and_then(|Request { key, payload, terms }| {
+                let terms = authorize(caller, &key, &payload, terms)?;
                 let RequestTerms { kind, once, operation } = terms;
                 let slot = slot_of(&key, self.info.slots);
                 let route = table.owner_for(slot, operation)?;

@@ -12,7 +12,7 @@ use super::value::Setting;
 
 const PREFIX: &str = "RAFT_KV_";
 
-/// The only key in a table that also has a flag. Its variable is named after the flag.
+/// The only key in a table whose flag and variable leave the table out.
 pub const REPLACE_AFTER: &str = "balancer.replace-after";
 
 /// The only table that has tables in it. Each is read as a list, `key=value,...`.
@@ -175,14 +175,13 @@ impl Sources {
         let in_file =
             in_file.map_err(|error| format!("--config {}: {key}: {error}", self.file_name))?;
         if let Some(value) = flag {
-            return Ok(Some((value, format!("flag --{}", split(key).1))));
+            return Ok(Some((value, format!("flag --{}", words(key).replace('.', "-")))));
         }
         Ok(self.variable(key)?.or_else(|| in_file.map(|value| (value, "file".to_owned()))))
     }
 
     fn variable<T: Setting>(&self, key: &str) -> Result<Found<T>, String> {
-        let words = if key == REPLACE_AFTER { split(key).1 } else { key };
-        let name = format!("{PREFIX}{}", words.replace(['.', '-'], "_").to_uppercase());
+        let name = format!("{PREFIX}{}", words(key).replace(['.', '-'], "_").to_uppercase());
         let Some(text) = self.environment.get(&OsString::from(&name)) else { return Ok(None) };
         let text = text.to_str().ok_or_else(|| format!("{name} is not UTF-8"))?;
         // Kubernetes sets RAFT_KV_PORT=tcp://… in all pods beside a service named raft-kv.
@@ -202,6 +201,11 @@ impl Sources {
         let lines = self.report.entry(split(key).0.to_owned()).or_default();
         lines.push(format!("{line:<44} # {source}\n"));
     }
+}
+
+/// The words that a key's flag and variable are made of.
+fn words(key: &str) -> &str {
+    if key == REPLACE_AFTER { split(key).1 } else { key }
 }
 
 /// A key's table, empty at the top level, and its name there.

@@ -1,0 +1,65 @@
+//! The commands that edit the file of users.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+#[derive(Debug, clap::Args)]
+pub struct Users {
+    /// The file of users.
+    #[arg(long, global = true, value_name = "FILE", env = "RAFT_KV_AUTH_FILE")]
+    pub auth_file: Option<PathBuf>,
+    #[command(subcommand)]
+    pub command: UserCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum UserCommand {
+    /// Add a user and print its token, which cannot be shown again.
+    ///
+    /// A user with --certificate gets no token. The file is created if it does not exist.
+    Add(Rights),
+    /// Remove a user.
+    Remove {
+        /// The user's name.
+        name: String,
+    },
+    /// List the users and their roles.
+    List,
+    /// Give a user more roles or certificate names.
+    Grant(Rights),
+    /// Take roles or certificate names from a user.
+    Revoke(Rights),
+    /// Replace a user's tokens with a new one, and print it.
+    Rotate {
+        /// The user's name.
+        name: String,
+        /// Keep the old tokens valid until `rotate --finish`.
+        #[arg(long)]
+        keep_old: bool,
+        /// Make no new token, and revoke all but the newest.
+        #[arg(long, conflicts_with = "keep_old")]
+        finish: bool,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Rights {
+    /// The user's name.
+    pub name: String,
+    /// Read the keys with this prefix; '' for all keys. Can be repeated.
+    #[arg(long, value_name = "PREFIX")]
+    pub read: Vec<String>,
+    /// Read and write the keys with this prefix; '' for all keys. Can be repeated.
+    #[arg(long, value_name = "PREFIX")]
+    pub write: Vec<String>,
+    /// See the cluster's status and metrics.
+    #[arg(long)]
+    pub monitor: bool,
+    /// Do everything, with all keys.
+    #[arg(long)]
+    pub admin: bool,
+    /// Be recognised by a client certificate with this common name. Can be repeated.
+    #[arg(long, value_name = "NAME")]
+    pub certificate: Vec<String>,
+}

@@ -1,0 +1,171 @@
+//! `user`: edits the file of users. It contacts no node; nodes notice the change themselves.
+
+use std::{collections::BTreeSet, io::Write, path::Path};
+
+use raft_kv_users::{Editor, Role, Roles, TokenHash, User, UserFile, generate_token};
+use serde_json::{Value, json};
+
+use super::write_json;
+use crate::{
+    Failure,
+    args::{Output, Rights, UserCommand, Users},
+};
+
+pub(super) fn run(users: Users, output: Output, out: &mut impl Write) -> Result<(), Failure> {
+    let Some(path) = users.auth_file else {
+        return Err(usage("name the file of users with --auth-file or RAFT_KV_AUTH_FILE"));
+    };
+    let Some((name, editor, token)) = edit(&path, users.command)? else {
+        for (name, user) in &UserFile::read(&path).map_err(usage)?.users {
+            match output {
+                Output::Text => writeln!(out, "{}", line(name, user))?,
+                Output::Json => write_json(out, &object(name, user))?,
+            }
+        }
+        return Ok(());
+    };
+    let user = editor.file.users.get(&name).cloned();
+    editor.save().map_err(usage)?;
+    match (output, user, token) {
+        (Output::Text, _, Some(token)) => writeln!(out, "{token}")?,
+        (Output::Text, Some(user), None) => writeln!(out, "{}", line(&name, &user))?,
+        (Output::Text, None, None) => writeln!(out, "removed {name}")?,
+        (Output::Json, None, _) => write_json(out, &json!({ "user": name, "removed": true }))?,
+        (Output::Json, Some(user), token) => {
+            let mut object = object(&name, &user);
+            if let Some(token) = token {
+                object["token"] = token.into();
+            }
+            write_json(out, &object)?;
+        }
+    }
+    Ok(())
+}
+
+/// The user's name, the changed file, and the new token if there is one.
+type Edited = (String, Editor, Option<String>);
+
+/// Makes a command's change in memory; none if the command changes nothing.
+fn edit(path: &Path, command: UserCommand) -> Result<Option<Edited>, Failure> {
+    let name = match &command {
+        UserCommand::List => return Ok(None),
+        UserCommand::Remove { name } | UserCommand::Rotate { name, .. } => name.clone(),
+        UserCommand::Add(rights) | UserCommand::Grant(rights) | UserCommand::Revoke(rights) => {
+            rights.name.clone()
+        }
+    };
+    let mut editor = Editor::open(path).map_err(usage)?;
+    let mut user = match (editor.file.users.remove(&name), &command) {
+        (None, UserCommand::Add(_)) => User::default(),
+        (Some(_), UserCommand::Add(_)) => {
+            return Err(usage(format!(
+                "the user {name} exists: use `user grant` or `user rotate`"
+            )));
+        }
+        (None, _) => return Err(Failure::NoSuchUser(name, path.to_owned())),
+        (Some(user), _) => user,
+    };
+    let mut token = None;
+    match command {
+        UserCommand::List | UserCommand::Remove { .. } => return Ok(Some((name, editor, None))),
+        UserCommand::Add(rights) => {
+            token = rights.certificate.is_empty().then(generate_token);
+            grant(&mut user, rights);
+        }
+        UserCommand::Grant(rights) => grant(&mut user, not_empty(rights)?),
+        UserCommand::Revoke(rights) => revoke(&mut user, &not_empty(rights)?)?,
+        UserCommand::Rotate { finish: true, .. } => {
+            user.tokens = user.tokens.pop().into_iter().collect();
+        }
+        UserCommand::Rotate { keep_old, .. } => {
+            user.tokens.retain(|_| keep_old);
+            token = Some(generate_token());
+        }
+    }
+    user.tokens.extend(token.iter().map(|token| TokenHash::of(token.as_bytes())));
+    editor.file.users.insert(name.clone(), user);
+    Ok(Some((name, editor, token)))
+}
+
+fn not_empty(rights: Rights) -> Result<Rights, Failure> {
+    let lists = [&rights.read, &rights.write, &rights.certificate];
+    if lists.iter().all(|list| list.is_empty()) && !rights.monitor && !rights.admin {
+        return Err(usage("give --read, --write, --monitor, --admin or --certificate"));
+    }
+    Ok(rights)
+}
+
+fn grant(user: &mut User, rights: Rights) {
+    user.read.extend(rights.read);
+    user.write.extend(rights.write);
+    user.certificates.extend(rights.certificate);
+    user.monitor |= rights.monitor;
+    user.admin |= rights.admin;
+}
+
+/// Fails unless the access is really gone afterwards: a typing error or a wider role must not pass for
+/// a revocation.
+fn revoke(user: &mut User, rights: &Rights) -> Result<(), Failure> {
+    let name = &rights.name;
+    let missing = |what: &str| usage(format!("{name} does not have {what}: see `user list`"));
+    for (kind, held, revoked) in [
+        ("read", &mut user.read, &rights.read),
+        ("write", &mut user.write, &rights.write),
+        ("certificate", &mut user.certificates, &rights.certificate),
+    ] {
+        if let Some(item) = revoked.iter().find(|item| !held.contains(*item)) {
+            return Err(missing(&format!("{kind} {item:?}")));
+        }
+        held.retain(|item| !revoked.contains(item));
+    }
+    for (role, held, is_revoked) in
+        [("monitor", &mut user.monitor, rights.monitor), ("admin", &mut user.admin, rights.admin)]
+    {
+        if is_revoked && !std::mem::take(held) {
+            return Err(missing(role));
+        }
+    }
+    let roles = Roles::of(user);
+    for (role, prefixes) in [(Role::Read, &rights.read), (Role::Write, &rights.write)] {
+        if let Some(prefix) = prefixes.iter().find(|prefix| roles.allow(role, prefix.as_bytes())) {
+            return Err(usage(format!(
+                "{name} could still {role} {prefix:?} through a wider role: revoke that one too"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn line(name: &str, user: &User) -> String {
+    let each = |kind: &str, items: &BTreeSet<String>| -> Vec<String> {
+        items.iter().map(|item| format!("{kind} {item:?}")).collect()
+    };
+    let tokens = match user.tokens.len() {
+        0 => None,
+        1 => Some("1 token".to_owned()),
+        count => Some(format!("{count} tokens")),
+    };
+    let mut words: Vec<String> = tokens.into_iter().collect();
+    words.extend(each("certificate", &user.certificates));
+    words.extend(each("read", &user.read));
+    words.extend(each("write", &user.write));
+    words.extend(user.monitor.then(|| "monitor".to_owned()));
+    words.extend(user.admin.then(|| "admin".to_owned()));
+    format!("{name}: {}", words.join(", "))
+}
+
+fn object(name: &str, user: &User) -> Value {
+    json!({
+        "user": name,
+        "tokens": user.tokens.len(),
+        "certificates": user.certificates,
+        "read": user.read,
+        "write": user.write,
+        "monitor": user.monitor,
+        "admin": user.admin,
+    })
+}
+
+fn usage(message: impl ToString) -> Failure {
+    Failure::BadUsage(message.to_string())
+}

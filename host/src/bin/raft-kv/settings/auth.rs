@@ -1,0 +1,26 @@
+//! The settings of users and of the audit log.
+
+use std::path::PathBuf;
+
+use raft_kv::node::Auth;
+
+use super::sources::Sources;
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub struct AuthArguments {
+    /// File of users and their roles, reloaded when it changes [default: every request is allowed]
+    #[arg(long, value_name = "FILE.toml")]
+    auth_file: Option<PathBuf>,
+    /// Append the audit log to this file too, as JSON lines
+    #[arg(long, value_name = "FILE")]
+    audit_file: Option<PathBuf>,
+}
+
+impl AuthArguments {
+    pub fn settings(self, sources: &mut Sources) -> Result<Auth, String> {
+        let file = sources.optional("auth.file", self.auth_file, "every request is allowed")?;
+        let audit_file = sources.optional("audit.file", self.audit_file, "only the node's log")?;
+        Ok(Auth::new(file, audit_file))
+    }
+}

@@ -1,0 +1,162 @@
+//! Roles on prefixes, and the ways round them that must not work.
+
+use std::{
+    collections::BTreeSet,
+    fmt::Debug,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use bytes::Bytes;
+use raft_kv_client::{Error, Operation};
+use raft_kv_plugin_kv::protocol;
+use raft_kv_proto::v1::{self, operation::Operation as Wire, operation_result::Result as Outcome};
+use raft_kv_tests::{ClusterOptions, Node, grpc};
+use tonic::{Code, Status};
+
+use super::{Users, client, routes::KEYS, send, signed};
+
+#[track_caller]
+fn assert_denied<T: Debug>(result: Result<T, Error>, words: &str) {
+    let error = result.unwrap_err();
+    assert!(matches!(error, Error::PermissionDenied { .. }), "{error:?}");
+    assert!(error.to_string().contains(words) && !error.may_have_taken_effect(), "{error}");
+}
+
+fn code<T>(result: Result<T, Status>) -> Code {
+    result.err().map_or(Code::Ok, |status| status.code())
+}
+
+/// The outcome of each gRPC method for the key `b`.
+async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
+    let mut kv = grpc::kv(node.channel().await);
+    let mut machine = grpc::state_machine(node.channel().await);
+    let key = || Bytes::from("b");
+    let put = v1::PutRequest { key: key(), ..Default::default() };
+    let get = v1::GetRequest { key: key(), ..Default::default() };
+    let delete = v1::DeleteRequest { key: key(), ..Default::default() };
+    let increment = v1::IncrementRequest { key: key(), ..Default::default() };
+    let scan = v1::ScanRequest { prefix: key(), ..Default::default() };
+    let apply = v1::ApplyRequest { key: key(), ..Default::default() };
+    let query = v1::QueryRequest { key: key(), ..Default::default() };
+    let operations = vec![v1::Operation { operation: Some(Wire::Put(put.clone())) }];
+    let atomic = v1::AtomicRequest { operations: operations.clone(), ..Default::default() };
+    let batch = kv.batch(signed(token, v1::BatchRequest { operations })).await.unwrap();
+    let batch = match batch.into_inner().results.remove(0).result {
+        Some(Outcome::Error(error)) => Code::from(error.code),
+        _ => Code::Ok,
+    };
+    let pipeline = match client(node, token).await.get("b").await {
+        Err(Error::PermissionDenied { .. }) => Code::PermissionDenied,
+        _ => Code::Ok,
+    };
+    vec![
+        ("/raftkv.v1.Kv/Put", code(kv.put(signed(token, put)).await)),
+        ("/raftkv.v1.Kv/Get", code(kv.get(signed(token, get)).await)),
+        ("/raftkv.v1.Kv/Delete", code(kv.delete(signed(token, delete)).await)),
+        ("/raftkv.v1.Kv/Increment", code(kv.increment(signed(token, increment)).await)),
+        ("/raftkv.v1.Kv/Atomic", code(kv.atomic(signed(token, atomic)).await)),
+        ("/raftkv.v1.Kv/Scan", code(kv.scan(signed(token, scan)).await)),
+        ("/raftkv.v1.Kv/Batch", batch),
+        ("/raftkv.v1.StateMachine/Apply", code(machine.apply(signed(token, apply)).await)),
+        ("/raftkv.v1.StateMachine/Query", code(machine.query(signed(token, query)).await)),
+        ("/raftkv.v1.StateMachine/Pipeline", pipeline),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_route_with_keys_refuses_a_key_outside_the_users_prefixes() {
+    let users = Users::new();
+    let alice = users.edit("add alice --write a/");
+    let node = users.node().start();
+    let mut tried = BTreeSet::new();
+    for (token, is_denied) in [(&alice, true), (&users.root, false)] {
+        for (route, code) in grpc_codes(&node, token).await {
+            assert_eq!(code == Code::PermissionDenied, is_denied, "{route}: {code:?}");
+            tried.insert(route);
+        }
+        for route in KEYS.into_iter().filter(|route| !route.starts_with('/')) {
+            let is_atomic = route == "POST /kv-atomic";
+            let body = if is_atomic { r#"{"operations":[{"get":{"key":"b"}}]}"# } else { "" };
+            let answer = send(&node, token, &route.replace("{key}", "b"), body);
+            assert_eq!(answer.status == 403, is_denied, "{route}: {}", answer.text());
+            tried.insert(route);
+        }
+    }
+    assert_eq!(tried, BTreeSet::from(KEYS));
+    let denied = users.metric(&node, r#"raftkv_operation_errors_total{cause="permission_denied"}"#);
+    assert_eq!(denied, KEYS.len() as f64);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tags_plugin_calls_and_cursors_do_not_lead_to_the_keys_of_others() {
+    let users = Users::new();
+    let alice = users.edit("add alice --write a/ --read r/");
+    let node = users.node().start();
+    let (root, alice) = (client(&node, &users.root).await, client(&node, &alice).await);
+    for key in ["0{t}", "a/{t}", "b/{t}", "r/{t}"] {
+        root.put(key, "old").await.unwrap();
+    }
+    // Only the first key routes an atomic batch, and all of these are in its slot.
+    let atomic = || alice.atomic().if_exists("a/{t}").put("a/{t}", "new");
+    assert_denied(atomic().get("b/{t}").send().await, "read on the key \"b/{t}\"");
+    assert_denied(atomic().if_exists("b/{t}").send().await, "read on the key \"b/{t}\"");
+    assert_denied(atomic().put("r/{t}", "new").send().await, "write on the key \"r/{t}\"");
+    assert_denied(atomic().delete("r/{t}").send().await, "write");
+    assert_denied(atomic().increment("r/{t}", 0).send().await, "write");
+    assert_eq!(root.get("a/{t}").await.unwrap().unwrap(), "old");
+    atomic().if_exists("r/{t}").get("r/{t}").send().await.unwrap();
+
+    let query = protocol::Query::Get { key: b"b/{t}" }.encode();
+    let command = protocol::Command::Delete { key: b"b/{t}", expected: None }.encode();
+    assert!(root.query("a/{t}", query.clone()).await.unwrap().ends_with(b"old"));
+    assert_denied(alice.query("a/{t}", query).await, "read on all keys");
+    assert_denied(alice.apply("a/{t}", command).await, "write on all keys");
+
+    for prefix in ["", "a", "b/"] {
+        assert_denied(alice.scan(prefix).collect().await, "read on all keys with prefix");
+    }
+    for (cursor, pairs) in [("0", 1), ("a/{t}", 0), ("b/", 0)] {
+        assert_eq!(alice.scan("a/").after(cursor).collect().await.unwrap().len(), pairs);
+    }
+
+    let batch = [Operation::put("a/1", "1"), Operation::delete("b/{t}"), Operation::get("r/{t}")];
+    let mut results = alice.batch(batch).await.unwrap();
+    assert_denied(results.remove(1), "user alice lacks the role write");
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    assert_eq!(root.get("b/{t}").await.unwrap().unwrap(), "old");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_belongs_to_one_user_on_every_node() {
+    let users = Users::new();
+    let [alice, bob] = ["add alice --write n", "add bob --write n"].map(|words| users.edit(words));
+    let mut cluster = ClusterOptions::new().node(users.node()).create();
+    cluster.launch_all();
+    (0..3).for_each(|place| cluster.node_mut(place).wait_until_ready());
+
+    let not_after_ms =
+        SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64 + 600_000;
+    let increment = async |place: usize, token: &str, sequence: u64| {
+        let once = Some(v1::Once { session: 7, sequence, not_after_ms, acked_below: sequence });
+        let request = signed(token, v1::IncrementRequest { key: "n".into(), delta: 1, once });
+        let mut kv = grpc::kv(cluster.node(place).channel().await);
+        kv.increment(request).await.unwrap().into_inner().value
+    };
+    assert_eq!(increment(0, &alice, 1).await, 1);
+    // Bob neither gets Alice's answer, nor acknowledges it.
+    assert_eq!(increment(1, &bob, 1).await, 2);
+    assert_eq!(increment(1, &bob, 9).await, 3);
+    assert_eq!(increment(2, &alice, 1).await, 1);
+
+    for (place, token, value) in [(0, &alice, "4"), (1, &bob, "5"), (2, &alice, "4")] {
+        let bearer = format!("Bearer {token}");
+        let headers = [("authorization", bearer.as_str()), ("idempotency-key", "same")];
+        let mut http = cluster.node(place).http();
+        let answer = http.request_with_headers("POST", "/kv/n/increment", &headers, b"").unwrap();
+        assert_eq!(answer.json()["value"], value);
+    }
+    // The library takes its token to the leader, whichever node it was given.
+    for place in 0..3 {
+        client(cluster.node(place), &alice).await.put("n", "0").await.unwrap();
+    }
+}
