@@ -20,13 +20,19 @@ trap '[ -z "$node" ] || kill -KILL "$node"; rm -rf -- "$work"' EXIT
 
 client() { "$programs/raft-kv-client" --endpoints "http://127.0.0.1:$port" "$@"; }
 
-start() {
-    "$programs/raft-kv" --data-dir "$work/data" --port "$port" --shards 2 --log warn &
+start() { # start FOLDER
+    "$programs/raft-kv" --data-dir "$work/$1" --port "$port" --shards 2 --log warn &
     node=$!
     until client scan "" >/dev/null 2>&1; do
         kill -0 "$node"
         sleep 0.1
     done
+}
+
+crash() {
+    kill -KILL "$node"
+    wait "$node" 2>/dev/null || true
+    node=
 }
 
 write() { # write PREFIX
@@ -39,19 +45,22 @@ write() { # write PREFIX
     client increment counter --by 3
 } >/dev/null
 
-start
+start data
 write flushed
 client shard split shard_0 --into shard_0,shard_2 >/dev/null
 kill -TERM "$node"
 wait "$node"
 
-start
+start data
 write replayed
 client scan "" --output json >"$work/pairs.json"
+crash
+
+# The state hashes that the release itself comes to when it starts from the folder.
+cp -R -- "$work/data" "$work/copy"
+start copy
 client status --node --output json >"$work/status.json"
-kill -KILL "$node"
-wait "$node" 2>/dev/null || true
-node=
+crash
 
 find "$work/data/plugins" -type f ! -name '*.wasm' -delete
 rm -f -- "$work"/data/state/LOG*
