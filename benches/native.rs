@@ -220,15 +220,7 @@ impl native::Host for NativeHost {
     }
 
     fn scan_next(&mut self, handle: u32, max_bytes: usize, rows: &mut Vec<u8>) {
-        let before = rows.len();
-        let mut row = |key: &[u8], value: &[u8]| {
-            let used = rows.len() - before;
-            if used > 0 && used + native::row_len(key, value) > max_bytes {
-                return ControlFlow::Break(());
-            }
-            native::append_row(rows, key, value);
-            ControlFlow::Continue(())
-        };
+        let mut row = rows_up_to(max_bytes, rows);
         let scanned = self.overlay.scan_next(handle as u8, &mut row);
         scanned.expect("the database can be read");
     }
@@ -238,4 +230,20 @@ impl native::Host for NativeHost {
     }
 
     fn log(&mut self, _level: Level, _message: &str) {}
+}
+
+/// A sink that appends rows to `rows` until they would exceed `max_bytes`. The first row always fits.
+pub(crate) fn rows_up_to(
+    max_bytes: usize,
+    rows: &mut Vec<u8>,
+) -> impl FnMut(&[u8], &[u8]) -> ControlFlow<()> {
+    let before = rows.len();
+    move |key: &[u8], value: &[u8]| {
+        let used = rows.len() - before;
+        if used > 0 && used + native::row_len(key, value) > max_bytes {
+            return ControlFlow::Break(());
+        }
+        native::append_row(rows, key, value);
+        ControlFlow::Continue(())
+    }
 }

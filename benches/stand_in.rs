@@ -1,12 +1,12 @@
 //! The key-value state machine compiled natively, behind the node's executor: all of the node's
 //! path, and none of WebAssembly.
 
-use std::ops::ControlFlow;
-
 use bytes::Bytes;
 use raft_kv_plugin_kv::KeyValue;
 use raft_kv_sandbox::{Call, PluginResult, PluginStorage, ScanId, StandIn};
 use raft_kv_sdk::{Level, Place, ScanRange, native};
+
+use crate::native::rows_up_to;
 
 pub(crate) const KEY_VALUE: StandIn = StandIn { apply, query };
 
@@ -72,15 +72,7 @@ impl native::Host for CallHost<'_> {
     }
 
     fn scan_next(&mut self, _handle: u32, max_bytes: usize, rows: &mut Vec<u8>) {
-        let before = rows.len();
-        let mut row = |key: &[u8], value: &[u8]| {
-            let used = rows.len() - before;
-            if used > 0 && used + native::row_len(key, value) > max_bytes {
-                return ControlFlow::Break(());
-            }
-            native::append_row(rows, key, value);
-            ControlFlow::Continue(())
-        };
+        let mut row = rows_up_to(max_bytes, rows);
         self.storage.scan_next(ScanId(0), &mut row).expect("the database can be read");
     }
 

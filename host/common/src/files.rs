@@ -13,8 +13,13 @@ pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&draft, path)?;
+    open_parent(path)?.sync_all()
+}
+
+/// Opens the folder that holds `path`, to sync or lock it.
+pub fn open_parent(path: &Path) -> io::Result<File> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    File::open(folder.unwrap_or(Path::new(".")))
 }
 
 /// Where [`write_durably`] writes a file before it is whole.

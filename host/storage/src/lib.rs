@@ -23,7 +23,7 @@ pub use fence::Fence;
 pub use keys::{SessionKey, data_key, group_of};
 pub use overlay::{Overlay, RowSink, ScanBounds};
 pub use raft_kv_common::{
-    files::{draft_of, folder_bytes, write_durably},
+    files::{draft_of, folder_bytes, open_parent, write_durably},
     folders::{SnapshotFolders, fetched, folder_of},
 };
 pub use raft_kv_formats::stored::{SnapshotData, SnapshotFile};

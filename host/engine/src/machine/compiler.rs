@@ -16,7 +16,7 @@ use rustix::process::{Resource, Rlimit, Signal, setrlimit};
 
 use crate::{
     bounds::Bound,
-    storage::write_durably,
+    storage::{open_parent, write_durably},
     wasm::{ModuleError, PluginEngine, PluginModule},
 };
 
@@ -242,8 +242,7 @@ pub fn compile_in_this_process(arguments: &[String]) -> ExitCode {
 /// Writes an artifact while its folder is locked. The compiler of a node that was killed runs on,
 /// and would share its draft with the compiler of the node's next start.
 fn write_in_turn(artifact: &Path, code: &[u8]) -> io::Result<()> {
-    let folder = artifact.parent().filter(|folder| !folder.as_os_str().is_empty());
-    let folder = fs::File::open(folder.unwrap_or(Path::new(".")))?;
+    let folder = open_parent(artifact)?;
     // A file system without locks on folders is still good for one compiler.
     let _ = folder.lock();
     write_durably(artifact, code)
