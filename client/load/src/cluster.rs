@@ -255,7 +255,7 @@ impl Broken {
     }
 }
 
-/// The answer to a call of so many operations.
+/// A call's answer. If the call broke, all its `operations` count as failed.
 fn answer_of(operations: usize, result: Result<Answer, Broken>) -> Answer {
     result.unwrap_or_else(|broken| Answer {
         failures: vec![broken.into_failure(operations)],
@@ -263,8 +263,8 @@ fn answer_of(operations: usize, result: Result<Answer, Broken>) -> Answer {
     })
 }
 
-/// The answer to a call of so many operations, if there is one in time. The call is pinned by its
-/// maker, so that its large future is not copied, whichever system it goes to.
+/// Awaits a call; after `limit` all its `operations` count as failed. The caller pins the call,
+/// so that its large future is not copied, whichever system it goes to.
 async fn within(
     limit: Duration,
     operations: usize,

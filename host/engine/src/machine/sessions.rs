@@ -156,7 +156,7 @@ impl Sessions {
         Ok(what)
     }
 
-    /// A copy of a row as it is stored; an empty one if there is none.
+    /// Returns a copy of the session's stored row, or an empty row if it has none.
     fn stored(&self, storage: &Storage, key: SessionKey) -> Result<Row, StorageError> {
         match self.rows.get(&key).and_then(|cached| cached.row.as_ref()) {
             Some(row) => Ok(row.clone()),

@@ -108,7 +108,7 @@ impl Link {
     }
 }
 
-/// Refuses a link, whoever calls: for a node that takes no part in a cluster yet.
+/// Refuses a link from any peer. A node does this until it belongs to a cluster.
 pub async fn refuse_link(stream: ByteStream, reason: Status) {
     let mut link = Link::new(stream);
     // Closing with the hello unread would reset the connection, and might lose the reason.

@@ -15,7 +15,7 @@ fn log_bytes(node: &SimNode) -> (u64, u64) {
 }
 
 #[test]
-fn whoever_got_a_snapshot_goes_on_with_the_log_although_much_was_written_meanwhile() {
+fn a_replica_catches_up_from_the_log_after_a_snapshot_despite_many_writes_meanwhile() {
     for seed in 0..20 {
         let (mut sim, leader, away) = far_behind(seed);
         // All takes its time: the data, and catching up after it.
@@ -34,7 +34,7 @@ fn whoever_got_a_snapshot_goes_on_with_the_log_although_much_was_written_meanwhi
 }
 
 #[test]
-fn a_snapshot_is_kept_for_nobody_who_is_gone() {
+fn the_leader_releases_a_snapshot_when_its_receiver_crashes() {
     let (mut sim, leader, away) = far_behind(23);
     sim.network.lock().unwrap().most_delay = Duration::from_millis(100);
     sim.start(away);

@@ -130,7 +130,7 @@ mod tests {
 
     use super::*;
 
-    /// Marks reserved bytes that nobody has written.
+    /// The fill byte of space that is reserved but not yet written.
     const UNWRITTEN: u8 = 0xee;
     const RESERVED: usize = 1 << 20;
 

@@ -133,7 +133,7 @@ async fn small_messages_are_written_by_their_sender_and_large_ones_by_the_task()
 }
 
 #[tokio::test]
-async fn a_peer_that_stops_reading_blocks_nobody_and_later_gets_whole_frames_in_order() {
+async fn a_peer_that_stops_reading_blocks_no_sender_and_later_gets_whole_frames_in_order() {
     let (mut link, far) = connected().await;
     let mut far = Link::new(far.into()).reader;
     link.send_first(Ok(Hello::default())).await.unwrap();
