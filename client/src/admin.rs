@@ -7,6 +7,7 @@
 mod change;
 mod join_token;
 mod level;
+mod log_level;
 mod plugin;
 mod view;
 

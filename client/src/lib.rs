@@ -89,8 +89,9 @@ pub use endpoint::{Endpoint, IntoEndpoints};
 pub use error::{Error, Result};
 pub use operation::{Operation, Outcome, PutOptions};
 pub use raft_kv_proto::v1::{
-    ActiveShard, ClockStatus, FailedReplica, LevelStatus, PluginInfo, PluginView, ShardReplica,
-    ShardStatus, ShardTrial, SlotRange, StatusResponse, plugin_error::Kind as PluginErrorKind,
+    ActiveShard, ClockStatus, FailedReplica, LevelStatus, LogLevelResponse, PluginInfo, PluginView,
+    ShardReplica, ShardStatus, ShardTrial, SlotRange, StatusResponse,
+    plugin_error::Kind as PluginErrorKind,
 };
 pub use scan::{Scan, ScanStream};
 pub use ttl::{InvalidTtl, parse_ttl};

@@ -11,6 +11,7 @@ mod grpc;
 mod http;
 mod intake;
 mod limits;
+mod log_level;
 mod operation;
 mod paused;
 mod places;

@@ -5,6 +5,7 @@
 //! are dropped and counted. Only the end of the process waits for the queue, and not for long.
 
 mod format;
+mod levels;
 
 use std::{
     borrow::Cow,
@@ -21,6 +22,7 @@ use tracing::Level;
 
 use format::unfiltered_line;
 pub use format::{LogFormat, subscribe};
+pub use levels::{InvalidFilter, Levels, levels, override_levels};
 
 /// Bytes of lines that may wait.
 const QUEUE_BYTES: usize = 1 << 20;

@@ -50,6 +50,7 @@ run_pages! {
     the_examples_of_joining_work: "docs/operate/joining.md",
     the_examples_of_the_load_generator_work: "docs/load-tool.md",
     the_examples_of_limits_per_caller_work: "docs/operate/limits.md",
+    the_examples_of_logs_work: "docs/operate/logs.md",
     the_examples_of_metrics_work: "docs/metrics.md",
     the_examples_of_operations_work: "docs/operations.md",
     the_examples_of_upgrades_work: "docs/operate/upgrade.md",

@@ -3,6 +3,7 @@
 mod begin;
 mod cluster;
 mod credentials;
+mod log_level;
 mod plugin;
 mod user;
 
@@ -22,6 +23,7 @@ pub use cluster::{
     BalancerCommand, ClusterCommand, NodeCommand, OperationCommand, Replica, ShardChange,
     ShardCommand,
 };
+pub use log_level::LogLevel;
 pub use plugin::{Activate, Call, PluginCommand};
 pub use user::{Rights, UserCommand, Users};
 
@@ -189,6 +191,8 @@ pub enum Command {
     /// On a terminal, the screen is redrawn until Ctrl-C. In a pipe or with --output json, one
     /// frame is printed after one interval.
     Top(Top),
+    /// Show or change the log levels of each node in --endpoints.
+    LogLevel(LogLevel),
     /// List, create, split, merge, move and repair shards.
     #[command(subcommand)]
     Shard(ShardCommand),

@@ -3,6 +3,7 @@
 mod atomic;
 mod cluster;
 mod level;
+mod log_level;
 mod manual;
 mod plugin;
 mod top;
@@ -36,11 +37,11 @@ const PAIRS_PER_REPORT: u64 = 100;
 pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Result<(), Failure> {
     let timeout = args.timeout.unwrap_or(DEFAULT_TIMEOUT);
     let builder = RaftKVClient::builder()
-        .endpoints(&args.endpoints)
         .request_timeout(timeout)
         .connect_timeout(timeout.min(DEFAULT_TIMEOUT))
         .direct(!args.no_direct);
     let builder = args.credentials.add_to(builder)?;
+    let (without_endpoints, builder) = (builder.clone(), builder.endpoints(&args.endpoints));
     let session = Session { builder, timeout: args.timeout, output: args.output, progress, out };
     match args.command {
         Command::Put { key, value, literal, ttl, if_version, if_absent } => {
@@ -62,6 +63,9 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         Command::Status { node: false } => session.cluster_status().await,
         Command::Top(top) => {
             session.top(top, &args.endpoints, !args.no_direct, args.credentials.token()?).await
+        }
+        Command::LogLevel(asked) => {
+            session.log_level(asked, without_endpoints, &args.endpoints).await
         }
         Command::Shard(command) => session.shard(command).await,
         Command::Plugin(command) => session.plugin(command).await,

@@ -336,6 +336,17 @@ impl Admin for Node {
         self.operate("plugins", description, request_id).map(plugin)
     }
 
+    async fn log_level(&self, _: Request<v1::LogLevelRequest>) -> Answer<v1::LogLevelResponse> {
+        Err(Status::unimplemented("LogLevel"))
+    }
+
+    async fn set_log_level(
+        &self,
+        _: Request<v1::SetLogLevelRequest>,
+    ) -> Answer<v1::LogLevelResponse> {
+        Err(Status::unimplemented("SetLogLevel"))
+    }
+
     async fn delete_plugin(
         &self,
         _: Request<v1::DeletePluginRequest>,

@@ -25,7 +25,8 @@ use log::Record;
 
 const GRPC_PREFIX: &str = "/raftkv.v1.Admin/";
 /// The methods of `Admin` that change nothing. Any other is audited, so a new one is by default.
-const GRPC_READS: [&str; 5] = ["Status", "Checksum", "Cluster", "ListPlugins", "Operation"];
+const GRPC_READS: [&str; 6] =
+    ["Status", "LogLevel", "Checksum", "Cluster", "ListPlugins", "Operation"];
 /// Callers and proxies name their requests in this header, or gRPC metadata.
 const REQUEST_ID: &str = "x-request-id";
 /// Text that a caller chose is cut after this many characters.

@@ -7,6 +7,7 @@ mod condition;
 mod error;
 mod extract;
 mod kv;
+mod log_level;
 mod openapi;
 mod readiness;
 mod routes;
@@ -80,7 +81,7 @@ fn routes() -> Routes {
         .serve(Get, "/metrics", metrics);
     let modules: [fn(Routes) -> Routes; 5] =
         [kv::add_to, scan::add_to, atomic::add_to, state_machine::add_to, admin::add_to];
-    modules.into_iter().fold(routes, |routes, add_to| add_to(routes))
+    modules.into_iter().fold(log_level::add_to(routes), |routes, add_to| add_to(routes))
 }
 
 /// What is served before the cluster is born.

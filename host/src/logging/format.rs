@@ -20,10 +20,13 @@ use tracing_subscriber::{
         format::Writer,
         time::{FormatTime, SystemTime},
     },
+    layer::SubscriberExt,
     registry::LookupSpan,
+    reload,
+    util::SubscriberInitExt,
 };
 
-use super::LogWriter;
+use super::{LogWriter, levels};
 
 /// Whether lines that bypass `tracing` have to be JSON.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
@@ -37,17 +40,23 @@ pub enum LogFormat {
     Json,
 }
 
-/// Sends the events that pass `filter` to stderr from now on.
+/// Sends the events that pass `filter` to stderr from now on. The caller has checked that
+/// [`EnvFilter`] accepts it.
 ///
 /// # Panics
 /// If it is called a second time.
-pub fn subscribe(filter: EnvFilter, format: LogFormat) {
+pub fn subscribe(filter: &str, format: LogFormat) {
     IS_JSON.store(format == LogFormat::Json, Relaxed);
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter);
+    let (layer, handle) = reload::Layer::new(EnvFilter::builder().parse_lossy(filter));
+    let filtered = tracing_subscriber::registry().with(layer);
+    let lines = tracing_subscriber::fmt::layer().with_writer(|| LogWriter);
     match format {
-        LogFormat::Text => builder.with_ansi(io::stderr().is_terminal()).init(),
-        LogFormat::Json => builder.event_format(JsonEvents).init(),
+        LogFormat::Text => filtered.with(lines.with_ansi(io::stderr().is_terminal())).init(),
+        LogFormat::Json => filtered.with(lines.event_format(JsonEvents)).init(),
     }
+    levels::install(filter, move |filter| {
+        handle.reload(filter).expect("the subscriber lives as long as the process");
+    });
 }
 
 /// A whole line, in the chosen format, for a message that no filter may suppress.

@@ -1,10 +1,10 @@
-//! The node's log: JSON lines, the audit log, slow requests.
+//! The node's log: JSON lines, the audit log, slow requests, levels that change at run time.
 
-use std::time::Duration;
+use std::{process::Command, time::Duration};
 
 use raft_kv_proto::v1::{ClusterRequest, DeletePluginRequest};
-use raft_kv_tests::{Node, NodeOptions, grpc, wait_for};
-use serde_json::Value;
+use raft_kv_tests::{Node, NodeOptions, ReservedPort, binary, grpc, wait_for};
+use serde_json::{Value, json};
 
 const LOGGED_WITHIN: Duration = Duration::from_secs(30);
 
@@ -106,4 +106,118 @@ fn the_audit_log_has_the_callers_request_id() {
     assert_eq!(fields_of(&node, "audit", 1)[0]["request_id"], "deploy-7");
     node.http().request("PUT", "/admin/balancer", body).unwrap();
     assert_eq!(fields_of(&node, "audit", 2)[1].get("request_id"), None);
+}
+
+/// A node that logs errors only, and to which every request is slow.
+fn quiet_node() -> Node {
+    json_node().arg("--log").arg("error").config("[limits]\nslow-request = \"0ms\"\n").start()
+}
+
+fn put_levels(node: &Node, body: &Value) -> (u16, Value) {
+    let answer = node.http().request("PUT", "/admin/log", body.to_string().as_bytes()).unwrap();
+    (answer.status, answer.json())
+}
+
+fn levels(node: &Node) -> Value {
+    node.http().get("/admin/log").unwrap().json()
+}
+
+#[test]
+fn an_override_takes_effect_at_once_and_a_request_above_the_threshold_is_logged() {
+    let node = quiet_node();
+    assert_eq!(levels(&node), json!({"node_id": "node1", "configured": "error", "filter": ""}));
+    let (status, set) = put_levels(&node, &json!({"filter": "warn, slow=info"}));
+    assert_eq!((status, &set["filter"]), (200, &json!("warn,slow=info")));
+    assert_eq!(levels(&node), set);
+    assert_eq!(node.http().request("PUT", "/kv/k", b"v").unwrap().status, 200);
+    let slow = fields_of(&node, "slow", 1).remove(0);
+    assert_eq!((&slow["op"], &slow["result"]), (&json!("put"), &json!("ok")));
+}
+
+#[test]
+fn an_override_expires_and_the_configured_levels_return() {
+    let mut node = quiet_node();
+    let (_, set) = put_levels(&node, &json!({"filter": "info", "duration": "1h"}));
+    assert!((1..=3_600_000).contains(&set["expires_in_ms"].as_u64().unwrap()), "{set}");
+    put_levels(&node, &json!({"filter": "info", "duration": "50ms"}));
+    wait_for("the override to expire", LOGGED_WITHIN, || {
+        (levels(&node)["filter"] == "").then_some(())
+    });
+    assert_eq!(node.http().request("PUT", "/kv/k", b"v").unwrap().status, 200);
+    node.stop();
+    let last = lines(&node).pop().unwrap();
+    assert!(last["message"].as_str().unwrap().contains("expired; back to error"), "{last}");
+}
+
+#[test]
+fn an_override_outlasts_the_end_of_the_one_that_it_replaced() {
+    let (node, timer) = (quiet_node(), quiet_node());
+    put_levels(&node, &json!({"filter": "info", "duration": "300ms"}));
+    put_levels(&node, &json!({"filter": "warn"}));
+    put_levels(&timer, &json!({"filter": "info", "duration": "600ms"}));
+    wait_for("a later override to expire", LOGGED_WITHIN, || {
+        (levels(&timer)["filter"] == "").then_some(())
+    });
+    assert_eq!(levels(&node)["filter"], "warn");
+}
+
+#[test]
+fn an_override_replaces_a_configured_level_but_cannot_silence_the_audit_log() {
+    let mut node = json_node().start();
+    assert_eq!(put_levels(&node, &json!({"filter": "off,aud=off"})).0, 200);
+    node.stop();
+    let last = lines(&node).pop().unwrap();
+    assert_eq!(last["fields"]["detail"], "log levels: off,aud=off", "{last}");
+}
+
+#[test]
+fn a_malformed_override_is_refused_and_changes_nothing() {
+    let node = quiet_node();
+    put_levels(&node, &json!({"filter": "warn"}));
+    for (body, words) in [
+        (json!({"filter": "debgu"}), "the levels are off, error"),
+        (json!({"filter": "raft_lite=loud"}), "neither a level nor TARGET=LEVEL"),
+        (json!({"filter": "[{call}]=off"}), "neither a level nor TARGET=LEVEL"),
+        (json!({"filter": "audit=off"}), "audit log cannot be changed"),
+        (json!({"filter": "info,".repeat(300)}), "longer than 1024 bytes"),
+        (json!({"filter": "info", "duration": "soon"}), "not a duration"),
+        (json!({"filter": "info", "duration": "0s"}), "above 0"),
+        (json!({"level": "info"}), "unknown field"),
+    ] {
+        let (status, answer) = put_levels(&node, &body);
+        assert_eq!(status, 400, "{body}");
+        assert!(answer["error"]["message"].as_str().unwrap().contains(words), "{answer}");
+    }
+    assert_eq!(levels(&node)["filter"], "warn");
+}
+
+#[tokio::test]
+async fn no_level_logs_a_value_or_a_token() {
+    let mut node = quiet_node();
+    put_levels(&node, &json!({"filter": "trace"}));
+    let bearer = [("authorization", "Bearer hush-hush")];
+    node.http().request_with_headers("PUT", "/kv/k", &bearer, b"hush-hush").unwrap();
+    let client = raft_kv_client::RaftKVClient::builder().endpoints(node.endpoint());
+    let client = client.token("hush-hush").connect().await.unwrap();
+    client.put("k", "hush-hush").await.unwrap();
+    drop(client);
+    node.signal(raft_kv_tests::Signal::TERM);
+    raft_kv_tests::eventually("the node to stop", LOGGED_WITHIN, async || node.exit_status()).await;
+    assert!(lines(&node).iter().any(|line| line["level"] == "TRACE"));
+    assert_eq!(node.stderr().lines().find(|line| line.contains("hush-hush")), None);
+}
+
+#[test]
+fn the_command_changes_each_endpoint_also_after_one_has_failed() {
+    let (first, down, last) = (quiet_node(), ReservedPort::take(), quiet_node());
+    let endpoints = format!("{},{},{}", first.address(), down.address(), last.address());
+    let mut command = Command::new(binary("raft-kv-client"));
+    command.args(["--endpoints", &endpoints, "--timeout", "2s", "--output", "json"]);
+    let output = command.args(["log-level", "warn", "--for", "1h"]).output().unwrap();
+    assert_eq!(output.status.code(), Some(3), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains(&down.address().to_string()));
+    assert_eq!(String::from_utf8_lossy(&output.stdout).matches("expires_in_ms").count(), 2);
+    for node in [first, last] {
+        assert_eq!(levels(&node)["filter"], "warn");
+    }
 }

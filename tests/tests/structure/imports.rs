@@ -11,7 +11,7 @@ use crate::support::code_of;
 
 /// The modules of `host/src` and `host/service/src`, and which others each may import from.
 const ROOMS: [(&str, &[&str]); 4] = [
-    ("api", &["bounds", "service", "network", "supervisor"]),
+    ("api", &["bounds", "service", "network", "supervisor", "logging"]),
     (
         "service",
         &["bounds", "machine", "storage", "wasm", "metrics", "network", "failpoint", "supervisor"],

@@ -77,6 +77,11 @@ impl AdminFront {
         }
     }
 
+    /// This node's id.
+    pub fn node_id(&self) -> &str {
+        &self.info.node_id
+    }
+
     /// The keeper of this node's modules, which takes uploads and lists plugins.
     pub fn plugins(&self) -> &PluginKeeper {
         &self.plugins

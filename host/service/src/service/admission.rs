@@ -57,7 +57,7 @@ impl Admission {
             large_reads: LargeReads::new(),
             pacer: Arc::new(pacer),
             metrics: Arc::clone(&node.metrics),
-            slow_log: SlowLog::new(limits.timeout),
+            slow_log: SlowLog::new(&limits),
             stopping: watch::Sender::new(false),
         }
     }

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, metadata::MetadataMap, service::Routes};
 
 use super::{
     super::{
-        audit,
+        audit, log_level,
         operation::{self, DEFAULT_WAIT, LONGEST_WAIT},
     },
     options,
@@ -142,6 +142,19 @@ impl Admin for AdminApi {
     async fn cluster(&self, _request: Request<v1::ClusterRequest>) -> Answer<v1::ClusterResponse> {
         let view = self.admin.cluster_view().await.map_err(status_of)?;
         Ok(Response::new(wire::cluster(view)))
+    }
+
+    async fn log_level(&self, _: Request<v1::LogLevelRequest>) -> Answer<v1::LogLevelResponse> {
+        Ok(Response::new(log_level::show(&self.admin)))
+    }
+
+    async fn set_log_level(
+        &self,
+        request: Request<v1::SetLogLevelRequest>,
+    ) -> Answer<v1::LogLevelResponse> {
+        let v1::SetLogLevelRequest { filter, duration_ms } = request.into_inner();
+        let lasts = (duration_ms > 0).then(|| Duration::from_millis(duration_ms));
+        log_level::set(&self.admin, &filter, lasts).map(Response::new).map_err(status_of)
     }
 
     async fn rebuild_shard(

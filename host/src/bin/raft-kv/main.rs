@@ -62,17 +62,16 @@ fn run() -> ExitCode {
         Ok(settings) => settings,
         Err(error) => return complain(&error, USAGE),
     };
-    let filter = match EnvFilter::try_new(&settings.log) {
-        Ok(filter) => filter,
-        Err(error) => return complain(&format!("--log {}: {error}", settings.log), USAGE),
-    };
+    if let Err(error) = EnvFilter::try_new(&settings.log) {
+        return complain(&format!("--log {}: {error}", settings.log), USAGE);
+    }
     if settings.print_config {
         return match std::io::stdout().write_all(settings.report.as_bytes()) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => complain(&format!("cannot print the settings: {error}"), FAILED),
         };
     }
-    logging::subscribe(filter, settings.log_format);
+    logging::subscribe(&settings.log, settings.log_format);
     if let Err(error) = raft_kv::failpoint::set_up(logging::flush) {
         return complain(&error, USAGE);
     }

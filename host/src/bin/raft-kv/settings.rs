@@ -254,6 +254,11 @@ fn limits(sources: &mut Sources) -> Result<RequestLimits, String> {
         heavy_cpu_percent: sources
             .positive("limits.heavy-cpu-percent", default.heavy_cpu_percent)?,
         timeout: sources.positive("limits.request-timeout", default.timeout)?,
+        slow_request: sources.optional(
+            "limits.slow-request",
+            None,
+            "a tenth of request-timeout",
+        )?,
         request_bytes: sources.get("limits.request-bytes", default.request_bytes)?,
         scan_pairs: sources.positive("limits.scan-pairs", default.scan_pairs)?,
         scan_time: sources.positive("limits.scan-time", default.scan_time)?,

@@ -7,13 +7,13 @@ use std::{
 
 use parking_lot::Mutex;
 
-use super::Admission;
+use super::{Admission, RequestLimits};
 use crate::{
     metrics::{Cause, OperationKind, ShardMetrics},
     service::{FailureKind, Reply, ServiceError, routing::ShardRoute},
 };
 
-/// A request is slow once it has used this fraction of `request-timeout-ms`.
+/// By default a request is slow once it has used this fraction of `request-timeout-ms`.
 const SLOW_DIVISOR: u32 = 10;
 /// The least time between two log lines about slow requests.
 const SLOW_LINE_EVERY: Duration = Duration::from_secs(1);
@@ -194,8 +194,9 @@ pub(in crate::service) struct SlowLog {
 }
 
 impl SlowLog {
-    pub(in crate::service) fn new(request_timeout: Duration) -> Self {
-        SlowLog { threshold: request_timeout / SLOW_DIVISOR, last: Mutex::default() }
+    pub(in crate::service) fn new(limits: &RequestLimits) -> Self {
+        let threshold = limits.slow_request.unwrap_or(limits.timeout / SLOW_DIVISOR);
+        SlowLog { threshold, last: Mutex::default() }
     }
 
     #[cold]
@@ -232,7 +233,7 @@ mod tests {
 
     #[test]
     fn one_slow_request_a_second_is_logged_with_the_number_left_out() {
-        let (log, start) = (SlowLog::new(Duration::from_secs(10)), Instant::now());
+        let (log, start) = (SlowLog::new(&RequestLimits::default()), Instant::now());
         let lines = [0, 1, 999, 1000, 1001, 5000]
             .map(|milliseconds| log.admit(start + Duration::from_millis(milliseconds)));
         assert_eq!(lines, [Some(0), None, None, Some(2), None, Some(1)]);

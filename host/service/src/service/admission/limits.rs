@@ -34,6 +34,8 @@ pub struct RequestLimits {
     pub heavy_cpu_percent: u32,
     /// Longest time to work on one request.
     pub timeout: Duration,
+    /// A request that takes this long is logged; a tenth of `timeout` unless given.
+    pub slow_request: Option<Duration>,
 }
 
 impl Default for RequestLimits {
@@ -52,6 +54,7 @@ impl Default for RequestLimits {
             plugin_log_lines: MAX_LOG_LINES_PER_SECOND,
             heavy_cpu_percent: default_percent(),
             timeout: Duration::from_secs(10),
+            slow_request: None,
         }
     }
 }

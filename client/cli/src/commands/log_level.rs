@@ -1,0 +1,63 @@
+//! `log-level`: levels belong to a node, so each endpoint is asked by itself.
+
+use std::{io::Write, time::Duration};
+
+use raft_kv_client::{ClientBuilder, Error, LogLevelResponse, duration};
+use serde_json::{Value, json};
+
+use super::{Session, write_json};
+use crate::{
+    Failure,
+    args::{LogLevel, Output},
+};
+
+impl<W: Write> Session<'_, W> {
+    /// `builder` has no endpoints yet. A node that fails does not keep the others from being asked;
+    /// the first failure is the command's.
+    pub(super) async fn log_level(
+        self,
+        command: LogLevel,
+        builder: ClientBuilder,
+        endpoints: &str,
+    ) -> Result<(), Failure> {
+        let mut failure = None;
+        for endpoint in endpoints.trim_end_matches(',').split(',') {
+            match (ask(builder.clone().endpoints(endpoint), &command).await, self.output) {
+                (Ok(levels), Output::Text) => writeln!(self.out, "{}", as_text(&levels))?,
+                (Ok(levels), Output::Json) => write_json(self.out, &as_json(&levels))?,
+                (Err(error), _) => failure = failure.or(Some(error)),
+            }
+        }
+        failure.map_or(Ok(()), |error| Err(error.into()))
+    }
+}
+
+async fn ask(node: ClientBuilder, command: &LogLevel) -> Result<LogLevelResponse, Error> {
+    let admin = node.direct(false).connect().await?.admin();
+    match command.filter.as_deref().or(command.reset.then_some("")) {
+        Some(filter) => admin.set_log_level(filter, command.duration).await,
+        None => admin.log_level().await,
+    }
+}
+
+fn as_text(levels: &LogLevelResponse) -> String {
+    let LogLevelResponse { node_id, configured, filter, expires_in_ms } = levels;
+    if filter.is_empty() {
+        return format!("{node_id}: {configured}");
+    }
+    let end = match expires_in_ms.div_ceil(1000) {
+        0 => "until the node stops".to_owned(),
+        seconds => format!("for {}", duration::format(Duration::from_secs(seconds))),
+    };
+    format!("{node_id}: {configured}, overridden by {filter} {end}")
+}
+
+/// The same object as over HTTP.
+fn as_json(levels: &LogLevelResponse) -> Value {
+    let LogLevelResponse { node_id, configured, filter, expires_in_ms } = levels;
+    let mut object = json!({ "node_id": node_id, "configured": configured, "filter": filter });
+    if *expires_in_ms > 0 {
+        object["expires_in_ms"] = json!(expires_in_ms);
+    }
+    object
+}

@@ -1,0 +1,36 @@
+//! Shows and changes this node's log levels, for HTTP and gRPC alike.
+
+use std::time::Duration;
+
+use raft_kv_client::duration;
+use raft_kv_proto::v1::LogLevelResponse;
+
+use super::audit;
+use crate::{
+    logging::{self, Levels},
+    service::{AdminFront, ServiceError},
+};
+
+pub(super) fn show(admin: &AdminFront) -> LogLevelResponse {
+    response(admin, logging::levels())
+}
+
+pub(super) fn set(
+    admin: &AdminFront,
+    filter: &str,
+    lasts: Option<Duration>,
+) -> Result<LogLevelResponse, ServiceError> {
+    let time = lasts.map(|lasts| format!(" for {}", duration::format(lasts))).unwrap_or_default();
+    audit::describe(&format!("log levels{time}: {filter}"));
+    let levels = logging::override_levels(filter, lasts).map_err(|error| {
+        ServiceError::invalid("filter", "levels and TARGET=LEVEL", &error.to_string())
+    })?;
+    Ok(response(admin, levels))
+}
+
+fn response(admin: &AdminFront, levels: Levels) -> LogLevelResponse {
+    let Levels { configured, filter, expires_in } = levels;
+    // 0 would mean that the override does not end.
+    let expires_in_ms = expires_in.map_or(0, |left| (left.as_millis() as u64).max(1));
+    LogLevelResponse { node_id: admin.node_id().to_owned(), configured, filter, expires_in_ms }
+}
