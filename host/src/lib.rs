@@ -14,6 +14,7 @@
 mod api;
 pub mod logging;
 pub mod node;
+pub mod systemd;
 
 #[doc(hidden)]
 pub use api::recode_scan_url;

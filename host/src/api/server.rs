@@ -23,7 +23,7 @@ use super::{
     same_site::{Hosts, SameSite},
     throttle::Throttled,
 };
-use crate::{network::Introduction, service::AdminFront, supervisor::supervise};
+use crate::{network::Introduction, service::AdminFront, supervisor::supervise, systemd};
 
 /// Time that requests under way are given when the node stops.
 const DRAIN_TIME: Duration = Duration::from_secs(3);
@@ -100,7 +100,7 @@ pub async fn serve_birth<T>(
     let server = Server::new(limits, None, Links::Refused(introduction.clone()), auth.audit());
     let serving = accept(server, entrance, listener, closing);
     let waiting = async {
-        let outcome = waiting.await;
+        let outcome = systemd::waiting(|| introduction.waits_for(), waiting).await;
         let _ = found.send(());
         outcome
     };
@@ -114,14 +114,16 @@ fn is_on_loopback(listener: &TcpListener) -> io::Result<bool> {
     Ok(listener.local_addr()?.ip().to_canonical().is_loopback())
 }
 
-/// Keeps `grpc.health.v1` at what `/readyz` says.
+/// Keeps `grpc.health.v1` and systemd's status at what `/readyz` says.
 async fn report_health(admin: Arc<AdminFront>, health: HealthReporter) {
     let mut interval = interval(HEALTH_INTERVAL);
     let mut was_ready = None;
     loop {
         interval.tick().await;
-        let ready = admin.readiness().is_ok();
+        let readiness = admin.readiness();
+        let ready = readiness.is_ok();
         if was_ready != Some(ready) {
+            systemd::started(&readiness);
             grpc::set_health(&health, ready).await;
             was_ready = Some(ready);
         }

@@ -14,5 +14,6 @@ mod stderr;
 mod strangers;
 mod stream_ends;
 mod streams;
+mod systemd;
 mod tasks;
 mod unborn;

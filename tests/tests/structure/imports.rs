@@ -10,14 +10,15 @@ use raft_kv_tests::{files::files_below, workspace};
 use crate::support::code_of;
 
 /// The modules of `host/src` and `host/service/src`, and which others each may import from.
-const ROOMS: [(&str, &[&str]); 4] = [
-    ("api", &["bounds", "service", "network", "supervisor", "logging"]),
+const ROOMS: [(&str, &[&str]); 5] = [
+    ("api", &["bounds", "service", "network", "supervisor", "logging", "systemd"]),
     (
         "service",
         &["bounds", "machine", "storage", "wasm", "metrics", "network", "failpoint", "supervisor"],
     ),
     ("logging", &[]),
     ("metrics", &[]),
+    ("systemd", &[]),
 ];
 
 /// The modules of `host/service/src/service`, and which others each may import from. All may use `access`,

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv::logging;
+use raft_kv::{logging, systemd};
 use signal_hook::{
     consts::{SIGINT, SIGTERM},
     iterator::Signals,
@@ -62,6 +62,8 @@ impl Stop {
     pub async fn asked(mut self) {
         // The other side lives as long as the process.
         let _ = self.asked.wait_for(|asked| *asked).await;
+        // Not on the thread that keeps the deadline: the message may block.
+        systemd::stopping();
     }
 }
 
