@@ -4,7 +4,7 @@
 # resolves the same features each time and RocksDB, which takes the longest by far, is built once.
 # The simulator is built apart: cargo would give its features to the node as well. Chosen as a program
 # of the whole workspace it shares all that others wrote; only our own crates below it are compiled again.
-# `make bench` and `make compare` use the profile dist, which links the release build's RocksDB.
+# `make dist`, `make bench` and `make compare` use the profile dist, which links the release build's RocksDB.
 
 CARGO ?= cargo
 # More for cargo, for example --locked.
@@ -23,7 +23,7 @@ PORT ?= 5001
 export PATH := /usr/lib/ccache:$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster build check lint sim balancer-scale hostile fuzz fmt bench compare profile plugins clean-data
+.PHONY: help run cluster build check lint sim balancer-scale hostile fuzz fmt bench compare profile plugins dist clean-data
 .PHONY: test test-unit test-integration test-doc test-sim test-long test-tools upgrade-test
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
@@ -131,12 +131,19 @@ fuzz: ## Fuzz the decoder TARGET, or all, for SECONDS seconds each; FEATURES=was
 fmt: ## Format the code
 	$(CARGO) fmt --all
 
-# The build profile of the next two: dist or release.
+# The build profile of the next three: dist or release.
 PROFILE ?= dist
 PROFILE_ENV := CARGO='$(CARGO)' CARGO_FLAGS='$(CARGO_FLAGS)'
 PROFILE_CARGO := $(PROFILE_ENV) scripts/cargo-profile.sh '$(PROFILE)'
 WORKSPACE := --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
 MEASURED := $(TARGET_DIR)/$(PROFILE)
+
+STATIC ?= yes
+STATIC_LINK := --config 'build.rustc-workspace-wrapper="$(CURDIR)/scripts/link-static.sh"'
+dist: ## Build static programs, and pack them into ./dist: tarball, Debian package, SBOM; STATIC=no for shared libraries
+	@scripts/install-deps.sh dist
+	$(PROFILE_CARGO) build $(WORKSPACE) --bins $(if $(filter yes,$(STATIC)),$(STATIC_LINK))
+	CARGO='$(CARGO)' scripts/package.sh $(if $(filter yes,$(STATIC)),--static) '$(MEASURED)' dist
 
 bench: ## Run the benchmarks; the table of what plugins cost goes into the README
 	@scripts/install-deps.sh build

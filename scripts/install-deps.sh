@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs what building RaftKV needs and this machine lacks; nothing if nothing is missing.
 #
-# Usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|tools]     (default build)
+# Usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|dist|tools]     (default build)
 #
 #   build    what `make run` and `make test` need: a C++ compiler and make for RocksDB, libclang for
 #            the bindings to it, and ccache along with them, so that RocksDB is compiled once a machine;
@@ -10,7 +10,8 @@
 #   plugins  a compiler for wasm32-unknown-unknown
 #   compare  what building needs, etcd's server, and Python
 #   profile  what building needs, perf, Python and Perl; and flamegraph.pl, in the same folder as the tools below
-#   tools    what `make test-tools` needs: Python, Node.js, curl and ip from the system; and, in the
+#   dist     what building needs, Python, git, and Debian's tools for packages
+#   tools    what `make test-tools` needs: Python, Node.js, curl, ip and systemd's programs; and, in the
 #            folder tools/ of cargo's target directory, Prometheus and the packages pinned in scripts/tools/
 #
 # It calls apt-get, with sudo unless run by root, `cargo install`, pip and npm. It never touches the Rust
@@ -90,7 +91,15 @@ check_profile() {
     has inferno-flamegraph || perl -Mopen -e 1 2>/dev/null || need "flamegraph.pl draws the flame graphs" perl
 }
 
+check_dist() {
+    has python3 || need "the SBOM is made in Python" python3
+    has git || need "packed files get the time of the last commit" git
+    has dpkg-shlibdeps || need "the Debian package is made by dpkg's tools" dpkg-dev
+}
+
 check_tools() {
+    check_dist
+    has systemd-analyze || need "the Debian package's unit is checked by systemd's programs" systemd
     python3 -c 'import ensurepip, venv' 2>/dev/null || need "some test clients are in Python" python3-venv
     has node || need "a test client is in TypeScript" nodejs
     has npm || need "its packages are installed by npm" npm
@@ -236,8 +245,9 @@ case $purpose in
     plugins) check_plugins ;;
     compare) check_cargo; check_build; check_compare ;;
     profile) check_cargo; check_build; check_profile ;;
+    dist) check_cargo; check_build; check_dist ;;
     tools) check_tools ;;
-    *) echo "usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|tools]" >&2; exit 2 ;;
+    *) echo "usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|dist|tools]" >&2; exit 2 ;;
 esac
 [ -z "$packages" ] || install_packages
 [ "$purpose" != lint ] || install_cargo_deny

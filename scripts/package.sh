@@ -1,0 +1,122 @@
+#!/usr/bin/env bash
+# Packs built programs: a tarball, a Debian package, an SBOM, checksums, and the files of the container image.
+#
+# Usage: scripts/package.sh [--static] PROGRAMS OUT
+#
+#   PROGRAMS            a folder with raft-kv, raft-kv-client, raft-kv-plugin and raft-kv-benchmark for this machine
+#   OUT                 the folder to write to; the files of an earlier run are replaced
+#   --static            fails unless all programs are static PIEs
+#   SOURCE_DATE_EPOCH   the time of every file; by default that of the last commit
+#   DIST_COMPRESSION    1 (fast) to 9 (small); by default 6
+#
+# The same programs, sources and tools give the same bytes. Exit codes: 0 done, 2 bad usage, others failed.
+set -euo pipefail
+root=$(cd "$(dirname "$0")/.." && pwd)
+# shellcheck source=scripts/helpers.sh
+. "$root/scripts/helpers.sh"
+
+wants_static=false
+if [[ ${1:-} == --static ]]; then wants_static=true && shift; fi
+(($# == 2)) || quit 2 "usage: scripts/package.sh [--static] PROGRAMS OUT"
+programs=$(realpath "$1")
+names=(raft-kv raft-kv-client raft-kv-plugin raft-kv-benchmark)
+shared=()
+for name in "${names[@]}"; do
+    [[ -x $programs/$name ]] || quit 2 "$programs has no program $name"
+    headers=$(LC_ALL=C readelf --file-header --program-headers --dynamic "$programs/$name")
+    [[ $headers != *INTERP* && $headers != *NEEDED* && $headers == *'DYN ('* ]] || shared+=("$name")
+done
+if $wants_static && ((${#shared[@]} > 0)); then
+    quit 3 "not static PIEs: ${shared[*]}; \`make dist STATIC=no\` packs programs that use shared libraries"
+fi
+
+mkdir -p "$2"
+out=$(realpath "$2")
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+umask 022
+export LC_ALL=C TZ=UTC
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$root" log -1 --format=%ct)}
+export SOURCE_DATE_EPOCH
+level=${DIST_COMPRESSION:-6}
+version=$("$programs/raft-kv" --version | cut -d ' ' -f 2)
+architecture=$(dpkg --print-architecture)
+release=raft-kv-$version-linux-$architecture
+tree=$work/$release
+
+# The command line makes its own pages; the other programs get their help as one.
+page_of_help() { # page_of_help PROGRAM
+    printf '.TH %s 1 %s "%s"\n.nh\n.ad l\n' "${1^^}" "$(date -d "@$SOURCE_DATE_EPOCH" +%F)" "$1 $version"
+    # The first line is the summary. Each other line keeps its indentation when it is wrapped.
+    "$tree/bin/$1" --help | sed 's/\\/\\e/g; s/-/\\-/g' | awk -v name="$1" '
+        NR == 1 { print ".SH NAME\n" name " \\- " $0 "\n.SH DESCRIPTION"; next }
+        !NF { if (NR > 2) print ".sp"; next }
+        { match($0, /^ */); print ".in +" RLENGTH "n\n\\&" substr($0, RLENGTH + 1) "\n.in" }'
+    printf '.SH SEE ALSO\n.BR raft\\-kv\\-client (1)\n'
+}
+
+completions() { # completions SHELL FILE
+    "$tree/bin/raft-kv-client" completions "$1" | install -D -m 644 /dev/stdin "$tree/share/$2"
+}
+
+# The files as they lie below /usr or /usr/local.
+make_tree() {
+    local doc=$tree/share/doc/raft-kv man=$tree/share/man/man1 static=() name
+    mkdir -p "$tree/bin" "$doc/examples"
+    for name in "${names[@]}"; do
+        strip --remove-section=.comment -o "$tree/bin/$name" "$programs/$name"
+        chmod 755 "$tree/bin/$name"
+    done
+    "$tree/bin/raft-kv-client" man --dir "$man"
+    for name in raft-kv raft-kv-plugin raft-kv-benchmark; do page_of_help "$name" >"$man/$name.1"; done
+    gzip -9n "$man"/*.1
+    completions bash bash-completion/completions/raft-kv-client
+    completions zsh zsh/site-functions/_raft-kv-client
+    completions fish fish/vendor_completions.d/raft-kv-client.fish
+    gzip -9n <"$root/CHANGELOG.md" >"$doc/NEWS.gz"
+    install -m 644 "$root"/packaging/raft-kv.{service,toml} "$doc/examples/"
+    ((${#shared[@]} == ${#names[@]})) || static=(--static)
+    "$root/scripts/sbom.py" "${static[@]}" "$doc/sbom.cdx.json" "$doc/copyright"
+}
+
+# The packages that have the shared libraries of the programs, each after a comma.
+library_packages() (
+    ((${#shared[@]} > 0)) || return 0
+    mkdir "$work/debian" && touch "$work/debian/control" && cd "$work"
+    dpkg-shlibdeps -O "${shared[@]/#/$tree/bin/}" | sed 's/^shlibs:Depends=/, /'
+)
+
+make_deb() { # make_deb FILE
+    # With a tilde, a pre-release sorts before its release.
+    local deb=$work/deb deb_version=${version/-/\~} libraries bytes
+    mkdir -p "$deb/DEBIAN"
+    cp -a "$tree" "$deb/usr"
+    rm -r "$deb/usr/share/doc/raft-kv/examples"
+    mv "$deb"/usr/share/zsh/{site-functions,vendor-completions}
+    install -D -m 644 -t "$deb/etc/raft-kv" "$root/packaging/raft-kv.toml"
+    install -D -m 644 -t "$deb/usr/lib/systemd/system" "$root/packaging/raft-kv.service"
+    install -D -m 644 "$root/packaging/debian/sysusers.conf" "$deb/usr/lib/sysusers.d/raft-kv.conf"
+    install -m 755 -t "$deb/DEBIAN" "$root"/packaging/debian/{postinst,prerm,postrm}
+    install -D -m 644 "$root/packaging/debian/lintian-overrides" "$deb/usr/share/lintian/overrides/raft-kv"
+    printf 'raft-kv (%s) stable; urgency=medium\n\n  * See NEWS.gz.\n\n -- %s  %s\n' "$deb_version" \
+        "$(sed -n 's/^Maintainer: //p' "$root/packaging/debian/control")" "$(date -R -d "@$SOURCE_DATE_EPOCH")" |
+        gzip -9n >"$deb/usr/share/doc/raft-kv/changelog.gz"
+    echo /etc/raft-kv/raft-kv.toml >"$deb/DEBIAN/conffiles"
+    (cd "$deb" && find usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
+    libraries=$(library_packages)
+    # Not du, whose answer depends on the file system.
+    bytes=$(find "$deb/usr" -type f -exec cat {} + | wc -c)
+    sed "s/@VERSION@/$deb_version/; s/@ARCHITECTURE@/$architecture/; s/@KIB@/$((bytes / 1024))/
+        s/@LIBRARIES@/$libraries/" "$root/packaging/debian/control" >"$deb/DEBIAN/control"
+    find "$deb" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
+    dpkg-deb --root-owner-group -Zxz "-z$level" --build "$deb" "$1" >/dev/null
+}
+
+make_tree
+files=("$release.tar.gz" "raft-kv_${version}_$architecture.deb" "$release.cdx.json")
+tar --create --sort=name --format=gnu --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner \
+    -C "$work" "$release" | gzip "-${level}n" >"$out/${files[0]}"
+make_deb "$out/${files[1]}"
+cp "$tree/share/doc/raft-kv/sbom.cdx.json" "$out/${files[2]}"
+rm -rf "$out/image" && mv "$tree" "$out/image"
+cd "$out" && sha256sum "${files[@]}" | tee SHA256SUMS
