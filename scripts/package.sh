@@ -7,7 +7,7 @@
 #   OUT                 the folder to write to; the files of an earlier run are replaced
 #   --static            fails unless all programs are static PIEs
 #   SOURCE_DATE_EPOCH   the time of every file; by default that of the last commit
-#   DIST_COMPRESSION    1 (fast) to 9 (small); by default 6
+#   DIST_FAST           if set, the files are compressed quickly and are larger; for tests
 #
 # The same programs, sources and tools give the same bytes. Exit codes: 0 done, 2 bad usage, others failed.
 set -euo pipefail
@@ -38,7 +38,8 @@ umask 022
 export LC_ALL=C TZ=UTC
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$root" log -1 --format=%ct)}
 export SOURCE_DATE_EPOCH
-level=${DIST_COMPRESSION:-6}
+tar_level=-9 deb_compression=(-Zxz)
+[[ -z ${DIST_FAST:-} ]] || tar_level=-1 deb_compression=(-Znone)
 version=$("$programs/raft-kv" --version | cut -d ' ' -f 2)
 architecture=$(dpkg --print-architecture)
 release=raft-kv-$version-linux-$architecture
@@ -109,13 +110,13 @@ make_deb() { # make_deb FILE
     sed "s/@VERSION@/$deb_version/; s/@ARCHITECTURE@/$architecture/; s/@KIB@/$((bytes / 1024))/
         s/@LIBRARIES@/$libraries/" "$root/packaging/debian/control" >"$deb/DEBIAN/control"
     find "$deb" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
-    dpkg-deb --root-owner-group -Zxz "-z$level" --build "$deb" "$1" >/dev/null
+    dpkg-deb --root-owner-group "${deb_compression[@]}" --build "$deb" "$1" >/dev/null
 }
 
 make_tree
 files=("$release.tar.gz" "raft-kv_${version}_$architecture.deb" "$release.cdx.json")
 tar --create --sort=name --format=gnu --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner \
-    -C "$work" "$release" | gzip "-${level}n" >"$out/${files[0]}"
+    -C "$work" "$release" | gzip -n "$tar_level" >"$out/${files[0]}"
 make_deb "$out/${files[1]}"
 cp "$tree/share/doc/raft-kv/sbom.cdx.json" "$out/${files[2]}"
 rm -rf "$out/image" && mv "$tree" "$out/image"

@@ -7,6 +7,7 @@ mod grpc_clients;
 mod load;
 mod machines;
 mod openapi;
+mod packages;
 mod prometheus;
 mod readme;
 mod terminal;
