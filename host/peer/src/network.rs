@@ -21,6 +21,7 @@ mod coalesce;
 mod dial;
 mod directory;
 mod fetch;
+mod folders;
 mod hello;
 mod inbound;
 mod levels;

@@ -406,6 +406,7 @@ fn what_nodes_say_to_each_other_stays_as_it_is() {
         requests: vec![request],
         responses: vec![response],
         refusal: None,
+        folders: None,
     };
     let change = ChangeOrder { group: 1, epoch: 2, change: vec![3].into() };
     let order = Order { kind: Some(Kind::Change(change)) };

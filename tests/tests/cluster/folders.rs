@@ -349,3 +349,32 @@ async fn a_node_whose_id_was_taken_over_while_it_was_down_takes_no_part_with_its
     assert!(has_set_aside(cluster.node(2)));
     assert_all_found(&cluster);
 }
+
+/// Otherwise both folders would vote for the replicas of node4 that neither has yet.
+#[test]
+fn a_replaced_folder_does_not_take_part_beside_its_successor_through_a_node_that_lags() {
+    const LAGGING: usize = 2;
+    const ORIGINAL: usize = 3;
+    let mut cluster = ClusterOptions::new().nodes(4).proxies().start();
+    cluster.stop_balancer();
+    cluster.kill(ORIGINAL);
+    cluster.wait_for_connections();
+    // The lagging node has a replica of the cluster's own group, and follows no other node's copy.
+    for (one, other) in [(0, LAGGING), (1, LAGGING), (0, ORIGINAL), (1, ORIGINAL)] {
+        cluster.cut(one, other);
+        cluster.cut(other, one);
+    }
+    let seed = cluster.node(0).address().to_string();
+    let options = NodeOptions::new().default_plugin().arg("--node-id").arg("node4");
+    let mut successor = options.arg("--join").arg(seed).create();
+    successor.launch();
+    wait_for("the successor to reach the lagging node", NOTICED_WITHIN, || {
+        cluster.node(LAGGING).stderr().contains("node node4 has moved to").then_some(())
+    });
+
+    cluster.restart(ORIGINAL);
+    let status = cluster.node_mut(ORIGINAL).wait_until_ended(NOTICED_WITHIN);
+    let stderr = cluster.node(ORIGINAL).stderr();
+    assert_eq!(status.code(), Some(3), "{stderr}");
+    assert!(stderr.contains("another one that the node had since, says node node3"), "{stderr}");
+}

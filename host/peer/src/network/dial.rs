@@ -133,15 +133,18 @@ pub(super) async fn greet(address: &str, hello: Hello) -> Option<Hello> {
 
 /// Sends what the outbox is given and reads the answers, until the link ends. Returns why it did.
 async fn run(peer: &Arc<Peer>, link: Link, memory: &Arc<Memory>) -> Status {
-    let (to, memory) = (Arc::clone(peer), Arc::clone(memory));
+    let (to, sender, tell_folders) = (Arc::clone(peer), Arc::clone(memory), memory.teller());
     let outbox = peer.outbox.open(link.writer, move |frame| {
         // Some may have given up while theirs waited to be sent.
         frame.requests.retain(|request| to.is_awaited(request.id));
-        frame.written = memory.own().write;
+        frame.written = sender.own().write;
+        tell_folders(frame);
         to.sent.count(frame);
     });
     peer.connected.store(true, Ordering::Relaxed);
     let receive = |frame: PeerFrame| {
+        // Answers hold no Raft messages, so even a replaced folder may use them.
+        memory.hear(&peer.config.node_id, frame.folders);
         for response in frame.responses {
             peer.answer(response.id, wire::result(response));
         }

@@ -40,7 +40,9 @@ impl Network {
             return;
         }
         let mut hung_up = self.hung_up.subscribe();
+        let tell_folders = self.memory.teller();
         let outbox = reader.outbox.open(link.writer, move |frame| {
+            tell_folders(frame);
             if let Some(peer) = self.peers.read().get(&from) {
                 peer.sent.count(frame);
             }
@@ -81,6 +83,9 @@ impl Reader {
 
     fn receive(&self, frame: PeerFrame) {
         let (node, log) = &self.told;
+        if !self.memory.hear(node, frame.folders) {
+            return;
+        }
         self.memory.note(node, LogMark { write: frame.written, ..*log });
         self.deliver(frame.messages);
         let proposals = frame.requests.into_iter().filter_map(|request| self.proposal(request));

@@ -10,16 +10,25 @@
 //! They also tell which data folder the node has according to the cluster's own state. One
 //! that was replaced since the cluster took note of it is older than the other.
 
-use std::{collections::BTreeMap, fs, io, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use parking_lot::{Mutex, RwLock};
 use raft_kv_common::files::write_durably;
-use raft_kv_proto::v1::{LogMark, Remembered};
+use raft_kv_proto::v1::{FolderList, LogMark, Member, PeerFrame, Remembered};
 use raft_kv_topology::meta::FolderId;
 use raft_lite::LogProgress;
 use tokio::{sync::watch, time::sleep};
 
-use super::{Levels, NetworkConfig};
+use super::{Levels, NetworkConfig, folders::NewestFolders};
 
 /// Where it is kept in the data folder.
 const FILE: &str = "peers.json";
@@ -43,6 +52,10 @@ pub(super) struct Memory {
     /// which on that is known.
     folder: (FolderId, u64),
     folders: RwLock<Folders>,
+    node_id: String,
+    newest: NewestFolders,
+    /// A frame has said that this node has another folder by now.
+    is_superseded: AtomicBool,
     /// By the ids of the nodes: log, start, and the newest write that it told of.
     heard: Mutex<BTreeMap<String, (u64, u64, u64)>>,
     /// What shows that this node's folder is old.
@@ -64,6 +77,9 @@ impl Memory {
             log,
             folder: (config.folder, config.folder_since),
             folders: RwLock::default(),
+            node_id: config.node_id.clone(),
+            newest: NewestFolders::load(&config.data_folder),
+            is_superseded: AtomicBool::new(false),
             heard: Mutex::new(heard.unwrap_or_default()),
             outdated: watch::Sender::default(),
             removed: watch::Sender::default(),
@@ -92,7 +108,30 @@ impl Memory {
         if version > 0 {
             self.heard.lock().retain(|node, _| numbers.contains_key(node));
         }
+        let known = numbers.iter().filter_map(|(node, folder)| {
+            Some(Member { node_id: node.clone(), folder: folder.as_ref()?.0, ..Member::default() })
+        });
+        self.newest.set(FolderList { version, nodes: known.collect() });
         *self.folders.write() = Folders { version, numbers };
+    }
+
+    /// Gives a function that adds the newest list of folders to the frames of one link.
+    pub(super) fn teller(self: &Arc<Self>) -> impl Fn(&mut PeerFrame) + Send + use<> {
+        let (memory, told) = (Arc::clone(self), AtomicU64::new(0));
+        move |frame| memory.newest.tell(frame, &told)
+    }
+
+    /// Takes the list of folders in a frame of `node`. Returns whether this node may use the rest.
+    pub(super) fn hear(&self, node: &str, list: Option<FolderList>) -> bool {
+        if let Some(list) = list {
+            let own = list.nodes.iter().find(|member| member.node_id == self.node_id);
+            let folder = own.map_or(0, |own| own.folder);
+            match self.check(node, Some(Remembered { log: None, folder, version: list.version })) {
+                true => self.newest.hear(list),
+                false => self.is_superseded.store(true, Ordering::Release),
+            }
+        }
+        !self.is_superseded.load(Ordering::Acquire)
     }
 
     /// Another node tells how far its log is.

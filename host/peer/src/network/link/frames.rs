@@ -88,6 +88,7 @@ impl FrameReader {
                 None => all = Some(frame),
                 Some(all) => {
                     all.written = frame.written;
+                    all.folders = frame.folders.or(all.folders.take());
                     all.messages.extend(frame.messages);
                     all.requests.extend(frame.requests);
                     all.responses.extend(frame.responses);
