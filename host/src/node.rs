@@ -12,6 +12,7 @@ mod format;
 mod founding;
 mod identity;
 mod joining;
+pub mod offline;
 mod origin;
 mod returning;
 

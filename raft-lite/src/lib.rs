@@ -66,7 +66,7 @@ pub use proposal::{PendingReply, Proposal, ProposalReply, Proposer, ReadReply, R
 pub use runtime::{Activity, Fill, MultiRaft, Parts, StartError};
 pub use shared::{Elections, GroupStatus, Role};
 pub use snapshot::SnapshotMeta;
-pub use startup::ReplicaRecord;
+pub use startup::{ReplicaRecord, Startup, decide_startup};
 pub use state_machine::{
     ApplyError, ChangeScope, CommandFailure, CommandOutcome, Effects, GroupEntries, Rejection,
     SnapshotReply, StateMachine, Stopped,

@@ -3,6 +3,7 @@
 use std::{
     ffi::OsStr,
     io::Write,
+    path::Path,
     process::{Command, Stdio},
     thread,
 };
@@ -47,6 +48,21 @@ impl Ran {
 /// If it cannot be run or is ended by a signal.
 pub fn run<A: AsRef<OsStr>>(endpoint: &str, arguments: impl IntoIterator<Item = A>) -> Ran {
     run_with_stdin(endpoint, arguments, b"")
+}
+
+/// Runs `raft-kv check` or `raft-kv recover` on a data folder.
+///
+/// # Panics
+/// If it cannot be run or is ended by a signal.
+pub fn offline(command: &str, data_dir: &Path, arguments: &[&str]) -> Ran {
+    let mut program = Command::new(binary("raft-kv"));
+    program.arg(command).arg("--data-dir").arg(data_dir).args(arguments);
+    let output = program.output().expect("the program can be run");
+    Ran {
+        code: output.status.code().expect("no signal ended the program"),
+        stdout: output.stdout,
+        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+    }
 }
 
 /// Runs `raft-kv-client` with these bytes on stdin.

@@ -147,6 +147,7 @@ fn join(folder: &mut DataFolder, me: &Member, born: &Born) -> Result<(), NodeErr
         history: 0,
         doubted: None,
         moving_to: None,
+        arriving: None,
     })?;
     Ok(())
 }

@@ -64,6 +64,9 @@ pub(super) struct Identity {
     /// Where what it held is being moved.
     #[serde(default)]
     pub(super) moving_to: Option<String>,
+    /// The folder that was set aside with a recovered state in it, until that is in place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) arriving: Option<String>,
 }
 
 impl Identity {
@@ -92,6 +95,7 @@ impl Identity {
             history: 0,
             doubted: None,
             moving_to: None,
+            arriving: None,
         }
     }
 }
@@ -234,6 +238,7 @@ impl DataFolder {
         }
         let mut folder = DataFolder { path: folder.to_owned(), content, _lock: lock };
         folder.set_aside()?;
+        folder.finish_recovery()?;
         Ok(folder)
     }
 
@@ -337,10 +342,28 @@ fn lock(folder: &Path) -> Result<File, IdentityError> {
     let io = |source| IdentityError::Io { folder: folder.to_owned(), source };
     let path = folder.join(LOCK_FILE);
     let file = File::options().create(true).truncate(false).write(true).open(path).map_err(io)?;
+    locked(file, folder)
+}
+
+/// Takes a folder's lock, if it has one, and changes nothing in it.
+pub(super) fn hold(folder: &Path) -> Result<Option<File>, IdentityError> {
+    match File::open(folder.join(LOCK_FILE)) {
+        Ok(file) => locked(file, folder).map(Some),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(io_error(folder, error)),
+    }
+}
+
+/// Reads a folder's identity, if it has one.
+pub(super) fn peek(folder: &Path) -> Result<Option<Identity>, IdentityError> {
+    read(folder, IDENTITY_FILE)
+}
+
+fn locked(file: File, folder: &Path) -> Result<File, IdentityError> {
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(IdentityError::InUse { folder: folder.to_owned() }),
-        Err(TryLockError::Error(error)) => Err(io(error)),
+        Err(TryLockError::Error(error)) => Err(io_error(folder, error)),
     }
 }
 

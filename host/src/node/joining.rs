@@ -133,5 +133,6 @@ fn identity(config: &NodeConfig, folder: u64, answer: JoinResponse) -> Result<Id
         history: 0,
         doubted: None,
         moving_to: None,
+        arriving: None,
     })
 }

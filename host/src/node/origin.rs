@@ -57,7 +57,7 @@ pub(super) fn check(config: &NodeConfig, folder: &mut DataFolder) -> Result<(), 
 }
 
 /// Why the folder is not what its node last wrote.
-fn doubts(path: &Path, folder: &DataFolder) -> Option<String> {
+pub(super) fn doubts(path: &Path, folder: &DataFolder) -> Option<String> {
     let identity = folder.identity()?;
     // What can not be looked at is not lost: opening it says what is the matter.
     let is_lost = matches!(path.join("state").join("CURRENT").try_exists(), Ok(false));
@@ -79,7 +79,7 @@ fn made_at(metadata: &Metadata) -> u64 {
     made.and_then(|made| u64::try_from(made.as_nanos()).ok()).unwrap_or(0)
 }
 
-fn is_copy(folder: &Path) -> bool {
+pub(super) fn is_copy(folder: &Path) -> bool {
     let file = folder.join(FILE);
     let said = fs::read_to_string(&file).ok().and_then(|said| said.trim().parse().ok());
     let made = fs::metadata(&file).map_or(0, |metadata| made_at(&metadata));

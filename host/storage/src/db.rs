@@ -104,8 +104,23 @@ impl Storage {
     /// Opens the database in `path`, making it if there is none.
     pub fn open(path: &Path, options: StorageOptions) -> Result<Self, StorageError> {
         let options = database_options(options);
-        let db = DB::open(&options, path)
-            .map_err(|source| StorageError::Open { path: path.display().to_string(), source })?;
+        Self::opened(DB::open(&options, path), path, options)
+    }
+
+    /// Opens the database in `path` without changing any of its files; writes fail.
+    pub fn open_read_only(path: &Path) -> Result<Self, StorageError> {
+        let mut options = database_options(StorageOptions::default());
+        options.create_if_missing(false);
+        Self::opened(DB::open_for_read_only(&options, path, false), path, options)
+    }
+
+    fn opened(
+        db: Result<DB, rocksdb::Error>,
+        path: &Path,
+        options: Options,
+    ) -> Result<Self, StorageError> {
+        let db =
+            db.map_err(|source| StorageError::Open { path: path.display().to_string(), source })?;
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
         let read_options = ReadOptions::default();

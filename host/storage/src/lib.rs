@@ -14,6 +14,7 @@ mod db;
 mod fence;
 mod flushes;
 mod keys;
+mod offline;
 mod overlay;
 mod transfer;
 mod view;
@@ -21,6 +22,7 @@ mod view;
 pub use db::{Storage, StorageError, StorageOptions, WriteSet};
 pub use fence::Fence;
 pub use keys::{SessionKey, data_key, group_of};
+pub use offline::copy_database;
 pub use overlay::{Overlay, RowSink, ScanBounds};
 pub use raft_kv_common::{
     files::{draft_of, folder_bytes, open_parent, write_durably},

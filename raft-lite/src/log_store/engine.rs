@@ -20,6 +20,7 @@
 
 mod batch;
 mod commit_queue;
+mod copy;
 mod files;
 mod guard;
 mod progress;

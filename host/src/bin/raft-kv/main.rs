@@ -4,6 +4,7 @@
 //! Exit codes: 0 stopped as asked; 2 wrong usage; 3 the node could not start or
 //! go on.
 
+mod offline;
 mod settings;
 mod stopping;
 
@@ -45,8 +46,10 @@ const FAILED: u8 = 3;
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
-    if arguments.next().as_deref() == Some(COMPILE) {
-        return compile_in_this_process(&arguments.collect::<Vec<String>>());
+    match arguments.next().as_deref() {
+        Some(COMPILE) => return compile_in_this_process(&arguments.collect::<Vec<String>>()),
+        Some(command) if offline::COMMANDS.contains(&command) => return offline::run(),
+        _ => {}
     }
     if let Err(error) = logging::start() {
         eprintln!("raft-kv: cannot start a thread: {error}");

@@ -46,7 +46,9 @@ const LEAST_PROPOSAL_BYTES: usize = 16 << 20;
 const MOST_LONG_READS: usize = 384;
 
 const AFTER_HELP: &str = "Every option has an environment variable, such as RAFT_KV_NODE_ID for \
---node-id. A flag wins over its variable, and the variable over the file.";
+--node-id. A flag wins over its variable, and the variable over the file.
+
+For the data folder of a stopped node: `raft-kv check --help`, `raft-kv recover --help`.";
 
 /// A distributed key-value store whose state machine is a WebAssembly plugin.
 #[derive(Debug, Parser)]

@@ -25,7 +25,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const FILE_NAME: &str = "WITNESS";
+pub(super) const FILE_NAME: &str = "WITNESS";
 const VERSION: u8 = 1;
 const NONCE_BYTES: usize = 8;
 const MARKER_BYTES: usize = NONCE_BYTES + 16;
@@ -33,8 +33,8 @@ const SEARCH_CHUNK_BYTES: u64 = 1 << 20;
 
 /// Suffixes of the files of raft-engine's two queues: what is appended, and what
 /// it rewrote from there.
-const APPENDED: &str = ".raftlog";
-const REWRITTEN: &str = ".rewrite";
+pub(super) const APPENDED: &str = ".raftlog";
+pub(super) const REWRITTEN: &str = ".rewrite";
 
 /// A secret of one log by which its markers are recognised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -221,7 +221,7 @@ pub(super) fn newest_append_file(folder: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 /// The newest file of a queue, and its number.
-fn newest(folder: &Path, suffix: &str) -> io::Result<Option<(u64, PathBuf)>> {
+pub(super) fn newest(folder: &Path, suffix: &str) -> io::Result<Option<(u64, PathBuf)>> {
     let mut newest = None;
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();

@@ -1,0 +1,105 @@
+//! The commands for the data folder of a stopped node: `raft-kv check` and `raft-kv recover`.
+
+use std::{fmt::Display, io::Write, path::PathBuf, process::ExitCode};
+
+use clap::{Args, Parser, ValueEnum};
+use raft_kv::node::offline::{Action, OfflineError, RecoverOptions, check, recover};
+use serde::Serialize;
+
+use super::{FAILED, USAGE};
+
+/// The first arguments that name one of them.
+pub const COMMANDS: [&str; 2] = ["check", "recover"];
+
+const DAMAGED: u8 = 1;
+
+#[derive(Debug, Parser)]
+#[command(name = "raft-kv")]
+enum Command {
+    /// Verifies the data folder of a stopped node, and changes nothing
+    #[command(after_help = "Exit codes: 0 no damage, 1 damage, 2 wrong usage, 3 not checked.")]
+    Check(Common),
+    /// Makes a new cluster of the nodes that are left when a majority is lost for good
+    #[command(after_help = "Without --confirm this is a dry run. See docs/operate/disaster.md.")]
+    Recover(Recover),
+}
+
+#[derive(Debug, Args)]
+struct Common {
+    /// The node's data folder
+    #[arg(long, value_name = "FOLDER", env = "RAFT_KV_DATA_DIR")]
+    data_dir: PathBuf,
+    /// How the report is printed
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    output: Output,
+}
+
+#[derive(Debug, Args)]
+struct Recover {
+    #[command(flatten)]
+    common: Common,
+    /// Write this folder's inventory to a file, if several nodes survive
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["survivors", "confirm"])]
+    export: Option<PathBuf>,
+    /// The inventories of all survivors, this node's included
+    #[arg(long, value_name = "FILE,...", value_delimiter = ',')]
+    survivors: Vec<PathBuf>,
+    /// Carry the plan out
+    #[arg(long)]
+    confirm: bool,
+    /// Give up slots without a surviving replica, and log entries that cannot be applied
+    #[arg(long, requires = "confirm")]
+    force: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Output {
+    Text,
+    Json,
+}
+
+/// Runs the command that the program's arguments name.
+pub fn run() -> ExitCode {
+    let command = Command::parse();
+    if let Err(error) = raft_kv::failpoint::set_up(|| ()) {
+        return complain(&error, USAGE);
+    }
+    // RocksDB and the Raft log keep their files open, as in a node.
+    if let Err(error) = super::raise_file_limit() {
+        return complain(&error, FAILED);
+    }
+    let printed = match command {
+        Command::Check(Common { data_dir, output }) => check(&data_dir)
+            .map(|found| print(&found, output, if found.damaged { DAMAGED } else { 0 })),
+        Command::Recover(Recover { common, export, survivors, confirm, force }) => {
+            let action = match export {
+                Some(file) => Action::Export(file),
+                None if confirm => Action::Confirm { force },
+                None => Action::DryRun,
+            };
+            let options = RecoverOptions { data_dir: common.data_dir, survivors, action };
+            recover(&options).map(|report| print(&report, common.output, 0))
+        }
+    };
+    printed.unwrap_or_else(|error: OfflineError| {
+        complain(&error, if error.is_usage() { USAGE } else { FAILED })
+    })
+}
+
+fn print(report: &(impl Display + Serialize), output: Output, code: u8) -> ExitCode {
+    let text = match output {
+        Output::Text => Ok(report.to_string()),
+        Output::Json => serde_json::to_string(report).map(|json| json + "\n"),
+    };
+    let printed =
+        text.map_err(Into::into).and_then(|text| std::io::stdout().write_all(text.as_bytes()));
+    match printed {
+        Ok(()) => ExitCode::from(code),
+        Err(error) => complain(&format!("cannot print the report: {error}"), FAILED),
+    }
+}
+
+fn complain(message: &dyn Display, code: u8) -> ExitCode {
+    eprintln!("raft-kv: {message}");
+    ExitCode::from(code)
+}

@@ -1,0 +1,138 @@
+//! Tools for the data folder of a node that is stopped: [`check()`] verifies it, and [`recover()`]
+//! makes a new cluster of the folders that are left when a majority is lost.
+//!
+//! Both hold the folder's lock, and read its Raft log from a copy.
+
+mod check;
+mod plan;
+mod recover;
+mod replay;
+mod report;
+mod survivor;
+mod switch;
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use raft_lite::{
+    EngineLogStore, Entry, GroupId, Index, LogPosition, LogStore, Startup, decide_startup,
+};
+
+pub use self::{
+    check::{Finding, Inspection, ReplicaSummary, Severity, check},
+    recover::{Action, RecoverOptions, recover},
+    report::{LostSlots, Outcome, RecoveredShard, Recovery},
+};
+use super::IdentityError;
+use crate::{
+    machine::OpenError,
+    storage::{ShardRecord, SlotRange, StorageError},
+};
+
+/// Bytes of log entries that are read at once.
+const READ_BYTES: u64 = 4 << 20;
+
+/// Why a tool cannot do its work.
+#[derive(Debug, thiserror::Error)]
+pub enum OfflineError {
+    /// The command line asks for something that cannot be done; nothing was changed.
+    #[error("{0}")]
+    Refused(String),
+    /// The data folder cannot be used.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The shards' state cannot be used.
+    #[error("{0}; `raft-kv check` says what is damaged")]
+    State(#[from] OpenError),
+    /// A file or folder cannot be read or written.
+    #[error("cannot use {}: {source}", path.display())]
+    Io {
+        /// The file or folder.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+}
+
+impl OfflineError {
+    /// Whether the command line is wrong, as against something in the way.
+    pub fn is_usage(&self) -> bool {
+        match self {
+            OfflineError::Refused(_) => true,
+            OfflineError::Identity(error) => error.is_usage(),
+            OfflineError::State(_) | OfflineError::Io { .. } => false,
+        }
+    }
+
+    fn at(path: &Path) -> impl Fn(io::Error) -> Self {
+        move |source| OfflineError::Io { path: path.to_owned(), source }
+    }
+
+    fn no_node(folder: &Path) -> Self {
+        OfflineError::Refused(format!(
+            "{} holds no data of a cluster's node; give --data-dir the folder with identity.json",
+            folder.display()
+        ))
+    }
+}
+
+impl From<StorageError> for OfflineError {
+    fn from(error: StorageError) -> Self {
+        OfflineError::State(error.into())
+    }
+}
+
+/// A copy of a folder's Raft log, or why the log cannot be opened.
+struct Logs(Result<EngineLogStore, String>);
+
+impl Logs {
+    fn open(data_dir: &Path, scratch: &Path) -> Result<Self, OfflineError> {
+        let (from, to) = (data_dir.join("raft"), scratch.join("raft"));
+        let opened = EngineLogStore::open_copy(&from, &to).map_err(|source| {
+            let reason = format!("it cannot be copied to {}: {source}", to.display());
+            OfflineError::Io { path: from, source: io::Error::new(source.kind(), reason) }
+        })?;
+        Ok(Logs(opened.map_err(|error| error.to_string())))
+    }
+
+    fn store(&self) -> Result<&EngineLogStore, String> {
+        self.0.as_ref().map_err(String::clone)
+    }
+
+    /// How a node would start the replica.
+    fn startup(&self, record: &ShardRecord, applied: LogPosition) -> Startup {
+        let state = |store: &EngineLogStore| store.state(record.group).map_err(|e| e.to_string());
+        decide_startup(record.group_descriptor(applied).record, self.store().and_then(state))
+    }
+
+    /// Gives `each` the entries after `after` up to `last`, until it fails or one cannot be read.
+    fn read(
+        &self,
+        group: GroupId,
+        (mut after, last): (Index, Index),
+        mut each: impl FnMut(Entry) -> Result<(), String>,
+    ) -> Result<(), String> {
+        while after < last {
+            let store = self.store()?;
+            let read = |bytes| store.entries(group, after.next(), last.next(), bytes);
+            // The entries before a damaged one are still read.
+            let entries = read(READ_BYTES).or_else(|_| read(1));
+            let unreadable = |index, error: &dyn std::error::Error| {
+                format!("log entry {index} cannot be read: {error}")
+            };
+            for entry in entries.map_err(|error| unreadable(after.next(), &error))? {
+                after = entry.index();
+                let decoded = Entry::decode(entry.position(), entry.payload().clone());
+                each(decoded.map_err(|error| unreadable(after, &error))?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Ranges of slots as `status` shows them.
+fn slots_text(ranges: &[SlotRange]) -> String {
+    ranges.iter().map(SlotRange::to_string).collect::<Vec<String>>().join(",")
+}

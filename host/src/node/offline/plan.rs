@@ -1,0 +1,302 @@
+//! Which survivor's data each slot continues with, and the cluster that is made of them. The plan is
+//! a function of the inventories alone, so each survivor makes the same one by itself.
+//!
+//! - A slot goes to the replica with the highest epoch that owns it, then to the most up-to-date log.
+//! - Uncommitted entries raise no epoch if another survivor shows that they were overwritten.
+//! - Each chosen replica becomes a new group with one voter. No data moves between folders.
+//! - Every number that must not go back continues far beyond what any survivor knows.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use raft_lite::{Epoch, GroupId, Membership, ReplicaId};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::survivor::{Claim, Position, Replica, Survivor};
+use crate::{
+    meta::{
+        EPOCHS_SKIPPED, FeatureLevel, FolderId, META_GROUP, META_NAME, MetaState, NodeEntry,
+        OperationId, PluginEntry, Table,
+    },
+    storage::{
+        Phase, PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number, normalized,
+        overlap,
+    },
+};
+
+/// The lost nodes may have made shards and begun operations that no survivor heard of.
+const IDS_SKIPPED: u64 = 1 << 20;
+/// The same for log indexes and versions of the cluster's state: an hour at a million a second.
+const INDEXES_SKIPPED: u64 = 1 << 32;
+
+/// The new cluster.
+pub(super) struct Plan<'a> {
+    /// In the order of their ids.
+    pub(super) survivors: &'a [Survivor],
+    /// The newest state of the old cluster that a survivor holds.
+    pub(super) before: MetaState,
+    pub(super) after: MetaState,
+    pub(super) pieces: Vec<Piece<'a>>,
+    /// Slots of shards that were deleted, of which a survivor still has a replica.
+    pub(super) deleted: Vec<SlotRange>,
+}
+
+/// A shard of the new cluster, and the replica that it begins with.
+pub(super) struct Piece<'a> {
+    pub(super) survivor: &'a Survivor,
+    pub(super) replica: &'a Replica,
+    pub(super) shard: ShardDescriptor,
+}
+
+/// Greater is better: not diverged, epoch, position, and the first survivor among equals.
+type Rank = (bool, Epoch, Position, Reverse<usize>);
+
+/// The id of the cluster that these inventories make.
+pub(super) fn cluster_id(survivors: &[Survivor]) -> String {
+    let all: Vec<u8> = survivors.iter().flat_map(Survivor::to_json).collect();
+    format!("{:032x}", xxh3_128(&all))
+}
+
+impl<'a> Plan<'a> {
+    /// `survivors` are of one cluster, at least one, and in the order of their ids.
+    pub(super) fn of(survivors: &'a [Survivor]) -> Self {
+        let known = survivors.iter().filter_map(|survivor| survivor.meta.as_ref());
+        let unknown =
+            || MetaState { slots: survivors[0].slots, balancer: true, ..MetaState::default() };
+        let before = known.max_by_key(|meta| meta.0.version).map_or_else(unknown, |m| m.0.clone());
+        let (pieces, deleted) = choose(survivors, &before);
+        let mut plan = Plan { survivors, after: before.clone(), before, pieces, deleted };
+        plan.renumber();
+        plan.name_shards();
+        // A survivor's copy of the cluster's state may be older than what its shards hold.
+        let levels = survivors.iter().map(|survivor| FeatureLevel::from_wire(survivor.level));
+        plan.after.level = levels.fold(plan.before.level, Ord::max);
+        // A token may have been spent on the lost nodes.
+        plan.after.join_tokens.clear();
+        plan.after.nodes = plan.nodes();
+        plan.after.plugins = plan.plugins();
+        for piece in &mut plan.pieces {
+            let shard = &mut piece.shard;
+            shard.previous = shard.previous.filter(|id| plan.after.plugins.contains_key(id));
+            plan.after.shards.insert(shard.group, shard.clone());
+        }
+        plan
+    }
+
+    /// Makes the groups, and moves every counter on.
+    fn renumber(&mut self) {
+        let Plan { survivors, before, after, pieces, .. } = self;
+        let replicas = || survivors.iter().flat_map(|survivor| &survivor.replicas);
+        let shards = || before.shards.values().chain(replicas().map(|found| &found.record.0.shard));
+        let groups = shards().map(|shard| shard.group.max(shard.last_group));
+        let first = GroupId(groups.fold(before.next_group, Ord::max).0 + IDS_SKIPPED);
+        let epoch = shards().map(|shard| shard.epoch).fold(before.last_epoch, Ord::max);
+        let epoch = epoch.after(EPOCHS_SKIPPED);
+        let ends = replicas().map(|found| found.record.0.index_base + found.last.index);
+        let indexes = ends.chain(shards().map(|shard| shard.index_base));
+        let index_base = indexes.fold(before.last_index, Ord::max) + INDEXES_SKIPPED;
+        let merges = shards().map(|shard| shard.last_merge.operation());
+        for (piece, group) in pieces.iter_mut().zip(first.0 + 1..) {
+            let shard = &mut piece.shard;
+            (shard.group, shard.epoch, shard.index_base) = (GroupId(group), epoch, index_base);
+            (shard.phase, shard.absorbed, shard.rebuilt_from) = (Phase::Serving, Vec::new(), None);
+            place_on(shard, piece.survivor, first_replica(GroupId(group)));
+        }
+        let name = META_NAME.to_owned();
+        let mut meta = ShardDescriptor { group: META_GROUP, name, epoch, ..Default::default() };
+        // Meta keeps its group, so its replicas take the ids of one that is never made.
+        place_on(&mut meta, &survivors[0], first_replica(first));
+        after.shards = [(META_GROUP, meta)].into();
+        after.version = before.version + INDEXES_SKIPPED;
+        after.next_group = GroupId(first.0 + 1 + pieces.len() as u64);
+        after.next_operation =
+            OperationId(merges.fold(before.next_operation, Ord::max).0 + IDS_SKIPPED);
+        (after.last_index, after.last_epoch) = (index_base, epoch);
+        after.operations = Table::default();
+        after.unborn.clear();
+        after.split_off.clear();
+    }
+
+    /// A replica that missed a split has the name of another shard; the newer one keeps it.
+    fn name_shards(&mut self) {
+        let mut pieces: Vec<&mut Piece<'a>> = self.pieces.iter_mut().collect();
+        pieces.sort_by_key(|piece| Reverse((piece.replica.record.0.epoch, piece.replica.reached)));
+        let mut names = BTreeSet::new();
+        for Piece { shard, .. } in pieces {
+            if !names.insert(shard.name.clone()) {
+                shard.name = format!("shard_{}", shard.group);
+            }
+        }
+    }
+
+    fn nodes(&self) -> BTreeMap<String, NodeEntry> {
+        let node = |survivor: &Survivor| {
+            let mut entry = self.before.nodes.get(&survivor.node_id).cloned().unwrap_or_default();
+            entry.address.clone_from(&survivor.address);
+            entry.folder = FolderId::from_wire(survivor.folder);
+            (entry.draining, entry.fresh_from) = (false, GroupId(0));
+            (survivor.node_id.clone(), entry)
+        };
+        self.survivors.iter().map(node).collect()
+    }
+
+    /// The modules that a survivor holds, if the cluster knew them or a shard needs them.
+    fn plugins(&self) -> BTreeMap<PluginId, PluginEntry> {
+        let shards = self.pieces.iter().map(|piece| &piece.shard);
+        let mut wanted: BTreeSet<PluginId> =
+            shards.flat_map(|shard| [Some(shard.plugin), shard.previous]).flatten().collect();
+        wanted.extend(self.before.plugins.keys());
+        let entry = |id: PluginId| {
+            let (mut description, mut holders) = (None, BTreeMap::new());
+            for survivor in self.survivors {
+                if let Some(held) = survivor.plugins.iter().find(|held| held.0.plugin[..] == id) {
+                    description = Some(held.0.clone());
+                    holders.insert(survivor.node_id.clone(), survivor.folder);
+                }
+            }
+            let mut entry = PluginEntry::held_by(description?, holders);
+            entry.uploaded_ms = self.before.plugins.get(&id).map_or(0, |known| known.uploaded_ms);
+            Some((id, entry))
+        };
+        wanted.into_iter().filter_map(entry).collect()
+    }
+
+    /// The survivors' replicas of a group.
+    fn replicas_of(&self, group: GroupId) -> impl Iterator<Item = &'a Replica> + use<'a> {
+        self.survivors.iter().filter_map(move |survivor| survivor.replica(group))
+    }
+
+    /// For each set of voters that a replica knows: how many have no intact replica, and how many it has.
+    fn lost_voters(&self, replica: &Replica) -> Vec<(usize, usize)> {
+        let intact = self.replicas_of(replica.group()).filter(|found| found.is_intact());
+        let intact: BTreeSet<u64> = intact.map(|found| found.record.0.local.replica.0).collect();
+        let count = |voters: &BTreeSet<u64>| (voters.difference(&intact).count(), voters.len());
+        replica.voters.iter().map(count).collect()
+    }
+
+    /// Whether the survivors can elect a leader of the cluster's own group as they are.
+    pub(super) fn has_majority(&self) -> bool {
+        let newest = self.replicas_of(META_GROUP).max_by_key(|replica| replica.reached);
+        let is_minority = |(lost, all): (usize, usize)| 2 * lost < all;
+        newest.is_some_and(|newest| self.lost_voters(newest).into_iter().all(is_minority))
+    }
+
+    /// Why acknowledged writes may be missing in a piece; `None` if none can be.
+    ///
+    /// If the lost voters were no majority, each committed entry is in a survivor's log, and so in the
+    /// most up-to-date one.
+    pub(super) fn risk(&self, piece: &Piece<'_>) -> Option<String> {
+        let (replica, record) = (piece.replica, &piece.replica.record.0);
+        if let Some(reason) = replica.fault.as_ref().or(replica.doubt.as_ref()) {
+            return Some(reason.clone());
+        }
+        let is_newer = |known: &ShardDescriptor| {
+            known.epoch > record.epoch && overlap(&known.slots, &piece.shard.slots)
+        };
+        if self.before.shards.values().any(is_newer)
+            || self.replicas_of(record.group).any(|other| other.last > replica.reached)
+        {
+            return Some("the replica is known to be behind".to_owned());
+        }
+        if matches!(record.phase, Phase::Frozen(_)) {
+            return Some("it was frozen for a merge that may have been completed".to_owned());
+        }
+        let (lost, all) =
+            self.lost_voters(replica).into_iter().find(|(lost, all)| 2 * lost > *all)?;
+        Some(format!("{lost} of its {all} voters are lost"))
+    }
+
+    /// Why data that a survivor holds of a piece cannot be used, if so.
+    pub(super) fn unusable(&self, piece: &Piece<'_>) -> Option<String> {
+        let Replica { fault, doubt, has_diverged, reached, .. } = piece.replica;
+        let own = fault.as_ref().or(doubt.as_ref().filter(|_| *has_diverged));
+        let ahead = self.replicas_of(piece.replica.group()).filter(|other| other.last > *reached);
+        let mut reasons = ahead.filter_map(|other| other.fault.as_ref());
+        own.or_else(|| reasons.next()).cloned()
+    }
+}
+
+fn place_on(shard: &mut ShardDescriptor, survivor: &Survivor, replica: ReplicaId) {
+    let number = node_number(&survivor.node_id);
+    shard.membership = Membership::of_voters([(replica, number)].into());
+    shard.nodes = [(number, survivor.node_id.clone())].into();
+}
+
+/// The chosen replicas with their slots, in the order of these; and the slots of deleted shards.
+fn choose<'a>(survivors: &'a [Survivor], before: &MetaState) -> (Vec<Piece<'a>>, Vec<SlotRange>) {
+    let (mut pieces, mut deleted) = (Vec::<Piece<'a>>::new(), Vec::new());
+    let (unowned, mut places) = (before.unowned(), BTreeMap::new());
+    for (slot, best) in (0..).map(Slot).zip(best_replicas(survivors)) {
+        let Some(((.., Reverse(place)), replica)) = best else { continue };
+        let (record, range) = (&replica.record.0, SlotRange { start: slot, end: Slot(slot.0 + 1) });
+        let has_ended = before.has_ended(record.group) && overlap(&unowned, &[range]);
+        if has_ended || record.phase == Phase::Retired {
+            deleted.push(range);
+            continue;
+        }
+        let piece = *places.entry((place, record.group)).or_insert_with(|| {
+            let shard = ShardDescriptor { slots: Vec::new(), ..record.shard.clone() };
+            pieces.push(Piece { survivor: &survivors[place], replica, shard });
+            pieces.len() - 1
+        });
+        pieces[piece].shard.slots.push(range);
+    }
+    for Piece { shard, .. } in &mut pieces {
+        shard.slots = normalized(shard.slots.drain(..));
+    }
+    (pieces, normalized(deleted))
+}
+
+/// For each slot, the best replica that owns it.
+fn best_replicas(survivors: &[Survivor]) -> Vec<Option<(Rank, &Replica)>> {
+    let mut best: Vec<Option<(Rank, &Replica)>> = vec![None; survivors[0].slots as usize];
+    for (place, survivor) in survivors.iter().enumerate() {
+        let mut committed: BTreeMap<Slot, &Claim> = BTreeMap::new();
+        for claim in &survivor.committed {
+            committed.extend(slots_of(&claim.shard.0).map(|slot| (slot, claim)));
+        }
+        for replica in &survivor.replicas {
+            let is_overtaken = is_overtaken(survivors, survivor, replica);
+            for slot in slots_of(&replica.record.0) {
+                let claim = committed.get(&slot);
+                let claim = claim.filter(|claim| is_overtaken || was_unfrozen(survivors, claim));
+                let (epoch, reached) = match claim {
+                    Some(claim) => (claim.shard.0.epoch, claim.reached),
+                    None => (replica.record.0.epoch, replica.reached),
+                };
+                let rank = (!replica.has_diverged, epoch, reached, Reverse(place));
+                if let Some(best) = best.get_mut(slot.0 as usize)
+                    && best.is_none_or(|(other, _)| other < rank)
+                {
+                    *best = Some((rank, replica));
+                }
+            }
+        }
+    }
+    best
+}
+
+fn slots_of(shard: &ShardDescriptor) -> impl Iterator<Item = Slot> {
+    shard.slots.iter().flat_map(SlotRange::slots)
+}
+
+/// Whether another survivor has a more up-to-date log than the one that made a replica.
+fn is_overtaken(survivors: &[Survivor], survivor: &Survivor, replica: &Replica) -> bool {
+    let group = GroupId(replica.log_of);
+    let Some(own) = survivor.replica(group) else { return false };
+    let mut others = survivors.iter().filter_map(|other| other.replica(group));
+    others.any(|other| !other.has_diverged && other.reached > own.reached)
+}
+
+/// Whether a merge's source went on elsewhere: then an uncommitted absorb of it was overwritten.
+fn was_unfrozen(survivors: &[Survivor], claim: &Claim) -> bool {
+    let source = &claim.shard.0;
+    let mut others = survivors.iter().filter_map(|other| other.replica(source.group));
+    matches!(source.phase, Phase::Frozen(_))
+        && others.any(|other| other.record.0.epoch > source.epoch && other.reached > claim.reached)
+}

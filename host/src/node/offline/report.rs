@@ -1,0 +1,224 @@
+//! What a recovery keeps and what may be gone, for people and as JSON.
+
+use std::{
+    fmt::{self, Display, Formatter},
+    path::PathBuf,
+};
+
+use serde::Serialize;
+
+use super::{
+    plan::{Piece, Plan},
+    slots_text,
+};
+use crate::storage::without;
+
+/// The plan of a recovery, and how far it was carried out.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Recovery {
+    /// What was done.
+    #[serde(flatten)]
+    pub outcome: Outcome,
+    /// The node whose folder this is.
+    pub node_id: String,
+    /// The cluster that the folder belonged to.
+    pub old_cluster_id: String,
+    /// The nodes of the new cluster.
+    pub survivors: Vec<String>,
+    /// The other nodes of the old one.
+    pub lost_nodes: Vec<String>,
+    /// The shards of the new cluster.
+    pub shards: Vec<RecoveredShard>,
+    /// Slots of which no survivor has a replica; they have no owner afterwards.
+    pub lost_slots: Vec<LostSlots>,
+    /// Slots that had no owner, or whose shard was being deleted; empty if there are none.
+    pub unowned_slots: String,
+    /// Operations that were under way, and are not continued.
+    pub dropped_operations: Vec<String>,
+    /// Whether the balancer is on.
+    pub balancer: bool,
+    /// Whether no acknowledged write can be missing in the whole cluster.
+    pub complete: bool,
+    /// Whether slots or log entries are given up, which requires `--force`.
+    pub needs_force: bool,
+}
+
+/// What a run of the tool did.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(tag = "outcome", rename_all = "snake_case")]
+pub enum Outcome {
+    /// Nothing was changed.
+    #[default]
+    DryRun,
+    /// The folder's inventory was written to a file.
+    Exported {
+        /// The file.
+        file: PathBuf,
+    },
+    /// The survivors have a majority of the cluster's own group; nothing was changed.
+    NotNeeded,
+    /// An earlier run has carried this plan out.
+    AlreadyRecovered,
+    /// The folder belongs to the new cluster.
+    Recovered {
+        /// The new cluster.
+        cluster_id: String,
+        /// Where the folder's previous content is.
+        set_aside: PathBuf,
+    },
+}
+
+/// A shard of the new cluster. Indexes are those of the old group's log.
+#[derive(Clone, Debug, Serialize)]
+pub struct RecoveredShard {
+    /// Its name.
+    pub shard: String,
+    /// Its slots, as `start..end` with commas between.
+    pub slots: String,
+    /// The survivor whose replica it continues with.
+    pub node: String,
+    /// The index up to which that replica's state was on disk.
+    pub applied: u64,
+    /// The highest index that the replica knew to be committed.
+    pub committed: u64,
+    /// The end of its log.
+    pub last: u64,
+    /// The last entry that the shard keeps.
+    pub kept: u64,
+    /// Why acknowledged writes may be missing; none if they cannot be.
+    pub risk: Option<String>,
+    /// Why data that a survivor holds of the shard cannot be used, if so.
+    pub unusable: Option<String>,
+}
+
+/// Slots without a surviving replica.
+#[derive(Clone, Debug, Serialize)]
+pub struct LostSlots {
+    /// The shard that had them last, if that is known.
+    pub shard: Option<String>,
+    /// The slots, as `start..end` with commas between.
+    pub slots: String,
+}
+
+impl Recovery {
+    pub(super) fn of(plan: &Plan<'_>, node_id: &str) -> Self {
+        let Plan { before, after, .. } = plan;
+        let shard = |piece: &Piece<'_>| RecoveredShard {
+            shard: piece.shard.name.clone(),
+            slots: slots_text(&piece.shard.slots),
+            node: piece.survivor.node_id.clone(),
+            applied: piece.replica.applied,
+            committed: piece.replica.committed,
+            last: piece.replica.last.index,
+            kept: piece.replica.reached.index,
+            risk: plan.risk(piece),
+            unusable: plan.unusable(piece),
+        };
+        let shards: Vec<RecoveredShard> = plan.pieces.iter().map(shard).collect();
+        let ownerless = after.unowned();
+        let mut left = without(&ownerless, &plan.deleted);
+        let mut lost_slots = Vec::new();
+        for known in before.user_shards() {
+            let others = without(&left, &known.slots);
+            let slots = slots_text(&without(&left, &others));
+            if !slots.is_empty() {
+                lost_slots.push(LostSlots { shard: Some(known.name.clone()), slots });
+            }
+            left = others;
+        }
+        if before.shards.is_empty() && !left.is_empty() {
+            lost_slots.push(LostSlots { shard: None, slots: slots_text(&left) });
+            left.clear();
+        }
+        left.extend(&plan.deleted);
+        let running = before.operations.values().filter(|operation| operation.is_running());
+        let lost_nodes = before.nodes.keys().filter(|node| !after.nodes.contains_key(*node));
+        Recovery {
+            outcome: Outcome::DryRun,
+            node_id: node_id.to_owned(),
+            old_cluster_id: plan.survivors[0].cluster_id.clone(),
+            survivors: after.nodes.keys().cloned().collect(),
+            lost_nodes: lost_nodes.cloned().collect(),
+            unowned_slots: slots_text(&crate::storage::normalized(left)),
+            dropped_operations: running.map(|found| found.kind.request().to_string()).collect(),
+            balancer: after.balancer,
+            // A shard may have been made of unowned slots on nodes that are all lost.
+            complete: ownerless.is_empty() && shards.iter().all(|shard| shard.risk.is_none()),
+            needs_force: !lost_slots.is_empty() || shards.iter().any(|s| s.unusable.is_some()),
+            shards,
+            lost_slots,
+        }
+    }
+
+    fn write_plan(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(f, "survivors: {}", self.survivors.join(", "))?;
+        writeln!(f, "lost nodes: {}", self.lost_nodes.join(", "))?;
+        for shard in &self.shards {
+            write!(f, "{shard}")?;
+        }
+        for LostSlots { shard, slots } in &self.lost_slots {
+            let shard = shard.as_deref().unwrap_or("unknown shards");
+            writeln!(f, "{shard} (slots {slots}): no surviving replica; all its keys are lost")?;
+        }
+        if !self.unowned_slots.is_empty() {
+            writeln!(f, "slots {} had no shard, or it was being deleted", self.unowned_slots)?;
+        }
+        for operation in &self.dropped_operations {
+            writeln!(f, "not continued: {operation}")?;
+        }
+        if !self.balancer {
+            writeln!(f, "The balancer is off: replication is restored only after `balancer on`.")?;
+        }
+        match self.complete {
+            true => writeln!(f, "Nothing acknowledged can be missing."),
+            false => writeln!(f, "Acknowledged writes may be missing."),
+        }
+    }
+}
+
+impl Display for RecoveredShard {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let RecoveredShard { shard, slots, node, applied, committed, last, kept, .. } = self;
+        writeln!(
+            f,
+            "{shard} (slots {slots}) from {node}: applied {applied}, committed {committed}, last {last}"
+        )?;
+        match &self.risk {
+            Some(risk) => writeln!(f, "  writes after index {kept} may be missing: {risk}")?,
+            None => writeln!(f, "  nothing acknowledged can be missing")?,
+        }
+        match self.unusable.as_ref().filter(|reason| self.risk.as_ref() != Some(reason)) {
+            Some(reason) => writeln!(f, "  a longer log cannot be used: {reason}"),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Display for Recovery {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let node = &self.node_id;
+        match &self.outcome {
+            Outcome::Exported { file } => {
+                writeln!(f, "The inventory of {node} is in {}.", file.display())
+            }
+            Outcome::NotNeeded => writeln!(
+                f,
+                "Nothing to recover: the cluster has a majority with {}. Start the nodes; `shard \
+                 rebuild` repairs a shard that has no leader.",
+                self.survivors.join(", ")
+            ),
+            Outcome::AlreadyRecovered => writeln!(f, "{node} is already recovered. Start it."),
+            Outcome::DryRun => {
+                self.write_plan(f)?;
+                let force = if self.needs_force { " --force" } else { "" };
+                writeln!(f, "Dry run: nothing was changed. Add --confirm{force} to recover.")
+            }
+            Outcome::Recovered { cluster_id, set_aside } => {
+                self.write_plan(f)?;
+                writeln!(f, "{node} belongs to the new cluster {cluster_id}.")?;
+                writeln!(f, "Its previous state and logs are in {}.", set_aside.display())?;
+                writeln!(f, "Start it without --cluster.")
+            }
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The database of a node that is stopped: verifying it, and copying it.
+
+use std::{
+    fs::{self, File},
+    io,
+    path::Path,
+};
+
+use raft_kv_topology::SlotRange;
+use rocksdb::ReadOptions;
+
+use super::{Storage, StorageError, keys};
+
+impl Storage {
+    /// Reads all rows of these slots, which verifies the checksums of their blocks, and counts them.
+    pub fn verify(&self, ranges: &[SlotRange]) -> Result<u64, StorageError> {
+        let mut rows = 0;
+        for range in ranges {
+            let [low, high] = keys::range_bounds(*range);
+            let mut options = ReadOptions::default();
+            options.set_iterate_lower_bound(low);
+            options.set_iterate_upper_bound(high);
+            options.set_verify_checksums(true);
+            options.fill_cache(false);
+            let mut iterator = self.db.raw_iterator_opt(options);
+            iterator.seek_to_first();
+            while iterator.valid() {
+                rows += 1;
+                iterator.next();
+            }
+            iterator.status()?;
+        }
+        Ok(rows)
+    }
+}
+
+/// Copies a database that is closed into the new folder `to`, durably. SST files never change, so the
+/// copy shares them where the file system has hard links.
+pub fn copy_database(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (path, target) = (entry.path(), to.join(entry.file_name()));
+        let is_table = path.extension().is_some_and(|suffix| suffix == "sst");
+        let is_linked = is_table && fs::hard_link(&path, &target).is_ok();
+        if !is_linked && path.is_file() {
+            fs::copy(&path, &target)?;
+            File::open(&target)?.sync_all()?;
+        }
+    }
+    File::open(to)?.sync_all()
+}
