@@ -4,6 +4,7 @@
 //! it is begun under a number that nodes know it by, so that a request that is sent
 //! again begins nothing new, and then asked for until it has ended.
 
+mod backup;
 mod change;
 mod join_token;
 mod level;
@@ -31,6 +32,7 @@ use crate::{
     rpc::{Connection, admin},
 };
 
+pub use backup::ShardStream;
 pub use change::Change;
 pub use join_token::JoinToken;
 pub use plugin::Activation;

@@ -80,7 +80,7 @@ mod value;
 
 pub use admin::{
     Activation, Admin, Change, ClusterNode, ClusterShard, ClusterState, JoinToken, RebuildPreview,
-    TimeChange,
+    ShardStream, TimeChange,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};

@@ -1,5 +1,6 @@
 //! The commands and their options. Doc comments here are the text of `--help` and the man pages.
 
+mod backup;
 mod begin;
 mod cluster;
 mod credentials;
@@ -19,6 +20,7 @@ use raft_kv_client::duration;
 
 use crate::{Failure, text};
 
+pub use backup::{BackupCommand, Export, Import, Rate, Restore};
 pub use cluster::{
     BalancerCommand, ClusterCommand, NodeCommand, OperationCommand, Replica, ShardChange,
     ShardCommand,
@@ -213,6 +215,15 @@ pub enum Command {
     Cluster(ClusterCommand),
     /// Edit the file of users: their tokens, certificate names and roles.
     User(Users),
+    /// Create, verify and compare backups.
+    #[command(subcommand)]
+    Backup(BackupCommand),
+    /// Restore a backup into an empty cluster, or go on with an unfinished restore.
+    Restore(Restore),
+    /// Print keys, values and TTLs as JSON lines.
+    Export(Export),
+    /// Put the keys of JSON lines, as `export` prints them.
+    Import(Import),
     /// Print a completion script for a shell.
     Completions {
         /// The shell.

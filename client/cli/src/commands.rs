@@ -1,6 +1,7 @@
 //! Runs the commands and writes their results.
 
 mod atomic;
+mod backup;
 mod cluster;
 mod level;
 mod log_level;
@@ -75,6 +76,10 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         Command::Cluster(command) => session.level(command).await,
         Command::Balancer(command) => session.balancer(command).await,
         Command::User(users) => user::run(users, session.output, session.out),
+        Command::Backup(command) => session.backup(command).await,
+        Command::Restore(restore) => session.restore(restore).await,
+        Command::Export(export) => session.export(export).await,
+        Command::Import(import) => session.import(import).await,
         Command::Completions { shell } => manual::completions(shell, session.out),
         Command::Man(man) => manual::man(man, session.out),
     }

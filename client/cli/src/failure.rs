@@ -32,6 +32,8 @@ pub enum Failure {
     StillRunning(Box<ClusterOperation>),
     #[error(transparent)]
     Client(#[from] Error),
+    #[error(transparent)]
+    Backup(raft_kv_backup::Error),
     #[error("cannot write to stdout: {0}")]
     Output(#[from] io::Error),
 }
@@ -64,6 +66,7 @@ impl Failure {
             Self::StillRunning(_) => (Exit::NotServed, "still_running"),
             Self::Output(_) => (Exit::NotServed, "output_failed"),
             Self::Client(error) => class_of(error),
+            Self::Backup(error) => class_of_backup(error),
         }
     }
 
@@ -96,6 +99,29 @@ impl Failure {
             error["plugin_code"] = code.into();
         }
         json!({ "error": error })
+    }
+}
+
+impl From<raft_kv_backup::Error> for Failure {
+    fn from(error: raft_kv_backup::Error) -> Self {
+        match error {
+            raft_kv_backup::Error::Cluster(error) => Self::Client(error),
+            error => Self::Backup(error),
+        }
+    }
+}
+
+fn class_of_backup(error: &raft_kv_backup::Error) -> (Exit, &'static str) {
+    use raft_kv_backup::Error::{Damaged, Differs, File, FolderNotEmpty, Line};
+    match error {
+        FolderNotEmpty(_) | Line { .. } => (Exit::BadUsage, "invalid_argument"),
+        File { source, .. } if source.kind() == io::ErrorKind::NotFound => {
+            (Exit::NotFound, "not_found")
+        }
+        File { .. } => (Exit::NotServed, "file_failed"),
+        Damaged { .. } => (Exit::Refused, "backup_damaged"),
+        Differs { .. } => (Exit::Refused, "backup_differs"),
+        _ => (Exit::NotServed, "conflict"),
     }
 }
 

@@ -191,7 +191,7 @@ fn or_dash(text: String) -> String {
 }
 
 /// A number of bytes in the largest binary unit that leaves it above 1.
-fn size(bytes: u64) -> String {
+pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     let mut scaled = bytes as f64;
     let mut unit = "B";

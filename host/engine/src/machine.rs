@@ -21,6 +21,7 @@
 //! | activate | the same, and the module compiled on every node with a replica | exact epoch, serving, the state carried over within the limits; waits for the module |
 //! | set the time | the same | exact epoch, serving |
 //! | retire | the same | exact epoch, serving, all replicas voters, empty unless forced |
+//! | a step of a restore | the same, and feature level 2 | exact epoch; to begin: serving, empty, the backup's plugin |
 //! | meta's commands | none | each by its own rule (`meta`) |
 
 mod activation;
@@ -43,6 +44,7 @@ mod plugins;
 mod query;
 mod query_storage;
 mod replicas;
+mod restore;
 mod sessions;
 mod snapshots;
 mod tally;
@@ -84,6 +86,7 @@ use overlays::Overlays;
 pub use plugin_storage::OverlayStorage;
 pub use plugins::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id};
 pub use query::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader};
+pub use query::{RowBlock, ShardRows};
 pub use query_storage::MAX_SCAN_TIME;
 pub use raft_kv_topology::{Refusal, ShardChange};
 use replicas::Replicas;

@@ -46,9 +46,10 @@ pub use crate::{
 };
 pub use access::Caller;
 pub use admin::{
-    AdminFront, Checksum, ClusterView, FailedReplica, JoinProof, MemberStatus, NewJoinToken,
-    NodeStatus, NodeView, OperationView, RebuildPreview, ReplicaView, ShardStatus, ShardTrial,
-    ShardView, Slots, TimeChange, UnavailableShard, canary_of, split_request,
+    AdminFront, BackupFront, Checksum, ClusterView, FailedReplica, JoinProof, MemberStatus,
+    NewJoinToken, NodeStatus, NodeView, OperationView, RebuildPreview, ReplicaView, ShardStatus,
+    ShardStream, ShardTrial, ShardView, Slots, TimeChange, UnavailableShard, canary_of,
+    split_request,
 };
 pub use admission::{Admission, Answers, Pacer, RequestLimits, Share, heavy_cpu_percent};
 pub use agent::{COPY_FILE, LevelKeeper, LevelView, NodeAgent, keep_level, transfer_leaderships};

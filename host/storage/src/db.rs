@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow, path::Path};
 
-use raft_kv_topology::{ApplyState, ShardRecord, SlotRange, meta::ChangedRows};
+use raft_kv_topology::{ApplyState, ShardRecord, Slot, SlotRange, meta::ChangedRows};
 use raft_lite::{GroupId, ReplicaId};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, ErrorKind, FlushOptions,
@@ -348,6 +348,16 @@ impl WriteSet {
 
     pub(super) fn delete(&mut self, key: &[u8]) {
         self.batch.delete(key);
+    }
+
+    /// Sets a plugin's key in a slot.
+    pub fn put_row(&mut self, slot: Slot, key: &[u8], value: &[u8]) {
+        self.put(&keys::data_key(slot, key), value);
+    }
+
+    /// Removes all of the plugin's keys in a slot.
+    pub fn delete_rows(&mut self, slot: Slot) {
+        self.batch.delete_range(keys::data_prefix(slot), keys::data_end(slot));
     }
 
     /// Notes how far a group's replica got.

@@ -63,6 +63,30 @@ impl OwnedSnapshot {
         found.map(decode).transpose().map_err(|reason| StorageError::Damaged { group, reason })
     }
 
+    /// Offers the plugin's keys and values in a slot from a key on, in order, until `row` breaks. The
+    /// blocks that it reads do not displace others from the cache.
+    pub fn scan_uncached(
+        &self,
+        slot: Slot,
+        from: &[u8],
+        row: &mut RowSink<'_>,
+    ) -> Result<(), StorageError> {
+        stop_counting();
+        let mut options = ReadOptions::default();
+        options.set_snapshot(&self.snapshot);
+        options.set_iterate_upper_bound(keys::data_end(slot));
+        options.fill_cache(false);
+        let mut iterator = self.storage.db.raw_iterator_opt(options);
+        iterator.seek(keys::data_key(slot, from));
+        while let Some((key, value)) = iterator.item() {
+            if row(&key[keys::DATA_PREFIX_LEN..], value).is_break() {
+                break;
+            }
+            iterator.next();
+        }
+        Ok(iterator.status()?)
+    }
+
     /// The database below.
     pub(super) fn storage(&self) -> &Storage {
         &self.storage

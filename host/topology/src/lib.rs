@@ -7,6 +7,7 @@
 //!   by its own log.
 //! - [`unowned`], [`MetaState::shards_seen_with`](meta::MetaState::shards_seen_with): who owns a
 //!   slot.
+//! - [`RestoreStep`]: how an empty shard is filled from a backup.
 //! - [`check_key`]: whether a command may run without its routing key.
 //! - [`meta`]: what the cluster knows of itself.
 //!
@@ -21,16 +22,19 @@ pub mod meta;
 mod ownership;
 mod record;
 mod replicas;
+mod restore;
 mod routing_key;
 mod shard_change;
 mod slots;
 
 pub use ownership::unowned;
+pub use raft_kv_formats::rows;
 pub use record::{
     Allowance, ApplyState, Frozen, MergeId, Phase, PluginId, ReplicaState, ShardDescriptor,
     ShardRecord, first_replica, node_number,
 };
 pub use replicas::{Installed, Refounded, bars_founding, gets_back, install, refound};
+pub use restore::{BackupId, RestoreStep, RestoreTerms};
 pub use routing_key::check_key;
 pub use shard_change::{Changed, Previous, Refusal, ShardChange, Surroundings};
 pub use slots::{

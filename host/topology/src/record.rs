@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     meta::OperationId,
+    restore::BackupId,
     slots::{Slot, SlotRange},
 };
 
@@ -133,6 +134,13 @@ pub enum Phase {
     Frozen(Frozen),
     /// It takes nothing any more: it is being deleted.
     Retired,
+    /// It takes the rows of a backup and changes of its members, and nothing from clients.
+    Restoring {
+        /// The backup.
+        backup: BackupId,
+        /// It has all rows, and waits to be opened.
+        is_sealed: bool,
+    },
 }
 
 /// The state in which a shard waits to be merged into another.
@@ -185,10 +193,11 @@ impl ShardDescriptor {
         ShardRecord { shard: self, local: ReplicaState { replica, ..ReplicaState::default() } }
     }
 
-    /// Whether the shard takes no commands: it is new, or about to be merged into another or deleted.
+    /// Whether the shard takes no commands: it is new, being restored, or about to be merged into
+    /// another or deleted.
     #[inline]
     pub fn is_frozen(&self) -> bool {
-        matches!(self.phase, Phase::Creating { .. } | Phase::Frozen(_) | Phase::Retired)
+        !matches!(self.phase, Phase::Serving | Phase::Prepared { .. })
     }
 
     /// Whether it is new and was not opened yet: it has taken no command.
@@ -216,7 +225,7 @@ impl ShardDescriptor {
 
     /// The shard after a change of members; `None` if it is not allowed.
     pub fn with_members(&self, epoch: Epoch, change: &MembershipChange) -> Option<Self> {
-        if !self.is_current(epoch) || !self.may_change() {
+        if !self.is_current(epoch) || !(self.may_change() || self.is_restoring()) {
             return None;
         }
         let membership = self.membership.after(change).ok()?;

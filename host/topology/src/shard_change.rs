@@ -28,6 +28,7 @@ use crate::{
         Allowance, ApplyState, Frozen, MergeId, Phase, PluginId, ShardDescriptor, ShardRecord,
         first_replica,
     },
+    restore::{BackupId, RestoreStep},
     slots::{SlotRange, normalized, without},
 };
 
@@ -107,6 +108,8 @@ pub enum ShardChange {
         /// Milliseconds since 1970.
         time_ms: u64,
     },
+    /// A step of filling the shard from a backup. It requires feature level 2.
+    Restore { backup: BackupId, step: RestoreStep },
 }
 
 /// The target of a shard's rollback.
@@ -329,6 +332,11 @@ impl ShardChange {
                 }
                 after.timed_since = after.epoch;
                 state.time_ms = *time_ms;
+            }
+            ShardChange::Restore { backup, step } => {
+                if let Err(refusal) = step.take(*backup, &mut after, &mut state, around)? {
+                    return Ok(Err(refusal));
+                }
             }
         }
         Ok(Ok(Changed { record: record.with_shard(after), state, child, absorbed, lost }))

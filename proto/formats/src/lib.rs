@@ -11,6 +11,7 @@
 mod call;
 mod level;
 mod report;
+pub mod rows;
 mod slots;
 
 /// Number of the format of a data folder at feature level 1. Each later level has the next number:

@@ -102,6 +102,7 @@ impl Summary {
             ShardChange::SetTime { .. } => &mut self.times_set,
             ShardChange::Prepare { .. }
             | ShardChange::Freeze { .. }
+            | ShardChange::Restore { .. }
             | ShardChange::Unfreeze { .. } => return,
         };
         *count += 1;

@@ -56,6 +56,7 @@ pub(crate) fn record(record: &ShardDescriptor) -> String {
             format!("frozen for merge {} into shard {}", frozen.merge.0, frozen.target)
         }
         Phase::Retired => "retired".to_owned(),
+        Phase::Restoring { .. } => "being restored".to_owned(),
     };
     let mut shown = format!("shard {group} at epoch {epoch}: {} {phase}", slots.join(","));
     if !absorbed.is_empty() {

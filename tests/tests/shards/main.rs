@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod admin;
+mod backup;
 mod balancer;
 mod expensive;
 mod forwarded;

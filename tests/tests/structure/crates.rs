@@ -30,10 +30,11 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         &["raft-kv-controller", "raft-kv-formats", "raft-kv-topology", "raft-lite"],
     ),
     ("raft-kv-client", "client", &["raft-kv-formats", "raft-kv-proto"]),
+    ("raft-kv-backup", "client/backup", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),
     (
         "raft-kv-cli",
         "client/cli",
-        &["raft-kv-client", "raft-kv-formats", "raft-kv-proto", "raft-kv-users"],
+        &["raft-kv-backup", "raft-kv-client", "raft-kv-formats", "raft-kv-proto", "raft-kv-users"],
     ),
     ("raft-kv-load", "client/load", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),
     ("raft-kv-common", "host/common", &[]),

@@ -21,6 +21,7 @@ use super::{
     applying::scheduling_fuel,
     checkpoints::Checkpoints,
     counters,
+    restore::apply_rows,
     sessions::{Admission, BatchRows, answer_again},
 };
 use crate::{
@@ -50,7 +51,10 @@ impl StateMachine for Machine {
                     self.apply_meta(shard, group, &mut writes, outcomes)?
                 }
                 None => {
-                    let part = self.apply_group(shard, group, &mut writes, outcomes)?;
+                    let part = match shard.record.is_restoring() {
+                        true => apply_rows(shard, group, &mut writes, outcomes)?,
+                        false => self.apply_group(shard, group, &mut writes, outcomes)?,
+                    };
                     held += part.bytes;
                     if part.entries < group.entries.len() || held >= MAX_OUTPUT_BYTES {
                         effects.stopped = Some(Stopped { group: place, entries: part.entries });
@@ -186,12 +190,12 @@ pub(super) fn host_failure(group: GroupId, error: &dyn std::error::Error) -> App
 }
 
 /// What came of some of a group's entries.
-struct Part {
-    progress: Progress,
+pub(super) struct Part {
+    pub(super) progress: Progress,
     /// How many they are.
-    entries: usize,
+    pub(super) entries: usize,
     /// What is held of them until they are stored and answered.
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 /// What is to be published once a group's batch is stored. Every batch moves it several times, so its

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::MutexGuard;
 use prost::Message;
 use raft_kv_topology::{
-    Changed, Refounded, Refusal, ShardChange, Surroundings, bars_founding, refound,
+    Changed, Refounded, Refusal, RestoreStep, ShardChange, Surroundings, bars_founding, refound,
 };
 use raft_lite::{
     ApplyError, CommandFailure, CommandOutcome, Effects, Entry, Epoch, GroupEntries, GroupId,
@@ -22,6 +22,7 @@ use super::{
     apply::{Progress, change_members, host_failure, in_service, is_membership},
     checkpoints::Checkpoints,
     limits_of,
+    restore::remove_rows,
 };
 use crate::{
     storage::{ApplyState, ReadView, ShardDescriptor, ShardRecord, WriteSet},
@@ -82,6 +83,10 @@ impl Machine {
                     if let ShardChange::SetTime { time_ms } = change {
                         let (shard, before_ms) = (&before.name, state.time_ms);
                         tracing::warn!(shard, before_ms, time_ms, "the shard's time was set");
+                    }
+                    if let ShardChange::Restore { step: RestoreStep::Abort, .. } = change {
+                        remove_rows(&self.storage, before, writes)
+                            .map_err(|error| host_failure(group, &error))?;
                     }
                     let answer = changed.record.encode().into();
                     (CommandOutcome::Applied(answer), Some(changed))
@@ -305,7 +310,7 @@ impl Machine {
 }
 
 /// A group's state after one more entry.
-fn advanced(shard: &Shard, mut state: ApplyState, entry: &Entry) -> ApplyState {
+pub(super) fn advanced(shard: &Shard, mut state: ApplyState, entry: &Entry) -> ApplyState {
     state.applied = entry.position;
     state.time_ms = shard.record.time_after(state.time_ms, Epoch(entry.epoch), entry.time_ms);
     let index = entry.position.index.0.to_le_bytes();

@@ -48,6 +48,7 @@ impl LatestRead {
         };
         if shard.is_switching()
             || !shard.record.owns(query.slot)
+            || shard.record.is_restoring()
             || (shard.record.is_frozen() && freshness == Freshness::Latest)
             || (query.key.is_none() && shard.takes_key())
         {

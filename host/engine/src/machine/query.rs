@@ -1,5 +1,7 @@
 //! Answering reads from one state of a shard.
 
+mod rows;
+
 use std::{
     ops::ControlFlow,
     sync::Arc,
@@ -18,6 +20,8 @@ use crate::{
     storage::{ApplyState, Overlay, OwnedSnapshot, ReadView, ScanBounds, Slot, StorageError},
     wasm::{Call, Executor, HostError, PluginResult, QueryResult, Seed},
 };
+
+pub use rows::{RowBlock, ShardRows};
 
 /// Fuel that a query may use on the thread that received it: about a
 /// millisecond. Longer ones move to a thread where nobody waits behind them.
@@ -114,12 +118,16 @@ impl Machine {
         // a slot then still owned it in the snapshot.
         let (shard, is_other_plugin) = if before.is_outdated() {
             let shard = self.shard(group).ok_or(QueryError::NoShard(group))?;
-            let is_other_plugin = before.record.plugin != shard.record.plugin;
+            // The snapshot of a restore that has ended since may hold only a part of the rows.
+            let is_other_plugin =
+                before.record.plugin != shard.record.plugin || before.record.is_restoring();
             (shard, is_other_plugin)
         } else {
             (before, false)
         };
-        if shard.record.is_frozen() && freshness == Freshness::Latest {
+        // A restore reads its rows back; queries are refused when they are asked.
+        let is_closed = shard.record.is_frozen() && !shard.record.is_restoring();
+        if is_closed && freshness == Freshness::Latest {
             return Err(QueryError::Frozen);
         }
         // The plugin has to be the one whose state the snapshot is.
@@ -180,6 +188,9 @@ impl ShardReader {
     /// [`MAX_ENTRY_COST`](raft_kv_sandbox::MAX_ENTRY_COST), or their scans have taken long. `inline`: those
     /// that take long are given up as [`QueryReply::TooLong`].
     pub fn query(&self, queries: &[Query], inline: bool) -> Result<QueryReplies, QueryError> {
+        if self.shard.record.is_restoring() {
+            return Err(QueryError::Frozen);
+        }
         let owned = |query: &Query| self.shard.record.owns(query.slot);
         let call = |query: &Query| call_of(&self.shard, &self.applied, query.clone());
         let mut calls = Vec::with_capacity(queries.len());

@@ -4,11 +4,13 @@
 //! It has no state of its own.
 
 mod activation;
+mod backup;
 mod checksum;
 mod cluster;
 mod join;
 mod join_token;
 mod readiness;
+mod restore;
 mod scrape;
 mod set_time;
 mod status;
@@ -31,6 +33,7 @@ use super::{
 use crate::{machine::Machine, metrics::Metrics, network::Network};
 
 pub use activation::{ShardTrial, canary_of};
+pub use backup::{BackupFront, ShardStream};
 pub use checksum::Checksum;
 pub use cluster::{ClusterView, FailedReplica, NodeView, OperationView, ShardView, split_request};
 pub use join_token::{JoinProof, NewJoinToken};

@@ -59,6 +59,8 @@ pub struct ShardRoute {
     pub nodes: Arc<[NodeId]>,
     /// How far the time that sessions go by is ahead of the shard's, in milliseconds.
     pub session_ahead_ms: u64,
+    /// Whether a backup is being restored into it.
+    pub is_restoring: bool,
     /// What its plugin calls itself; empty if it is not known here.
     pub plugin: Arc<str>,
     /// Whether its plugin asks for routing keys, according to the module or to a rejection.
@@ -209,6 +211,7 @@ impl Routing {
                 slots: record.slots.as_slice().into(),
                 nodes: record.nodes.keys().copied().collect(),
                 session_ahead_ms: record.session_ahead_ms,
+                is_restoring: record.is_restoring(),
                 metrics: self.metrics.shard(name, &plugin),
                 hint: known.map(|route| Arc::clone(&route.hint)).unwrap_or_default(),
                 answer_bytes: known
@@ -344,8 +347,19 @@ impl RoutingTable {
         Ok(route)
     }
 
-    /// The shard that owns a slot.
+    /// The shard that owns a slot, if it is open to clients.
     pub fn owner(&self, slot: Slot) -> Result<&Arc<ShardRoute>, ServiceError> {
+        let route = self.holder(slot)?;
+        if route.is_restoring {
+            let reason = "a backup is being restored into it".to_owned();
+            return Err(ServiceError::ShardUnavailable { shard: route.name.to_string(), reason });
+        }
+        Ok(route)
+    }
+
+    /// The shard that owns a slot, even if it is being restored.
+    #[inline]
+    pub(super) fn holder(&self, slot: Slot) -> Result<&Arc<ShardRoute>, ServiceError> {
         let owner = self.by_slot.get(slot.0 as usize).copied().flatten();
         owner.map(|place| &self.shards[place as usize]).ok_or_else(|| {
             ServiceError::ShardUnavailable {
@@ -369,6 +383,7 @@ mod tests {
             slots: Arc::new([SlotRange { start: Slot(0), end: Slot(1) }]),
             nodes: Vec::new().into(),
             session_ahead_ms: 0,
+            is_restoring: false,
             plugin: plugin.into(),
             takes_key: Arc::default(),
             metrics: Metrics::default().shard("shard_0", plugin),

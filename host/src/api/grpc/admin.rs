@@ -1,5 +1,6 @@
 //! `raftkv.v1.Admin`.
 
+mod backup;
 mod wire;
 
 use std::{sync::Arc, time::Duration};
@@ -23,8 +24,8 @@ use super::{
 use crate::{
     meta::{RebuildShardRequest, RollBackRequest},
     service::{
-        AdminFront, MAX_MODULE_BYTES, NewJoinToken, OperationId, OperationRequest, TimeChange,
-        with_deadline,
+        AdminFront, BackupFront, MAX_MODULE_BYTES, NewJoinToken, OperationId, OperationRequest,
+        TimeChange, with_deadline,
     },
 };
 
@@ -300,6 +301,47 @@ impl Admin for AdminApi {
     async fn raise_level(&self, _: Request<v1::RaiseLevelRequest>) -> Answer<v1::LevelResponse> {
         let level = self.admin.level().raise().await.map_err(status_of)?;
         Ok(Response::new(v1::LevelResponse { status: Some(wire::level(level)) }))
+    }
+
+    type ReadShardStream = backup::Responses;
+
+    async fn read_shard(
+        &self,
+        request: Request<v1::ReadShardRequest>,
+    ) -> Answer<Self::ReadShardStream> {
+        let request = request.into_inner();
+        audit::describe(&format!("slot {}, {}", request.slot, request.content().as_str_name()));
+        let shard = BackupFront::of(&self.admin).read_shard(request).await.map_err(status_of)?;
+        Ok(Response::new(backup::responses(shard)))
+    }
+
+    async fn download_plugin(
+        &self,
+        request: Request<v1::DownloadPluginRequest>,
+    ) -> Answer<v1::DownloadPluginResponse> {
+        let module = BackupFront::of(&self.admin).download_plugin(&request.get_ref().sha256).await;
+        Ok(Response::new(v1::DownloadPluginResponse { module: module.map_err(status_of)? }))
+    }
+
+    async fn restore_shard(
+        &self,
+        request: Request<v1::RestoreShardRequest>,
+    ) -> Answer<v1::RestoreShardResponse> {
+        let request = request.into_inner();
+        let (group, step) = (request.group, request.step().as_str_name());
+        audit::describe(&format!("group {group}, backup {:016x}, {step}", request.backup));
+        BackupFront::of(&self.admin).restore_shard(request).await.map_err(status_of)?;
+        Ok(Response::new(v1::RestoreShardResponse {}))
+    }
+
+    async fn restore_rows(
+        &self,
+        request: Request<v1::RestoreRowsRequest>,
+    ) -> Answer<v1::RestoreRowsResponse> {
+        let request = request.into_inner();
+        audit::describe(&format!("slot {}, {} bytes", request.slot, request.rows.len()));
+        BackupFront::of(&self.admin).restore_rows(request).await.map_err(status_of)?;
+        Ok(Response::new(v1::RestoreRowsResponse {}))
     }
 
     async fn set_balancer(

@@ -9,7 +9,10 @@ use raft_lite::{Epoch, GroupId, Index, Membership, NodeId, ReplicaId};
 use super::{
     Allowance, Frozen, MergeId, Phase, ReplicaState, ShardDescriptor, ShardRecord, node_number,
 };
-use crate::slots::{MAX_SLOTS, Slot, SlotRange, flattened};
+use crate::{
+    restore::BackupId,
+    slots::{MAX_SLOTS, Slot, SlotRange, flattened},
+};
 
 /// [`Phase::Creating`] is stored as this freeze. No real one has epoch 0.
 const CREATING: stored::Frozen =
@@ -172,6 +175,7 @@ impl Phase {
                 (2, merge.0, Some(stored::Frozen { target, index, time_ms, state_hash, epoch }))
             }
             Phase::Retired => (3, 0, None),
+            Phase::Restoring { backup, is_sealed } => (4 + u32::from(is_sealed), backup.0, None),
         }
     }
 
@@ -190,6 +194,9 @@ impl Phase {
                 Ok(Phase::Frozen(Frozen { merge, target, epoch, index, time_ms, state_hash }))
             }
             (3, None) => Ok(Phase::Retired),
+            (4 | 5, None) => {
+                Ok(Phase::Restoring { backup: BackupId(merge.0), is_sealed: phase == 5 })
+            }
             _ => Err("it is in no known phase"),
         }
     }

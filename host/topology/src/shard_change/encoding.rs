@@ -10,6 +10,7 @@ use raft_lite::{GroupId, Index};
 use super::{Previous, ShardChange};
 use crate::{
     record::{Allowance, MergeId},
+    restore::{BackupId, RestoreStep, RestoreTerms},
     slots::{Slot, SlotRange, flattened, normalized},
 };
 
@@ -60,6 +61,7 @@ impl ShardChange {
                 stored.time_ms = *time_ms;
                 Kind::SetTime
             }
+            ShardChange::Restore { backup, step } => encode_restore(*backup, *step, &mut stored),
         };
         stored.set_kind(kind);
         stored.encode_to_vec().into()
@@ -74,6 +76,7 @@ impl ShardChange {
         let (merge, other) = (MergeId(stored.merge), GroupId(stored.other));
         let kind = stored.kind();
         let nodes = stored.nodes.into_iter().collect();
+        let restore = |step| ShardChange::Restore { backup: BackupId(merge.0), step };
         Ok(match kind {
             Kind::Unknown => return Err("it is a change that this version does not know".into()),
             Kind::Split => {
@@ -101,7 +104,30 @@ impl ShardChange {
                 restores: stored.restores.map(decode_previous),
             },
             Kind::SetTime => ShardChange::SetTime { time_ms: stored.time_ms },
+            Kind::RestoreBegin => restore(RestoreStep::Begin(RestoreTerms {
+                plugin: stored.plugin.try_into().map_err(|_| "a plugin's hash has 32 bytes")?,
+                fresh_instances: stored.fresh_instances,
+                shown_index: stored.index,
+                time_ms: stored.time_ms,
+            })),
+            Kind::RestoreSeal => restore(RestoreStep::Seal),
+            Kind::RestoreOpen => restore(RestoreStep::Open),
+            Kind::RestoreAbort => restore(RestoreStep::Abort),
         })
+    }
+}
+
+fn encode_restore(backup: BackupId, step: RestoreStep, stored: &mut stored::ShardChange) -> Kind {
+    stored.merge = backup.0;
+    match step {
+        RestoreStep::Begin(RestoreTerms { plugin, fresh_instances, shown_index, time_ms }) => {
+            (stored.plugin, stored.fresh_instances) = (plugin.to_vec(), fresh_instances);
+            (stored.index, stored.time_ms) = (shown_index, time_ms);
+            Kind::RestoreBegin
+        }
+        RestoreStep::Seal => Kind::RestoreSeal,
+        RestoreStep::Open => Kind::RestoreOpen,
+        RestoreStep::Abort => Kind::RestoreAbort,
     }
 }
 

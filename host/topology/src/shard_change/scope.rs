@@ -6,6 +6,7 @@
 use raft_lite::{ChangeScope, Entry, EntryKind};
 
 use super::ShardChange;
+use crate::restore::RestoreStep;
 
 impl ShardChange {
     /// The groups involved in an entry that changes a shard or its members.
@@ -23,12 +24,14 @@ impl ShardChange {
                 | Self::Cancel { .. }
                 | Self::Unfreeze { .. }
                 | Self::SetTime { .. }
+                | Self::Restore { step: RestoreStep::Seal | RestoreStep::Open, .. }
                 | Self::Retire { force: true, .. },
             ) => ChangeScope::Own,
             // A migration and a search for data may take long.
-            Ok(Self::Activate { .. } | Self::Retire { force: false, .. }) | Err(_) => {
-                ChangeScope::Alone
-            }
+            Ok(
+                Self::Activate { .. } | Self::Retire { force: false, .. } | Self::Restore { .. },
+            )
+            | Err(_) => ChangeScope::Alone,
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::{
         Origin, PutNode, REPLICAS, RebuildShardRequest, Request, SplitRequest, check_node_id,
     },
     service::{ServiceError, agent::survey, caller, plugins::Plugin},
-    storage::{Phase, ShardDescriptor, ShardRecord, node_number},
+    storage::{ShardDescriptor, ShardRecord, node_number},
     wasm::ModuleHash,
 };
 
@@ -123,8 +123,8 @@ impl AdminFront {
             group: shard.group.0,
             slots: shard.slots.iter().map(Slots::of).collect(),
             epoch: shard.epoch.0,
-            state: match (&shard.phase, &leader) {
-                (Phase::Creating { .. } | Phase::Frozen(_) | Phase::Retired, _) => "frozen",
+            state: match (shard.is_frozen(), &leader) {
+                (true, _) => "frozen",
                 (_, None) => "no_leader",
                 _ => "serving",
             },

@@ -79,6 +79,7 @@ fn why_frozen(record: &ShardDescriptor) -> Option<&'static str> {
         Phase::Creating { .. } => Some("is frozen: it is being created"),
         Phase::Frozen(_) => Some("is frozen: it is being merged into another shard"),
         Phase::Retired => Some("is frozen: it is being deleted"),
+        Phase::Restoring { .. } => Some("is frozen: a backup is being restored into it"),
         Phase::Serving | Phase::Prepared { .. } => None,
     }
 }

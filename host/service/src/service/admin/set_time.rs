@@ -14,7 +14,7 @@ use crate::{
 /// How long the shard's leader is looked for.
 const FIND_WITHIN: Duration = Duration::from_secs(8);
 /// The end of the year 2999. A shard's time goes on from there, and must stay one that can be shown.
-const LAST_UNIX_MS: u64 = 32_503_679_999_999;
+pub(super) const LAST_UNIX_MS: u64 = 32_503_679_999_999;
 /// So far behind the cluster's time a shard can be set. The time that sessions go by does not go back
 /// with the shard's, and what they remember would stay as much longer.
 const MOST_BEHIND_MS: u64 = 3_600_000;

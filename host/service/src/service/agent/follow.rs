@@ -224,9 +224,10 @@ impl NodeAgent {
         let (now, mut frozen_since, mut late) = (Instant::now(), BTreeMap::new(), Vec::new());
         for shard in self.machine.shards() {
             let record = shard.record();
-            walk.note_pending_if(!matches!(record.phase, Phase::Serving | Phase::Retired));
+            let is_at_rest = matches!(record.phase, Phase::Serving | Phase::Retired);
+            walk.note_pending_if(!is_at_rest && !record.is_restoring());
             let is_late = match record.phase {
-                Phase::Serving | Phase::Retired => continue,
+                Phase::Serving | Phase::Retired | Phase::Restoring { .. } => continue,
                 _ if !self.raft.leads_settled(record.group) => continue,
                 Phase::Prepared { merge } => copy.is_over(merge),
                 frozen @ (Phase::Creating { .. } | Phase::Frozen(_)) => {
@@ -261,7 +262,7 @@ impl NodeAgent {
                 return;
             }
             Phase::Frozen(Frozen { merge, target, .. }) => (merge, target),
-            Phase::Serving | Phase::Retired => return,
+            Phase::Serving | Phase::Retired | Phase::Restoring { .. } => return,
         };
         // Meta ends an absorbed source no later than a target that is retired or rebuilt. A target is merged away
         // only after all its replicas have applied the absorb, which removes the source's. An absorb that is lost

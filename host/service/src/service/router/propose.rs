@@ -234,7 +234,7 @@ impl RequestRouter {
     }
 
     /// Gets one proposal to whoever leads.
-    pub(super) async fn propose_one(
+    pub(in crate::service) async fn propose_one(
         &self,
         route: &ShardRoute,
         forward: Forward<'_>,

@@ -215,6 +215,7 @@ impl LocalScan {
         // The replica may have gone meanwhile, and with it files that the snapshot needs.
         let replies = replies.map_err(|error| match error {
             QueryError::NoShard(_) => ServiceError::of_rejection(Rejection::SlotNotOwned, ""),
+            QueryError::Frozen => ServiceError::of_rejection(Rejection::Frozen, ""),
             error => ServiceError::Internal(error.to_string()),
         })?;
         let response = |reply| match reply {

@@ -1,0 +1,237 @@
+//! Taking a backup: one shard after the other, each from one snapshot.
+//!
+//! A snapshot does not outlive its replica or a change of its slots. A shard whose stream breaks is
+//! therefore read again from its beginning, at a newer position; finished parts stay.
+
+use std::{
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use raft_kv_client::{Admin, PluginInfo, RaftKVClient};
+use raft_kv_proto::v1::{ShardContent, ShardPosition};
+
+use crate::{
+    error::{Error, Result},
+    files::{self, RowWriter, blocking},
+    manifest::{Checksum, Digests, FORMAT, FileSum, Manifest, Module, Part, SlotSum, Totals},
+    options::{Options, Stage},
+    patience::{Patience, persist},
+    walk::{Received, Visit, Walk, whole_cluster},
+};
+
+/// Backs up a cluster into a new or empty folder, while it serves.
+///
+/// Each shard is read at one linearizable position, so the backup has every write that was acknowledged
+/// before this call. Shards that have applied nothing since the backup in `base` are not read: their files
+/// are linked or copied from there. The new backup does not need its base afterwards.
+///
+/// # Errors
+/// [`Error::FolderNotEmpty`]; [`Error::Refused`] if a slot has no owner, a restore is under way, or the
+/// base is of another cluster. After any error the folder has no manifest.
+pub async fn create(
+    client: &RaftKVClient,
+    folder: &Path,
+    base: Option<&Path>,
+    options: &Options,
+) -> Result<Manifest> {
+    let admin = client.admin();
+    let cluster = whole_cluster(&admin, options).await?;
+    let base = match base {
+        Some(base) => Some(Base::read(base.to_owned(), &cluster.cluster_id).await?),
+        None => None,
+    };
+    let owned = folder.to_owned();
+    blocking(move || files::make_folder(&owned)).await?;
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let manifest = Manifest {
+        format: FORMAT,
+        id: Checksum::default(),
+        cluster_id: cluster.cluster_id,
+        feature_level: 0,
+        slots: cluster.slots,
+        created_unix_ms: now.as_millis() as u64,
+        totals: Totals::default(),
+        plugins: Vec::new(),
+        parts: Vec::new(),
+    };
+    let (walk, folder) = (Walk::new(cluster.slots), folder.to_owned());
+    let mut backup = Backup { admin, folder, base, options, walk, manifest };
+    let mut patience = Patience::new(options);
+    while let Some(slot) = backup.walk.next_slot() {
+        match backup.add_shard(slot).await {
+            Ok(()) => patience = Patience::new(options),
+            Err(error) => patience.after(error).await?,
+        }
+    }
+    let Backup { manifest, folder, .. } = backup;
+    blocking(move || manifest.write(&folder)).await
+}
+
+/// An earlier backup of the same cluster.
+struct Base {
+    folder: PathBuf,
+    parts: Vec<Part>,
+}
+
+impl Base {
+    async fn read(folder: PathBuf, cluster_id: &str) -> Result<Self> {
+        let owned = folder.clone();
+        let manifest = blocking(move || Manifest::read(&owned)).await?;
+        if manifest.cluster_id != cluster_id {
+            return Err(Error::Refused(format!(
+                "the base {} is a backup of cluster {}, not of {cluster_id}: take a full backup",
+                folder.display(),
+                manifest.cluster_id
+            )));
+        }
+        Ok(Base { folder, parts: manifest.parts })
+    }
+
+    /// Takes out the part that has these slots at this very position, if there is one.
+    fn take(&mut self, shard: &ShardPosition, slots: &[[u32; 2]]) -> Option<(PathBuf, Part)> {
+        let position = (shard.group, shard.applied_index, shard.state_hash);
+        let is_same = |part: &Part| {
+            (part.group, part.applied_index, part.state_hash.0) == position && part.slots == slots
+        };
+        let place = self.parts.iter().position(is_same)?;
+        Some((self.folder.clone(), self.parts.swap_remove(place)))
+    }
+}
+
+/// A backup under way.
+struct Backup<'a> {
+    admin: Admin,
+    folder: PathBuf,
+    base: Option<Base>,
+    options: &'a Options,
+    walk: Walk,
+    manifest: Manifest,
+}
+
+impl Backup<'_> {
+    /// Adds the shard that owns a slot. It adds nothing if the shard's file in the base is damaged; the
+    /// next call reads the shard from the cluster then.
+    async fn add_shard(&mut self, slot: u32) -> Result<()> {
+        let name = format!("slots-{slot:05}.rows");
+        let path = self.folder.join(&name);
+        blocking(move || files::discard(&path)).await?;
+        let mut request = self.walk.request(slot, ShardContent::Rows);
+        request.bytes_per_second = self.options.bytes_per_second;
+        let mut visit = self.walk.visit(&self.admin, request).await?;
+        if visit.position.restoring.is_some() {
+            return Err(Error::Refused(format!(
+                "a backup is being restored into shard {}: finish or abort that restore first",
+                visit.position.shard
+            )));
+        }
+        let (slots, level) = (visit.slots.clone(), visit.position.feature_level);
+        let plugin = visit.position.plugin.clone();
+        let plugin = plugin.ok_or_else(|| Error::bad_response("without the shard's plugin"))?;
+        self.add_module(&plugin).await?;
+        let ranges = ranges_of(&slots);
+        let part = match self.base.as_mut().and_then(|base| base.take(&visit.position, &ranges)) {
+            Some((base, part)) => {
+                drop(visit);
+                let folder = self.folder.clone();
+                let Some(part) = blocking(move || adopt(&base, &folder, part)).await? else {
+                    return Ok(());
+                };
+                part
+            }
+            None => {
+                let written = self.write_rows(&mut visit, name).await?;
+                part_of(visit.position, plugin, ranges, written)
+            }
+        };
+        self.manifest.feature_level = self.manifest.feature_level.max(level);
+        self.manifest.parts.push(part);
+        self.walk.finish(slots);
+        self.options.report(Stage::Reading, self.bytes(), self.walk.counts());
+        Ok(())
+    }
+
+    async fn write_rows(&self, visit: &mut Visit, name: String) -> Result<(FileSum, Digests)> {
+        let folder = self.folder.clone();
+        let mut writer = blocking(move || RowWriter::create(&folder, name)).await?;
+        let (mut received, mut bytes) = (Received::default(), self.bytes());
+        let (done, total) = self.walk.counts();
+        while let Some(message) = visit.stream.next().await? {
+            let (slot, rows) = (message.slot, message.rows);
+            bytes += rows.len() as u64;
+            if !rows.is_empty() {
+                writer = blocking(move || writer.push(slot, &rows).map(|()| writer)).await?;
+            }
+            if let Some(digest) = message.digest {
+                received.note(slot, digest);
+            }
+            self.options.report(Stage::Reading, bytes, (done + received.slots(), total));
+        }
+        let (file, digests) = blocking(move || writer.finish()).await?;
+        if received.of(&visit.slots)? != digests {
+            return Err(Error::bad_response("with rows that do not match their checksums"));
+        }
+        Ok((file, digests))
+    }
+
+    /// Fetches a module now: the cluster may forget it once the shard runs another.
+    async fn add_module(&mut self, plugin: &PluginInfo) -> Result<()> {
+        let PluginInfo { name, version, sha256 } = plugin.clone();
+        if self.manifest.plugins.iter().any(|module| module.sha256 == sha256) {
+            return Ok(());
+        }
+        let (folder, file_name) = (self.folder.clone(), format!("{sha256}.wasm"));
+        if !files::is_plain_name(&file_name) {
+            return Err(Error::bad_response("with a malformed hash of a plugin"));
+        }
+        let admin = &self.admin;
+        let module = persist(self.options, || admin.download_plugin(&sha256)).await?;
+        let file = blocking(move || files::write_whole(&folder, &file_name, &module)).await?;
+        self.manifest.plugins.push(Module { name, version, sha256, file });
+        Ok(())
+    }
+
+    /// The bytes of the rows of the parts that are finished.
+    fn bytes(&self) -> u64 {
+        self.manifest.parts.iter().flat_map(|part| &part.digests).map(|sum| sum.bytes).sum()
+    }
+}
+
+/// Gives the new backup a part of its base; none if that part's file is not intact.
+fn adopt(base: &Path, folder: &Path, part: Part) -> Result<Option<Part>> {
+    if files::check_part(base, &part, &mut |_| {}).is_err() {
+        return Ok(None);
+    }
+    files::link_or_copy(base, folder, &part.file)?;
+    Ok(Some(Part { unchanged: true, ..part }))
+}
+
+fn part_of(
+    shard: ShardPosition,
+    plugin: PluginInfo,
+    slots: Vec<[u32; 2]>,
+    (file, digests): (FileSum, Digests),
+) -> Part {
+    Part {
+        shard: shard.shard,
+        group: shard.group,
+        slots,
+        applied_index: shard.applied_index,
+        state_hash: Checksum(shard.state_hash),
+        index_base: shard.index_base,
+        time_unix_ms: shard.time_unix_ms,
+        plugin: plugin.sha256,
+        fuel: shard.fuel,
+        memory_bytes: shard.memory_bytes,
+        fresh_instances: shard.fresh_instances,
+        unchanged: false,
+        file,
+        digests: digests.into_iter().map(SlotSum::of).collect(),
+    }
+}
+
+/// Sorted slots as ranges.
+fn ranges_of(slots: &[u32]) -> Vec<[u32; 2]> {
+    let runs = slots.chunk_by(|slot, next| slot + 1 == *next);
+    runs.map(|run| [run[0], run[0] + run.len() as u32]).collect()
+}

@@ -1,0 +1,81 @@
+//! Why a backup, a restore or an import failed.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use crate::manifest::Checksum;
+
+/// The result of this crate's functions.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a backup, a restore or an import failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The cluster refused a call, or failed for longer than [`Options::patience`](crate::Options::patience).
+    #[error(transparent)]
+    Cluster(#[from] raft_kv_client::Error),
+    /// A file or folder cannot be read or written.
+    #[error("cannot use {}", .path.display())]
+    File {
+        /// The file or folder.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// The folder for a new backup has files in it.
+    #[error("{} is not empty: name a new folder for the backup", .0.display())]
+    FolderNotEmpty(PathBuf),
+    /// A backup is incomplete or damaged.
+    #[error("the backup cannot be used: {} {problem}", .path.display())]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it; a sentence without its subject.
+        problem: String,
+    },
+    /// The cluster, or the base of an incremental backup, does not meet a precondition.
+    #[error("{0}")]
+    Refused(String),
+    /// The cluster's rows are not those of the backup.
+    #[error(
+        "the cluster differs from the backup in {slots} of its slots, first in slot {first}: its \
+         checksum is {cluster}, the backup's is {backup}"
+    )]
+    Differs {
+        /// The number of slots that differ.
+        slots: usize,
+        /// The lowest of them.
+        first: u32,
+        /// The checksum of the cluster's rows.
+        cluster: Checksum,
+        /// The checksum of the backup's rows.
+        backup: Checksum,
+    },
+    /// A line of an import cannot be read or put.
+    #[error("line {line}: {problem}; the lines before it were imported")]
+    Line {
+        /// Its number, from 1.
+        line: u64,
+        /// What is wrong with it.
+        problem: String,
+    },
+}
+
+impl Error {
+    /// Names the file of an I/O error.
+    pub(crate) fn at(path: &Path) -> impl FnOnce(io::Error) -> Error + '_ {
+        move |source| Error::File { path: path.to_owned(), source }
+    }
+
+    pub(crate) fn damaged(path: &Path, problem: impl Into<String>) -> Error {
+        Error::Damaged { path: path.to_owned(), problem: problem.into() }
+    }
+
+    /// A node's answer breaks the protocol; `message` continues "the node answered".
+    pub(crate) fn bad_response(message: &str) -> Error {
+        raft_kv_client::Error::BadResponse { message: message.to_owned() }.into()
+    }
+}

@@ -1,0 +1,44 @@
+//! Backups of a RaftKV cluster in a folder, and its keys as JSON lines.
+//!
+//! ```no_run
+//! use raft_kv_backup::Options;
+//! use raft_kv_client::RaftKVClient;
+//!
+//! # async fn example() -> Result<(), raft_kv_backup::Error> {
+//! let options = Options::new().rate(50 << 20);
+//! let old = RaftKVClient::new("http://10.0.0.1:5001").await?;
+//! let manifest = raft_kv_backup::create(&old, "monday".as_ref(), None, &options).await?;
+//! println!("{} rows", manifest.totals.rows);
+//! let new = RaftKVClient::new("http://10.0.1.1:5001").await?;
+//! raft_kv_backup::restore(&new, "monday".as_ref(), &options).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! A backup holds the rows of any plugin as they are stored, each shard at one linearizable position,
+//! and the plugins' modules. [`Export`] and [`import`] are for the key-value store alone.
+//!
+//! *Architecture invariant:* this crate reaches a cluster only through `raft-kv-client`, and never knows
+//! what a plugin's rows mean. It holds some blocks of rows at a time, whatever the cluster's size.
+
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod create;
+mod error;
+mod files;
+mod lines;
+mod manifest;
+mod options;
+mod patience;
+mod restore;
+mod verify;
+mod walk;
+
+pub use create::create;
+pub use error::{Error, Result};
+pub use lines::{Export, import};
+pub use manifest::{Checksum, FORMAT, FileSum, Manifest, Module, Part, SlotSum, Totals};
+pub use options::{Options, Progress, Stage};
+pub use restore::{abort_restore, restore};
+pub use verify::{compare, verify};

@@ -1,0 +1,278 @@
+//! The manifest: what a backup holds. It is written last, so a folder without one is no backup.
+
+use std::{collections::BTreeMap, fmt, fs, io::ErrorKind, path::Path};
+
+use raft_kv_proto::rows::Digest;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+
+use crate::{
+    error::{Error, Result},
+    files,
+};
+
+/// The number of the backup format that this crate writes and reads.
+pub const FORMAT: u32 = 1;
+
+const FILE: &str = "manifest.json";
+const DRAFT: &str = "manifest.draft";
+/// The most slots that a cluster can have.
+const MAX_SLOTS: u32 = 16_384;
+
+/// The digests of the slots that have rows.
+pub(crate) type Digests = BTreeMap<u32, Digest>;
+
+/// A 64-bit XXH3 hash. It is shown as 16 hexadecimal digits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Checksum(pub u64);
+
+/// The content of `manifest.json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Manifest {
+    /// [`FORMAT`].
+    pub format: u32,
+    /// The checksum of the rest of the manifest. It names the backup.
+    pub id: Checksum,
+    /// The cluster that it was taken of.
+    pub cluster_id: String,
+    /// That cluster's feature level.
+    pub feature_level: u32,
+    /// That cluster's number of slots.
+    pub slots: u32,
+    /// When it was begun, in milliseconds since 1970 by the client's clock.
+    pub created_unix_ms: u64,
+    /// All rows together.
+    pub totals: Totals,
+    /// The plugins that the shards ran.
+    pub plugins: Vec<Module>,
+    /// One part for each shard that was read. Each slot is in exactly one.
+    pub parts: Vec<Part>,
+}
+
+/// A summary of all rows of a cluster. It does not depend on its nodes or shards.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Totals {
+    /// The plugins' rows. A key of the key-value store is one row, and its TTL may be another.
+    pub rows: u64,
+    /// Their keys and values, and 8 bytes for each row.
+    pub bytes: u64,
+    /// XXH3 over the numbers and digests of the slots that have rows, in order.
+    pub checksum: Checksum,
+}
+
+/// A plugin's module.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Module {
+    /// The plugin's name.
+    pub name: String,
+    /// Its version.
+    pub version: String,
+    /// SHA-256 of the module, in hex.
+    pub sha256: String,
+    /// The module's file.
+    pub file: FileSum,
+}
+
+/// Slots of one shard at one position of its log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Part {
+    /// The shard's name.
+    pub shard: String,
+    /// Its Raft group.
+    pub group: u64,
+    /// The first slot and the slot after the last of each range, in order. These are all of the shard's
+    /// slots, unless it had absorbed a shard that an earlier part holds.
+    pub slots: Vec<[u32; 2]>,
+    /// The last entry of its log that the rows reflect.
+    pub applied_index: u64,
+    /// Its state hash there.
+    pub state_hash: Checksum,
+    /// Its plugin sees the sum of this and a log index.
+    pub index_base: u64,
+    /// Its replicated time, in milliseconds since 1970.
+    pub time_unix_ms: u64,
+    /// SHA-256 of its plugin, in hex.
+    pub plugin: String,
+    /// Fuel for each command; 0 for the default.
+    pub fuel: u64,
+    /// Bytes of memory of an instance; 0 for the default.
+    pub memory_bytes: u64,
+    /// Whether each command ran on an instance of its own.
+    pub fresh_instances: bool,
+    /// Whether the file was taken from the base of an incremental backup.
+    pub unchanged: bool,
+    /// The file of its rows.
+    pub file: FileSum,
+    /// The slots that have rows, in order.
+    pub digests: Vec<SlotSum>,
+}
+
+/// A file of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileSum {
+    /// Its name in the backup's folder.
+    pub name: String,
+    /// Its length.
+    pub bytes: u64,
+    /// XXH3 of its content.
+    pub xxh3: Checksum,
+}
+
+/// A summary of the rows of one slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotSum {
+    /// The slot.
+    pub slot: u32,
+    /// The number of rows.
+    pub rows: u64,
+    /// Their keys and values, and 8 bytes for each row.
+    pub bytes: u64,
+    /// XXH3 over the keys and values in order, each seeded with the hash so far.
+    pub hash: Checksum,
+}
+
+impl Manifest {
+    /// Reads and checks the manifest in a backup's folder. It does not look at the other files.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`] if it is missing, altered, or of another format.
+    pub fn read(folder: &Path) -> Result<Self> {
+        #[derive(Deserialize)]
+        struct Format {
+            format: u32,
+        }
+        let path = folder.join(FILE);
+        fs::metadata(folder).map_err(Error::at(folder))?;
+        let text = match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let problem = "is missing: the backup did not finish, or this is another folder";
+                return Err(Error::damaged(&path, problem));
+            }
+            text => text.map_err(Error::at(&path))?,
+        };
+        let malformed = |error| Error::damaged(&path, format!("is malformed ({error})"));
+        let Format { format } = serde_json::from_slice(&text).map_err(malformed)?;
+        if format != FORMAT {
+            let problem =
+                format!("has format {format}, and this program reads {FORMAT}: use a newer one");
+            return Err(Error::damaged(&path, problem));
+        }
+        let manifest: Manifest = serde_json::from_slice(&text).map_err(malformed)?;
+        manifest.check().map_err(|problem| Error::damaged(&path, problem))?;
+        Ok(manifest)
+    }
+
+    /// Fills in the totals and the id, and puts the manifest into the folder, durably and at once.
+    pub(crate) fn write(mut self, folder: &Path) -> Result<Self> {
+        self.totals = Totals::of(&self.digests());
+        self.id = self.own_checksum();
+        let path = folder.join(FILE);
+        self.check().map_err(|problem| Error::damaged(&path, problem))?;
+        let text = serde_json::to_vec_pretty(&self).expect("a manifest has only plain fields");
+        files::write_whole(folder, DRAFT, &text)?;
+        // The files that it names have to be there before it is.
+        files::sync_folder(folder)?;
+        fs::rename(folder.join(DRAFT), &path).map_err(Error::at(&path))?;
+        files::sync_folder(folder)?;
+        Ok(self)
+    }
+
+    pub(crate) fn digests(&self) -> Digests {
+        self.parts.iter().flat_map(Part::digests).collect()
+    }
+
+    fn own_checksum(&self) -> Checksum {
+        let unnamed = Manifest { id: Checksum(0), ..self.clone() };
+        Checksum(xxh3_64(&serde_json::to_vec(&unnamed).expect("a manifest has only plain fields")))
+    }
+
+    /// Says what is wrong with it, without the subject.
+    fn check(&self) -> Result<(), String> {
+        if self.id != self.own_checksum() {
+            return Err("does not match its own checksum".to_owned());
+        }
+        let mut ranges: Vec<[u32; 2]> =
+            self.parts.iter().flat_map(|part| part.slots.iter().copied()).collect();
+        ranges.sort_unstable();
+        let follows =
+            |next: u32, [start, end]: &[u32; 2]| (*start == next && start < end).then_some(*end);
+        let is_covered = ranges.iter().try_fold(0, follows) == Some(self.slots);
+        if !is_covered || !(1..=MAX_SLOTS).contains(&self.slots) {
+            return Err(format!("does not have each of {} slots exactly once", self.slots));
+        }
+        for part in &self.parts {
+            if !self.plugins.iter().any(|module| module.sha256 == part.plugin) {
+                return Err(format!("lacks the plugin of shard {}", part.shard));
+            }
+            if !part.digests.iter().all(|sum| part.holds(sum.slot)) {
+                return Err(format!("has rows outside the slots of shard {}", part.shard));
+            }
+        }
+        let modules = self.plugins.iter().map(|module| &module.file);
+        let mut all = self.parts.iter().map(|part| &part.file).chain(modules);
+        if let Some(file) = all.find(|file| !files::is_plain_name(&file.name)) {
+            return Err(format!("names the file {:?}, which is not in its folder", file.name));
+        }
+        match self.totals == Totals::of(&self.digests()) {
+            true => Ok(()),
+            false => Err("has totals that are not those of its slots".to_owned()),
+        }
+    }
+}
+
+impl Part {
+    pub(crate) fn holds(&self, slot: u32) -> bool {
+        self.slots.iter().any(|[start, end]| (*start..*end).contains(&slot))
+    }
+
+    pub(crate) fn digests(&self) -> Digests {
+        let digest = |sum: &SlotSum| Digest { rows: sum.rows, bytes: sum.bytes, hash: sum.hash.0 };
+        self.digests.iter().map(|sum| (sum.slot, digest(sum))).collect()
+    }
+}
+
+impl SlotSum {
+    pub(crate) fn of((slot, Digest { rows, bytes, hash }): (u32, Digest)) -> Self {
+        SlotSum { slot, rows, bytes, hash: Checksum(hash) }
+    }
+}
+
+impl Totals {
+    pub(crate) fn of(digests: &Digests) -> Self {
+        let (mut totals, mut hasher) = (Totals::default(), Xxh3::new());
+        for (slot, digest) in digests {
+            totals.rows = totals.rows.saturating_add(digest.rows);
+            totals.bytes = totals.bytes.saturating_add(digest.bytes);
+            for number in [u64::from(*slot), digest.rows, digest.bytes, digest.hash] {
+                hasher.update(&number.to_le_bytes());
+            }
+        }
+        Totals { checksum: Checksum(hasher.digest()), ..totals }
+    }
+}
+
+impl fmt::Display for Checksum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl From<Checksum> for String {
+    fn from(checksum: Checksum) -> Self {
+        checksum.to_string()
+    }
+}
+
+impl TryFrom<String> for Checksum {
+    type Error = std::num::ParseIntError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        u64::from_str_radix(&text, 16).map(Checksum)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,163 @@
+//! How fast to work, how long to keep trying, and whom to tell of the progress.
+
+use std::{
+    fmt,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+const DEFAULT_PATIENCE: Duration = Duration::from_secs(60);
+
+type Observer = Arc<dyn Fn(Progress) + Send + Sync>;
+
+/// Settings of a backup, a restore, an export or an import.
+#[derive(Clone)]
+#[must_use = "options do nothing until they are given to a function"]
+pub struct Options {
+    pub(crate) bytes_per_second: u64,
+    pub(crate) patience: Duration,
+    observer: Option<Observer>,
+}
+
+/// How far a stage has got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// The stage.
+    pub stage: Stage,
+    /// The bytes that it has handled. The number falls if a shard has to be read again.
+    pub bytes: u64,
+    /// The part of it that is done, from 0 to 100, if that is known.
+    pub percent: Option<u64>,
+}
+
+/// A stage of the work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Stage {
+    /// Rows are read from the cluster.
+    Reading,
+    /// The files are checked against the manifest.
+    Verifying,
+    /// The shards get the backup's plugins, and are closed to clients.
+    Preparing,
+    /// Rows are written to the cluster.
+    Writing,
+    /// The cluster's rows are compared with the backup's.
+    Comparing,
+    /// The shards are opened to clients.
+    Opening,
+}
+
+impl Options {
+    /// No limit on the rate, a minute of patience, and no reports.
+    pub fn new() -> Self {
+        Options { bytes_per_second: 0, patience: DEFAULT_PATIENCE, observer: None }
+    }
+
+    /// Limits the rows that are read from the cluster or written to it, in bytes a second; 0 for no limit.
+    pub fn rate(mut self, bytes_per_second: u64) -> Self {
+        self.bytes_per_second = bytes_per_second;
+        self
+    }
+
+    /// Sets how long one step is tried again while nodes fail or shards change. It gets several attempts
+    /// in any case.
+    pub fn patience(mut self, patience: Duration) -> Self {
+        self.patience = patience;
+        self
+    }
+
+    /// Reports the progress after each block of rows, possibly from another thread.
+    pub fn on_progress(mut self, observer: impl Fn(Progress) + Send + Sync + 'static) -> Self {
+        self.observer = Some(Arc::new(observer));
+        self
+    }
+
+    /// Reports that `done` of `total` parts of a stage are done; a total of 0 is unknown.
+    pub(crate) fn report(&self, stage: Stage, bytes: u64, (done, total): (u64, u64)) {
+        if let Some(observer) = &self.observer {
+            observer(Progress {
+                stage,
+                bytes,
+                percent: done.saturating_mul(100).checked_div(total),
+            });
+        }
+    }
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl fmt::Debug for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shown = f.debug_struct("Options");
+        shown.field("bytes_per_second", &self.bytes_per_second).field("patience", &self.patience);
+        shown.finish_non_exhaustive()
+    }
+}
+
+impl fmt::Display for Stage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Stage::Reading => "reading from the cluster",
+            Stage::Verifying => "verifying the files",
+            Stage::Preparing => "preparing the shards",
+            Stage::Writing => "writing to the cluster",
+            Stage::Comparing => "comparing the cluster with the backup",
+            Stage::Opening => "opening the shards",
+        })
+    }
+}
+
+/// Spreads bytes over time at the rate of some [`Options`].
+#[derive(Debug)]
+pub(crate) struct Pace {
+    bytes_per_second: u64,
+    due: Instant,
+}
+
+impl Pace {
+    pub(crate) fn new(options: &Options) -> Self {
+        Pace { bytes_per_second: options.bytes_per_second, due: Instant::now() }
+    }
+
+    /// The time at which so many bytes may go. Unused time is not saved up for a burst.
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Instant {
+        let start = self.due.max(Instant::now());
+        if self.bytes_per_second > 0 {
+            self.due = start + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+        }
+        start
+    }
+
+    /// Waits until so many bytes may go.
+    pub(crate) async fn wait(&mut self, bytes: usize) {
+        wait_until(self.reserve(bytes)).await;
+    }
+}
+
+/// Waits unless the time has come: a timer would round up to the next millisecond.
+pub(crate) async fn wait_until(time: Instant) {
+    if time > Instant::now() {
+        tokio::time::sleep_until(time.into()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reservation_begins_when_the_bytes_before_it_have_had_their_time() {
+        let mut pace = Pace::new(&Options::new().rate(1));
+        let first = pace.reserve(3600);
+        assert_eq!(pace.reserve(1) - first, Duration::from_secs(3600));
+        let mut unlimited = Pace::new(&Options::new());
+        unlimited.reserve(usize::MAX);
+        assert!(unlimited.reserve(1) <= Instant::now());
+    }
+}

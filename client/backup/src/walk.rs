@@ -1,0 +1,182 @@
+//! Visiting each slot of a cluster exactly once, shard by shard, while shards split and merge.
+//!
+//! No list of shards is trusted. The walk asks for the shard that owns the lowest slot which is not done,
+//! and takes those slots of that shard's snapshot which are not done either.
+
+use raft_kv_client::{Admin, ClusterState, OperationState, ShardStream};
+use raft_kv_proto::{
+    rows::Digest,
+    v1::{ReadShardRequest, ShardContent, ShardPosition, SlotDigest},
+};
+
+use crate::{
+    error::{Error, Result},
+    manifest::Digests,
+    options::{Options, Stage},
+    patience::{Patience, persist},
+};
+
+/// The slots that are done.
+pub(crate) struct Walk {
+    done: Vec<bool>,
+}
+
+/// A snapshot of one shard.
+pub(crate) struct Visit {
+    pub position: ShardPosition,
+    /// The slots that it adds to the walk, in order; at least one.
+    pub slots: Vec<u32>,
+    pub stream: ShardStream,
+}
+
+impl Walk {
+    pub(crate) fn new(slots: u32) -> Self {
+        Walk { done: vec![false; slots as usize] }
+    }
+
+    /// The lowest slot that is not done.
+    pub(crate) fn next_slot(&self) -> Option<u32> {
+        self.done.iter().position(|done| !done).map(|slot| slot as u32)
+    }
+
+    /// The number of slots that are done, and of all.
+    pub(crate) fn counts(&self) -> (u64, u64) {
+        (self.done.iter().filter(|done| **done).count() as u64, self.done.len() as u64)
+    }
+
+    /// A request for the shard that owns `slot`, without the slots that are done.
+    pub(crate) fn request(&self, slot: u32, content: ShardContent) -> ReadShardRequest {
+        let byte =
+            |slots: &[bool]| slots.iter().rfold(0, |bits, done| (bits << 1) | u8::from(*done));
+        let skipped_slots = self.done.chunks(8).map(byte).collect::<Vec<u8>>().into();
+        ReadShardRequest { slot, content: content.into(), skipped_slots, bytes_per_second: 0 }
+    }
+
+    pub(crate) async fn visit(&self, admin: &Admin, request: ReadShardRequest) -> Result<Visit> {
+        let slot = request.slot;
+        let (position, stream) = admin.read_shard(request).await?;
+        let is_there = position.slots.iter().all(|range| range.end as usize <= self.done.len());
+        let slots: Vec<u32> = match is_there {
+            true => slots_of(&position).filter(|slot| !self.done[*slot as usize]).collect(),
+            false => Vec::new(),
+        };
+        if slots.first() != Some(&slot) {
+            return Err(Error::bad_response("with another shard than the one asked for"));
+        }
+        Ok(Visit { position, slots, stream })
+    }
+
+    pub(crate) fn finish(&mut self, slots: impl IntoIterator<Item = u32>) {
+        for slot in slots {
+            self.done[slot as usize] = true;
+        }
+    }
+}
+
+pub(crate) fn slots_of(shard: &ShardPosition) -> impl Iterator<Item = u32> + '_ {
+    shard.slots.iter().flat_map(|range| range.start..range.end)
+}
+
+/// The digests that a stream has brought.
+#[derive(Default)]
+pub(crate) struct Received {
+    slots: Vec<u32>,
+    digests: Digests,
+}
+
+impl Received {
+    pub(crate) fn note(&mut self, slot: u32, SlotDigest { rows, bytes, hash }: SlotDigest) {
+        self.slots.push(slot);
+        if rows > 0 {
+            self.digests.insert(slot, Digest { rows, bytes, hash });
+        }
+    }
+
+    pub(crate) fn slots(&self) -> u64 {
+        self.slots.len() as u64
+    }
+
+    /// The digests, if the stream had exactly these slots.
+    pub(crate) fn of(self, slots: &[u32]) -> Result<Digests> {
+        if self.slots != slots {
+            let message = "the stream of a shard ended before its last slot".to_owned();
+            return Err(raft_kv_client::Error::Unavailable { message }.into());
+        }
+        Ok(self.digests)
+    }
+}
+
+/// The cluster, if each of its slots has an owner.
+pub(crate) async fn whole_cluster(admin: &Admin, options: &Options) -> Result<ClusterState> {
+    let cluster = persist(options, || admin.cluster()).await?;
+    // The cluster may hear of a split's parent before its child.
+    let is_changing = cluster.operations.iter().any(|known| known.state == OperationState::Running);
+    match cluster.unowned_slots.first() {
+        Some(range) if !is_changing => Err(Error::Refused(format!(
+            "no shard owns slots {}..{}: create one with `raft-kv-client shard create`",
+            range.start, range.end
+        ))),
+        _ => Ok(cluster),
+    }
+}
+
+/// The position of each shard, in the order of their lowest slots.
+pub(crate) async fn survey(
+    admin: &Admin,
+    slots: u32,
+    options: &Options,
+) -> Result<Vec<ShardPosition>> {
+    let (mut walk, mut shards) = (Walk::new(slots), Vec::new());
+    let mut patience = Patience::new(options);
+    while let Some(slot) = walk.next_slot() {
+        match walk.visit(admin, walk.request(slot, ShardContent::Position)).await {
+            Ok(Visit { position, slots, .. }) => {
+                walk.finish(slots);
+                shards.push(position);
+                patience = Patience::new(options);
+            }
+            Err(error) => patience.after(error).await?,
+        }
+    }
+    Ok(shards)
+}
+
+/// The digests of all slots. The nodes read all rows for them, and send none.
+pub(crate) async fn digests(admin: &Admin, slots: u32, options: &Options) -> Result<Digests> {
+    let (mut walk, mut all) = (Walk::new(slots), Digests::new());
+    let mut patience = Patience::new(options);
+    while let Some(slot) = walk.next_slot() {
+        let bytes = all.values().map(|digest| digest.bytes).sum();
+        match shard_digests(admin, &walk, (slot, bytes), options).await {
+            Ok((slots, digests)) => {
+                walk.finish(slots);
+                all.extend(digests);
+                patience = Patience::new(options);
+            }
+            Err(error) => patience.after(error).await?,
+        }
+    }
+    Ok(all)
+}
+
+/// The slots and digests of the shard that owns `slot`, after so many bytes of others.
+async fn shard_digests(
+    admin: &Admin,
+    walk: &Walk,
+    (slot, mut bytes): (u32, u64),
+    options: &Options,
+) -> Result<(Vec<u32>, Digests)> {
+    let mut request = walk.request(slot, ShardContent::Digests);
+    request.bytes_per_second = options.bytes_per_second;
+    let Visit { slots, mut stream, .. } = walk.visit(admin, request).await?;
+    let (mut received, (done, total)) = (Received::default(), walk.counts());
+    while let Some(message) = stream.next().await? {
+        if let Some(digest) = message.digest {
+            bytes += digest.bytes;
+            received.note(message.slot, digest);
+            options.report(Stage::Comparing, bytes, (done + received.slots(), total));
+        }
+    }
+    let digests = received.of(&slots)?;
+    Ok((slots, digests))
+}

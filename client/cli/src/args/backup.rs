@@ -1,0 +1,88 @@
+//! The commands that back up, restore, export and import.
+
+use std::{ffi::OsString, path::PathBuf};
+
+use clap::Subcommand;
+
+#[derive(Debug, Subcommand)]
+pub enum BackupCommand {
+    /// Back up all shards and their plugins into a new folder, while the cluster serves.
+    Create {
+        /// The folder; it must be new or empty.
+        dir: PathBuf,
+        /// An earlier backup of this cluster: unchanged shards are linked or copied from it.
+        #[arg(long, value_name = "DIR")]
+        base: Option<PathBuf>,
+        #[command(flatten)]
+        rate: Rate,
+    },
+    /// Check every file of a backup against its manifest; this needs no cluster.
+    Verify {
+        /// The backup's folder.
+        dir: PathBuf,
+    },
+    /// Check that the cluster holds exactly the data of a backup.
+    Compare {
+        /// The backup's folder.
+        dir: PathBuf,
+        #[command(flatten)]
+        rate: Rate,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Restore {
+    /// The backup's folder.
+    #[arg(required_unless_present = "abort")]
+    pub dir: Option<PathBuf>,
+    /// End an unfinished restore instead: remove its data and open the empty cluster.
+    #[arg(long, conflicts_with = "dir")]
+    pub abort: bool,
+    #[command(flatten)]
+    pub rate: Rate,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Export {
+    /// Export only the keys with this prefix.
+    pub prefix: Option<OsString>,
+    #[command(flatten)]
+    pub rate: Rate,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Import {
+    /// The file of JSON lines (default, or `-`: stdin).
+    pub file: Option<PathBuf>,
+    #[command(flatten)]
+    pub rate: Rate,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Rate {
+    /// Move at most this many bytes a second, such as 500KiB or 50MiB (default: no limit).
+    #[arg(long = "rate", value_name = "BYTES", value_parser = bytes)]
+    pub bytes_per_second: Option<u64>,
+}
+
+fn bytes(text: &str) -> Result<u64, String> {
+    let units = [("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("", 1)];
+    let with_unit = |(unit, factor): (&str, u64)| {
+        text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(factor)
+    };
+    let bytes = units.into_iter().find_map(with_unit).filter(|bytes| *bytes > 0);
+    bytes.ok_or_else(|| "write a whole number above 0, alone or with KiB, MiB or GiB".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_is_a_number_of_bytes_with_a_binary_unit_or_none() {
+        assert_eq!(["7", "2KiB", "50MiB"].map(bytes), [Ok(7), Ok(2048), Ok(50 << 20)]);
+        for wrong in ["", "0", "MiB", "1.5MiB", "5MB", "-1", "99999999999999GiB"] {
+            assert!(bytes(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The calls that a backup and a restore are made of. The crate `raft-kv-backup` drives them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_kv_proto::v1;
+use tokio::time::timeout;
+use tonic::{Request, Streaming};
+
+use super::Admin;
+use crate::{
+    call::Probe,
+    endpoint::Endpoint,
+    error::{Error, Result},
+    rpc::{OpenEnded, admin},
+};
+
+/// These calls wait this much longer than other requests. A node that is cut off from its shard gives
+/// up first, and another one is asked.
+const EXTRA_TIME: Duration = Duration::from_secs(5);
+/// A node may need long for one message of a shard, if it has to pass many deleted rows.
+const LEAST_SILENCE: Duration = Duration::from_secs(60);
+
+/// A snapshot of a shard as it arrives; see [`Admin::read_shard`].
+#[derive(Debug)]
+pub struct ShardStream {
+    endpoint: Endpoint,
+    messages: Streaming<v1::ReadShardResponse>,
+    silence: Duration,
+}
+
+impl ShardStream {
+    /// The next message; `None` after the last.
+    ///
+    /// # Errors
+    /// If the node fails or the shard changes. The snapshot is lost then.
+    pub async fn next(&mut self) -> Result<Option<v1::ReadShardResponse>> {
+        match timeout(self.silence, self.messages.message()).await {
+            Ok(message) => message.map_err(|status| Error::from_call(status, &self.endpoint)),
+            Err(_) => {
+                Err(Error::Timeout { endpoint: self.endpoint.to_string(), after: self.silence })
+            }
+        }
+    }
+}
+
+impl Admin {
+    /// Opens a linearizable snapshot of the shard that owns a slot, at a node with a replica of it.
+    pub async fn read_shard(
+        &self,
+        request: v1::ReadShardRequest,
+    ) -> Result<(v1::ShardPosition, ShardStream)> {
+        let read = |channel, request: v1::ReadShardRequest| async move {
+            let mut request = Request::new(request);
+            request.extensions_mut().insert(OpenEnded);
+            admin(channel).read_shard(request).await
+        };
+        let called = self.cluster.call_within(self.bulk_time(), request, read).await?;
+        let mut stream = ShardStream {
+            endpoint: called.node.endpoint.clone(),
+            messages: called.answer,
+            silence: self.cluster.request_timeout.max(LEAST_SILENCE),
+        };
+        let missing = || Error::BadResponse { message: "without the shard's position".to_owned() };
+        let position = stream.next().await?.and_then(|first| first.position).ok_or_else(missing)?;
+        Ok((position, stream))
+    }
+
+    /// A plugin's module as it was uploaded, by its SHA-256 in hex.
+    pub async fn download_plugin(&self, sha256: &str) -> Result<Bytes> {
+        let request = v1::DownloadPluginRequest { sha256: sha256.to_owned() };
+        let ask = |channel, request| async move { admin(channel).download_plugin(request).await };
+        let call = self.cluster.call_probing(Probe::Patient, self.bulk_time(), request, ask);
+        Ok(call.await?.answer.module)
+    }
+
+    /// Takes a step of a shard's restore.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if the shard refuses it.
+    pub async fn restore_shard(&self, request: v1::RestoreShardRequest) -> Result<()> {
+        let ask = |channel, request| async move { admin(channel).restore_shard(request).await };
+        self.cluster.call_within(self.bulk_time(), request, ask).await?;
+        Ok(())
+    }
+
+    /// Writes rows into a shard that is being restored.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if the shard takes no rows of this backup.
+    pub async fn restore_rows(&self, request: v1::RestoreRowsRequest) -> Result<()> {
+        let ask = |channel, request| async move { admin(channel).restore_rows(request).await };
+        self.cluster.call_probing(Probe::Patient, self.bulk_time(), request, ask).await?;
+        Ok(())
+    }
+
+    fn bulk_time(&self) -> Duration {
+        self.cluster.request_timeout + EXTRA_TIME
+    }
+}

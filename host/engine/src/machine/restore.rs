@@ -1,0 +1,95 @@
+//! Applying the entries of a shard that a backup is restored into. Its plugin does not run: rows are
+//! stored as they come, and clients' commands are rejected.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft_kv_topology::rows::rows_of;
+use raft_lite::{ApplyError, Command, CommandOutcome, Epoch, GroupEntries, Rejection};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{
+    Shard,
+    activation::slots_with_data,
+    admission::membership_change,
+    apply::{Part, Progress, change_members, in_service},
+    checkpoints::Checkpoints,
+    cluster::advanced,
+};
+use crate::{
+    storage::{ReadView, ShardDescriptor, Storage, StorageError, WriteSet},
+    wasm::MAX_OUTPUT_BYTES,
+};
+
+/// Applies a group's entries, and adds their rows to `writes`; only the first ones if they are large.
+pub(super) fn apply_rows(
+    shard: Arc<Shard>,
+    group: &GroupEntries,
+    writes: &mut WriteSet,
+    outcomes: &mut Vec<CommandOutcome>,
+) -> Result<Part, ApplyError> {
+    let (mut state, mut record) = (shard.applied(), in_service(&shard.record));
+    let (mut entries, mut bytes, mut is_structural) = (0, 0, false);
+    let mut checkpoints = Vec::new();
+    for entry in &group.entries {
+        if bytes >= MAX_OUTPUT_BYTES {
+            break;
+        }
+        state = advanced(&shard, state, entry);
+        if let Some(change) = membership_change(group.group, entry)? {
+            let outcome = change_members(&mut record, &shard, Epoch(entry.epoch), change);
+            let is_applied = matches!(outcome, CommandOutcome::Applied(_));
+            state.state_hash = xxh3_64_with_seed(&[u8::from(is_applied)], !state.state_hash);
+            is_structural |= is_applied;
+            outcomes.push(outcome);
+        }
+        for command in &entry.commands {
+            outcomes.push(match write_rows(&shard.record, command, writes) {
+                Ok(()) => {
+                    let hash = xxh3_64_with_seed(&command.slot.to_le_bytes(), state.state_hash);
+                    state.state_hash = xxh3_64_with_seed(&command.payload, hash);
+                    bytes += command.payload.len();
+                    CommandOutcome::Applied(Bytes::new())
+                }
+                Err(rejection) => CommandOutcome::Rejected(rejection),
+            });
+        }
+        if Checkpoints::is_one(entry.position.index) {
+            checkpoints.push((entry.position.index.0, state.state_hash));
+        }
+        entries += 1;
+    }
+    writes.put_apply_state(group.group, &state);
+    if let Some(record) = &record {
+        writes.put_record(record);
+    }
+    let progress = Progress { record, is_structural, checkpoints, ..Progress::new(shard, state) };
+    Ok(Part { progress, entries, bytes })
+}
+
+/// Writes all rows of a command, or none.
+fn write_rows(
+    shard: &ShardDescriptor,
+    command: &Command,
+    writes: &mut WriteSet,
+) -> Result<(), Rejection> {
+    let slot = shard.check_rows(command)?;
+    // The proposer has checked the block; a malformed one is treated like a client's command.
+    for (key, value) in rows_of(&command.payload).ok_or(Rejection::Frozen)? {
+        writes.put_row(slot, key, value);
+    }
+    Ok(())
+}
+
+/// Removes the rows of a restore that is aborted. The sessions of earlier clients stay.
+pub(super) fn remove_rows(
+    storage: &Arc<Storage>,
+    shard: &ShardDescriptor,
+    writes: &mut WriteSet,
+) -> Result<(), StorageError> {
+    let view = ReadView::Latest(Arc::clone(storage));
+    for slot in slots_with_data(shard, &view) {
+        writes.delete_rows(slot?);
+    }
+    Ok(())
+}

@@ -1,0 +1,213 @@
+//! Reading a shard for a backup: one linearizable snapshot of this node's replica, as a paced stream.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use raft_kv_proto::{
+    rows::{BLOCK_BYTES, Digest},
+    v1,
+};
+use raft_lite::RequestError;
+use tokio::{sync::OwnedSemaphorePermit, task, time::sleep_until};
+
+use super::AdminFront;
+use crate::{
+    bounds::Bound,
+    machine::{QueryError, RowBlock, ShardRows, plugin_id},
+    service::{Admission, Consistency, ServiceError, caller},
+    storage::{Phase, Slot, SlotRange},
+    wasm::ModuleHash,
+};
+
+/// A throttled stream has about this many blocks a second, unless they would be smaller or larger than
+/// a block can be.
+const BLOCKS_A_SECOND: u64 = 16;
+const LEAST_BLOCK_BYTES: u64 = 1 << 10;
+/// A stream that waits for its rate sends an empty message this often, so that its client can tell it
+/// from a dead one.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// The messages of `Admin.ReadShard`. It holds a snapshot, and one of the places for long reads.
+pub struct ShardStream {
+    shard: String,
+    /// The first message, until it is taken.
+    position: Option<v1::ShardPosition>,
+    /// None while a block is read, and after an error.
+    rows: Option<ShardRows>,
+    with_rows: bool,
+    /// 0 for no limit.
+    bytes_per_second: u64,
+    /// The rate allows the next block from then on.
+    due: Instant,
+    admission: Arc<Admission>,
+    _place: OwnedSemaphorePermit,
+}
+
+/// The calls of an admin front that backups and restores are made of.
+pub struct BackupFront<'a> {
+    pub(super) admin: &'a AdminFront,
+}
+
+impl<'a> BackupFront<'a> {
+    /// The calls of this front.
+    pub fn of(admin: &'a AdminFront) -> Self {
+        BackupFront { admin }
+    }
+
+    /// Takes a linearizable snapshot of the shard that owns a slot.
+    ///
+    /// # Errors
+    /// [`ServiceError::NotLeader`] if this node has no replica of it.
+    pub async fn read_shard(
+        &self,
+        request: v1::ReadShardRequest,
+    ) -> Result<ShardStream, ServiceError> {
+        let content = request.content();
+        let v1::ReadShardRequest { slot, skipped_slots, bytes_per_second, .. } = request;
+        let table = self.admin.routing.table();
+        let route = table.holder(Slot(slot))?;
+        if self.admin.routing.is_elsewhere(route) {
+            let leader =
+                self.admin.routing.leader_of(route).filter(|node| *node != self.admin.info.number);
+            let leader = leader.or_else(|| self.admin.routing.anybody(route));
+            return Err(self
+                .admin
+                .routing
+                .request_error(RequestError::NotLeader { leader }, route));
+        }
+        let place = Arc::clone(&self.admin.admission.long_reads).try_acquire_owned();
+        let place = place.map_err(|_| ServiceError::of_bound(Bound::LongReads))?;
+        let reader =
+            self.admin.router.reader(route, Consistency::Linearizable, caller::options()).await?;
+        let shard = route.name.to_string();
+        if !reader.owns(Slot(slot)) {
+            return Err(ServiceError::of_query(QueryError::NoShard(route.group), &shard));
+        }
+        let is_wanted = move |Slot(slot)| {
+            let bits = skipped_slots.get(slot as usize / 8).copied().unwrap_or(0);
+            content != v1::ShardContent::Position && (bits >> (slot % 8)) & 1 == 0
+        };
+        let feature_level = self.admin.meta.level().number();
+        let (rows, position) = off_thread(&shard, move || {
+            let rows = ShardRows::new(reader, is_wanted)?;
+            let position = v1::ShardPosition { feature_level, ..position_of(&rows)? };
+            Ok((rows, position))
+        })
+        .await?;
+        Ok(ShardStream {
+            shard,
+            position: Some(position),
+            rows: Some(rows),
+            with_rows: content == v1::ShardContent::Rows,
+            bytes_per_second,
+            due: Instant::now(),
+            admission: Arc::clone(&self.admin.admission),
+            _place: place,
+        })
+    }
+
+    /// A module as it was uploaded.
+    ///
+    /// # Errors
+    /// [`ServiceError::ShardUnavailable`] if this node does not have it; another one may.
+    pub async fn download_plugin(&self, sha256: &str) -> Result<Bytes, ServiceError> {
+        let (id, plugins) = (plugin_id(sha256), Arc::clone(self.admin.machine.plugins()));
+        let module = self.admin.admission.run_long(move || plugins.bytes(&id)).await?;
+        module.map(Bytes::from).map_err(|error| ServiceError::ShardUnavailable {
+            shard: String::new(),
+            reason: format!(
+                "node {} lacks module {}: {error}",
+                self.admin.info.node_id,
+                ModuleHash(id)
+            ),
+        })
+    }
+}
+
+impl ShardStream {
+    /// The next message; none after the last.
+    ///
+    /// # Errors
+    /// If the node is stopping, or the replica was removed or its slots changed. The stream ends then.
+    pub async fn next(&mut self) -> Result<Option<v1::ReadShardResponse>, ServiceError> {
+        if let Some(position) = self.position.take() {
+            let position = Some(position);
+            return Ok(Some(v1::ReadShardResponse { position, ..Default::default() }));
+        }
+        if self.admission.is_stopping() {
+            let reason = RequestError::Stopping.to_string();
+            return Err(ServiceError::ShardUnavailable { shard: self.shard.clone(), reason });
+        }
+        let now = Instant::now();
+        if self.due > now {
+            sleep_until(self.due.min(now + LONGEST_PAUSE).into()).await;
+            if self.due > now + LONGEST_PAUSE {
+                return Ok(Some(v1::ReadShardResponse::default()));
+            }
+        }
+        let Some(mut rows) = self.rows.take() else { return Ok(None) };
+        let bytes = match self.bytes_per_second {
+            0 => BLOCK_BYTES,
+            rate => (rate / BLOCKS_A_SECOND).clamp(LEAST_BLOCK_BYTES, BLOCK_BYTES as u64) as usize,
+        };
+        let read = move || rows.next_block(bytes).map(|block| (rows, block));
+        let (rest, block) = off_thread(&self.shard, read).await?;
+        let Some(RowBlock { slot, rows, digest }) = block else { return Ok(None) };
+        self.rows = Some(rest);
+        if self.bytes_per_second > 0 {
+            // Time that was not used is not saved up for a burst.
+            let cost = Duration::from_secs_f64(rows.len() as f64 / self.bytes_per_second as f64);
+            self.due = self.due.max(now) + cost;
+        }
+        Ok(Some(v1::ReadShardResponse {
+            position: None,
+            slot: slot.0,
+            rows: if self.with_rows { rows.into() } else { Bytes::new() },
+            digest: digest.map(|Digest { rows, bytes, hash }| v1::SlotDigest { rows, bytes, hash }),
+        }))
+    }
+}
+
+/// Reads from a shard's snapshot on a blocking thread.
+async fn off_thread<T: Send + 'static>(
+    shard: &str,
+    read: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
+) -> Result<T, ServiceError> {
+    let read = task::spawn_blocking(read).await;
+    let read = read.map_err(|error| ServiceError::Internal(error.to_string()))?;
+    read.map_err(|error| ServiceError::of_query(error, shard))
+}
+
+fn position_of(rows: &ShardRows) -> Result<v1::ShardPosition, QueryError> {
+    let (shard, state) = (rows.shard(), rows.state());
+    let manifest = &rows.module().ok_or(QueryError::NoShard(shard.group))?.info().manifest;
+    let range = |range: &SlotRange| v1::SlotRange { start: range.start.0, end: range.end.0 };
+    let (restoring, is_sealed) = match shard.phase {
+        Phase::Restoring { backup, is_sealed } => (Some(backup.0), is_sealed),
+        _ => (None, false),
+    };
+    Ok(v1::ShardPosition {
+        shard: shard.name.clone(),
+        group: shard.group.0,
+        slots: shard.slots.iter().map(range).collect(),
+        applied_index: state.applied.index.0,
+        state_hash: state.state_hash,
+        index_base: shard.index_base,
+        time_unix_ms: state.time_ms,
+        plugin: Some(v1::PluginInfo {
+            name: manifest.name.clone(),
+            version: manifest.version.clone(),
+            sha256: ModuleHash(shard.plugin).to_string(),
+        }),
+        fuel: shard.allowance.fuel,
+        memory_bytes: shard.allowance.memory_bytes,
+        fresh_instances: shard.allowance.fresh_instances,
+        is_empty: rows.is_empty()?,
+        restoring,
+        is_sealed,
+        feature_level: 0,
+    })
+}

@@ -1,0 +1,138 @@
+//! A node's part in a restore: it proposes the steps and the rows that a client sends. The rules are
+//! those of [`RestoreStep`]; the client drives the restore, because it has the files.
+
+use std::time::Duration;
+
+use raft_kv_controller::ChangeOutcome;
+use raft_kv_proto::{
+    FeatureLevel,
+    rows::{MAX_BLOCK_BYTES, rows_of},
+    v1::{self, restore_shard_request::Step},
+};
+use raft_kv_topology::{BackupId, RestoreStep, RestoreTerms};
+use raft_lite::{CommandOutcome, GroupId, Rejection};
+
+use super::{BackupFront, set_time::LAST_UNIX_MS};
+use crate::{
+    machine::{ShardChange, plugin_id},
+    network::Forward,
+    service::{ServiceError, caller},
+    storage::{Phase, Slot},
+};
+
+/// How long the shard's leader is looked for.
+const FIND_WITHIN: Duration = Duration::from_secs(8);
+/// A version of the key-value store has 43 bits for the index. Half of them are left for the future.
+const MAX_SHOWN_INDEX: u64 = 1 << 42;
+
+impl BackupFront<'_> {
+    /// Takes a step of a shard's restore, unless the shard is already where the step leads.
+    ///
+    /// # Errors
+    /// [`ServiceError::Conflict`] if the shard refuses the step, or the feature level is too low.
+    pub async fn restore_shard(
+        &self,
+        request: v1::RestoreShardRequest,
+    ) -> Result<(), ServiceError> {
+        self.admin.meta.level().require(FeatureLevel::TRUST, "a restore")?;
+        let (backup, step) = (BackupId(request.backup), step_of(&request)?);
+        let table = self.admin.routing.table();
+        let route = table.shards().iter().find(|route| route.group == GroupId(request.group));
+        let route = route.ok_or_else(|| ServiceError::NotFound {
+            what: "shard of group".to_owned(),
+            name: request.group.to_string(),
+        })?;
+        let failed = |error| self.admin.routing.request_error(error, route);
+        // A deposed leader could show an old phase. One that commits an entry first does not.
+        self.admin.router.move_time_on(route, caller::options()).await?;
+        let shard = self.admin.agent.look(route.group, FIND_WITHIN).await.map_err(failed)?.record;
+        let goal = match step {
+            RestoreStep::Begin(_) => Phase::Restoring { backup, is_sealed: false },
+            RestoreStep::Seal => Phase::Restoring { backup, is_sealed: true },
+            RestoreStep::Open | RestoreStep::Abort => Phase::Serving,
+        };
+        if shard.phase == goal {
+            return Ok(());
+        }
+        let change = ShardChange::Restore { backup, step };
+        let outcome =
+            self.admin.agent.change_shard(route.group, shard.epoch, &change, FIND_WITHIN).await;
+        match outcome.map_err(failed)? {
+            ChangeOutcome::Applied(_) => Ok(()),
+            ChangeOutcome::Refused(_, reason) => Err(ServiceError::Conflict {
+                message: format!("shard {} refuses this step of the restore: {reason}", shard.name),
+            }),
+            ChangeOutcome::StaleEpoch => {
+                Err(ServiceError::of_rejection(Rejection::StaleEpoch, &shard.name))
+            }
+        }
+    }
+
+    /// Writes a block of rows into a slot of a shard that is being restored.
+    ///
+    /// # Errors
+    /// [`ServiceError::Conflict`] if the shard takes no rows of this backup.
+    pub async fn restore_rows(&self, request: v1::RestoreRowsRequest) -> Result<(), ServiceError> {
+        self.admin.meta.level().require(FeatureLevel::TRUST, "a restore")?;
+        let v1::RestoreRowsRequest { backup, slot, rows } = request;
+        if rows.len() > MAX_BLOCK_BYTES || rows_of(&rows).is_none() {
+            let limit = format!("whole rows of at most {MAX_BLOCK_BYTES} bytes");
+            return Err(ServiceError::invalid(
+                "rows",
+                &limit,
+                &format!("a block has to be {limit}"),
+            ));
+        }
+        let table = self.admin.routing.table();
+        let route = table.holder(Slot(slot))?;
+        let (options, commands) =
+            (caller::options(), [BackupId(backup).rows_command(Slot(slot), rows)]);
+        let forward = Forward {
+            group: route.group,
+            commands: &commands,
+            makes_room: false,
+            output_bytes: 0,
+            until: self.admin.admission.deadline(options),
+        };
+        match self.admin.router.propose_one(route, forward, options).await?.pop() {
+            Some(CommandOutcome::Applied(_)) => Ok(()),
+            // Retryable: this node may not have heard yet of a split just before the restore began.
+            Some(CommandOutcome::Rejected(Rejection::SlotNotOwned)) => {
+                Err(ServiceError::ShardUnavailable {
+                    shard: route.name.to_string(),
+                    reason: format!("no backup is being restored into slot {slot} there"),
+                })
+            }
+            _ => Err(ServiceError::Conflict {
+                message: format!(
+                    "shard {} takes no rows of this backup: its restore is over or was aborted",
+                    route.name
+                ),
+            }),
+        }
+    }
+}
+
+fn step_of(request: &v1::RestoreShardRequest) -> Result<RestoreStep, ServiceError> {
+    let invalid = |field: &str, limit: &str| {
+        Err(ServiceError::invalid(field, limit, &format!("{field} has to be {limit}")))
+    };
+    match request.step() {
+        Step::Unspecified => invalid("step", "begin, seal, open or abort"),
+        Step::Begin if request.shown_index > MAX_SHOWN_INDEX => {
+            invalid("shown_index", "at most 2^42")
+        }
+        Step::Begin if request.time_unix_ms > LAST_UNIX_MS => {
+            invalid("time_unix_ms", "a time from 1970 to 2999")
+        }
+        Step::Begin => Ok(RestoreStep::Begin(RestoreTerms {
+            plugin: plugin_id(&request.plugin_sha256),
+            fresh_instances: request.fresh_instances,
+            shown_index: request.shown_index,
+            time_ms: request.time_unix_ms,
+        })),
+        Step::Seal => Ok(RestoreStep::Seal),
+        Step::Open => Ok(RestoreStep::Open),
+        Step::Abort => Ok(RestoreStep::Abort),
+    }
+}

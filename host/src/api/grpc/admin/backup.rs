@@ -1,0 +1,42 @@
+//! The stream of `Admin.ReadShard`.
+
+use std::time::Duration;
+
+use futures::{FutureExt, StreamExt, future, stream::BoxStream};
+use raft_kv_proto::v1;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+use crate::{
+    api::grpc::status::{node_unavailable, status_of},
+    service::ShardStream,
+};
+
+/// A snapshot keeps the database from dropping old data, so a client that stops reading loses it.
+const LONGEST_SILENCE: Duration = Duration::from_secs(60);
+
+pub(super) type Responses = BoxStream<'static, Result<v1::ReadShardResponse, Status>>;
+
+/// Reads the shard one block ahead of the client. Only a complete stream ends with OK.
+pub(super) fn responses(shard: ShardStream) -> Responses {
+    let (sender, receiver) = mpsc::channel(1);
+    let sending = tokio::spawn(send_all(shard, sender));
+    let failure = sending.into_stream().filter_map(|ended| {
+        let ended = ended.unwrap_or_else(|error| Err(Status::internal(error.to_string())));
+        future::ready(ended.err().map(Err))
+    });
+    ReceiverStream::new(receiver).map(Ok).chain(failure).boxed()
+}
+
+async fn send_all(
+    mut shard: ShardStream,
+    sender: mpsc::Sender<v1::ReadShardResponse>,
+) -> Result<(), Status> {
+    while let Some(response) = shard.next().await.map_err(status_of)? {
+        if sender.send_timeout(response, LONGEST_SILENCE).await.is_err() {
+            return Err(node_unavailable("the shard was not read in time: begin again".to_owned()));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,126 @@
+//! Filling an empty shard from a backup.
+//!
+//! ```text
+//! serving, empty --Begin--> restoring --Seal--> sealed --Open--> serving
+//!       ^----------Abort--------'
+//! ```
+//!
+//! Invariants:
+//! - Clients neither read nor write between `Begin` and `Open`, and the shard keeps its slots and its
+//!   plugin, so no `migrate` runs over restored rows.
+//! - Rows are taken only before `Seal`, and only of the backup that `Begin` named. Writing them twice
+//!   changes nothing.
+//! - A sealed restore cannot be aborted. All shards are sealed before the first is opened, so a restore
+//!   ends the same way on all of them.
+//! - The index that the plugin sees and the shard's time go on above the backup's.
+
+use bytes::Bytes;
+use raft_lite::{Command, Rejection};
+
+use crate::{
+    record::{ApplyState, Phase, PluginId, ShardDescriptor},
+    shard_change::{Refusal, Surroundings},
+    slots::Slot,
+};
+
+/// Set in the slot of a command that carries rows. No key has such a slot, so a client cannot make such
+/// a command, and a shard that serves rejects it as not its own.
+const ROWS_MARK: u32 = 1 << 31;
+
+/// Names the backup that a shard is restored from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackupId(pub u64);
+
+/// A step of a shard's restore. See the module.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreStep {
+    /// Closes an empty shard to clients.
+    Begin(RestoreTerms),
+    /// Takes no more rows.
+    Seal,
+    /// Serves the rows.
+    Open,
+    /// Removes the rows, and serves again.
+    Abort,
+}
+
+/// What a backup requires of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestoreTerms {
+    /// The plugin that wrote the rows. The shard has to run it already.
+    pub plugin: PluginId,
+    /// Whether that plugin needs an instance of its own for each command.
+    pub fresh_instances: bool,
+    /// The highest index that a plugin was shown.
+    pub shown_index: u64,
+    /// The latest replicated time, in milliseconds since 1970.
+    pub time_ms: u64,
+}
+
+impl BackupId {
+    /// The command that writes a block of this backup's rows into a slot.
+    pub fn rows_command(self, slot: Slot, block: Bytes) -> Command {
+        Command { slot: slot.0 | ROWS_MARK, sequence: self.0, payload: block, ..Command::default() }
+    }
+}
+
+impl ShardDescriptor {
+    /// Whether a backup is being restored into the shard.
+    #[inline]
+    pub fn is_restoring(&self) -> bool {
+        matches!(self.phase, Phase::Restoring { .. })
+    }
+
+    /// The slot that a command's rows go into.
+    ///
+    /// # Errors
+    /// If it is a client's command, or the shard does not take these rows.
+    pub fn check_rows(&self, command: &Command) -> Result<Slot, Rejection> {
+        let slot = Slot(command.slot & !ROWS_MARK);
+        let taking = Phase::Restoring { backup: BackupId(command.sequence), is_sealed: false };
+        if !self.owns(slot) {
+            Err(Rejection::SlotNotOwned)
+        } else if command.slot & ROWS_MARK == 0 || self.phase != taking {
+            Err(Rejection::Frozen)
+        } else {
+            Ok(slot)
+        }
+    }
+}
+
+impl RestoreStep {
+    /// Takes the step; the errors are those of [`ShardChange::applied_to`](crate::ShardChange::applied_to).
+    pub(crate) fn take(
+        self,
+        backup: BackupId,
+        shard: &mut ShardDescriptor,
+        state: &mut ApplyState,
+        around: &dyn Surroundings,
+    ) -> Result<Result<(), Refusal>, String> {
+        let restoring = |is_sealed| Phase::Restoring { backup, is_sealed };
+        shard.phase = match self {
+            RestoreStep::Begin(terms) if shard.phase == Phase::Serving => {
+                if !around.is_empty(shard)? {
+                    return Ok(Err(Refusal::NotEmpty));
+                }
+                if shard.plugin != terms.plugin {
+                    return Ok(Err(Refusal::OtherPlugin));
+                }
+                shard.index_base = shard.index_base.max(terms.shown_index);
+                state.time_ms = state.time_ms.max(terms.time_ms);
+                shard.allowance.fresh_instances |= terms.fresh_instances;
+                // The plugin of the empty shard never ran on these rows: it is no target of a rollback.
+                (shard.previous, shard.previous_allowance) = Default::default();
+                restoring(false)
+            }
+            RestoreStep::Seal if shard.phase == restoring(false) => restoring(true),
+            RestoreStep::Open if shard.phase == restoring(true) => Phase::Serving,
+            RestoreStep::Abort if shard.phase == restoring(false) => Phase::Serving,
+            _ => return Ok(Err(Refusal::Busy)),
+        };
+        Ok(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests;
