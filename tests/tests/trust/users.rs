@@ -2,6 +2,7 @@
 
 mod audit;
 mod keys;
+mod limits;
 mod programs;
 mod revocation;
 mod routes;

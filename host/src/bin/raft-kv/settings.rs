@@ -153,6 +153,7 @@ impl Settings {
         let node_id = sources.option("node-id", arguments.node_id.clone(), "node1".to_owned())?;
         let Addresses { host, port, advertise, cluster, join, peers } =
             addresses(&arguments, &node_id, &mut sources)?;
+        let auth = arguments.auth.settings(&mut sources)?;
         let usual_folder = PathBuf::from("./data").join(&node_id);
         let usual_reserve = "1 GiB, or a twentieth of a disk below 20 GiB";
         let node = NodeConfig {
@@ -161,11 +162,11 @@ impl Settings {
             port,
             advertise,
             cluster,
-            join: joining::read(&mut sources, arguments.joining, join)?,
+            join: joining::read(&mut sources, arguments.joining, join, &auth)?,
             peers,
             insecure: sources.option("insecure", arguments.insecure.then_some(true), false)?,
             allowed_hosts: allowed_hosts(&mut sources, arguments.allowed_hosts)?,
-            auth: arguments.auth.settings(&mut sources)?,
+            auth,
             data_dir: sources.option("data-dir", arguments.data_dir, usual_folder)?,
             folder_moved: folder_moved.unwrap_or(false),
             initial: InitialShards {

@@ -1,6 +1,6 @@
 //! The settings of joins.
 
-use raft_kv::node::{JoinSecret, Joining};
+use raft_kv::node::{Auth, JoinSecret, Joining};
 
 use super::{sources::Sources, value::Setting};
 
@@ -34,9 +34,11 @@ pub(super) fn read(
     sources: &mut Sources,
     arguments: JoinArguments,
     through: Option<String>,
+    auth: &Auth,
 ) -> Result<Joining, String> {
     let token = sources.secret("join-token", arguments.join_token)?;
     let flag = arguments.require_join_token.then_some(true);
-    let requires_token = sources.option("require-join-token", flag, false)?;
+    let chosen = sources.optional("require-join-token", flag, "on with a file of users")?;
+    let requires_token = chosen.unwrap_or(auth.file.is_some());
     Ok(Joining { through, token, requires_token })
 }

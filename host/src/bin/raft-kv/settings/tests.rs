@@ -110,6 +110,14 @@ fn a_wrong_setting_is_refused_by_name() {
 }
 
 #[test]
+fn a_file_of_users_implies_join_tokens_unless_they_are_turned_off() {
+    let requires = |flags, file| load(flags, &[], file).unwrap().node.join.requires_token;
+    assert!(!requires("", "") && requires("--require-join-token", ""));
+    assert!(requires("--auth-file users.toml", ""));
+    assert!(!requires("--auth-file users.toml", "require-join-token = false"));
+}
+
+#[test]
 fn a_join_token_is_never_shown() {
     let settings = load("", &[("RAFT_KV_JOIN_TOKEN", "s3cret")], "").unwrap();
     assert!(!format!("{settings:?}").contains("s3cret"));
