@@ -15,6 +15,7 @@ use std::{
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_proto::{ClusterId, Token};
+use raft_kv_tls::{Connector, TlsError};
 use tokio::time::timeout_at;
 use tonic::{
     service::interceptor::InterceptedService,
@@ -89,7 +90,8 @@ pub(crate) struct Pool {
     /// Whether addresses that nodes name are used, besides the endpoints given.
     pub is_direct: bool,
     heading: Heading,
-    connect_timeout: Duration,
+    /// For all nodes, so that no learned address leads to plain text.
+    connector: Connector,
     born: Instant,
     given: usize,
     /// The nodes given, at least one, and then those learned.
@@ -103,14 +105,18 @@ impl Pool {
     /// answers soon. Fails with [`Error::Connect`] if none does.
     pub async fn connect(
         endpoints: Vec<Endpoint>,
-        connect_timeout: Duration,
+        connector: Connector,
         is_direct: bool,
         token: Token,
     ) -> Result<Self> {
-        let transports = endpoints.iter().map(|endpoint| transport(endpoint, connect_timeout));
-        let transports = transports.collect::<Result<Vec<_>>>()?;
-        let mut channels: Vec<Channel> = transports.iter().map(Transport::connect_lazy).collect();
-        let (preferred, channel) = first_to_connect(transports).await.map_err(|error| {
+        let transports = endpoints.iter().map(transport).collect::<Result<Vec<_>>>()?;
+        let lazy = |transport: &Transport| connector.lazy_channel(transport.clone());
+        let mut channels: Vec<Channel> = transports.iter().map(lazy).collect();
+        let connected = first_to_connect(&connector, transports).await;
+        let (preferred, channel) = connected.map_err(|(place, error)| {
+            if let Some(refusal) = TlsError::handshake_behind(&error) {
+                return Error::Tls { message: format!("{}: {refusal}", endpoints[place]) };
+            }
             let names: Vec<String> = endpoints.iter().map(Endpoint::to_string).collect();
             Error::Connect { endpoint: names.join(", "), source: Arc::new(error) }
         })?;
@@ -124,7 +130,7 @@ impl Pool {
             cluster,
             is_direct,
             heading,
-            connect_timeout,
+            connector,
             born,
             given: nodes.len(),
             nodes: RwLock::new(nodes),
@@ -232,7 +238,7 @@ impl Pool {
         if let Some(node) = known(&nodes) {
             return Ok(node);
         }
-        let channel = transport(&endpoint, self.connect_timeout)?.connect_lazy();
+        let channel = self.connector.lazy_channel(transport(&endpoint)?);
         let node = Node::new(endpoint, channel, &self.heading, Health::unproven(self.born));
         if nodes.len() == self.given + LEARNED_NODES {
             // The one learned first; whoever uses it keeps it.
@@ -244,14 +250,16 @@ impl Pool {
 }
 
 /// The first endpoint in order that takes a connection, and that connection. Once one has, those
-/// before it have [`HEAD_START`] more. Fails with the error of the first endpoint.
+/// before it have [`HEAD_START`] more. Fails with the place and error of the first endpoint
+/// whose handshake failed, or else of the first.
 async fn first_to_connect(
+    connector: &Connector,
     transports: Vec<Transport>,
-) -> Result<(usize, Channel), tonic::transport::Error> {
+) -> Result<(usize, Channel), (usize, tonic::transport::Error)> {
     let mut pending: BTreeSet<usize> = (0..transports.len()).collect();
     let mut connections = FuturesUnordered::new();
     for (place, transport) in transports.into_iter().enumerate() {
-        connections.push(async move { (place, transport.connect().await) });
+        connections.push(async move { (place, connector.channel(transport).await) });
     }
     let (mut connected, mut errors) = (BTreeMap::new(), BTreeMap::new());
     let mut until: Option<Instant> = None;
@@ -277,18 +285,21 @@ async fn first_to_connect(
             break;
         }
     }
-    connected.pop_first().ok_or_else(|| errors.pop_first().expect("there is an endpoint").1)
+    connected.pop_first().ok_or_else(|| {
+        let errors = errors.into_iter();
+        let first = errors.min_by_key(|(_, error)| TlsError::handshake_behind(error).is_none());
+        first.expect("there is an endpoint")
+    })
 }
 
 /// How to connect to an endpoint.
-fn transport(endpoint: &Endpoint, connect_timeout: Duration) -> Result<Transport> {
-    let transport = Transport::from_shared(endpoint.url()).map_err(|error| {
+fn transport(endpoint: &Endpoint) -> Result<Transport> {
+    let transport = Transport::from_shared(format!("http://{endpoint}")).map_err(|error| {
         let reason = error.to_string();
         let endpoint = endpoint.to_string();
         Error::InvalidEndpoint { endpoint, reason }
     })?;
     Ok(transport
-        .connect_timeout(connect_timeout)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)

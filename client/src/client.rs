@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_proto::{Token, v1};
+use raft_kv_tls::{ClientTls, Connector};
 
 use crate::{
     atomic::Atomic,
@@ -47,6 +48,7 @@ pub struct ClientBuilder {
     connect_timeout: Duration,
     direct: bool,
     token: Result<Token, &'static str>,
+    tls: Option<ClientTls>,
 }
 
 impl ClientBuilder {
@@ -66,6 +68,16 @@ impl ClientBuilder {
     /// Sets how long making a connection may take; 3 s unless set.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout.min(LONGEST_TIMEOUT);
+        self
+    }
+
+    /// Uses TLS with these settings, whatever the endpoints' schemes. Without this, a client uses TLS if any
+    /// endpoint has `https://`, and then trusts the system's CAs.
+    ///
+    /// A client with TLS uses it for all connections, also to the addresses that the cluster publishes. Each
+    /// node's certificate must therefore name its advertised host.
+    pub fn tls(mut self, tls: ClientTls) -> Self {
+        self.tls = Some(tls);
         self
     }
 
@@ -92,14 +104,23 @@ impl ClientBuilder {
     ///
     /// # Errors
     /// [`Error::InvalidEndpoint`] if one of them is none, [`Error::InvalidArgument`] if the token is
-    /// malformed, and [`Error::Connect`] if no node answers at any of them.
+    /// malformed, and [`Error::Connect`] if no node answers at any of them. [`Error::Tls`] if one answers,
+    /// but no handshake succeeds.
     pub async fn connect(self) -> Result<RaftKVClient> {
         let endpoints = Endpoint::parse_list(&self.endpoints)?;
         let token = self.token.map_err(|reason| Error::InvalidArgument {
             field: "token".to_owned(),
             message: reason.to_owned(),
         })?;
-        let pool = Pool::connect(endpoints, self.connect_timeout, self.direct, token).await?;
+        let tls = match self.tls {
+            None if endpoints.iter().any(Endpoint::is_https) => {
+                Some(ClientTls::from_files(None, None)?)
+            }
+            tls => tls,
+        };
+        let connector = Connector::new(tls, self.connect_timeout);
+        let endpoints = endpoints.into_iter().map(Endpoint::without_scheme).collect();
+        let pool = Pool::connect(endpoints, connector, self.direct, token).await?;
         let cluster = Cluster::new(pool, self.request_timeout).await;
         Ok(RaftKVClient { cluster: Arc::new(cluster) })
     }
@@ -122,6 +143,7 @@ impl RaftKVClient {
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
             direct: true,
             token: Ok(Token::default()),
+            tls: None,
         }
     }
 

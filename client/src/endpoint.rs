@@ -7,7 +7,7 @@ use tonic::transport::Uri;
 use crate::error::{Error, Result};
 
 /// What can be given as the endpoints of a cluster: one or a list of
-/// `http://host:port` or `host:port`. A string may hold several, separated by
+/// `http://host:port`, `https://host:port` or `host:port`. A string may hold several, separated by
 /// commas.
 pub trait IntoEndpoints {
     /// The endpoints as written, in the order in which they are to be tried.
@@ -56,10 +56,13 @@ impl<T: AsRef<str>, const N: usize> IntoEndpoints for [T; N] {
     }
 }
 
-/// The address of a node. It is read from `http://host:port` or `host:port` and
+/// The address of a node. It is read from `http://host:port`, `https://host:port` or `host:port`, and
 /// shown as `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Endpoint(Arc<str>);
+pub struct Endpoint {
+    address: Arc<str>,
+    is_https: bool,
+}
 
 impl Endpoint {
     /// Reads a list of endpoints, each of which may itself be a list separated
@@ -84,13 +87,23 @@ impl Endpoint {
 
     /// The endpoint as the URL of its gRPC service.
     pub fn url(&self) -> String {
-        format!("http://{self}")
+        format!("{}://{self}", if self.is_https { "https" } else { "http" })
+    }
+
+    /// Whether it was written with `https://`.
+    pub fn is_https(&self) -> bool {
+        self.is_https
+    }
+
+    /// The endpoint as the cluster names it.
+    pub(crate) fn without_scheme(self) -> Self {
+        Self { is_https: false, ..self }
     }
 }
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.address)
     }
 }
 
@@ -99,10 +112,13 @@ impl FromStr for Endpoint {
 
     fn from_str(text: &str) -> Result<Self> {
         let text = text.trim();
-        let address = match text.split_once("://") {
-            None => text,
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => rest,
-            Some((scheme, _)) => return Err(invalid(text, format!("no {scheme}, only http"))),
+        let (address, is_https) = match text.split_once("://") {
+            None => (text, false),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (rest, false),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (rest, true),
+            Some((scheme, _)) => {
+                return Err(invalid(text, format!("no {scheme}, only http and https")));
+            }
         };
         let uri: Uri = format!("http://{address}").parse().map_err(|error| invalid(text, error))?;
         if !matches!(uri.path(), "" | "/") || uri.query().is_some() {
@@ -118,7 +134,7 @@ impl FromStr for Endpoint {
         match uri.port_u16() {
             None | Some(0) => Err(invalid(text, "it has no port from 1 to 65535")),
             Some(_) if !is_whole_host => Err(invalid(text, "brackets must enclose the whole host")),
-            Some(port) => Ok(Self(format!("{host}:{port}").into())),
+            Some(port) => Ok(Self { address: format!("{host}:{port}").into(), is_https }),
         }
     }
 }
@@ -142,6 +158,7 @@ mod tests {
         for text in [
             "http://127.0.0.1:5001",
             "HTTP://127.0.0.1:5001/",
+            "https://127.0.0.1:5001",
             "127.0.0.1:5001",
             " 127.0.0.1:5001 ",
         ] {
@@ -166,7 +183,7 @@ mod tests {
             (" , ", "none was given"),
             ("127.0.0.1", "has no port"),
             ("localhost:0", "has no port"),
-            ("https://localhost:5001", "only http"),
+            ("ftp://localhost:5001", "only http and https"),
             ("localhost:5001/kv", "nothing may follow"),
             ("localhost:5001?a=b", "nothing may follow"),
             ("me@localhost:5001", "more than a host"),

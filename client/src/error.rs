@@ -10,6 +10,7 @@ use raft_kv_proto::{
     detail_of,
     v1::{OperationError, error_detail::Detail, plugin_error::Kind},
 };
+use raft_kv_tls::TlsError;
 use tonic::{Code, Status};
 
 use crate::{cluster_operation::ClusterOperation, duration};
@@ -47,6 +48,12 @@ pub enum Error {
         /// Why not.
         #[source]
         source: Arc<dyn StdError + Send + Sync>,
+    },
+    /// A certificate cannot be loaded, or a handshake failed; nothing was sent.
+    #[error("{message}")]
+    Tls {
+        /// The file or endpoint, and what is wrong with it.
+        message: String,
     },
     /// A part of the request is out of bounds.
     #[error("invalid {field}: {message}")]
@@ -193,6 +200,12 @@ pub enum Error {
     /// A status that no node of this version sends, for example a proxy's.
     #[error("the node failed the request with {:?}: {}", .0.code(), .0.message())]
     Other(Box<Status>),
+}
+
+impl From<TlsError> for Error {
+    fn from(error: TlsError) -> Self {
+        Error::Tls { message: error.to_string() }
+    }
 }
 
 impl Error {

@@ -93,6 +93,7 @@ pub use raft_kv_proto::v1::{
     ShardReplica, ShardStatus, ShardTrial, SlotRange, StatusResponse,
     plugin_error::Kind as PluginErrorKind,
 };
+pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanStream};
 pub use ttl::{InvalidTtl, parse_ttl};
 pub use value::{IntoBytes, KeyValue, Version, Versioned};

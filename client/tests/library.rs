@@ -178,7 +178,7 @@ async fn no_node_at_any_endpoint_is_a_connect_error() {
     let message = error.to_string();
     assert!(matches!(error, Error::Connect { .. }), "{error:?}");
     assert!(message.contains(&endpoints.join(", ")), "{message}");
-    let error = RaftKVClient::new("https://localhost:1").await.unwrap_err();
+    let error = RaftKVClient::new("ftp://localhost:1").await.unwrap_err();
     assert!(matches!(error, Error::InvalidEndpoint { .. }), "{error:?}");
 }
 

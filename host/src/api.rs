@@ -1,7 +1,7 @@
 //! The ways in: gRPC and HTTP on one port.
 //!
 //! Both translate to and from the [`Parts`] of the service and add nothing to what they do. Other
-//! nodes come in by the same port; what they say goes to the [`Network`].
+//! nodes come in by the same port, or by one of their own; what they say goes to the [`Network`].
 
 mod audit;
 mod bare_errors;
@@ -11,14 +11,18 @@ mod grpc;
 mod http;
 mod intake;
 mod limits;
+mod listener;
 mod log_level;
 mod operation;
 mod paused;
 mod places;
+mod replay;
 mod same_cluster;
 mod same_site;
+mod screen;
 mod server;
 mod throttle;
+mod tls;
 mod untaken;
 
 use std::sync::Arc;
@@ -37,11 +41,13 @@ pub use gate::Auth;
 use gate::Gate;
 use intake::Intake;
 pub use limits::ServerLimits;
+pub use listener::Listener;
 use same_cluster::SameCluster;
 use same_site::SameSite;
 pub use server::{serve, serve_birth};
 use throttle::Throttled;
 pub use throttle::{CallerLimits, Quota, TRACKED_CALLERS, Throttle};
+pub use tls::{NodeTls, TlsMode};
 
 /// What each connection comes to.
 type Entrance = SameSite<SameCluster<Gate<Throttled<Intake<Router>>>>>;

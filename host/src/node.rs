@@ -15,6 +15,7 @@ mod joining;
 pub mod offline;
 mod origin;
 mod returning;
+mod tls;
 
 use std::{
     collections::BTreeMap,
@@ -25,17 +26,14 @@ use std::{
 };
 
 use raft_lite::{EngineLogStore, EngineOptions, GroupId, MultiRaft, Parts, SystemClock};
-use tokio::{
-    net::TcpListener,
-    task::{AbortHandle, JoinSet},
-};
+use tokio::task::{AbortHandle, JoinSet};
 
 use crate::{
     api,
     machine::{Compiler, Machine, PluginStore, Threads, plugin_id},
     meta::{FolderId, META_GROUP, MetaState, Table},
     metrics::Metrics,
-    network::{Introduction, Levels, Network, NetworkConfig, PeerConfig},
+    network::{Dialer, Introduction, Levels, Network, NetworkConfig, PeerConfig},
     service::{
         BalancerConfig, COPY_FILE, LocalNode, NodeInfo, RequestLimits, transfer_leaderships,
     },
@@ -43,7 +41,7 @@ use crate::{
 };
 
 pub use crate::{
-    api::{Auth, CallerLimits, Quota, ServerLimits, TRACKED_CALLERS},
+    api::{Auth, CallerLimits, Quota, ServerLimits, TRACKED_CALLERS, TlsMode},
     network::{Address, InvalidAddress, UpgradeConfig, host_and_port},
 };
 use disk::Disk;
@@ -52,6 +50,7 @@ use founding::PluginFile;
 pub use identity::IdentityError;
 use identity::{DataFolder, Identity};
 pub use joining::{JoinSecret, Joining};
+pub use tls::TlsSettings;
 
 /// What a node is started with.
 #[derive(Clone, Debug)]
@@ -67,8 +66,8 @@ pub struct NodeConfig {
     /// The address published to peers and clients. Unless given: this node's entry in
     /// `cluster`, else the listen address.
     pub advertise: Option<Address>,
-    /// The operator accepts that the node listens beyond loopback without encryption.
-    pub insecure: bool,
+    /// Certificates, and the port for other nodes.
+    pub tls: TlsSettings,
     /// All nodes of a new cluster, this one among them, by their ids: `host:port`
     /// that each is reached at. A cluster of one node unless given.
     pub cluster: Option<BTreeMap<String, String>>,
@@ -76,8 +75,8 @@ pub struct NodeConfig {
     pub join: Joining,
     /// The data folder was moved by its operator, and is to be used as it is.
     pub folder_moved: bool,
-    /// Where this node reaches others, if not where the cluster's list says.
-    pub peers: BTreeMap<String, String>,
+    /// Its traffic with other nodes.
+    pub peers: PeerSettings,
     /// The shards of a new cluster.
     pub initial: InitialShards,
     /// Further names under which HTTP is served. If there are any, no other name is.
@@ -91,8 +90,6 @@ pub struct NodeConfig {
     /// Bytes that have to stay free on the disk, for writes to be taken; 1 GiB or a
     /// twentieth of the disk, whichever is less, unless given.
     pub disk_reserve_bytes: Option<u64>,
-    /// Bytes of snapshots that the node sends in a second, to all others together.
-    pub snapshot_bytes_per_second: u64,
     /// When the balancer does what.
     pub balancer: BalancerConfig,
     /// When the feature level rises by itself.
@@ -112,6 +109,15 @@ pub struct NodeLimits {
     pub server: ServerLimits,
     /// The limits per caller.
     pub callers: CallerLimits,
+}
+
+/// A node's traffic with other nodes.
+#[derive(Clone, Debug)]
+pub struct PeerSettings {
+    /// Where this node reaches others, if not where the cluster's list says.
+    pub routes: BTreeMap<String, String>,
+    /// Bytes of snapshots that the node sends in a second, to all others together.
+    pub snapshot_bytes_per_second: u64,
 }
 
 /// The shards that a cluster is bootstrapped with.
@@ -147,7 +153,7 @@ pub struct Node {
     introduction: Introduction,
     disk_watch: AbortHandle,
     following: JoinSet<()>,
-    listener: TcpListener,
+    listener: api::Listener,
     address: SocketAddr,
     folder: DataFolder,
     limits: ServerLimits,
@@ -183,13 +189,9 @@ impl Node {
         let options = EngineOptions { history: identity.history, ..usual };
         let log = EngineLogStore::open(&config.data_dir.join("raft"), options)?;
         let levels = format::levels(config.upgrade, &folder, copy.level)?;
-        let network_config = network_config(
-            &config,
-            &identity,
-            &copy,
-            FolderId(folder.number()),
-            Arc::clone(&levels),
-        );
+        let (number, dialer) = (FolderId(folder.number()), tls::dialer(&config, &listener));
+        let network_config =
+            network_config(&config, &identity, &copy, number, Arc::clone(&levels), dialer);
         let network = Network::new(network_config, folders, log.progress());
         let parts = Parts {
             log: Arc::new(log),
@@ -347,25 +349,26 @@ fn network_config(
     copy: &MetaState,
     folder: FolderId,
     levels: Arc<Levels>,
+    dialer: Dialer,
 ) -> NetworkConfig {
     let others = copy.nodes.iter().filter(|(id, _)| **id != identity.node_id);
     let peer = |(id, node): (&String, &crate::meta::NodeEntry)| PeerConfig {
         node_id: id.clone(),
         number: node_number(id),
         address: node.address.clone(),
-        dial: config.peers.get(id).unwrap_or(&node.address).clone(),
+        dial: dialer.route(Some(id), &node.address),
     };
     NetworkConfig {
         node_id: identity.node_id.clone(),
         address: config.advertised(),
         cluster_id: identity.cluster_id.clone(),
         election_timeout: config.raft.election_timeout(),
-        snapshot_bytes_per_second: config.snapshot_bytes_per_second,
+        snapshot_bytes_per_second: config.peers.snapshot_bytes_per_second,
         folder,
         folder_since: identity.noted.map_or(0, |noted| noted.since),
         data_folder: config.data_dir.clone(),
         peers: others.map(peer).collect(),
-        detours: config.peers.clone(),
+        dialer,
         hints: config.cluster.clone().unwrap_or_default(),
         seed: config.join.through.clone(),
         levels,

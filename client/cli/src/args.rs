@@ -2,10 +2,12 @@
 
 mod backup;
 mod begin;
+mod certs;
 mod cluster;
 mod credentials;
 mod log_level;
 mod plugin;
+mod tls;
 mod user;
 
 use std::{
@@ -21,6 +23,7 @@ use raft_kv_client::duration;
 use crate::{Failure, text};
 
 pub use backup::{BackupCommand, Export, Import, Rate, Restore};
+pub use certs::{Certs, CertsCommand, Lifetime};
 pub use cluster::{
     BalancerCommand, ClusterCommand, NodeCommand, OperationCommand, Replica, ShardChange,
     ShardCommand,
@@ -104,6 +107,9 @@ pub struct Args {
 
     #[command(flatten)]
     pub credentials: credentials::Credentials,
+
+    #[command(flatten)]
+    pub tls: tls::Tls,
 
     #[command(subcommand)]
     pub command: Command,
@@ -224,6 +230,8 @@ pub enum Command {
     Export(Export),
     /// Put the keys of JSON lines, as `export` prints them.
     Import(Import),
+    /// Create a certificate authority (CA), and certificates for nodes and clients.
+    Certs(Certs),
     /// Print a completion script for a shell.
     Completions {
         /// The shell.

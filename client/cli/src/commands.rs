@@ -2,6 +2,7 @@
 
 mod atomic;
 mod backup;
+mod certs;
 mod cluster;
 mod level;
 mod log_level;
@@ -37,11 +38,20 @@ const PAIRS_PER_REPORT: u64 = 100;
 /// Runs a command and writes its result to `out`.
 pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Result<(), Failure> {
     let timeout = args.timeout.unwrap_or(DEFAULT_TIMEOUT);
+    // `certs` makes the files that the environment may name already.
+    let is_offline = matches!(
+        args.command,
+        Command::Certs(_) | Command::User(_) | Command::Completions { .. } | Command::Man(_)
+    );
+    let tls = if is_offline { None } else { args.tls.load(&args.endpoints)? };
     let builder = RaftKVClient::builder()
         .request_timeout(timeout)
         .connect_timeout(timeout.min(DEFAULT_TIMEOUT))
         .direct(!args.no_direct);
-    let builder = args.credentials.add_to(builder)?;
+    let mut builder = args.credentials.add_to(builder)?;
+    if let Some(tls) = &tls {
+        builder = builder.tls(tls.clone());
+    }
     let (without_endpoints, builder) = (builder.clone(), builder.endpoints(&args.endpoints));
     let session = Session { builder, timeout: args.timeout, output: args.output, progress, out };
     match args.command {
@@ -63,7 +73,7 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         Command::Status { node: true } => session.node_status().await,
         Command::Status { node: false } => session.cluster_status().await,
         Command::Top(top) => {
-            session.top(top, &args.endpoints, !args.no_direct, args.credentials.token()?).await
+            session.top(top, &args.endpoints, !args.no_direct, args.credentials.token()?, tls).await
         }
         Command::LogLevel(asked) => {
             session.log_level(asked, without_endpoints, &args.endpoints).await
@@ -80,6 +90,7 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         Command::Restore(restore) => session.restore(restore).await,
         Command::Export(export) => session.export(export).await,
         Command::Import(import) => session.import(import).await,
+        Command::Certs(certs) => session.certs(certs),
         Command::Completions { shell } => manual::completions(shell, session.out),
         Command::Man(man) => manual::man(man, session.out),
     }

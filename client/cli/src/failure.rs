@@ -141,6 +141,7 @@ fn class_of(error: &Error) -> (Exit, &'static str) {
         Error::RolledBack { .. } => (Exit::NotServed, "rolled_back"),
         Error::StillRunning { .. } => (Exit::NotServed, "still_running"),
         Error::Connect { .. } => (Exit::NotServed, "unreachable"),
+        Error::Tls { .. } => (Exit::NotServed, "tls_failed"),
         Error::NotLeader { .. } => (Exit::NotServed, "not_leader"),
         Error::OtherCluster { .. } => (Exit::NotServed, "other_cluster"),
         Error::OtherPlugin { .. } => (Exit::NotServed, "other_plugin"),

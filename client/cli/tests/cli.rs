@@ -201,7 +201,7 @@ async fn bad_usage_is_exit_code_2() {
         &["scan", "a", "--limit", "many"],
         &["--timeout", "0", "status"],
         &["--output", "xml", "status"],
-        &["--endpoints", "https://localhost:5001", "status"],
+        &["--endpoints", "ftp://localhost:5001", "status"],
     ];
     for arguments in usages {
         let message = run(&at, arguments).await.failure(2);

@@ -1,6 +1,7 @@
 //! What can be asked for on the command line.
 
 mod credentials;
+mod tls;
 
 use std::time::Duration;
 
@@ -187,6 +188,18 @@ impl Args {
             )),
             _ => self.check_workload(),
         }
+    }
+
+    /// Reads the certificates, if the options or the endpoints ask for TLS.
+    pub fn load_tls(&mut self) -> Result<(), String> {
+        let is_on =
+            self.credentials.tls.load(&self.endpoints).map_err(|error| error.to_string())?;
+        if is_on && self.target != Target::Raftkv {
+            return Err(
+                "TLS is supported only for RaftKV: leave it out for etcd and NATS".to_owned()
+            );
+        }
+        Ok(())
     }
 
     fn check_nats(&self) -> Result<(), String> {

@@ -75,9 +75,10 @@ impl Failure {
 }
 
 fn main() -> ExitCode {
-    let args = Args::parse();
+    let mut args = Args::parse();
     let checked = args
         .check()
+        .and_then(|()| args.load_tls())
         .and_then(|()| cpu::time_of(&args.report.server_pids).map_err(|error| error.to_string()));
     if let Err(reason) = checked {
         say(&format!("error: {reason}"));

@@ -12,6 +12,7 @@
 //!   the protocol, lacks the cluster's feature level ([`levels`]), belongs to another
 //!   cluster, is not who it was thought to be, or measures elections differently, is
 //!   refused with the reason.
+//! - With TLS, both sides also check that the other's certificate names that node ([`route`]).
 //! - A broken connection is made anew, with growing pauses.
 //! - A node that restarts at another address is followed there ([`moves`]).
 
@@ -31,6 +32,7 @@ mod moves;
 mod orders;
 mod outbox;
 mod peer;
+mod route;
 mod traffic;
 mod wire;
 
@@ -71,13 +73,15 @@ pub use dial::describe as describe_status;
 use directory::Directory;
 pub use fetch::Chunks;
 use fetch::Pace;
-use hello::RefusalLog;
+pub use hello::{RefusalLog, check_certificate};
 pub use levels::{FolderFormat, Levels, UpgradeConfig};
 pub use link::{ByteStream, LINK_PREFACE, refuse_link};
 use memory::Memory;
+pub use moves::expelled;
 pub use orders::{MetaCopies, ScannedPages, join_cluster, reply_to};
 use outbox::Outbox;
 pub use raft_kv_formats::{Call, PROTOCOL};
+pub use route::{Dialer, Route};
 pub use traffic::Traffic;
 use traffic::TrafficCounter;
 pub use wire::{error_to_wire, outcome_from_wire, outcome_to_wire, recode_response};
@@ -111,8 +115,8 @@ pub struct NetworkConfig {
     pub peers: Vec<PeerConfig>,
     /// Where it is.
     pub data_folder: PathBuf,
-    /// Where this node reaches others, if not at their addresses.
-    pub detours: BTreeMap<String, String>,
+    /// How this node reaches others.
+    pub dialer: Dialer,
     /// Where other nodes may be if they have moved, by their ids.
     pub hints: BTreeMap<String, String>,
     /// Where some node of the cluster may be if all have moved.
@@ -130,8 +134,8 @@ pub struct PeerConfig {
     pub number: NodeId,
     /// `host:port` that clients reach it at.
     pub address: String,
-    /// `host:port` that this node reaches it at.
-    pub dial: String,
+    /// How this node reaches it.
+    pub dial: Route,
 }
 
 /// Commands for a group that another node leads.
@@ -164,6 +168,8 @@ pub struct Network {
     at_work: Mutex<Instant>,
     /// Whether the others' calls are to end.
     hung_up: watch::Sender<bool>,
+    /// Changes after `peers` has.
+    members: watch::Sender<()>,
     memory: Arc<Memory>,
     /// Where snapshots are, and how fast they are sent.
     snapshots: Arc<SnapshotFolders>,
@@ -230,6 +236,7 @@ impl Network {
             raft: OnceLock::new(),
             at_work: Mutex::new(Instant::now()),
             hung_up: watch::Sender::new(false),
+            members: watch::Sender::new(()),
             snapshots,
             pace: Pace::new(snapshot_rate),
             runtime: Handle::current(),

@@ -20,24 +20,28 @@ use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
-    net::{TcpListener, TcpStream},
+    io::{AsyncRead, AsyncReadExt},
+    net::TcpStream,
     time::{sleep, timeout},
 };
 use tower::util::MapResponse;
 
 use super::{
-    Entrance,
+    Entrance, Listener, NodeTls,
     audit::{AuditLog, Audited},
     bare_errors::Explained,
     grpc::node_unavailable,
     limits::{OpenConnection, ServerLimits},
+    listener::Port,
     places::{Claim, Guest, Places},
+    replay::Replayed,
+    screen::{Arrival, Screened},
     throttle::Throttle,
     untaken::Untaken,
 };
 use crate::{
     bounds::Bound,
-    network::{Coalesced, Introduction, LINK_PREFACE, Network, refuse_link},
+    network::{ByteStream, Coalesced, Introduction, LINK_PREFACE, Network, refuse_link},
     service::Answers,
 };
 
@@ -64,10 +68,10 @@ const MAX_GIVEN_UP_STREAMS: usize = 16 << 10;
 const MAX_LOCAL_RESETS: usize = 16 << 10;
 /// How an HTTP/2 connection begins.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Within this a client has said so much, or something else.
+/// Within this a client has done its TLS handshake and said so much, or something else.
 const PREFACE_WITHIN: Duration = Duration::from_secs(5);
-/// Between two looks at a preface that comes in pieces.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The pause after a connection could not be accepted.
+const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// Connections get one in so many of the process's file handles.
 const SHARE: u64 = 2;
 /// The same trouble is told again after so long.
@@ -104,7 +108,7 @@ enum Speech {
 pub(super) async fn accept(
     server: Server,
     entrance: Entrance,
-    listener: &TcpListener,
+    listener: &Listener,
     stop: impl Future<Output = ()>,
 ) -> GracefulShutdown {
     let server = Arc::new(server);
@@ -117,16 +121,16 @@ pub(super) async fn accept(
             accepted = listener.accept() => accepted,
         };
         let trouble = match accepted {
-            Ok((stream, _)) => {
-                let server = Arc::clone(&server);
-                if places.give(entrance.clone(), |guest| server.serve(stream, guest)) {
+            Ok((stream, port)) => {
+                let (server, tls) = (Arc::clone(&server), Arc::clone(&listener.tls));
+                if places.give(entrance.clone(), |guest| server.serve(stream, port, tls, guest)) {
                     continue;
                 }
                 "clients have all the connections that they can have (max-connections)".to_owned()
             }
             Err(error) => {
                 // Out of file handles, most likely: the next one may go better.
-                sleep(LOOK_EVERY).await;
+                sleep(ACCEPT_AGAIN_AFTER).await;
                 format!("cannot accept a connection: {error}")
             }
         };
@@ -164,21 +168,37 @@ impl Server {
     }
 
     /// Serves one connection until it ends.
-    async fn serve(self: Arc<Self>, stream: TcpStream, guest: Guest<Entrance>) {
+    async fn serve(
+        self: Arc<Self>,
+        stream: TcpStream,
+        port: Port,
+        tls: Arc<NodeTls>,
+        guest: Guest<Entrance>,
+    ) {
         let _open = OpenConnection::count();
-        let Some(speech) = speech_of(&stream).await else { return };
+        let Ok(caller) = stream.peer_addr() else { return };
         let silence = self.limits.silence;
         prepare(&stream, silence);
+        let opening = async {
+            let (mut stream, presented) = tls.open(stream, caller.ip()).await?;
+            let (speech, first) = speech_of(&mut stream).await?;
+            Some((stream, presented, speech, first))
+        };
+        // Boxed, so that the state of a handshake is not kept for as long as the connection.
+        let opened = timeout(PREFACE_WITHIN, Box::pin(opening)).await;
+        let Ok(Some((stream, presented, speech, first))) = opened else { return };
+        let arrival = Arrival { tls, port, from: caller.ip(), presented };
         let watcher = self.connections.lock().as_ref().map(GracefulShutdown::watcher);
         // A node that stops waits for the connections that hold one.
         let Some(watcher) = watcher else { return };
         if speech == Speech::Link {
+            let stream = ByteStream::new(stream, first, arrival.node());
             // The guest keeps the connection's place until the link ends.
-            return self.serve_link(stream, guest.claim()).await;
+            return self.serve_link(stream, &arrival, guest.claim()).await;
         }
-        let Ok(caller) = stream.peer_addr() else { return };
         let watched = self.throttle.watch(caller.ip());
         let guest = watched.mark(guest);
+        let (stream, guest) = (Replayed::new(first, stream), Screened::new(guest, arrival));
         let guest = Audited::new(guest, caller, Arc::clone(&self.audit));
         let untaken = Arc::new(Untaken::default());
         let (stream, unanswered) = Explained::new(Coalesced::new(stream), Arc::clone(&untaken));
@@ -200,13 +220,16 @@ impl Server {
         }
     }
 
-    async fn serve_link(&self, stream: TcpStream, claim: Claim) {
+    async fn serve_link(&self, stream: ByteStream, arrival: &Arrival, claim: Claim) {
+        if let Err(refusal) = arrival.admit_node() {
+            return refuse_link(stream, refusal).await;
+        }
         match &self.links {
             Links::Served(network) => {
-                Arc::clone(network).accept(stream.into(), move || claim.confirm()).await;
+                Arc::clone(network).accept(stream, move || claim.confirm()).await;
             }
             Links::Refused(introduction) => {
-                refuse_link(stream.into(), node_unavailable(introduction.hindrance())).await;
+                refuse_link(stream, node_unavailable(introduction.hindrance())).await;
             }
         }
     }
@@ -218,25 +241,21 @@ fn half_of_file_handles() -> usize {
     usize::try_from(handles / SHARE).unwrap_or(usize::MAX)
 }
 
-/// What the client speaks, if it says enough in time. Hyper would wait without a limit to know which
-/// HTTP it is.
-async fn speech_of(stream: &TcpStream) -> Option<Speech> {
-    let speaking = async {
-        let mut first = [0; PREFACE.len()];
-        loop {
-            let length = stream.peek(&mut first).await.ok().filter(|length| *length > 0)?;
-            let said = &first[..length];
-            if said.starts_with(LINK_PREFACE) {
-                return Some(Speech::Link);
-            }
-            let may_be_http2 = length < PREFACE.len() && PREFACE.starts_with(said);
-            if !may_be_http2 && !LINK_PREFACE.starts_with(said) {
-                return Some(Speech::Http);
-            }
-            sleep(LOOK_EVERY).await;
+/// What the client speaks, and the bytes that were read to find that out. Hyper would wait without a limit to
+/// know which HTTP it is.
+async fn speech_of(stream: &mut (impl AsyncRead + Unpin)) -> Option<(Speech, Vec<u8>)> {
+    let (mut first, mut length) = ([0; PREFACE.len()], 0);
+    loop {
+        length += stream.read(&mut first[length..]).await.ok().filter(|read| *read > 0)?;
+        let said = &first[..length];
+        if said.starts_with(LINK_PREFACE) {
+            return Some((Speech::Link, said.to_vec()));
         }
-    };
-    timeout(PREFACE_WITHIN, speaking).await.ok().flatten()
+        let may_be_http2 = length < PREFACE.len() && PREFACE.starts_with(said);
+        if !may_be_http2 && !LINK_PREFACE.starts_with(said) {
+            return Some((Speech::Http, said.to_vec()));
+        }
+    }
 }
 
 fn prepare(stream: &TcpStream, silence: Duration) {
@@ -274,7 +293,23 @@ fn connection_builder(limits: &ServerLimits) -> auto::Builder<TokioExecutor> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_preface_is_recognised_in_pieces_and_no_byte_is_lost() {
+        let texts: [(&[u8], _); 3] =
+            [(LINK_PREFACE, Speech::Link), (PREFACE, Speech::Http), (b"PUT /", Speech::Http)];
+        for (text, expected) in texts {
+            let mut stream = text[..1].chain(&text[1..3]).chain(&text[3..]).chain(&b"rest"[..]);
+            let (speech, first) = speech_of(&mut stream).await.unwrap();
+            let mut all = Vec::new();
+            Replayed::new(first, stream).read_to_end(&mut all).await.unwrap();
+            assert_eq!((speech, all), (expected, [text, b"rest"].concat()));
+        }
+        assert_eq!(speech_of(&mut &PREFACE[..9]).await, None);
+    }
 
     #[tokio::test]
     async fn an_accepted_connection_has_tcp_keep_alive() {

@@ -5,14 +5,13 @@ use std::{io, sync::Arc, time::Duration};
 use futures::FutureExt;
 use raft_kv_client::duration;
 use tokio::{
-    net::TcpListener,
     sync::oneshot,
     time::{interval, timeout},
 };
 use tonic_health::server::HealthReporter;
 
 use super::{
-    Doors,
+    Doors, Listener,
     connections::{Links, Server, accept},
     gate::{Auth, Gate},
     grpc, http,
@@ -35,7 +34,7 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(200);
 /// Serves on `listener` until `stop` resolves; then lets requests under way end.
 pub async fn serve(
     doors: Doors,
-    listener: TcpListener,
+    listener: Listener,
     allowed_hosts: &[String],
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
@@ -76,7 +75,7 @@ pub async fn serve(
 /// those who look for their cluster what the node knows of it.
 pub async fn serve_birth<T>(
     introduction: &Introduction,
-    listener: &TcpListener,
+    listener: &Listener,
     allowed_hosts: &[String],
     auth: &Auth,
     waiting: impl Future<Output = T>,
@@ -110,8 +109,8 @@ pub async fn serve_birth<T>(
     Ok(outcome)
 }
 
-fn is_on_loopback(listener: &TcpListener) -> io::Result<bool> {
-    Ok(listener.local_addr()?.ip().to_canonical().is_loopback())
+fn is_on_loopback(listener: &Listener) -> io::Result<bool> {
+    Ok(listener.clients.local_addr()?.ip().to_canonical().is_loopback())
 }
 
 /// Keeps `grpc.health.v1` and systemd's status at what `/readyz` says.

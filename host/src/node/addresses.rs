@@ -4,8 +4,11 @@ use std::{io::ErrorKind, net::SocketAddr};
 
 use tokio::net::TcpListener;
 
-use super::{NodeConfig, NodeError, identity::DataFolder, stored_copy};
-use crate::network::{Address, host_and_port, is_loopback};
+use super::{NodeConfig, NodeError, identity::DataFolder, stored_copy, tls};
+use crate::{
+    api::Listener,
+    network::{Address, host_and_port, is_loopback},
+};
 
 /// How to get an address that other machines can reach.
 const BEYOND_LOOPBACK: &str =
@@ -19,21 +22,49 @@ impl NodeConfig {
     }
 }
 
-/// Binds the port, and fills in the advertised address if none was given.
-pub(super) async fn listen(
-    config: &mut NodeConfig,
+/// Binds a port. `option` is the setting that chooses it.
+async fn bind(
+    host: &str,
+    port: u16,
+    option: Setting,
 ) -> Result<(TcpListener, SocketAddr), NodeError> {
     let failed = |source: std::io::Error| NodeError::Listen {
-        address: host_and_port(&config.host, config.port),
-        advice: match source.kind() {
-            ErrorKind::AddrInUse => "choose another port with --port, or stop what uses it",
-            ErrorKind::PermissionDenied => "choose a port above 1023 with --port",
+        address: host_and_port(host, port),
+        advice: match (source.kind(), option) {
+            (_, Setting::PortOffset) => "choose another peers.port-offset, the same on all nodes",
+            (ErrorKind::AddrInUse, _) => "choose another port with --port, or stop what uses it",
+            (ErrorKind::PermissionDenied, _) => "choose a port above 1023 with --port",
             _ => "--host must be an address or a name of this machine",
         },
         source,
     };
-    let listener = TcpListener::bind((config.host.as_str(), config.port)).await.map_err(failed)?;
+    let listener = TcpListener::bind((host, port)).await.map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
+    Ok((listener, bound))
+}
+
+#[derive(Clone, Copy)]
+enum Setting {
+    Port,
+    PortOffset,
+}
+
+/// Binds the port for other nodes, if they have one of their own.
+async fn bind_for_peers(bound: SocketAddr, offset: u16) -> Result<Option<TcpListener>, NodeError> {
+    if offset == 0 {
+        return Ok(None);
+    }
+    let port = bound.port().checked_add(offset).ok_or_else(|| {
+        NodeError::Config(format!("peers.port-offset {offset}: the port would be above 65535"))
+    })?;
+    let (listener, bound) = bind(&bound.ip().to_string(), port, Setting::PortOffset).await?;
+    tracing::info!("other nodes are served on {bound}");
+    Ok(Some(listener))
+}
+
+/// Binds the ports and loads the certificates. Fills in the advertised address if none was given.
+pub(super) async fn listen(config: &mut NodeConfig) -> Result<(Listener, SocketAddr), NodeError> {
+    let (clients, bound) = bind(&config.host, config.port, Setting::Port).await?;
     let advertised = choose(config, bound).map_err(NodeError::Config)?;
     check_join(config, &advertised)?;
     let is_local = bound.ip().to_canonical().is_loopback();
@@ -43,15 +74,13 @@ pub(super) async fn listen(
              proxy on this machine forwards to it"
         );
     }
-    if !is_local && !config.insecure {
-        tracing::warn!(
-            "this node listens on {bound} without encryption or authentication: everyone who \
-             reaches it can read and change all data; confirm that with --insecure, which a later \
-             version will require"
-        );
+    if !is_local {
+        config.tls.check_beyond_loopback(bound)?;
     }
+    let tls = tls::load(config, &advertised)?;
+    let peers = bind_for_peers(bound, config.tls.peer_port_offset).await?;
     config.advertise = Some(advertised);
-    Ok((listener, bound))
+    Ok((Listener { clients, peers, tls }, bound))
 }
 
 /// `--advertise`, else this node's entry in `--cluster`, else the listen address.

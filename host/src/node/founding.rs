@@ -4,12 +4,11 @@
 use std::{collections::BTreeMap, path::Path};
 
 use raft_lite::{Epoch, GroupId, Membership, NodeId, ReplicaId};
-use tokio::net::TcpListener;
 
 use super::{
     DEFAULT_SHARDS, DEFAULT_SLOTS, NodeConfig, NodeError,
     identity::{DataFolder, Identity, MemberRecord},
-    joining, returning,
+    joining, returning, tls,
 };
 use crate::{
     api,
@@ -18,7 +17,7 @@ use crate::{
         FeatureLevel, FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState,
         NodeEntry, OperationId, PluginEntry, REPLICAS,
     },
-    network::{Born, Founding, Introduction, Member, find_cluster},
+    network::{Born, Dialer, Founding, Introduction, Member, Route, find_cluster},
     service::describe_plugin,
     storage::{PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number},
     wasm::{Limits, ModuleHash, check_module},
@@ -30,7 +29,7 @@ pub(super) async fn settle(
     config: &NodeConfig,
     plugin: Option<&PluginFile<'_>>,
     folder: &mut DataFolder,
-    listener: &TcpListener,
+    listener: &api::Listener,
 ) -> Result<(), NodeError> {
     let shown = config.data_dir.display();
     if let Some(identity) = folder.identity() {
@@ -65,7 +64,7 @@ pub(super) async fn settle(
     let me = me(config, folder.number());
     let introduction =
         Introduction::unborn(me.clone(), founding).holding(config.upgrade.hold_level);
-    let others = others(config, &me);
+    let others = others(config, &me, &tls::dialer(config, listener));
     // Others may meet this node as long as it looks for them.
     let searching = find_cluster(&introduction, &others, |born| join(folder, &me, born));
     let born =
@@ -104,10 +103,10 @@ pub(super) fn me(config: &NodeConfig, folder: u64) -> Member {
 }
 
 /// All other members, and where this node reaches each.
-fn others(config: &NodeConfig, me: &Member) -> Vec<(Member, String)> {
+fn others(config: &NodeConfig, me: &Member, dialer: &Dialer) -> Vec<(Member, Route)> {
     let members = members(config).into_iter().filter(|member| member.node_id != me.node_id);
     let reached = |member: Member| {
-        let dial = config.peers.get(&member.node_id).unwrap_or(&member.address).clone();
+        let dial = dialer.route(Some(&member.node_id), &member.address);
         (member, dial)
     };
     members.map(reached).collect()

@@ -6,17 +6,18 @@ use raft_kv_proto::{
     Backoff, FeatureLevel,
     v1::{self, JoinRequest, JoinResponse},
 };
-use tokio::net::TcpListener;
+use raft_kv_tls::TlsError;
 use tonic::Code;
 
 use super::{
     NodeConfig, NodeError, founding,
     identity::{DataFolder, Identity, MemberRecord},
+    tls,
 };
 use crate::{
     api,
     meta::FolderNoted,
-    network::{Introduction, PROTOCOL, describe_status, is_loopback, join_cluster},
+    network::{Introduction, PROTOCOL, Route, describe_status, is_loopback, join_cluster},
     storage::MAX_SLOTS,
 };
 
@@ -56,10 +57,11 @@ pub(super) async fn join(
     config: &NodeConfig,
     at: &str,
     folder: &mut DataFolder,
-    listener: &TcpListener,
+    listener: &api::Listener,
 ) -> Result<(), NodeError> {
     let introduction = Introduction::joining(founding::me(config, folder.number()));
-    let asking = ask(config, at, folder.number(), &introduction);
+    let route = tls::dialer(config, listener).route(None, at);
+    let asking = ask(config, at, &route, folder.number(), &introduction);
     let answer =
         api::serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, asking)
             .await;
@@ -73,6 +75,7 @@ pub(super) async fn join(
 async fn ask(
     config: &NodeConfig,
     at: &str,
+    route: &Route,
     folder: u64,
     introduction: &Introduction,
 ) -> Result<JoinResponse, NodeError> {
@@ -87,14 +90,16 @@ async fn ask(
     };
     let mut backoff = Backoff::constant(PAUSE);
     loop {
-        let status = match join_cluster(at, request.clone()).await {
+        let status = match join_cluster(route, request.clone()).await {
             Ok(answer) => return Ok(answer),
             Err(status) => status,
         };
         if matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument) {
             return Err(NodeError::Config(format!("--join {at}: {}", status.message())));
         }
-        let advice = match raft_kv_proto::never_connected(&status) && !is_loopback(at) {
+        let is_silent = raft_kv_proto::never_connected(&status)
+            && TlsError::handshake_behind(&status).is_none();
+        let advice = match is_silent && !is_loopback(at) {
             true => "; a node that was started without --host listens only on 127.0.0.1",
             false => "",
         };

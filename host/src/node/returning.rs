@@ -18,34 +18,36 @@ use raft_kv_proto::{
     Backoff, FeatureLevel,
     v1::{self, JoinRequest},
 };
-use tokio::net::TcpListener;
 use tonic::Code;
 
 use super::{
     NodeConfig, NodeError, format, founding,
     identity::{DataFolder, Identity},
-    origin, stored_copy,
+    origin, stored_copy, tls,
 };
 use crate::{
     api,
     meta::FolderNoted,
-    network::{Introduction, PROTOCOL, describe_status, join_cluster},
+    network::{Dialer, Introduction, PROTOCOL, describe_status, join_cluster},
 };
 
 /// Between two rounds of asking the others.
 const PAUSE: Duration = Duration::from_millis(200);
+/// Stands for the id of the node that `--join` names, which is not known.
+const SEED: &str = "the node of --join";
 
 /// Waits until the cluster has taken note of the folder, and puts that on disk.
 pub(super) async fn come_back(
     config: &NodeConfig,
     identity: &Identity,
     folder: &mut DataFolder,
-    listener: &TcpListener,
+    listener: &api::Listener,
 ) -> Result<(), NodeError> {
     let introduction = founding::introduction(folder, identity);
     let what = identity.doubted.as_ref().map_or("is new", |doubted| &doubted.reason);
     introduction.set_hindrance(format!("the data folder of node {} {what}", identity.node_id));
-    let asking = ask(config, identity, folder.number(), &introduction);
+    let dialer = tls::dialer(config, listener);
+    let asking = ask(config, &dialer, identity, folder.number(), &introduction);
     let noted =
         api::serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, asking)
             .await;
@@ -63,6 +65,7 @@ pub(super) async fn come_back(
 /// includes the feature level.
 async fn ask(
     config: &NodeConfig,
+    dialer: &Dialer,
     identity: &Identity,
     folder: u64,
     introduction: &Introduction,
@@ -79,7 +82,7 @@ async fn ask(
     if let Some(at) = &config.join.through
         && addresses.iter().all(|(_, known)| known != at)
     {
-        addresses.insert(("the node of --join".to_owned(), at.clone()));
+        addresses.insert((SEED.to_owned(), at.clone()));
     }
     let from =
         v1::Member { node_id: identity.node_id.clone(), address: config.advertised(), folder };
@@ -94,9 +97,9 @@ async fn ask(
     let mut backoff = Backoff::constant(PAUSE);
     loop {
         let asked = addresses.iter().map(|(node, address)| {
-            let dial = config.peers.get(node).unwrap_or(address);
+            let dial = dialer.route(Some(node.as_str()).filter(|node| *node != SEED), address);
             let request = request.clone();
-            async move { (node, address, join_cluster(dial, request).await) }
+            async move { (node, address, join_cluster(&dial, request).await) }
         });
         let mut asked: FuturesUnordered<_> = asked.collect();
         let mut missing = Vec::new();

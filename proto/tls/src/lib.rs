@@ -1,13 +1,36 @@
-//! TLS for nodes and clients.
+//! TLS for nodes and clients, by rustls.
+//!
+//! A node has up to two sets of [`Certificates`]: one that it shows to clients, and one for other nodes. Both
+//! can be used on one port, because nodes announce themselves in the handshake ([`PEER_PROTOCOL`]).
+//! [`accept`] is the server's side of a connection and [`Connector`] the caller's. An [`Authority`] issues
+//! certificates.
+//!
+//! Invariants:
+//! - a certificate belongs to a node only if it says so, by the URI `raftkv://node/ID` or the common name
+//!   `node:ID`. A client's certificate therefore never passes as a node's, even if one CA signs both;
+//! - an [`Identity`] is made only from a chain that was verified, and whose key signed the handshake;
+//! - a connector with TLS never falls back to plain text.
 
-/// What a verified certificate says about the other end of a connection.
-///
-/// The server puts it into the extensions of each request on that connection. Requests without one came in plain
-/// text, or without a certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Identity {
-    /// A node's id, from a certificate of the peers' CA.
-    Node(std::sync::Arc<str>),
-    /// A client's common name, from a certificate of the clients' CA.
-    Client(std::sync::Arc<str>),
-}
+#![warn(missing_docs)]
+
+mod accept;
+mod authority;
+mod certificate;
+mod certificates;
+mod connect;
+mod error;
+mod halves;
+mod pem;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod verify;
+
+pub use accept::{Accepted, HANDSHAKE_BYTE, PEER_PROTOCOL, Presented, accept};
+pub use authority::{Authority, Issued, Validity};
+pub use certificate::Identity;
+pub use certificates::{Certificates, Expiry, Files};
+pub use connect::{ClientTls, Connector};
+pub use error::TlsError;
+pub use halves::{Decryptor, Encryptor};
+pub use stream::Stream;

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use raft_kv_tests::{Node, NodeOptions, binary, wait_for};
+use raft_kv_tests::{Node, NodeOptions, binary};
 use tempfile::TempDir;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ fn print_config_names_the_source_of_each_value_and_starts_nothing() {
 }
 
 #[test]
-fn a_node_that_listens_everywhere_needs_advertise_and_warns_without_insecure() {
+fn a_node_that_listens_everywhere_needs_advertise_and_tls_or_insecure() {
     let mut node = NodeOptions::new().create();
     let local = node.address();
     let everywhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, local.port()));
@@ -52,22 +52,20 @@ fn a_node_that_listens_everywhere_needs_advertise_and_warns_without_insecure() {
     assert!(!node.data_dir().exists());
 
     node.add_env("RAFT_KV_ADVERTISE", "kv.example:5001");
-    for insecure in [false, true] {
-        node.add_env("RAFT_KV_INSECURE", insecure.to_string());
-        node.set_address(everywhere);
-        node.launch();
-        node.set_address(local);
-        node.wait_until_ready();
-        assert_eq!(node.status()["address"], "kv.example:5001");
-        wait_for("the log", SOON, || node.stderr().contains("serves gRPC").then_some(()));
-        assert_eq!(node.stderr().contains("--insecure"), !insecure, "{}", node.stderr());
-        node.kill();
-    }
+    assert_refused(&mut node, "--insecure");
+    assert!(!node.data_dir().exists());
+
+    node.add_env("RAFT_KV_INSECURE", "true");
+    node.launch();
+    node.set_address(local);
+    node.wait_until_ready();
+    assert_eq!(node.status()["address"], "kv.example:5001");
 }
 
 #[test]
 fn beyond_loopback_a_foreign_host_is_refused_for_pages_and_with_allowed_hosts_for_all() {
-    let mut node = NodeOptions::new().arg("--advertise").arg("kv.example:5001").create();
+    let mut node =
+        NodeOptions::new().arg("--advertise").arg("kv.example:5001").arg("--insecure").create();
     let local = node.address();
     for (allowed, status_of_program) in [("", 200), ("lb.example,other.example", 403)] {
         node.add_env("RAFT_KV_ALLOWED_HOSTS", allowed);

@@ -17,6 +17,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     ("raft-kv-formats", "proto/formats", &[]),
     ("raft-kv-proto", "proto", &["raft-kv-formats"]),
     ("raft-kv-users", "proto/users", &[]),
+    ("raft-kv-tls", "proto/tls", &[]),
     ("raft-lite", "raft-lite", &[]),
     ("raft-kv-topology", "host/topology", &["raft-kv-formats", "raft-lite"]),
     (
@@ -29,14 +30,29 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         "raft-lite/sim",
         &["raft-kv-controller", "raft-kv-formats", "raft-kv-topology", "raft-lite"],
     ),
-    ("raft-kv-client", "client", &["raft-kv-formats", "raft-kv-proto"]),
-    ("raft-kv-backup", "client/backup", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),
+    ("raft-kv-client", "client", &["raft-kv-formats", "raft-kv-proto", "raft-kv-tls"]),
+    (
+        "raft-kv-backup",
+        "client/backup",
+        &["raft-kv-client", "raft-kv-formats", "raft-kv-proto", "raft-kv-tls"],
+    ),
     (
         "raft-kv-cli",
         "client/cli",
-        &["raft-kv-backup", "raft-kv-client", "raft-kv-formats", "raft-kv-proto", "raft-kv-users"],
+        &[
+            "raft-kv-backup",
+            "raft-kv-client",
+            "raft-kv-formats",
+            "raft-kv-proto",
+            "raft-kv-tls",
+            "raft-kv-users",
+        ],
     ),
-    ("raft-kv-load", "client/load", &["raft-kv-client", "raft-kv-formats", "raft-kv-proto"]),
+    (
+        "raft-kv-load",
+        "client/load",
+        &["raft-kv-client", "raft-kv-formats", "raft-kv-proto", "raft-kv-tls"],
+    ),
     ("raft-kv-common", "host/common", &[]),
     ("raft-kv-sandbox", "host/sandbox", &["raft-kv-common"]),
     (
@@ -59,7 +75,14 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     (
         "raft-kv-peer",
         "host/peer",
-        &["raft-kv-common", "raft-kv-formats", "raft-kv-proto", "raft-kv-topology", "raft-lite"],
+        &[
+            "raft-kv-common",
+            "raft-kv-formats",
+            "raft-kv-proto",
+            "raft-kv-tls",
+            "raft-kv-topology",
+            "raft-lite",
+        ],
     ),
     (
         "raft-kv-service",
@@ -75,6 +98,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
             "raft-kv-sandbox",
             "raft-kv-sdk",
             "raft-kv-storage",
+            "raft-kv-tls",
             "raft-kv-topology",
             "raft-kv-users",
             "raft-lite",
@@ -91,6 +115,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
             "raft-kv-proto",
             "raft-kv-sandbox",
             "raft-kv-storage",
+            "raft-kv-tls",
             "raft-kv-topology",
             "raft-lite",
         ],

@@ -4,4 +4,5 @@
 
 mod joining;
 mod limits;
+mod tls;
 mod users;

@@ -6,8 +6,9 @@ use std::{
 };
 
 use console::Term;
-use raft_kv_client::{Admin, ClusterState, Endpoint};
+use raft_kv_client::{Admin, ClientTls, ClusterState, Endpoint};
 use raft_kv_proto::Token;
+use raft_kv_tls::Connector;
 use tokio::time::{sleep, timeout};
 
 use super::{Session, write_json};
@@ -34,14 +35,16 @@ impl<W: Write> Session<'_, W> {
         endpoints: &str,
         direct: bool,
         token: Token,
+        tls: Option<ClientTls>,
     ) -> Result<(), Failure> {
         let admin = self.admin().await?;
         let mut cluster = admin.cluster().await?;
         // The client has already refused invalid endpoints.
         let endpoints =
             endpoints.split(',').filter_map(|endpoint| endpoint.parse::<Endpoint>().ok()).collect();
-        let scraper =
-            Scraper { endpoints, direct, timeout: self.timeout.unwrap_or(NODE_TIMEOUT), token };
+        let timeout = self.timeout.unwrap_or(NODE_TIMEOUT);
+        let connector = Connector::new(tls.as_ref().map(ClientTls::for_http1), timeout);
+        let scraper = Scraper { endpoints, direct, timeout, token, connector };
         let is_live =
             self.output == Output::Text && Term::stdout().is_term() && !console::is_dumb();
         let frames = top.frames.unwrap_or(if is_live { u64::MAX } else { 1 });

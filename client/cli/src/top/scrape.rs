@@ -20,10 +20,10 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use raft_kv_client::{ClusterNode, ClusterState, Endpoint};
 use raft_kv_proto::Token;
+use raft_kv_tls::Connector;
 use serde_json::Value;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
     time::timeout,
 };
 
@@ -47,6 +47,7 @@ pub struct Scraper {
     /// For one node.
     pub timeout: Duration,
     pub token: Token,
+    pub connector: Connector,
 }
 
 impl Scraper {
@@ -86,25 +87,21 @@ impl Scraper {
 
     /// The id and the counters of the node at an address.
     async fn read(&self, address: &str, cluster: &ClusterState) -> io::Result<(String, Reading)> {
-        let read =
-            timeout(self.timeout, read_node(address, &cluster.cluster_id, &self.token)).await;
+        let read = timeout(self.timeout, self.read_node(address, &cluster.cluster_id)).await;
         read.map_err(|_| io::Error::other("no response in time"))?
     }
-}
 
-async fn read_node(
-    address: &str,
-    cluster_id: &str,
-    token: &Token,
-) -> io::Result<(String, Reading)> {
-    let status: Value = serde_json::from_str(&get(address, "/status", token).await?)?;
-    let Some(id) = status["node_id"].as_str().filter(|_| status["cluster_id"] == cluster_id) else {
-        return Err(io::Error::other("the address leads to another cluster"));
-    };
-    let at = Instant::now();
-    let metrics = get(address, "/metrics", token).await?;
-    let uptime_seconds = status["uptime_seconds"].as_u64().unwrap_or(0);
-    Ok((id.to_owned(), Reading::parse(&metrics, at, uptime_seconds)))
+    async fn read_node(&self, address: &str, cluster_id: &str) -> io::Result<(String, Reading)> {
+        let status: Value = serde_json::from_str(&get(self, address, "/status").await?)?;
+        let Some(id) = status["node_id"].as_str().filter(|_| status["cluster_id"] == cluster_id)
+        else {
+            return Err(io::Error::other("the address leads to another cluster"));
+        };
+        let at = Instant::now();
+        let metrics = get(self, address, "/metrics").await?;
+        let uptime_seconds = status["uptime_seconds"].as_u64().unwrap_or(0);
+        Ok((id.to_owned(), Reading::parse(&metrics, at, uptime_seconds)))
+    }
 }
 
 /// Why a GET gave no body.
@@ -120,11 +117,13 @@ enum FetchError {
 }
 
 /// The body of a successful GET.
-async fn get(address: &str, path: &str, token: &Token) -> io::Result<String> {
-    let mut body = exchange(TcpStream::connect(address).await?, address, path, token).await;
+async fn get(scraper: &Scraper, address: &str, path: &str) -> io::Result<String> {
+    let Scraper { connector, token, .. } = scraper;
+    let connect = async || connector.stream(address).await.map_err(io::Error::other);
+    let mut body = exchange(connect().await?, address, path, token).await;
     // A node on loopback refuses the name of a tunnel as `Host`, to keep web pages out.
     if body == Err(FetchError::Status(StatusCode::FORBIDDEN)) {
-        body = exchange(TcpStream::connect(address).await?, "localhost", path, token).await;
+        body = exchange(connect().await?, "localhost", path, token).await;
     }
     body.map_err(|why| io::Error::other(format!("{path} {why}")))
 }

@@ -9,6 +9,9 @@ pub struct Credentials {
     /// The user's token, if the cluster has users.
     #[arg(long, env = "RAFT_KV_TOKEN", hide_env_values = true)]
     token: Option<String>,
+
+    #[command(flatten)]
+    pub tls: super::tls::Tls,
 }
 
 impl Credentials {
@@ -17,7 +20,7 @@ impl Credentials {
         if let Some(token) = self.text() {
             builder = builder.token(token);
         }
-        builder
+        self.tls.add_to(builder)
     }
 
     /// The token for calls that are made without the client library.

@@ -71,7 +71,7 @@ fn bad_usage_is_refused_with_the_reason() {
         ("--zipf-exponent=nan", "from 0 to 10"),
         ("--duration=0s", "above zero"),
         ("--ops=put,fly", "possible values: put, get, mixed"),
-        ("--endpoints=https://localhost:1", "only http"),
+        ("--endpoints=ftp://localhost:1", "only http"),
         ("--target=mystore", "possible values: raftkv, etcd, nats"),
         ("--via=post", "possible values: unary, client"),
     ] {

@@ -1,9 +1,8 @@
 //! HTTP/2 connections to RaftKV's nodes.
 
-use std::time::Duration;
-
 use futures::future::join_all;
 use raft_kv_client::Endpoint;
+use raft_kv_tls::Connector;
 use tonic::transport::{Channel, Endpoint as Transport};
 
 use super::root;
@@ -44,7 +43,8 @@ impl Channels {
     /// # Errors
     /// If none answers within the timeout of a call.
     pub async fn connect(args: &Args) -> Result<Self, Unreachable> {
-        let first = args.endpoints.iter().map(|endpoint| connect(endpoint, args.timeout));
+        let connector = args.credentials.tls.connector(args.timeout);
+        let first = args.endpoints.iter().map(|endpoint| connect(endpoint, &connector));
         let mut channels = Vec::new();
         let mut answering = Vec::new();
         let mut unreachable = Vec::new();
@@ -65,7 +65,7 @@ impl Channels {
         channels.truncate(wanted);
         for place in channels.len()..wanted {
             let endpoint = &answering[place % answering.len()];
-            let channel = connect(endpoint, args.timeout)
+            let channel = connect(endpoint, &connector)
                 .await
                 .map_err(|reason| Unreachable::new(std::slice::from_ref(endpoint), reason))?;
             channels.push(channel);
@@ -75,17 +75,12 @@ impl Channels {
 }
 
 /// A connection that is made anew when it breaks, or why there is none.
-pub(super) async fn connect(
-    endpoint: &Endpoint,
-    connect_timeout: Duration,
-) -> Result<Channel, String> {
-    let transport = Transport::from_shared(endpoint.url()).map_err(|error| root(&error))?;
-    transport
-        .connect_timeout(connect_timeout)
+pub(super) async fn connect(endpoint: &Endpoint, connector: &Connector) -> Result<Channel, String> {
+    let transport = Transport::from_shared(format!("http://{endpoint}"));
+    let transport = transport
+        .map_err(|error| root(&error))?
         .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .connect()
-        .await
-        .map_err(|error| root(&error))
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+    connector.channel(transport).await.map_err(|error| root(&error))
 }

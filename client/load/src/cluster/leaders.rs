@@ -10,6 +10,7 @@ use raft_kv_proto::{
     slot_of,
     v1::{RoutingRequest, RoutingResponse, state_machine_client::StateMachineClient},
 };
+use raft_kv_tls::Connector;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
@@ -32,6 +33,7 @@ pub struct Leaders {
     channel: Channel,
     heading: Heading,
     timeout: Duration,
+    connector: Connector,
     connections_each: usize,
     /// Connections to each node that ever led, by its address.
     nodes: BTreeMap<String, Vec<Unary>>,
@@ -46,6 +48,7 @@ impl Leaders {
             channel: channels[0].clone(),
             heading: Heading::new(args),
             timeout: args.timeout,
+            connector: args.credentials.tls.connector(args.timeout),
             connections_each: args.connections,
             nodes: BTreeMap::new(),
             of_slots: Arc::default(),
@@ -87,7 +90,7 @@ impl Leaders {
             address.parse().map_err(|error: raft_kv_client::Error| NoLeaders(error.to_string()))?;
         let mut connections = Vec::new();
         for _ in 0..self.connections_each {
-            let channel = connect(&endpoint, self.timeout)
+            let channel = connect(&endpoint, &self.connector)
                 .await
                 .map_err(|reason| NoLeaders(format!("{address} does not answer ({reason})")))?;
             connections.push(Unary::new(channel, self.timeout, self.heading.clone()));

@@ -20,10 +20,11 @@ use raft_kv_proto::{
     Backoff, FeatureLevel,
     v1::{self, MeetRequest, MeetResponse},
 };
+use raft_kv_tls::TlsError;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{PROTOCOL, dial};
+use super::{PROTOCOL, Route, dial};
 
 /// Between two rounds of asking the others.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -294,7 +295,7 @@ impl Introduction {
 /// learns of it.
 pub async fn find_cluster<E: From<BirthError>>(
     introduction: &Introduction,
-    others: &[(Member, String)],
+    others: &[(Member, Route)],
     mut found: impl FnMut(&Born) -> Result<(), E>,
 ) -> Result<Born, E> {
     let (me, founding, accepted) = {
@@ -385,10 +386,12 @@ fn check(
 }
 
 /// Asks a member how things are; the error says why it does not answer.
-async fn ask(member: &Member, address: &str, request: MeetRequest) -> Result<MeetResponse, String> {
+async fn ask(member: &Member, route: &Route, request: MeetRequest) -> Result<MeetResponse, String> {
     let asking = async {
-        let endpoint = dial::endpoint(address).map_err(|error| error.to_string())?;
-        let channel = endpoint.connect().await.map_err(|_| "not reachable".to_owned())?;
+        let channel = dial::channel(route).await.map_err(|error| {
+            let handshake = TlsError::handshake_behind(&error);
+            handshake.map_or_else(|| "not reachable".to_owned(), TlsError::to_string)
+        })?;
         let answer = dial::client(channel).meet(request).await;
         answer.map(tonic::Response::into_inner).map_err(|status| dial::describe(&status))
     };

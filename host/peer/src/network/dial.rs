@@ -1,7 +1,6 @@
 //! Keeping the connection to one node.
 
 use std::{
-    io,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -10,22 +9,20 @@ use raft_kv_proto::{
     Backoff,
     v1::{Hello, PeerFrame, raft_client::RaftClient},
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tonic::{
     Code, Status,
     transport::{Channel, Endpoint},
 };
 
 use super::{
-    MAX_FRAME_BYTES, Peer,
+    MAX_FRAME_BYTES, Peer, Route,
     directory::Directory,
     link::{self, ByteStream, Link, Side},
     memory::Memory,
     wire,
 };
 
-/// Making a connection takes at most so long.
-pub(super) const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// Pauses between attempts grow from one to the other.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
@@ -80,9 +77,13 @@ pub(super) async fn keep_connected(
     }
 }
 
-pub(super) fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
-    Ok(Endpoint::from_shared(format!("http://{address}"))?
-        .connect_timeout(CONNECT_WITHIN)
+/// A gRPC connection of its own to another node.
+pub(super) async fn channel(route: &Route) -> Result<Channel, tonic::transport::Error> {
+    route.connector.channel(endpoint(route)?).await
+}
+
+pub(super) fn endpoint(route: &Route) -> Result<Endpoint, tonic::transport::Error> {
+    Ok(Endpoint::from_shared(format!("http://{route}"))?
         .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
@@ -97,10 +98,10 @@ pub(super) fn client(channel: Channel) -> RaftClient<Channel> {
         .max_encoding_message_size(MAX_FRAME_BYTES)
 }
 
-async fn open_link(address: &str) -> Result<Link, Status> {
-    let opened = timeout(CONNECT_WITHIN, ByteStream::connect(address)).await;
-    let opened = opened.unwrap_or_else(|late| Err(io::Error::from(late)));
-    opened.map(Link::new).map_err(link::broken)
+async fn open_link(route: &Route) -> Result<Link, Status> {
+    let opened = route.connector.stream(&route.address).await;
+    let stream = opened.map_err(|error| Status::unavailable(error.to_string()))?;
+    Ok(Link::new(ByteStream::new(stream, Vec::new(), None)))
 }
 
 /// Makes the link. It counts as made once the other node has said who it is.
@@ -127,8 +128,8 @@ async fn connect(
 }
 
 /// Makes a link that carries only the hellos. Returns the other node's, if it accepts the link.
-pub(super) async fn greet(address: &str, hello: Hello) -> Option<Hello> {
-    open_link(address).await.ok()?.greet(hello).await.ok()
+pub(super) async fn greet(route: &Route, hello: Hello) -> Option<Hello> {
+    open_link(route).await.ok()?.greet(hello).await.ok()
 }
 
 /// Sends what the outbox is given and reads the answers, until the link ends. Returns why it did.

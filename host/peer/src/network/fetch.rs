@@ -249,8 +249,7 @@ async fn receive(
 /// A connection of its own to another node.
 async fn connect(peer: &PeerConfig) -> Result<RaftClient<Channel>, Status> {
     let unreachable = |error: tonic::transport::Error| Status::from_error(error.into());
-    let endpoint = dial::endpoint(&peer.dial).map_err(unreachable)?;
-    Ok(dial::client(endpoint.connect().await.map_err(unreachable)?))
+    Ok(dial::client(dial::channel(&peer.dial).await.map_err(unreachable)?))
 }
 
 /// The next chunk, if there is one, of at most so many bytes.
@@ -273,7 +272,7 @@ fn late(_: Elapsed) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::Dialer, *};
 
     #[tokio::test]
     async fn a_snapshot_that_does_not_fit_on_the_disk_is_not_fetched() {
@@ -284,7 +283,7 @@ mod tests {
             node_id: "node2".to_owned(),
             number: NodeId(2),
             address: "127.0.0.1:1".to_owned(),
-            dial: "127.0.0.1:1".to_owned(),
+            dial: Dialer::default().route(None, "127.0.0.1:1"),
         };
         // A sum that wraps around would be 0.
         let file = |name: &str| SnapshotFile { name: name.to_owned(), bytes: 1 << 63 };

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    fmt::Display,
     time::{Duration, Instant},
 };
 
@@ -20,13 +21,14 @@ const MAX_LOGGED: usize = 64;
 
 /// Logs refused calls without repeating itself.
 #[derive(Default)]
-pub(super) struct RefusalLog {
+pub struct RefusalLog {
     /// When each was logged, by the hash of its text.
     logged: Mutex<BTreeMap<u64, Instant>>,
 }
 
 impl RefusalLog {
-    pub(super) fn log(&self, refused: &Refused) {
+    /// Logs why a call was refused, unless that was logged a moment ago.
+    pub fn log(&self, refused: &impl Display) {
         if self.is_due(&refused.to_string(), Instant::now()) {
             tracing::warn!("refused a call: {refused}");
         }
@@ -185,6 +187,19 @@ impl Network {
             None => Err(Refused::Unknown { from }),
         }
     }
+}
+
+/// Checks that a caller speaks as the node that its certificate names. The server lets callers without a
+/// certificate this far only where plain text is allowed.
+pub fn check_certificate(certified: Option<&str>, claimed: &str) -> Result<(), Status> {
+    let Some(certified) = certified.filter(|certified| *certified != claimed) else {
+        return Ok(());
+    };
+    // The claim may be of any length, and this goes into a header.
+    let claimed: String = claimed.chars().take(64).collect();
+    Err(Status::failed_precondition(format!(
+        "the caller speaks as node {claimed:?}, but its certificate belongs to node {certified}"
+    )))
 }
 
 impl From<Refused> for Status {

@@ -13,7 +13,7 @@ use raft_lite::{
 use tonic::Status;
 
 use super::{
-    Forwarded, Network,
+    Forwarded, Network, check_certificate, expelled,
     link::{self, ByteStream, Link, Side},
     memory::Memory,
     outbox::Outbox,
@@ -23,8 +23,10 @@ use super::{
 impl Network {
     /// Serves another node's link until it ends. `accepted` is called once its hello is accepted.
     pub async fn accept(self: Arc<Self>, stream: ByteStream, accepted: impl FnOnce()) {
+        let certified = stream.certified.clone();
         let mut link = Link::new(stream);
-        let reader = match link.hello().await.and_then(|hello| Reader::admit(&self, hello)) {
+        let admit = |hello| Reader::admit(&self, hello, certified.as_deref());
+        let reader = match link.hello().await.and_then(admit) {
             Ok(reader) => reader,
             Err(status) => {
                 // The caller may be gone.
@@ -41,6 +43,7 @@ impl Network {
         }
         let mut hung_up = self.hung_up.subscribe();
         let tell_folders = self.memory.teller();
+        let expelled = expelled(Arc::clone(&self), certified);
         let outbox = reader.outbox.open(link.writer, move |frame| {
             tell_folders(frame);
             if let Some(peer) = self.peers.read().get(&from) {
@@ -52,6 +55,7 @@ impl Network {
                 tracing::debug!("the call of node {name} ended: {}", status.message());
             }
             _ = hung_up.wait_for(|hung_up| *hung_up) => {}
+            () = expelled => {}
         }
     }
 }
@@ -68,7 +72,9 @@ struct Reader {
 
 impl Reader {
     /// Checks a caller's hello, and follows the caller to its address.
-    fn admit(network: &Network, hello: Hello) -> Result<Self, Status> {
+    fn admit(network: &Network, hello: Hello, certified: Option<&str>) -> Result<Self, Status> {
+        check_certificate(certified, &hello.from)
+            .inspect_err(|refused| network.refusals.log(&refused.message()))?;
         let from = network.check_hello(&hello).map_err(|refused| {
             network.refusals.log(&refused);
             Status::from(refused)

@@ -1,6 +1,6 @@
 //! A link: the connection on which one node sends its Raft messages and forwarded commands to another.
 //!
-//! The caller sends [`LINK_PREFACE`] to the other node's only port. Then both send [`frames`]. The first
+//! The caller sends [`LINK_PREFACE`] to the other node's port. Then both send [`frames`]. The first
 //! of each side holds its hello, or the reason why the caller is refused. One task a side does the rest:
 //! it reads, writes what the [`Outbox`](super::outbox::Outbox) leaves to it, and watches for silence.
 //!
@@ -63,8 +63,8 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(stream: ByteStream) -> Self {
-        let (incoming, outgoing) = stream.split();
-        Link { reader: FrameReader::new(incoming), writer: FrameWriter::new(outgoing) }
+        let (first, incoming, outgoing) = stream.split();
+        Link { reader: FrameReader::new(&first, incoming), writer: FrameWriter::new(outgoing) }
     }
 
     /// Begins as the caller. Returns the callee's hello, or its refusal.

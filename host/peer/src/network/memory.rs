@@ -224,7 +224,7 @@ mod tests {
             folder_since: 5,
             data_folder: data_folder.path().into(),
             peers: Vec::new(),
-            detours: BTreeMap::new(),
+            dialer: Default::default(),
             hints: BTreeMap::new(),
             seed: None,
             levels: Arc::new(crate::network::levels::tests::levels(data_folder.path(), true)),

@@ -7,6 +7,7 @@
 //! An address never identifies a node: every call checks cluster and node id in both directions.
 
 use std::{
+    future::pending,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -23,6 +24,8 @@ use crate::supervisor::supervise;
 const SEARCH_EVERY: Duration = Duration::from_millis(500);
 /// Time to connect to a hint and get its hello.
 const PROBE_WITHIN: Duration = Duration::from_secs(3);
+/// Time in which a removed node can still learn how its removal ended.
+const FAREWELL: Duration = Duration::from_secs(2);
 
 impl Network {
     /// Takes note of which nodes the cluster's state records, by their ids and addresses.
@@ -42,7 +45,7 @@ impl Network {
                 Some(peer) if peer.config.address == address => peer,
                 known => {
                     moved.extend(known);
-                    let dial = self.config.detours.get(&node_id).unwrap_or(&address).clone();
+                    let dial = self.config.dialer.route(Some(&node_id), &address);
                     let peer = Arc::new(Peer::new(PeerConfig { node_id, number, address, dial }));
                     if self.raft.get().is_some() {
                         self.dial(&peer);
@@ -53,6 +56,7 @@ impl Network {
             peers.insert(number, peer);
         }
         drop(peers);
+        self.members.send_replace(());
         moved.iter().for_each(|peer| peer.hang_up("it has moved to another address"));
         gone.values().for_each(|peer| peer.hang_up("it is not a node of the cluster any more"));
     }
@@ -125,7 +129,7 @@ impl Network {
             let node = peer.node_id;
             if peer.connected {
                 self.directory.forget_hints(&node, &peer.address);
-            } else if !self.config.detours.contains_key(&node) {
+            } else if !self.config.dialer.detours.contains_key(&node) {
                 let hints = self.directory.hints(&node).into_iter().chain(seed.cloned());
                 let others = hints.filter(|hint| *hint != peer.address);
                 places.extend(others.map(|hint| (node.clone(), hint)));
@@ -136,7 +140,8 @@ impl Network {
 
     /// Exchanges hellos with a node, if it is at this address. Both then know where the other is.
     async fn probe(&self, node: String, address: String) {
-        let greeting = dial::greet(&address, self.hello_with_address(&node));
+        let route = self.config.dialer.route(Some(&node), &address);
+        let greeting = dial::greet(&route, self.hello_with_address(&node));
         if let Ok(Some(theirs)) = timeout(PROBE_WITHIN, greeting).await
             && theirs.from == node
             && self.check_hello(&theirs).is_ok()
@@ -144,6 +149,17 @@ impl Network {
             self.follow(&theirs);
         }
     }
+}
+
+/// Resolves shortly after the node that a certificate names has left the cluster, so that its calls can be
+/// ended. Never resolves for a caller in plain text, which can call again under any name.
+pub async fn expelled(network: Arc<Network>, certified: Option<Arc<str>>) {
+    let Some(node) = certified else { return pending().await };
+    let mut members = network.members.subscribe();
+    while network.peer(node_number(&node)).is_some() {
+        members.changed().await.expect("the network holds the sender");
+    }
+    sleep(FAREWELL).await;
 }
 
 impl Peer {

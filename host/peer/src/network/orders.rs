@@ -16,7 +16,7 @@ use raft_lite::{NodeId, RequestError};
 use tokio::time::timeout;
 use tonic::{Code, Status, Streaming, transport::Channel};
 
-use super::{Call, Network, Peer, dial, wire};
+use super::{Call, Network, Peer, Route, dial, wire};
 
 /// An order takes at most so long, unless it says otherwise.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -49,11 +49,11 @@ impl Peer {
                 let endpoint = dial::endpoint(&self.config.dial);
                 let bad =
                     |error: tonic::transport::Error| RequestError::Unavailable(error.to_string());
-                let channel = endpoint
+                let endpoint = endpoint
                     .map_err(bad)?
                     .initial_stream_window_size(CALL_WINDOW_BYTES)
-                    .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-                    .connect_lazy();
+                    .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+                let channel = self.config.dial.connector.lazy_channel(endpoint);
                 kept.get_or_init(|| channel)
             }
         };
@@ -136,9 +136,9 @@ pub fn reply_to<C: Call>(response: OrderResponse) -> Result<C::Reply, RequestErr
 }
 
 /// Asks a node of a cluster to be made one of it.
-pub async fn join_cluster(address: &str, request: JoinRequest) -> Result<JoinResponse, Status> {
+pub async fn join_cluster(route: &Route, request: JoinRequest) -> Result<JoinResponse, Status> {
     let unreachable = |error: tonic::transport::Error| Status::from_error(error.into());
-    let channel = dial::endpoint(address).map_err(unreachable)?.connect().await;
+    let channel = dial::channel(route).await;
     let mut client = dial::client(channel.map_err(unreachable)?);
     let answer = timeout(ANSWER_WITHIN, client.join(request)).await;
     let late = |_| Status::deadline_exceeded("no answer in time");
@@ -168,7 +168,10 @@ mod tests {
     use raft_kv_proto::v1::ChangeOrder;
     use tokio::net::TcpListener;
 
-    use super::{super::PeerConfig, *};
+    use super::{
+        super::{Dialer, PeerConfig},
+        *,
+    };
 
     #[test]
     fn an_order_whose_reply_is_missing_may_have_had_an_effect() {
@@ -188,7 +191,7 @@ mod tests {
         let closed = tokio::net::TcpSocket::new_v4().unwrap();
         closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let address = closed.local_addr().unwrap().to_string();
-        let (node_id, dial) = ("node2".to_owned(), address.clone());
+        let (node_id, dial) = ("node2".to_owned(), Dialer::default().route(None, &address));
         let peer = Peer::new(PeerConfig { node_id, number: NodeId(2), address, dial });
         let status = peer.client().unwrap().order(OrderRequest::default()).await.unwrap_err();
         assert!(matches!(failed("node2", &status), RequestError::Unavailable(_)), "{status:?}");
@@ -198,7 +201,7 @@ mod tests {
     async fn scans_do_not_share_the_connection_of_orders() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (node_id, dial) = ("node2".to_owned(), address.clone());
+        let (node_id, dial) = ("node2".to_owned(), Dialer::default().route(None, &address));
         let peer = Peer::new(PeerConfig { node_id, number: NodeId(2), address, dial });
         let (mut scans, mut orders) = (peer.scan_client().unwrap(), peer.client().unwrap());
         tokio::spawn(async move { scans.scan_shard(ScanShardRequest::default()).await.is_ok() });

@@ -12,7 +12,10 @@ use super::status::{node_unavailable, status_of};
 use crate::{
     api::{Parts, places::Claim},
     meta::Watcher,
-    network::{Chunks, Introduction, MetaCopies, Network, PROTOCOL, ScannedPages, error_to_wire},
+    network::{
+        Chunks, Introduction, MetaCopies, Network, PROTOCOL, ScannedPages, check_certificate,
+        error_to_wire, expelled,
+    },
     service::{JoinProof, KvFront, Pair, Scanner},
 };
 
@@ -48,6 +51,7 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::MeetRequest>,
     ) -> Result<Response<v1::MeetResponse>, Status> {
+        check_member(&request, request.get_ref().from.as_ref())?;
         Ok(Response::new(self.introduction.meet(request.get_ref())?))
     }
 
@@ -67,7 +71,7 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::FetchSnapshotRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
-        let claim = Claim::of(request.extensions());
+        let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
         let chunks = self.network()?.send_snapshot(request.into_inner()).await?;
         claim.confirm();
         Ok(Response::new(chunks))
@@ -77,7 +81,7 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::OrderRequest>,
     ) -> Result<Response<v1::OrderResponse>, Status> {
-        let claim = Claim::of(request.extensions());
+        let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
         let v1::OrderRequest { hello, order } = request.into_inner();
         self.network()?.check_order(hello)?;
         claim.confirm();
@@ -94,7 +98,8 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::WatchMetaRequest>,
     ) -> Result<Response<Self::WatchMetaStream>, Status> {
-        let claim = Claim::of(request.extensions());
+        let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
+        let expelled = expelled(self.network()?, certified(&request).cloned());
         let v1::WatchMetaRequest { hello, version, wants_whole } = request.into_inner();
         self.network()?.check_order(hello)?;
         claim.confirm();
@@ -118,7 +123,7 @@ impl Raft for RaftApi {
                 Some((Ok(update.unwrap_or_default()), (copy, watcher, meta)))
             },
         );
-        Ok(Response::new(copies.take_until(stopped).boxed()))
+        Ok(Response::new(copies.take_until(stopped).take_until(expelled).boxed()))
     }
 
     type ScanShardStream = ScannedPages;
@@ -127,7 +132,7 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::ScanShardRequest>,
     ) -> Result<Response<Self::ScanShardStream>, Status> {
-        let claim = Claim::of(request.extensions());
+        let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
         let mut request = request.into_inner();
         self.network()?.check_order(request.hello.take())?;
         claim.confirm();
@@ -152,7 +157,7 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::FetchPluginRequest>,
     ) -> Result<Response<Self::FetchPluginStream>, Status> {
-        let claim = Claim::of(request.extensions());
+        let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
         let v1::FetchPluginRequest { hello, plugin } = request.into_inner();
         self.network()?.check_order(hello)?;
         claim.confirm();
@@ -164,6 +169,7 @@ impl Raft for RaftApi {
         &self,
         request: Request<v1::JoinRequest>,
     ) -> Result<Response<v1::JoinResponse>, Status> {
+        check_member(&request, request.get_ref().from.as_ref())?;
         let (_, extensions, request) = request.into_parts();
         let certified_id = match extensions.get::<Identity>() {
             Some(Identity::Node(id)) => Some(&**id),
@@ -174,6 +180,27 @@ impl Raft for RaftApi {
         let joined = parts.admin.join(request, proof).await;
         joined.map(Response::new).map_err(status_of)
     }
+}
+
+/// The node that the caller's certificate names.
+fn certified<T>(request: &Request<T>) -> Option<&Arc<str>> {
+    match request.extensions().get::<Identity>()? {
+        Identity::Node(node) => Some(node),
+        Identity::Client(_) => None,
+    }
+}
+
+/// Checks a hello against the caller's certificate, and returns the claim of its connection.
+fn check_speaker<T>(request: &Request<T>, hello: Option<&v1::Hello>) -> Result<Claim, Status> {
+    let claimed = hello.map_or("", |hello| &hello.from);
+    check_certificate(certified(request).map(|node| &**node), claimed)?;
+    Ok(Claim::of(request.extensions()))
+}
+
+/// The same check for the calls of nodes that are no members yet.
+fn check_member<T>(request: &Request<T>, from: Option<&v1::Member>) -> Result<(), Status> {
+    let claimed = from.map_or("", |from| &from.node_id);
+    check_certificate(certified(request).map(|node| &**node), claimed)
 }
 
 fn next(kv: Arc<KvFront>, scanner: Scanner) -> Option<(Arc<KvFront>, Scanner)> {

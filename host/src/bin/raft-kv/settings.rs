@@ -7,6 +7,7 @@ mod joining;
 mod sources;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod upgrade;
 mod value;
 
@@ -23,7 +24,7 @@ use raft_kv::{
     machine::{CompileLimits, Compiler},
     node::{
         DEFAULT_SHARDS, DEFAULT_SLOTS, DEFAULT_SNAPSHOT_RATE, InitialShards, NodeConfig,
-        NodeLimits, ServerLimits,
+        NodeLimits, PeerSettings, ServerLimits,
     },
     service::{BalancerConfig, RequestLimits},
     storage::StorageOptions,
@@ -71,9 +72,8 @@ pub struct Arguments {
     /// [default: this node's in --cluster, else the listen address]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// Confirm that the node listens beyond loopback without encryption or authentication
-    #[arg(long)]
-    insecure: bool,
+    #[command(flatten)]
+    tls: tls::TlsArguments,
     /// Serve HTTP only under these names, the advertised one, localhost and IP addresses. This stops
     /// DNS rebinding
     #[arg(long, value_name = "NAME,...")]
@@ -151,6 +151,8 @@ impl Settings {
             sources.read_file(&path)?;
         }
         let node_id = sources.option("node-id", arguments.node_id.clone(), "node1".to_owned())?;
+        // Before the addresses, which take all other keys of `[peers]` for the ids of nodes.
+        let tls = arguments.tls.settings(&mut sources)?;
         let Addresses { host, port, advertise, cluster, join, peers } =
             addresses(&arguments, &node_id, &mut sources)?;
         let auth = arguments.auth.settings(&mut sources)?;
@@ -163,8 +165,7 @@ impl Settings {
             advertise,
             cluster,
             join: joining::read(&mut sources, arguments.joining, join, &auth)?,
-            peers,
-            insecure: sources.option("insecure", arguments.insecure.then_some(true), false)?,
+            tls,
             allowed_hosts: allowed_hosts(&mut sources, arguments.allowed_hosts)?,
             auth,
             data_dir: sources.option("data-dir", arguments.data_dir, usual_folder)?,
@@ -189,8 +190,11 @@ impl Settings {
             upgrade: upgrade::upgrade(&mut sources)?,
             compiler: compiler(&mut sources)?,
             raft: raft(&mut sources)?,
-            snapshot_bytes_per_second: sources
-                .get("raft.snapshot-bytes-per-second", DEFAULT_SNAPSHOT_RATE)?,
+            peers: PeerSettings {
+                routes: peers,
+                snapshot_bytes_per_second: sources
+                    .get("raft.snapshot-bytes-per-second", DEFAULT_SNAPSHOT_RATE)?,
+            },
         };
         let log = sources.option("log", arguments.log, DEFAULT_LOG.to_owned())?;
         let log_format = sources.option("log-format", arguments.log_format, LogFormat::Text)?;

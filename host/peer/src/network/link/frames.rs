@@ -37,8 +37,10 @@ pub(in crate::network) struct FrameReader {
 }
 
 impl FrameReader {
-    pub(super) fn new(incoming: Incoming) -> Self {
-        FrameReader { incoming, buffer: Vec::with_capacity(BUFFER_BYTES), parsed: 0 }
+    pub(super) fn new(first: &[u8], incoming: Incoming) -> Self {
+        let mut buffer = Vec::with_capacity(BUFFER_BYTES);
+        buffer.extend_from_slice(first);
+        FrameReader { incoming, buffer, parsed: 0 }
     }
 
     /// Waits for more bytes. All whole frames must have been taken.

@@ -1,7 +1,8 @@
-//! The bytes under a link. Nothing else of a link knows that they are plain TCP.
+//! The bytes under a link. Nothing else of a link knows whether they are encrypted.
 
-use std::io;
+use std::{io, sync::Arc};
 
+use raft_kv_tls::{Decryptor, Encryptor, Stream};
 use tokio::{
     io::AsyncReadExt,
     net::{
@@ -14,51 +15,74 @@ use crate::network::Coalesced;
 
 /// A connection between two nodes.
 #[derive(Debug)]
-pub struct ByteStream(TcpStream);
+pub struct ByteStream {
+    stream: Stream,
+    /// Bytes that were read from it already.
+    first: Vec<u8>,
+    /// The node that the caller's certificate names.
+    pub(in crate::network) certified: Option<Arc<str>>,
+}
 
 impl From<TcpStream> for ByteStream {
     fn from(stream: TcpStream) -> Self {
-        ByteStream(stream)
+        ByteStream::new(stream.into(), Vec::new(), None)
     }
 }
 
 impl ByteStream {
-    pub(in crate::network) async fn connect(address: &str) -> io::Result<Self> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        Ok(ByteStream(stream))
+    /// `first` was read from `stream` already. `certified` is the node that the caller's certificate names; it
+    /// is none in plain text, and on the caller's side.
+    pub fn new(stream: Stream, first: Vec<u8>, certified: Option<Arc<str>>) -> Self {
+        ByteStream { stream, first, certified }
     }
 
-    pub(super) fn split(self) -> (Incoming, Outgoing) {
-        let (incoming, outgoing) = self.0.into_split();
-        (Incoming(Coalesced::new(incoming)), Outgoing(outgoing))
+    /// Returns the bytes that were read already, too.
+    pub(super) fn split(self) -> (Vec<u8>, Incoming, Outgoing) {
+        let (socket, tls) = self.stream.into_parts();
+        let ((incoming, outgoing), (decryptor, encryptor)) = (socket.into_split(), tls.unzip());
+        let incoming = Incoming { socket: Coalesced::new(incoming), decryptor };
+        (self.first, incoming, Outgoing { socket: outgoing, encryptor })
     }
 }
 
 /// The half that is read. A long transfer lets other tasks run in between.
-pub(super) struct Incoming(Coalesced<OwnedReadHalf>);
+pub(super) struct Incoming {
+    socket: Coalesced<OwnedReadHalf>,
+    decryptor: Option<Decryptor>,
+}
 
 impl Incoming {
     /// Reads into the spare capacity of `buffer`. Returns 0 at the end of the stream.
     pub(super) async fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<usize> {
-        self.0.read_buf(buffer).await
+        match &mut self.decryptor {
+            None => self.socket.read_buf(buffer).await,
+            Some(decryptor) => decryptor.read(&mut self.socket, buffer).await,
+        }
     }
 }
 
 /// The half that is written, from any thread.
-pub(super) struct Outgoing(OwnedWriteHalf);
+pub(super) struct Outgoing {
+    socket: OwnedWriteHalf,
+    encryptor: Option<Encryptor>,
+}
 
 impl Outgoing {
-    /// Writes as many bytes as the connection takes without waiting, possibly none.
+    /// Writes as many bytes as the connection takes without waiting, possibly none. The next call must begin
+    /// with the first byte that was not taken.
     pub(super) fn write_now(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self.0.try_write(bytes) {
+        let send = |bytes: &[u8]| match self.socket.try_write(bytes) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
             written => written,
+        };
+        match &mut self.encryptor {
+            None => send(bytes),
+            Some(encryptor) => encryptor.write(bytes, send),
         }
     }
 
     /// Waits until the connection may take more.
     pub(super) async fn writable(&mut self) -> io::Result<()> {
-        self.0.writable().await
+        self.socket.writable().await
     }
 }

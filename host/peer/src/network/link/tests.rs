@@ -18,10 +18,11 @@ const SOON: Duration = Duration::from_secs(60);
 /// A link, and the other end of its connection.
 async fn connected() -> (Link, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let near = ByteStream::connect(&listener.local_addr().unwrap().to_string()).await.unwrap();
+    let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    near.set_nodelay(true).unwrap();
     let far = listener.accept().await.unwrap().0;
     far.set_nodelay(true).unwrap();
-    (Link::new(near), far)
+    (Link::new(near.into()), far)
 }
 
 fn frame(written: u64, bytes: usize) -> PeerFrame {

@@ -72,7 +72,8 @@ fn parse_host(text: &str) -> Result<String, String> {
 
 /// The node to join through, whether or not it is written as a URL.
 fn parse_join(at: &str) -> Result<String, String> {
-    let address = at.strip_prefix("http://").unwrap_or(at).trim_end_matches('/');
+    let address = at.strip_prefix("http://").or_else(|| at.strip_prefix("https://"));
+    let address = address.unwrap_or(at).trim_end_matches('/');
     Address::parse(address).map_err(|error| format!("--join: {error}"))?;
     Ok(address.to_owned())
 }

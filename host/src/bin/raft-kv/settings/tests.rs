@@ -49,7 +49,7 @@ fn tables_are_set_by_variables_too() {
     let variables = [("RAFT_KV_LIMITS_KEY_BYTES", "9"), ("RAFT_KV_PEERS", "node2=[::1]:2")];
     let node = load("", &variables, "[peers]\nnode3 = \"a:3\"").unwrap().node;
     assert_eq!(node.limits.requests.key_bytes, 9);
-    assert_eq!(node.peers, [("node2".to_owned(), "[::1]:2".to_owned())].into());
+    assert_eq!(node.peers.routes, [("node2".to_owned(), "[::1]:2".to_owned())].into());
 }
 
 #[test]
@@ -99,6 +99,10 @@ fn a_wrong_setting_is_refused_by_name() {
         ("", "host = \"\"", "--host"),
         ("--host 10.0.0.1:5001", "", "--host"),
         ("--allowed-hosts a.example,http://b.example", "", "--allowed-hosts \"http"),
+        ("--tls-cert a", "", "--tls-cert and --tls-key"),
+        ("--tls-client-ca a", "", "--tls-client-ca requires"),
+        ("--tls-mode allow", "", "--tls-mode allow requires"),
+        ("", "[peers]\nca = \"a\"\nkey = \"b\"", "ca, cert and key"),
         ("--advertise 0.0.0.0:1", "", "--advertise"),
         ("--join ::1:5001", "", "in brackets"),
         ("--cluster node1=::1:5001", "", "in brackets"),

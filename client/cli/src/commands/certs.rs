@@ -1,0 +1,147 @@
+//! `certs`: a CA and its certificates, as files in one folder. No node is asked.
+
+use std::{
+    fs::{self, DirBuilder, OpenOptions},
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+};
+
+use raft_kv_tls::{Authority, Issued, TlsError, Validity};
+use serde_json::json;
+
+use super::{Session, write_json};
+use crate::{
+    Failure,
+    args::{Certs, CertsCommand, Lifetime, Output},
+};
+
+const CA: &str = "ca";
+
+/// The files of a certificate and its key.
+struct Pair {
+    certificate: PathBuf,
+    key: PathBuf,
+}
+
+impl<W: Write> Session<'_, W> {
+    pub(super) fn certs(self, Certs { dir, command }: Certs) -> Result<(), Failure> {
+        let (pair, validity) = match command {
+            CertsCommand::Init { valid_for } => init(&dir, Validity::lasting(valid_for))?,
+            CertsCommand::Node { id, hosts, lifetime } => {
+                issue(&dir, &id, &lifetime, |ca, validity| ca.node(&id, &hosts, validity))?
+            }
+            CertsCommand::Client { name, lifetime } => {
+                issue(&dir, &name, &lifetime, |ca, validity| ca.client(&name, validity))?
+            }
+            CertsCommand::Revoke { file } => return self.revoke(&dir, &file),
+        };
+        let (certificate, key) = (pair.certificate.display(), pair.key.display());
+        let until = humantime::format_rfc3339_seconds(validity.until).to_string();
+        match self.output {
+            Output::Text => {
+                writeln!(self.out, "wrote {certificate} and {key}, valid until {until}")?
+            }
+            Output::Json => {
+                let (certificate, key) = (certificate.to_string(), key.to_string());
+                let written =
+                    json!({ "certificate": certificate, "key": key, "valid_until": until });
+                write_json(self.out, &written)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn revoke(self, folder: &Path, file: &Path) -> Result<(), Failure> {
+        let ca = Pair::new(folder, CA).certificate;
+        let text = open(folder)?.revoke(&ca, file).map_err(unusable)?;
+        let replaced = draft(&ca, &text, 0o644).and_then(|draft| fs::rename(draft, &ca));
+        replaced.map_err(|error| unwritable(&ca, &error))?;
+        let (file, ca) = (file.display().to_string(), ca.display().to_string());
+        match self.output {
+            Output::Text => writeln!(self.out, "revoked {file}; copy {ca} to every node")?,
+            Output::Json => write_json(self.out, &json!({ "revoked": file, "ca": ca }))?,
+        }
+        Ok(())
+    }
+}
+
+fn open(folder: &Path) -> Result<Authority, Failure> {
+    let ca = Pair::new(folder, CA);
+    if !ca.certificate.exists() {
+        let folder = folder.display();
+        let message =
+            format!("there is no CA in {folder}: create one with `certs init`, or set --dir");
+        return Err(Failure::BadUsage(message));
+    }
+    Authority::open(&ca.certificate, &ca.key).map_err(unusable)
+}
+
+fn init(folder: &Path, validity: Validity) -> Result<(Pair, Validity), Failure> {
+    let pair = Pair::new(folder, CA);
+    pair.check_absent("a CA is never replaced; choose another --dir")?;
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    created.map_err(|error| unwritable(folder, &error))?;
+    pair.write(&Authority::create(validity).map_err(unusable)?.1)?;
+    Ok((pair, validity))
+}
+
+fn issue(
+    folder: &Path,
+    name: &str,
+    lifetime: &Lifetime,
+    sign: impl FnOnce(&Authority, Validity) -> Result<Issued, TlsError>,
+) -> Result<(Pair, Validity), Failure> {
+    let (authority, pair) = (open(folder)?, Pair::new(folder, name));
+    if !lifetime.renew {
+        pair.check_absent("add --renew to replace it")?;
+    }
+    let validity = Validity::lasting(lifetime.valid_for);
+    pair.write(&sign(&authority, validity).map_err(unusable)?)?;
+    Ok((pair, validity))
+}
+
+impl Pair {
+    fn new(folder: &Path, name: &str) -> Self {
+        let file = |ending: &str| folder.join(format!("{name}.{ending}"));
+        Pair { certificate: file("crt"), key: file("key") }
+    }
+
+    fn check_absent(&self, advice: &str) -> Result<(), Failure> {
+        match [&self.certificate, &self.key].into_iter().find(|file| file.exists()) {
+            Some(file) => Err(Failure::BadUsage(format!("{} exists: {advice}", file.display()))),
+            None => Ok(()),
+        }
+    }
+
+    /// Both files are complete before either gets its name, since a node may read them at any time.
+    fn write(&self, issued: &Issued) -> Result<(), Failure> {
+        let files =
+            [(&self.key, &issued.key, 0o600), (&self.certificate, &issued.certificate, 0o644)];
+        let mut drafts = Vec::new();
+        for (file, text, mode) in files {
+            drafts.push((draft(file, text, mode).map_err(|error| unwritable(file, &error))?, file));
+        }
+        for (draft, file) in drafts {
+            fs::rename(draft, file).map_err(|error| unwritable(file, &error))?;
+        }
+        Ok(())
+    }
+}
+
+/// Writes a new file beside `file`, and returns its path.
+fn draft(file: &Path, text: &str, mode: u32) -> io::Result<PathBuf> {
+    let path = file.with_added_extension(format!("{:08x}", rand::random::<u32>()));
+    let mut draft = OpenOptions::new().write(true).create_new(true).mode(mode).open(&path)?;
+    draft.write_all(text.as_bytes())?;
+    draft.sync_all()?;
+    Ok(path)
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> Failure {
+    Failure::BadUsage(format!("cannot write {}: {error}", path.display()))
+}
+
+fn unusable(error: TlsError) -> Failure {
+    Failure::BadUsage(error.to_string())
+}

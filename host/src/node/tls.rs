@@ -1,0 +1,86 @@
+//! A node's TLS: its settings, and what they mean for listening and for calls to other nodes.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use raft_kv_tls::{Certificates, Files, TlsError};
+
+use super::{NodeConfig, NodeError};
+use crate::{
+    api::{Listener, NodeTls, TlsMode},
+    network::{Address, Dialer},
+};
+
+/// How a node's connections are protected.
+#[derive(Clone, Debug, Default)]
+pub struct TlsSettings {
+    /// The certificate for clients, and the CAs of theirs.
+    pub clients: Option<Files>,
+    /// The certificate for other nodes, and the CAs of theirs.
+    pub peers: Option<Files>,
+    /// Whether plain text is still accepted and sent.
+    pub mode: TlsMode,
+    /// How far above its advertised port each node serves other nodes; 0 for the same port.
+    pub peer_port_offset: u16,
+    /// The operator accepts plain text beyond loopback.
+    pub insecure: bool,
+}
+
+impl TlsSettings {
+    /// Refuses to take plain text from other machines, unless the operator accepts that.
+    pub(super) fn check_beyond_loopback(&self, bound: SocketAddr) -> Result<(), NodeError> {
+        let missing = match (&self.clients, &self.peers) {
+            _ if self.insecure => return Ok(()),
+            (None, None) => "set --tls-cert and --tls-key, and ca, cert and key under [peers]",
+            (None, Some(_)) => "set --tls-cert and --tls-key for clients",
+            (Some(_), None) => "set ca, cert and key under [peers] for other nodes",
+            _ if self.mode != TlsMode::Require => "set --tls-mode require",
+            _ => return Ok(()),
+        };
+        Err(NodeError::Config(format!(
+            "this node would accept plain text on {bound}, so everyone who reaches it could read and \
+             change all data: {missing} (docs/operate/tls.md), or accept the risk with --insecure"
+        )))
+    }
+}
+
+/// Loads the certificates, and follows their files from now on.
+pub(super) fn load(config: &NodeConfig, advertised: &Address) -> Result<Arc<NodeTls>, NodeError> {
+    let TlsSettings { clients, peers, mode, .. } = config.tls.clone();
+    let has_client_ca = clients.as_ref().is_some_and(|files| files.ca.is_some());
+    let has_users = config.auth.file.is_some();
+    let unusable =
+        |whom: &str, error: TlsError| NodeError::Config(format!("TLS for {whom}: {error}"));
+    let clients = clients.map(Certificates::for_clients).transpose();
+    let clients = clients.map_err(|error| unusable("clients", error))?;
+    let peers = peers.map(|files| Certificates::for_peers(files, &config.node_id)).transpose();
+    let peers = peers.map_err(|error| unusable("peers", error))?;
+    if clients.as_ref().is_some_and(|own| !own.covers(advertised.host())) {
+        tracing::warn!(
+            "--tls-cert does not name {}, which this node advertises: clients that follow the \
+             routing table will refuse it",
+            advertised.host()
+        );
+    }
+    if (clients.is_some() || has_users) && peers.is_none() {
+        tracing::warn!(
+            "other nodes are not authenticated, so any caller can pose as one and read and change \
+             all data: set ca, cert and key under [peers]"
+        );
+    }
+    if clients.is_some() && !has_client_ca && !has_users {
+        tracing::warn!(
+            "clients are not authenticated, so every caller can read and change all data: set \
+             --tls-client-ca, or --auth-file"
+        );
+    }
+    Ok(NodeTls::start(clients, peers, mode, has_client_ca && !has_users))
+}
+
+/// How this node calls others. In the first step of a change to TLS they may know neither TLS nor the peer port.
+pub(super) fn dialer(config: &NodeConfig, listener: &Listener) -> Dialer {
+    let detours = config.peers.routes.clone();
+    if config.tls.mode == TlsMode::Allow {
+        return Dialer { detours, ..Dialer::default() };
+    }
+    Dialer { tls: listener.tls.peers(), port_offset: config.tls.peer_port_offset, detours }
+}

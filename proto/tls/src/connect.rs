@@ -1,0 +1,235 @@
+//! The caller's side of a connection.
+
+use std::{
+    env, fmt, io,
+    path::{Path, PathBuf},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use hyper_util::rt::TokioIo;
+use rustls::{ClientConfig, ClientConnection, pki_types::ServerName};
+use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::TlsConnector;
+use tonic::transport::{self, Channel, Endpoint, Uri};
+use tower::Service;
+
+use crate::{
+    accept::PEER_PROTOCOL,
+    certificate::Certificate,
+    certificates::Certificates,
+    error::TlsError,
+    pem::Pem,
+    stream::{Stream, buffered},
+    verify::provider,
+};
+
+/// Where Debian, Red Hat, SUSE, and Alpine and macOS keep the CAs that the system trusts.
+const SYSTEM_BUNDLES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// A client's TLS settings: the CAs that it trusts, and its own certificate if it has one.
+///
+/// It can also be made from a `rustls::ClientConfig`, for example one that renews its certificate.
+#[derive(Clone)]
+pub struct ClientTls(Arc<ClientConfig>);
+
+impl ClientTls {
+    /// Reads PEM files, once: the CAs, and the client's certificate and key. Without `ca` the system's CAs are
+    /// trusted, or those in the file that `SSL_CERT_FILE` names.
+    ///
+    /// # Errors
+    /// If a file cannot be read or parsed, or the key does not fit the certificate.
+    pub fn from_files(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
+        let ca = ca.map_or_else(system_bundle, Pem::read)?;
+        let own = match own {
+            Some((certificate, key)) => Some((Pem::read(certificate)?, Pem::read(key)?)),
+            None => None,
+        };
+        Self::new(&ca, own)
+    }
+
+    /// Takes the CAs, and the client's certificate and key, as PEM.
+    ///
+    /// # Errors
+    /// If one cannot be parsed, or the key does not fit the certificate.
+    pub fn from_pem(ca: &str, own: Option<(&str, &str)>) -> Result<Self, TlsError> {
+        let pem = |origin: &str, text: &str| Pem::new(origin, text.as_bytes());
+        let own =
+            own.map(|(chain, key)| (pem("the client's certificate", chain), pem("the key", key)));
+        Self::new(&pem("the CA", ca), own)
+    }
+
+    fn new(ca: &Pem, own: Option<(Pem, Pem)>) -> Result<Self, TlsError> {
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .expect("ring supports both versions")
+            .with_root_certificates(ca.roots()?);
+        Ok(Self::from(match own {
+            Some((chain, key)) => builder.with_client_cert_resolver(chain.with_key(&key)?),
+            None => builder.with_no_client_auth(),
+        }))
+    }
+
+    /// The same settings for connections that speak HTTP/1.1 instead of gRPC.
+    pub fn for_http1(&self) -> Self {
+        let mut config = ClientConfig::clone(&self.0);
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        ClientTls(Arc::new(config))
+    }
+}
+
+impl From<ClientConfig> for ClientTls {
+    fn from(mut config: ClientConfig) -> Self {
+        if config.alpn_protocols.is_empty() {
+            config.alpn_protocols = vec![b"h2".to_vec()];
+        }
+        ClientTls(Arc::new(config))
+    }
+}
+
+impl fmt::Debug for ClientTls {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("ClientTls").finish_non_exhaustive()
+    }
+}
+
+fn system_bundle() -> Result<Pem, TlsError> {
+    let usual = || SYSTEM_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists());
+    match env::var_os("SSL_CERT_FILE").map(PathBuf::from).or_else(usual) {
+        Some(path) => Pem::read(&path),
+        None => {
+            Err(TlsError::unusable("the system's CAs", "none found; give the cluster's CA file"))
+        }
+    }
+}
+
+/// Makes connections, with or without TLS.
+#[derive(Clone, Debug)]
+pub struct Connector {
+    security: Security,
+    /// For the connection and its handshake together.
+    within: Duration,
+}
+
+#[derive(Clone, Debug)]
+enum Security {
+    Plain,
+    Client(ClientTls),
+    Peer { own: Arc<Certificates>, callee: Option<Arc<str>> },
+}
+
+impl Connector {
+    /// For a client. With TLS, the server's certificate must name the host that is dialled.
+    pub fn new(tls: Option<ClientTls>, within: Duration) -> Self {
+        Connector { security: tls.map_or(Security::Plain, Security::Client), within }
+    }
+
+    /// For a node. The other side must have the certificate of the node `callee`, or without one of any node.
+    pub fn to_node(own: Arc<Certificates>, callee: Option<&str>, within: Duration) -> Self {
+        Connector { security: Security::Peer { own, callee: callee.map(Arc::from) }, within }
+    }
+
+    /// Connects to `host:port`.
+    ///
+    /// # Errors
+    /// If the connection or its handshake fails, or they take too long. Nothing was sent then.
+    pub async fn stream(&self, address: &str) -> Result<Stream, TlsError> {
+        timeout(self.within, self.open(address)).await.map_err(io::Error::from)?
+    }
+
+    async fn open(&self, address: &str) -> Result<Stream, TlsError> {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        let config = match &self.security {
+            Security::Plain => return Ok(stream.into()),
+            Security::Client(tls) => Arc::clone(&tls.0),
+            Security::Peer { own, .. } => own.current().client.clone().ok_or_else(|| {
+                TlsError::Handshake("this node's certificates are for clients".to_owned())
+            })?,
+        };
+        let connecting = TlsConnector::from(config).connect(host_of(address)?, buffered(stream));
+        let stream = connecting.await.map_err(TlsError::of_handshake)?;
+        if let Security::Peer { callee, .. } = &self.security {
+            check_callee(stream.get_ref().1, callee.as_deref()).map_err(TlsError::Handshake)?;
+        }
+        Ok(Stream::encrypted(stream.into()))
+    }
+
+    /// Connects for gRPC. `endpoint` has the scheme `http` in any case, and no connect timeout.
+    ///
+    /// # Errors
+    /// As [`Connector::stream`]; see [`TlsError::handshake_behind`].
+    pub async fn channel(&self, endpoint: Endpoint) -> Result<Channel, transport::Error> {
+        match self.security {
+            Security::Plain => endpoint.connect_timeout(self.within).connect().await,
+            _ => as_https(endpoint).connect_with_connector(self.clone()).await,
+        }
+    }
+
+    /// Like [`Connector::channel`], but connects when the channel is used.
+    pub fn lazy_channel(&self, endpoint: Endpoint) -> Channel {
+        match self.security {
+            Security::Plain => endpoint.connect_timeout(self.within).connect_lazy(),
+            _ => as_https(endpoint).connect_with_connector_lazy(self.clone()),
+        }
+    }
+}
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Stream>;
+    type Error = TlsError;
+    type Future = Pin<Box<dyn Future<Output = Result<TokioIo<Stream>, TlsError>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), TlsError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let connector = self.clone();
+        Box::pin(async move {
+            let address = uri.authority().map_or("", |authority| authority.as_str());
+            connector.stream(address).await.map(TokioIo::new)
+        })
+    }
+}
+
+/// Only requests get the scheme `https`. In the endpoint's own URI it would make tonic add its TLS too, in
+/// programs that have enabled that.
+fn as_https(endpoint: Endpoint) -> Endpoint {
+    let origin = endpoint.uri().authority().and_then(|at| format!("https://{at}").parse().ok());
+    match origin {
+        Some(origin) => endpoint.origin(origin),
+        None => endpoint,
+    }
+}
+
+fn host_of(address: &str) -> Result<ServerName<'static>, TlsError> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let host = host.split_once('%').map_or(host, |(ip, _zone)| ip);
+    ServerName::try_from(host.to_owned())
+        .map_err(|_| TlsError::Handshake(format!("{host:?} cannot be the name in a certificate")))
+}
+
+/// Checks that a server, whose chain was verified, is the node that was dialled.
+fn check_callee(session: &ClientConnection, expected: Option<&str>) -> Result<(), String> {
+    let certificate = session.peer_certificates().and_then(<[_]>::first);
+    let certificate = certificate.filter(|_| session.alpn_protocol() == Some(PEER_PROTOCOL));
+    let certificate = certificate.ok_or("it does not speak the protocol between nodes")?;
+    let its = |defect: String| format!("its certificate {defect}");
+    let certificate = Certificate::parse(certificate).map_err(its)?;
+    let found = certificate.node().map_err(its)?;
+    match expected {
+        Some(expected) if expected != found => {
+            Err(its(format!("belongs to node {found}, not to {expected}: is the address right?")))
+        }
+        _ => Ok(()),
+    }
+}
