@@ -46,6 +46,18 @@ async fn a_cluster_with_tls_is_born_takes_a_new_node_and_sends_it_a_snapshot() {
     assert_says(metrics, "raftkv_tls_connections_total{outcome=\"plain\"} 0\n");
 }
 
+#[test]
+fn a_certificate_admits_a_node_where_join_tokens_are_required() {
+    let pki = Pki::new();
+    let mut first = NodeOptions::new().shards(1).arg("--require-join-token").create();
+    pki.secure_peers(&mut first, "node1");
+    first.restart();
+    let mut second = NodeOptions::new().default_plugin().arg("--node-id").arg("node2").create();
+    second.add_env("RAFT_KV_JOIN", first.address().to_string());
+    pki.secure_peers(&mut second, "node2");
+    second.restart();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_cluster_changes_to_tls_node_by_node_and_loses_no_write() {
     let pki = Pki::new();
