@@ -14,7 +14,7 @@ pub struct FeatureLevel(u32);
 impl FeatureLevel {
     /// Stored format 9 and protocol 12. The release that has only this level does not know of levels.
     pub const BASE: Self = FeatureLevel(1);
-    /// Callers in log entries, numbered semantics of plugins, join tokens, restores and recoveries.
+    /// Callers and protocols in log entries, join tokens, and restores.
     pub const TRUST: Self = FeatureLevel(2);
 
     /// The lowest level that this build runs at.

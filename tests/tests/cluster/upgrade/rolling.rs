@@ -4,7 +4,9 @@
 use std::{env, fs, os::unix::fs::symlink, path::PathBuf};
 
 use raft_kv_client::{Change, RaftKVClient};
-use raft_kv_tests::{Cluster, ClusterOptions, Load, Metrics, NodeOptions, binary, wait_for};
+use raft_kv_tests::{
+    Cluster, ClusterOptions, Load, Metrics, NodeOptions, binary, wait_for, workspace,
+};
 use tempfile::TempDir;
 
 use super::{
@@ -131,6 +133,10 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
     assert!(old.stderr().contains("node4 supports feature level 1 at most"), "{}", old.stderr());
     installed.switch_to(Release::This);
     restart(&mut cluster, 2);
+    // A new node has to fetch the previous release's module of the key-value store.
+    let node = id(cluster.join(0));
+    cluster.wait_until_ready();
+    client.admin().change(Change::AddReplica { shard: "shard_0".into(), node }).await.unwrap();
 
     load.wait_for_acknowledged(300).await;
     load.stop().await;
@@ -146,7 +152,9 @@ async fn founders_of_both_releases_make_a_cluster_of_level_1_that_both_can_join(
     // The first node is the one that founds the cluster.
     for old in [0, 2] {
         let installed = Installed::new(Release::This);
-        let options = NodeOptions::new().default_plugin().program(installed.path());
+        // The releases embed different modules, and founders have to agree on one.
+        let plugin = workspace().join("plugins/dist/kv.wasm");
+        let options = NodeOptions::new().plugin(plugin).program(installed.path());
         let mut cluster = ClusterOptions::new().node(options).create();
         for place in 0..3 {
             installed.switch_to(if place == old { Release::Previous } else { Release::This });
