@@ -61,7 +61,7 @@ impl Fixture {
 
     /// Answers a query as the node does one that comes alone.
     pub fn query(&self, slot: Slot, request: Bytes) -> Bytes {
-        let query = Query { slot, request, key: None };
+        let query = Query { slot, request, key: None, caller: None };
         let read =
             LatestRead::run(&self.machine, GROUP, Freshness::Latest, query).expect("it runs");
         match read.and_then(LatestRead::verify).expect("the shard does not change").reply {

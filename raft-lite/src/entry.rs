@@ -86,6 +86,13 @@ pub struct Command {
     /// The routing key, only if the state machine needs it.
     #[prost(bytes = "bytes", optional, tag = "8")]
     pub key: Option<Bytes>,
+    /// The name of the user who sent it, only if the state machine needs it. Empty if no user did.
+    #[prost(bytes = "bytes", optional, tag = "9")]
+    pub caller: Option<Bytes>,
+    /// The protocol in which a node encoded the payload, numbered by the state machine; 0 if the
+    /// payload is the client's own.
+    #[prost(uint32, tag = "10")]
+    pub protocol: u32,
 }
 
 /// A log entry's payload that can not be read.
@@ -167,7 +174,8 @@ impl Entry {
 impl Command {
     /// Bytes the command takes up in an entry, at most.
     pub fn size(&self) -> usize {
-        self.payload.len() + self.key.as_ref().map_or(0, |key| key.len() + 4) + 64
+        let optional = |field: &Option<Bytes>| field.as_ref().map_or(0, |bytes| bytes.len() + 4);
+        self.payload.len() + optional(&self.key) + optional(&self.caller) + 64
     }
 }
 
@@ -199,6 +207,8 @@ mod tests {
                 payload: Bytes::from_static(b"\x00\xff"),
                 fingerprint: 5,
                 key: Some(Bytes::from_static(b"key")),
+                caller: Some(Bytes::new()),
+                protocol: 1,
             }],
             structural: Bytes::from_static(b"change"),
             membership: Some(MembershipChange::leave_joint()),

@@ -68,10 +68,14 @@ pub enum Rejection {
     TooFarOff,
     /// The state machine needs the routing key, and the command was proposed without it.
     KeyMissing,
+    /// The state machine needs the caller, and the command was proposed without it.
+    CallerMissing,
+    /// The payload is in a protocol that the state machine does not speak (any more).
+    OtherProtocol,
 }
 
 impl Rejection {
-    const ALL: [Rejection; 11] = [
+    const ALL: [Rejection; 13] = [
         Rejection::SlotNotOwned,
         Rejection::Frozen,
         Rejection::Expired,
@@ -83,6 +87,8 @@ impl Rejection {
         Rejection::SessionFull,
         Rejection::TooFarOff,
         Rejection::KeyMissing,
+        Rejection::CallerMissing,
+        Rejection::OtherProtocol,
     ];
 
     /// A number that stands for the reason, on the wire and in hashes.

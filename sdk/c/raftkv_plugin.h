@@ -73,6 +73,8 @@ RAFTKV_STATIC_ASSERT(sizeof(void *) == 4, "plugins are built for wasm32");
 
 /* No routing key is longer. */
 #define RAFTKV_MAX_ROUTING_KEY_LEN UINT32_C(65536)
+/* No caller's name is longer. */
+#define RAFTKV_MAX_CALLER_LEN UINT32_C(64)
 
 /* How much a line of the log matters. */
 #define RAFTKV_LOG_ERROR UINT32_C(0)
@@ -164,6 +166,11 @@ RAFTKV_IMPORT(context) int64_t raftkv_context(raftkv_context_t *buf, uint32_t ca
  * migrate. Many routing keys share a slot and its storage; store under this key to keep their data apart.
  * Only the commands of a module that calls this carry their keys in the log. */
 RAFTKV_IMPORT(key) int64_t raftkv_key(void *buf, uint32_t cap);
+
+/* The name of the user who sent the command or query: a size of 1 to RAFTKV_MAX_CALLER_LEN, or -1 if there
+ * is none, which must get the least rights. Only the commands of a module that calls this carry their
+ * callers in the log, and it requires a cluster at feature level 2. */
+RAFTKV_IMPORT(caller) int64_t raftkv_caller(void *buf, uint32_t cap);
 
 /* A line for the log of the node, no part of the result. */
 RAFTKV_IMPORT(log) void raftkv_log(uint32_t level, const char *message, uint32_t len);

@@ -100,6 +100,19 @@ impl<'h> QueryContext<'h> {
         result
     }
 
+    /// The name of the user who sent the command or query: 1 to 64 ASCII characters, the same on every
+    /// replica. The node takes it from the user's token or certificate, so a client cannot choose it.
+    ///
+    /// `None` must get the least rights. It stands for a node without users, a migration, and a scan of
+    /// the `Kv` service.
+    ///
+    /// Only the commands of a plugin that calls this carry their callers in the log. Such a plugin
+    /// requires a cluster at feature level 2.
+    #[must_use]
+    pub fn caller(&self) -> Option<String> {
+        self.backend.caller()
+    }
+
     /// The value of `key`, if it has one.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Buffer> {

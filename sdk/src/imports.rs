@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 
 use crate::context::{Level, Place};
 use crate::scan::ScanRange;
-use crate::{Buffer, Failure};
+use crate::{Buffer, Failure, MAX_CALLER_LEN};
 
 mod raw {
     #[link(wasm_import_module = "raftkv_v1")]
@@ -36,6 +36,7 @@ mod raw {
         pub fn fail(code: u32, ptr: *const u8, len: usize);
         pub fn context(buf: *mut u8, cap: usize) -> i64;
         pub fn key(buf: *mut u8, cap: usize) -> i64;
+        pub fn caller(buf: *mut u8, cap: usize) -> i64;
         pub fn log(level: u32, ptr: *const u8, len: usize);
         pub fn abort(ptr: *const u8, len: usize) -> !;
     }
@@ -139,6 +140,15 @@ impl Backend<'_> {
             // SAFETY: `append` gives a buffer of `cap` bytes.
             unsafe { raw::key(buf, cap) }
         });
+    }
+
+    pub fn caller(&self) -> Option<String> {
+        let mut name = Vec::with_capacity(MAX_CALLER_LEN);
+        let is_known = append(&mut name, |buf, cap| {
+            // SAFETY: `append` gives a buffer of `cap` bytes.
+            unsafe { raw::caller(buf, cap) }
+        });
+        String::from_utf8(name).ok().filter(|_| is_known)
     }
 
     pub fn log(&self, level: Level, message: &str) {

@@ -94,7 +94,7 @@ pub use context::{Context, Level, Place, QueryContext};
 pub use formats::Json;
 #[cfg(feature = "prost")]
 pub use formats::Prost;
-pub use limits::{MAX_KEY_LEN, MAX_OPEN_SCANS, MAX_VALUE_LEN};
+pub use limits::{MAX_CALLER_LEN, MAX_KEY_LEN, MAX_OPEN_SCANS, MAX_VALUE_LEN};
 pub use machine::{Failure, Migrate, Migration, Response, StateMachine};
 pub use random::Random;
 pub use scan::{Row, Rows, Scan, ScanRange};

@@ -8,3 +8,6 @@ pub const MAX_VALUE_LEN: usize = 9 * 1024 * 1024;
 
 /// How many scans a command may have open at once.
 pub const MAX_OPEN_SCANS: usize = 16;
+
+/// The longest name of a caller, in bytes.
+pub const MAX_CALLER_LEN: usize = 64;

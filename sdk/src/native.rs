@@ -23,6 +23,11 @@ pub trait Host {
     /// The routing key of the running command; empty in a migration.
     fn key(&self) -> &[u8];
 
+    /// The name of the user who sent the running command. A host without users has none.
+    fn caller(&self) -> Option<&str> {
+        None
+    }
+
     /// Appends the value of `key` to `value` and says whether there is one.
     fn get(&mut self, key: &[u8], value: &mut Vec<u8>) -> bool;
 
@@ -151,6 +156,10 @@ impl<'h> Backend<'h> {
 
     pub(crate) fn key(&self, key: &mut Vec<u8>) {
         key.extend_from_slice(self.0.borrow().key());
+    }
+
+    pub(crate) fn caller(&self) -> Option<String> {
+        self.0.borrow().caller().map(str::to_owned)
     }
 
     pub(crate) fn log(&self, level: Level, message: &str) {

@@ -17,8 +17,8 @@ use std::vec::IntoIter;
 use self::record::{Ran, Record};
 use crate::native::{self, Host, append_row, row_len};
 use crate::{
-    Decode, Encode, Failure, Level, MAX_KEY_LEN, MAX_OPEN_SCANS, MAX_VALUE_LEN, Migrate, Migration,
-    Place, Response, ScanRange, StateMachine, Typed, TypedMachine,
+    Decode, Encode, Failure, Level, MAX_CALLER_LEN, MAX_KEY_LEN, MAX_OPEN_SCANS, MAX_VALUE_LEN,
+    Migrate, Migration, Place, Response, ScanRange, StateMachine, Typed, TypedMachine,
 };
 
 /// The keys and values of one slot.
@@ -48,6 +48,7 @@ pub struct TestHost<M> {
     slots: BTreeMap<u32, KeySpace>,
     slot: u32,
     key: Vec<u8>,
+    caller: Option<String>,
     log_index: u64,
     time_ms: u64,
     logs: Vec<(Level, String)>,
@@ -56,13 +57,15 @@ pub struct TestHost<M> {
 }
 
 impl<M: StateMachine> TestHost<M> {
-    /// An empty shard at log index 0 and time 0; commands go to slot 0, with the routing key `key`.
+    /// An empty shard at log index 0 and time 0; commands go to slot 0, with the routing key `key` and
+    /// no caller.
     #[must_use]
     pub fn new() -> Self {
         Self {
             slots: BTreeMap::new(),
             slot: 0,
             key: b"key".to_vec(),
+            caller: None,
             log_index: 0,
             time_ms: 0,
             logs: Vec::new(),
@@ -102,6 +105,16 @@ impl<M: StateMachine> TestHost<M> {
     pub fn set_key(&mut self, key: impl AsRef<[u8]>) {
         assert!(!key.as_ref().is_empty(), "a routing key has at least one byte");
         self.key = key.as_ref().to_vec();
+    }
+
+    /// Sets the user who sends the commands and queries that follow; `None` as on a node without users.
+    ///
+    /// # Panics
+    /// If the name is not 1 to [`MAX_CALLER_LEN`] ASCII characters: a node has no such user.
+    pub fn set_caller(&mut self, name: Option<&str>) {
+        let is_valid = |name: &str| name.is_ascii() && (1..=MAX_CALLER_LEN).contains(&name.len());
+        assert!(name.is_none_or(is_valid), "a caller has 1 to {MAX_CALLER_LEN} ASCII characters");
+        self.caller = name.map(str::to_owned);
     }
 
     /// Sends what follows to another slot.
@@ -163,9 +176,11 @@ impl<M: StateMachine> TestHost<M> {
             record.note(self.slot, stored);
         }
         let key: &[u8] = if what == "migrate" { &[] } else { &self.key };
+        let caller = self.caller.as_deref().filter(|_| what != "migrate");
         let mut command = Command {
             place,
             key,
+            caller,
             stored,
             undo: Vec::new(),
             scans: BTreeMap::new(),
@@ -181,7 +196,8 @@ impl<M: StateMachine> TestHost<M> {
             written = command.undo.iter().map(|(key, _)| (key.clone(), value(key))).collect();
         }
         if let Some(record) = &mut self.record {
-            record.ran(&Ran { what, place, seed: seed(place), input, key }, &result, &written);
+            let ran = Ran { what, place, seed: seed(place), input, key, caller };
+            record.ran(&ran, &result, &written);
         }
         result
     }
@@ -257,6 +273,7 @@ fn seed(Place { slot, log_index, position, .. }: Place) -> [u8; 32] {
 struct Command<'a> {
     place: Place,
     key: &'a [u8],
+    caller: Option<&'a str>,
     stored: &'a mut KeySpace,
     /// Each key written and its value before, in the order of the writes.
     undo: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -292,6 +309,10 @@ impl Host for Command<'_> {
 
     fn key(&self) -> &[u8] {
         self.key
+    }
+
+    fn caller(&self) -> Option<&str> {
+        self.caller
     }
 
     fn get(&mut self, key: &[u8], value: &mut Vec<u8>) -> bool {

@@ -195,6 +195,7 @@ impl<'a> Bench<'a> {
             seed: Seed::At { group: 0, index: self.index, position: 0 },
             payload: command.payload.clone(),
             key: self.module.info().takes_key.then(|| command.key.clone()),
+            caller: command.caller.clone(),
         }
     }
 

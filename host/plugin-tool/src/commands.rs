@@ -1,7 +1,7 @@
 //! Files of commands, for trying a plugin: one command a line.
 //!
-//! A line `@key NAME` sets the routing key of the commands after it, and `@step 250ms` the replicated
-//! time that passes before each of them.
+//! A line `@key NAME` sets the routing key of the commands after it, `@caller NAME` their caller (`@caller`
+//! alone: none), and `@step 250ms` the replicated time that passes before each of them.
 
 use std::{fs, path::Path};
 
@@ -19,6 +19,8 @@ pub(super) const START_MS: u64 = 1_700_000_000_000;
 pub struct Command {
     /// Its routing key.
     pub key: Bytes,
+    /// The name of the user who sends it, if any.
+    pub caller: Option<Bytes>,
     /// Its bytes.
     pub payload: Bytes,
     /// Its replicated time, in milliseconds since 1970.
@@ -28,7 +30,7 @@ pub struct Command {
 impl Command {
     /// A command with the default key and time.
     pub fn new(payload: Bytes) -> Self {
-        Command { key: Bytes::from_static(FIRST_KEY), payload, time_ms: START_MS }
+        Command { key: Bytes::from_static(FIRST_KEY), caller: None, payload, time_ms: START_MS }
     }
 }
 
@@ -76,6 +78,7 @@ pub fn read(path: &Path) -> Result<Vec<Command>, CommandsError> {
     let mut commands = Vec::new();
     let (mut key, mut step_ms, mut time_ms) =
         (Bytes::from_static(FIRST_KEY), FIRST_STEP_MS, START_MS);
+    let mut caller = None;
     for (line, text) in (1..).zip(text.lines()) {
         let text = text.trim_end();
         let wrong = |problem| CommandsError::Line { path: shown.clone(), line, problem };
@@ -84,18 +87,23 @@ pub fn read(path: &Path) -> Result<Vec<Command>, CommandsError> {
             if key.is_empty() {
                 return Err(wrong("a routing key has at least one byte"));
             }
+        } else if text == "@caller" {
+            caller = None;
+        } else if let Some(name) = text.strip_prefix("@caller ") {
+            caller = Some(Bytes::copy_from_slice(name.trim_start().as_bytes()));
         } else if let Some(step) = text.strip_prefix("@step ") {
             let step = raft_kv_client::duration::parse(step.trim_start());
             let step = step.map_err(|_| wrong("@step takes a duration such as 250ms or 5s"))?;
             step_ms = u64::try_from(step.as_millis()).unwrap_or(u64::MAX);
         } else if text.starts_with('@') {
             return Err(wrong(
-                "expected @key NAME or @step DURATION; write a command that begins with @ in hex",
+                "expected @key NAME, @caller NAME or @step DURATION; write a command that begins \
+                 with @ in hex",
             ));
         } else if !text.is_empty() && !text.starts_with('#') {
             time_ms = time_ms.saturating_add(step_ms);
             let payload = text_or_hex(text).map_err(wrong)?;
-            commands.push(Command { key: key.clone(), payload, time_ms });
+            commands.push(Command { key: key.clone(), caller: caller.clone(), payload, time_ms });
         }
     }
     match commands.is_empty() {
@@ -153,6 +161,13 @@ mod tests {
                 "{wrong}"
             );
         }
+    }
+
+    #[test]
+    fn a_caller_holds_for_the_commands_after_it() {
+        let commands = read_text("a\n@caller alice\nb\nc\n@caller\nd").unwrap();
+        let callers: Vec<_> = commands.into_iter().map(|command| command.caller).collect();
+        assert_eq!(callers, [None, Some("alice".into()), Some("alice".into()), None]);
     }
 
     #[test]

@@ -71,6 +71,7 @@ struct RecordedCall {
     seed: [u8; 32],
     input: Vec<u8>,
     key: Vec<u8>,
+    caller: Option<Vec<u8>>,
 }
 
 /// What doing it again came to.
@@ -164,7 +165,8 @@ struct Host<'a> {
 
 impl Host<'_> {
     fn run(&mut self, what: What, recorded: &RecordedCall) -> Result<Came, HostError> {
-        let RecordedCall { slot, index, time_ms, position, seed, input, key } = recorded.clone();
+        let RecordedCall { slot, index, time_ms, position, seed, input, key, caller } =
+            recorded.clone();
         let seed = Seed::Given(seed);
         let call = Call {
             slot,
@@ -174,6 +176,7 @@ impl Host<'_> {
             seed,
             payload: input.into(),
             key: Some(key.into()),
+            caller: caller.map(Bytes::from),
         };
         let storage = Box::new(std::mem::take(&mut self.storage));
         let (module, limits) = (self.module, Limits::default());
@@ -248,6 +251,7 @@ fn take(record: &mut Record, open: &mut Option<Open>, line: &str) -> Option<()> 
                 input: bytes(fields.next()?)?,
                 // An older SDK records none.
                 key: bytes(fields.next().unwrap_or("."))?,
+                caller: value(fields.next().unwrap_or("-"))?,
             };
             *open = Some(Open { what, call, result: None, writes: Writes::new() });
         }

@@ -197,7 +197,7 @@ impl Tester<'_> {
 
     fn call(&self, place: usize) -> Call {
         let index = place as u64 + 1;
-        let Command { key, payload, time_ms } = self.commands[place].clone();
+        let Command { key, caller, payload, time_ms } = self.commands[place].clone();
         Call {
             slot: 0,
             index,
@@ -206,6 +206,7 @@ impl Tester<'_> {
             seed: Seed::At { group: 0, index, position: 0 },
             payload,
             key: Some(key),
+            caller,
         }
     }
 }

@@ -20,6 +20,8 @@ pub(super) const MIGRATE: &str = "migrate";
 
 /// The import by which a module asks for the routing keys of its commands.
 pub(super) const KEY: &str = "key";
+/// The import by which a module asks for the callers of its commands.
+pub(super) const CALLER: &str = "caller";
 
 /// What C and C++ call to set up a module that is linked as a reactor. The host does not.
 pub(super) const INITIALIZE: &str = "_initialize";
@@ -65,7 +67,7 @@ const fn import(
 }
 
 /// Every import there is.
-pub(super) const IMPORTS: [ImportType; 15] = [
+pub(super) const IMPORTS: [ImportType; 16] = [
     import("next_command", &[I32, I32], &[I64]),
     import("exchange", &[I32, I32, I32, I32, I32], &[I64]),
     import("get", &[I32, I32, I32, I32], &[I64]),
@@ -79,6 +81,7 @@ pub(super) const IMPORTS: [ImportType; 15] = [
     import("fail", &[I32, I32, I32], &[]),
     import("context", &[I32, I32], &[I64]),
     import(KEY, &[I32, I32], &[I64]),
+    import(CALLER, &[I32, I32], &[I64]),
     import("log", &[I32, I32, I32], &[]),
     import("abort", &[I32, I32], &[]),
 ];

@@ -49,6 +49,8 @@ pub struct ModuleInfo {
     pub has_migrate: bool,
     /// Whether it imports `key`: its commands then carry their routing keys in the log.
     pub takes_key: bool,
+    /// Whether it imports `caller`: its commands then carry their callers in the log.
+    pub takes_caller: bool,
 }
 
 /// Checks a module without compiling it.
@@ -127,6 +129,7 @@ fn examine_wanted<'a>(
         initial_memory_bytes: outline.initial_memory_bytes(),
         has_migrate: outline.export(abi::MIGRATE).is_some(),
         takes_key: outline.imports.iter().any(|import| import.1 == abi::KEY),
+        takes_caller: outline.imports.iter().any(|import| import.1 == abi::CALLER),
     };
     Ok(Examined { info, outline, stack })
 }

@@ -41,6 +41,7 @@ pub(super) fn link(linker: &mut Linker<GuestState>) -> wasmtime::Result<()> {
         .func_wrap(module, "fail", fail)?
         .func_wrap(module, "context", context)?
         .func_wrap(module, abi::KEY, routing_key)?
+        .func_wrap(module, abi::CALLER, caller)?
         .func_wrap(module, "log", log)?
         .func_wrap(module, "abort", abort)?;
     Ok(())
@@ -442,6 +443,18 @@ fn routing_key(mut guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64
     let key = state.call().and_then(|call| call.key.as_deref()).unwrap_or_default();
     let left = fuel::pay(fuel, fuel::CALL + fuel::moved(key.len()), state)?;
     let size = deliver(&mut memory[buffer], key);
+    guest.set_fuel(left)?;
+    Ok(size)
+}
+
+fn caller(mut guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64> {
+    let fuel = guest.get_fuel()?;
+    let (memory, state) = parts(&mut guest)?;
+    state.running(abi::CALLER)?;
+    let buffer = window(memory, abi::CALLER, buf, cap)?;
+    let name = state.call().and_then(|call| call.caller.as_deref()).unwrap_or_default();
+    let left = fuel::pay(fuel, fuel::CALL + fuel::moved(name.len()), state)?;
+    let size = if name.is_empty() { abi::NONE } else { deliver(&mut memory[buffer], name) };
     guest.set_fuel(left)?;
     Ok(size)
 }

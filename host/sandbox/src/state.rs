@@ -42,6 +42,8 @@ pub struct Call {
     /// The routing key. A migration and a scan have none, and other calls only need it if the module
     /// asks for it.
     pub key: Option<Bytes>,
+    /// The name of the user who sent it. An empty name counts as none.
+    pub caller: Option<Bytes>,
 }
 
 impl Call {

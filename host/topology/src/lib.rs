@@ -9,6 +9,7 @@
 //!   slot.
 //! - [`RestoreStep`]: how an empty shard is filled from a backup.
 //! - [`check_key`]: whether a command may run without its routing key.
+//! - [`check_caller`], [`check_protocol`]: whether it fits the plugin in other respects.
 //! - [`meta`]: what the cluster knows of itself.
 //!
 //! *Architecture invariant:* everything here is a pure function of its arguments. This crate never
@@ -20,6 +21,7 @@
 
 pub mod meta;
 mod ownership;
+mod plugin_fit;
 mod record;
 mod replicas;
 mod restore;
@@ -29,6 +31,7 @@ mod slots;
 
 pub use ownership::unowned;
 pub use raft_kv_formats::rows;
+pub use plugin_fit::{KV_PLUGIN, KV_PROTOCOL, check_caller, check_protocol};
 pub use record::{
     Allowance, ApplyState, Frozen, MergeId, Phase, PluginId, ReplicaState, ShardDescriptor,
     ShardRecord, first_replica, node_number,

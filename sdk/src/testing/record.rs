@@ -6,7 +6,7 @@
 //! ```text
 //! machine NAME                          the type of the state machine
 //! row SLOT KEY VALUE|-                  the test itself changed what is stored
-//! apply|query|migrate SLOT INDEX TIME POSITION SEED INPUT ROUTING-KEY
+//! apply|query|migrate SLOT INDEX TIME POSITION SEED INPUT ROUTING-KEY CALLER|-
 //! ok RESPONSE  or  failed CODE MESSAGE  what that came to
 //! wrote KEY VALUE|-                     each key that it wrote, in order
 //! done
@@ -41,6 +41,7 @@ pub(super) struct Ran<'a> {
     pub(super) seed: [u8; 32],
     pub(super) input: &'a [u8],
     pub(super) key: &'a [u8],
+    pub(super) caller: Option<&'a str>,
 }
 
 impl Record {
@@ -83,8 +84,11 @@ impl Record {
     ) {
         let Place { log_index, time_ms, slot, position } = ran.place;
         let (seed, input, key) = (hex(&ran.seed), hex(ran.input), hex(ran.key));
-        let mut lines =
-            format!("{} {slot} {log_index} {time_ms} {position} {seed} {input} {key}\n", ran.what);
+        let caller = ran.caller.map_or_else(|| "-".to_owned(), |name| hex(name.as_bytes()));
+        let mut lines = format!(
+            "{} {slot} {log_index} {time_ms} {position} {seed} {input} {key} {caller}\n",
+            ran.what
+        );
         lines += &match result {
             Ok(response) => format!("ok {}\n", hex(response)),
             Err(Failure { code, message }) => {

@@ -35,6 +35,8 @@ fn reason(rejection: Rejection) -> &'static str {
         Rejection::SessionFull => "its session has too many answers",
         Rejection::TooFarOff => "it would be open for too long",
         Rejection::KeyMissing => "it lacks its key",
+        Rejection::CallerMissing => "it lacks its caller",
+        Rejection::OtherProtocol => "it is for another plugin",
     }
 }
 

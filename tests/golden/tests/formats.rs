@@ -204,7 +204,8 @@ fn meta_commands() -> [(&'static str, Change); 11] {
 fn orders() -> [(&'static str, Kind); 9] {
     let (group, bytes, text) = (1, || Bytes::from_static(&[9]), || "a".to_owned());
     let queries = vec![peer::SlotQuery { slot: 2, request: bytes(), key: Some(bytes()) }];
-    let query = peer::QueryOrder { group, queries, stale: true, timeout_ms: 3 };
+    let query =
+        peer::QueryOrder { group, queries, stale: true, timeout_ms: 3, caller: Bytes::new() };
     let switch =
         peer::TrySwitchOrder { group, plugin: bytes(), fuel: 2, memory_bytes: 3, force: true };
     let step = peer::MoveOrder { group, from: text(), to: "b".into(), epoch: 2 };
@@ -324,6 +325,7 @@ fn entry(kind: EntryKind) -> Entry {
         payload: Bytes::from_static(b"put"),
         fingerprint: 6,
         key: Some(Bytes::from_static(b"k")),
+        ..Command::default()
     };
     let new = NewReplica { replica: 1, node: 2, context: Bytes::from_static(b"node2") };
     let membership = MembershipChange { add: vec![new], promote: vec![3], remove: vec![4] };

@@ -21,7 +21,8 @@ use crate::{
         ShardDescriptor, Slot, StorageError, WriteSet,
     },
     wasm::{
-        BatchOutcome, Call, FailureKind, Limits, ModuleHash, PluginFailure, PluginModule, Seed,
+        Accounting, BatchOutcome, Call, FailureKind, Limits, ModuleHash, PluginFailure,
+        PluginModule, Seed,
     },
 };
 
@@ -249,6 +250,8 @@ impl Switch<'_> {
             }
             Carrier::Nobody | Carrier::Missing => return Ok(Ok(done)),
         };
+        // The limits of a switch are part of the numbered rules.
+        let Accounting::V1 = module.info().manifest.accounting;
         let request = self.request(is_upgrade);
         let mut allowed = limits_of(self.record.allowance);
         if !is_upgrade {
@@ -329,6 +332,7 @@ impl Switch<'_> {
             seed: Seed::At { group: self.record.group.0, index: index.0, position },
             payload,
             key: None,
+            caller: None,
         }
     }
 }

@@ -1,9 +1,9 @@
 //! What is looked at before a command runs: whose slot it is, whether its time has passed,
-//! whether it has the key that its plugin asks for, and whether it was answered before.
+//! whether it fits the plugin, and whether it was answered before.
 
 use std::cell::LazyCell;
 
-use raft_kv_topology::check_key;
+use raft_kv_topology::{KV_PLUGIN, check_caller, check_key, check_protocol};
 use raft_lite::{
     ApplyError, Command, CommandOutcome, Entry, EntryKind, Epoch, GroupId, MembershipChange,
     Rejection,
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     storage::{ApplyState, ShardRecord, Slot},
-    wasm::{Call, Seed},
+    wasm::{Accounting, Call, ModuleInfo, Seed},
 };
 
 /// Of how many entries one sweeps a slot's sessions.
@@ -55,6 +55,29 @@ impl Shard {
     /// Whether its plugin asks for routing keys.
     pub(super) fn takes_key(&self) -> bool {
         self.module().is_some_and(|module| module.info().takes_key)
+    }
+}
+
+/// The demands of a plugin on its commands.
+#[derive(Default)]
+struct Needs {
+    takes_key: bool,
+    takes_caller: bool,
+    is_kv: bool,
+}
+
+impl Needs {
+    fn of(info: &ModuleInfo) -> Self {
+        // Admission, sessions and the limits of an entry are part of the numbered rules.
+        let Accounting::V1 = info.manifest.accounting;
+        let is_kv = info.manifest.name == KV_PLUGIN;
+        Needs { takes_key: info.takes_key, takes_caller: info.takes_caller, is_kv }
+    }
+
+    fn check(&self, command: &Command) -> Result<(), Rejection> {
+        check_protocol(command, self.is_kv)?;
+        check_key(command, self.takes_key)?;
+        check_caller(command, self.takes_caller)
     }
 }
 
@@ -109,10 +132,9 @@ impl Machine {
         let now_ms = record.session_time(batch.state.time_ms);
         batch.sessions.begin_entry();
         let mut is_full = false;
-        let takes_key = shard.takes_key();
+        let plugin = shard.module().map(|module| Needs::of(module.info())).unwrap_or_default();
         for (position, command) in entry.commands.iter().enumerate() {
-            let checked =
-                record.check(command, now_ms).and_then(|()| check_key(command, takes_key));
+            let checked = record.check(command, now_ms).and_then(|()| plugin.check(command));
             let admission = match checked {
                 // Once one is left out, so are all behind it: they keep their order.
                 _ if is_full => Admission::Rejected(Rejection::EntryFull),
@@ -176,5 +198,6 @@ fn call(record: &ShardRecord, state: &ApplyState, position: usize, command: &Com
         seed: Seed::At { group: record.group.0, index, position },
         payload: command.payload.clone(),
         key: command.key.clone(),
+        caller: command.caller.clone(),
     }
 }

@@ -41,6 +41,8 @@ pub struct Query {
     pub request: Bytes,
     /// The routing key, if the plugin may ask for it.
     pub key: Option<Bytes>,
+    /// The name of the user who asks, if any.
+    pub caller: Option<Bytes>,
 }
 
 /// What became of a query.
@@ -252,6 +254,7 @@ pub(super) fn call_of(shard: &Shard, applied: &ApplyState, query: Query) -> Call
         seed: Seed::Given([0; 32]),
         payload: query.request,
         key: query.key,
+        caller: query.caller,
     }
 }
 

@@ -93,7 +93,7 @@ impl Fixture {
 
     fn get(&self, slot: u32, key: &str) -> Option<Bytes> {
         let request = KvQuery::Get { key: key.as_bytes() }.encode().into();
-        let queries = [Query { slot: Slot(slot), request, key: None }];
+        let queries = [Query { slot: Slot(slot), request, key: None, caller: None }];
         let reader = self.machine.reader(GROUP, Freshness::Latest).unwrap();
         let reply = reader.query(&queries, true).unwrap().replies.remove(0);
         let QueryReply::Done(Ok(response)) = reply else { panic!("{reply:?}") };
@@ -362,7 +362,7 @@ fn a_snapshot_makes_a_replica_that_survives_a_crash_and_can_be_removed() {
     // Files have gone from under the snapshot of those who still read.
     assert!(matches!(reader.checksum(), Err(QueryError::NoShard(GROUP))));
     let query = KvQuery::Get { key: b"b" }.encode().into();
-    let query = Query { slot: Slot(9), request: query, key: None };
+    let query = Query { slot: Slot(9), request: query, key: None, caller: None };
     assert!(matches!(reader.query(&[query], true), Err(QueryError::NoShard(GROUP))));
     drop(reader);
     let Fixture { machine, folder } = target;

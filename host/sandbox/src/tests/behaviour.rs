@@ -419,3 +419,19 @@ fn each_command_is_told_its_key_and_a_key_that_does_not_fit_is_not_written() {
     let told = |size: u64, written: &[u8]| ok(&[&size.to_le_bytes()[..], written].concat());
     assert_eq!(results, [told(3, b"bob"), told(5, &[0; 3]), told(0, &[0; 3])]);
 }
+
+#[test]
+fn each_command_is_told_its_caller_or_that_it_has_none() {
+    let module = each(
+        "(i64.store (i32.const 8) (i64.const 0))
+         (i64.store (i32.const 0) (call $caller (i32.const 8) (i32.const 3)))
+         (call $respond (i32.const 0) (i32.const 11))",
+    );
+    assert!(module.info().takes_caller);
+    let names = [Some("bob"), Some("alice"), Some(""), None];
+    let calls = names.map(|name| Call { caller: name.map(Into::into), ..call("") }).to_vec();
+    let storage = Box::new(TestStorage::default());
+    let results = executor().apply(&module, &limits(), calls, storage).unwrap().results;
+    let told = |size: i64, written: &[u8]| ok(&[&size.to_le_bytes()[..], written].concat());
+    assert_eq!(results, [told(3, b"bob"), told(5, &[0; 3]), told(-1, &[0; 3]), told(-1, &[0; 3])]);
+}

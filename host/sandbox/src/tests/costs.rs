@@ -127,3 +127,9 @@ fn scans_cost_by_the_row() {
     costs(&format!("{put} {open}"), 5 + 50 + 400 + 1 + opened + 20);
     costs(&format!("{open} (call $scan_close (i32.const 0))"), opened + 2 + 50);
 }
+
+#[test]
+fn asking_for_the_caller_costs_one_host_call() {
+    let asks = |import| format!("(drop (call {import} (i32.const 0) (i32.const 64)))");
+    assert_eq!(needs(&asks("$caller")), needs(&asks("$routing_key")));
+}

@@ -31,6 +31,7 @@ pub(super) const IMPORTS: &str = r#"
   (import "raftkv_v1" "log" (func $log (param i32 i32 i32)))
   (import "raftkv_v1" "abort" (func $abort (param i32 i32)))
   (import "raftkv_v1" "key" (func $routing_key (param i32 i32) (result i64)))
+  (import "raftkv_v1" "caller" (func $caller (param i32 i32) (result i64)))
 "#;
 
 /// The custom section of a module called `test`.
@@ -83,6 +84,7 @@ pub(super) fn call(payload: impl AsRef<[u8]>) -> Call {
         seed: Seed::Given([5; 32]),
         payload,
         key: None,
+        caller: None,
     }
 }
 

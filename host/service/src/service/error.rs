@@ -301,7 +301,10 @@ impl ServiceError {
                 shard,
                 reason: "it or its members changed meanwhile".to_owned(),
             },
-            Rejection::Frozen | Rejection::KeyMissing => ServiceError::Frozen { shard },
+            Rejection::Frozen
+            | Rejection::KeyMissing
+            | Rejection::CallerMissing
+            | Rejection::OtherProtocol => ServiceError::Frozen { shard },
             Rejection::Answered => ServiceError::InvalidArgument {
                 field: "sequence".to_owned(),
                 limit: "not below what the session has acknowledged".to_owned(),

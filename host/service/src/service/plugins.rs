@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use raft_kv_proto::FeatureLevel;
 use tokio::{task, time::timeout};
 
 use super::{
@@ -62,12 +63,16 @@ impl PluginKeeper {
         }
     }
 
-    /// Tells the cluster of a module of so many bytes that is here, compiled.
+    /// Tells the cluster of a module of so many bytes that is here, compiled. Only a known module can be
+    /// activated, and the level never falls, so this is the one place that checks a module's level.
     async fn make_plugin_known(
         &self,
         module: &PluginModule,
         bytes: usize,
     ) -> Result<(), ServiceError> {
+        if module.info().takes_caller {
+            self.meta.level().require(FeatureLevel::TRUST, "a plugin that imports `caller`")?;
+        }
         let (node, folder) = (self.info.node_id.clone(), self.network.folder().0);
         let put = PutPlugin { description: describe_plugin(module, bytes), node, folder };
         self.router.tell_meta(Change::PutPlugin(put)).await?;

@@ -2,6 +2,7 @@
 //! the answers back. It owns the retries; it has no state of its own.
 
 mod authorize;
+mod for_plugin;
 mod idempotency;
 mod idle_time;
 mod meta;

@@ -17,6 +17,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
+use raft_kv_topology::KV_PLUGIN;
 use raft_lite::{Epoch, GroupId, MultiRaft, NodeId, RequestError};
 
 use super::{LocalNode, NodeInfo, ServiceError, meta_watch::MetaWatch};
@@ -65,6 +66,8 @@ pub struct ShardRoute {
     pub plugin: Arc<str>,
     /// Whether its plugin asks for routing keys, according to the module or to a rejection.
     takes_key: Arc<AtomicBool>,
+    /// The same for callers.
+    takes_caller: Arc<AtomicBool>,
     /// Where to count.
     pub metrics: Arc<ShardMetrics>,
     /// The node that was last said to lead it; 0 for none. Of use where this node has no
@@ -204,6 +207,7 @@ impl Routing {
             let info = module.as_ref().map(|module| module.info());
             let plugin: Arc<str> = info.map_or("", |info| info.manifest.name.as_str()).into();
             let takes_key = info.is_some_and(|info| info.takes_key);
+            let takes_caller = info.is_some_and(|info| info.takes_caller);
             let name = record.name.as_str();
             Arc::new(ShardRoute {
                 group: record.group,
@@ -220,6 +224,7 @@ impl Routing {
                 fuel_window: known.map(|route| Arc::clone(&route.fuel_window)).unwrap_or_default(),
                 moved_on_ms: known.map(|route| Arc::clone(&route.moved_on_ms)).unwrap_or_default(),
                 takes_key: Arc::new(AtomicBool::new(takes_key)),
+                takes_caller: Arc::new(AtomicBool::new(takes_caller)),
                 name: name.into(),
                 plugin,
             })
@@ -235,9 +240,6 @@ impl Routing {
     }
 }
 
-/// What the key-value store calls itself.
-const KV_PLUGIN: &str = "kv";
-
 impl ShardRoute {
     /// Whether commands are proposed with their routing keys.
     pub(super) fn takes_key(&self) -> bool {
@@ -247,6 +249,16 @@ impl ShardRoute {
     /// The shard rejected a command for lack of its key: this table is behind, or lacks the module.
     pub(super) fn note_takes_key(&self) {
         self.takes_key.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether commands are proposed with their callers.
+    pub(super) fn takes_caller(&self) -> bool {
+        self.takes_caller.load(Ordering::Relaxed)
+    }
+
+    /// The shard rejected a command for lack of its caller.
+    pub(super) fn note_takes_caller(&self) {
+        self.takes_caller.store(true, Ordering::Relaxed);
     }
 
     /// Whether a request keeps its key after it is routed. Those of the key-value store do not pay for
@@ -386,6 +398,7 @@ mod tests {
             is_restoring: false,
             plugin: plugin.into(),
             takes_key: Arc::default(),
+            takes_caller: Arc::default(),
             metrics: Metrics::default().shard("shard_0", plugin),
             hint: Arc::default(),
             answer_bytes: Arc::default(),

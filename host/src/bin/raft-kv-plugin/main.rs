@@ -246,13 +246,14 @@ fn check(path: &Path) -> Result<(), Failure> {
     };
     say(&format!(
         "{}: a node would take it\nplugin       {} {}\nABI          1\nsize         {} bytes\nmemory       \
-         {needed} bytes at the start{advice}\nmigrate      {}\nrouting key  {}\nsource hash  {sources}\nmodule hash  {}",
+         {needed} bytes at the start{advice}\nmigrate      {}\nrouting key  {}\ncaller       {}\nsource hash  {sources}\nmodule hash  {}",
         path.display(),
         manifest.name,
         manifest.version,
         bytes.len(),
         if info.has_migrate { "yes" } else { "no" },
         if info.takes_key { "used" } else { "not used" },
+        if info.takes_caller { "used: it requires feature level 2" } else { "not used" },
         module.hash(),
     ))?;
     for export in determinism::idle_exports(&engine, &module)? {
@@ -273,6 +274,9 @@ fn test(path: &Path, commands: &Path, seed: Option<u64>) -> Result<(), Failure> 
             let mut line = format!("{}  {}", determinism::shown_bytes(&command.payload), came?);
             if module.info().takes_key {
                 line = format!("{} {line}", determinism::shown_bytes(&command.key));
+            }
+            if let Some(caller) = command.caller.as_ref().filter(|_| module.info().takes_caller) {
+                line = format!("as {}: {line}", determinism::shown_bytes(caller));
             }
             say(&line)?;
         }

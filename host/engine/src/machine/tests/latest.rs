@@ -20,7 +20,7 @@ fn filled() -> Fixture {
 }
 
 fn query_of(query: KvQuery<'_>) -> Query {
-    Query { slot: Slot(9), request: query.encode().into(), key: None }
+    Query { slot: Slot(9), request: query.encode().into(), key: None, caller: None }
 }
 
 /// Runs a get of `a`.

@@ -140,7 +140,7 @@ fn value(machine: &Arc<Machine>, group: GroupId) -> Option<Bytes> {
     let request = KvQuery::Get { key: b"a" }.encode().into();
     let reader = machine.reader(group, Freshness::Any).unwrap();
     let reply = reader
-        .query(&[Query { slot: Slot(1), request, key: None }], true)
+        .query(&[Query { slot: Slot(1), request, key: None, caller: None }], true)
         .unwrap()
         .replies
         .remove(0);

@@ -67,7 +67,7 @@ fn a_split_hands_slots_over_with_what_is_in_them_and_is_on_disk_then() {
     let reader = fixture.machine.reader(CHILD, Freshness::Latest).unwrap();
     let request = KvQuery::Get { key: b"b" }.encode().into();
     let reply = reader
-        .query(&[Query { slot: Slot(9), request, key: None }], true)
+        .query(&[Query { slot: Slot(9), request, key: None, caller: None }], true)
         .unwrap()
         .replies
         .remove(0);

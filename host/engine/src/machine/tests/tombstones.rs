@@ -23,8 +23,12 @@ fn a_query_over_many_tombstones_is_given_up_inline_and_answered_as_a_long_read()
     fixture.apply(vec![entry(7, 1, deletes.collect()), entry(8, 1, vec![put(1, "kz", "v")])]);
 
     let scan = protocol::Scan { prefix: b"k", after: None, max_rows: 10, max_bytes: 1 << 10 };
-    let queries =
-        [Query { slot: Slot(1), request: KvQuery::Scan(scan).encode().into(), key: None }];
+    let queries = [Query {
+        slot: Slot(1),
+        request: KvQuery::Scan(scan).encode().into(),
+        key: None,
+        caller: None,
+    }];
     let reader = fixture.machine.reader(GROUP, Freshness::Latest).unwrap();
     assert_eq!(reader.query(&queries, true).unwrap().replies, [QueryReply::TooLong]);
     let reply = reader.query(&queries, false).unwrap().replies.remove(0);
@@ -92,8 +96,12 @@ fn a_batch_of_queries_ends_between_two_once_its_scans_have_taken_long() {
     // Every scan takes longer.
     Arc::get_mut(&mut fixture.machine).unwrap().scan_time = Duration::ZERO;
     fixture.apply(vec![entry(6, 1, vec![put(1, "k", "v")])]);
-    let query =
-        |query: KvQuery<'_>| Query { slot: Slot(1), request: query.encode().into(), key: None };
+    let query = |query: KvQuery<'_>| Query {
+        slot: Slot(1),
+        request: query.encode().into(),
+        key: None,
+        caller: None,
+    };
     let get = query(KvQuery::Get { key: b"k" });
     let scan = protocol::Scan { prefix: b"k", after: None, max_rows: 10, max_bytes: 1 << 10 };
     let queries = [get.clone(), get.clone(), query(KvQuery::Scan(scan)), get];

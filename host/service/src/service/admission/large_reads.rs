@@ -68,7 +68,12 @@ mod tests {
     #[test]
     fn a_query_is_remembered_while_its_answer_is_large() {
         let reads = LargeReads::new();
-        let queries = ["a", "b"].map(|key| Query { slot: Slot(0), request: key.into(), key: None });
+        let queries = ["a", "b"].map(|key| Query {
+            slot: Slot(0),
+            request: key.into(),
+            key: None,
+            caller: None,
+        });
         let known_after = |lengths: [usize; 2]| {
             reads.note(&queries, &lengths.map(|bytes| QueryReply::Done(Ok(vec![0; bytes].into()))));
             queries.each_ref().map(|query| reads.contains(None, &query.request))

@@ -10,7 +10,6 @@
 mod parts;
 
 use std::{
-    borrow::Cow,
     cell::LazyCell,
     collections::BTreeSet,
     sync::atomic::Ordering,
@@ -25,7 +24,7 @@ use raft_lite::{
 use tokio::{sync::oneshot, time::timeout_at};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{RequestRouter, RequestTerms, together::propose_here};
+use super::{RequestRouter, RequestTerms, for_plugin::for_log_of, together::propose_here};
 use crate::{
     bounds::Bound,
     failpoint,
@@ -69,16 +68,6 @@ pub(super) fn command(slot: Slot, key: &[u8], payload: Bytes, terms: RequestTerm
     command
 }
 
-/// Commands as they enter the log: with their routing keys only if the shard's plugin asks for them.
-fn for_log(commands: &[Command], takes_key: bool) -> Cow<'_, [Command]> {
-    if takes_key || commands.iter().all(|command| command.key.is_none()) {
-        return Cow::Borrowed(commands);
-    }
-    let keyless =
-        |command: &Command| Command { key: None, payload: command.payload.clone(), ..*command };
-    Cow::Owned(commands.iter().map(keyless).collect())
-}
-
 /// The expected answers and fuel of a proposal.
 struct Weight {
     output_bytes: usize,
@@ -120,7 +109,7 @@ impl RequestRouter {
         Asked { commands, operations }: Asked<'_>,
         options: CallOptions,
     ) -> Vec<Reply> {
-        let commands = for_log(commands, route.takes_key());
+        let commands = for_log_of(route, commands, options);
         let all = Asked { commands: &commands, operations };
         let mut replies = self.propose_in_parts(route, all, options).await;
         if replies.last().is_some_and(is_disk_full) && !operations.iter().all(removes) {
@@ -330,8 +319,10 @@ impl RequestRouter {
             CommandOutcome::Applied(response) => Ok(self.admission.answers.hold(response)),
             CommandOutcome::Failed(failure) => Err(failure.into()),
             CommandOutcome::Rejected(rejection) => {
-                if rejection == Rejection::KeyMissing {
-                    route.note_takes_key();
+                match rejection {
+                    Rejection::KeyMissing => route.note_takes_key(),
+                    Rejection::CallerMissing => route.note_takes_caller(),
+                    _ => {}
                 }
                 Err(ServiceError::of_rejection(rejection, &route.name))
             }
@@ -430,7 +421,7 @@ fn note_answers(route: &ShardRoute, operations: &[OperationKind], outcomes: &[Co
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::{Once, RequestKind};
+    use crate::service::{Once, RequestKind, router::for_plugin::for_log};
 
     #[tokio::test]
     async fn no_retry_follows_a_pause_that_ends_just_before_the_deadline() {
@@ -450,7 +441,7 @@ mod tests {
             };
             let command = command(Slot(0), key.as_bytes(), "add".into(), terms);
             let commands = [Command { key: Some(key.into()), ..command }];
-            for_log(&commands, takes_key).into_owned().remove(0)
+            for_log(&commands, takes_key, None).into_owned().remove(0)
         };
         let (without, with) = (logged("a", false), logged("a", true));
         assert_eq!(without.key, None);

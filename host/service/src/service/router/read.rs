@@ -2,6 +2,8 @@
 //!
 //! The futures of rare paths are boxed: inline, they would be copied with every read.
 
+mod forwarded;
+
 use std::{
     collections::BTreeSet,
     slice,
@@ -20,7 +22,7 @@ use crate::{
         Freshness, LatestRead, LatestReply, Query, QueryError, QueryReplies, QueryReply,
         ShardReader,
     },
-    network::{outcome_from_wire, outcome_to_wire},
+    network::outcome_to_wire,
     service::{
         CallOptions, Consistency, Reply, ServiceError,
         admission::{LARGE_READ_BYTES, is_large},
@@ -28,6 +30,8 @@ use crate::{
     },
     storage::Slot,
 };
+
+use forwarded::{answers, query_order};
 
 /// Queries that are answered on the thread that received them, if they are short.
 const INLINE_QUERIES: usize = 512;
@@ -282,6 +286,7 @@ impl RequestRouter {
         let request = |query: SlotQuery| Command {
             slot: query.slot,
             key: query.key,
+            caller: Some(order.caller.clone()),
             payload: query.request,
             ..Command::default()
         };
@@ -406,7 +411,12 @@ fn freshness_of(consistency: Consistency) -> Freshness {
 }
 
 fn query_of(request: &Command) -> Query {
-    Query { slot: Slot(request.slot), request: request.payload.clone(), key: request.key.clone() }
+    Query {
+        slot: Slot(request.slot),
+        request: request.payload.clone(),
+        key: request.key.clone(),
+        caller: request.caller.clone(),
+    }
 }
 
 /// Answers queries on this thread, where long reads of others do not delay them. None if they are long
@@ -437,45 +447,4 @@ async fn run_inline(
         all.depends_on_time |= more.depends_on_time;
     }
     Ok(Some(all).filter(|all| !all.replies.contains(&QueryReply::TooLong)))
-}
-
-/// The order that has another node answer queries in the time that is left.
-fn query_order(
-    group: GroupId,
-    requests: &[Command],
-    consistency: Consistency,
-    deadline: Instant,
-) -> QueryOrder {
-    let query = |request: &Command| SlotQuery {
-        slot: request.slot,
-        request: request.payload.clone(),
-        key: request.key.clone(),
-    };
-    let left = deadline.saturating_duration_since(Instant::now());
-    QueryOrder {
-        group: group.0,
-        queries: requests.iter().map(query).collect(),
-        stale: consistency == Consistency::Stale,
-        timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
-    }
-}
-
-/// The replies of another node, one for each of the first queries.
-fn answers(
-    answers: Vec<QueryAnswer>,
-    count: usize,
-    route: &ShardRoute,
-) -> Result<Vec<Reply>, ServiceError> {
-    let strange = || ServiceError::Internal("another node's answer makes no sense".to_owned());
-    let reply = |answer: QueryAnswer| -> Option<Reply> {
-        Some(match outcome_from_wire(answer.outcome?)? {
-            CommandOutcome::Applied(response) => Ok(response),
-            CommandOutcome::Failed(failure) => Err(failure.into()),
-            CommandOutcome::Rejected(rejection) => {
-                Err(ServiceError::of_rejection(rejection, &route.name))
-            }
-        })
-    };
-    let replies: Option<Vec<Reply>> = answers.into_iter().map(reply).collect();
-    replies.filter(|replies| (1..=count).contains(&replies.len())).ok_or_else(strange)
 }

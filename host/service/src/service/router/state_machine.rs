@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::{
     RequestRouter,
     authorize::authorize,
+    for_plugin::{name_caller, name_protocol},
     propose::{Asked, backoff, command, has_time_for_retry},
     together::propose_together,
 };
@@ -142,8 +143,12 @@ impl RequestRouter {
         let runs = [(operation, 1)];
         let counting = Counting::start(&self.admission, &route, &runs);
         let kept = route.keeps_key(operation).then(|| Bytes::copy_from_slice(key));
-        let commands = [Command { key: kept, ..command(slot, key, payload, terms) }];
+        let mut commands = [Command { key: kept, ..command(slot, key, payload, terms) }];
         let operations = [operation];
+        match kind {
+            RequestKind::Apply => name_protocol(&mut commands, &operations, self.meta.level()),
+            RequestKind::Query(_) => name_caller(&mut commands, options),
+        }
         let asked = Asked { commands: &commands, operations: &operations };
         let replies = self.run_on_shard(kind, &route, asked, options).await;
         let reply = replies.and_then(|mut replies| {
@@ -241,7 +246,11 @@ impl RequestRouter {
         group: ShardRequests,
         options: CallOptions,
     ) -> impl Iterator<Item = (usize, Result<Bytes, ServiceError>)> + use<> {
-        let ShardRequests { kind, route, places, commands, operations } = group;
+        let ShardRequests { kind, route, places, mut commands, operations } = group;
+        match kind {
+            RequestKind::Apply => name_protocol(&mut commands, &operations, self.meta.level()),
+            RequestKind::Query(_) => name_caller(&mut commands, options),
+        }
         let runs = operations.chunk_by(|one, next| one == next);
         let counts: Vec<_> = runs.map(|run| (run[0], run.len())).collect();
         let counting = Counting::start(&self.admission, &route, &counts);

@@ -18,7 +18,8 @@ impl KvFront {
     ) -> Result<(ShardReader, bool), ServiceError> {
         let query = protocol::Query::Expiring { until_ms: self.routing.unix_ms() }.encode();
         let request = bytes::Bytes::from(query);
-        let query = |slot: &Slot| Query { slot: *slot, request: request.clone(), key: None };
+        let query =
+            |slot: &Slot| Query { slot: *slot, request: request.clone(), key: None, caller: None };
         let queries: Vec<Query> = slots.iter().map(query).collect();
         let asking = move || {
             let answers = reader.query(&queries, false);

@@ -202,7 +202,7 @@ impl LocalScan {
     fn read_value(&self, place: usize, key: &[u8]) -> Result<Bytes, ServiceError> {
         let slot = &self.slots[place];
         let request = protocol::Query::Get { key }.encode().into();
-        let queries = [Query { slot: slot.slot, request, key: None }];
+        let queries = [Query { slot: slot.slot, request, key: None, caller: None }];
         let response = self.answers(slot.shard, &queries)?.pop().unwrap_or_default();
         let found = protocol::decode_get(&response).map_err(ServiceError::foreign_response)?;
         let gone = || ServiceError::Internal("a snapshot lost a value".to_owned());
@@ -255,7 +255,12 @@ impl LocalScan {
             max_rows: self.chunk_pairs,
             max_bytes: self.chunk_bytes,
         };
-        Query { slot: slot.slot, request: protocol::Query::Scan(scan).encode().into(), key: None }
+        Query {
+            slot: slot.slot,
+            request: protocol::Query::Scan(scan).encode().into(),
+            key: None,
+            caller: None,
+        }
     }
 
     /// Keeps a chunk's rows. They are copied, so that the response can go.
