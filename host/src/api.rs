@@ -23,6 +23,7 @@ mod screen;
 mod server;
 mod throttle;
 mod tls;
+mod traced;
 mod untaken;
 
 use std::sync::Arc;

@@ -18,7 +18,7 @@ pub mod systemd;
 
 #[doc(hidden)]
 pub use api::recode_scan_url;
-pub use raft_kv_common::{bounds, failpoint};
+pub use raft_kv_common::{bounds, failpoint, trace};
 pub use raft_kv_engine as machine;
 use raft_kv_peer as network;
 use raft_kv_peer::supervisor;

@@ -25,6 +25,10 @@ pub trait Proposer: Send {
     fn waits(&self) -> bool {
         true
     }
+
+    /// Called when the proposal's entry, at `index`, is committed and goes to the applier, if the reply is
+    /// [`watched`](PendingReply::watched). Runs on a thread of the runtime: it must be short and not block.
+    fn committed(&mut self, _index: Index) {}
 }
 
 impl<F> Proposer for F
@@ -161,12 +165,26 @@ pub struct PendingReply {
     reply: Option<ProposalReply>,
     /// The proposal's share of the budget, once the runtime has admitted it.
     pub(crate) permit: Option<Permit>,
+    is_watched: bool,
 }
 
 impl PendingReply {
     /// A reply that answers this proposer exactly once.
     pub fn new(reply: ProposalReply) -> Self {
-        PendingReply { reply: Some(reply), permit: None }
+        PendingReply { reply: Some(reply), permit: None, is_watched: false }
+    }
+
+    /// The same for a proposer that is also told of the commit.
+    pub fn watched(reply: ProposalReply) -> Self {
+        PendingReply { reply: Some(reply), permit: None, is_watched: true }
+    }
+
+    pub(crate) fn note_commit(&mut self, index: Index) {
+        if self.is_watched
+            && let Some(reply) = &mut self.reply
+        {
+            reply.committed(index);
+        }
     }
 
     pub(crate) fn send(mut self, result: Result<Vec<CommandOutcome>, RequestError>) {

@@ -10,3 +10,4 @@ pub mod clock;
 pub mod failpoint;
 pub mod files;
 pub mod folders;
+pub mod trace;

@@ -33,6 +33,7 @@ mod orders;
 mod outbox;
 mod peer;
 mod route;
+mod spans;
 mod traffic;
 mod wire;
 
@@ -50,7 +51,7 @@ use std::{
 use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
-use raft_kv_common::folders::SnapshotFolders;
+use raft_kv_common::{folders::SnapshotFolders, trace::Span};
 use raft_kv_proto::{FeatureLevel, v1};
 use raft_kv_topology::{meta::FolderId, node_number};
 use raft_lite::{
@@ -82,6 +83,7 @@ pub use orders::{MetaCopies, ScannedPages, join_cluster, reply_to};
 use outbox::Outbox;
 pub use raft_kv_formats::{Call, PROTOCOL};
 pub use route::{Dialer, Route};
+pub use spans::pending_reply;
 pub use traffic::Traffic;
 use traffic::TrafficCounter;
 pub use wire::{error_to_wire, outcome_from_wire, outcome_to_wire, recode_response};
@@ -308,15 +310,19 @@ impl Network {
         let Some(peer) = self.peers.read().get(&to).cloned() else {
             let reason = "its leader is not a node of the cluster".to_owned();
             let _ = sender.send(Err(RequestError::Unavailable(reason)));
-            return Forwarding { receiver, place: None };
+            return Forwarding { receiver, place: None, span: None };
         };
         let id = peer.next_request.fetch_add(1, Ordering::Relaxed);
-        let request = wire::forward_request(id, forward);
+        let mut request = wire::forward_request(id, forward);
+        let span = spans::forward_span(forward.group, &peer.config.node_id);
+        if let Some(span) = &span {
+            request.traceparent = span.context().traceparent();
+        }
         peer.waiting.lock().insert(id, sender);
         if let Err(error) = peer.outbox.push_request(request, forward.until) {
             peer.answer(id, Err(error.of_request(&peer.config.node_id)));
         }
-        Forwarding { receiver, place: Some((peer, id)) }
+        Forwarding { receiver, place: Some((peer, id)), span }
     }
 
     /// All other nodes.
@@ -424,12 +430,17 @@ impl Transport for Network {
 pub struct Forwarding {
     receiver: oneshot::Receiver<Forwarded>,
     place: Option<(Arc<Peer>, u64)>,
+    span: Option<Span>,
 }
 
 impl Forwarding {
     /// Waits for the answer.
     pub async fn outcome(mut self) -> Forwarded {
-        (&mut self.receiver).await.unwrap_or(Err(RequestError::Stopping))
+        let outcomes = (&mut self.receiver).await.unwrap_or(Err(RequestError::Stopping));
+        if let Some(span) = self.span.take() {
+            span.end(spans::error_of(&outcomes));
+        }
+        outcomes
     }
 }
 

@@ -21,6 +21,7 @@ use super::{
     same_cluster::{Own, SameCluster},
     same_site::{Hosts, SameSite},
     throttle::Throttled,
+    traced,
 };
 use crate::{network::Introduction, service::AdminFront, supervisor::supervise, systemd};
 
@@ -57,7 +58,7 @@ pub async fn serve(
     let hosts = Hosts::new(routing.published_address(), allowed_hosts, is_on_loopback(&listener)?);
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let router = grpc::router(doors, health_service, Arc::clone(&paused))?;
-    let router = router.merge(http::router(parts)).fallback(http::not_found);
+    let router = traced::add_to(router.merge(http::router(parts))).fallback(http::not_found);
     let intake = Throttled(Intake::new(router, limits, paused, Some(pacer)));
     let entrance = SameCluster::new(Gate::new(intake, &auth), Some(own));
     let entrance = SameSite::new(entrance, hosts);

@@ -198,11 +198,14 @@ impl Proposals {
     pub(super) fn take_replies(&mut self, entries: &[LogEntry]) -> Vec<EntryReplies> {
         let Some(last) = entries.last() else { return Vec::new() };
         let mut replies = Vec::new();
-        while let Some(waiting) =
+        while let Some(mut waiting) =
             self.in_flight.pop_front_if(|waiting| waiting.position.index <= last.index())
         {
             let index = (waiting.position.index.0 - entries[0].index().0) as usize;
             if entries[index].term() == waiting.position.term {
+                for (reply, _) in &mut waiting.replies {
+                    reply.note_commit(waiting.position.index);
+                }
                 replies
                     .push(EntryReplies { index: waiting.position.index, replies: waiting.replies });
             } else {

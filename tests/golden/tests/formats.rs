@@ -398,6 +398,7 @@ fn what_nodes_say_to_each_other_stays_as_it_is() {
         makes_room: true,
         timeout_ms: 4,
         output_bytes: 5,
+        traceparent: String::new(),
     };
     let outcome = CommandOutcome { outcome: Some(Outcome::Rejected(1)) };
     let response = ForwardResponse { id: 1, outcomes: vec![outcome], error: None };

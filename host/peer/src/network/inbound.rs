@@ -6,10 +6,9 @@ use std::{
 };
 
 use prost::Message;
+use raft_kv_common::trace::{self, Parent};
 use raft_kv_proto::v1::{ForwardRequest, Hello, LogMark, PeerFrame};
-use raft_lite::{
-    GroupId, MultiRaft, NodeId, PendingReply, Proposal, Proposer, RaftMessage, RequestError,
-};
+use raft_lite::{GroupId, MultiRaft, NodeId, Proposal, Proposer, RaftMessage, RequestError};
 use tonic::Status;
 
 use super::{
@@ -17,6 +16,7 @@ use super::{
     link::{self, ByteStream, Link, Side},
     memory::Memory,
     outbox::Outbox,
+    spans::pending_reply,
     wire,
 };
 
@@ -117,13 +117,23 @@ impl Reader {
 
     /// The proposal of a request. One that can not be read is answered at once.
     fn proposal(&self, request: ForwardRequest) -> Option<Proposal> {
-        let ForwardRequest { id, group, commands, makes_room, timeout_ms, output_bytes } = request;
+        let ForwardRequest {
+            id,
+            group,
+            commands,
+            makes_room,
+            timeout_ms,
+            output_bytes,
+            traceparent,
+        } = request;
         let reply = Box::new(Caller::new(id, Arc::clone(&self.outbox), timeout_ms));
         match wire::commands(commands) {
             Some(commands) => {
                 let output_bytes = usize::try_from(output_bytes).unwrap_or(usize::MAX);
                 let group = GroupId(group);
-                let reply = PendingReply::new(reply);
+                let parent = trace::is_on().then(|| Parent::parse(traceparent.as_bytes()));
+                let parent = parent.and_then(Parent::sampled);
+                let reply = pending_reply(reply, parent, group, commands.len());
                 Some(Proposal { group, commands, makes_room, output_bytes, reply })
             }
             None => {

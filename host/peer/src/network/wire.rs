@@ -14,7 +14,7 @@ pub(super) fn forward_request(id: u64, forward: &Forward<'_>) -> ForwardRequest 
     let Forward { group, commands, makes_room, output_bytes, .. } = *forward;
     let commands = commands.iter().map(|command| Bytes::from(command.encode_to_vec())).collect();
     let (group, output_bytes) = (group.0, output_bytes as u64);
-    ForwardRequest { id, group, commands, makes_room, timeout_ms: 0, output_bytes }
+    ForwardRequest { id, group, commands, makes_room, output_bytes, ..ForwardRequest::default() }
 }
 
 /// The commands of a request; `None` if one can not be read.

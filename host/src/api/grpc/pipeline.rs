@@ -2,6 +2,7 @@
 
 mod charges;
 mod counters;
+mod spans;
 
 use std::{
     collections::VecDeque,
@@ -33,7 +34,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, metadata::MetadataMap};
 
 use super::{
-    super::paused::Paused,
+    super::{paused::Paused, traced::parent_of},
     atomic,
     framing::{self, Messages},
     kv::{consistency, delete, expected, get, get_response, increment, increment_response, once},
@@ -47,6 +48,7 @@ use crate::{
         self, AtomicReply, CallOptions, KvFront, KvKind, Operation, OperationReply, PutTerms,
         RequestKind, ServiceError, ShardRequests, propose_together,
     },
+    trace::Parent,
 };
 
 use charges::Charges;
@@ -85,6 +87,7 @@ pub(super) struct Pipelines {
 pub(super) async fn serve(State(pipelines): State<Pipelines>, request: Request) -> Response {
     let Pipelines { front, paused, silence } = pipelines;
     let (head, body) = request.into_parts();
+    let parent = parent_of(&head.headers);
     let requests = Requests::new(body, front.admission().limits().message_bytes());
     let (frames, receiver) = mpsc::channel(FRAMES_WAITING);
     let outlet = Outlet { frames, held: front.admission().answers().clone(), paused, silence };
@@ -92,7 +95,7 @@ pub(super) async fn serve(State(pipelines): State<Pipelines>, request: Request) 
     let caller = head.extensions.get().copied();
     let options = CallOptions { caller, ..options(&MetadataMap::from_headers(head.headers)) };
     tokio::spawn(run_pipeline(
-        Pipeline { front, options, outlet, charges, excess_bytes: Arc::default() },
+        Pipeline { front, options, parent, outlet, charges, excess_bytes: Arc::default() },
         requests,
     ));
     framing::response(ReceiverStream::new(receiver))
@@ -102,6 +105,7 @@ pub(super) async fn serve(State(pipelines): State<Pipelines>, request: Request) 
 struct Pipeline {
     front: Arc<KvFront>,
     options: CallOptions,
+    parent: Parent,
     outlet: Outlet,
     charges: Charges,
     /// Bytes of the groups that are under way beyond [`GROUPS_UNDER_WAY`].
@@ -317,6 +321,7 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
         let charges = pipeline.charges.clone();
         let is_excess = under_way.len() >= GROUPS_UNDER_WAY;
         let excess = is_excess.then(|| Excess::new(&pipeline.excess_bytes, group.bytes()));
+        let span = spans::of_group(pipeline.parent, &group);
         let running = async move {
             let _excess = excess;
             let replies = front.router().run_group(group, options).await;
@@ -324,7 +329,10 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
         };
         // The first poll proposes, of all that is in the group: so cheap commands keep
         // their order. It must not be cut short to be fair to others.
-        let mut running = tokio::task::unconstrained(running).boxed();
+        let mut running = match span {
+            None => tokio::task::unconstrained(running).boxed(),
+            Some(span) => spans::around(span, running),
+        };
         match running.as_mut().now_or_never() {
             Some(done) => answers.extend::<Answers>(done),
             None => under_way.push(running),

@@ -7,6 +7,7 @@
 mod offline;
 mod settings;
 mod stopping;
+mod traces;
 
 use std::{
     io::Write,
@@ -25,6 +26,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use settings::{Arguments, Settings};
 use stopping::Stop;
 use tokio::runtime::{Builder, Runtime};
+use traces::Export;
 use tracing_subscriber::EnvFilter;
 
 #[global_allocator]
@@ -124,8 +126,16 @@ fn raise_file_limit() -> Result<(), String> {
     }
 }
 
-fn start(runtime: &Runtime, settings: Settings, stop: Stop) -> ExitCode {
-    match runtime.block_on(serve(settings, stop)) {
+fn start(runtime: &Runtime, mut settings: Settings, stop: Stop) -> ExitCode {
+    let served = runtime.block_on(async {
+        let export = Export::start(settings.traces.take(), &settings.node.node_id);
+        let served = serve(settings, stop).await;
+        if let Some(export) = export {
+            export.finish().await;
+        }
+        served
+    });
+    match served {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let code = if error.is_usage() { USAGE } else { FAILED };

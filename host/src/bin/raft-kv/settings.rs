@@ -8,6 +8,7 @@ mod sources;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod traces;
 mod upgrade;
 mod value;
 
@@ -31,6 +32,8 @@ use raft_kv::{
 };
 use sources::{REPLACE_AFTER, Sources};
 use value::{OrSeconds, Setting};
+
+use crate::traces::TraceSettings;
 
 /// The Raft log's engine tells at every start what it read, and warns of the end
 /// of its newest file after every kill: of use to few. What matters is found by
@@ -132,6 +135,8 @@ pub struct Settings {
     pub log_format: LogFormat,
     /// Threads for connections and requests.
     pub server_threads: usize,
+    /// The export of traces, if there is one.
+    pub traces: Option<TraceSettings>,
     /// All settings and their sources, as TOML.
     pub report: String,
     /// Print the report instead of starting the node.
@@ -199,8 +204,9 @@ impl Settings {
         let log = sources.option("log", arguments.log, DEFAULT_LOG.to_owned())?;
         let log_format = sources.option("log-format", arguments.log_format, LogFormat::Text)?;
         let server_threads = sources.positive("server.threads", spare_cores(&node.raft))?;
+        let traces = traces::traces(&mut sources)?;
         let (report, print_config) = (sources.finish()?, arguments.print_config);
-        Ok(Settings { node, log, log_format, server_threads, report, print_config })
+        Ok(Settings { node, log, log_format, server_threads, traces, report, print_config })
     }
 }
 

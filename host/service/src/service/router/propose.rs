@@ -17,10 +17,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use raft_kv_common::trace;
 use raft_kv_proto::Backoff;
-use raft_lite::{
-    Command, CommandOutcome, NodeId, PendingReply, Proposal, Proposer, Rejection, RequestError,
-};
+use raft_lite::{Command, CommandOutcome, NodeId, Proposal, Proposer, Rejection, RequestError};
 use tokio::{sync::oneshot, time::timeout_at};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -29,7 +28,7 @@ use crate::{
     bounds::Bound,
     failpoint,
     metrics::OperationKind,
-    network::{Forward, Forwarded},
+    network::{Forward, Forwarded, pending_reply},
     service::{CallOptions, Reply, ServiceError, caller, routing::ShardRoute},
     storage::Slot,
 };
@@ -351,12 +350,13 @@ impl RequestRouter {
                     return Err(RequestError::NotLeader { leader: None });
                 }
                 let (sender, receiver) = oneshot::channel();
+                let (group, count) = (forward.group, forward.commands.len());
                 let proposal = Proposal {
-                    group: forward.group,
+                    group,
                     commands: forward.commands.to_vec(),
                     makes_room: forward.makes_room,
                     output_bytes: forward.output_bytes,
-                    reply: PendingReply::new(Box::new(Caller(sender))),
+                    reply: pending_reply(Box::new(Caller(sender)), trace::current(), group, count),
                 };
                 propose_here(&self.raft, proposal);
                 receiver.await.unwrap_or(Err(RequestError::Stopping))

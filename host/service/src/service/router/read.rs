@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raft_kv_common::trace::{Span, SpanKind};
 use raft_kv_proto::v1::{QueryAnswer, QueryOrder, SlotQuery};
 use raft_lite::{Command, CommandFailure, CommandOutcome, GroupId, Rejection, RequestError};
 use tokio::{sync::oneshot, task, time::timeout_at};
@@ -67,7 +68,10 @@ impl RequestRouter {
             let left = &requests[replies.len()..];
             let is_long = was_large || !replies.is_empty();
             let part = match self.routing.is_elsewhere(route) {
-                true => Box::pin(self.read_elsewhere(route, left, consistency, options)).await?,
+                true => {
+                    let asking = self.read_elsewhere(route, left, consistency, options);
+                    Box::pin(traced("forward", route, asking)).await?
+                }
                 false => self.read_here(route, left, is_long, consistency, options).await?,
             };
             if let Some(part) = self.admission.hold_part(part, &mut held) {
@@ -193,7 +197,7 @@ impl RequestRouter {
                 return Ok(reader);
             }
         }
-        Box::pin(self.read_barrier(route, options)).await?;
+        Box::pin(traced("read index", route, self.read_barrier(route, options))).await?;
         open()
     }
 
@@ -387,7 +391,7 @@ async fn read_latest(
     let is_fresh = consistency == Consistency::Linearizable;
     let is_by_lease = is_fresh && router.raft.could_read(route.group);
     if is_fresh && !is_by_lease {
-        Box::pin(router.read_barrier(route, options)).await?;
+        Box::pin(traced("read index", route, router.read_barrier(route, options))).await?;
     }
     let read =
         LatestRead::run(&router.machine, route.group, freshness_of(consistency), query_of(request));
@@ -401,6 +405,21 @@ async fn read_latest(
         router.admission.large_reads.note(&[query_of(request)], slice::from_ref(&latest.reply));
     }
     Ok(Some(latest))
+}
+
+/// Waits for another node, within a span if the request is traced.
+async fn traced<T>(
+    name: &'static str,
+    route: &ShardRoute,
+    waiting: impl Future<Output = Result<T, ServiceError>>,
+) -> Result<T, ServiceError> {
+    let span = Span::below_current(name, SpanKind::Client);
+    let result = waiting.await;
+    if let Some(mut span) = span {
+        span.number("raftkv.group", route.group.0);
+        span.end(result.is_err().then_some("failed"));
+    }
+    result
 }
 
 fn freshness_of(consistency: Consistency) -> Freshness {

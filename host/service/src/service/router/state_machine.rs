@@ -70,6 +70,11 @@ pub struct ShardRequests {
 }
 
 impl ShardRequests {
+    /// The name of their shard, and their number.
+    pub fn shard_and_count(&self) -> (&str, usize) {
+        (&self.route.name, self.places.len())
+    }
+
     /// The number of queries among them.
     pub fn queries(&self) -> usize {
         if self.kind == RequestKind::Apply { 0 } else { self.places.len() }

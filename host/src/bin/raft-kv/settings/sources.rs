@@ -227,12 +227,14 @@ fn flatten(text: &str) -> Result<BTreeMap<String, String>, String> {
             let text = match value {
                 Value::String(text) => text,
                 Value::Integer(number) => number.to_string(),
+                // With its point, so that a setting for whole numbers refuses it.
+                Value::Float(number) => format!("{number:?}"),
                 Value::Boolean(switch) => switch.to_string(),
                 Value::Table(inner) if split(&key).0 == USER_LIMITS => {
                     let pairs = inner.iter().map(|(key, value)| format!("{key}={value}"));
                     pairs.collect::<Vec<_>>().join(",")
                 }
-                _ => return Err(format!("{key} must be a string, a whole number or a boolean")),
+                _ => return Err(format!("{key} must be a string, a number or a boolean")),
             };
             values.insert(key, text);
         }

@@ -1,0 +1,38 @@
+//! The spans of a pipeline: one for each sampled group, the requests of one chunk for one shard.
+//!
+//! A stream lives for hours, so it has no span itself. Its `traceparent` is the parent of all its groups.
+
+use futures::{FutureExt, future::BoxFuture};
+use tokio::task::unconstrained;
+
+use super::{Answers, ProtoResult};
+use crate::{
+    service::ShardRequests,
+    trace::{Parent, Span},
+};
+
+/// The span of a group, if it is sampled.
+#[inline]
+pub(super) fn of_group(parent: Parent, group: &ShardRequests) -> Option<Span> {
+    let mut span = Span::of_request("raftkv.v1.StateMachine/Pipeline", parent)?;
+    let (shard, count) = group.shard_and_count();
+    span.text("rpc.system", "grpc");
+    span.text("raftkv.shard", shard);
+    span.number("raftkv.requests", count as u64);
+    Some(span)
+}
+
+/// Runs a group within its span. Like any group, it is not cut short to be fair to other tasks.
+pub(super) fn around(
+    mut span: Span,
+    running: impl Future<Output = Answers> + Send + 'static,
+) -> BoxFuture<'static, Answers> {
+    let traced = async move {
+        let answers = span.around(running).await;
+        let failed = answers.iter().filter(|one| matches!(one.result, Some(ProtoResult::Error(_))));
+        span.number("raftkv.failed_requests", failed.count() as u64);
+        span.end(None);
+        answers
+    };
+    unconstrained(traced).boxed()
+}
