@@ -59,6 +59,7 @@ run_pages! {
     the_examples_of_settings_work: "docs/settings.md",
     the_examples_of_users_work: "docs/operate/users.md",
     the_examples_of_tls_work: "docs/operate/tls.md",
+    the_examples_of_traces_work: "docs/operate/traces.md",
 }
 
 fn run_page(path: &str) {

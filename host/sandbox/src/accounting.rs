@@ -1,17 +1,23 @@
-//! The versions of the rules that count a module's stack and fuel.
+//! The versions of the rules by which apply decides a command's result: its semantics.
 //!
-//! A module names its version in its manifest, so its hash covers the version. Every node, snapshot and
-//! replay therefore agrees on it without a record. A manifest without the line means version 1.
+//! They cover the accounting of stack and fuel, the limits of a command, of a log entry and of a switch, the
+//! default allowance, and the results that sessions keep. A module names its version in its manifest; without
+//! the line it is 1. The module's hash covers the manifest and stands in the shard's record, so the version
+//! changes only by an activation's entry, and every replica, snapshot and replay agrees on it.
 //!
-//! A released version never changes: `tests/costs.rs` and `tests/recursion.rs` pin its costs, depths
-//! and limits. Other rules need a new variant. The compiler then points to the places that choose
-//! rules: frames and their limits (`check`), guards and operator costs (`module`), and the costs of
-//! host calls and the limit on recursion (`instance`).
+//! A released version never changes: `tests/costs.rs` and `tests/recursion.rs` pin its costs and depths, and
+//! the workspace's `tests/tests/structure/semantics.rs` its constants. Other rules need a new variant, whose
+//! modules require a new feature level. The compiler then points to the places that choose rules: frames and
+//! their limits (`check`), guards and operator costs (`module`), the costs of host calls and the limit on
+//! recursion (`instance`), and the engine's `admission` and `activation`.
+//!
+//! A new import needs no version, since no older module has it. Neither does a new field of a command, whose
+//! absence must mean the old behaviour. Both need a feature level.
 
 use super::check::shown;
 use super::error::ModuleError;
 
-/// A version of the stack and fuel accounting.
+/// A version of the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accounting {
     /// The rules in `docs/plugin-abi.md`.

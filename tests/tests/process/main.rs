@@ -16,4 +16,5 @@ mod stream_ends;
 mod streams;
 mod systemd;
 mod tasks;
+mod traces;
 mod unborn;

@@ -7,4 +7,5 @@ mod crates;
 mod imports;
 mod programs;
 mod purity;
+mod semantics;
 mod support;

@@ -14,5 +14,6 @@ mod missing;
 mod module;
 mod random;
 mod refusals;
+mod stale;
 mod support;
 mod uploads;
