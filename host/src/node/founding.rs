@@ -20,7 +20,7 @@ use crate::{
     network::{Born, Dialer, Founding, Introduction, Member, Route, find_cluster},
     service::describe_plugin,
     storage::{PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number},
-    wasm::{Limits, ModuleHash, check_module},
+    wasm::{Limits, ModuleHash, ModuleInfo, check_module},
 };
 
 /// Makes sure that the folder belongs to the cluster this node is started for: a
@@ -52,6 +52,7 @@ pub(super) async fn settle(
     }
     if let Some(plugin) = plugin {
         plugin.check_memory()?;
+        plugin.check_level(config.upgrade.hold_level.unwrap_or(FeatureLevel::NEWEST))?;
     }
     let slots = config.initial.slots.unwrap_or(DEFAULT_SLOTS);
     let plugin = plugin.map_or_else(|| ModuleHash::of(DEFAULT_PLUGIN), PluginFile::hash);
@@ -213,6 +214,7 @@ pub(super) struct PluginFile<'a> {
     path: &'a Path,
     bytes: Vec<u8>,
     initial_memory_bytes: u64,
+    takes_caller: bool,
 }
 
 impl<'a> PluginFile<'a> {
@@ -220,8 +222,22 @@ impl<'a> PluginFile<'a> {
         let bytes = std::fs::read(path)
             .map_err(|error| NodeError::Config(format!("--plugin {}: {error}", path.display())))?;
         let refused = |source| PluginFileError::Module { path: path.to_owned(), source };
-        let initial_memory_bytes = check_module(&bytes).map_err(refused)?.initial_memory_bytes;
-        Ok(PluginFile { path, bytes, initial_memory_bytes })
+        let ModuleInfo { initial_memory_bytes, takes_caller, .. } =
+            check_module(&bytes).map_err(refused)?;
+        Ok(PluginFile { path, bytes, initial_memory_bytes, takes_caller })
+    }
+
+    /// A cluster that is born at `level` writes no callers to its logs unless the level has them.
+    fn check_level(&self, level: FeatureLevel) -> Result<(), NodeError> {
+        if !self.takes_caller || level >= FeatureLevel::TRUST {
+            return Ok(());
+        }
+        Err(NodeError::Config(format!(
+            "--plugin {}: a plugin that imports `caller` requires feature level {}; leave \
+             upgrade.hold-level out",
+            self.path.display(),
+            FeatureLevel::TRUST
+        )))
     }
 
     /// The first shards have the default limits: with more memory every command would fail.
