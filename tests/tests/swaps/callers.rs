@@ -65,7 +65,7 @@ fn restart_with_users(node: &mut Node) {
 /// The plugin's answer to a request of `user` over HTTP.
 fn post(node: &Node, target: &str, user: &str, more: &[(&str, &str)]) -> String {
     let bearer = format!("Bearer {}", token_of(user));
-    let headers = [&[("authorization", bearer.as_str())], more].concat();
+    let headers = [&[("authorization", bearer.as_str())][..], more].concat();
     let answer = node.http().request_with_headers("POST", target, &headers, b"x").unwrap();
     assert_eq!(answer.status, 200, "{}", answer.text());
     answer.text()
