@@ -30,8 +30,8 @@ mod shard_change;
 mod slots;
 
 pub use ownership::unowned;
-pub use raft_kv_formats::rows;
 pub use plugin_fit::{KV_PLUGIN, KV_PROTOCOL, check_caller, check_protocol};
+pub use raft_kv_formats::rows;
 pub use record::{
     Allowance, ApplyState, Frozen, MergeId, Phase, PluginId, ReplicaState, ShardDescriptor,
     ShardRecord, first_replica, node_number,
