@@ -22,6 +22,8 @@ const SERVICES: [&str; 3] = ["/raftkv.v1.Kv/", "/raftkv.v1.StateMachine/", "/raf
 const ROUTES: [&str; 6] =
     ["/kv/{key}", "/kv", "/kv-atomic", "/apply/{key}", "/query/{key}", "/admin/{call}"];
 const METHODS: [Method; 5] = [Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::DELETE];
+/// Characters in the name of a span, at most.
+const LONGEST_NAME: usize = 64;
 
 /// Traces the requests of `router`. While tracing is off there is no layer.
 pub(super) fn add_to(router: Router) -> Router {
@@ -68,8 +70,7 @@ async fn serve_http(mut span: Span, route: &str, request: Request, next: Next) -
 }
 
 async fn serve_grpc(mut span: Span, request: Request, next: Next) -> Response {
-    // An unknown method is the caller's own text, and is answered at once.
-    span.rename(request.uri().path()[1..].to_owned());
+    span.rename(method_of(request.uri().path()));
     span.text("rpc.system", "grpc");
     let response = span.around(next.run(request)).await;
     // A call that fails has its status in the headers.
@@ -83,6 +84,12 @@ async fn serve_grpc(mut span: Span, request: Request, next: Next) -> Response {
     response
 }
 
+/// The name of a gRPC call's span. An unknown method is the caller's own text, and keeps its name if the
+/// call ends early, for instance at its deadline. So the name is cut.
+fn method_of(path: &str) -> String {
+    path.chars().skip(1).take(LONGEST_NAME).collect()
+}
+
 /// The codes that OpenTelemetry's conventions count as a server's errors.
 fn fault_of(code: Code) -> Option<&'static str> {
     match code {
@@ -93,5 +100,17 @@ fn fault_of(code: Code) -> Option<&'static str> {
         Code::Unavailable => Some("UNAVAILABLE"),
         Code::DataLoss => Some("DATA_LOSS"),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caller_cannot_make_the_name_of_a_span_long() {
+        assert_eq!(method_of("/raftkv.v1.Kv/Put"), "raftkv.v1.Kv/Put");
+        let long = format!("/raftkv.v1.Admin/{}", "a".repeat(60_000));
+        assert_eq!(method_of(&long).len(), LONGEST_NAME);
     }
 }
