@@ -51,7 +51,8 @@ pub async fn restore(client: &RaftKVClient, folder: &Path, options: &Options) ->
     let restore = Restore { admin: client.admin(), folder, manifest: &manifest, options };
     check_slots(&manifest, whole_cluster(&restore.admin, options).await?.slots)?;
     let shards = restore.prepare().await?;
-    if !shards.iter().any(|shard| shard.is_sealed) {
+    // A shard that is not sealed may lack rows even beside sealed ones: after a lost majority.
+    if shards.iter().any(|shard| shard.restoring.is_some() && !shard.is_sealed) {
         let found = match shards.iter().all(|shard| shard.is_empty) {
             true => Digests::new(),
             false => restore.read_back().await?,

@@ -30,7 +30,7 @@ pub use raft_kv_common::{
 };
 pub use raft_kv_formats::stored::{SnapshotData, SnapshotFile};
 pub use raft_kv_topology::{
-    Allowance, ApplyState, Frozen, MAX_SLOTS, MergeId, Phase, PluginId, ReplicaState,
+    Allowance, ApplyState, BackupId, Frozen, MAX_SLOTS, MergeId, Phase, PluginId, ReplicaState,
     ShardDescriptor, ShardRecord, Slot, SlotRange, count, first_replica, flattened, node_number,
     normalized, overlap, slot_of, split_at, without,
 };

@@ -104,7 +104,9 @@ impl<'a> Plan<'a> {
         for (piece, group) in pieces.iter_mut().zip(first.0 + 1..) {
             let shard = &mut piece.shard;
             (shard.group, shard.epoch, shard.index_base) = (GroupId(group), epoch, index_base);
-            (shard.phase, shard.absorbed, shard.rebuilt_from) = (Phase::Serving, Vec::new(), None);
+            // A part of a backup must not be served as if it were all.
+            let phase = if shard.is_restoring() { shard.phase } else { Phase::Serving };
+            (shard.phase, shard.absorbed, shard.rebuilt_from) = (phase, Vec::new(), None);
             place_on(shard, piece.survivor, first_replica(GroupId(group)));
         }
         let name = META_NAME.to_owned();

@@ -5,7 +5,7 @@ use raft_lite::Index;
 use super::*;
 use crate::{
     node::offline::{Recovery, survivor::Encoded},
-    storage::{Frozen, MergeId},
+    storage::{BackupId, Frozen, MergeId},
 };
 
 const SLOTS: u32 = 8;
@@ -145,4 +145,12 @@ fn a_deleted_shard_stays_deleted_and_all_numbers_move_on() {
     assert_eq!((shard.index_base, after.last_index), (720 + INDEXES_SKIPPED, shard.index_base));
     assert_eq!((after.version, after.next_operation.0), (40 + INDEXES_SKIPPED, 5 + IDS_SKIPPED));
     assert!(after.has_ended(GroupId(1)) && !after.has_ended(shard.group));
+}
+
+#[test]
+fn a_shard_that_was_being_restored_stays_closed() {
+    let phase = Phase::Restoring { backup: BackupId(7), is_sealed: false };
+    let restoring = ShardDescriptor { phase, ..shard(1, 1, (0, 8)) };
+    let survivors = [survivor(1, vec![(restoring, (6, 10))])];
+    assert_eq!(Plan::of(&survivors).pieces[0].shard.phase, phase);
 }
