@@ -1,13 +1,13 @@
 //! Every HTTP route and gRPC method that a node describes, and the least that it demands.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, process::Command};
 
 use bytes::Bytes;
 use http_body_util::Full;
 use prost::Message;
 use prost_types::FileDescriptorSet;
 use raft_kv_proto::v1::{self, error_detail::Detail};
-use raft_kv_tests::{ClusterOptions, Node, grpc, wait_for};
+use raft_kv_tests::{ClusterOptions, Node, binary, grpc, wait_for};
 use tonic::{Code, Status, body::Body, transport::Channel};
 use tower::ServiceExt;
 
@@ -152,4 +152,19 @@ fn a_node_that_waits_for_its_cluster_checks_credentials_too() {
     assert_eq!(send(node, "", "GET /healthz", "").status, 200);
     assert_eq!(send(node, "", "GET /openapi.json", "").status, 401);
     assert_eq!(send(node, &users.root, "GET /openapi.json", "").status, 200);
+}
+
+#[test]
+fn users_without_certificates_for_peers_get_a_warning_on_loopback_and_a_refusal_beyond() {
+    let users = Users::new();
+    let mut node = users.node().start();
+    let warning = "any caller can pose as one";
+    wait_for("the warning", PATIENCE, || node.stderr().contains(warning).then_some(()));
+    node.kill();
+    let mut program = Command::new(binary("raft-kv"));
+    program.args(["--host", "0.0.0.0", "--port", "0", "--advertise", "192.0.2.1:5001"]);
+    program.arg("--data-dir").arg(node.data_dir()).arg("--auth-file").arg(users.file());
+    let ran = program.output().unwrap();
+    let said = String::from_utf8_lossy(&ran.stderr);
+    assert!(ran.status.code() == Some(2) && said.contains("under [peers]"), "{said}");
 }
