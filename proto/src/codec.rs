@@ -56,7 +56,8 @@ impl Field {
 /// The field that an error names, and the lists of a request that has any.
 fn lists_of(message: TypeId) -> Option<(&'static str, &'static [Field])> {
     const ATOMIC: &[Field] = &[List(1), List(2)];
-    const FRAME: &[Field] = &[List(2), Nested(3, &[List(3)]), Nested(4, &[List(2)])];
+    const FRAME: &[Field] =
+        &[List(2), Nested(3, &[List(3)]), Nested(4, &[List(2)]), Nested(7, &[List(2)])];
     const ORDER: &[Field] = &[Nested(2, &[Nested(5, &[List(2)])])];
     const MEET: &[Field] = &[Nested(3, &[List(1)])];
     const PIPELINE: &[Field] = &[Nested(8, ATOMIC)];
@@ -265,6 +266,12 @@ mod tests {
         let forward = v1::ForwardRequest { commands: vec![Bytes::new(); 3], ..Default::default() };
         assert_eq!(items(v1::PeerFrame { requests: vec![forward; 2], ..Default::default() }), 8);
         assert_eq!(items(v1::ScanShardRequest { slots: vec![1; 9], ..Default::default() }), 9);
+    }
+
+    #[test]
+    fn the_folders_in_a_frame_are_counted() {
+        let folders = Some(v1::FolderList { version: 1, nodes: vec![v1::Member::default(); 3] });
+        assert_eq!(items(v1::PeerFrame { folders, ..Default::default() }), 4);
     }
 
     #[test]
