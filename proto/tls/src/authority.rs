@@ -124,8 +124,8 @@ impl Authority {
         self.issue(params)
     }
 
-    /// Revokes a certificate of this CA, whose own file is `ca`. Returns the new text of that file: the CA and
-    /// a revocation list with this certificate and all that were on it before.
+    /// Revokes a certificate of this CA, whose own file is `ca`. Returns the new text of that file, in which
+    /// this CA's revocation list has the certificate too. Other CAs and their lists stay.
     ///
     /// # Errors
     /// If a file cannot be read, or the certificate is the CA's own or another CA's.
@@ -142,8 +142,14 @@ impl Authority {
         }
         let now = SystemTime::now();
         let mut since = BTreeMap::from([(revoked.serial_number().as_bytes().to_vec(), now)]);
-        for list in ca.revocations()? {
-            let list: CertificateList = Decode::from_der(&list).map_err(|error| ca.error(error))?;
+        let mut replaced = Vec::new();
+        for encoded in ca.revocations()? {
+            let list: CertificateList =
+                Decode::from_der(&encoded).map_err(|error| ca.error(error))?;
+            if list.tbs_cert_list.issuer != *issuer.subject() {
+                continue;
+            }
+            replaced.push(encoded);
             for entry in list.tbs_cert_list.revoked_certificates.into_iter().flatten() {
                 let serial = entry.serial_number.as_bytes().to_vec();
                 since.insert(serial, entry.revocation_date.to_system_time());
@@ -164,7 +170,7 @@ impl Authority {
             key_identifier_method: KeyIdMethod::Sha256,
         };
         let list = list.signed_by(&self.0).and_then(|list| list.pem()).map_err(failed)?;
-        Ok(ca.without_revocations() + &list)
+        Ok(ca.without_revocations(&replaced) + &list)
     }
 
     fn issue(&self, mut params: CertificateParams) -> Result<Issued, TlsError> {

@@ -1,17 +1,20 @@
 //! Certificates and keys in PEM.
 
-use std::{fs::File, io::Read, path::Path, sync::Arc};
+use std::{cmp::Reverse, fs::File, io::Read, path::Path, sync::Arc};
 
 use rustls::{
     RootCertStore,
     pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, pem::PemObject},
     sign::{CertifiedKey, SingleCertAndKey},
 };
+use x509_cert::{crl::CertificateList, der::Decode};
 
 use crate::{error::TlsError, verify::provider};
 
 /// Several times a system's bundle of all public CAs.
 const MAX_FILE_BYTES: u64 = 4 << 20;
+const LIST_BEGINS: &str = "-----BEGIN X509 CRL-----";
+const LIST_ENDS: &str = "-----END X509 CRL-----";
 
 /// The text of a PEM file. It may hold a key, so it is not `Debug`.
 #[derive(PartialEq, Eq)]
@@ -46,18 +49,42 @@ impl Pem {
         }
     }
 
-    /// The revocation lists, which a file of CAs may hold beside them.
+    /// The revocation lists, which a file of CAs may hold beside them. The newest comes first, because
+    /// verification consults only the first list of each CA.
     pub(crate) fn revocations(
         &self,
     ) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
         let lists = CertificateRevocationListDer::pem_slice_iter(&self.bytes);
-        lists.collect::<Result<_, _>>().map_err(|_| self.error("its PEM is damaged or incomplete"))
+        let lists = lists.collect::<Result<Vec<_>, _>>();
+        let mut lists = lists.map_err(|_| self.error("its PEM is damaged or incomplete"))?;
+        lists.sort_by_cached_key(|encoded| {
+            let list: Option<CertificateList> = Decode::from_der(encoded).ok();
+            // Dates have whole seconds. Within one, the longer list is the later.
+            Reverse(list.map(|list| {
+                let signed = list.tbs_cert_list;
+                let length = signed.revoked_certificates.as_ref().map_or(0, Vec::len);
+                (signed.this_update.to_system_time(), length)
+            }))
+        });
+        Ok(lists)
     }
 
-    /// The text before the revocation lists.
-    pub(crate) fn without_revocations(&self) -> String {
+    /// The text without these revocation lists. It ends with a newline.
+    pub(crate) fn without_revocations(
+        &self,
+        dropped: &[CertificateRevocationListDer<'static>],
+    ) -> String {
         let text = String::from_utf8_lossy(&self.bytes);
-        text.split("-----BEGIN X509 CRL-----").next().unwrap_or_default().to_owned()
+        let mut kept = String::new();
+        for part in text.split_inclusive(LIST_ENDS) {
+            let list = CertificateRevocationListDer::from_pem_slice(part.as_bytes());
+            let is_dropped = list.is_ok_and(|list| dropped.contains(&list));
+            kept.push_str(match part.split_once(LIST_BEGINS) {
+                Some((before, _)) if is_dropped => before,
+                _ => part,
+            });
+        }
+        format!("{}\n", kept.trim_end())
     }
 
     pub(crate) fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {

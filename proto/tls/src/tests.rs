@@ -1,4 +1,9 @@
-use std::{fs, path::Path, sync::Arc, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use rcgen::{CertificateParams, DnType, KeyPair, SanType};
 use tokio::{
@@ -141,4 +146,53 @@ fn a_reload_takes_good_files_and_keeps_the_old_certificate_after_bad_ones() {
     install(&renewed);
     assert!(certificates.reload().unwrap());
     assert!(certificates.expiry().certificate > first.certificate);
+}
+
+/// A new CA's file, and the files of its nodes `a` and `b`, which share it.
+fn ca_with_two_nodes(folder: &Path) -> (Authority, PathBuf, [Files; 2]) {
+    let (authority, ca) = Authority::create(Validity::lasting(DAY)).unwrap();
+    let shared = folder.join("ca.crt");
+    fs::write(&shared, &ca.certificate).unwrap();
+    let nodes = ["a", "b"].map(|id| {
+        let own = authority.node(id, &[], Validity::lasting(DAY)).unwrap();
+        Files { ca: Some(shared.clone()), ..write(folder, id, &ca, &own) }
+    });
+    (authority, shared, nodes)
+}
+
+/// Whether the CAs in the file `ca` have revoked a node's certificate. Panics if they do not know it.
+fn is_revoked(ca: &Path, node: &Files, id: &str) -> bool {
+    let files = Files { ca: Some(ca.to_owned()), ..node.clone() };
+    let Err(error) = Certificates::for_peers(files, id) else { return false };
+    assert!(error.to_string().contains("was revoked"), "{error}");
+    true
+}
+
+#[test]
+fn the_newest_revocation_list_counts_wherever_it_is_in_the_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let (authority, ca, [a, b]) = ca_with_two_nodes(folder.path());
+    let older = authority.revoke(&ca, &a.certificate).unwrap();
+    fs::write(&ca, &older).unwrap();
+    assert!(is_revoked(&ca, &a, "a") && !is_revoked(&ca, &b, "b"));
+    let newer = authority.revoke(&ca, &b.certificate).unwrap();
+    assert_eq!(newer.matches("BEGIN X509 CRL").count(), 1);
+    for text in [format!("{older}{newer}"), format!("{newer}{older}")] {
+        fs::write(&ca, text).unwrap();
+        assert!(is_revoked(&ca, &a, "a") && is_revoked(&ca, &b, "b"));
+    }
+}
+
+#[test]
+fn a_revocation_keeps_the_other_cas_in_the_file_and_their_lists() {
+    let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+    let (first, ca, [a, b]) = ca_with_two_nodes(folders[0].path());
+    let (second, other_ca, [other_a, other_b]) = ca_with_two_nodes(folders[1].path());
+    let own = first.revoke(&ca, &a.certificate).unwrap();
+    let other = second.revoke(&other_ca, &other_a.certificate).unwrap();
+    fs::write(&ca, format!("{own}{other}")).unwrap();
+    let both = first.revoke(&ca, &b.certificate).unwrap();
+    fs::write(&ca, both).unwrap();
+    assert!(is_revoked(&ca, &a, "a") && is_revoked(&ca, &b, "b"));
+    assert!(is_revoked(&ca, &other_a, "a") && !is_revoked(&ca, &other_b, "b"));
 }
