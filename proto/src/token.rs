@@ -1,11 +1,13 @@
 //! A user's token, as calls carry it.
 
+use std::sync::Arc;
+
 use tonic::{Request, Status, metadata::AsciiMetadataValue, service::Interceptor};
 
 /// A bearer token, or by default none. As an interceptor it puts itself into each call. `Debug` does
 /// not show it.
 #[derive(Clone, Debug, Default)]
-pub struct Token(Option<AsciiMetadataValue>);
+pub struct Token(Option<Arc<AsciiMetadataValue>>);
 
 impl Token {
     /// A token, without the white space around it.
@@ -20,18 +22,18 @@ impl Token {
         }
         let mut value = AsciiMetadataValue::try_from(format!("Bearer {token}")).or(Err(wrong))?;
         value.set_sensitive(true);
-        Ok(Token(Some(value)))
+        Ok(Token(Some(Arc::new(value))))
     }
 
     /// The value of the header `authorization`, if there is a token.
     pub fn authorization(&self) -> Option<&[u8]> {
-        self.0.as_ref().map(AsciiMetadataValue::as_encoded_bytes)
+        self.0.as_deref().map(AsciiMetadataValue::as_encoded_bytes)
     }
 }
 
 impl Interceptor for Token {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(value) = &self.0 {
+        if let Some(value) = self.0.as_deref() {
             request.metadata_mut().insert("authorization", value.clone());
         }
         Ok(request)
