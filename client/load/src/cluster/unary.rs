@@ -44,7 +44,7 @@ impl Interceptor for Heading {
 /// An HTTP/2 connection to a node, which its clones share.
 #[derive(Clone, Debug)]
 pub struct Unary {
-    client: KvClient<InterceptedService<Channel, Heading>>,
+    client: Box<KvClient<InterceptedService<Channel, Heading>>>,
     machine: Box<StateMachineClient<InterceptedService<Channel, Heading>>>,
     timeout: Duration,
 }
@@ -57,7 +57,7 @@ impl Unary {
         let client = KvClient::with_interceptor(channel, heading)
             .max_decoding_message_size(usize::MAX)
             .max_encoding_message_size(usize::MAX);
-        Self { client, machine, timeout }
+        Self { client: Box::new(client), machine, timeout }
     }
 
     /// Carries out one operation with a call of its own.
