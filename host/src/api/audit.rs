@@ -7,7 +7,10 @@ mod log;
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll},
     time::Instant,
 };
@@ -42,14 +45,25 @@ pub(super) fn describe(detail: &str) {
     let _ = DETAIL.try_with(|known| *known.lock() = cut(detail));
 }
 
-/// Travels with an audited request, for the gate to name its user.
-#[derive(Clone, Default)]
-struct User(Arc<OnceLock<Caller>>);
+/// Travels with an audited request, for the layers that decide whether it is served.
+#[derive(Default)]
+struct Decision {
+    user: OnceLock<Caller>,
+    is_refused: AtomicBool,
+}
 
 /// Names the user of the request that has these extensions, if it is audited.
 pub(super) fn identify(extensions: &Extensions, caller: Caller) {
-    if let Some(User(user)) = extensions.get::<User>() {
-        user.get_or_init(|| caller);
+    if let Some(decision) = extensions.get::<Arc<Decision>>() {
+        decision.user.get_or_init(|| caller);
+    }
+}
+
+/// Notes that the request with these extensions is not served. No limit per caller holds such
+/// requests back, so their lines are bounded.
+pub(super) fn note_refusal(extensions: &Extensions) {
+    if let Some(decision) = extensions.get::<Arc<Decision>>() {
+        decision.is_refused.store(true, Relaxed);
     }
 }
 
@@ -90,7 +104,7 @@ where
         };
         let mut line = Line {
             log: Arc::clone(&self.log),
-            user: User::default(),
+            decision: Arc::default(),
             caller: self.caller,
             call,
             request_id: request.headers().get(REQUEST_ID).and_then(|id| id.to_str().ok()).map(cut),
@@ -99,7 +113,7 @@ where
             status: "cancelled".to_owned(),
             started: Instant::now(),
         };
-        request.extensions_mut().insert(line.user.clone());
+        request.extensions_mut().insert(Arc::clone(&line.decision));
         let answer = DETAIL.scope(Arc::clone(&line.detail), self.inner.call(request));
         Either::Right(Box::pin(async move {
             let answer = answer.await;
@@ -129,7 +143,7 @@ fn audited_call<B>(request: &Request<B>, with_reads: bool) -> Option<String> {
 /// A line that is written when this is dropped.
 struct Line {
     log: Arc<AuditLog>,
-    user: User,
+    decision: Arc<Decision>,
     caller: SocketAddr,
     call: String,
     request_id: Option<String>,
@@ -153,14 +167,15 @@ impl Line {
 impl Drop for Line {
     fn drop(&mut self) {
         let detail = std::mem::take(&mut *self.detail.lock());
-        self.log.write(&Record {
-            user: self.user.0.get().map(|user| user.name()),
+        let record = Record {
+            user: self.decision.user.get().map(|user| user.name()),
             caller: self.caller,
             call: &self.call,
             request_id: self.request_id.as_deref(),
             detail: &detail,
             status: &self.status,
             duration_ms: self.started.elapsed().as_millis() as u64,
-        });
+        };
+        self.log.write(&record, self.decision.is_refused.load(Relaxed));
     }
 }

@@ -101,6 +101,7 @@ where
             Ok(pass) => pass,
             Err(error) => {
                 counters::count_refusal(&error);
+                audit::note_refusal(request.extensions());
                 let refusal = match is_grpc(request.headers()) {
                     true => status_of(error).into_http(),
                     false => ApiError::from(error).into_response(),

@@ -21,7 +21,7 @@ use tonic::Status;
 use tower::Service;
 
 use super::{
-    NodeTls, TlsMode,
+    NodeTls, TlsMode, audit,
     http::{ApiError, is_grpc},
     listener::Port,
     places::is_of_node,
@@ -152,6 +152,7 @@ where
             }
         };
         if let Some(refusal) = refusal {
+            audit::note_refusal(request.extensions());
             return Either::Left(ready(Ok(refusal)));
         }
         if let Some(Presented::Valid(identity)) = &arrival.presented {

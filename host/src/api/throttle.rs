@@ -39,6 +39,7 @@ use tokio::time::{sleep, timeout};
 use tower::Service;
 
 use super::{
+    audit,
     grpc::{PIPELINE, status_of},
     http::{ApiError, is_grpc},
     places::{is_of_node, is_of_operator},
@@ -137,7 +138,10 @@ where
         let is_pipeline = path == PIPELINE;
         let (account, stream) = match admit(&connection, &request) {
             Ok(admitted) => admitted,
-            Err(error) => return Box::pin(refuse(request, error)),
+            Err(error) => {
+                audit::note_refusal(request.extensions());
+                return Box::pin(refuse(request, error));
+            }
         };
         request.extensions_mut().insert(Arc::clone(&account));
         let charged = (account.limits_bytes() && !is_pipeline).then_some(account);

@@ -4,6 +4,7 @@
 //! each batch of lines, so it can be rotated by renaming.
 
 use std::{
+    collections::HashMap,
     fs::{File, OpenOptions},
     io::{self, Write},
     net::SocketAddr,
@@ -23,8 +24,9 @@ use serde::Serialize;
 
 /// Lines that may wait for the disk.
 const QUEUED_LINES: usize = 4096;
-/// Calls without a valid credential get this many lines in each window, so strangers cannot fill the disk.
-const ANONYMOUS_LINES: u32 = 100;
+/// The refused calls of one user, and those of all strangers, get this many lines in each window. More
+/// could fill the disk, or crowd the lines of served calls out of the queue.
+const REFUSED_LINES: u32 = 100;
 const WINDOW: Duration = Duration::from_secs(10);
 
 static DROPPED: LazyLock<IntCounter> = LazyLock::new(|| {
@@ -58,8 +60,8 @@ pub(in crate::api) struct AuditLog {
     /// With users, the calls that change nothing are logged too.
     pub(super) has_users: bool,
     file: Option<(SyncSender<String>, JoinHandle<()>)>,
-    /// The beginning of the current window, and the anonymous calls in it.
-    anonymous: Mutex<Option<(Instant, u32)>>,
+    /// By user: the beginning of the current window, and the refused calls in it.
+    refused: Mutex<HashMap<Option<String>, (Instant, u32)>>,
 }
 
 impl AuditLog {
@@ -73,11 +75,12 @@ impl AuditLog {
             let writer = writer.map_err(|error| format!("cannot start a thread: {error}"))?;
             Ok::<_, String>((lines, writer))
         };
-        Ok(AuditLog { has_users, file: path.map(start).transpose()?, anonymous: Mutex::default() })
+        Ok(AuditLog { has_users, file: path.map(start).transpose()?, refused: Mutex::default() })
     }
 
-    pub(super) fn write(&self, record: &Record<'_>) {
-        if self.has_users && record.user.is_none() && !self.admits_anonymous(Instant::now()) {
+    pub(super) fn write(&self, record: &Record<'_>, is_refused: bool) {
+        let is_bounded = is_refused || (self.has_users && record.user.is_none());
+        if is_bounded && !self.admits_refused(record.user, Instant::now()) {
             return DROPPED.inc();
         }
         let Record { user, caller, call, request_id, detail, status, duration_ms } = *record;
@@ -95,12 +98,14 @@ impl AuditLog {
         }
     }
 
-    fn admits_anonymous(&self, now: Instant) -> bool {
-        let mut window = self.anonymous.lock();
-        let current = window.filter(|(began, _)| now.duration_since(*began) < WINDOW);
-        let (began, calls) = current.unwrap_or((now, 0));
-        *window = Some((began, calls.saturating_add(1)));
-        calls < ANONYMOUS_LINES
+    fn admits_refused(&self, user: Option<&str>, now: Instant) -> bool {
+        let mut windows = self.refused.lock();
+        let (began, calls) = windows.entry(user.map(str::to_owned)).or_insert((now, 0));
+        if now.duration_since(*began) >= WINDOW {
+            (*began, *calls) = (now, 0);
+        }
+        *calls = calls.saturating_add(1);
+        *calls <= REFUSED_LINES
     }
 }
 
@@ -143,11 +148,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn anonymous_calls_get_a_bounded_number_of_lines_in_each_window() {
+    fn refused_calls_get_a_bounded_number_of_lines_for_each_user_and_window() {
         let (log, now) = (AuditLog::default(), Instant::now());
         for at in [now, now + WINDOW] {
-            let admitted = (0..1000).filter(|_| log.admits_anonymous(at)).count();
-            assert_eq!(admitted, ANONYMOUS_LINES as usize);
+            for user in [None, Some("alice"), Some("bob")] {
+                let admitted = (0..1000).filter(|_| log.admits_refused(user, at)).count();
+                assert_eq!(admitted, REFUSED_LINES as usize);
+            }
         }
     }
 }

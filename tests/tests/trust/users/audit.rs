@@ -49,3 +49,19 @@ async fn every_admin_call_is_logged_with_its_user_and_outcome() {
     let log = node.stderr();
     assert!(log.contains("alice") && !log.contains("rkv_"), "{log}");
 }
+
+#[test]
+fn a_user_without_roles_cannot_flood_the_audit_log() {
+    let users = Users::new();
+    let idle = users.edit("add idle");
+    let file = users.folder.path().join("audit.log");
+    let node = users.node().arg("--audit-file").arg(&file).start();
+    for _ in 0..300 {
+        assert_eq!(send(&node, &idle, "GET /admin/balancer", "").status, 403);
+    }
+    send(&node, &users.root, "GET /admin/balancer", "");
+    let dropped = users.metric(&node, "raftkv_audit_dropped_lines_total") as usize;
+    assert!((1..=200).contains(&dropped), "{dropped} lines were left out");
+    let last = lines(&file, 301 - dropped).pop();
+    assert_eq!(last, Some(json!(["root", "GET /admin/balancer", "200"])));
+}
