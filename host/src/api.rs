@@ -24,6 +24,7 @@ mod server;
 mod throttle;
 mod tls;
 mod traced;
+mod turns;
 mod untaken;
 
 use std::sync::Arc;
@@ -41,6 +42,8 @@ pub use self::http::recode_scan_url;
 pub use gate::Auth;
 use gate::Gate;
 use intake::Intake;
+#[cfg(test)]
+pub(crate) use intake::MAX_HEALTH_CALLS;
 pub use limits::ServerLimits;
 pub use listener::Listener;
 use same_cluster::SameCluster;

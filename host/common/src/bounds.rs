@@ -29,6 +29,8 @@ pub enum Bound {
     MaxConnections,
     /// Requests at once.
     MaxRequests,
+    /// Checks or watches of gRPC's health service at once.
+    HealthCalls,
     /// Requests that have not come whole.
     MaxIncomingBytes,
     /// Pipelines that are not read for now.
@@ -79,7 +81,7 @@ pub enum Bound {
 
 impl Bound {
     /// All of them.
-    pub const ALL: [Bound; 32] = [
+    pub const ALL: [Bound; 33] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
@@ -89,6 +91,7 @@ impl Bound {
         Bound::PluginLog,
         Bound::MaxConnections,
         Bound::MaxRequests,
+        Bound::HealthCalls,
         Bound::MaxIncomingBytes,
         Bound::MaxPausedPipelines,
         Bound::NodeRequestBytes,
@@ -126,6 +129,7 @@ impl Bound {
             Bound::PluginLog => "plugin-log",
             Bound::MaxConnections => "max-connections",
             Bound::MaxRequests => "max-requests",
+            Bound::HealthCalls => "health-calls",
             Bound::MaxIncomingBytes => "max-incoming-bytes",
             Bound::MaxPausedPipelines => "max-paused-pipelines",
             Bound::NodeRequestBytes => "node-request-bytes",

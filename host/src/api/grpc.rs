@@ -53,6 +53,8 @@ pub(super) use status::{node_unavailable, status_of, unknown_method};
 const HEALTH_NAMES: [&str; 4] = ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine", "raftkv.v1.Admin"];
 /// The stream that clients keep open for requests to come.
 pub(super) const PIPELINE: &str = "/raftkv.v1.StateMachine/Pipeline";
+/// One question about the node's health.
+pub(super) const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 /// The stream of changes of the node's health.
 pub(super) const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 

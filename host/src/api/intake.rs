@@ -4,6 +4,7 @@
 //! are only so many at once, and so many bytes of those that have not come whole; and one that stops on
 //! its way, or comes too slowly, is given up. Operators are let in whatever clients do, and so are short
 //! requests of other nodes. Any client can pose as a node, so those have no more time than others.
+//! Calls of the health service need no credentials, so they take none of the clients' places.
 
 use std::{
     convert::Infallible,
@@ -29,11 +30,12 @@ use tonic::Status;
 use tower::Service;
 
 use super::{
-    grpc::{HEALTH_WATCH, PIPELINE, PREFIX_BYTES, message_length, status_of},
+    grpc::{HEALTH_CHECK, HEALTH_WATCH, PIPELINE, PREFIX_BYTES, message_length, status_of},
     http::is_grpc,
     limits::{ServerLimits, refuse},
     paused::Paused,
     places::{is_of_node, is_of_operator},
+    turns::Turns,
 };
 use crate::{
     bounds::Bound,
@@ -48,8 +50,10 @@ const LEAST_PACE: usize = 256 << 10;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Pipelines for each connection that there may be: the client library opens no more.
 const PIPELINES: usize = 2;
-/// Bytes of a node's request that need no room: enough for a hello and an order.
-const FREE_BYTES_OF_NODES: usize = 16 << 10;
+/// Bytes that need no room: enough for a node's hello or order, and for the longest health request.
+const FREE_BYTES: usize = 16 << 10;
+/// Health checks at once, and as many watches.
+pub(crate) const MAX_HEALTH_CALLS: usize = 1024;
 
 /// Lets requests in, as far as there is room.
 #[derive(Clone, Debug)]
@@ -62,6 +66,10 @@ pub(super) struct Intake<S> {
 struct Room {
     requests: Arc<Semaphore>,
     pipelines: Arc<Semaphore>,
+    checks: Turns,
+    watches: Arc<Semaphore>,
+    /// The bound that decides the number of `watches`.
+    watch_bound: Bound,
     bytes: Semaphore,
     /// Held by the stream that goes on without room.
     turn: Arc<Semaphore>,
@@ -79,9 +87,17 @@ impl<S> Intake<S> {
         pacer: Option<Arc<Pacer>>,
     ) -> Self {
         let semaphore = |most: usize| Semaphore::new(most.min(Semaphore::MAX_PERMITS));
+        let pipelines = limits.connections.saturating_mul(PIPELINES);
+        let (watches, watch_bound) = match pipelines < MAX_HEALTH_CALLS {
+            true => (pipelines, Bound::MaxConnections),
+            false => (MAX_HEALTH_CALLS, Bound::HealthCalls),
+        };
         let room = Room {
             requests: Arc::new(semaphore(limits.requests)),
-            pipelines: Arc::new(semaphore(limits.connections.saturating_mul(PIPELINES))),
+            pipelines: Arc::new(semaphore(pipelines)),
+            checks: Turns::new(MAX_HEALTH_CALLS),
+            watches: Arc::new(semaphore(watches)),
+            watch_bound,
             bytes: semaphore(limits.incoming_bytes),
             turn: Arc::new(semaphore(1)),
             paused,
@@ -113,22 +129,23 @@ where
             return Box::pin(self.inner.call(request.map(Body::new)));
         }
         let (is_grpc, is_stream) = (is_grpc(request.headers()), path == PIPELINE);
-        // A watch stays open, so it takes a pipeline's place and no request's.
-        let is_watch = path == HEALTH_WATCH;
-        let (places, bound) = match is_stream || is_watch {
-            true => (&self.room.pipelines, Bound::MaxConnections),
-            false => (&self.room.requests, Bound::MaxRequests),
+        let (is_check, is_watch) = (path == HEALTH_CHECK, path == HEALTH_WATCH);
+        let (places, bound) = match path {
+            HEALTH_WATCH => (&self.room.watches, self.room.watch_bound),
+            PIPELINE => (&self.room.pipelines, Bound::MaxConnections),
+            _ => (&self.room.requests, Bound::MaxRequests),
         };
-        let (place, free_bytes) = if is_of_node(path) {
-            (None, FREE_BYTES_OF_NODES)
+        let (place, free_bytes) = if is_check || is_of_node(path) {
+            (None, FREE_BYTES)
         } else if let Ok(place) = Arc::clone(places).try_acquire_owned() {
-            (Some(Arc::new(place)), 0)
+            (Some(Arc::new(place)), if is_watch { FREE_BYTES } else { 0 })
         } else {
             return Box::pin(async move { Ok(refuse(bound, is_grpc)) });
         };
         // The path decides how a body is read, whatever its content type says.
         let is_own_service = path.starts_with("/raftkv.v1.");
-        let sequel = if is_own_service && !is_stream { Sequel::End } else { Sequel::Watched };
+        let is_one_message = is_check || is_watch || (is_own_service && !is_stream);
+        let sequel = if is_one_message { Sequel::End } else { Sequel::Watched };
         let arriving = Arriving {
             paced_since: (request.version() < Version::HTTP_2).then(Instant::now),
             _place: place.clone(),
@@ -145,10 +162,27 @@ where
             is_refused: false,
         };
         let answer = self.inner.call(request.map(|body| arriving.watch(Body::new(body))));
+        if is_check {
+            return Box::pin(check_health(Arc::clone(&self.room), answer, is_grpc));
+        }
         Box::pin(async move {
             let answer = answer.await?;
             Ok(if is_watch { answer.map(|body| keeping(body, place)) } else { answer })
         })
+    }
+}
+
+/// Answers a health check, unless it becomes the oldest of too many.
+async fn check_health(
+    room: Arc<Room>,
+    answer: impl Future<Output = Result<Response, Infallible>>,
+    is_grpc: bool,
+) -> Result<Response, Infallible> {
+    let mut turn = room.checks.begin();
+    tokio::select! {
+        biased;
+        answered = answer => answered,
+        () = turn.lost() => Ok(refuse(Bound::HealthCalls, is_grpc)),
     }
 }
 

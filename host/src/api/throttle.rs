@@ -40,7 +40,7 @@ use tower::Service;
 
 use super::{
     audit,
-    grpc::{PIPELINE, status_of},
+    grpc::{HEALTH_CHECK, PIPELINE, status_of},
     http::{ApiError, is_grpc},
     places::{is_of_node, is_of_operator},
 };
@@ -58,7 +58,6 @@ pub use table::TRACKED_CALLERS;
 pub(super) const REFUSAL_DELAY: Duration = Duration::from_millis(20);
 /// The body of a refused HTTP/1 request is read and dropped for at most this time.
 const DISCARDED_WITHIN: Duration = Duration::from_secs(2);
-const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 const ROUTING: &str = "/raftkv.v1.StateMachine/Routing";
 
 /// The limits of one caller on one node. 0 means no limit.

@@ -4,7 +4,6 @@
 //! refused in its own protocol ([`screen`](super::screen)), and a running cluster can change to TLS.
 
 mod counters;
-mod handshakes;
 mod reload;
 
 use std::{fmt, net::IpAddr, sync::Arc};
@@ -12,9 +11,9 @@ use std::{fmt, net::IpAddr, sync::Arc};
 use raft_kv_tls::{Accepted, Certificates, HANDSHAKE_BYTE, Presented, Stream, TlsError, accept};
 use tokio::net::TcpStream;
 
+use super::turns::Turns;
 use crate::network::RefusalLog;
 use counters::Outcome;
-use handshakes::Handshakes;
 
 /// Handshakes under way at once. Each can hold about 100 KiB.
 const MAX_HANDSHAKES: usize = 1024;
@@ -44,7 +43,7 @@ pub struct NodeTls {
     pub(super) mode: TlsMode,
     /// Whether a client without a certificate is refused.
     pub(super) requires_certificate: bool,
-    handshakes: Handshakes,
+    handshakes: Turns,
     refusals: RefusalLog,
 }
 
@@ -57,7 +56,7 @@ impl NodeTls {
         requires_certificate: bool,
     ) -> Arc<Self> {
         counters::register();
-        let (handshakes, refusals) = (Handshakes::new(MAX_HANDSHAKES), RefusalLog::default());
+        let (handshakes, refusals) = (Turns::new(MAX_HANDSHAKES), RefusalLog::default());
         let clients = clients.map(|certificates| reload::follow("clients", certificates));
         let peers = peers.map(|certificates| reload::follow("peers", certificates));
         Arc::new(NodeTls { clients, peers, mode, requires_certificate, handshakes, refusals })

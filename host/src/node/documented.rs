@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use super::{Quota, ServerLimits, TRACKED_CALLERS};
 use crate::{
+    api::MAX_HEALTH_CALLS,
     bounds::{self, Bound},
     machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES},
     metrics::{Metrics, NodeFigures},
@@ -41,6 +42,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("tracked-callers", count(TRACKED_CALLERS as u64)),
         ("max-connections", count(server.connections as u64)),
         ("max-requests", count(server.requests as u64)),
+        ("health-calls", count(MAX_HEALTH_CALLS as u64)),
         ("max-incoming-bytes", bytes(server.incoming_bytes as u64)),
         ("max-paused-pipelines", count(server.paused_pipelines as u64)),
         ("silence-ms", count(server.silence.as_millis() as u64)),

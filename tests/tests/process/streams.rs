@@ -101,7 +101,7 @@ async fn the_longest_paused_pipeline_is_ended_when_too_many_are_paused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watches_of_health_take_the_places_of_pipelines() {
+async fn watches_of_health_are_no_more_than_twice_the_connections() {
     let node = NodeOptions::new().config("[server]\nmax-connections = 8\n").start();
     let mut health = HealthClient::new(node.channel().await);
     let mut watches = Vec::new();

@@ -230,6 +230,7 @@ impl ServiceError {
             Bound::PluginLog => "a plugin logs too much",
             Bound::MaxConnections => "there are too many connections",
             Bound::MaxRequests => "there are too many requests at once",
+            Bound::HealthCalls => "there are too many calls of the health service at once",
             Bound::MaxIncomingBytes => "too much is on its way in",
             Bound::MaxPausedPipelines => "too many pipelines are paused",
             Bound::NodeRequestBytes => "the requests under way are too long",

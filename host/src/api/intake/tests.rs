@@ -8,7 +8,18 @@ fn room(bytes: usize) -> Arc<Room> {
     let silence = Duration::from_millis(100);
     let turn = Arc::new(Semaphore::new(1));
     let (requests, pipelines, paused) = (places(), places(), Arc::new(Paused::new(9)));
-    Arc::new(Room { requests, pipelines, bytes, turn, paused, silence, pacer: None })
+    Arc::new(Room {
+        requests,
+        pipelines,
+        checks: Turns::new(9),
+        watches: places(),
+        watch_bound: Bound::HealthCalls,
+        bytes,
+        turn,
+        paused,
+        silence,
+        pacer: None,
+    })
 }
 
 fn arriving(room: &Arc<Room>, is_grpc: bool, is_stream: bool) -> Arriving {
@@ -145,4 +156,52 @@ async fn only_a_short_message_of_a_node_needs_no_room() {
     call.free_bytes = 2;
     call.take(&[0, 0, 0, 0, 9, 7, 7]).await.unwrap();
     call.take(&[7]).await.unwrap_err();
+}
+
+/// An intake with one place for requests, before routes that read their bodies.
+fn intake(connections: usize) -> Intake<axum::Router> {
+    let router = axum::Router::new().fallback(|_body: Bytes| async {});
+    let limits = ServerLimits { connections, requests: 1, ..ServerLimits::default() };
+    Intake::new(router, limits, Arc::new(Paused::new(9)), None)
+}
+
+fn post(path: &str, body: Body) -> Request<Body> {
+    Request::post(path).body(body).unwrap()
+}
+
+#[tokio::test]
+async fn stalled_health_checks_keep_neither_clients_nor_probes_out() {
+    let mut intake = intake(9);
+    let mut stalled = Vec::new();
+    for _ in 0..MAX_HEALTH_CALLS {
+        let mut check = intake.call(post(HEALTH_CHECK, slowly(Vec::new(), Duration::ZERO)));
+        assert!(check.as_mut().now_or_never().is_none());
+        stalled.push(check);
+    }
+    for path in ["/kv/key", HEALTH_CHECK] {
+        assert_eq!(intake.call(post(path, Body::empty())).await.unwrap().status(), 200);
+    }
+    assert_eq!(stalled.remove(0).await.unwrap().status(), 429);
+}
+
+#[tokio::test]
+async fn watches_of_health_are_bounded_apart_from_pipelines() {
+    let mut intake = intake(MAX_HEALTH_CALLS / PIPELINES);
+    let mut watches = Vec::new();
+    for _ in 0..MAX_HEALTH_CALLS {
+        watches.push(intake.call(post(HEALTH_WATCH, Body::empty())).await.unwrap());
+    }
+    assert!(watches.iter().all(|watch| watch.status() == 200));
+    for (path, status) in [(HEALTH_WATCH, 429), (PIPELINE, 200)] {
+        assert_eq!(intake.call(post(path, Body::empty())).await.unwrap().status(), status);
+    }
+}
+
+#[tokio::test]
+async fn a_health_call_takes_only_one_message() {
+    for path in [HEALTH_CHECK, HEALTH_WATCH] {
+        let messages = stream::iter([&[0_u8; 5][..]; 2].map(Ok::<_, Infallible>));
+        let answer = intake(9).call(post(path, Body::from_stream(messages))).await.unwrap();
+        assert_eq!(answer.status(), 400, "{path}");
+    }
 }

@@ -1,6 +1,6 @@
-//! Bounds the number of handshakes under way.
+//! Bounds short work that needs no credentials: TLS handshakes and health checks.
 //!
-//! A new handshake ends the oldest one instead of waiting. Callers that stall theirs can therefore not keep others
+//! A new turn ends the oldest one instead of waiting. Callers that stall theirs can therefore not keep others
 //! out, as they could with a queue.
 
 use std::collections::BTreeMap;
@@ -8,28 +8,29 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-pub(super) struct Handshakes {
+#[derive(Debug)]
+pub(super) struct Turns {
     most: usize,
     state: Mutex<State>,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct State {
     begun: u64,
-    /// Dropping a sender ends its handshake.
+    /// Dropping a sender ends its turn.
     running: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-/// Counts a handshake until it is dropped.
+/// Counts as under way until it is dropped.
 pub(super) struct Turn<'a> {
-    handshakes: &'a Handshakes,
+    turns: &'a Turns,
     number: u64,
     lost: oneshot::Receiver<()>,
 }
 
-impl Handshakes {
+impl Turns {
     pub(super) fn new(most: usize) -> Self {
-        Handshakes { most, state: Mutex::default() }
+        Turns { most, state: Mutex::default() }
     }
 
     pub(super) fn begin(&self) -> Turn<'_> {
@@ -41,12 +42,12 @@ impl Handshakes {
         state.begun += 1;
         let number = state.begun;
         state.running.insert(number, sender);
-        Turn { handshakes: self, number, lost }
+        Turn { turns: self, number, lost }
     }
 }
 
 impl Turn<'_> {
-    /// Resolves when a newer handshake has taken its place.
+    /// Resolves when a newer turn has taken its place.
     pub(super) async fn lost(&mut self) {
         let _ = (&mut self.lost).await;
     }
@@ -54,7 +55,7 @@ impl Turn<'_> {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.handshakes.state.lock().running.remove(&self.number);
+        self.turns.state.lock().running.remove(&self.number);
     }
 }
 
@@ -65,13 +66,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_oldest_handshake_under_way_makes_room() {
-        let handshakes = Handshakes::new(2);
-        let mut oldest = handshakes.begin();
-        drop(handshakes.begin());
-        let mut second = handshakes.begin();
+    fn only_the_oldest_turn_under_way_makes_room() {
+        let turns = Turns::new(2);
+        let mut oldest = turns.begin();
+        drop(turns.begin());
+        let mut second = turns.begin();
         assert!(oldest.lost().now_or_never().is_none());
-        let _third = handshakes.begin();
+        let _third = turns.begin();
         assert!(oldest.lost().now_or_never().is_some());
         assert!(second.lost().now_or_never().is_none());
     }
