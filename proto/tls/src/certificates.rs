@@ -4,7 +4,7 @@ use std::{fmt, path::PathBuf, sync::Arc, time::SystemTime};
 
 use arc_swap::ArcSwap;
 use rustls::{
-    ClientConfig, ServerConfig, SupportedProtocolVersion,
+    CertificateError, ClientConfig, ServerConfig, SupportedProtocolVersion,
     client::{Resumption, verify_server_name},
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::{NoClientAuth, ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier},
@@ -60,6 +60,7 @@ struct Texts {
 pub(crate) struct Loaded {
     texts: Texts,
     expiry: Expiry,
+    is_revoked: bool,
     pub(crate) server: Arc<ServerConfig>,
     /// Verifies the chains of callers.
     pub(crate) callers: Option<Arc<dyn ClientCertVerifier>>,
@@ -86,20 +87,23 @@ impl Certificates {
     }
 
     fn load(files: Files, node: Option<String>) -> Result<Self, TlsError> {
-        let loaded = Loaded::new(Texts::read(&files)?, node.as_deref())?;
+        let loaded = Loaded::new(Texts::read(&files)?, node.as_deref(), false)?;
         Ok(Certificates { files, node, loaded: ArcSwap::from_pointee(loaded) })
     }
 
     /// Reads the files again, which blocks. Returns whether they have changed.
     ///
     /// # Errors
-    /// As when they were loaded first. The previous certificates then stay in use.
+    /// As when they were loaded first. The previous certificates then stay in use. But the certificate that is
+    /// in use may have expired or been revoked, so that newer revocation lists still take effect.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let texts = Texts::read(&self.files)?;
-        if texts == self.loaded.load().texts {
+        let current = self.current();
+        if texts == current.texts {
             return Ok(false);
         }
-        self.loaded.store(Arc::new(Loaded::new(texts, self.node.as_deref())?));
+        let is_in_use = texts.certificate == current.texts.certificate;
+        self.loaded.store(Arc::new(Loaded::new(texts, self.node.as_deref(), is_in_use)?));
         Ok(true)
     }
 
@@ -111,6 +115,11 @@ impl Certificates {
     /// When those in use expire.
     pub fn expiry(&self) -> Expiry {
         self.loaded.load().expiry
+    }
+
+    /// Whether the CA's file revokes the node's certificate. Always false for the set that clients see.
+    pub fn is_revoked(&self) -> bool {
+        self.loaded.load().is_revoked
     }
 
     /// Whether clients accept the certificate for this host name or IP address.
@@ -144,14 +153,14 @@ impl Texts {
         self.certificate.error(format!("the certificate {defect}"))
     }
 
-    /// Fails unless the certificate and one of the CAs are valid now.
-    fn expiry(&self, chain: &[CertificateDer<'_>]) -> Result<Expiry, TlsError> {
+    /// Fails unless the certificate and one of the CAs are valid now. A certificate in use may have expired.
+    fn expiry(&self, chain: &[CertificateDer<'_>], is_in_use: bool) -> Result<Expiry, TlsError> {
         let own = Certificate::parse(&chain[0]).map_err(|defect| self.refuse(defect))?;
         let now = SystemTime::now();
         if now < own.not_before {
             return Err(self.refuse(early(own.not_before)));
         }
-        if now > own.not_after {
+        if now > own.not_after && !is_in_use {
             return Err(self.refuse(expired(own.not_after)));
         }
         let end = |encoded: &CertificateDer<'_>| Some(Certificate::parse(encoded).ok()?.not_after);
@@ -165,10 +174,11 @@ impl Texts {
 }
 
 impl Loaded {
-    fn new(texts: Texts, node: Option<&str>) -> Result<Self, TlsError> {
+    /// `is_in_use` says that the node already shows this certificate.
+    fn new(texts: Texts, node: Option<&str>, is_in_use: bool) -> Result<Self, TlsError> {
         let own = texts.certificate.with_key(&texts.key)?;
         let chain = texts.certificate.certificates()?;
-        let expiry = texts.expiry(&chain)?;
+        let expiry = texts.expiry(&chain, is_in_use)?;
         let callers = texts.ca.as_ref().map(verifier_of).transpose()?;
         let in_handshake: Arc<dyn ClientCertVerifier> = match &callers {
             Some(callers) => Arc::new(KeyHolder(Arc::clone(callers))),
@@ -183,7 +193,8 @@ impl Loaded {
         server.ignore_client_order = true;
         let Some(node) = node else {
             server.alpn_protocols = CLIENT_PROTOCOLS.map(<[u8]>::to_vec).into();
-            return Ok(Loaded { texts, expiry, server: Arc::new(server), callers, client: None });
+            let server = Arc::new(server);
+            return Ok(Loaded { texts, expiry, is_revoked: false, server, callers, client: None });
         };
         server.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
         server.send_tls13_tickets = 0;
@@ -191,7 +202,9 @@ impl Loaded {
             return Err(texts.refuse("of a node requires the file of the CA".to_owned()));
         };
         let callees = AnyHost { roots: ca.roots()?, as_caller: Arc::clone(verifier) };
-        check_own(&chain, node, &callees).map_err(|defect| texts.refuse(defect))?;
+        let in_use_until = is_in_use.then_some(expiry.certificate);
+        let is_revoked = check_own(&chain, node, &callees, in_use_until)
+            .map_err(|defect| texts.refuse(defect))?;
         let mut client = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(versions)
             .expect("ring supports both versions")
@@ -202,7 +215,7 @@ impl Loaded {
         // A resumed session would skip the verification.
         client.resumption = Resumption::disabled();
         let (server, client) = (Arc::new(server), Some(Arc::new(client)));
-        Ok(Loaded { texts, expiry, server, callers, client })
+        Ok(Loaded { texts, expiry, is_revoked, server, callers, client })
     }
 }
 
@@ -212,12 +225,69 @@ fn verifier_of(ca: &Pem) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     builder.build().map_err(|error| ca.error(error))
 }
 
-/// Checks a node's own chain as the other nodes will, when it calls and when it is called.
-fn check_own(chain: &[CertificateDer<'_>], node: &str, callees: &AnyHost) -> Result<(), String> {
+/// Checks a node's own chain as the other nodes will, when it calls and when it is called. A chain in use
+/// is checked as of its end at the latest, and may be revoked. Returns whether it is.
+fn check_own(
+    chain: &[CertificateDer<'_>],
+    node: &str,
+    callees: &AnyHost,
+    in_use_until: Option<SystemTime>,
+) -> Result<bool, String> {
     let own = Certificate::parse(&chain[0])?;
     let named = own.node()?;
     if named != node {
         return Err(format!("belongs to node {named}, but this is node {node}"));
     }
-    callees.verify(&chain[0], &chain[1..], UnixTime::now()).map_err(|error| defect(&error))
+    let now = SystemTime::now();
+    let at = in_use_until.map_or(now, |end| end.min(now));
+    let at =
+        UnixTime::since_unix_epoch(at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
+    match callees.verify(&chain[0], &chain[1..], at) {
+        Ok(()) => Ok(false),
+        Err(rustls::Error::InvalidCertificate(CertificateError::Revoked))
+            if in_use_until.is_some() =>
+        {
+            Ok(true)
+        }
+        Err(error) => Err(defect(&error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, time::Duration};
+
+    use super::*;
+    use crate::{Authority, Validity};
+
+    #[test]
+    fn an_expired_or_revoked_node_takes_newer_revocation_lists_but_no_foreign_ca() {
+        let (folder, day) = (tempfile::tempdir().unwrap(), Duration::from_secs(86_400));
+        let write = |name: &str, text: &str| {
+            let path = folder.path().join(name);
+            fs::write(&path, text).unwrap();
+            path
+        };
+        let now = SystemTime::now();
+        for until in [now + day, now - day] {
+            let (authority, ca) = Authority::create(Validity::lasting(day)).unwrap();
+            let own = authority.node("a", &[], Validity { from: now - 2 * day, until }).unwrap();
+            let other = authority.node("b", &[], Validity::lasting(day)).unwrap();
+            let (certificate, key) = (write("a.crt", &own.certificate), write("a.key", &own.key));
+            let (ca, other) =
+                (write("ca.crt", &ca.certificate), write("b.crt", &other.certificate));
+            let files = Files { certificate: certificate.clone(), key, ca: Some(ca.clone()) };
+            let loaded = Loaded::new(Texts::read(&files).unwrap(), Some("a"), true).unwrap();
+            let (node, loaded) = (Some("a".to_owned()), ArcSwap::from_pointee(loaded));
+            let certificates = Certificates { files, node, loaded };
+            assert!(!certificates.is_revoked());
+            for revoked in [&certificate, &other] {
+                write("ca.crt", &authority.revoke(&ca, revoked).unwrap());
+                assert!(certificates.reload().unwrap() && certificates.is_revoked());
+            }
+            write("ca.crt", &Authority::create(Validity::lasting(day)).unwrap().1.certificate);
+            let error = certificates.reload().unwrap_err().to_string();
+            assert!(error.contains("not signed by a trusted CA"), "{error}");
+        }
+    }
 }

@@ -37,6 +37,10 @@ async fn keep_current(side: &'static str, followed: Weak<Certificates>) {
                 if has_changed {
                     publish(side, &certificates);
                     tracing::info!("reloaded the certificates for {side}");
+                    if certificates.is_revoked() {
+                        let file = certificates.files().certificate.display();
+                        tracing::error!("{file} was revoked, so new connections fail: renew it");
+                    }
                     warned = None;
                 }
             }
