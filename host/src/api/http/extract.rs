@@ -153,10 +153,14 @@ impl IdempotencyKey {
         Ok(WriteOptions { call: self.1, once: once.transpose()? })
     }
 
-    /// The request id of the operation that `content` stands for; 0 without a token.
+    /// The request id of the operation that `content` stands for; 0 without a token. Each user has
+    /// ids of its own.
     pub(super) fn request_id(&self, content: &[u8]) -> u64 {
-        let id = |token: &String| xxh3_64_with_seed(content, xxh3_64(token.as_bytes())).max(1);
-        self.0.as_ref().map_or(0, id)
+        let Some(token) = &self.0 else { return 0 };
+        let seed = xxh3_64(token.as_bytes());
+        let seed =
+            self.1.caller.map_or(seed, |user| xxh3_64_with_seed(user.name().as_bytes(), seed));
+        xxh3_64_with_seed(content, seed).max(1)
     }
 }
 
@@ -186,9 +190,22 @@ mod tests {
     use http::HeaderValue;
 
     use super::*;
+    use crate::service::Caller;
 
     fn key(path: &str, headers: &HeaderMap) -> Option<Vec<u8>> {
         Key::at(path, headers).ok().map(|Key(key)| key.to_vec())
+    }
+
+    #[test]
+    fn the_idempotency_keys_of_admin_operations_are_separate_for_each_user() {
+        let id = |user: Option<&str>| {
+            let call = CallOptions { caller: user.map(Caller::new), ..CallOptions::default() };
+            IdempotencyKey(Some("token".to_owned()), call).request_id(b"split")
+        };
+        assert_eq!(id(None), xxh3_64_with_seed(b"split", xxh3_64(b"token")));
+        assert_eq!(id(Some("alice")), id(Some("alice")));
+        assert_ne!(id(Some("alice")), id(Some("bob")));
+        assert_ne!(id(Some("alice")), id(None));
     }
 
     #[test]
