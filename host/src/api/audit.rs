@@ -49,6 +49,8 @@ pub(super) fn describe(detail: &str) {
 #[derive(Default)]
 struct Decision {
     user: OnceLock<Caller>,
+    /// The common name of the client's certificate.
+    certificate: OnceLock<String>,
     is_refused: AtomicBool,
 }
 
@@ -56,6 +58,13 @@ struct Decision {
 pub(super) fn identify(extensions: &Extensions, caller: Caller) {
     if let Some(decision) = extensions.get::<Arc<Decision>>() {
         decision.user.get_or_init(|| caller);
+    }
+}
+
+/// Notes the name in a request's verified certificate. It stands for the user on a node without users.
+pub(super) fn note_certificate(extensions: &Extensions, name: &str) {
+    if let Some(decision) = extensions.get::<Arc<Decision>>() {
+        decision.certificate.get_or_init(|| cut(name));
     }
 }
 
@@ -167,8 +176,12 @@ impl Line {
 impl Drop for Line {
     fn drop(&mut self) {
         let detail = std::mem::take(&mut *self.detail.lock());
+        let user = match self.log.has_users {
+            true => self.decision.user.get().map(|user| user.name()),
+            false => self.decision.certificate.get().map(String::as_str),
+        };
         let record = Record {
-            user: self.decision.user.get().map(|user| user.name()),
+            user,
             caller: self.caller,
             call: &self.call,
             request_id: self.request_id.as_deref(),

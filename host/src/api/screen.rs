@@ -156,6 +156,9 @@ where
             return Either::Left(ready(Ok(refusal)));
         }
         if let Some(Presented::Valid(identity)) = &arrival.presented {
+            if let Identity::Client(name) = identity {
+                audit::note_certificate(request.extensions(), name);
+            }
             request.extensions_mut().insert(identity.clone());
         }
         Either::Right(self.inner.call(request))

@@ -143,3 +143,22 @@ async fn with_users_a_certificate_names_a_user_and_a_token_needs_none() {
         assert!(matches!(put, Err(Error::Unauthenticated { .. })), "{put:?}");
     }
 }
+
+#[tokio::test]
+async fn without_users_the_audit_log_names_the_certificate() {
+    let pki = Pki::new();
+    let log = pki.0.path().join("audit.log");
+    let mut node = NodeOptions::new().shards(1).arg("--audit-file").arg(&log).create();
+    pki.secure(&mut node, "node1");
+    node.launch();
+    pki.wait_until_ready(&node).await;
+    let (endpoint, ca) = (format!("https://{}", node.address()), pki.file("ca.crt"));
+    let (certificate, key) = pki.pair("alice");
+    let command = ["balancer", "off", "--cacert", &ca, "--cert", &certificate, "--key", &key];
+    let ran = cli::run(&endpoint, command);
+    assert_eq!(ran.code, 0, "{}", ran.stderr);
+    let text = wait_for("the audit log", SOON, || {
+        fs::read_to_string(&log).ok().filter(|text| text.contains("SetBalancer"))
+    });
+    assert_says(text, r#""user":"alice""#);
+}
