@@ -14,13 +14,17 @@ mod reload;
 mod users;
 
 use std::{
-    future::ready,
     path::PathBuf,
     sync::Arc,
     task::{Context, Poll},
 };
 
-use axum::response::{IntoResponse, Response};
+use axum::{
+    BoxError,
+    body::{Body, HttpBody},
+    response::{IntoResponse, Response},
+};
+use bytes::Bytes;
 use futures::future::{BoxFuture, Either};
 use http::Request;
 use tower::Service;
@@ -29,6 +33,7 @@ use super::{
     audit::{self, AuditLog},
     grpc::{PIPELINE, status_of},
     http::{ApiError, is_grpc},
+    limits::discard_body,
 };
 use crate::service::{Caller, ServiceError};
 use needs::Need;
@@ -86,6 +91,8 @@ where
     S: Service<Request<GuardedRequest<B>>, Response = Response>,
     S::Future: Send + 'static,
     S::Error: Send + 'static,
+    B: HttpBody<Data = Bytes> + Send + 'static,
+    B::Error: Into<BoxError>,
 {
     type Response = Response;
     type Error = S::Error;
@@ -106,7 +113,11 @@ where
                     true => status_of(error).into_http(),
                     false => ApiError::from(error).into_response(),
                 };
-                return Either::Right(Box::pin(ready(Ok(refusal))));
+                let request = request.map(Body::new);
+                return Either::Right(Box::pin(async move {
+                    discard_body(request).await;
+                    Ok(refusal)
+                }));
             }
         };
         // A pipeline ends with its requests, once those under way are answered.

@@ -2,11 +2,22 @@
 
 use std::{sync::LazyLock, time::Duration};
 
-use axum::response::{IntoResponse, Response};
+use axum::{
+    body::Body,
+    response::{IntoResponse, Response},
+};
+use http::{Request, Version, header};
+use http_body_util::BodyExt;
 use prometheus::{IntGauge, register_int_gauge};
+use tokio::time::timeout;
 
 use super::{grpc::status_of, http::ApiError};
 use crate::{bounds::Bound, service::ServiceError};
+
+/// The body of a refused HTTP/1 request is read and dropped for at most this time,
+const DISCARDED_WITHIN: Duration = Duration::from_secs(2);
+/// and up to the length of the longest request.
+const DISCARDED_BYTES: usize = 64 << 20;
 
 /// Settings of the server.
 #[derive(Clone, Copy, Debug)]
@@ -64,4 +75,23 @@ pub(super) fn refuse(bound: Bound, is_grpc: bool) -> Response {
         true => status_of(error).into_http(),
         false => ApiError::from(error).into_response(),
     }
+}
+
+/// Reads and drops the body of a refused request. Many HTTP/1 clients read the answer only once they have
+/// sent the body, and would see a reset instead.
+pub(super) async fn discard_body(request: Request<Body>) {
+    if request.version() >= Version::HTTP_2 || request.headers().contains_key(header::EXPECT) {
+        return;
+    }
+    let mut body = request.into_body();
+    let rest = async move {
+        let mut length = 0;
+        while let Some(Ok(frame)) = body.frame().await {
+            length += frame.data_ref().map_or(0, |data| data.len());
+            if length > DISCARDED_BYTES {
+                break;
+            }
+        }
+    };
+    let _ = timeout(DISCARDED_WITHIN, rest).await;
 }

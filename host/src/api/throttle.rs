@@ -33,15 +33,15 @@ use axum::{
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::{Request, Version, header};
-use http_body_util::BodyExt;
-use tokio::time::{sleep, timeout};
+use http::Request;
+use tokio::time::sleep;
 use tower::Service;
 
 use super::{
     audit,
     grpc::{HEALTH_CHECK, PIPELINE, status_of},
     http::{ApiError, is_grpc},
+    limits::discard_body,
     places::{is_of_node, is_of_operator},
 };
 use crate::service::{Caller, ServiceError};
@@ -56,8 +56,6 @@ pub use table::TRACKED_CALLERS;
 /// A refusal is delayed by this time, and so is the next read of a pipeline. A client that ignores
 /// `Retry-After` would otherwise cost the node as much as if it were served.
 pub(super) const REFUSAL_DELAY: Duration = Duration::from_millis(20);
-/// The body of a refused HTTP/1 request is read and dropped for at most this time.
-const DISCARDED_WITHIN: Duration = Duration::from_secs(2);
 const ROUTING: &str = "/raftkv.v1.StateMachine/Routing";
 
 /// The limits of one caller on one node. 0 means no limit.
@@ -172,14 +170,10 @@ fn admit(
 }
 
 async fn refuse(request: Request<Body>, error: ServiceError) -> Result<Response, Infallible> {
-    let (head, mut body) = request.into_parts();
-    // Many HTTP/1 clients read the answer only once they have sent the body.
-    if head.version < Version::HTTP_2 && !head.headers.contains_key(header::EXPECT) {
-        let rest = async { while let Some(Ok(_)) = body.frame().await {} };
-        let _ = timeout(DISCARDED_WITHIN, rest).await;
-    }
+    let is_grpc = is_grpc(request.headers());
+    discard_body(request).await;
     sleep(REFUSAL_DELAY).await;
-    Ok(match is_grpc(&head.headers) {
+    Ok(match is_grpc {
         true => status_of(error).into_http(),
         false => ApiError::from(error).into_response(),
     })

@@ -168,3 +168,14 @@ fn users_without_certificates_for_peers_get_a_warning_on_loopback_and_a_refusal_
     let said = String::from_utf8_lossy(&ran.stderr);
     assert!(ran.status.code() == Some(2) && said.contains("under [peers]"), "{said}");
 }
+
+#[test]
+fn a_large_upload_that_is_refused_gets_its_answer() {
+    let users = Users::new();
+    let idle = users.edit("add idle");
+    let node = users.node().start();
+    let value = "v".repeat(8 << 20);
+    for (token, status) in [("", 401), (idle.as_str(), 403)] {
+        assert_eq!(send(&node, token, "PUT /kv/key", &value).status, status);
+    }
+}
