@@ -51,6 +51,8 @@ use same_site::SameSite;
 pub use server::{serve, serve_birth};
 use throttle::Throttled;
 pub use throttle::{CallerLimits, Quota, TRACKED_CALLERS, Throttle};
+#[cfg(test)]
+pub(crate) use tls::MAX_HANDSHAKES;
 pub use tls::{NodeTls, TlsMode};
 
 /// What each connection comes to.

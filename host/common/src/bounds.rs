@@ -31,6 +31,8 @@ pub enum Bound {
     MaxRequests,
     /// Checks or watches of gRPC's health service at once.
     HealthCalls,
+    /// TLS handshakes under way.
+    TlsHandshakes,
     /// Requests that have not come whole.
     MaxIncomingBytes,
     /// Pipelines that are not read for now.
@@ -81,7 +83,7 @@ pub enum Bound {
 
 impl Bound {
     /// All of them.
-    pub const ALL: [Bound; 33] = [
+    pub const ALL: [Bound; 34] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
@@ -91,6 +93,7 @@ impl Bound {
         Bound::PluginLog,
         Bound::MaxConnections,
         Bound::MaxRequests,
+        Bound::TlsHandshakes,
         Bound::HealthCalls,
         Bound::MaxIncomingBytes,
         Bound::MaxPausedPipelines,
@@ -129,6 +132,7 @@ impl Bound {
             Bound::PluginLog => "plugin-log",
             Bound::MaxConnections => "max-connections",
             Bound::MaxRequests => "max-requests",
+            Bound::TlsHandshakes => "tls-handshakes",
             Bound::HealthCalls => "health-calls",
             Bound::MaxIncomingBytes => "max-incoming-bytes",
             Bound::MaxPausedPipelines => "max-paused-pipelines",

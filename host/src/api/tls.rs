@@ -12,11 +12,11 @@ use raft_kv_tls::{Accepted, Certificates, HANDSHAKE_BYTE, Presented, Stream, Tls
 use tokio::net::TcpStream;
 
 use super::turns::Turns;
-use crate::network::RefusalLog;
+use crate::{bounds::Bound, network::RefusalLog};
 use counters::Outcome;
 
 /// Handshakes under way at once. Each can hold about 100 KiB.
-const MAX_HANDSHAKES: usize = 1024;
+pub(crate) const MAX_HANDSHAKES: usize = 1024;
 
 /// The steps by which a running cluster changes from plain text to TLS. Neighbouring steps work together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -90,9 +90,10 @@ impl NodeTls {
         let mut turn = self.handshakes.begin();
         let accepted = tokio::select! {
             accepted = accept(stream, self.clients.as_deref(), self.peers.as_deref()) => accepted,
-            () = turn.lost() => Err(TlsError::Handshake(format!(
-                "it was the oldest of {MAX_HANDSHAKES} under way"
-            ))),
+            () = turn.lost() => {
+                let reason = format!("it was the oldest of {MAX_HANDSHAKES} under way");
+                Err(TlsError::Handshake(Bound::TlsHandshakes.refusal(&reason)))
+            }
         };
         match accepted {
             Ok(Accepted { stream, presented }) => {

@@ -4,9 +4,10 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use super::{Quota, ServerLimits, TRACKED_CALLERS};
 use crate::{
-    api::MAX_HEALTH_CALLS,
+    api::{MAX_HANDSHAKES, MAX_HEALTH_CALLS},
     bounds::{self, Bound},
     machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES},
+    meta::MAX_JOIN_TOKENS,
     metrics::{Metrics, NodeFigures},
     service::{RequestLimits, heavy_cpu_percent},
     wasm::{
@@ -43,6 +44,8 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("max-connections", count(server.connections as u64)),
         ("max-requests", count(server.requests as u64)),
         ("health-calls", count(MAX_HEALTH_CALLS as u64)),
+        ("tls-handshakes", count(MAX_HANDSHAKES as u64)),
+        ("join-tokens", count(MAX_JOIN_TOKENS as u64)),
         ("max-incoming-bytes", bytes(server.incoming_bytes as u64)),
         ("max-paused-pipelines", count(server.paused_pipelines as u64)),
         ("silence-ms", count(server.silence.as_millis() as u64)),

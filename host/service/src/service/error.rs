@@ -231,6 +231,7 @@ impl ServiceError {
             Bound::MaxConnections => "there are too many connections",
             Bound::MaxRequests => "there are too many requests at once",
             Bound::HealthCalls => "there are too many calls of the health service at once",
+            Bound::TlsHandshakes => "there are too many TLS handshakes at once",
             Bound::MaxIncomingBytes => "too much is on its way in",
             Bound::MaxPausedPipelines => "too many pipelines are paused",
             Bound::NodeRequestBytes => "the requests under way are too long",
