@@ -41,6 +41,7 @@ const COMMANDS_FILE: &str = "\
 A file of commands has one on each line, as text or as hex:00ff. Other lines:
   # comment
   @key NAME     the routing key of the commands after it (default: key); all keys share one slot
+  @caller NAME  the user who sends them; @caller alone for none (the default)
   @step 250ms   the replicated time between them (default: 1s; bench always uses 1ms)";
 
 /// Makes, builds and tries plugins for RaftKV; no cluster is needed
