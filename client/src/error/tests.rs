@@ -75,8 +75,10 @@ fn a_status_without_detail_is_read_by_its_code() {
     assert!(matches!(error(Status::unavailable("x")), Error::Unavailable { .. }));
     let full = error(Status::resource_exhausted("x"));
     assert!(matches!(full, Error::ResourceExhausted { .. }));
-    let other = error(Status::permission_denied("no entry"));
-    assert_eq!(other.to_string(), "the node failed the request with PermissionDenied: no entry");
+    let denied = error(Status::permission_denied("x"));
+    assert!(matches!(denied, Error::PermissionDenied { .. }));
+    let other = error(Status::out_of_range("too far"));
+    assert_eq!(other.to_string(), "the node failed the request with OutOfRange: too far");
 }
 
 #[test]
