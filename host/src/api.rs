@@ -6,6 +6,7 @@
 mod audit;
 mod bare_errors;
 mod connections;
+mod follow;
 mod gate;
 mod grpc;
 mod http;

@@ -48,18 +48,22 @@ pub struct NodeTls {
 }
 
 impl NodeTls {
-    /// Reloads the certificates when their files change, until it is dropped. To be called within tokio's runtime.
+    /// Reloads the certificates when their files change, until it is dropped.
+    ///
+    /// # Errors
+    /// If a thread cannot be started.
     pub fn start(
         clients: Option<Certificates>,
         peers: Option<Certificates>,
         mode: TlsMode,
         requires_certificate: bool,
-    ) -> Arc<Self> {
+    ) -> Result<Arc<Self>, String> {
         counters::register();
         let (handshakes, refusals) = (Turns::new(MAX_HANDSHAKES), RefusalLog::default());
-        let clients = clients.map(|certificates| reload::follow("clients", certificates));
-        let peers = peers.map(|certificates| reload::follow("peers", certificates));
-        Arc::new(NodeTls { clients, peers, mode, requires_certificate, handshakes, refusals })
+        let clients =
+            clients.map(|certificates| reload::follow("clients", certificates)).transpose()?;
+        let peers = peers.map(|certificates| reload::follow("peers", certificates)).transpose()?;
+        Ok(Arc::new(NodeTls { clients, peers, mode, requires_certificate, handshakes, refusals }))
     }
 
     /// The certificates for other nodes.

@@ -73,7 +73,7 @@ pub(super) fn load(config: &NodeConfig, advertised: &Address) -> Result<Arc<Node
              --tls-client-ca, or --auth-file"
         );
     }
-    Ok(NodeTls::start(clients, peers, mode, has_client_ca && !has_users))
+    NodeTls::start(clients, peers, mode, has_client_ca && !has_users).map_err(NodeError::Config)
 }
 
 /// How this node calls others. In the first step of a change to TLS they may know neither TLS nor the peer port.

@@ -1,62 +1,71 @@
-//! Follows the files of certificates, and warns before they expire.
-//!
-//! Their contents are compared, not their times: Kubernetes swaps a symbolic link, and copies may keep times.
+//! Reloads the certificates when their files change, and warns before they expire.
 
 use std::{
-    sync::{Arc, Weak},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
-use raft_kv_tls::Certificates;
-use tokio::{task::spawn_blocking, time::sleep};
+use raft_kv_tls::{Certificates, Files};
 
 use super::counters;
-use crate::supervisor::supervise;
+use crate::api::follow::{Cause, Followed, Follower};
 
-const READ_EVERY: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(86_400);
 /// The log warns daily from this many days before the end.
 const WARN_DAYS: u64 = 14;
 
 /// Reloads the certificates for `side` until the last handle is dropped.
-pub(super) fn follow(side: &'static str, certificates: Certificates) -> Arc<Certificates> {
+pub(super) fn follow(
+    side: &'static str,
+    certificates: Certificates,
+) -> Result<Arc<Certificates>, String> {
     publish(side, &certificates);
+    let Files { certificate, key, ca } = certificates.files().clone();
+    let follower = Follower::new([certificate, key].into_iter().chain(ca).collect());
     let certificates = Arc::new(certificates);
-    let followed = Arc::downgrade(&certificates);
-    tokio::spawn(supervise("certificates", move || keep_current(side, followed.clone())));
-    certificates
+    let reload = Reload { side, last_error: String::new(), warned: None };
+    follower.start("certificates", &certificates, reload)?;
+    Ok(certificates)
 }
 
-async fn keep_current(side: &'static str, followed: Weak<Certificates>) {
-    let (mut last_error, mut warned) = (String::new(), None);
-    while let Some(certificates) = followed.upgrade() {
-        let reloading = Arc::clone(&certificates);
-        match spawn_blocking(move || reloading.reload()).await {
-            Ok(Ok(has_changed)) => {
-                last_error.clear();
-                if has_changed {
-                    publish(side, &certificates);
-                    tracing::info!("reloaded the certificates for {side}");
-                    if certificates.is_revoked() {
-                        let file = certificates.files().certificate.display();
-                        tracing::error!("{file} was revoked, so new connections fail: renew it");
-                    }
-                    warned = None;
-                }
-            }
-            Ok(Err(error)) => {
+struct Reload {
+    side: &'static str,
+    last_error: String,
+    warned: Option<Days>,
+}
+
+impl Followed for Reload {
+    type Target = Certificates;
+
+    fn load(&mut self, certificates: &Certificates, _: Cause) -> bool {
+        let side = self.side;
+        let has_changed = match certificates.reload() {
+            Ok(has_changed) => has_changed,
+            Err(error) => {
                 counters::RELOAD_FAILURES.inc();
                 let error = error.to_string();
-                if error != last_error {
+                if error != self.last_error {
                     tracing::warn!("the previous certificates for {side} stay in use: {error}");
-                    last_error = error;
+                    self.last_error = error;
                 }
+                return false;
             }
-            Err(error) => tracing::debug!("certificates were not reloaded: {error}"),
+        };
+        self.last_error.clear();
+        if has_changed {
+            publish(side, certificates);
+            tracing::info!("reloaded the certificates for {side}");
+            if certificates.is_revoked() {
+                let file = certificates.files().certificate.display();
+                tracing::error!("{file} was revoked, so new connections fail: renew it");
+            }
+            self.warned = None;
         }
-        warn_of_expiry(&certificates, &mut warned);
-        drop(certificates);
-        sleep(READ_EVERY).await;
+        true
+    }
+
+    fn tick(&mut self, certificates: &Certificates) {
+        warn_of_expiry(certificates, &mut self.warned);
     }
 }
 
