@@ -1,4 +1,4 @@
-//! How fast to work, how long to keep trying, and whom to tell of the progress.
+//! How fast to work, how long to keep trying, and where to report the progress.
 
 use std::{
     fmt,
@@ -125,7 +125,7 @@ impl Pace {
         Pace { bytes_per_second: options.bytes_per_second, due: Instant::now() }
     }
 
-    /// The time at which so many bytes may go. Unused time is not saved up for a burst.
+    /// Reserves time for `bytes`, and returns when they may be sent. Unused time is not saved up for a burst.
     pub(crate) fn reserve(&mut self, bytes: usize) -> Instant {
         let start = self.due.max(Instant::now());
         if self.bytes_per_second > 0 {
@@ -134,7 +134,7 @@ impl Pace {
         start
     }
 
-    /// Waits until so many bytes may go.
+    /// Waits until the rate allows `bytes` to be sent.
     pub(crate) async fn wait(&mut self, bytes: usize) {
         wait_until(self.reserve(bytes)).await;
     }

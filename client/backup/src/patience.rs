@@ -29,7 +29,7 @@ impl Patience {
         Patience { limit: options.patience, failures: 0, first_failure: None }
     }
 
-    /// Pauses before the next attempt, or gives the error back if there is to be none.
+    /// Pauses before a retry. Returns the error if it is not retryable, or if the retries are used up.
     pub(crate) async fn after(&mut self, error: Error) -> Result<()> {
         match &error {
             // A stream that breaks may end with any status.

@@ -159,7 +159,7 @@ pub(crate) async fn digests(admin: &Admin, slots: u32, options: &Options) -> Res
     Ok(all)
 }
 
-/// The slots and digests of the shard that owns `slot`, after so many bytes of others.
+/// The slots and digests of the shard that owns `slot`. The reported progress starts at `bytes`.
 async fn shard_digests(
     admin: &Admin,
     walk: &Walk,
