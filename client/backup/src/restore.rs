@@ -24,7 +24,7 @@ use crate::{
     options::{Options, Stage},
     patience::persist,
     verify::{check_same, check_slots, differing, verify},
-    walk::{digests, survey, whole_cluster},
+    walk::{digests, slots_of, survey, whole_cluster},
 };
 
 /// Shards that take a step at once; a node flushes once for all that wait.
@@ -55,10 +55,10 @@ pub async fn restore(client: &RaftKVClient, folder: &Path, options: &Options) ->
     if shards.iter().any(|shard| shard.restoring.is_some() && !shard.is_sealed) {
         let found = match shards.iter().all(|shard| shard.is_empty) {
             true => Digests::new(),
-            false => restore.read_back().await?,
+            false => restore.read_back(&shards).await?,
         };
         restore.write_rows(differing(&manifest, &found)).await?;
-        check_same(&manifest, &restore.read_back().await?)?;
+        check_same(&manifest, &restore.read_back(&shards).await?)?;
     }
     options.report(Stage::Opening, 0, (0, 0));
     take_step(&restore.admin, Step::Seal, &shards, options).await?;
@@ -86,8 +86,18 @@ pub async fn abort_restore(client: &RaftKVClient, options: &Options) -> Result<u
 
 impl Restore<'_> {
     /// The digests of what the shards hold. No client shares them yet, so the rate does not apply.
-    async fn read_back(&self) -> Result<Digests> {
-        digests(&self.admin, self.manifest.slots, &self.options.clone().rate(0)).await
+    /// Shards that were opened count as complete: clients may have written to them since.
+    async fn read_back(&self, shards: &[ShardPosition]) -> Result<Digests> {
+        let unlimited = self.options.clone().rate(0);
+        let mut found = digests(&self.admin, self.manifest.slots, &unlimited).await?;
+        let mut wanted = self.manifest.digests();
+        for slot in shards.iter().filter(|shard| shard.restoring.is_none()).flat_map(slots_of) {
+            match wanted.remove(&slot) {
+                Some(digest) => found.insert(slot, digest),
+                None => found.remove(&slot),
+            };
+        }
+        Ok(found)
     }
 }
 

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::Instant};
 
 use raft_kv_formats::peer::{OrderResponse, ReplicaReport};
-use raft_kv_topology::{ShardDescriptor, ShardRecord, meta::MetaState, without};
+use raft_kv_topology::{Phase, ShardDescriptor, ShardRecord, meta::MetaState, without};
 use raft_lite::{GroupId, NodeId, ReplicaId};
 
 use crate::{
@@ -175,10 +175,16 @@ impl Survey {
         let reasons: Vec<String> =
             by_reason.iter().map(|(why, nodes)| format!("{}: {why}", nodes.join(", "))).collect();
         let name = &self.shard.name;
+        let advice = match self.shard.is_restoring() {
+            true => how_to_replace(name),
+            false => format!(
+                "rebuild it from one of them (raft-kv-client shard rebuild {name} --from NODE), or \
+                 give up its data (raft-kv-client shard delete {name} --force)"
+            ),
+        };
         format!(
             "shard {name} has no leader and can get none, because too few of its replicas work ({}); \
-             rebuild it from one of them (raft-kv-client shard rebuild {name} --from NODE), or give \
-             up its data (raft-kv-client shard delete {name} --force)",
+             {advice}",
             reasons.join("; ")
         )
     }
@@ -201,6 +207,17 @@ impl Survey {
         let source = self.on(from).ok_or_else(|| {
             format!("node {from} has no replica of shard {name}, or can not be reached")
         })?;
+        // The new group would serve a part of the backup as if it were all.
+        if self.shard.is_restoring() {
+            let advice = how_to_replace(name);
+            return Err(format!("shard {name} cannot be rebuilt during a restore; {advice}"));
+        }
+        if matches!(source.record.phase, Phase::Restoring { is_sealed: false, .. }) {
+            return Err(format!(
+                "the replica of shard {name} on node {from} stopped in the middle of a restore: \
+                 rebuild the shard from another replica, or delete it with force"
+            ));
+        }
         let lacks = without(&self.shard.slots, &source.record.slots);
         match lacks.is_empty() {
             true => Ok(()),
@@ -256,9 +273,17 @@ impl Survey {
     }
 }
 
+/// The advice for a shard that loses its majority during a restore. All its rows are in the backup.
+fn how_to_replace(name: &str) -> String {
+    format!(
+        "replace it (raft-kv-client shard delete {name} --force, then shard create {name}), and \
+         then run the restore again or abort it"
+    )
+}
+
 #[cfg(test)]
 mod tests {
-    use raft_kv_topology::{Slot, SlotRange, node_number};
+    use raft_kv_topology::{BackupId, Slot, SlotRange, node_number};
     use raft_lite::{Epoch, Membership};
 
     use super::*;
@@ -310,6 +335,25 @@ mod tests {
         assert_eq!(survey.check("node1", false), Ok(()));
         survey.shard = shard(2, 9);
         assert!(survey.check("node1", false).unwrap_err().contains("merge"));
+    }
+
+    #[test]
+    fn a_replica_with_a_part_of_a_backup_is_no_source() {
+        let restoring = |is_sealed| Phase::Restoring { backup: BackupId(7), is_sealed };
+        let halted_in = |phase| {
+            let mut found = replica("its disk broke", [5, 5, 5], 1);
+            if let Found::Here(here) = &mut found {
+                here.record.shard.phase = phase;
+            }
+            found
+        };
+        let mut survey = survey([restoring(false), restoring(true), Phase::Serving].map(halted_in));
+        assert!(survey.check("node1", false).unwrap_err().contains("middle of a restore"));
+        assert_eq!(survey.check("node2", false), Ok(()), "it missed only the opening");
+        survey.shard.phase = restoring(true);
+        for advice in [survey.check("node2", false).unwrap_err(), survey.why()] {
+            assert!(advice.contains("then shard create shard_0"), "{advice}");
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 mod files;
 mod lines;
+mod lost;
 mod stormy;
 mod unfinished;
 

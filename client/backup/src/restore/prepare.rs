@@ -32,20 +32,25 @@ fn setup_of(part: &Part) -> Setup<'_> {
     (part.plugin.as_str(), part.fuel, part.memory_bytes)
 }
 
+fn is_to_be_closed(shard: &ShardPosition) -> bool {
+    shard.restoring.is_none() && shard.is_empty
+}
+
 impl Restore<'_> {
-    /// The shards, once all are being restored, or once some are sealed.
+    /// The shards, once all are being restored. If some are sealed, shards that serve data count as
+    /// opened by an earlier run. An empty one is closed even then: it may replace a shard that was lost.
     pub(super) async fn prepare(&self) -> Result<Vec<ShardPosition>> {
         self.options.report(Stage::Preparing, 0, (0, 0));
         let (mut patience, mut rounds) = (Patience::new(self.options), 0);
         while rounds < MAX_ROUNDS {
             let shards = survey(&self.admin, self.manifest.slots, self.options).await?;
             self.check_restorable(&shards)?;
-            if shards.iter().any(|shard| shard.is_sealed)
-                || shards.iter().all(|shard| shard.restoring.is_some())
-            {
+            if !shards.iter().any(|shard| shard.is_sealed) {
+                self.check_empty(&shards).await?;
+            }
+            if !shards.iter().any(is_to_be_closed) {
                 return Ok(shards);
             }
-            self.check_empty(&shards).await?;
             self.upload_modules().await?;
             match self.advance(&shards).await {
                 Ok(()) => rounds += 1,
@@ -74,12 +79,21 @@ impl Restore<'_> {
         }
     }
 
-    /// Refuses a cluster with data. Shards that were closed before a client wrote to another are opened.
+    /// Refuses a cluster with data. Shards that were closed before a client wrote to another are opened,
+    /// unless the restore has written rows.
     async fn check_empty(&self, shards: &[ShardPosition]) -> Result<()> {
         let Some(full) = shards.iter().find(|shard| shard.restoring.is_none() && !shard.is_empty)
         else {
             return Ok(());
         };
+        if shards.iter().any(|shard| shard.restoring.is_some() && !shard.is_empty) {
+            return Err(Error::Refused(format!(
+                "shard {0} serves data while the restore of other shards is unfinished: give that \
+                 data up (raft-kv-client shard delete {0} --force, then shard create {0}) and run \
+                 the restore again, or restore into a new cluster",
+                full.shard
+            )));
+        }
         take_step(&self.admin, Step::Abort, shards, self.options).await?;
         Err(Error::Refused(format!(
             "shard {} has data, and a restore requires an empty cluster: start a new one, or see \
@@ -109,12 +123,12 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Does one round for the shards that still serve: splits, or else activations, or else the begin.
+    /// Does one round for the empty shards that still serve: splits, or else activations, or else the begin.
     async fn advance(&self, shards: &[ShardPosition]) -> Result<()> {
         let mut mixed = Vec::new();
         let mut to_activate: BTreeMap<Setup<'_>, Vec<String>> = BTreeMap::new();
         let mut to_begin = Vec::new();
-        for shard in shards.iter().filter(|shard| shard.restoring.is_none()) {
+        for shard in shards.iter().filter(|shard| is_to_be_closed(shard)) {
             let parts = self.parts_in(shard);
             let setups: BTreeSet<Setup<'_>> = parts.iter().copied().map(setup_of).collect();
             let runs = shard.plugin.as_ref().map_or("", |plugin| plugin.sha256.as_str());

@@ -144,8 +144,6 @@ fn check(at: &Attempt<'_>, rebuild: &RebuildShard, survey: Survey) -> Next {
         Phase::Frozen(frozen) if at.copy.shards.contains_key(&frozen.target) => {
             ask(Call::look(frozen.target)).resume(Stage::Target(founding, frozen))
         }
-        // The new group would serve a part of the backup as if it were all.
-        Phase::Restoring { .. } => undone("a backup is being restored into the shard"),
         _ => fence_all(founding, from),
     }
 }

@@ -16,7 +16,7 @@ use raft_kv_tests::{Node, NodeOptions, cli};
 use super::{Small, Watched, backup, restore, seen};
 
 /// A node of three shards, whose restore was given up at this point as by a crash of its client.
-async fn interrupted(old: &Small, stage: Stage, percent: u64) -> (Node, RaftKVClient) {
+pub(super) async fn interrupted(old: &Small, stage: Stage, percent: u64) -> (Node, RaftKVClient) {
     let node = NodeOptions::new().shards(3).start();
     let (client, watched, folder) = (node.client().await, Watched::new(0), old.folder("first"));
     let restore = raft_kv_backup::restore(&client, &folder, &watched.options);

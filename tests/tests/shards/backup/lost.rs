@@ -1,0 +1,76 @@
+//! Shards that are lost during a restore, and replaced by empty ones.
+
+use raft_kv_backup::Stage;
+use raft_kv_client::RaftKVClient;
+use raft_kv_proto::v1::{RestoreShardRequest, restore_shard_request::Step};
+use raft_kv_tests::{ClusterOptions, NodeOptions, cli};
+
+use super::{Small, Watched, restore, seen, unfinished::interrupted};
+use crate::support::{done, slot_of};
+
+/// Has one shard take a step of the restore of `old`.
+async fn step(client: &RaftKVClient, old: &Small, shard: &str, step: Step) {
+    let shards = client.admin().cluster().await.unwrap().shards;
+    let group = shards.iter().find(|found| found.shard_id == shard).unwrap().group;
+    let (backup, step) = (old.manifest.id.0, step.into());
+    let request = RestoreShardRequest { group, backup, step, ..Default::default() };
+    client.admin().restore_shard(request).await.unwrap();
+}
+
+/// A key of the first of three shards.
+fn key_of_shard_0() -> String {
+    (0..1000).map(|number| format!("mine {number}")).find(|key| slot_of(key) < 64).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_that_loses_its_majority_during_a_restore_is_replaced_and_filled_again() {
+    let old = Small::new().await;
+    let mut cluster = ClusterOptions::new().node(NodeOptions::new().shards(1)).start();
+    cluster.stop_balancer();
+    let lost = cluster.join(0);
+    cluster.wait_until_ready();
+    done(&cluster, 0, "POST", "/admin/shard", r#"{"shard_id":"s","nodes":["node1","node4"]}"#);
+    let (client, watched) = (cluster.node(0).client().await, Watched::new(0));
+    let folder = old.folder("first");
+    let first_run = raft_kv_backup::restore(&client, &folder, &watched.options);
+    watched.run_until(first_run, Stage::Writing, 75).await;
+    cluster.kill(lost);
+    cluster.wait_for_connections();
+
+    let run = |words: &str| cli::run(&cluster.node(0).endpoint(), words.split(' '));
+    let refused = run("shard rebuild s --from node1 --force --dry-run");
+    assert!(refused.stderr.contains("shard delete s --force, then shard create s"), "{refused:?}");
+    for words in ["shard delete s --force", "shard create s"] {
+        let ran = run(words);
+        assert_eq!(ran.code, 0, "{words}: {ran:?}");
+    }
+    restore(&client, &folder).await.unwrap();
+    assert_eq!(seen(&client).await, seen(&old.client).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_shard_beside_sealed_and_opened_ones_is_filled() {
+    let old = Small::new().await;
+    let (_node, client) = interrupted(&old, Stage::Opening, 0).await;
+    step(&client, &old, "shard_0", Step::Seal).await;
+    step(&client, &old, "shard_0", Step::Open).await;
+    step(&client, &old, "shard_1", Step::Seal).await;
+    // It is empty and serves then, like a replacement.
+    step(&client, &old, "shard_2", Step::Abort).await;
+    client.put(key_of_shard_0(), "kept").await.unwrap();
+    restore(&client, &old.folder("first")).await.unwrap();
+    assert_eq!(seen(&client).await, seen(&old.client).await);
+    assert_eq!(client.get(key_of_shard_0()).await.unwrap().unwrap(), "kept");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_to_a_replaced_shard_does_not_cost_the_rows_of_the_others() {
+    let old = Small::new().await;
+    let (node, client) = interrupted(&old, Stage::Opening, 0).await;
+    step(&client, &old, "shard_0", Step::Abort).await;
+    client.put(key_of_shard_0(), "too early").await.unwrap();
+    let refused = restore(&client, &old.folder("first")).await.unwrap_err();
+    assert!(refused.contains("shard shard_0 serves data"), "{refused}");
+    let aborted = cli::run(&node.endpoint(), ["restore", "--abort", "--output", "json"]);
+    assert_eq!(aborted.json()[0]["aborted_shards"], 2);
+}
