@@ -3,6 +3,7 @@
 //!
 //! - A slot goes to the replica with the highest epoch that owns it, then to the most up-to-date log.
 //! - Uncommitted entries raise no epoch if another survivor shows that they were overwritten.
+//! - A shard stays deleted only if a survivor knows that its deletion was committed.
 //! - Each chosen replica becomes a new group with one voter. No data moves between folders.
 //! - Every number that must not go back continues far beyond what any survivor knows.
 
@@ -51,6 +52,8 @@ pub(super) struct Piece<'a> {
     pub(super) survivor: &'a Survivor,
     pub(super) replica: &'a Replica,
     pub(super) shard: ShardDescriptor,
+    /// A log holds its deletion, which is not known to be committed.
+    may_be_deleted: bool,
 }
 
 /// Greater is better: not diverged, epoch, position, and the first survivor among equals.
@@ -197,6 +200,9 @@ impl<'a> Plan<'a> {
         if let Some(reason) = replica.fault.as_ref().or(replica.doubt.as_ref()) {
             return Some(reason.clone());
         }
+        if piece.may_be_deleted {
+            return Some("it is kept, though its deletion may have been committed".to_owned());
+        }
         let is_newer = |known: &ShardDescriptor| {
             known.epoch > record.epoch && overlap(&known.slots, &piece.shard.slots)
         };
@@ -233,25 +239,43 @@ fn place_on(shard: &mut ShardDescriptor, survivor: &Survivor, replica: ReplicaId
 fn choose<'a>(survivors: &'a [Survivor], before: &MetaState) -> (Vec<Piece<'a>>, Vec<SlotRange>) {
     let (mut pieces, mut deleted) = (Vec::<Piece<'a>>::new(), Vec::new());
     let (unowned, mut places) = (before.unowned(), BTreeMap::new());
+    let surely_ended = surely_ended(survivors);
     for (slot, best) in (0..).map(Slot).zip(best_replicas(survivors)) {
         let Some(((.., Reverse(place)), replica)) = best else { continue };
         let (record, range) = (&replica.record.0, SlotRange { start: slot, end: Slot(slot.0 + 1) });
         let has_ended = before.has_ended(record.group) && overlap(&unowned, &[range]);
-        if has_ended || record.phase == Phase::Retired {
+        let may_be_deleted = has_ended || record.phase == Phase::Retired;
+        if may_be_deleted && surely_ended.contains(&record.group) {
             deleted.push(range);
             continue;
         }
         let piece = *places.entry((place, record.group)).or_insert_with(|| {
             let shard = ShardDescriptor { slots: Vec::new(), ..record.shard.clone() };
-            pieces.push(Piece { survivor: &survivors[place], replica, shard });
+            pieces.push(Piece { survivor: &survivors[place], replica, shard, may_be_deleted });
             pieces.len() - 1
         });
+        pieces[piece].may_be_deleted |= may_be_deleted;
         pieces[piece].shard.slots.push(range);
     }
     for Piece { shard, .. } in &mut pieces {
         shard.slots = normalized(shard.slots.drain(..));
     }
     (pieces, normalized(deleted))
+}
+
+/// The survivors' groups that a committed entry has retired or ended: one of their own log, or of meta's.
+fn surely_ended(survivors: &[Survivor]) -> BTreeSet<GroupId> {
+    let claims = survivors.iter().flat_map(|survivor| &survivor.committed);
+    let retired = claims.map(|claim| &claim.shard.0).filter(|shard| shard.phase == Phase::Retired);
+    let mut ended: BTreeSet<GroupId> = retired.map(|shard| shard.group).collect();
+    for survivor in survivors {
+        let Some(meta) = survivor.committed_meta.as_ref().or(survivor.meta.as_ref()) else {
+            continue;
+        };
+        let groups = survivors.iter().flat_map(|other| &other.replicas).map(Replica::group);
+        ended.extend(groups.filter(|group| meta.0.has_ended(*group)));
+    }
+    ended
 }
 
 /// For each slot, the best replica that owns it.

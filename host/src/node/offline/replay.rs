@@ -46,10 +46,12 @@ pub(super) fn replay(
     }
     replay.apply_all(|replica| replica.committed);
     let committed = replay.replicas.values().map(Replica::claim).collect();
+    let committed_meta = newest_meta(&machine, path);
     replay.apply_all(|replica| replica.last.index);
 
-    let own = machine.meta().borrow().as_deref().cloned();
-    let meta = own.into_iter().chain(stored_copy(path)).max_by_key(|meta| meta.version);
+    let meta = newest_meta(&machine, path);
+    let version = meta.as_ref().map(|meta| meta.version);
+    let committed_meta = committed_meta.filter(|committed| Some(committed.version) != version);
     let survivor = Survivor {
         program: env!("CARGO_PKG_VERSION").to_owned(),
         cluster_id: identity.cluster_id.clone(),
@@ -60,11 +62,18 @@ pub(super) fn replay(
         level: format::level_of(path).map_err(OfflineError::at(path))?.to_wire(),
         nonce: rand::random(),
         meta: meta.map(Encoded),
+        committed_meta: committed_meta.map(Encoded),
         plugins,
         replicas: replay.replicas.into_values().collect(),
         committed,
     };
     Ok((survivor, Arc::clone(machine.storage())))
+}
+
+/// The cluster's state as the folder's replica has it, or its copy if that is newer.
+fn newest_meta(machine: &Machine, folder: &Path) -> Option<MetaState> {
+    let own = machine.meta().borrow().as_deref().cloned();
+    own.into_iter().chain(stored_copy(folder)).max_by_key(|meta| meta.version)
 }
 
 fn open_machine(folder: &Path, scratch: &Scratch) -> Result<Machine, OfflineError> {

@@ -30,6 +30,8 @@ pub(super) struct Survivor {
     pub(super) nonce: u64,
     /// The newest state of the cluster that the folder holds.
     pub(super) meta: Option<Encoded<MetaState>>,
+    /// That state before the entries that are not known to be committed, if they changed it.
+    pub(super) committed_meta: Option<Encoded<MetaState>>,
     /// The modules that it holds and can run.
     pub(super) plugins: Vec<Encoded<PluginDescription>>,
     pub(super) replicas: Vec<Replica>,

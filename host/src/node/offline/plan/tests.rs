@@ -154,3 +154,29 @@ fn a_shard_that_was_being_restored_stays_closed() {
     let survivors = [survivor(1, vec![(restoring, (6, 10))])];
     assert_eq!(Plan::of(&survivors).pieces[0].shard.phase, phase);
 }
+
+#[test]
+fn a_retired_shard_keeps_its_data_unless_a_survivor_knows_the_entry_to_be_committed() {
+    let retired = ShardDescriptor { phase: Phase::Retired, ..shard(1, 2, (0, 8)) };
+    let mut unsure = survivor(1, vec![(retired.clone(), (6, 11))]);
+    unsure.committed = survivor(1, vec![(shard(1, 1, (0, 8)), (6, 10))]).committed;
+    let alone = [unsure.clone()];
+    assert_eq!(chosen(&alone), ["s1 0..8 node1"]);
+    assert_eq!(Plan::of(&alone).pieces[0].shard.phase, Phase::Serving);
+    assert!(risk(&alone).unwrap().contains("its deletion may have been committed"));
+    assert!(chosen(&[unsure, survivor(2, vec![(retired, (6, 11))])]).is_empty());
+}
+
+#[test]
+fn a_shard_that_only_an_uncommitted_entry_of_meta_ends_keeps_its_data() {
+    let known = shard(1, 1, (0, 8));
+    let ended =
+        MetaState { version: 41, slots: SLOTS, next_group: GroupId(2), ..MetaState::default() };
+    let shards = [(known.group, known.clone())].into();
+    let mut only = survivor(1, vec![(known, (6, 10))]);
+    only.committed_meta = Some(Encoded(MetaState { version: 40, shards, ..ended.clone() }));
+    only.meta = Some(Encoded(ended));
+    let survivors = [only];
+    assert_eq!(chosen(&survivors), ["s1 0..8 node1"]);
+    assert!(risk(&survivors).unwrap().contains("its deletion may have been committed"));
+}
