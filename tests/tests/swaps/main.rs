@@ -14,6 +14,7 @@ mod lost;
 mod missing;
 mod module;
 mod random;
+mod recovery;
 mod refusals;
 mod stale;
 mod support;

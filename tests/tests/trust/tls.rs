@@ -1,5 +1,6 @@
 //! TLS for clients and between nodes, with certificates that `raft-kv-client certs` makes.
 
+mod backup;
 mod clients;
 mod cluster;
 mod files;

@@ -66,7 +66,7 @@ async fn an_empty_shard_beside_sealed_and_opened_ones_is_filled() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_to_a_replaced_shard_does_not_cost_the_rows_of_the_others() {
     let old = Small::new().await;
-    let (node, client) = interrupted(&old, Stage::Opening, 0).await;
+    let (node, client) = interrupted(&old, Stage::Comparing, 10).await;
     step(&client, &old, "shard_0", Step::Abort).await;
     client.put(key_of_shard_0(), "too early").await.unwrap();
     let refused = restore(&client, &old.folder("first")).await.unwrap_err();
