@@ -76,6 +76,7 @@ make_tree() {
     completions fish fish/vendor_completions.d/raft-kv-client.fish
     gzip -9n <"$root/CHANGELOG.md" >"$doc/NEWS.gz"
     install -m 644 "$root"/packaging/raft-kv.{service,toml} "$doc/examples/"
+    install -D -m 644 -t "$tree/share/raft-kv" "$root/plugins/dist/kv.wasm"
     ((${#shared[@]} == ${#names[@]})) || static=(--static)
     "$root/scripts/sbom.py" "${static[@]}" "$doc/sbom.cdx.json" "$doc/copyright"
 }

@@ -30,6 +30,7 @@ def test_the_tarball_has_stripped_programs_with_their_pages(dist, tmp_path):
         assert ".symtab" not in run("readelf", "--sections", tmp_path / "bin" / name)
         assert rb"\-\-help" in gzip.decompress((tmp_path / f"share/man/man1/{name}.1.gz").read_bytes())
     run("bash", "-n", tmp_path / "share/bash-completion/completions/raft-kv-client")
+    assert (tmp_path / "share/raft-kv/kv.wasm").read_bytes() == (ROOT / "plugins/dist/kv.wasm").read_bytes()
 
 
 def test_the_sbom_is_valid_and_lists_linked_code_only(dist):

@@ -6,6 +6,14 @@ use std::process::Command;
 
 const ADVICE: &str = "run `make plugins` and commit plugins/dist/kv.wasm";
 
+/// The SHA-256 of each version's module. A cluster refuses a second module under a version that it has,
+/// so the line of a released version never changes.
+const MODULES: [(&str, &str); 2] = [
+    // Released with commit fc02a1d.
+    ("0.3.0", "8accf5b66043e4abcd8bc7ee50109705958ff3372a5544e750f2b316b5476d2b"),
+    ("0.3.1", "fd01d4719f4bab0e17e9771a55fcecef605fa3973c11f5d93a50e7a89a54f847"),
+];
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
@@ -80,4 +88,19 @@ fn the_committed_module_says_what_it_is() {
     assert_eq!(facts.get("name"), Some(&"kv"));
     assert_eq!(facts.get("version"), Some(&env!("CARGO_PKG_VERSION")), "{ADVICE}");
     assert_eq!(facts.get("abi"), Some(&"1"));
+}
+
+#[test]
+fn a_version_has_only_one_module() {
+    let output = Command::new("sha256sum").arg(root().join("plugins/dist/kv.wasm")).output();
+    let printed = String::from_utf8(output.expect("sha256sum can be run").stdout).expect("text");
+    let (hash, _) = printed.split_once(' ').expect("sha256sum prints a hash and a path");
+    let version = env!("CARGO_PKG_VERSION");
+    let listed: Vec<_> = MODULES.into_iter().filter(|(listed, _)| *listed == version).collect();
+    assert_eq!(
+        listed,
+        [(version, hash)],
+        "the module has changed: raise the version in plugins/kv/Cargo.toml, {ADVICE}, and add a \
+         line to MODULES; replace a line only if its version was never released"
+    );
 }

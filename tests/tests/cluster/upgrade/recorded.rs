@@ -1,9 +1,10 @@
 //! The data folders that older releases wrote, as `scripts/record-data-folder.sh` recorded them.
 
-use std::{fs, process::Command};
+use std::{collections::BTreeSet, fs, process::Command};
 
-use raft_kv_tests::{Node, cli, wait_for, workspace};
+use raft_kv_tests::{Node, NodeOptions, cli, wait_for, workspace};
 use serde_json::Value;
+use tempfile::TempDir;
 
 use super::{WITHIN, cluster_command, format_of, holding};
 
@@ -20,14 +21,27 @@ fn run(node: &Node, command: &str) -> String {
     ran.text()
 }
 
-#[test]
-fn a_data_folder_of_level_1_is_replayed_served_and_raised() {
+/// The record of level 1, and a node that runs on its data folder.
+fn start_level_1() -> (TempDir, Node) {
     let folder = tempfile::tempdir().unwrap();
     let archive = workspace().join("tests/fixtures/level-1.tar.gz");
     let unpacked = Command::new("tar").arg("-xzf").arg(archive).current_dir(folder.path()).status();
     assert!(unpacked.unwrap().success());
+    let node = holding().default_plugin().data_dir(folder.path().join("data")).start();
+    (folder, node)
+}
+
+/// The versions of the plugins that a node's shards run.
+fn plugin_versions(node: &Node) -> BTreeSet<String> {
+    let status = node.status();
+    let shards = status["shards"].as_array().unwrap().iter();
+    shards.filter_map(|shard| shard["plugin"]["version"].as_str().map(str::to_owned)).collect()
+}
+
+#[test]
+fn a_data_folder_of_level_1_is_replayed_served_and_raised() {
+    let (folder, mut node) = start_level_1();
     let recorded = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
-    let mut node = holding().default_plugin().data_dir(folder.path().join("data")).start();
 
     // The end of the log was never flushed: this build has to apply it as the older one did.
     let expected = hashes(&serde_json::from_str(&recorded("status.json")).unwrap());
@@ -45,4 +59,32 @@ fn a_data_folder_of_level_1_is_replayed_served_and_raised() {
     node.restart();
     assert_eq!(run(&node, "get counter"), "7\n");
     assert_eq!(run(&node, "scan ").lines().count(), recorded("pairs.json").lines().count());
+}
+
+#[test]
+fn a_backup_with_the_module_of_level_1_is_restored_and_switched_to_the_embedded_one() {
+    let (folder, old) = start_level_1();
+    let pairs = fs::read_to_string(folder.path().join("pairs.json")).unwrap();
+    let backup = folder.path().join("backup");
+    let backup = backup.to_str().unwrap();
+    let succeed = |node: &Node, arguments: &[&str]| {
+        let ran = cli::run(&node.endpoint(), arguments);
+        assert_eq!(ran.code, 0, "{arguments:?}: {ran:?}");
+    };
+    succeed(&old, &["backup", "create", backup]);
+
+    let new = NodeOptions::new().default_plugin().shards(1).start();
+    let embedded = plugin_versions(&new);
+    succeed(&new, &["restore", backup]);
+    assert_eq!(plugin_versions(&new), BTreeSet::from(["0.3.0".to_owned()]));
+    assert_eq!(run(&new, "scan  --output json"), pairs);
+
+    // The upgraded cluster lacks the embedded module, and the restored one was born with it.
+    let module = workspace().join("plugins/dist/kv.wasm");
+    succeed(&old, &["plugin", "upload", module.to_str().unwrap()]);
+    for node in [&old, &new] {
+        succeed(node, &["plugin", "activate", "kv", embedded.first().unwrap().as_str()]);
+        assert_eq!(plugin_versions(node), embedded);
+        assert_eq!(run(node, "scan  --output json"), pairs);
+    }
 }
