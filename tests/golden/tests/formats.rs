@@ -4,6 +4,9 @@
 //! With `UPDATE_GOLDEN=1` the test writes them anew, new samples included. Bytes that were there
 //! before change only together with the format's number, in `raft-kv-formats`.
 
+#[path = "formats/level_2.rs"]
+mod level_2;
+
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_formats::{
