@@ -86,6 +86,7 @@ pub fn status(status: &StatusResponse) -> Value {
         "cluster_id": status.cluster_id,
         "address": status.address,
         "version": status.version,
+        "feature_level": status.feature_level.max(1),
         "uptime_seconds": status.uptime_seconds,
         "slots": status.slots,
         "disk_usage_bytes": status.disk_usage_bytes,

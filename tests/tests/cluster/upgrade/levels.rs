@@ -174,3 +174,19 @@ async fn a_node_transfers_its_leaderships_before_it_stops() {
     }
     assert_eq!(Metrics::of(cluster.node(other)).sum("raftkv_shards_unavailable", &[]), 0.0);
 }
+
+#[test]
+fn the_status_of_a_node_has_the_level() {
+    let node = holding().start();
+    let assert_shown = |level: u32| {
+        assert_eq!(node.status()["feature_level"], level);
+        let json = cli::run(&node.endpoint(), ["status", "--node", "--output", "json"]).json();
+        assert_eq!(json[0]["feature_level"], level);
+        let text = cli::run(&node.endpoint(), ["status", "--node"]).text();
+        assert!(text.contains(&format!("\nfeature level  {level}\n")), "{text}");
+    };
+    assert_shown(1);
+    assert_eq!(cluster_command(&node, "raise-level").text(), "feature level 2\n");
+    wait_for_level(&node, 2);
+    assert_shown(2);
+}

@@ -1,7 +1,7 @@
 //! The rows of the cluster's state: after a batch, a restart, a snapshot and a removal.
 
 use super::*;
-use crate::meta::{Change, EndShard};
+use crate::meta::{Change, EndShard, FeatureLevel, RaiseLevel};
 
 /// A replica of meta, whose state has so many shards.
 fn replica_of_meta(shards: u64) -> Fixture {
@@ -67,6 +67,22 @@ fn a_removed_row_of_meta_is_gone_here_and_where_a_snapshot_is_installed() {
     assert_eq!(state_after_restart(target).as_ref(), Some(&state));
     let stored = source.machine.storage().meta().unwrap().unwrap();
     assert_eq!(MetaState::decode(&stored).as_ref(), Ok(&*state));
+}
+
+#[test]
+fn a_replica_that_missed_the_raise_gets_the_level_from_a_snapshot() {
+    let (source, target) = (replica_of_meta(1), replica_of_meta(1));
+    let payload = Change::RaiseLevel(RaiseLevel { level: 2, ..RaiseLevel::default() }).to_bytes();
+    let entries = vec![entry(6, 1, vec![Command { payload, ..Command::default() }])];
+    let raise = GroupEntries { group: META_GROUP, entries };
+    source.machine.apply(&[raise], &mut Effects::default()).unwrap();
+    assert_eq!(state_of(&target.machine).unwrap().level, FeatureLevel::BASE);
+
+    let snapshot = source.snapshot(META_GROUP);
+    let id = source.send(&snapshot, &target.machine);
+    target.machine.install_snapshot(META_GROUP, ReplicaId(1), &snapshot, &fetched(id)).unwrap();
+    assert_eq!(state_of(&target.machine).unwrap().level, FeatureLevel::TRUST);
+    assert_eq!(state_after_restart(target).unwrap().level, FeatureLevel::TRUST);
 }
 
 #[test]

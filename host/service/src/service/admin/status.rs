@@ -21,6 +21,8 @@ pub struct NodeStatus {
     pub address: String,
     /// Version of the program.
     pub version: &'static str,
+    /// The cluster's feature level, as far as this node knows.
+    pub feature_level: u32,
     /// Seconds since it started.
     pub uptime_seconds: u64,
     /// Number of slots the key space is cut into.
@@ -122,6 +124,7 @@ impl AdminFront {
             cluster_id: self.info.cluster_id.clone(),
             address: self.info.address.clone(),
             version: env!("CARGO_PKG_VERSION"),
+            feature_level: self.meta.level().number(),
             uptime_seconds: self.info.started.elapsed().as_secs(),
             slots: self.info.slots,
             disk_usage_bytes: folder_bytes(&self.info.data_folder),

@@ -14,6 +14,7 @@ pub(super) fn status(status: NodeStatus) -> v1::StatusResponse {
         cluster_id: status.cluster_id,
         address: status.address,
         version: status.version.to_owned(),
+        feature_level: status.feature_level,
         uptime_seconds: status.uptime_seconds,
         slots: status.slots,
         disk_usage_bytes: status.disk_usage_bytes,
