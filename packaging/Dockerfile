@@ -3,7 +3,6 @@
 FROM debian:13-slim
 
 LABEL org.opencontainers.image.title="RaftKV" \
-      org.opencontainers.image.source="https://github.com/raftkv/raftkv" \
       org.opencontainers.image.licenses="MIT"
 
 # A new volume takes the owner of the folder that it is mounted on.

@@ -78,7 +78,8 @@ spec:
             matchLabels: {app.kubernetes.io/name: raft-kv}
       containers:
         - name: raft-kv
-          image: registry.example.com/raft-kv:0.1.0
+          # `make dist DIST_IMAGE=…` puts your registry's name into dist/kubernetes.yaml.
+          image: raft-kv
           ports:
             - {name: api, containerPort: 5001}
           env:

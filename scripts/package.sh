@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
-# Packs built programs: a tarball, a Debian package, an SBOM, checksums, and the files of the container image.
+# Packs built programs: a tarball, a Debian package, an SBOM, checksums, the container image's files and its manifest.
 #
 # Usage: scripts/package.sh [--static] PROGRAMS OUT
 #
 #   PROGRAMS            a folder with raft-kv, raft-kv-client, raft-kv-plugin and raft-kv-benchmark for this machine
-#   OUT                 the folder to write to; the files of an earlier run are replaced
+#   OUT                 the folder to write to; the packages of earlier runs are removed, whatever their version
 #   --static            fails unless all programs are static PIEs
 #   SOURCE_DATE_EPOCH   the time of every file; by default that of the last commit
+#   DIST_MAINTAINER     the Debian package's maintainer; by default "Local build <root@localhost>"
+#   DIST_HOMEPAGE       its home page; by default it has none
+#   DIST_IMAGE          the image's name in OUT/kubernetes.yaml; by default raft-kv
 #   DIST_FAST           if set, the files are compressed quickly and are larger; for tests
 #
 # The same programs, sources and tools give the same bytes. Exit codes: 0 done, 2 bad usage, others failed.
@@ -18,6 +21,11 @@ root=$(cd "$(dirname "$0")/.." && pwd)
 wants_static=false
 if [[ ${1:-} == --static ]]; then wants_static=true && shift; fi
 (($# == 2)) || quit 2 "usage: scripts/package.sh [--static] PROGRAMS OUT"
+maintainer=${DIST_MAINTAINER:-Local build <root@localhost>} homepage=${DIST_HOMEPAGE:-} image=${DIST_IMAGE:-raft-kv}
+name_and_address='^[^<>[:cntrl:]]+ <[^<>@[:space:]]+@[^<>@[:space:]]+>$'
+[[ $maintainer =~ $name_and_address ]] || quit 2 "DIST_MAINTAINER must have the form 'NAME <USER@HOST>'"
+[[ $homepage =~ ^(https?://[^[:space:]]+)?$ ]] || quit 2 "DIST_HOMEPAGE must be an http or https URL"
+[[ $image =~ ^[[:alnum:]][[:alnum:]._/:@-]*$ ]] || quit 2 "DIST_IMAGE must have the form [REGISTRY/]NAME[:TAG]"
 programs=$(realpath "$1")
 names=(raft-kv raft-kv-client raft-kv-plugin raft-kv-benchmark)
 shared=()
@@ -101,7 +109,7 @@ make_deb() { # make_deb FILE
     install -m 755 -t "$deb/DEBIAN" "$root"/packaging/debian/{postinst,prerm,postrm}
     install -D -m 644 "$root/packaging/debian/lintian-overrides" "$deb/usr/share/lintian/overrides/raft-kv"
     printf 'raft-kv (%s) stable; urgency=medium\n\n  * See NEWS.gz.\n\n -- %s  %s\n' "$deb_version" \
-        "$(sed -n 's/^Maintainer: //p' "$root/packaging/debian/control")" "$(date -R -d "@$SOURCE_DATE_EPOCH")" |
+        "$maintainer" "$(date -R -d "@$SOURCE_DATE_EPOCH")" |
         gzip -9n >"$deb/usr/share/doc/raft-kv/changelog.gz"
     echo /etc/raft-kv/raft-kv.toml >"$deb/DEBIAN/conffiles"
     (cd "$deb" && find usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
@@ -110,15 +118,19 @@ make_deb() { # make_deb FILE
     bytes=$(find "$deb/usr" -type f -exec cat {} + | wc -c)
     sed "s/@VERSION@/$deb_version/; s/@ARCHITECTURE@/$architecture/; s/@KIB@/$((bytes / 1024))/
         s/@LIBRARIES@/$libraries/" "$root/packaging/debian/control" >"$deb/DEBIAN/control"
+    echo "Maintainer: $maintainer" >>"$deb/DEBIAN/control"
+    [[ -z $homepage ]] || echo "Homepage: $homepage" >>"$deb/DEBIAN/control"
     find "$deb" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
     dpkg-deb --root-owner-group "${deb_compression[@]}" --build "$deb" "$1" >/dev/null
 }
 
 make_tree
+rm -f "$out"/raft-kv-*-linux-*.{tar.gz,cdx.json} "$out"/raft-kv_*_*.deb "$out/SHA256SUMS"
 files=("$release.tar.gz" "raft-kv_${version}_$architecture.deb" "$release.cdx.json")
 tar --create --sort=name --format=gnu --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner \
     -C "$work" "$release" | gzip -n "$tar_level" >"$out/${files[0]}"
 make_deb "$out/${files[1]}"
 cp "$tree/share/doc/raft-kv/sbom.cdx.json" "$out/${files[2]}"
 rm -rf "$out/image" && mv "$tree" "$out/image"
+sed "s|image: raft-kv\$|image: $image|" "$root/packaging/kubernetes.yaml" >"$out/kubernetes.yaml"
 cd "$out" && sha256sum "${files[@]}" | tee SHA256SUMS

@@ -12,8 +12,8 @@ PROGRAMS = Path(os.environ["RAFTKV_TEST_BINARIES"])
 TIME = 1_700_000_000
 
 
-def pack(out, umask="022"):
-    environment = os.environ | {"SOURCE_DATE_EPOCH": str(TIME), "DIST_FAST": "1"}
+def pack(out, umask="022", **settings):
+    environment = os.environ | {"SOURCE_DATE_EPOCH": str(TIME), "DIST_FAST": "1"} | settings
     run("sh", "-c", f'umask {umask} && exec "$@"', "sh", ROOT / "scripts/package.sh", PROGRAMS, out, env=environment)
     return out
 

@@ -20,6 +20,19 @@ def test_packing_again_gives_the_same_bytes(dist, tmp_path):
     assert (pack(tmp_path, umask="077") / "SHA256SUMS").read_text() == (dist / "SHA256SUMS").read_text()
 
 
+def test_the_packer_names_the_maintainer_and_the_image_and_older_packages_go(tmp_path):
+    older = ["raft-kv-0.0.1-linux-amd64.tar.gz", "raft-kv-0.0.1-linux-amd64.cdx.json", "raft-kv_0.0.1_amd64.deb"]
+    for name in [*older, "notes"]:
+        (tmp_path / name).touch()
+    maintainer, homepage, image = "R & D <kv@example.com>", "https://example.com/kv", "example.com/kv:1"
+    pack(tmp_path, DIST_MAINTAINER=maintainer, DIST_HOMEPAGE=homepage, DIST_IMAGE=image)
+    assert not list(tmp_path.glob("*0.0.1*")) and (tmp_path / "notes").exists()
+    [deb] = tmp_path.glob("*.deb")
+    fields = run("dpkg-deb", "--field", deb, "Maintainer", "Homepage").splitlines()
+    assert fields == [f"Maintainer: {maintainer}", f"Homepage: {homepage}"]
+    assert f"image: {image}\n" in (tmp_path / "kubernetes.yaml").read_text()
+
+
 def test_the_tarball_has_stripped_programs_with_their_pages(dist, tmp_path):
     [tarball] = dist.glob("*.tar.gz")
     with tarfile.open(tarball) as archive:
