@@ -2,7 +2,9 @@
 
 use std::{
     collections::BTreeSet,
+    fs,
     net::SocketAddr,
+    path::Path,
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
@@ -17,7 +19,11 @@ use opentelemetry_proto::tonic::{
 };
 use raft_kv_proto::v1::{PipelineRequest, PutRequest, pipeline_request};
 use raft_kv_tests::{ClusterOptions, Metrics, Node, NodeOptions, ReservedPort, eventually, grpc};
-use tokio::net::TcpListener;
+use raft_kv_tls::{Authority, Certificates, Files, Validity, accept};
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, transport::Server};
 
@@ -203,6 +209,59 @@ async fn a_collector_that_is_down_is_reported_and_used_once_it_is_up() {
     })
     .await;
     let collector = Collector::serve(TcpListener::bind(port.address()).await.unwrap());
+    put_over_http(&node, &[("traceparent", &traceparent(2, 1))]);
+    collector.span(2, "apply").await;
+}
+
+/// Puts TLS in front of a collector. Writes its CA into `folder` as `ca.crt`, and another as `other.crt`.
+async fn behind_tls(collector: SocketAddr, folder: &Path) -> SocketAddr {
+    let validity = Validity::lasting(Duration::from_secs(86_400));
+    let (authority, ca) = Authority::create(validity).unwrap();
+    let own = authority.node("collector", &[], validity).unwrap();
+    let write = |name: &str, text: &str| {
+        fs::write(folder.join(name), text).unwrap();
+        folder.join(name)
+    };
+    write("ca.crt", &ca.certificate);
+    write("other.crt", &Authority::create(validity).unwrap().1.certificate);
+    let (certificate, key) = (write("own.crt", &own.certificate), write("own.key", &own.key));
+    let certificates = Certificates::for_clients(Files { certificate, key, ca: None }).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            if let Ok(mut accepted) = accept(stream, Some(&certificates), None).await {
+                let mut plain = TcpStream::connect(collector).await.unwrap();
+                tokio::spawn(
+                    async move { copy_bidirectional(&mut accepted.stream, &mut plain).await },
+                );
+            }
+        }
+    });
+    address
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spans_go_over_tls_only_to_a_collector_of_the_trusted_ca() {
+    let folder = tempfile::tempdir().unwrap();
+    let (collector, plain) = Collector::start().await;
+    let address = behind_tls(plain, folder.path()).await;
+    let trusting = |ca: &str| {
+        NodeOptions::new()
+            .shards(1)
+            .env("RAFT_KV_TRACES_ENDPOINT", format!("https://{address}"))
+            .env("RAFT_KV_TRACES_CA", folder.path().join(ca).to_str().unwrap())
+            .start()
+    };
+    let refusing = trusting("other.crt");
+    put_over_http(&refusing, &[("traceparent", &traceparent(1, 1))]);
+    eventually("the refused certificate in the log", EXPORTED_WITHIN, async || {
+        refusing.stderr().contains("is not signed by a trusted CA").then_some(())
+    })
+    .await;
+    assert!(collector.all().is_empty());
+
+    let node = trusting("ca.crt");
     put_over_http(&node, &[("traceparent", &traceparent(2, 1))]);
     collector.span(2, "apply").await;
 }

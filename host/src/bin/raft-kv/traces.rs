@@ -12,6 +12,7 @@ use opentelemetry_proto::tonic::{
     trace::v1::{self as otlp, ResourceSpans, ScopeSpans, status::StatusCode},
 };
 use raft_kv::trace::{self, SpanData, SpanKind, Value};
+use raft_kv_tls::{ClientTls, Connector};
 use tokio::{
     sync::{mpsc, oneshot},
     task::JoinHandle,
@@ -33,8 +34,12 @@ const SAMPLED: u32 = 1;
 /// The settings of a node that traces.
 #[derive(Debug)]
 pub struct TraceSettings {
-    /// The collector.
+    /// The collector's URL, for messages.
+    pub url: String,
+    /// The collector, with the scheme `http` also if there is TLS.
     pub endpoint: Endpoint,
+    /// None for plain text.
+    pub tls: Option<ClientTls>,
     /// The share of requests without a `traceparent` that are traced, from 0 to 1.
     pub sample_ratio: f64,
 }
@@ -50,7 +55,7 @@ impl Export {
     pub fn start(settings: Option<TraceSettings>, node_id: &str) -> Option<Export> {
         // The metric exists either way.
         trace::counters();
-        let TraceSettings { endpoint, sample_ratio } = settings?;
+        let TraceSettings { url, endpoint, tls, sample_ratio } = settings?;
         let text = |text: &str| Value::Text(text.to_owned());
         let attributes = vec![
             attribute("service.name", text("raft-kv")),
@@ -58,8 +63,10 @@ impl Export {
             attribute("service.instance.id", text(node_id)),
         ];
         let collector = Collector {
-            address: endpoint.uri().to_string(),
-            client: TraceServiceClient::new(endpoint.connect_timeout(EXPORT_TIME).connect_lazy()),
+            address: url,
+            client: TraceServiceClient::new(
+                Connector::new(tls, EXPORT_TIME).lazy_channel(endpoint),
+            ),
             resource: Resource { attributes, ..Resource::default() },
             is_failing: false,
         };

@@ -1,6 +1,9 @@
 //! The table `[traces]`.
 
-use tonic::transport::Endpoint;
+use std::path::PathBuf;
+
+use raft_kv_tls::ClientTls;
+use tonic::transport::{Endpoint, Uri};
 
 use super::{sources::Sources, value::Setting};
 use crate::traces::TraceSettings;
@@ -23,26 +26,32 @@ impl Setting for Ratio {
 
 /// None if the node does not trace.
 pub(super) fn traces(sources: &mut Sources) -> Result<Option<TraceSettings>, String> {
-    let endpoint = sources.optional::<String>("traces.endpoint", None, "no traces")?;
+    let url = sources.optional::<String>("traces.endpoint", None, "no traces")?;
+    let ca = sources.optional::<PathBuf>("traces.ca", None, "the system's CAs")?;
     let Ratio(sample_ratio) = sources.get("traces.sample-ratio", Ratio(DEFAULT_SAMPLE_RATIO))?;
-    let endpoint = endpoint.map(parse_endpoint).transpose()?;
-    Ok(endpoint.map(|endpoint| TraceSettings { endpoint, sample_ratio }))
+    let Some(url) = url else { return Ok(None) };
+    let (endpoint, has_tls) = parse_endpoint(&url).ok_or(
+        "traces.endpoint must be the OTLP/gRPC port of a collector, such as http://127.0.0.1:4317 \
+         or https://otel:4317; for credentials, run a collector beside the node",
+    )?;
+    if ca.is_some() && !has_tls {
+        return Err("traces.ca requires a traces.endpoint that begins with https://".to_owned());
+    }
+    let tls = has_tls.then(|| ClientTls::from_files(ca.as_deref(), None)).transpose();
+    let tls = tls.map_err(|error| format!("traces.ca: {error}"))?;
+    Ok(Some(TraceSettings { url, endpoint, tls, sample_ratio }))
 }
 
-fn parse_endpoint(url: String) -> Result<Endpoint, String> {
-    let is_plain = |endpoint: &Endpoint| {
-        let uri = endpoint.uri();
-        let has_password = uri.authority().is_some_and(|host| host.as_str().contains('@'));
-        uri.scheme_str() == Some("http")
-            && uri.port().is_some()
-            && uri.path() == "/"
-            && !has_password
+/// The endpoint with the scheme `http`, and whether the URL asks for TLS.
+fn parse_endpoint(url: &str) -> Option<(Endpoint, bool)> {
+    let uri = url.parse::<Uri>().ok().filter(|uri| uri.path() == "/")?;
+    let has_tls = match uri.scheme_str()? {
+        "http" => false,
+        "https" => true,
+        _ => return None,
     };
-    Endpoint::from_shared(url).ok().filter(is_plain).ok_or_else(|| {
-        "traces.endpoint must be the OTLP/gRPC port of a collector, such as http://127.0.0.1:4317; \
-         for TLS or credentials, run a collector beside the node"
-            .to_owned()
-    })
+    let address = uri.authority().filter(|at| at.port().is_some() && !at.as_str().contains('@'))?;
+    Some((Endpoint::from_shared(format!("http://{address}")).ok()?, has_tls))
 }
 
 #[cfg(test)]
@@ -65,13 +74,24 @@ mod tests {
 
     #[test]
     fn a_wrong_endpoint_or_ratio_is_refused() {
-        for url in
-            ["otel:4317", "https://a:1", "http://a", "http://a:1/v1/traces", "http://u:p@a:1"]
+        for url in ["otel:4317", "grpc://a:1", "http://a", "http://a:1/v1/traces", "http://u:p@a:1"]
         {
             assert!(load(url, "").unwrap_err().contains("such as http://127.0.0.1:4317"), "{url}");
         }
         for ratio in ["-0.1", "1.1", "NaN", "half"] {
             assert!(load("", ratio).unwrap_err().contains("from 0 to 1"), "{ratio}");
         }
+    }
+
+    #[test]
+    fn a_ca_requires_https_and_a_file() {
+        let refusal = |endpoint: &str| {
+            let variables =
+                [("RAFT_KV_TRACES_ENDPOINT", endpoint), ("RAFT_KV_TRACES_CA", "/missing/ca.crt")];
+            let variables = variables.map(|(name, value)| (name.into(), value.into()));
+            traces(&mut Sources::new(variables.into())).unwrap_err()
+        };
+        assert!(refusal("http://a:1").contains("begins with https://"));
+        assert!(refusal("https://a:1").starts_with("traces.ca: /missing/ca.crt"));
     }
 }
