@@ -1,5 +1,7 @@
 //! The server's side of a handshake.
 
+use std::time::SystemTime;
+
 use rustls::{
     pki_types::{CertificateDer, UnixTime},
     server::{Acceptor, danger::ClientCertVerifier},
@@ -12,6 +14,7 @@ use crate::{
     certificates::Certificates,
     error::{TlsError, defect},
     stream::{Stream, buffered},
+    trust::Trust,
 };
 
 /// The first byte of a TLS connection (RFC 8446, 5.1).
@@ -60,7 +63,7 @@ pub async fn accept(
         let kind = if is_node { "nodes" } else { "clients" };
         return Err(TlsError::Handshake(format!("this port has no certificate for {kind}")));
     };
-    let loaded = certificates.current();
+    let (loaded, began) = (certificates.current(), SystemTime::now());
     let stream = start.into_stream(loaded.server.clone()).await.map_err(TlsError::of_handshake)?;
     let chain = stream.get_ref().1.peer_certificates().and_then(<[_]>::split_first);
     let presented = match chain.zip(loaded.callers.as_deref()) {
@@ -72,7 +75,11 @@ pub async fn accept(
         None if is_node => Presented::Invalid("the calling node has no certificate".to_owned()),
         None => Presented::Nothing,
     };
-    Ok(Accepted { stream: Stream::encrypted(stream.into()), presented })
+    let trust = match (&presented, stream.get_ref().1.peer_certificates()) {
+        (Presented::Valid(_), Some(chain)) => certificates.open.watch(chain, loaded, began),
+        _ => Trust::Unwatched,
+    };
+    Ok(Accepted { stream: Stream::encrypted(stream.into(), trust), presented })
 }
 
 fn identify(

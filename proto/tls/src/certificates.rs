@@ -16,6 +16,7 @@ use crate::{
     certificate::Certificate,
     error::{TlsError, defect, early, expired},
     pem::Pem,
+    trust::OpenConnections,
     verify::{AnyHost, KeyHolder, provider},
 };
 
@@ -48,6 +49,7 @@ pub struct Certificates {
     /// The node's id, if the set is for other nodes.
     node: Option<String>,
     loaded: ArcSwap<Loaded>,
+    pub(crate) open: OpenConnections,
 }
 
 #[derive(PartialEq, Eq)]
@@ -88,15 +90,25 @@ impl Certificates {
 
     fn load(files: Files, node: Option<String>) -> Result<Self, TlsError> {
         let loaded = Loaded::new(Texts::read(&files)?, node.as_deref(), false)?;
-        Ok(Certificates { files, node, loaded: ArcSwap::from_pointee(loaded) })
+        let (loaded, open) = (ArcSwap::from_pointee(loaded), OpenConnections::default());
+        Ok(Certificates { files, node, loaded, open })
     }
 
     /// Reads the files again, which blocks. Returns whether they have changed.
+    ///
+    /// In any case it ends the open connections whose other side's certificate has expired, was revoked or has
+    /// lost its CA. So it is to be called regularly, also while the files stay the same.
     ///
     /// # Errors
     /// As when they were loaded first. The previous certificates then stay in use. But the certificate that is
     /// in use may have expired or been revoked, so that newer revocation lists still take effect.
     pub fn reload(&self) -> Result<bool, TlsError> {
+        let has_changed = self.replace();
+        self.open.review(&self.current(), SystemTime::now());
+        has_changed
+    }
+
+    fn replace(&self) -> Result<bool, TlsError> {
         let texts = Texts::read(&self.files)?;
         let current = self.current();
         if texts == current.texts {
@@ -279,7 +291,8 @@ mod tests {
             let files = Files { certificate: certificate.clone(), key, ca: Some(ca.clone()) };
             let loaded = Loaded::new(Texts::read(&files).unwrap(), Some("a"), true).unwrap();
             let (node, loaded) = (Some("a".to_owned()), ArcSwap::from_pointee(loaded));
-            let certificates = Certificates { files, node, loaded };
+            let certificates =
+                Certificates { files, node, loaded, open: OpenConnections::default() };
             assert!(!certificates.is_revoked());
             for revoked in [&certificate, &other] {
                 write("ca.crt", &authority.revoke(&ca, revoked).unwrap());

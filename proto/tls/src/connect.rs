@@ -6,7 +6,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use hyper_util::rt::TokioIo;
@@ -23,6 +23,7 @@ use crate::{
     error::TlsError,
     pem::Pem,
     stream::{Stream, buffered},
+    trust::Trust,
     verify::provider,
 };
 
@@ -147,19 +148,28 @@ impl Connector {
     async fn open(&self, address: &str) -> Result<Stream, TlsError> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let config = match &self.security {
-            Security::Plain => return Ok(stream.into()),
-            Security::Client(tls) => Arc::clone(&tls.0),
-            Security::Peer { own, .. } => own.current().client.clone().ok_or_else(|| {
-                TlsError::Handshake("this node's certificates are for clients".to_owned())
-            })?,
+        let handshake = |config: Arc<ClientConfig>, stream: TcpStream| {
+            host_of(address).map(|host| TlsConnector::from(config).connect(host, buffered(stream)))
         };
-        let connecting = TlsConnector::from(config).connect(host_of(address)?, buffered(stream));
+        let (own, callee) = match &self.security {
+            Security::Plain => return Ok(stream.into()),
+            Security::Client(tls) => {
+                let connecting = handshake(Arc::clone(&tls.0), stream)?;
+                let stream = connecting.await.map_err(TlsError::of_handshake)?;
+                return Ok(Stream::encrypted(stream.into(), Trust::Unwatched));
+            }
+            Security::Peer { own, callee } => (own, callee),
+        };
+        let (loaded, began) = (own.current(), SystemTime::now());
+        let config = loaded.client.clone().ok_or_else(|| {
+            TlsError::Handshake("this node's certificates are for clients".to_owned())
+        })?;
+        let connecting = handshake(config, stream)?;
         let stream = connecting.await.map_err(TlsError::of_handshake)?;
-        if let Security::Peer { callee, .. } = &self.security {
-            check_callee(stream.get_ref().1, callee.as_deref()).map_err(TlsError::Handshake)?;
-        }
-        Ok(Stream::encrypted(stream.into()))
+        let session = stream.get_ref().1;
+        check_callee(session, callee.as_deref()).map_err(TlsError::Handshake)?;
+        let trust = own.open.watch(session.peer_certificates().unwrap_or_default(), loaded, began);
+        Ok(Stream::encrypted(stream.into(), trust))
     }
 
     /// Connects for gRPC. `endpoint` has the scheme `http` in any case, and no connect timeout.

@@ -12,17 +12,19 @@ use parking_lot::Mutex;
 use rustls::Connection;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
+use crate::trust::Trust;
+
 /// Bytes of one read from the socket.
 const READ_BYTES: usize = 64 << 10;
 /// The most plain text in a record (RFC 8446, 5.1).
 const RECORD_BYTES: usize = 16 << 10;
 
 /// `received` was read from the socket, but not given to the session yet.
-pub(crate) fn split(session: Connection, received: &[u8]) -> (Decryptor, Encryptor) {
+pub(crate) fn split(session: Connection, received: &[u8], trust: Trust) -> (Decryptor, Encryptor) {
     let session = Arc::new(Mutex::new(session));
     let mut records = Vec::with_capacity(READ_BYTES);
     records.extend_from_slice(received);
-    let decryptor = Decryptor { session: Arc::clone(&session), records, taken: 0 };
+    let decryptor = Decryptor { session: Arc::clone(&session), records, taken: 0, trust };
     (decryptor, Encryptor { session, records: Vec::new(), sent: 0, plain_bytes: 0 })
 }
 
@@ -32,6 +34,7 @@ pub struct Decryptor {
     records: Vec<u8>,
     /// Bytes at the start of `records` that the session has taken.
     taken: usize,
+    trust: Trust,
 }
 
 impl Decryptor {
@@ -39,7 +42,7 @@ impl Decryptor {
     /// attacker can bring about at any byte. It is cancel safe.
     ///
     /// # Errors
-    /// If the connection breaks, or a record is forged.
+    /// If the connection breaks, a record is forged, or the other side's certificate is no longer valid.
     pub async fn read(
         &mut self,
         socket: &mut (impl AsyncRead + Unpin),
@@ -54,7 +57,12 @@ impl Decryptor {
             }
             self.records.clear();
             self.taken = 0;
-            if socket.read_buf(&mut self.records).await? == 0 {
+            let read = tokio::select! {
+                biased;
+                error = self.trust.ended() => return Err(error),
+                read = socket.read_buf(&mut self.records) => read?,
+            };
+            if read == 0 {
                 return Ok(0);
             }
         }

@@ -12,7 +12,10 @@ use tokio::{
 };
 use tokio_rustls::TlsStream;
 
-use crate::halves::{self, Decryptor, Encryptor};
+use crate::{
+    halves::{self, Decryptor, Encryptor},
+    trust::Trust,
+};
 
 /// rustls reads 4 KiB at a time. With this buffer a batch of requests still costs one system call.
 const READ_BYTES: usize = 32 << 10;
@@ -22,14 +25,14 @@ pub(crate) fn buffered(stream: TcpStream) -> BufReader<TcpStream> {
 }
 
 /// A TCP connection, with or without TLS. Each write becomes a record and a system call, so writers gather
-/// their bytes first.
+/// their bytes first. On a node, reads and writes fail once the other side's certificate is no longer valid.
 #[derive(Debug)]
 pub struct Stream(Kind);
 
 #[derive(Debug)]
 enum Kind {
     Plain(TcpStream),
-    Encrypted(Box<TlsStream<BufReader<TcpStream>>>),
+    Encrypted(Box<TlsStream<BufReader<TcpStream>>>, Trust),
 }
 
 impl From<TcpStream> for Stream {
@@ -39,16 +42,16 @@ impl From<TcpStream> for Stream {
 }
 
 impl Stream {
-    pub(crate) fn encrypted(stream: TlsStream<BufReader<TcpStream>>) -> Self {
-        Stream(Kind::Encrypted(Box::new(stream)))
+    pub(crate) fn encrypted(stream: TlsStream<BufReader<TcpStream>>, trust: Trust) -> Self {
+        Stream(Kind::Encrypted(Box::new(stream), trust))
     }
 
     /// Takes the connection apart, so that one thread can read while others write. All that was written must
     /// have been flushed.
     pub fn into_parts(self) -> (TcpStream, Option<(Decryptor, Encryptor)>) {
-        let encrypted = match self.0 {
+        let (encrypted, trust) = match self.0 {
             Kind::Plain(stream) => return (stream, None),
-            Kind::Encrypted(encrypted) => *encrypted,
+            Kind::Encrypted(encrypted, trust) => (*encrypted, trust),
         };
         let (stream, session): (_, rustls::Connection) = match encrypted {
             TlsStream::Client(stream) => {
@@ -60,7 +63,7 @@ impl Stream {
                 (stream, session.into())
             }
         };
-        let halves = halves::split(session, stream.buffer());
+        let halves = halves::split(session, stream.buffer(), trust);
         (stream.into_inner(), Some(halves))
     }
 }
@@ -73,7 +76,10 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
-            Kind::Encrypted(stream) => Pin::new(stream).poll_read(context, buffer),
+            Kind::Encrypted(stream, trust) => {
+                trust.check(context)?;
+                Pin::new(stream).poll_read(context, buffer)
+            }
         }
     }
 }
@@ -86,7 +92,10 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
-            Kind::Encrypted(stream) => Pin::new(stream).poll_write(context, bytes),
+            Kind::Encrypted(stream, trust) => {
+                trust.check(context)?;
+                Pin::new(stream).poll_write(context, bytes)
+            }
         }
     }
 
@@ -97,7 +106,10 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_write_vectored(context, parts),
-            Kind::Encrypted(stream) => Pin::new(stream).poll_write_vectored(context, parts),
+            Kind::Encrypted(stream, trust) => {
+                trust.check(context)?;
+                Pin::new(stream).poll_write_vectored(context, parts)
+            }
         }
     }
 
@@ -108,14 +120,14 @@ impl AsyncWrite for Stream {
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_flush(context),
-            Kind::Encrypted(stream) => Pin::new(stream).poll_flush(context),
+            Kind::Encrypted(stream, _) => Pin::new(stream).poll_flush(context),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_shutdown(context),
-            Kind::Encrypted(stream) => Pin::new(stream).poll_shutdown(context),
+            Kind::Encrypted(stream, _) => Pin::new(stream).poll_shutdown(context),
         }
     }
 }

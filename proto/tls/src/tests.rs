@@ -1,3 +1,5 @@
+mod chains;
+
 use std::{
     fs,
     path::{Path, PathBuf},

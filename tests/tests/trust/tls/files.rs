@@ -98,7 +98,11 @@ async fn certificates_are_reloaded_and_bad_files_leave_the_old_ones_in_use() {
     // A client that trusts only another CA shows which certificate is served.
     let next = Pki::new();
     assert!(connect(next.anonymous(), &node).await.is_err());
-    for file in ["node1.crt", "node1.key", "ca.crt"] {
+    let both = [&pki, &next].map(|pki| fs::read_to_string(pki.file("ca.crt")).unwrap()).concat();
+    // A file that is half written could lack the first CA.
+    fs::write(pki.file("both.crt"), both).unwrap();
+    fs::rename(pki.file("both.crt"), pki.file("ca.crt")).unwrap();
+    for file in ["node1.crt", "node1.key"] {
         fs::copy(next.file(file), pki.file(file)).unwrap();
     }
     eventually("the new CA", SOON, async || {
@@ -124,4 +128,30 @@ async fn revoked_certificates_are_refused_without_a_restart() {
     }
     assert_eq!(get(&pki.client_with(pki.pair("bob")), &node, "/status").await.0, 401);
     assert_eq!(get(&pki.alice(), &node, "/status").await.0, 200);
+}
+
+#[tokio::test]
+async fn an_open_connection_is_closed_when_its_certificate_is_revoked_and_others_stay() {
+    let pki = Pki::new();
+    let node = pki.node().await;
+    pki.certs(&["client", "eve"]);
+    let request = |version: &str| format!("GET /healthz HTTP/{version}\r\nhost: localhost\r\n\r\n");
+    let mut streams = Vec::new();
+    for name in ["alice", "eve"] {
+        let connector = Connector::new(Some(pki.client_with(pki.pair(name)).for_http1()), SOON);
+        let mut stream = connector.stream(&node.address().to_string()).await.unwrap();
+        stream.write_all(request("1.1").as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+        stream.read_u8().await.unwrap();
+        streams.push(stream);
+    }
+    pki.certs(&["revoke", &pki.file("eve.crt")]);
+    let (mut rest, mut answers) = (Vec::new(), String::new());
+    // An idle connection is closed after 30 s in any case.
+    let closed = tokio::time::timeout(Duration::from_secs(20), streams[1].read_to_end(&mut rest));
+    assert!(closed.await.is_ok(), "the connection of eve stays open");
+    streams[0].write_all(request("1.0").as_bytes()).await.unwrap();
+    streams[0].flush().await.unwrap();
+    streams[0].read_to_string(&mut answers).await.unwrap();
+    assert_eq!(answers.matches(" 200 OK").count(), 2, "{answers}");
 }
