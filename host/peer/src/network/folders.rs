@@ -9,7 +9,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
+    fs, io,
     path::{Path, PathBuf},
     sync::atomic::{AtomicU64, Ordering},
 };
@@ -25,7 +25,10 @@ const FILE: &str = "folders.state";
 /// The newest list that this node knows.
 pub(super) struct NewestFolders {
     file: PathBuf,
+    /// Raft threads take this lock when they send, so it is never held during a write to the disk.
     list: Mutex<FolderList>,
+    /// Held while another node's list is taken, so that a second link with the same list waits for the disk too.
+    hearing: Mutex<()>,
     /// The list's version, which each frame is compared with.
     version: AtomicU64,
 }
@@ -35,7 +38,8 @@ impl NewestFolders {
         let file = data_folder.join(FILE);
         let stored = fs::read(&file).ok().and_then(|bytes| FolderList::decode(&bytes[..]).ok());
         let list = stored.unwrap_or_default();
-        NewestFolders { file, version: AtomicU64::new(list.version), list: Mutex::new(list) }
+        let version = AtomicU64::new(list.version);
+        NewestFolders { file, version, list: Mutex::new(list), hearing: Mutex::default() }
     }
 
     /// Takes the list of this node's own copy, if it is newer.
@@ -50,7 +54,12 @@ impl NewestFolders {
     /// Takes another node's list, if it is newer. A replacement, which is rare, is written to disk
     /// here: the entries behind it in the frame will outlive this process too.
     pub(super) fn hear(&self, list: FolderList) {
-        let known = self.list.lock();
+        self.hear_with(list, |bytes| write_durably(&self.file, bytes));
+    }
+
+    fn hear_with(&self, list: FolderList, write: impl FnOnce(&[u8]) -> io::Result<()>) {
+        let _hearing = self.hearing.lock();
+        let known = self.list.lock().clone();
         let before: BTreeMap<&str, u64> =
             known.nodes.iter().map(|node| (node.node_id.as_str(), node.folder)).collect();
         let is_replaced = |node: &Member| {
@@ -58,11 +67,10 @@ impl NewestFolders {
         };
         if list.version > known.version
             && list.nodes.iter().any(is_replaced)
-            && let Err(error) = write_durably(&self.file, &list.encode_to_vec())
+            && let Err(error) = write(&list.encode_to_vec())
         {
             tracing::warn!("cannot write {}: {error}", self.file.display());
         }
-        drop(known);
         self.set(list);
     }
 
@@ -89,6 +97,20 @@ mod tests {
         let mut frame = PeerFrame::default();
         folders.tell(&mut frame, told);
         frame.folders
+    }
+
+    #[test]
+    fn frames_are_sent_while_a_replacement_is_written_and_other_links_wait_for_it() {
+        let path = tempfile::tempdir().unwrap();
+        let (folders, told) = (NewestFolders::load(path.path()), AtomicU64::new(0));
+        folders.set(list(3, 7));
+        folders.hear_with(list(5, 8), |_| {
+            assert!(!folders.list.is_locked() && folders.hearing.is_locked());
+            assert_eq!(next_frame(&folders, &told), Some(list(3, 7)));
+            Ok(())
+        });
+        assert_eq!(told.load(Ordering::Relaxed), 3, "nothing was written");
+        assert_eq!(next_frame(&folders, &told), Some(list(5, 8)));
     }
 
     #[test]
