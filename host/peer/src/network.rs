@@ -38,7 +38,7 @@ mod traffic;
 mod wire;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     panic::AssertUnwindSafe,
     path::PathBuf,
     sync::{
@@ -278,8 +278,14 @@ impl Network {
     }
 
     /// Takes note of which data folders the nodes have, at a version of the cluster's state:
-    /// this node's own may have been replaced by another.
-    pub fn set_folders(&self, version: u64, folders: BTreeMap<String, Option<FolderId>>) {
+    /// this node's own may have been replaced by another. `removed` are the ids that it records as removed.
+    pub fn set_folders(
+        &self,
+        version: u64,
+        folders: BTreeMap<String, Option<FolderId>>,
+        removed: BTreeSet<String>,
+    ) {
+        self.memory.set_removed(removed);
         self.memory.set_folders(version, folders);
         let node = &self.config.node_id;
         self.memory.check(node, Some(self.memory.of(node)));

@@ -180,6 +180,7 @@ fn meta_commands() -> [(&'static str, Change); 11] {
         was_known: true,
         moved: true,
         newest_level: 0,
+        by_certificate: false,
     };
     let put_plugin = PutPlugin { description: description(), node: node(), folder: 2 };
     let have = HavePlugin { plugin: bytes(), node: node(), folder: 2, refusal: "a".into() };
@@ -315,6 +316,7 @@ fn meta() -> MetaState {
         plugins: [(plugin.id(), plugin)].into(),
         split_off: [(GroupId(8), GroupId(7))].into(),
         join_tokens: Default::default(),
+        removed_nodes: Default::default(),
     }
 }
 

@@ -117,11 +117,11 @@ async fn connect(
         let message = format!("it says it is node {} of {}", theirs.from, theirs.cluster_id);
         return Err(Status::failed_precondition(message));
     }
-    let levels = memory.levels.check(&theirs).and_then(|()| memory.levels.follow(&theirs));
-    levels.map_err(Status::unavailable)?;
+    memory.levels.check(&theirs).map_err(Status::unavailable)?;
     if !memory.check(&theirs.from, theirs.remembered) {
         return Err(Status::failed_precondition("this node's data folder is old"));
     }
+    memory.follow_level(&theirs).map_err(Status::unavailable)?;
     theirs.others.iter().for_each(|other| directory.hint(&other.node_id, &other.address));
     *peer.advertised.lock() = theirs.address;
     Ok(link)

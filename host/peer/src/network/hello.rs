@@ -169,16 +169,20 @@ impl Network {
         }
         self.config.levels.check(hello).map_err(Refused::Level)?;
         self.check_address(hello)?;
-        if !self.memory.check(&from, hello.remembered) {
-            return Err(Refused::Outdated { from, me });
-        }
         let peers = self.peers.read();
         let caller = peers.values().find(|peer| peer.config.node_id == from);
         let caller = caller.map(|peer| peer.config.number);
         drop(peers);
+        let is_current = match caller {
+            Some(_) => self.memory.check(&from, hello.remembered),
+            None => self.memory.check_stranger(hello),
+        };
+        if !is_current {
+            return Err(Refused::Outdated { from, me });
+        }
         match caller {
             Some(caller) => {
-                self.config.levels.follow(hello).map(|()| caller).map_err(Refused::Level)
+                self.memory.follow_level(hello).map(|()| caller).map_err(Refused::Level)
             }
             None if self.memory.of(&from).version >= hello.since.max(1) => {
                 Err(Refused::Removed { from })

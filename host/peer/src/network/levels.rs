@@ -2,7 +2,8 @@
 //!
 //! A folder is *prepared* for a level once it has that level's format number on disk. Older releases
 //! refuse it from then on. A raise first prepares all folders, so no folder holds anything that its
-//! format number does not announce. A folder that missed this is prepared at its node's first hello.
+//! format number does not announce. A folder that missed this is prepared at the first hello of a member
+//! that names the folder's number.
 
 use std::{
     fmt, fs, io,
@@ -110,11 +111,16 @@ impl Levels {
         FeatureLevel::from_wire(hello.level).admit(&hello.to, FeatureLevel::NEWEST)
     }
 
+    /// Whether the folder is not prepared for the level in a hello.
+    pub(super) fn is_unprepared_for(&self, hello: &Hello) -> bool {
+        FeatureLevel::from_wire(hello.level) > self.prepared()
+    }
+
     /// Takes over the level in a member's checked hello, before anything else of that member is read.
     /// It waits for the disk only if the folder missed the raise, and then once.
     pub(super) fn follow(&self, hello: &Hello) -> Result<(), String> {
         let level = FeatureLevel::from_wire(hello.level);
-        if level > self.prepared() {
+        if self.is_unprepared_for(hello) {
             let _writing = self.hold.lock();
             self.prepare(level)?;
         }

@@ -11,7 +11,7 @@
 //! that was replaced since the cluster took note of it is older than the other.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     path::PathBuf,
     sync::{
@@ -23,7 +23,7 @@ use std::{
 
 use parking_lot::{Mutex, RwLock};
 use raft_kv_common::files::write_durably;
-use raft_kv_proto::v1::{FolderList, LogMark, Member, PeerFrame, Remembered};
+use raft_kv_proto::v1::{FolderList, Hello, LogMark, Member, PeerFrame, Remembered};
 use raft_kv_topology::meta::FolderId;
 use raft_lite::LogProgress;
 use tokio::{sync::watch, time::sleep};
@@ -52,6 +52,8 @@ pub(super) struct Memory {
     /// which on that is known.
     folder: (FolderId, u64),
     folders: RwLock<Folders>,
+    /// The ids that the cluster's state records as removed.
+    removed_nodes: Mutex<BTreeSet<String>>,
     node_id: String,
     newest: NewestFolders,
     /// A frame has said that this node has another folder by now.
@@ -77,6 +79,7 @@ impl Memory {
             log,
             folder: (config.folder, config.folder_since),
             folders: RwLock::default(),
+            removed_nodes: Mutex::default(),
             node_id: config.node_id.clone(),
             newest: NewestFolders::load(&config.data_folder),
             is_superseded: AtomicBool::new(false),
@@ -113,6 +116,38 @@ impl Memory {
         });
         self.newest.set(FolderList { version, nodes: known.collect() });
         *self.folders.write() = Folders { version, numbers };
+    }
+
+    /// Takes note of the ids that were removed from the cluster.
+    pub(super) fn set_removed(&self, nodes: BTreeSet<String>) {
+        *self.removed_nodes.lock() = nodes;
+    }
+
+    /// Takes the hello of a node that is no member as far as this one knows. Returns whether this node's
+    /// folder is as new as that node remembers, or that does not count.
+    ///
+    /// It counts only from a node that may have joined later than this node's state: an old folder may know
+    /// none of today's members, and would go on as a cluster of its own. An id that was removed is not
+    /// believed in that. Any other id could as well join, and say the same as a member.
+    pub(super) fn check_stranger(&self, hello: &Hello) -> bool {
+        let version = self.folders.read().version;
+        let may_be_new =
+            (1..hello.since).contains(&version) && !self.removed_nodes.lock().contains(&hello.from);
+        !may_be_new || self.check(&hello.from, hello.remembered)
+    }
+
+    /// Takes over the level in a member's hello. Preparing the folder cannot be undone, so that requires a hello
+    /// which names this folder's number: the level rises only after all folders are on record.
+    pub(super) fn follow_level(&self, hello: &Hello) -> Result<(), String> {
+        let named = hello.remembered.and_then(|remembered| FolderId::from_wire(remembered.folder));
+        if self.levels.is_unprepared_for(hello) && named != Some(self.folder.0) {
+            return Err(format!(
+                "node {} says that the cluster has feature level {}, but does not know the data folder \
+                 of node {}: the folder keeps its level",
+                hello.from, hello.level, self.node_id
+            ));
+        }
+        self.levels.follow(hello)
     }
 
     /// Gives a function that adds the newest list of folders to the frames of one link.
@@ -209,9 +244,8 @@ impl Memory {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_folder_is_old_if_another_came_after_it() {
-        let data_folder = tempfile::tempdir().unwrap();
+    /// The memory of node1, whose folder 7 is known from version 5 on.
+    fn memory(data_folder: &tempfile::TempDir) -> Memory {
         let log = data_folder.path().join("raft");
         let log = raft_lite::EngineLogStore::open(&log, Default::default()).unwrap();
         let config = NetworkConfig {
@@ -229,7 +263,47 @@ mod tests {
             seed: None,
             levels: Arc::new(crate::network::levels::tests::levels(data_folder.path(), true)),
         };
-        let memory = Memory::load(&config, log.progress());
+        Memory::load(&config, log.progress())
+    }
+
+    /// A hello that remembers this folder of node1.
+    fn hello(from: &str, since: u64, folder: u64) -> Hello {
+        let remembered = Some(Remembered { log: None, folder, version: u64::MAX });
+        Hello { from: from.into(), since, remembered, level: 2, ..Hello::default() }
+    }
+
+    #[test]
+    fn only_a_stranger_that_may_be_a_new_member_can_call_a_folder_old() {
+        let data_folder = tempfile::tempdir().unwrap();
+        let memory = memory(&data_folder);
+        assert!(memory.check_stranger(&hello("node4", 10, 8)), "the removed ids are not known yet");
+        memory.set_removed(["node4".to_owned()].into());
+        memory.set_folders(9, [("node1".to_owned(), Some(FolderId(7)))].into());
+        for (from, since) in [("node4", 6), ("node4", u64::MAX), ("node5", 9), ("node5", 0)] {
+            assert!(memory.check_stranger(&hello(from, since, 8)), "{from} since {since}");
+        }
+        assert!(memory.outdated.borrow().is_none());
+        assert!(!memory.check_stranger(&hello("node5", 10, 8)));
+    }
+
+    #[test]
+    fn only_a_hello_that_names_the_folder_prepares_it_for_a_level() {
+        let data_folder = tempfile::tempdir().unwrap();
+        let memory = memory(&data_folder);
+        for folder in [0, 8] {
+            let forged = hello("node2", 0, folder);
+            assert!(memory.follow_level(&forged).unwrap_err().contains("keeps its level"));
+            assert!(memory.levels.is_unprepared_for(&forged));
+        }
+        memory.follow_level(&hello("node2", 0, 7)).unwrap();
+        assert_eq!(memory.levels.cluster().number(), 2);
+        memory.follow_level(&hello("node2", 0, 0)).unwrap();
+    }
+
+    #[test]
+    fn a_folder_is_old_if_another_came_after_it() {
+        let data_folder = tempfile::tempdir().unwrap();
+        let memory = memory(&data_folder);
         let said = |folder, version| Some(Remembered { log: None, folder, version });
         for (folder, version) in [(0, 9), (7, 9), (8, 4)] {
             assert!(memory.check("node2", said(folder, version)), "{folder} at {version}");

@@ -220,6 +220,10 @@ pub struct PutNode {
     /// The highest feature level that the node's program supports; 0 for level 1.
     #[prost(uint32, tag = "7")]
     pub newest_level: u32,
+    /// The node's only proof is its certificate, which does not admit an id that was removed. This has no
+    /// effect below level 2, where removals are not recorded.
+    #[prost(bool, tag = "20")]
+    pub by_certificate: bool,
 }
 
 /// That the cluster has taken note of a node's data folder: what it answers to the

@@ -1,11 +1,15 @@
 //! The nodes on record, with their addresses and data folders.
 
+use raft_kv_formats::FeatureLevel;
 use raft_lite::GroupId;
 
 use super::{
     command::{MetaError, PutNode},
     state::MetaState,
 };
+
+/// Removed ids that are remembered; the oldest is forgotten first. Every node's copy of meta has them all.
+pub(super) const MAX_REMOVED_NODES: usize = 1024;
 
 /// The random number of a data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,12 +64,20 @@ impl MetaState {
         if known.is_none() && !node.joins {
             return Err(MetaError::NotFound { what: "node", name: node.node });
         }
+        if known.is_none() && node.by_certificate && self.removed_nodes.contains_key(&node.node) {
+            return Err(MetaError::Conflict(format!(
+                "node {0} was removed from the cluster, so its certificate does not admit it again: make \
+                 a token with `raft-kv-client node token {0}`, and start the node with --join-token",
+                node.node
+            )));
+        }
         let folder = FolderId::from_wire(node.folder);
         let has_another = |known: &NodeEntry| known.folder.is_some() && known.folder != folder;
         if node.was_known && known.is_some_and(has_another) {
             let message = format!("node {} has another data folder by now", node.node);
             return Err(MetaError::Conflict(message));
         }
+        self.removed_nodes.remove(&node.node);
         let next_group = self.next_group;
         let mut is_news = false;
         let entry = self.nodes.entry(node.node).or_insert_with(|| {
@@ -94,6 +106,14 @@ impl MetaState {
         }
         // What it could run counts no more.
         self.plugins.values_mut().for_each(|plugin| plugin.forget_node(node));
-        Ok(self.nodes.remove(node).is_some())
+        let was_member = self.nodes.remove(node).is_some();
+        if was_member && self.level >= FeatureLevel::TRUST {
+            if self.removed_nodes.len() >= MAX_REMOVED_NODES {
+                let oldest = self.removed_nodes.values().copied().min();
+                self.removed_nodes.retain(|_, version| Some(*version) != oldest);
+            }
+            self.removed_nodes.insert(node.to_owned(), self.version);
+        }
+        Ok(was_member)
     }
 }

@@ -67,6 +67,8 @@ pub struct MetaState {
     pub split_off: BTreeMap<GroupId, GroupId>,
     /// By the node ids that they admit. Expired ones go with the next change of the state.
     pub join_tokens: BTreeMap<String, JoinToken>,
+    /// The ids that were removed last and are no members now, each with the version before its removal. Level 2.
+    pub removed_nodes: BTreeMap<String, u64>,
 }
 
 impl MetaState {

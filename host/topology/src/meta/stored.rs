@@ -53,6 +53,8 @@ struct StoredState {
     split_off: BTreeMap<u64, u64>,
     #[prost(btree_map = "string, message", tag = "20")]
     join_tokens: BTreeMap<String, JoinToken>,
+    #[prost(btree_map = "string, uint64", tag = "25")]
+    removed_nodes: BTreeMap<String, u64>,
     #[prost(uint64, tag = "13")]
     last_epoch: u64,
     #[prost(uint32, tag = "14")]
@@ -120,6 +122,7 @@ impl MetaState {
             unborn: self.unborn.iter().map(|group| group.0).collect(),
             split_off: self.split_off.iter().map(|(child, of)| (child.0, of.0)).collect(),
             join_tokens: self.join_tokens.clone(),
+            removed_nodes: self.removed_nodes.clone(),
             ..StoredState::header_of(self)
         }
         .encode_to_vec()
@@ -154,6 +157,7 @@ impl MetaState {
             last_epoch: Epoch(stored.last_epoch),
             operations,
             join_tokens: stored.join_tokens,
+            removed_nodes: stored.removed_nodes,
             plugins: stored.plugins.into_iter().map(|plugin| (plugin.id(), plugin)).collect(),
             split_off: stored
                 .split_off

@@ -182,7 +182,8 @@ async fn no_call_between_nodes_is_served_without_the_certificate_of_the_node_tha
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_node_loses_its_link_and_cannot_join_again_once_it_is_revoked() {
+async fn a_removed_node_loses_its_link_stops_no_node_and_joins_again_only_with_a_token_until_revoked()
+ {
     let pki = Pki::new();
     let mut cluster = pki.peers();
     start(&mut cluster);
@@ -206,6 +207,17 @@ async fn a_removed_node_loses_its_link_and_cannot_join_again_once_it_is_revoked(
     for outcome in members_calls(&node4, at, &hello).await {
         assert_says(outcome.expect("it is refused").message(), "not a node of this cluster");
     }
+
+    // It claims to have joined again, and to know a newer folder of node1.
+    let remembered = Some(v1::Remembered { log: None, folder: 1, version: u64::MAX });
+    let lie = Hello { since: u64::MAX, remembered, ..hello.clone() };
+    for outcome in members_calls(&node4, at, &lie).await {
+        assert_says(outcome.expect("it is refused").message(), "not a node of this cluster");
+    }
+    let refusal = raft.join(join_request(&hello)).await.unwrap_err();
+    assert_says(refusal.message(), "node4 was removed from the cluster");
+    let token = cli::run(&cluster.node(0).endpoint(), ["node", "token", "node4"]).text();
+    raft.join(v1::JoinRequest { token, ..join_request(&hello) }).await.unwrap();
 
     pki.certs(&["revoke", &pki.file("node4.crt")]);
     wait_for_log(cluster.node(0), "reloaded the certificates for peers");

@@ -85,16 +85,22 @@ impl AdminFront {
         proof: JoinProof<'_>,
     ) -> Result<Change, ServiceError> {
         let node = &put.node;
+        // This only chooses the proof. The copy may lag, so meta decides whether a certificate suffices.
+        let was_removed = put.joins && self.meta.copy().removed_nodes.contains_key(node);
         let message = match proof.certified_id {
-            Some(id) if id == node => return Ok(Change::PutNode(put)),
-            Some(id) => format!("node {node} has the certificate of node {id}: give it its own"),
-            None if !token.is_empty() => {
+            Some(id) if id != node => {
+                format!("node {node} has the certificate of node {id}: give it its own")
+            }
+            Some(_) if token.is_empty() || !was_removed => {
+                return Ok(Change::PutNode(PutNode { by_certificate: true, ..put }));
+            }
+            _ if !token.is_empty() => {
                 let spend = SpendJoinToken { put, hash: hash_of(token) };
                 self.check_join_token(&spend).await?;
                 return Ok(Change::SpendJoinToken(spend));
             }
-            None if !proof.is_required => return Ok(Change::PutNode(put)),
-            None => format!(
+            _ if !proof.is_required => return Ok(Change::PutNode(put)),
+            _ => format!(
                 "node {node} requires a join token or a node's certificate to join this cluster: make \
                  a token with `raft-kv-client node token {node}`, and start the node with --join-token"
             ),

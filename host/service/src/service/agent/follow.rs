@@ -33,19 +33,24 @@ impl NodeAgent {
     pub async fn keep_table(self: Arc<Self>) {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
         let (mut nodes, mut only_here) = (BTreeMap::new(), BTreeSet::new());
-        let mut level = FeatureLevel::OLDEST;
+        let (mut level, mut removed) = (FeatureLevel::OLDEST, BTreeMap::<String, u64>::new());
         // A copy that was stored is one of a member.
         let mut was_member = self.meta.copy().version > 0;
         loop {
             let copy = copies.borrow_and_update().clone();
             records.borrow_and_update();
-            let is_news = copy.nodes != nodes && !copy.nodes.is_empty();
+            let has_changed = copy.nodes != nodes || copy.removed_nodes != removed;
+            let is_news = has_changed && !copy.nodes.is_empty();
             if is_news {
-                nodes = copy.nodes.clone();
+                (nodes, removed) = (copy.nodes.clone(), copy.removed_nodes.clone());
                 let known = nodes.iter().map(|(id, node)| (id.as_str(), node.address.as_str()));
                 self.network.set_nodes(known);
                 let folders = nodes.iter().map(|(id, node)| (id.clone(), node.folder));
-                self.network.set_folders(copy.version, folders.collect());
+                self.network.set_folders(
+                    copy.version,
+                    folders.collect(),
+                    removed.keys().cloned().collect(),
+                );
             }
             self.routing.update_table();
             // The next start has to know what would be lost with the data folder.
@@ -111,6 +116,7 @@ impl NodeAgent {
             address,
             folder: folder.0,
             joins: false,
+            by_certificate: false,
             was_known: true,
             moved: true,
             newest_level: FeatureLevel::NEWEST.to_wire(),

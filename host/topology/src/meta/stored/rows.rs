@@ -24,6 +24,7 @@ const OPERATION: u8 = b'o';
 const PLUGIN: u8 = b'p';
 const SPLIT_OFF: u8 = b'c';
 const JOIN_TOKEN: u8 = b'j';
+const REMOVED_NODE: u8 = b'g';
 
 /// The rows in which a state differs from an earlier one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -106,6 +107,11 @@ impl MetaState {
                 stored.join_tokens.insert(id.clone(), token.clone());
             });
         });
+        diff(&before.removed_nodes, &self.removed_nodes, PartialEq::eq, |id, version| {
+            rows.note((REMOVED_NODE, id.as_bytes()), version, |stored, version| {
+                stored.removed_nodes.insert(id.clone(), *version);
+            });
+        });
         rows
     }
 
@@ -128,10 +134,27 @@ impl MetaState {
             return Err(format!("a delta from version {from} to {to} does not apply to {own}"));
         }
         let MetaState {
-            nodes, shards, unborn, operations, plugins, split_off, join_tokens, ..
+            nodes,
+            shards,
+            unborn,
+            operations,
+            plugins,
+            split_off,
+            join_tokens,
+            removed_nodes,
+            ..
         } = self.clone();
-        let mut next =
-            MetaState { nodes, shards, unborn, operations, plugins, split_off, join_tokens, ..put };
+        let mut next = MetaState {
+            nodes,
+            shards,
+            unborn,
+            operations,
+            plugins,
+            split_off,
+            join_tokens,
+            removed_nodes,
+            ..put
+        };
         for key in &delta.removed {
             remove_row(&mut next, key).ok_or("a delta removes a row with a malformed key")?;
         }
@@ -142,6 +165,7 @@ impl MetaState {
         next.plugins.extend(put.plugins);
         next.split_off.extend(put.split_off);
         next.join_tokens.extend(put.join_tokens);
+        next.removed_nodes.extend(put.removed_nodes);
         Ok(next)
     }
 }
@@ -158,6 +182,7 @@ fn remove_row(state: &mut MetaState, key: &[u8]) -> Option<()> {
         PLUGIN => _ = state.plugins.remove(&PluginId::try_from(id).ok()?),
         SPLIT_OFF => _ = state.split_off.remove(&GroupId(number()?)),
         JOIN_TOKEN => _ = state.join_tokens.remove(str::from_utf8(id).ok()?),
+        REMOVED_NODE => _ = state.removed_nodes.remove(str::from_utf8(id).ok()?),
         _ => return None,
     }
     Some(())

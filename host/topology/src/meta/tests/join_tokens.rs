@@ -84,3 +84,40 @@ fn tokens_survive_rows_snapshots_and_deltas() {
         assert_eq!(MetaState::decode(&rows).unwrap(), state);
     }
 }
+
+fn join_by_certificate(node: &str) -> Change {
+    let Change::SpendJoinToken(spend) = join(node, "", 5, 5) else { unreachable!() };
+    Change::PutNode(PutNode { by_certificate: true, ..spend.put })
+}
+
+fn join_and_leave(state: &mut MetaState, node: &str) {
+    tell(state, join_by_certificate(node)).unwrap();
+    tell(state, Change::DropNode(node.into())).unwrap();
+}
+
+#[test]
+fn a_removed_id_needs_a_token_beside_its_certificate() {
+    let mut state = state();
+    let first = state.clone();
+    join_and_leave(&mut state, "node5");
+    assert!(refusal(&mut state, join_by_certificate("node5"), 7).contains("node5 was removed"));
+    assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
+    assert_eq!(first.with_delta(&state.delta_since(&first)).unwrap(), state);
+    let removed = state.clone();
+    tell(&mut state, issue("node5", "a")).unwrap();
+    tell(&mut state, join("node5", "a", 5, 5)).unwrap();
+    assert!(state.removed_nodes.is_empty());
+    assert_eq!(removed.with_delta(&state.delta_since(&removed)).unwrap(), state);
+    tell(&mut state, join_by_certificate("node5")).unwrap();
+}
+
+#[test]
+fn removed_ids_are_bounded_in_number_and_recorded_only_from_level_2() {
+    let (mut state, most) = (state(), crate::meta::node::MAX_REMOVED_NODES);
+    (0..=most).for_each(|number| join_and_leave(&mut state, &format!("n{number}")));
+    assert_eq!(state.removed_nodes.len(), most);
+    assert!(!state.removed_nodes.contains_key("n0") && state.removed_nodes.contains_key("n1"));
+    let mut earlier = super::state();
+    join_and_leave(&mut earlier, "node5");
+    assert!(earlier.removed_nodes.is_empty());
+}
