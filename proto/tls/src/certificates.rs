@@ -96,19 +96,12 @@ impl Certificates {
 
     /// Reads the files again, which blocks. Returns whether they have changed.
     ///
-    /// In any case it ends the open connections whose other side's certificate has expired, was revoked or has
-    /// lost its CA. So it is to be called regularly, also while the files stay the same.
+    /// New files apply to open connections too ([`Certificates::review_connections`]).
     ///
     /// # Errors
     /// As when they were loaded first. The previous certificates then stay in use. But the certificate that is
     /// in use may have expired or been revoked, so that newer revocation lists still take effect.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let has_changed = self.replace();
-        self.open.review(&self.current(), SystemTime::now());
-        has_changed
-    }
-
-    fn replace(&self) -> Result<bool, TlsError> {
         let texts = Texts::read(&self.files)?;
         let current = self.current();
         if texts == current.texts {
@@ -116,7 +109,14 @@ impl Certificates {
         }
         let is_in_use = texts.certificate == current.texts.certificate;
         self.loaded.store(Arc::new(Loaded::new(texts, self.node.as_deref(), is_in_use)?));
+        self.review_connections();
         Ok(true)
+    }
+
+    /// Ends the open connections whose other side's certificate has expired, was revoked or has lost its CA.
+    /// It is to be called regularly, because it also forgets closed connections. It may verify many chains.
+    pub fn review_connections(&self) {
+        self.open.review(&self.current(), SystemTime::now());
     }
 
     /// Where they are read from.

@@ -9,7 +9,8 @@
 //! - a certificate belongs to a node only if it says so, by the URI `raftkv://node/ID` or the common name
 //!   `node:ID`. A client's certificate therefore never passes as a node's, even if one CA signs both;
 //! - an [`Identity`] is made only from a chain that was verified, and whose key signed the handshake;
-//! - a node's open connection fails once [`Certificates::reload`] finds the other side's chain no longer valid;
+//! - a node's open connection fails once the other side's chain is no longer valid
+//!   ([`Certificates::review_connections`]);
 //! - a connector with TLS never falls back to plain text.
 
 #![warn(missing_docs)]

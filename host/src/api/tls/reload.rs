@@ -65,6 +65,7 @@ impl Followed for Reload {
     }
 
     fn tick(&mut self, certificates: &Certificates) {
+        certificates.review_connections();
         warn_of_expiry(certificates, &mut self.warned);
     }
 }

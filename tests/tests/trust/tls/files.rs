@@ -131,13 +131,14 @@ async fn revoked_certificates_are_refused_without_a_restart() {
 }
 
 #[tokio::test]
-async fn an_open_connection_is_closed_when_its_certificate_is_revoked_and_others_stay() {
+async fn an_open_connection_is_closed_when_its_certificate_is_revoked_or_expires_and_others_stay() {
     let pki = Pki::new();
     let node = pki.node().await;
     pki.certs(&["client", "eve"]);
     let request = |version: &str| format!("GET /healthz HTTP/{version}\r\nhost: localhost\r\n\r\n");
     let mut streams = Vec::new();
-    for name in ["alice", "eve"] {
+    pki.issue_until("brief", None, SystemTime::now() + Duration::from_secs(4));
+    for name in ["brief", "eve", "alice"] {
         let connector = Connector::new(Some(pki.client_with(pki.pair(name)).for_http1()), SOON);
         let mut stream = connector.stream(&node.address().to_string()).await.unwrap();
         stream.write_all(request("1.1").as_bytes()).await.unwrap();
@@ -147,11 +148,13 @@ async fn an_open_connection_is_closed_when_its_certificate_is_revoked_and_others
     }
     pki.certs(&["revoke", &pki.file("eve.crt")]);
     let (mut rest, mut answers) = (Vec::new(), String::new());
-    // An idle connection is closed after 30 s in any case.
-    let closed = tokio::time::timeout(Duration::from_secs(20), streams[1].read_to_end(&mut rest));
-    assert!(closed.await.is_ok(), "the connection of eve stays open");
-    streams[0].write_all(request("1.0").as_bytes()).await.unwrap();
-    streams[0].flush().await.unwrap();
-    streams[0].read_to_string(&mut answers).await.unwrap();
+    for (name, stream) in ["brief", "eve"].into_iter().zip(&mut streams) {
+        // An idle connection is closed after 30 s in any case.
+        let closed = tokio::time::timeout(Duration::from_secs(15), stream.read_to_end(&mut rest));
+        assert!(closed.await.is_ok(), "the connection of {name} stays open");
+    }
+    streams[2].write_all(request("1.0").as_bytes()).await.unwrap();
+    streams[2].flush().await.unwrap();
+    streams[2].read_to_string(&mut answers).await.unwrap();
     assert_eq!(answers.matches(" 200 OK").count(), 2, "{answers}");
 }
