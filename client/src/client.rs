@@ -103,7 +103,7 @@ impl ClientBuilder {
     /// delays this by some tens of milliseconds. The client stays with the cluster it meets here.
     ///
     /// # Errors
-    /// [`Error::InvalidEndpoint`] if one of them is none, [`Error::InvalidArgument`] if the token is
+    /// [`Error::InvalidEndpoint`] if an endpoint is malformed, [`Error::InvalidArgument`] if the token is
     /// malformed, and [`Error::Connect`] if no node answers at any of them. [`Error::Tls`] if one answers,
     /// but no handshake succeeds.
     pub async fn connect(self) -> Result<RaftKVClient> {

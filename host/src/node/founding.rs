@@ -227,7 +227,7 @@ impl<'a> PluginFile<'a> {
         Ok(PluginFile { path, bytes, initial_memory_bytes, takes_caller })
     }
 
-    /// A cluster that is born at `level` writes no callers to its logs unless the level has them.
+    /// A cluster that starts at `level` writes no callers to its logs unless the level has them.
     fn check_level(&self, level: FeatureLevel) -> Result<(), NodeError> {
         if !self.takes_caller || level >= FeatureLevel::TRUST {
             return Ok(());
