@@ -4,12 +4,9 @@
 //! for other nodes. If it meant `/readyz`, starting the nodes of a new cluster one after the other would
 //! block at the first, and systemd would kill nodes for waiting. `STATUS` says which of the two it is.
 
-use std::{
-    pin::pin,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
-    time::Duration,
-};
+use std::{pin::pin, time::Duration};
 
+use parking_lot::Mutex;
 use sd_notify::NotifyState;
 use tokio::time::timeout;
 
@@ -17,40 +14,45 @@ use tokio::time::timeout;
 /// running cluster answers sooner, so its refusal of a new node still fails `systemctl start`.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+const STOPPING: &str = "stopping";
 
-/// Reports that the start is complete, with the node's readiness as in `/readyz`.
+/// The last status. It is locked while one is sent, so none overtakes [`STOPPING`].
+static REPORTED: Mutex<String> = Mutex::new(String::new());
+
+/// Reports that the start is complete, with the node's readiness as in `/readyz`, if that has changed.
 pub(crate) fn started(readiness: &Result<(), String>) {
-    if IS_STOPPING.load(Relaxed) {
-        return;
-    }
     let status = match readiness {
         Ok(()) => "serving".to_owned(),
         // A line feed would begin another assignment, and the reason may quote a peer.
         Err(reason) => format!("not ready: {}", reason.replace(char::is_control, " ")),
     };
-    notify(&[NotifyState::Ready, NotifyState::Status(&status)]);
+    let mut reported = REPORTED.lock();
+    if *reported != status && *reported != STOPPING {
+        notify(&[NotifyState::Ready, NotifyState::Status(&status)]);
+        *reported = status;
+    }
 }
 
 /// Reports that the node has begun to stop.
 pub fn stopping() {
-    IS_STOPPING.store(true, Relaxed);
-    notify(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
+    let mut reported = REPORTED.lock();
+    STOPPING.clone_into(&mut reported);
+    notify(&[NotifyState::Stopping, NotifyState::Status(STOPPING)]);
 }
 
 /// Awaits other nodes. If that takes a while, it reports the start as complete, with the `reason`.
 pub(crate) async fn waiting<T>(reason: impl Fn() -> String, others: impl Future<Output = T>) -> T {
     let mut others = pin!(others);
-    let mut reported = Ok(());
+    let mut has_reported = false;
     loop {
         if let Ok(outcome) = timeout(PATIENCE, &mut others).await {
+            if has_reported {
+                started(&Err("the node is starting".to_owned()));
+            }
             return outcome;
         }
-        let now = Err(reason());
-        if now != reported {
-            started(&now);
-            reported = now;
-        }
+        started(&Err(reason()));
+        has_reported = true;
     }
 }
 

@@ -1,6 +1,10 @@
 //! The server: one port, HTTP/1.1 and HTTP/2, gRPC among the latter, and other nodes' links.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures::FutureExt;
 use raft_kv_client::duration;
@@ -31,6 +35,8 @@ const DRAIN_TIME: Duration = Duration::from_secs(3);
 const BIRTH_DRAIN_TIME: Duration = Duration::from_millis(200);
 /// How often the health service learns whether the node can serve.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(200);
+/// How often systemd learns a new reason why the node is not ready. Some reasons contain a running time.
+const REASON_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Serves on `listener` until `stop` resolves; then lets requests under way end.
 pub async fn serve(
@@ -69,6 +75,7 @@ pub async fn serve(
     if timeout(DRAIN_TIME, connections.shutdown()).await.is_err() {
         tracing::info!("stopped with requests under way after {}", duration::format(DRAIN_TIME));
     }
+    auth.audit().write_sums();
     Ok(())
 }
 
@@ -117,13 +124,16 @@ fn is_on_loopback(listener: &Listener) -> io::Result<bool> {
 /// Keeps `grpc.health.v1` and systemd's status at what `/readyz` says.
 async fn report_health(admin: Arc<AdminFront>, health: HealthReporter) {
     let mut interval = interval(HEALTH_INTERVAL);
-    let mut was_ready = None;
+    let (mut was_ready, mut reported) = (None, Instant::now());
     loop {
         interval.tick().await;
         let readiness = admin.readiness();
         let ready = readiness.is_ok();
-        if was_ready != Some(ready) {
+        if was_ready != Some(ready) || reported.elapsed() >= REASON_INTERVAL {
             systemd::started(&readiness);
+            reported = Instant::now();
+        }
+        if was_ready != Some(ready) {
             grpc::set_health(&health, ready).await;
             was_ready = Some(ready);
         }

@@ -58,8 +58,19 @@ fn a_node_that_waits_for_its_cluster_has_started_and_names_the_missing_node() {
     assert!(waiting.starts_with("READY=1\nSTATUS=not ready: "), "{waiting}");
     assert!(waiting.contains("waiting for node2"), "{waiting}");
     second.launch();
+    while !manager.next().contains("the node is starting") {}
     manager.wait_until_serving();
     assert_eq!(first.http().get("/readyz").unwrap().status, 200);
+}
+
+#[test]
+fn the_status_follows_the_reason_why_a_node_is_not_ready() {
+    let options = NodeOptions::new().config("[limits]\nrequest-timeout-ms = 1000\n");
+    let (manager, mut node) = Manager::of(options.env("RAFTKV_FAILPOINTS", "apply=sleep(3600000)"));
+    node.launch();
+    while !manager.next().contains("an applier is stuck") {}
+    // The reason says for how long.
+    assert!(manager.next().contains("an applier is stuck"));
 }
 
 #[test]

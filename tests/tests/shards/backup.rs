@@ -1,5 +1,6 @@
 //! Backups and restores, exports and imports.
 
+mod audit;
 mod files;
 mod lines;
 mod lost;

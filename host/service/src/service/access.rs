@@ -83,6 +83,11 @@ impl Caller {
         u64::from_le_bytes(first).max(1)
     }
 
+    /// The id under which the cluster knows this user's request for an operation. 0 stays 0, which is none.
+    pub fn own_request(self, request_id: u64) -> u64 {
+        if request_id == 0 { 0 } else { self.own_session(request_id) }
+    }
+
     fn check(
         self,
         role: Role,

@@ -11,7 +11,7 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::Path,
     sync::{
-        LazyLock,
+        Arc, LazyLock,
         mpsc::{Receiver, SyncSender, sync_channel},
     },
     thread::{self, JoinHandle},
@@ -21,6 +21,8 @@ use std::{
 use parking_lot::Mutex;
 use prometheus::{IntCounter, register_int_counter};
 use serde::Serialize;
+
+use super::blocks::{self, Series, Sum, Windows};
 
 /// Lines that may wait for the disk.
 const QUEUED_LINES: usize = 4096;
@@ -58,10 +60,11 @@ struct Dated<'a> {
 #[derive(Debug, Default)]
 pub(in crate::api) struct AuditLog {
     /// With users, the calls that change nothing are logged too.
-    pub(super) has_users: bool,
+    pub(in crate::api) has_users: bool,
     file: Option<(SyncSender<String>, JoinHandle<()>)>,
     /// By user: the beginning of the current window, and the refused calls in it.
     refused: Mutex<HashMap<Option<String>, (Instant, u32)>>,
+    blocks: Windows,
 }
 
 impl AuditLog {
@@ -75,7 +78,8 @@ impl AuditLog {
             let writer = writer.map_err(|error| format!("cannot start a thread: {error}"))?;
             Ok::<_, String>((lines, writer))
         };
-        Ok(AuditLog { has_users, file: path.map(start).transpose()?, refused: Mutex::default() })
+        let file = path.map(start).transpose()?;
+        Ok(AuditLog { has_users, file, refused: Mutex::default(), blocks: Windows::default() })
     }
 
     pub(super) fn write(&self, record: &Record<'_>, is_refused: bool) {
@@ -98,6 +102,49 @@ impl AuditLog {
         }
     }
 
+    /// Adds a block of a restore to a sum. Returns false if it needs a line of its own.
+    pub(super) fn add_block(
+        self: &Arc<Self>,
+        series: Series,
+        bytes: u64,
+        duration_ms: u64,
+    ) -> bool {
+        if self.blocks.add(&series, bytes, duration_ms) {
+            return true;
+        }
+        let log = Arc::downgrade(self);
+        tokio::spawn(async move {
+            tokio::time::sleep(blocks::WINDOW).await;
+            if let Some(log) = log.upgrade() {
+                log.write_sum(&series);
+            }
+        });
+        false
+    }
+
+    /// Writes the sums that are open, when the node stops.
+    pub(in crate::api) fn write_sums(&self) {
+        for series in self.blocks.open() {
+            self.write_sum(&series);
+        }
+    }
+
+    fn write_sum(&self, series: &Series) {
+        let sum = self.blocks.close(series).filter(|sum| sum.blocks > 0);
+        let Some(Sum { blocks, bytes, duration_ms }) = sum else { return };
+        let detail = format!("backup {:016x}, {blocks} more blocks, {bytes} bytes", series.backup);
+        let record = Record {
+            user: series.user.as_deref(),
+            caller: series.caller,
+            call: "raftkv.v1.Admin/RestoreRows",
+            request_id: None,
+            detail: &detail,
+            status: "Ok",
+            duration_ms,
+        };
+        self.write(&record, false);
+    }
+
     fn admits_refused(&self, user: Option<&str>, now: Instant) -> bool {
         let mut windows = self.refused.lock();
         let (began, calls) = windows.entry(user.map(str::to_owned)).or_insert((now, 0));
@@ -111,6 +158,7 @@ impl AuditLog {
 
 impl Drop for AuditLog {
     fn drop(&mut self) {
+        self.write_sums();
         if let Some((lines, writer)) = self.file.take() {
             drop(lines);
             // A panic of the writer was reported when it happened.

@@ -24,8 +24,8 @@ use super::{
 use crate::{
     meta::{RebuildShardRequest, RollBackRequest},
     service::{
-        AdminFront, BackupFront, MAX_MODULE_BYTES, NewJoinToken, OperationId, OperationRequest,
-        TimeChange, with_deadline,
+        AdminFront, BackupFront, Caller, MAX_MODULE_BYTES, NewJoinToken, OperationId,
+        OperationRequest, TimeChange, with_deadline,
     },
 };
 
@@ -77,6 +77,12 @@ impl AdminApi {
             operation::carry_out(&self.admin, request, request_id, wait(timeout_ms)).await;
         operation.map(wire::operation).map_err(status_of)
     }
+}
+
+/// Turns a `request_id` into that of the request's user, so that users cannot meet each other's.
+fn own_ids<T>(request: &Request<T>) -> impl Fn(u64) -> u64 + use<T> {
+    let caller = request.extensions().get::<Caller>().copied();
+    move |request_id| caller.map_or(request_id, |caller| caller.own_request(request_id))
 }
 
 /// How long a request that says so waits for the end of an operation.
@@ -162,6 +168,7 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::RebuildShardRequest>,
     ) -> Answer<v1::RebuildShardResponse> {
+        let own = own_ids(&request);
         let v1::RebuildShardRequest { shard, from, force, dry_run, timeout_ms, request_id } =
             request.into_inner();
         if dry_run {
@@ -169,7 +176,7 @@ impl Admin for AdminApi {
             return Ok(Response::new(wire::preview(preview.map_err(status_of)?)));
         }
         let request = OperationRequest::RebuildShard(RebuildShardRequest { shard, from, force });
-        let operation = Some(self.carry_out(request, timeout_ms, request_id).await?);
+        let operation = Some(self.carry_out(request, timeout_ms, own(request_id)).await?);
         Ok(Response::new(v1::RebuildShardResponse { operation, ..Default::default() }))
     }
 
@@ -198,8 +205,9 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::UploadPluginRequest>,
     ) -> Answer<v1::PluginResponse> {
+        let own = own_ids(&request);
         let v1::UploadPluginRequest { module, timeout_ms, request_id } = request.into_inner();
-        let upload = operation::upload(&self.admin, module, request_id, wait(timeout_ms));
+        let upload = operation::upload(&self.admin, module, own(request_id), wait(timeout_ms));
         let (operation, plugin) = upload.await.map_err(status_of)?;
         let (operation, plugin) = (Some(wire::operation(operation)), Some(wire::plugin(plugin)));
         Ok(Response::new(v1::PluginResponse { operation, plugin, trials: Vec::new() }))
@@ -218,6 +226,7 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ActivatePluginRequest>,
     ) -> Answer<v1::PluginResponse> {
+        let own = own_ids(&request);
         let mut request = request.into_inner();
         let (timeout_ms, request_id) = (request.timeout_ms, request.request_id);
         let dry_run = std::mem::take(&mut request.dry_run);
@@ -228,18 +237,19 @@ impl Admin for AdminApi {
             return Ok(Response::new(v1::PluginResponse { trials, ..Default::default() }));
         }
         let request = OperationRequest::ActivatePlugin(activation);
-        self.carry_out(request, timeout_ms, request_id).await.map(answer)
+        self.carry_out(request, timeout_ms, own(request_id)).await.map(answer)
     }
 
     async fn roll_back_plugin(
         &self,
         request: Request<v1::RollBackPluginRequest>,
     ) -> Answer<v1::PluginResponse> {
+        let own = own_ids(&request);
         let v1::RollBackPluginRequest { name, shards, force, timeout_ms, request_id } =
             request.into_inner();
         let request =
             OperationRequest::RollBackPlugin(RollBackRequest { plugin: name, shards, force });
-        self.carry_out(request, timeout_ms, request_id).await.map(answer)
+        self.carry_out(request, timeout_ms, own(request_id)).await.map(answer)
     }
 
     async fn delete_plugin(
@@ -339,7 +349,7 @@ impl Admin for AdminApi {
         request: Request<v1::RestoreRowsRequest>,
     ) -> Answer<v1::RestoreRowsResponse> {
         let request = request.into_inner();
-        audit::describe(&format!("slot {}, {} bytes", request.slot, request.rows.len()));
+        audit::describe_block(request.backup, request.slot, request.rows.len());
         BackupFront::of(&self.admin).restore_rows(request).await.map_err(status_of)?;
         Ok(Response::new(v1::RestoreRowsResponse {}))
     }

@@ -75,9 +75,10 @@ macro_rules! operations {
                     Self: 'call,
                 {
                     Box::pin(async move {
+                        let own = own_ids(&message);
                         let read = operation::table::from_grpc::$name(message.into_inner());
                         let (request, timeout_ms, request_id) = read.map_err(status_of)?;
-                        self.carry_out(request, timeout_ms, request_id).await.map(answer)
+                        self.carry_out(request, timeout_ms, own(request_id)).await.map(answer)
                     })
                 }
             )*};
