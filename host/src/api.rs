@@ -27,6 +27,7 @@ mod tls;
 mod traced;
 mod turns;
 mod untaken;
+mod watches;
 
 use std::sync::Arc;
 

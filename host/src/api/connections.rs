@@ -112,7 +112,8 @@ pub(super) async fn accept(
     stop: impl Future<Output = ()>,
 ) -> GracefulShutdown {
     let server = Arc::new(server);
-    let mut places = Places::new(server.limits.connections.min(half_of_file_handles()));
+    let mut places = Places::new(server.limits.connections.min(half_of_file_handles()))
+        .with_strangers(listener.tls.is_on() || server.audit.has_users);
     let mut told = None;
     tokio::pin!(stop);
     loop {

@@ -34,6 +34,7 @@ use super::{
     grpc::{PIPELINE, status_of},
     http::{ApiError, is_grpc},
     limits::discard_body,
+    places::Claim,
 };
 use crate::service::{Caller, ServiceError};
 use needs::Need;
@@ -120,6 +121,14 @@ where
                 }));
             }
         };
+        if let Some(claim) = request.extensions().get::<Claim>()
+            && !matches!(
+                needs::of(request.method(), request.uri().path()),
+                Need::Nothing | Need::Node
+            )
+        {
+            claim.confirm_client();
+        }
         // A pipeline ends with its requests, once those under way are answered.
         let for_response = pass.as_ref().filter(|_| request.uri().path() != PIPELINE).cloned();
         let answer = self.inner.call(request.map(|body| GuardedRequest::new(body, pass)));

@@ -21,7 +21,6 @@ use axum::{
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use http::{Request, Version};
-use http_body_util::BodyExt;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{sleep, timeout},
@@ -36,6 +35,7 @@ use super::{
     paused::Paused,
     places::{is_of_node, is_of_operator},
     turns::Turns,
+    watches::{Source, Watch, Watches},
 };
 use crate::{
     bounds::Bound,
@@ -67,9 +67,7 @@ struct Room {
     requests: Arc<Semaphore>,
     pipelines: Arc<Semaphore>,
     checks: Turns,
-    watches: Arc<Semaphore>,
-    /// The bound that decides the number of `watches`.
-    watch_bound: Bound,
+    watches: Arc<Watches>,
     bytes: Semaphore,
     /// Held by the stream that goes on without room.
     turn: Arc<Semaphore>,
@@ -88,16 +86,15 @@ impl<S> Intake<S> {
     ) -> Self {
         let semaphore = |most: usize| Semaphore::new(most.min(Semaphore::MAX_PERMITS));
         let pipelines = limits.connections.saturating_mul(PIPELINES);
-        let (watches, watch_bound) = match pipelines < MAX_HEALTH_CALLS {
-            true => (pipelines, Bound::MaxConnections),
-            false => (MAX_HEALTH_CALLS, Bound::HealthCalls),
+        let watches = match pipelines < MAX_HEALTH_CALLS {
+            true => Watches::new(pipelines, Bound::MaxConnections),
+            false => Watches::new(MAX_HEALTH_CALLS, Bound::HealthCalls),
         };
         let room = Room {
             requests: Arc::new(semaphore(limits.requests)),
             pipelines: Arc::new(semaphore(pipelines)),
             checks: Turns::new(MAX_HEALTH_CALLS),
-            watches: Arc::new(semaphore(watches)),
-            watch_bound,
+            watches,
             bytes: semaphore(limits.incoming_bytes),
             turn: Arc::new(semaphore(1)),
             paused,
@@ -131,14 +128,21 @@ where
         let (is_grpc, is_stream) = (is_grpc(request.headers()), path == PIPELINE);
         let (is_check, is_watch) = (path == HEALTH_CHECK, path == HEALTH_WATCH);
         let (places, bound) = match path {
-            HEALTH_WATCH => (&self.room.watches, self.room.watch_bound),
             PIPELINE => (&self.room.pipelines, Bound::MaxConnections),
             _ => (&self.room.requests, Bound::MaxRequests),
         };
-        let (place, free_bytes) = if is_check || is_of_node(path) {
+        let (watches, mut watch) = (&self.room.watches, None);
+        if is_watch {
+            watch = watches.begin(request.extensions().get::<Source>().copied());
+            if watch.is_none() {
+                let refusal = refuse(watches.bound, is_grpc);
+                return Box::pin(async move { Ok(refusal) });
+            }
+        }
+        let (place, free_bytes) = if is_check || is_watch || is_of_node(path) {
             (None, FREE_BYTES)
         } else if let Ok(place) = Arc::clone(places).try_acquire_owned() {
-            (Some(Arc::new(place)), if is_watch { FREE_BYTES } else { 0 })
+            (Some(Arc::new(place)), 0)
         } else {
             return Box::pin(async move { Ok(refuse(bound, is_grpc)) });
         };
@@ -165,9 +169,12 @@ where
         if is_check {
             return Box::pin(check_health(Arc::clone(&self.room), answer, is_grpc));
         }
+        if let Some(watch) = watch {
+            return Box::pin(watch_health(watch, self.room.watches.bound, answer, is_grpc));
+        }
         Box::pin(async move {
-            let answer = answer.await?;
-            Ok(if is_watch { answer.map(|body| keeping(body, place)) } else { answer })
+            let _place = place;
+            answer.await
         })
     }
 }
@@ -186,12 +193,19 @@ async fn check_health(
     }
 }
 
-/// A body that keeps a place until it is dropped.
-fn keeping(body: Body, place: Option<Arc<OwnedSemaphorePermit>>) -> Body {
-    Body::new(body.map_frame(move |frame| {
-        let _place = &place;
-        frame
-    }))
+/// Answers a watch of health, until it is displaced.
+async fn watch_health(
+    mut watch: Watch,
+    bound: Bound,
+    answer: impl Future<Output = Result<Response, Infallible>>,
+    is_grpc: bool,
+) -> Result<Response, Infallible> {
+    let answer = tokio::select! {
+        biased;
+        answered = answer => answered?,
+        () = watch.lost() => return Ok(refuse(bound, is_grpc)),
+    };
+    Ok(answer.map(|body| watch.guard(body)))
 }
 
 /// The part of a body behind its first message.

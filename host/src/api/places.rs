@@ -4,11 +4,16 @@
 //! nodes: a connection that comes when all others are taken gets one of these, and is served only if
 //! it is a node's or asks how this one is, or once a place for anybody is free again. If these are taken
 //! as well, the oldest one on which no node has spoken is closed.
+//!
+//! On a node with TLS or users, a connection is a stranger's until the gate admits one of its requests or a
+//! hello is accepted. When all places for anybody are taken, the oldest stranger loses its place to a new
+//! connection. Refused, silent and probing callers therefore cannot keep clients out.
 
 use std::{
+    collections::VecDeque,
     future::{Ready, ready},
     sync::{
-        Arc, OnceLock, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll},
@@ -17,9 +22,10 @@ use std::{
 use axum::response::Response;
 use futures::future::Either;
 use http::{Extensions, Request};
+use parking_lot::Mutex;
 use raft_kv_proto::v1::raft_server;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{Notify, OwnedSemaphorePermit, Semaphore},
     task::AbortHandle,
 };
 use tower::Service;
@@ -38,6 +44,8 @@ pub(super) struct Places {
     most_of_nodes: usize,
     /// The connections that have a place kept for nodes, the oldest first.
     of_nodes: Vec<Kept>,
+    /// The connections that may still be strangers', the oldest first. None if the node has no strangers.
+    strangers: Option<VecDeque<Weak<Right>>>,
 }
 
 struct Kept {
@@ -49,7 +57,7 @@ struct Kept {
 impl Kept {
     /// What entitles the connection, as long as that needs a place kept for nodes.
     fn right(&self) -> Option<Arc<Right>> {
-        self.right.upgrade().filter(|right| right.place.get().is_none())
+        self.right.upgrade().filter(|right| right.place.lock().is_none())
     }
 }
 
@@ -57,7 +65,7 @@ impl Kept {
 #[derive(Clone, Debug)]
 pub(super) struct Guest<S> {
     inner: S,
-    /// None if it has a place for anybody.
+    /// None if it has a place for anybody and cannot lose it.
     right: Option<Arc<Right>>,
 }
 
@@ -68,29 +76,39 @@ impl<S> Guest<S> {
     }
 }
 
-/// What entitles a connection that has a place kept for nodes to be served.
+/// What entitles a connection to be served and to stay.
 #[derive(Debug)]
 struct Right {
     /// A node's hello was accepted.
     is_node: AtomicBool,
-    /// A place for anybody that it was given later.
-    place: OnceLock<OwnedSemaphorePermit>,
+    /// The gate has admitted a request.
+    is_client: AtomicBool,
+    /// Its place for anybody; none while it has a place kept for nodes.
+    place: Mutex<Option<OwnedSemaphorePermit>>,
     for_anybody: Arc<Semaphore>,
+    /// Tells it that its place went to another connection.
+    displaced: Notify,
 }
 
 impl Right {
     /// Whether a request is served that is a node's or not.
     fn admits(&self, is_of_node: bool) -> bool {
-        if is_of_node || self.is_node.load(Ordering::Relaxed) || self.place.get().is_some() {
+        if is_of_node || self.is_node.load(Ordering::Relaxed) {
             return true;
         }
-        let place = Arc::clone(&self.for_anybody).try_acquire_owned();
-        // Of two requests at once one gives its place back.
-        place.is_ok_and(|place| self.place.set(place).is_ok() || self.place.get().is_some())
+        let mut place = self.place.lock();
+        if place.is_none() {
+            *place = Arc::clone(&self.for_anybody).try_acquire_owned().ok();
+        }
+        place.is_some()
+    }
+
+    fn is_stranger(&self) -> bool {
+        !self.is_node.load(Ordering::Relaxed) && !self.is_client.load(Ordering::Relaxed)
     }
 }
 
-/// Comes with a request, and lets its connection keep a place that is kept for nodes.
+/// Comes with a request, and lets its connection keep its place.
 #[derive(Clone, Default)]
 pub(super) struct Claim(Weak<Right>);
 
@@ -106,6 +124,13 @@ impl Claim {
             right.is_node.store(true, Ordering::Relaxed);
         }
     }
+
+    /// The gate has admitted the request, and it is no health probe.
+    pub(super) fn confirm_client(&self) {
+        if let Some(right) = self.0.upgrade() {
+            right.is_client.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 impl Places {
@@ -114,7 +139,12 @@ impl Places {
         let most_of_nodes = (most / SHARE_OF_NODES).clamp(1, MOST_OF_NODES);
         let for_anybody = most.saturating_sub(most_of_nodes).clamp(1, Semaphore::MAX_PERMITS);
         let for_anybody = Arc::new(Semaphore::new(for_anybody));
-        Places { for_anybody, most_of_nodes, of_nodes: Vec::new() }
+        Places { for_anybody, most_of_nodes, of_nodes: Vec::new(), strangers: None }
+    }
+
+    /// Lets new connections displace strangers, if the node can tell those from its clients.
+    pub(super) fn with_strangers(self, can_tell: bool) -> Self {
+        Places { strangers: can_tell.then(VecDeque::new), ..self }
     }
 
     /// Runs what `connect` makes of the service that the connection is to have, if there is a
@@ -123,7 +153,10 @@ impl Places {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        if let Ok(place) = Arc::clone(&self.for_anybody).try_acquire_owned() {
+        let free = Arc::clone(&self.for_anybody).try_acquire_owned().ok();
+        let place = free.or_else(|| self.displace_stranger());
+        let is_for_anybody = place.is_some();
+        if is_for_anybody && self.strangers.is_none() {
             let connection = connect(Guest { inner, right: None });
             tokio::spawn(async move {
                 let _place = place;
@@ -131,18 +164,62 @@ impl Places {
             });
             return true;
         }
-        if self.make_room() {
-            let right = Arc::new(Right {
-                is_node: AtomicBool::new(false),
-                place: OnceLock::new(),
-                for_anybody: Arc::clone(&self.for_anybody),
-            });
-            let kept = Arc::downgrade(&right);
-            let guest = Guest { inner, right: Some(right) };
-            let connection = tokio::spawn(connect(guest)).abort_handle();
-            self.of_nodes.push(Kept { right: kept, connection });
+        if !is_for_anybody && !self.make_room() {
+            return false;
         }
-        false
+        let right = self.new_right(place);
+        let kept = Arc::downgrade(&right);
+        let connection = connect(Guest { inner, right: Some(Arc::clone(&right)) });
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                () = connection => {}
+                () = right.displaced.notified() => {}
+            }
+        });
+        if !is_for_anybody {
+            self.of_nodes.push(Kept { right: kept, connection: task.abort_handle() });
+        }
+        is_for_anybody
+    }
+
+    fn new_right(&mut self, place: Option<OwnedSemaphorePermit>) -> Arc<Right> {
+        let right = Arc::new(Right {
+            is_node: AtomicBool::new(false),
+            is_client: AtomicBool::new(false),
+            place: Mutex::new(place),
+            for_anybody: Arc::clone(&self.for_anybody),
+            displaced: Notify::new(),
+        });
+        if let Some(strangers) = &mut self.strangers {
+            // The queue is swept when it is full, and has room for as many again afterwards.
+            if strangers.len() == strangers.capacity() {
+                strangers.retain(|right| right.upgrade().is_some_and(|right| right.is_stranger()));
+                strangers.reserve(strangers.len());
+            }
+            strangers.push_back(Arc::downgrade(&right));
+        }
+        right
+    }
+
+    /// Closes the oldest stranger's connection that has a place for anybody, and returns that place.
+    fn displace_stranger(&mut self) -> Option<OwnedSemaphorePermit> {
+        let (strangers, mut at) = (self.strangers.as_mut()?, 0);
+        loop {
+            let oldest = strangers.get(at)?.upgrade();
+            let Some(right) = oldest.filter(|right| right.is_stranger()) else {
+                strangers.remove(at);
+                continue;
+            };
+            let place = right.place.lock().take();
+            if place.is_some() {
+                strangers.remove(at);
+                right.displaced.notify_one();
+                Bound::MaxConnections.reached();
+                return place;
+            }
+            // It has a place kept for nodes, and may get one for anybody later.
+            at += 1;
+        }
     }
 
     /// Whether another connection can have a place that is kept for nodes.
@@ -178,7 +255,9 @@ where
             let refusal = refuse(Bound::MaxConnections, is_grpc(request.headers()));
             return Either::Left(ready(Ok(refusal)));
         }
-        if let Some(right) = &self.right {
+        if let Some(right) = &self.right
+            && (right.is_stranger() || is_of_node(path))
+        {
             request.extensions_mut().insert(Claim(Arc::downgrade(right)));
         }
         Either::Right(self.inner.call(request))
@@ -255,6 +334,28 @@ mod tests {
         drop(second);
         is_free(&places).await;
         assert!(places.make_room() && places.of_nodes.is_empty());
+    }
+
+    #[tokio::test]
+    async fn only_strangers_are_displaced_even_if_they_got_their_places_later() {
+        let mut places = Places::new(3).with_strangers(true);
+        let come = |places: &mut Places| {
+            let mut right = None;
+            let is_for_anybody = places.give((), |guest| {
+                right = guest.right;
+                pending()
+            });
+            (is_for_anybody, right.unwrap())
+        };
+        let [(_, client), (_, node)] = [come(&mut places), come(&mut places)];
+        Claim(Arc::downgrade(&client)).confirm_client();
+        Claim(Arc::downgrade(&node)).confirm();
+        let (is_for_anybody, stranger) = come(&mut places);
+        assert!(!is_for_anybody && !stranger.admits(false));
+        drop(client.place.lock().take());
+        assert!(stranger.admits(false));
+        assert!(come(&mut places).0);
+        assert!(stranger.place.lock().is_none() && node.place.lock().is_some());
     }
 
     /// Waits for a place for anybody.

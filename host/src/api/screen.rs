@@ -4,27 +4,35 @@
 //! - the protocol between nodes is served only to a caller whose [`Identity`] is a node's;
 //! - a caller whose certificate is invalid is served nothing but the health probes.
 //!
-//! A request that passes has the caller's [`Identity`] in its extensions, if there is one.
+//! A request that passes has the caller's [`Identity`] in its extensions, if there is one. The next request
+//! would be refused alike, so an HTTP/1 connection is closed after a refusal.
 
 use std::{
-    future::{Ready, ready},
     net::IpAddr,
     sync::Arc,
     task::{Context, Poll},
 };
 
-use axum::response::{IntoResponse, Response};
-use futures::future::Either;
-use http::{Request, StatusCode};
+use axum::{
+    BoxError,
+    body::{Body, HttpBody},
+    response::{IntoResponse, Response},
+};
+use bytes::Bytes;
+use futures::future::{BoxFuture, Either};
+use http::{HeaderValue, Request, StatusCode, Version, header};
 use raft_kv_tls::{Identity, Presented};
 use tonic::Status;
 use tower::Service;
 
 use super::{
     NodeTls, TlsMode, audit,
+    grpc::HEALTH_WATCH,
     http::{ApiError, is_grpc},
+    limits::discard_body,
     listener::Port,
     places::is_of_node,
+    watches::Source,
 };
 
 /// Orchestrators ask for these without a certificate.
@@ -118,6 +126,7 @@ impl Arrival {
 #[derive(Clone)]
 pub(super) struct Screened<S> {
     inner: S,
+    source: Source,
     /// None if the node has neither TLS nor a peer port.
     arrival: Option<Arc<Arrival>>,
 }
@@ -125,23 +134,30 @@ pub(super) struct Screened<S> {
 impl<S> Screened<S> {
     pub(super) fn new(inner: S, arrival: Arrival) -> Self {
         let is_needed = arrival.tls.is_on() || arrival.port != Port::Shared;
-        Screened { inner, arrival: is_needed.then(|| Arc::new(arrival)) }
+        let source = Source::of(arrival.from);
+        Screened { inner, source, arrival: is_needed.then(|| Arc::new(arrival)) }
     }
 }
 
 impl<S, B> Service<Request<B>> for Screened<S>
 where
     S: Service<Request<B>, Response = Response>,
+    S::Error: Send + 'static,
+    B: HttpBody<Data = Bytes> + Send + 'static,
+    B::Error: Into<BoxError>,
 {
     type Response = Response;
     type Error = S::Error;
-    type Future = Either<Ready<Result<Response, S::Error>>, S::Future>;
+    type Future = Either<BoxFuture<'static, Result<Response, S::Error>>, S::Future>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(context)
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
+        if request.uri().path() == HEALTH_WATCH {
+            request.extensions_mut().insert(self.source);
+        }
         let Some(arrival) = &self.arrival else { return Either::Right(self.inner.call(request)) };
         let path = request.uri().path();
         let refusal = match is_of_node(path) {
@@ -151,9 +167,16 @@ where
                 refusal.map(|refusal| arrival.refuse(refusal, is_grpc(request.headers())))
             }
         };
-        if let Some(refusal) = refusal {
+        if let Some(mut refusal) = refusal {
             audit::note_refusal(request.extensions());
-            return Either::Left(ready(Ok(refusal)));
+            if request.version() < Version::HTTP_2 {
+                refusal.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            let request = request.map(Body::new);
+            return Either::Left(Box::pin(async move {
+                discard_body(request).await;
+                Ok(refusal)
+            }));
         }
         if let Some(Presented::Valid(identity)) = &arrival.presented {
             if let Identity::Client(name) = identity {

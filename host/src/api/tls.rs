@@ -11,7 +11,7 @@ use std::{fmt, net::IpAddr, sync::Arc};
 use raft_kv_tls::{Accepted, Certificates, HANDSHAKE_BYTE, Presented, Stream, TlsError, accept};
 use tokio::net::TcpStream;
 
-use super::turns::Turns;
+use super::{turns::Turns, watches::Source};
 use crate::{bounds::Bound, network::RefusalLog};
 use counters::Outcome;
 
@@ -116,6 +116,6 @@ impl NodeTls {
     }
 
     pub(super) fn note_refusal(&self, from: IpAddr, reason: &str) {
-        self.refusals.log(&format_args!("from {from}: {reason}"));
+        self.refusals.log_from(Source::of(from).0, &format_args!("from {from}: {reason}"));
     }
 }

@@ -4,8 +4,10 @@ mod audit;
 mod keys;
 mod limits;
 mod programs;
+mod requests;
 mod revocation;
 mod routes;
+mod strangers;
 
 use std::{path::PathBuf, time::Duration};
 

@@ -3,10 +3,13 @@
 use std::{
     collections::BTreeMap,
     fmt::Display,
+    net::IpAddr,
+    sync::LazyLock,
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
+use prometheus::{IntCounter, register_int_counter};
 use raft_kv_proto::v1::Hello;
 use raft_lite::NodeId;
 use tonic::Status;
@@ -17,30 +20,57 @@ use super::{Network, PROTOCOL};
 /// A refusal is logged again after this time. The caller retries about once a second.
 const LOG_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// Different refusals that are logged within that time.
-const MAX_LOGGED: usize = 64;
+const MAX_LOGGED: usize = 256;
+/// The share of one source, so that a stranger cannot hide the refusals of others.
+const MAX_LOGGED_OF_SOURCE: usize = 16;
+
+static LEFT_OUT: LazyLock<IntCounter> = LazyLock::new(|| {
+    let help = "Refused calls that the log left out, as repetitions or for lack of room";
+    register_int_counter!("raftkv_unlogged_refusals_total", help)
+        .expect("the name is valid and used once")
+});
 
 /// Logs refused calls without repeating itself.
-#[derive(Default)]
 pub struct RefusalLog {
-    /// When each was logged, by the hash of its text.
-    logged: Mutex<BTreeMap<u64, Instant>>,
+    /// When each was logged and its source, by the hash of its text.
+    logged: Mutex<BTreeMap<u64, (Instant, Option<IpAddr>)>>,
+}
+
+impl Default for RefusalLog {
+    fn default() -> Self {
+        LazyLock::force(&LEFT_OUT);
+        RefusalLog { logged: Mutex::default() }
+    }
 }
 
 impl RefusalLog {
     /// Logs why a call was refused, unless that was logged a moment ago.
     pub fn log(&self, refused: &impl Display) {
-        if self.is_due(&refused.to_string(), Instant::now()) {
-            tracing::warn!("refused a call: {refused}");
+        self.write(None, &refused.to_string());
+    }
+
+    /// As [`RefusalLog::log`], unless this source has used up its share of the lines.
+    pub fn log_from(&self, source: IpAddr, refused: &impl Display) {
+        self.write(Some(source), &refused.to_string());
+    }
+
+    fn write(&self, source: Option<IpAddr>, text: &str) {
+        if self.is_due(source, text, Instant::now()) {
+            tracing::warn!("refused a call: {text}");
+        } else {
+            LEFT_OUT.inc();
         }
     }
 
-    fn is_due(&self, text: &str, now: Instant) -> bool {
+    fn is_due(&self, source: Option<IpAddr>, text: &str, now: Instant) -> bool {
         let hash = xxh3_64(text.as_bytes());
         let mut logged = self.logged.lock();
-        logged.retain(|_, at| now < *at + LOG_AGAIN_AFTER);
-        let is_due = logged.len() < MAX_LOGGED && !logged.contains_key(&hash);
+        logged.retain(|_, (at, _)| now < *at + LOG_AGAIN_AFTER);
+        let own = logged.values().filter(|(_, from)| source.is_some() && *from == source).count();
+        let is_due =
+            logged.len() < MAX_LOGGED && own < MAX_LOGGED_OF_SOURCE && !logged.contains_key(&hash);
         if is_due {
-            logged.insert(hash, now);
+            logged.insert(hash, (now, source));
         }
         is_due
     }
@@ -220,10 +250,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn one_source_cannot_hide_the_refusals_of_others() {
+        let (log, before) = (RefusalLog::default(), LEFT_OUT.get());
+        for number in 0..1000 {
+            log.log_from(IpAddr::from([10, 0, 0, 1]), &number);
+        }
+        assert!(LEFT_OUT.get() - before >= 1000 - MAX_LOGGED_OF_SOURCE as u64);
+        assert!(log.is_due(Some(IpAddr::from([10, 0, 0, 2])), "other", Instant::now()));
+    }
+
+    #[test]
     fn a_repeated_refusal_is_logged_once_a_minute() {
         let (log, now) = (RefusalLog::default(), Instant::now());
-        assert!(log.is_due("one", now) && log.is_due("other", now));
-        assert!(!log.is_due("one", now + LOG_AGAIN_AFTER / 2));
-        assert!(log.is_due("one", now + LOG_AGAIN_AFTER));
+        assert!(log.is_due(None, "one", now) && log.is_due(None, "other", now));
+        assert!(!log.is_due(None, "one", now + LOG_AGAIN_AFTER / 2));
+        assert!(log.is_due(None, "one", now + LOG_AGAIN_AFTER));
     }
 }

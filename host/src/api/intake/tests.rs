@@ -1,5 +1,7 @@
 //! Bodies that stall, trickle or find no room.
 
+use http_body_util::BodyExt;
+
 use super::*;
 
 fn room(bytes: usize) -> Arc<Room> {
@@ -12,8 +14,7 @@ fn room(bytes: usize) -> Arc<Room> {
         requests,
         pipelines,
         checks: Turns::new(9),
-        watches: places(),
-        watch_bound: Bound::HealthCalls,
+        watches: Watches::new(9, Bound::HealthCalls),
         bytes,
         turn,
         paused,

@@ -8,6 +8,18 @@ use tokio::{net::TcpStream, time::timeout};
 use super::*;
 
 #[tokio::test]
+async fn a_refused_upload_is_read_to_its_end_and_its_connection_is_closed() {
+    let pki = Pki::new();
+    let node = pki.node().await;
+    let (mut connection, body) = (node.raw_http(), vec![0; 16 << 20]);
+    let head =
+        format!("PUT /kv/k HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", body.len());
+    connection.send(&[head.as_bytes(), &body].concat()).unwrap();
+    assert_eq!(connection.receive().unwrap().status, 400);
+    connection.get("/healthz").unwrap_err();
+}
+
+#[tokio::test]
 async fn plain_text_to_a_tls_port_is_told_to_use_https() {
     let pki = Pki::new();
     let node = pki.node().await;
