@@ -7,7 +7,8 @@
 //!
 //! On a node with TLS or users, a connection is a stranger's until the gate admits one of its requests or a
 //! hello is accepted. When all places for anybody are taken, the oldest stranger loses its place to a new
-//! connection. Refused, silent and probing callers therefore cannot keep clients out.
+//! connection. Refused, silent and probing callers therefore cannot keep clients out. The displaced one gets
+//! a place kept for nodes: if clients have nearly all others, it may be a node's that has only just come.
 
 use std::{
     collections::VecDeque,
@@ -24,10 +25,7 @@ use futures::future::Either;
 use http::{Extensions, Request};
 use parking_lot::Mutex;
 use raft_kv_proto::v1::raft_server;
-use tokio::{
-    sync::{Notify, OwnedSemaphorePermit, Semaphore},
-    task::AbortHandle,
-};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tower::Service;
 
 use super::{http::is_grpc, limits::refuse};
@@ -51,7 +49,6 @@ pub(super) struct Places {
 struct Kept {
     /// Goes with the connection, and the place that it may have by then.
     right: Weak<Right>,
-    connection: AbortHandle,
 }
 
 impl Kept {
@@ -86,7 +83,7 @@ struct Right {
     /// Its place for anybody; none while it has a place kept for nodes.
     place: Mutex<Option<OwnedSemaphorePermit>>,
     for_anybody: Arc<Semaphore>,
-    /// Tells it that its place went to another connection.
+    /// Closes the connection, whose place went to another.
     displaced: Notify,
 }
 
@@ -168,17 +165,16 @@ impl Places {
             return false;
         }
         let right = self.new_right(place);
-        let kept = Arc::downgrade(&right);
+        if !is_for_anybody {
+            self.of_nodes.push(Kept { right: Arc::downgrade(&right) });
+        }
         let connection = connect(Guest { inner, right: Some(Arc::clone(&right)) });
-        let task = tokio::spawn(async move {
+        tokio::spawn(async move {
             tokio::select! {
                 () = connection => {}
                 () = right.displaced.notified() => {}
             }
         });
-        if !is_for_anybody {
-            self.of_nodes.push(Kept { right: kept, connection: task.abort_handle() });
-        }
         is_for_anybody
     }
 
@@ -201,8 +197,19 @@ impl Places {
         right
     }
 
-    /// Closes the oldest stranger's connection that has a place for anybody, and returns that place.
+    /// Takes the oldest stranger's place for anybody. Its connection is closed if nodes have all of theirs.
     fn displace_stranger(&mut self) -> Option<OwnedSemaphorePermit> {
+        let right = self.oldest_stranger()?;
+        match self.make_room() {
+            true => self.of_nodes.push(Kept { right: Arc::downgrade(&right) }),
+            false => right.displaced.notify_one(),
+        }
+        Bound::MaxConnections.reached();
+        right.place.lock().take()
+    }
+
+    /// The oldest stranger that has a place for anybody.
+    fn oldest_stranger(&mut self) -> Option<Arc<Right>> {
         let (strangers, mut at) = (self.strangers.as_mut()?, 0);
         loop {
             let oldest = strangers.get(at)?.upgrade();
@@ -210,12 +217,8 @@ impl Places {
                 strangers.remove(at);
                 continue;
             };
-            let place = right.place.lock().take();
-            if place.is_some() {
-                strangers.remove(at);
-                right.displaced.notify_one();
-                Bound::MaxConnections.reached();
-                return place;
+            if right.place.lock().is_some() {
+                return Some(right);
             }
             // It has a place kept for nodes, and may get one for anybody later.
             at += 1;
@@ -230,8 +233,11 @@ impl Places {
         }
         let is_stranger =
             |kept: &Kept| kept.right().is_none_or(|right| !right.is_node.load(Ordering::Relaxed));
-        let stranger = self.of_nodes.iter().position(is_stranger);
-        stranger.map(|place| self.of_nodes.remove(place).connection.abort()).is_some()
+        let Some(oldest) = self.of_nodes.iter().position(is_stranger) else { return false };
+        if let Some(right) = self.of_nodes.remove(oldest).right.upgrade() {
+            right.displaced.notify_one();
+        }
+        true
     }
 }
 
@@ -356,6 +362,30 @@ mod tests {
         assert!(stranger.admits(false));
         assert!(come(&mut places).0);
         assert!(stranger.place.lock().is_none() && node.place.lock().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_node_has_time_for_its_hello_when_clients_have_all_places_but_one() {
+        let mut places = Places::new(8).with_strangers(true);
+        let mut come = || {
+            let mut right = None;
+            places.give((), |guest| {
+                right = guest.right;
+                pending()
+            });
+            Claim(Arc::downgrade(&right.unwrap()))
+        };
+        for _ in 0..5 {
+            come().confirm_client();
+        }
+        let [node, stranger, _] = [come(), come(), come()];
+        yield_now().await;
+        node.clone().confirm();
+        come();
+        for _ in 0..10 {
+            yield_now().await;
+        }
+        assert_eq!((node.0.strong_count(), stranger.0.strong_count()), (1, 0));
     }
 
     /// Waits for a place for anybody.
