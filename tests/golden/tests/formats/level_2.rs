@@ -23,12 +23,16 @@ fn put_token() -> Change {
     Change::PutJoinToken(PutJoinToken { node: "node1".into(), hash: hash(), valid_for_ms: 3 })
 }
 
-fn meta_commands() -> [(&'static str, Change); 4] {
+fn meta_commands() -> [(&'static str, Change); 5] {
     let put = || PutNode { node: "node1".into(), newest_level: 2, ..PutNode::default() };
     let raise = RaiseLevel { level: 2, folders: [("node1".to_owned(), 3)].into() };
     let spend = SpendJoinToken { put: put(), hash: hash() };
     [
         ("meta: put node", Change::PutNode(put())),
+        (
+            "meta: put node by certificate",
+            Change::PutNode(PutNode { by_certificate: true, ..put() }),
+        ),
         ("meta: raise level", Change::RaiseLevel(raise)),
         ("meta: put join token", put_token()),
         ("meta: spend join token", Change::SpendJoinToken(spend)),
@@ -39,6 +43,16 @@ fn meta() -> MetaState {
     let token = JoinToken { hash: hash(), expires_ms: 2, is_spent: true, folder: 4 };
     let join_tokens = [("node2".to_owned(), token)].into();
     MetaState { version: 5, level: FeatureLevel::TRUST, join_tokens, ..MetaState::default() }
+}
+
+fn meta_with_removed_node() -> MetaState {
+    let removed_nodes = [("node3".to_owned(), 4)].into();
+    MetaState { version: 5, level: FeatureLevel::TRUST, removed_nodes, ..MetaState::default() }
+}
+
+/// Each row's key, then its value.
+fn rows_of(state: &MetaState) -> Vec<u8> {
+    state.rows().into_iter().flat_map(|(key, row)| [key, row]).flatten().collect()
 }
 
 fn changes() -> [(&'static str, ShardChange); 4] {
@@ -66,12 +80,13 @@ fn stored_bytes_stay_as_they_are() {
     with_caller.commands[0].caller = Some(Bytes::from_static(b"u"));
     with_caller.commands[0].protocol = 1;
     let commands = vec![BackupId(7).rows_command(Slot(1), Bytes::from_static(b"rows"))];
-    let rows = meta().rows().into_iter().flat_map(|(key, row)| [key, row]).flatten().collect();
     let mut samples = Samples::from([
         ("entry: caller", with_caller.encode()),
         ("entry: rows", Entry { commands, ..entry(EntryKind::Commands) }.encode()),
         ("meta", meta().encode()),
-        ("rows of meta", rows),
+        ("meta with a removed node", meta_with_removed_node().encode()),
+        ("rows of meta", rows_of(&meta())),
+        ("rows of meta with a removed node", rows_of(&meta_with_removed_node())),
         // Meta's state hash covers its replies.
         ("reply of meta", meta().apply(&put_token().to_bytes(), 1).encode_to_vec()),
     ]);
@@ -80,6 +95,10 @@ fn stored_bytes_stay_as_they_are() {
     samples.extend(records().map(|(name, record)| (name, record.encode())));
     check_stored("stored_level_2", &samples);
     assert_eq!(MetaState::decode(&samples["meta"]), Ok(meta()));
+    assert_eq!(
+        MetaState::decode(&samples["meta with a removed node"]),
+        Ok(meta_with_removed_node())
+    );
     for (name, change) in changes() {
         assert_eq!(ShardChange::decode(&samples[name]), Ok(change));
     }
@@ -120,6 +139,7 @@ fn sent_bytes_stay_as_they_are() {
         ("meet", meet.encode_to_vec()),
         ("meet's response", met.encode_to_vec()),
         ("meta: delta", without_token.delta_since(&meta())),
+        ("meta: delta of a removed node", without_token.delta_since(&meta_with_removed_node())),
         ("order: level", order(Kind::Level(level))),
         ("order: query", order(Kind::Query(query))),
         ("order's response", response.encode_to_vec()),
