@@ -82,6 +82,10 @@ impl<'a> Plan<'a> {
         // A token may have been spent on the lost nodes.
         plan.after.join_tokens.clear();
         plan.after.nodes = plan.nodes();
+        // The folder of a removed node may be among the survivors.
+        for survivor in survivors {
+            plan.after.removed_nodes.remove(&survivor.node_id);
+        }
         plan.after.plugins = plan.plugins();
         for piece in &mut plan.pieces {
             let shard = &mut piece.shard;

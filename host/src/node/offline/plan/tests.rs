@@ -124,6 +124,21 @@ fn a_diverged_replica_is_the_last_choice_and_its_longer_log_is_reported() {
 }
 
 #[test]
+fn a_survivor_is_no_longer_recorded_as_removed() {
+    let mut survivors = [1, 2].map(|node| survivor(node, vec![(shard(1, 1, (0, 8)), (6, 20))]));
+    survivors[0].meta = Some(Encoded(MetaState {
+        version: 40,
+        slots: SLOTS,
+        next_group: GroupId(2),
+        shards: [(GroupId(1), shard(1, 1, (0, 8)))].into(),
+        removed_nodes: [("node2".to_owned(), 30), ("node4".to_owned(), 31)].into(),
+        ..MetaState::default()
+    }));
+    let plan = Plan::of(&survivors);
+    assert_eq!(plan.after.removed_nodes, BTreeMap::from([("node4".to_owned(), 31)]));
+}
+
+#[test]
 fn a_deleted_shard_stays_deleted_and_all_numbers_move_on() {
     let kept = ShardDescriptor { index_base: 700, ..shard(1, 4, (0, 4)) };
     let mut only = survivor(1, vec![(kept.clone(), (6, 20)), (shard(2, 1, (4, 8)), (6, 10))]);
