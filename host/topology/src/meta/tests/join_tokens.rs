@@ -1,6 +1,7 @@
 //! Join tokens.
 
 use super::*;
+use crate::meta::node::MAX_REMOVED_NODES;
 
 fn state() -> MetaState {
     MetaState { level: FeatureLevel::TRUST, ..super::state() }
@@ -112,10 +113,21 @@ fn a_removed_id_needs_a_token_beside_its_certificate() {
 }
 
 #[test]
+fn a_removed_id_that_an_operator_adds_again_needs_only_its_certificate() {
+    let mut state = state();
+    join_and_leave(&mut state, "node5");
+    let (node, address) = ("node5".to_owned(), "127.0.0.1:5".to_owned());
+    let added = PutNode { node, address, joins: true, ..PutNode::default() };
+    tell(&mut state, Change::PutNode(added)).unwrap();
+    assert!(state.removed_nodes.is_empty());
+    tell(&mut state, join_by_certificate("node5")).unwrap();
+}
+
+#[test]
 fn removed_ids_are_bounded_in_number_and_recorded_only_from_level_2() {
-    let (mut state, most) = (state(), crate::meta::node::MAX_REMOVED_NODES);
-    (0..=most).for_each(|number| join_and_leave(&mut state, &format!("n{number}")));
-    assert_eq!(state.removed_nodes.len(), most);
+    let mut state = state();
+    (0..=MAX_REMOVED_NODES).for_each(|number| join_and_leave(&mut state, &format!("n{number}")));
+    assert_eq!(state.removed_nodes.len(), MAX_REMOVED_NODES);
     assert!(!state.removed_nodes.contains_key("n0") && state.removed_nodes.contains_key("n1"));
     let mut earlier = super::state();
     join_and_leave(&mut earlier, "node5");
