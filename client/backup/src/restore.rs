@@ -6,7 +6,7 @@
 //! 4. The shards' rows are read back and compared with the manifest.
 //! 5. All shards are sealed, and then opened.
 //!
-//! The client keeps no state. The shards' phases and the digests of their slots say how far a restore
+//! The client keeps no state. The shards' records and the digests of their slots say how far a restore
 //! got, so running it again goes on from there.
 
 mod prepare;

@@ -91,6 +91,8 @@ pub struct ShardDescriptor {
     pub session_ahead_ms: u64,
     /// The epoch since its time was last set: entries proposed before that do not move it.
     pub timed_since: Epoch,
+    /// The backup whose rows a sealed restore has put into all its slots. Clients may have changed them since.
+    pub restored_from: Option<BackupId>,
 }
 
 /// What one command may use, where the shard says so; 0 for what every shard has unless it does.

@@ -12,6 +12,8 @@
 //!   changes nothing.
 //! - A sealed restore cannot be aborted. All shards are sealed before the first is opened, so a restore
 //!   ends the same way on all of them.
+//! - `Seal` notes the backup in the shard's record, which tells an opened shard from one that replaces a
+//!   lost shard. A split passes the note on; a merge keeps it only if both shards have it.
 //! - The index that the plugin sees and the shard's time go on above the backup's.
 
 use bytes::Bytes;
@@ -111,9 +113,13 @@ impl RestoreStep {
                 shard.allowance.fresh_instances |= terms.fresh_instances;
                 // The plugin of the empty shard never ran on these rows: it is no target of a rollback.
                 (shard.previous, shard.previous_allowance) = Default::default();
+                shard.restored_from = None;
                 restoring(false)
             }
-            RestoreStep::Seal if shard.phase == restoring(false) => restoring(true),
+            RestoreStep::Seal if shard.phase == restoring(false) => {
+                shard.restored_from = Some(backup);
+                restoring(true)
+            }
             RestoreStep::Open if shard.phase == restoring(true) => Phase::Serving,
             RestoreStep::Abort if shard.phase == restoring(false) => Phase::Serving,
             _ => return Ok(Err(Refusal::Busy)),

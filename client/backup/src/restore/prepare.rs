@@ -32,23 +32,16 @@ fn setup_of(part: &Part) -> Setup<'_> {
     (part.plugin.as_str(), part.fuel, part.memory_bytes)
 }
 
-fn is_to_be_closed(shard: &ShardPosition) -> bool {
-    shard.restoring.is_none() && shard.is_empty
-}
-
 impl Restore<'_> {
-    /// The shards, once all are being restored. If some are sealed, shards that serve data count as
-    /// opened by an earlier run. An empty one is closed even then: it may replace a shard that was lost.
+    /// The shards, once each is being restored or was filled and opened by an earlier run.
     pub(super) async fn prepare(&self) -> Result<Vec<ShardPosition>> {
         self.options.report(Stage::Preparing, 0, (0, 0));
         let (mut patience, mut rounds) = (Patience::new(self.options), 0);
         while rounds < MAX_ROUNDS {
             let shards = survey(&self.admin, self.manifest.slots, self.options).await?;
             self.check_restorable(&shards)?;
-            if !shards.iter().any(|shard| shard.is_sealed) {
-                self.check_empty(&shards).await?;
-            }
-            if !shards.iter().any(is_to_be_closed) {
+            self.check_empty(&shards).await?;
+            if self.unfilled(&shards).next().is_none() {
                 return Ok(shards);
             }
             self.upload_modules().await?;
@@ -60,6 +53,19 @@ impl Restore<'_> {
         let message =
             "the cluster's shards keep changing: run the restore again when they are at rest";
         Err(Error::Refused(message.to_owned()))
+    }
+
+    /// The shards that serve, and that this restore has not filled. Without a sealed shard, a record that
+    /// names the backup may stem from a restore that ended long ago.
+    fn unfilled<'s>(
+        &self,
+        shards: &'s [ShardPosition],
+    ) -> impl Iterator<Item = &'s ShardPosition> + use<'s> {
+        let (backup, is_opening) = (self.manifest.id.0, shards.iter().any(|shard| shard.is_sealed));
+        shards.iter().filter(move |shard| {
+            let was_filled = is_opening && shard.restored_from == Some(backup);
+            shard.restoring.is_none() && !was_filled
+        })
     }
 
     fn check_restorable(&self, shards: &[ShardPosition]) -> Result<()> {
@@ -80,13 +86,13 @@ impl Restore<'_> {
     }
 
     /// Refuses a cluster with data. Shards that were closed before a client wrote to another are opened,
-    /// unless the restore has written rows.
+    /// unless the restore has written rows or is sealed.
     async fn check_empty(&self, shards: &[ShardPosition]) -> Result<()> {
-        let Some(full) = shards.iter().find(|shard| shard.restoring.is_none() && !shard.is_empty)
-        else {
+        let Some(full) = self.unfilled(shards).find(|shard| !shard.is_empty) else {
             return Ok(());
         };
-        if shards.iter().any(|shard| shard.restoring.is_some() && !shard.is_empty) {
+        let is_filled = |shard: &ShardPosition| shard.is_sealed || !shard.is_empty;
+        if shards.iter().any(|shard| shard.restoring.is_some() && is_filled(shard)) {
             return Err(Error::Refused(format!(
                 "shard {0} serves data while the restore of other shards is unfinished: give that \
                  data up (raft-kv-client shard delete {0} --force, then shard create {0}) and run \
@@ -123,12 +129,12 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Does one round for the empty shards that still serve: splits, or else activations, or else the begin.
+    /// Does one round for the unfilled shards: splits, or else activations, or else the begin.
     async fn advance(&self, shards: &[ShardPosition]) -> Result<()> {
         let mut mixed = Vec::new();
         let mut to_activate: BTreeMap<Setup<'_>, Vec<String>> = BTreeMap::new();
         let mut to_begin = Vec::new();
-        for shard in shards.iter().filter(|shard| is_to_be_closed(shard)) {
+        for shard in self.unfilled(shards) {
             let parts = self.parts_in(shard);
             let setups: BTreeSet<Setup<'_>> = parts.iter().copied().map(setup_of).collect();
             let runs = shard.plugin.as_ref().map_or("", |plugin| plugin.sha256.as_str());

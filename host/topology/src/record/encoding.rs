@@ -85,6 +85,7 @@ impl ShardDescriptor {
             rebuilt_from: self.rebuilt_from.map_or(0, |group| group.0),
             session_ahead_ms: self.session_ahead_ms,
             timed_since: self.timed_since.0,
+            restored_from: self.restored_from.map(|backup| backup.0),
             started: local.started,
             applied_by_snapshot: local.applied_by_snapshot,
         }
@@ -142,6 +143,7 @@ impl ShardDescriptor {
             rebuilt_from: Some(stored.rebuilt_from).filter(|group| *group != 0).map(GroupId),
             session_ahead_ms: stored.session_ahead_ms,
             timed_since: Epoch(stored.timed_since),
+            restored_from: stored.restored_from.map(BackupId),
         })
     }
 }

@@ -106,3 +106,18 @@ fn a_shard_keeps_its_slots_its_plugin_and_its_backup_during_a_restore() {
         assert_eq!(replica.change(&change), Err(Refusal::Busy), "{change:?}");
     }
 }
+
+#[test]
+fn the_record_names_the_backup_from_the_seal_until_the_next_restore_begins() {
+    let mut replica = Replica::new();
+    for (step, restored_from) in [
+        (RestoreStep::Begin(TERMS), None),
+        (RestoreStep::Seal, Some(BACKUP)),
+        (RestoreStep::Open, Some(BACKUP)),
+        (RestoreStep::Begin(TERMS), None),
+        (RestoreStep::Abort, None),
+    ] {
+        replica.step(step).unwrap();
+        assert_eq!(replica.record.restored_from, restored_from, "{step:?}");
+    }
+}

@@ -66,10 +66,16 @@ fn changes() -> [(&'static str, ShardChange); 4] {
     .map(|(name, step)| (name, ShardChange::Restore { backup: BackupId(7), step }))
 }
 
-fn records() -> [(&'static str, ShardRecord); 2] {
-    [("record: restoring", false), ("record: sealed", true)].map(|(name, is_sealed)| {
+fn records() -> [(&'static str, ShardRecord); 3] {
+    let restoring = |is_sealed| Phase::Restoring { backup: BackupId(5), is_sealed };
+    [
+        ("record: restoring", restoring(false), None),
+        ("record: sealed", restoring(true), None),
+        ("record: sealed, with its backup", restoring(true), Some(BackupId(5))),
+    ]
+    .map(|(name, phase, restored_from)| {
         let mut record = record();
-        record.shard.phase = Phase::Restoring { backup: BackupId(5), is_sealed };
+        (record.shard.phase, record.shard.restored_from) = (phase, restored_from);
         (name, record)
     })
 }

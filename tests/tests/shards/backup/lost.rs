@@ -2,7 +2,9 @@
 
 use raft_kv_backup::Stage;
 use raft_kv_client::RaftKVClient;
-use raft_kv_proto::v1::{RestoreShardRequest, restore_shard_request::Step};
+use raft_kv_proto::v1::{
+    ReadShardRequest, RestoreShardRequest, ShardContent, restore_shard_request::Step,
+};
 use raft_kv_tests::{ClusterOptions, NodeOptions, cli};
 
 use super::{Small, Watched, restore, seen, unfinished::interrupted};
@@ -73,4 +75,43 @@ async fn a_write_to_a_replaced_shard_does_not_cost_the_rows_of_the_others() {
     assert!(refused.contains("shard shard_0 serves data"), "{refused}");
     let aborted = cli::run(&node.endpoint(), ["restore", "--abort", "--output", "json"]);
     assert_eq!(aborted.json()[0]["aborted_shards"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_shard_with_data_beside_a_sealed_one_is_not_taken_for_an_opened_one() {
+    let old = Small::new().await;
+    let (node, client) = interrupted(&old, Stage::Comparing, 10).await;
+    step(&client, &old, "shard_1", Step::Seal).await;
+    step(&client, &old, "shard_0", Step::Abort).await;
+    client.put(key_of_shard_0(), "too early").await.unwrap();
+    let refused = restore(&client, &old.folder("first")).await.unwrap_err();
+    assert!(refused.contains("shard shard_0 serves data"), "{refused}");
+    for words in ["shard delete shard_0 --force", "shard create shard_0"] {
+        let ran = cli::run(&node.endpoint(), words.split(' '));
+        assert_eq!(ran.code, 0, "{words}: {ran:?}");
+    }
+    restore(&client, &old.folder("first")).await.unwrap();
+    assert_eq!(seen(&client).await, seen(&old.client).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_opened_shard_that_clients_have_emptied_is_not_filled_again() {
+    let old = Small::new().await;
+    let (_node, client) = interrupted(&old, Stage::Comparing, 10).await;
+    step(&client, &old, "shard_0", Step::Seal).await;
+    step(&client, &old, "shard_1", Step::Seal).await;
+    step(&client, &old, "shard_0", Step::Open).await;
+    let admin = client.admin();
+    let request =
+        || ReadShardRequest { content: ShardContent::Position.into(), ..Default::default() };
+    let slots = admin.read_shard(request()).await.unwrap().0.slots;
+    for pair in old.client.scan("data/").collect().await.unwrap() {
+        let key = std::str::from_utf8(&pair.key).unwrap();
+        if slots.iter().any(|range| (range.start..range.end).contains(&slot_of(key))) {
+            assert!(client.delete(key.to_owned()).await.unwrap());
+        }
+    }
+    assert!(admin.read_shard(request()).await.unwrap().0.is_empty);
+    restore(&client, &old.folder("first")).await.unwrap();
+    assert!(admin.read_shard(request()).await.unwrap().0.is_empty);
 }
