@@ -116,9 +116,7 @@ impl Backup<'_> {
         let name = format!("slots-{slot:05}.rows");
         let path = self.folder.join(&name);
         blocking(move || files::discard(&path)).await?;
-        let mut request = self.walk.request(slot, ShardContent::Rows);
-        request.bytes_per_second = self.options.bytes_per_second;
-        let mut visit = self.walk.visit(&self.admin, request).await?;
+        let (mut visit, unchanged) = self.visit(slot).await?;
         if visit.position.restoring.is_some() {
             return Err(Error::Refused(format!(
                 "a backup is being restored into shard {}: finish or abort that restore first",
@@ -129,10 +127,8 @@ impl Backup<'_> {
         let plugin = visit.position.plugin.clone();
         let plugin = plugin.ok_or_else(|| Error::bad_response("without the shard's plugin"))?;
         self.add_module(&plugin).await?;
-        let ranges = ranges_of(&slots);
-        let part = match self.base.as_mut().and_then(|base| base.take(&visit.position, &ranges)) {
+        let part = match unchanged {
             Some((base, part)) => {
-                drop(visit);
                 let folder = self.folder.clone();
                 let Some(part) = blocking(move || adopt(&base, &folder, part)).await? else {
                     return Ok(());
@@ -141,7 +137,7 @@ impl Backup<'_> {
             }
             None => {
                 let written = self.write_rows(&mut visit, name).await?;
-                part_of(visit.position, plugin, ranges, written)
+                part_of(visit.position, plugin, ranges_of(&slots), written)
             }
         };
         self.manifest.feature_level = self.manifest.feature_level.max(level);
@@ -149,6 +145,20 @@ impl Backup<'_> {
         self.walk.finish(slots);
         self.options.report(Stage::Reading, self.bytes(), self.walk.counts());
         Ok(())
+    }
+
+    /// Visits the shard that owns a slot. If the base has the shard as it is, gives the base's folder and
+    /// part, and asks for no rows.
+    async fn visit(&mut self, slot: u32) -> Result<(Visit, Option<(PathBuf, Part)>)> {
+        if let Some(base) = &mut self.base {
+            let visit = self.walk.look(&self.admin, slot).await?;
+            if let Some(unchanged) = base.take(&visit.position, &ranges_of(&visit.slots)) {
+                return Ok((visit, Some(unchanged)));
+            }
+        }
+        let mut request = self.walk.request(slot, ShardContent::Rows);
+        request.bytes_per_second = self.options.bytes_per_second;
+        Ok((self.walk.visit(&self.admin, request).await?, None))
     }
 
     async fn write_rows(&self, visit: &mut Visit, name: String) -> Result<(FileSum, Digests)> {

@@ -66,6 +66,14 @@ impl Walk {
         Ok(Visit { position, slots, stream })
     }
 
+    /// Visits the shard that owns `slot` for its position alone. The stream is read to its end: the node's
+    /// audit log would show a dropped one as cancelled.
+    pub(crate) async fn look(&self, admin: &Admin, slot: u32) -> Result<Visit> {
+        let mut visit = self.visit(admin, self.request(slot, ShardContent::Position)).await?;
+        while visit.stream.next().await?.is_some() {}
+        Ok(visit)
+    }
+
     pub(crate) fn finish(&mut self, slots: impl IntoIterator<Item = u32>) {
         for slot in slots {
             self.done[slot as usize] = true;
@@ -129,7 +137,7 @@ pub(crate) async fn survey(
     let (mut walk, mut shards) = (Walk::new(slots), Vec::new());
     let mut patience = Patience::new(options);
     while let Some(slot) = walk.next_slot() {
-        match walk.visit(admin, walk.request(slot, ShardContent::Position)).await {
+        match walk.look(admin, slot).await {
             Ok(Visit { position, slots, .. }) => {
                 walk.finish(slots);
                 shards.push(position);

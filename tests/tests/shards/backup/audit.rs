@@ -55,3 +55,18 @@ async fn reading_a_shard_is_logged_when_it_begins_and_with_its_outcome() {
     backup(&client, &folder.path().join("backup"), None).await;
     logged("Ok").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_and_an_incremental_backup_cancel_no_read_of_a_shard() {
+    let old = Small::new().await;
+    let file = old.folder("audit.log");
+    let mut node = NodeOptions::new().shards(3).arg("--audit-file").arg(&file).start();
+    let (client, base) = (node.client().await, old.folder("base"));
+    restore(&client, &old.folder("first")).await.unwrap();
+    backup(&client, &base, None).await;
+    backup(&client, &old.folder("next"), Some(base.as_path())).await;
+    node.stop();
+    let statuses = fields(&file, "ReadShard", "status");
+    let has = |status: &str| statuses.iter().any(|found| found == status);
+    assert!(has("Ok") && !has("cancelled"), "{statuses:?}");
+}
