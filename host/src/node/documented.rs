@@ -7,7 +7,7 @@ use crate::{
     api::{MAX_HANDSHAKES, MAX_HEALTH_CALLS},
     bounds::{self, Bound},
     machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES},
-    meta::MAX_JOIN_TOKENS,
+    meta::{MAX_JOIN_TOKENS, MAX_REMOVED_NODES},
     metrics::{Metrics, NodeFigures},
     service::{RequestLimits, heavy_cpu_percent},
     wasm::{
@@ -46,6 +46,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("health-calls", count(MAX_HEALTH_CALLS as u64)),
         ("tls-handshakes", count(MAX_HANDSHAKES as u64)),
         ("join-tokens", count(MAX_JOIN_TOKENS as u64)),
+        ("removed-nodes", count(MAX_REMOVED_NODES as u64)),
         ("max-incoming-bytes", bytes(server.incoming_bytes as u64)),
         ("max-paused-pipelines", count(server.paused_pipelines as u64)),
         ("silence-ms", count(server.silence.as_millis() as u64)),

@@ -44,7 +44,7 @@ pub use feed::{History, Watcher};
 pub use join_token::{JoinToken, MAX_JOIN_TOKENS, PutJoinToken, SpendJoinToken};
 pub use kinds::*;
 pub use level::RaiseLevel;
-pub use node::{FolderId, NodeEntry};
+pub use node::{FolderId, MAX_REMOVED_NODES, NodeEntry};
 pub use operation::{Operation, OperationId, Origin, Outcome};
 pub use plugin::{PluginDescription, PluginEntry};
 pub use raft_kv_formats::FeatureLevel;

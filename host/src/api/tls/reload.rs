@@ -57,7 +57,9 @@ impl Followed for Reload {
             tracing::info!("reloaded the certificates for {side}");
             if certificates.is_revoked() {
                 let file = certificates.files().certificate.display();
-                tracing::error!("{file} was revoked, so new connections fail: renew it");
+                tracing::error!(
+                    "{file} was revoked, so links to other nodes end and new ones fail: renew it"
+                );
             }
             self.warned = None;
         }
@@ -104,6 +106,8 @@ fn warn_of_expiry(certificates: &Certificates, warned: &mut Option<Days>) {
         Days::Before(WARN_DAYS..) => {}
         Days::Before(0) => tracing::warn!("{file} expires within a day: renew it"),
         Days::Before(days) => tracing::warn!("{file} expires within {} days: renew it", days + 1),
-        Days::After(_) => tracing::error!("{file} has expired, so new connections fail: renew it"),
+        Days::After(_) => tracing::error!(
+            "{file} has expired, so new connections fail and open ones may end: renew it"
+        ),
     }
 }

@@ -9,7 +9,7 @@ use super::{
 };
 
 /// Removed ids that are remembered; the oldest is forgotten first. Every node's copy of meta has them all.
-pub(super) const MAX_REMOVED_NODES: usize = 1024;
+pub const MAX_REMOVED_NODES: usize = 1024;
 
 /// The random number of a data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
