@@ -1,6 +1,6 @@
 //! Clients of a node with TLS.
 
-use std::process::Command;
+use std::{process::Command, time::Instant};
 
 use raft_kv_tests::binary;
 use tokio::{net::TcpStream, time::timeout};
@@ -11,11 +11,18 @@ use super::*;
 async fn a_refused_upload_is_read_to_its_end_and_its_connection_is_closed() {
     let pki = Pki::new();
     let node = pki.node().await;
-    let (mut connection, body) = (node.raw_http(), vec![0; 16 << 20]);
+    let body = vec![0; 16 << 20];
     let head =
         format!("PUT /kv/k HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", body.len());
-    connection.send(&[head.as_bytes(), &body].concat()).unwrap();
-    assert_eq!(connection.receive().unwrap().status, 400);
+    let request = [head.as_bytes(), &body].concat();
+    // The node reads a refused body for 2 s, so only a failure within that time is a defect.
+    let (answer, mut connection) = eventually("an upload without a stall", SOON, async || {
+        let (began, mut connection) = (Instant::now(), node.raw_http());
+        let answer = connection.send(&request).and_then(|()| connection.receive());
+        (answer.is_ok() || began.elapsed() < Duration::from_secs(2)).then_some((answer, connection))
+    })
+    .await;
+    assert_eq!(answer.unwrap().status, 400);
     connection.get("/healthz").unwrap_err();
 }
 

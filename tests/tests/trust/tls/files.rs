@@ -1,6 +1,6 @@
 //! The files of certificates: how they are made, checked at the start, reloaded and revoked.
 
-use std::{net::Ipv4Addr, os::unix::fs::PermissionsExt};
+use std::{net::Ipv4Addr, os::unix::fs::PermissionsExt, time::Instant};
 
 use super::*;
 
@@ -136,16 +136,26 @@ async fn an_open_connection_is_closed_when_its_certificate_is_revoked_or_expires
     let node = pki.node().await;
     pki.certs(&["client", "eve"]);
     let request = |version: &str| format!("GET /healthz HTTP/{version}\r\nhost: localhost\r\n\r\n");
-    let mut streams = Vec::new();
-    pki.issue_until("brief", None, SystemTime::now() + Duration::from_secs(4));
-    for name in ["brief", "eve", "alice"] {
+    let open = async |name: &str| {
         let connector = Connector::new(Some(pki.client_with(pki.pair(name)).for_http1()), SOON);
-        let mut stream = connector.stream(&node.address().to_string()).await.unwrap();
-        stream.write_all(request("1.1").as_bytes()).await.unwrap();
-        stream.flush().await.unwrap();
-        stream.read_u8().await.unwrap();
-        streams.push(stream);
-    }
+        let mut stream = connector.stream(&node.address().to_string()).await.ok()?;
+        stream.write_all(request("1.1").as_bytes()).await.ok()?;
+        stream.flush().await.ok()?;
+        stream.read_u8().await.ok()?;
+        Some(stream)
+    };
+    // The connection has to be open before its certificate expires. After a stall, another one is issued.
+    let began = Instant::now();
+    let brief = loop {
+        let until = SystemTime::now() + Duration::from_secs(4);
+        pki.issue_until("brief", None, until);
+        let stream = open("brief").await;
+        if SystemTime::now() < until {
+            break stream;
+        }
+        assert!(began.elapsed() < SOON, "no connection was open before its certificate expired");
+    };
+    let mut streams = [brief, open("eve").await, open("alice").await].map(Option::unwrap);
     pki.certs(&["revoke", &pki.file("eve.crt")]);
     let (mut rest, mut answers) = (Vec::new(), String::new());
     for (name, stream) in ["brief", "eve"].into_iter().zip(&mut streams) {
