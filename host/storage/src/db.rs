@@ -14,6 +14,7 @@ use rustix::process::{Resource, getrlimit};
 use super::{
     flushes::Flushes,
     keys::{self, DATA_PREFIX_LEN, SessionKey},
+    row_cache::{Reach, RowCache, WrittenKeys},
 };
 
 /// The least size of a shard of the block cache. A block that exceeds its shard is never cached, and the
@@ -78,7 +79,7 @@ pub struct StorageOptions {
     /// Size of the memtables that are flushed together; a structural entry waits for that. Every write
     /// searches a skip list, so large ones cost cache misses; small ones cost compactions.
     pub memtable_bytes: usize,
-    /// Size of the cache of uncompressed blocks.
+    /// Size of the cache of uncompressed blocks. The cache of rows takes up to an eighth as much besides.
     pub block_cache_bytes: usize,
 }
 
@@ -93,7 +94,9 @@ type EachRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError> + 'a;
 
 /// The node's database.
 pub struct Storage {
+    /// Changed only within [`RowCache::change`].
     pub(super) db: DB,
+    pub(super) rows: RowCache,
     pub(super) options: Options,
     read_options: ReadOptions,
     write_options: WriteOptions,
@@ -102,29 +105,30 @@ pub struct Storage {
 
 impl Storage {
     /// Opens the database in `path`, making it if there is none.
-    pub fn open(path: &Path, options: StorageOptions) -> Result<Self, StorageError> {
-        let options = database_options(options);
-        Self::opened(DB::open(&options, path), path, options)
+    pub fn open(path: &Path, settings: StorageOptions) -> Result<Self, StorageError> {
+        let options = database_options(settings);
+        Self::opened(DB::open(&options, path), path, options, settings.block_cache_bytes / 8)
     }
 
     /// Opens the database in `path` without changing any of its files; writes fail.
     pub fn open_read_only(path: &Path) -> Result<Self, StorageError> {
         let mut options = database_options(StorageOptions::default());
         options.create_if_missing(false);
-        Self::opened(DB::open_for_read_only(&options, path, false), path, options)
+        Self::opened(DB::open_for_read_only(&options, path, false), path, options, 0)
     }
 
     fn opened(
         db: Result<DB, rocksdb::Error>,
         path: &Path,
         options: Options,
+        row_cache_bytes: usize,
     ) -> Result<Self, StorageError> {
         let db =
             db.map_err(|source| StorageError::Open { path: path.display().to_string(), source })?;
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
-        let read_options = ReadOptions::default();
-        Ok(Storage { db, options, read_options, write_options, flushes: Flushes::new() })
+        let (read_options, rows) = (ReadOptions::default(), RowCache::new(row_cache_bytes));
+        Ok(Storage { db, rows, options, read_options, write_options, flushes: Flushes::new() })
     }
 
     /// Calls `read` with the value stored under a key, or with none.
@@ -140,7 +144,8 @@ impl Storage {
     /// Writes everything in `writes`, or nothing.
     pub fn write(&self, writes: WriteSet) -> Result<(), StorageError> {
         stop_counting();
-        Ok(self.db.write_opt(writes.batch, &self.write_options)?)
+        let reach = writes.keys.reach(writes.batch.len());
+        Ok(self.rows.change(reach, || self.db.write_opt(writes.batch, &self.write_options))?)
     }
 
     /// Brings everything written so far to the disk. Concurrent callers share a flush, and its error.
@@ -238,12 +243,14 @@ impl Storage {
     /// deletes older rows.
     pub fn wipe(&self, ranges: &[SlotRange]) -> Result<(), StorageError> {
         let mut writes = WriteSet::new();
-        for range in ranges.iter().filter(|range| range.start < range.end) {
-            let [low, high] = keys::range_bounds(*range);
-            self.db.delete_file_in_range(low, high)?;
-            writes.batch.delete_range(low, high);
-        }
-        self.write(writes)
+        self.rows.change(Reach::Everything, || {
+            for range in ranges.iter().filter(|range| range.start < range.end) {
+                let [low, high] = keys::range_bounds(*range);
+                self.db.delete_file_in_range(low, high)?;
+                writes.batch.delete_range(low, high);
+            }
+            self.write(writes)
+        })
     }
 
     /// How far a group's replica got.
@@ -318,10 +325,11 @@ impl Storage {
         self.db.property_int_value(name).ok().flatten().unwrap_or(0)
     }
 
-    /// Bytes of memory in memtables and the block cache.
+    /// Bytes of memory in memtables and the caches of blocks and rows.
     pub fn memory_bytes(&self) -> u64 {
         self.property("rocksdb.cur-size-all-mem-tables")
             + self.property("rocksdb.block-cache-usage")
+            + self.rows.memory_bytes()
     }
 }
 
@@ -329,6 +337,7 @@ impl Storage {
 #[derive(Default)]
 pub struct WriteSet {
     batch: WriteBatch,
+    keys: WrittenKeys,
 }
 
 impl WriteSet {
@@ -343,10 +352,12 @@ impl WriteSet {
     }
 
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
+        self.keys.note(key);
         self.batch.put(key, value);
     }
 
     pub(super) fn delete(&mut self, key: &[u8]) {
+        self.keys.note(key);
         self.batch.delete(key);
     }
 

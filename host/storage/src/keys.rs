@@ -45,6 +45,12 @@ pub(super) fn data_prefix(slot: Slot) -> [u8; DATA_PREFIX_LEN] {
     [high, low, DATA_SPACE]
 }
 
+/// Whether a stored key is a plugin's. The kinds of the groups' keys are letters.
+#[inline]
+pub(super) fn is_data(key: &[u8]) -> bool {
+    key.get(2) == Some(&DATA_SPACE)
+}
+
 /// The bounds of everything that is stored in a slot.
 pub(super) fn slot_bounds(slot: Slot) -> [[u8; 2]; 2] {
     let number = slot.0 as u16;

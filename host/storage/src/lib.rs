@@ -16,6 +16,7 @@ mod flushes;
 mod keys;
 mod offline;
 mod overlay;
+mod row_cache;
 mod transfer;
 mod view;
 

@@ -21,6 +21,7 @@ use super::{
     db::{Storage, StorageError},
     keys,
     overlay::ScanBounds,
+    row_cache::Reach,
     view::{OwnedSnapshot, ReadView},
 };
 
@@ -148,7 +149,8 @@ impl Storage {
         options.set_snapshot_consistency(true);
         options.set_allow_global_seqno(true);
         options.set_allow_blocking_flush(true);
-        Ok(self.db.ingest_external_file_opts(&options, paths)?)
+        let ingest = || self.db.ingest_external_file_opts(&options, paths);
+        Ok(self.rows.change(Reach::Everything, ingest)?)
     }
 }
 

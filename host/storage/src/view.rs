@@ -4,7 +4,7 @@
 //! must own what it reads. These types keep the database alive beside them.
 #![allow(unsafe_code)]
 
-use std::{mem, sync::Arc};
+use std::{mem, ops::Deref, sync::Arc};
 
 use raft_kv_topology::{ApplyState, ShardRecord, Slot};
 use raft_lite::GroupId;
@@ -14,10 +14,45 @@ use super::{
     db::{Storage, StorageError, stop_counting},
     keys,
     overlay::{RowSink, ScanBounds},
+    row_cache::{CachedRow, Moment},
 };
 
 /// Removed rows that a hasty scan passes at a time: some hundred microseconds.
 const MOST_SKIPPED: u64 = 10_000;
+
+/// A value that a query has read.
+enum Found<'a> {
+    Cached(CachedRow),
+    Stored(DBPinnableSlice<'a>),
+}
+
+impl Deref for Found<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Found::Cached(row) => row,
+            Found::Stored(value) => value,
+        }
+    }
+}
+
+/// Reads a key through the cache of rows. `before` was noted before the state that `options` read was fixed.
+fn find<'a>(
+    storage: &'a Storage,
+    key: &[u8],
+    options: &ReadOptions,
+    before: Moment,
+) -> Result<Option<Found<'a>>, StorageError> {
+    if let Some(row) = storage.rows.get(key, before) {
+        return Ok(Some(Found::Cached(row)));
+    }
+    let value = storage.db.get_pinned_opt(key, options)?;
+    if let Some(value) = &value {
+        storage.rows.offer(key, value, before);
+    }
+    Ok(value.map(Found::Stored))
+}
 
 /// The state of the database at one moment.
 pub struct OwnedSnapshot {
@@ -25,6 +60,8 @@ pub struct OwnedSnapshot {
     options: ReadOptions,
     // Declared before `storage`, so dropped before it.
     snapshot: Snapshot<'static>,
+    /// Noted before the snapshot was taken.
+    before: Moment,
     storage: Arc<Storage>,
 }
 
@@ -32,6 +69,7 @@ impl OwnedSnapshot {
     /// The state now.
     pub fn new(storage: Arc<Storage>) -> Self {
         stop_counting();
+        let before = storage.rows.now();
         let snapshot = storage.db.snapshot();
         // SAFETY: the snapshot borrows the database within `storage`, which lives
         // behind an `Arc` that this value holds for as long as the snapshot, and
@@ -39,7 +77,7 @@ impl OwnedSnapshot {
         let snapshot = unsafe { mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
         let mut options = ReadOptions::default();
         options.set_snapshot(&snapshot);
-        OwnedSnapshot { options, snapshot, storage }
+        OwnedSnapshot { options, snapshot, before, storage }
     }
 }
 
@@ -105,7 +143,7 @@ pub struct LazySnapshot {
 }
 
 struct FirstRead {
-    value: Option<DBPinnableSlice<'static>>,
+    value: Option<Found<'static>>,
     /// The database's sequence number before the read.
     sequence: u64,
 }
@@ -137,13 +175,11 @@ impl LazySnapshot {
         self.key.extend_from_slice(key);
         stop_counting();
         let sequence = self.storage.db.latest_sequence_number();
-        let value = self.storage.db.get_pinned_opt(&self.key, &self.options)?;
+        let value = find(&self.storage, &self.key, &self.options, self.storage.rows.now())?;
         read(value.as_deref());
         // SAFETY: the value borrows the database within `storage`, which lives behind an
         // `Arc` that `self` holds for as long as the value.
-        let value = unsafe {
-            mem::transmute::<Option<DBPinnableSlice<'_>>, Option<DBPinnableSlice<'static>>>(value)
-        };
+        let value = unsafe { mem::transmute::<Option<Found<'_>>, Option<Found<'static>>>(value) };
         self.first = Some(FirstRead { value, sequence });
         Ok(true)
     }
@@ -192,7 +228,7 @@ impl ReadView {
         match self {
             ReadView::Latest(storage) => storage.get(key, read),
             ReadView::Snapshot(snapshot) | ReadView::Hasty(snapshot) => {
-                let value = snapshot.storage.db.get_pinned_opt(key, &snapshot.options)?;
+                let value = find(&snapshot.storage, key, &snapshot.options, snapshot.before)?;
                 Ok(read(value.as_deref()))
             }
         }
