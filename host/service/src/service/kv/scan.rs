@@ -10,6 +10,7 @@
 //!
 //! A long run of expired rows yields empty pages, each of which advances the cursor.
 
+mod chunks;
 mod expiring;
 mod local;
 

@@ -8,13 +8,14 @@ use std::{
     cmp::Reverse,
     collections::{BinaryHeap, VecDeque},
     thread,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use raft_kv_plugin_kv::protocol;
 use raft_lite::Rejection;
 
-use super::{PAGE_BYTES, PAGE_PAIRS, Pair, ScanRequest};
+use super::{PAGE_BYTES, PAGE_PAIRS, Pair, ScanRequest, chunks::ChunkSize};
 use crate::{
     machine::{Query, QueryError, QueryReply, ShardReader},
     service::{
@@ -24,11 +25,8 @@ use crate::{
     storage::Slot,
 };
 
-/// Pairs of one slot's chunk: enough for a page from a single slot, and few from
-/// each of many.
-const CHUNK_PAIRS: (usize, usize) = (8, 512);
-/// Bytes that the chunks of all slots may have together, roughly.
-const CHUNKS_BYTES: usize = 16 << 20;
+/// A page that has taken this long reads only small chunks: its pairs may lie among many tombstones.
+const SLOW_PAGE: Duration = Duration::from_millis(250);
 /// Chunks after which a page begins no further round over the slots that have given no pair.
 const FRUITLESS_CHUNKS: usize = 64;
 /// Slots whose chunks are read together.
@@ -45,11 +43,12 @@ pub(super) struct LocalScan {
     /// The first pair of each slot that has one, least key first.
     heads: BinaryHeap<Reverse<(Bytes, usize)>>,
     left: u64,
-    chunk_pairs: u32,
-    chunk_bytes: u32,
+    chunk_size: ChunkSize,
+    page_began: Instant,
     /// Bytes of the pairs that wait, and their share of what the node holds.
     waiting_bytes: usize,
     share: Share,
+    answers: Answers,
 }
 
 /// A pair that waits for its turn.
@@ -99,10 +98,7 @@ impl LocalScan {
             }));
         }
         let left = request.limit.unwrap_or(u64::MAX);
-        let wanted = usize::try_from(left).unwrap_or(usize::MAX).min(PAGE_PAIRS);
-        let (least, most) = CHUNK_PAIRS;
-        let chunk_pairs = (2 * wanted / slots.len().max(1)).clamp(least, most) as u32;
-        let chunk_bytes = (CHUNKS_BYTES / slots.len().max(1)).clamp(1 << 10, 64 << 10) as u32;
+        let chunk_size = ChunkSize::new(slots.len(), left);
         let heads = BinaryHeap::new();
         let share = answers.share(0);
         LocalScan {
@@ -111,10 +107,11 @@ impl LocalScan {
             slots,
             heads,
             left,
-            chunk_pairs,
-            chunk_bytes,
+            chunk_size,
+            page_began: Instant::now(),
             waiting_bytes: 0,
             share,
+            answers: answers.clone(),
         }
     }
 
@@ -137,6 +134,7 @@ impl LocalScan {
     /// The next pairs, in key order. Empty when there are none left, or when none came up for long:
     /// keys without values can be many.
     pub(super) fn next_page(&mut self) -> Result<Vec<Pair>, ServiceError> {
+        self.page_began = Instant::now();
         let mut page = Vec::new();
         let mut bytes = 0;
         let mut chunks = 0;
@@ -186,6 +184,7 @@ impl LocalScan {
         let slot = &mut self.slots[place];
         let Some(row) = slot.chunk.pop_front() else { return Ok(None) };
         self.waiting_bytes -= row.held_bytes();
+        self.chunk_size.note(row.key.len() + row.value_bytes);
         match slot.chunk.front() {
             Some(next) => self.heads.push(Reverse((next.key.clone(), place))),
             None if slot.more && self.left > 1 => self.refill(&[place])?,
@@ -249,11 +248,15 @@ impl LocalScan {
 
     fn query(&self, place: usize) -> Query {
         let slot = &self.slots[place];
+        let max_rows = match self.answers.are_many() || self.page_began.elapsed() > SLOW_PAGE {
+            true => self.chunk_size.first_pairs(),
+            false => self.chunk_size.grown_pairs(self.left),
+        };
         let scan = protocol::Scan {
             prefix: &self.request.prefix,
             after: (!slot.after.is_empty()).then_some(slot.after.as_ref()),
-            max_rows: self.chunk_pairs,
-            max_bytes: self.chunk_bytes,
+            max_rows,
+            max_bytes: self.chunk_size.bytes(),
         };
         Query {
             slot: slot.slot,

@@ -1,0 +1,87 @@
+//! How much of a slot a scan reads at a time.
+//!
+//! Each chunk costs a query and a seek in every memtable and level, so a long scan needs large chunks. A
+//! short one would read them in vain. Chunks therefore begin small and grow with the pairs that were given:
+//! a scan reads no further ahead than it has come.
+
+use super::PAGE_PAIRS;
+
+/// Pairs of a slot's first chunk: enough for a page from a single slot, and few from each of many.
+const FIRST_PAIRS: (usize, usize) = (8, 512);
+/// Bytes that the chunks of all slots may have together, roughly.
+const CHUNKS_BYTES: usize = 16 << 20;
+/// The memory of a waiting pair besides its key and value, roughly.
+const PAIR_OVERHEAD_BYTES: u64 = 128;
+
+/// The size of one scan's chunks.
+pub(super) struct ChunkSize {
+    slots: u64,
+    first_pairs: u32,
+    bytes: u32,
+    given_pairs: u64,
+    given_bytes: u64,
+}
+
+impl ChunkSize {
+    /// For a scan of this number of slots that gives up to `limit` pairs.
+    pub(super) fn new(slots: usize, limit: u64) -> Self {
+        let slots = slots.max(1);
+        let wanted = usize::try_from(limit).unwrap_or(usize::MAX).min(PAGE_PAIRS);
+        let (least, most) = FIRST_PAIRS;
+        ChunkSize {
+            slots: slots as u64,
+            first_pairs: (2 * wanted / slots).clamp(least, most) as u32,
+            bytes: (CHUNKS_BYTES / slots).clamp(1 << 10, 64 << 10) as u32,
+            given_pairs: 0,
+            given_bytes: 0,
+        }
+    }
+
+    /// Notes a pair that was given, with the length of its key and value.
+    pub(super) fn note(&mut self, bytes: usize) {
+        self.given_pairs += 1;
+        self.given_bytes += bytes as u64;
+    }
+
+    /// The most bytes of a chunk, unless a single pair has more.
+    pub(super) fn bytes(&self) -> u32 {
+        self.bytes
+    }
+
+    /// The most pairs of a chunk that has not grown.
+    pub(super) fn first_pairs(&self) -> u32 {
+        self.first_pairs
+    }
+
+    /// The most pairs of the next chunk, if `left` pairs may still be given. They are meant to fit in
+    /// [`bytes`](Self::bytes): the plugin reads ahead by their number.
+    pub(super) fn grown_pairs(&self, left: u64) -> u32 {
+        let pair_bytes = self.given_bytes / self.given_pairs.max(1) + PAIR_OVERHEAD_BYTES;
+        let fitting = u64::from(self.bytes) / pair_bytes;
+        let pairs = (self.given_pairs.min(left) / self.slots).min(fitting);
+        self.first_pairs.max(pairs as u32)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pairs_after(slots: usize, given: usize, pair_bytes: usize, left: u64) -> u32 {
+        let mut size = ChunkSize::new(slots, u64::MAX);
+        (0..given).for_each(|_| size.note(pair_bytes));
+        size.grown_pairs(left)
+    }
+
+    #[test]
+    fn chunks_grow_with_the_pairs_given_until_they_fill_their_bytes() {
+        let pairs = |given| pairs_after(256, given, 1024, u64::MAX);
+        assert_eq!([0, 2048, 8192, 100_000].map(pairs), [8, 8, 32, 56]);
+    }
+
+    #[test]
+    fn chunks_stay_small_near_the_limit_and_over_many_slots() {
+        assert_eq!(pairs_after(256, 100_000, 1024, 1000), 8);
+        assert_eq!(pairs_after(16_384, 1_000_000, 1, u64::MAX), 8);
+    }
+}
