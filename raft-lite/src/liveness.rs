@@ -18,6 +18,7 @@ use parking_lot::RwLock;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 use crate::{
+    cluster_time::ClusterTime,
     message::{ClockSign, RaftMessage, SignOfLife},
     types::NodeId,
 };
@@ -76,6 +77,19 @@ impl Liveness {
         for peer in self.peers.write().values_mut() {
             peer.silent_ticks = peer.silent_ticks.saturating_add(1);
         }
+    }
+
+    /// Takes a message in if it is a sign of life, and says whether it was. Any thread may call this.
+    pub(crate) fn take_sign(
+        &self,
+        from: NodeId,
+        message: &RaftMessage,
+        time: &ClusterTime,
+    ) -> bool {
+        let Some(life) = message.life() else { return false };
+        time.heard(from, &life.clocks);
+        self.heard(from, &life);
+        true
     }
 
     /// A node said that it is alive.

@@ -350,7 +350,9 @@ impl MultiRaft {
     }
 
     /// Takes in messages from another node. They may be dropped, like on the way.
-    pub fn deliver(&self, from: NodeId, messages: Vec<RaftMessage>) {
+    pub fn deliver(&self, from: NodeId, mut messages: Vec<RaftMessage>) {
+        // Workers look at signs of life when they tick, so none is woken for one.
+        messages.retain(|message| !self.liveness.take_sign(from, message, &self.time));
         let shares = shares(messages, self.inboxes.len(), RaftMessage::group);
         for (inbox, share) in self.inboxes.iter().zip(shares) {
             if share.is_empty() {

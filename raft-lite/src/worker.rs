@@ -297,9 +297,9 @@ impl Worker {
 
     /// Takes in a message from another node.
     fn receive(&mut self, from: NodeId, message: RaftMessage) {
-        if let Some(life) = message.life() {
-            self.parts.time.heard(from, &life.clocks);
-            return self.parts.liveness.heard(from, &life);
+        // Only a simulation brings signs of life this far.
+        if self.parts.liveness.take_sign(from, &message, &self.parts.time) {
+            return;
         }
         let (id, to) = (message.group(), message.to());
         let Some(slot) = self.groups.get_mut(&id) else {

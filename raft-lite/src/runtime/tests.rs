@@ -6,6 +6,7 @@ mod cluster;
 mod deferring;
 mod disk;
 mod halts;
+mod idle;
 mod order;
 mod sharing;
 mod slow;
