@@ -6,7 +6,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::{
     group_map::GroupMap,
-    shared::{Elections, GroupShared},
+    shared::{Elections, GroupShared, Observer},
     types::GroupId,
 };
 
@@ -16,6 +16,8 @@ pub(crate) struct Registry {
     groups: RwLock<GroupMap<Arc<GroupShared>>>,
     /// Of replicas that are gone. Locked while `groups` is, so that the sum never falls.
     past_elections: Mutex<Elections>,
+    /// Locked while `groups` is, so that no replica comes without its group's observer.
+    observers: Mutex<GroupMap<Observer>>,
 }
 
 impl Registry {
@@ -32,9 +34,23 @@ impl Registry {
         self.groups.read().get(&group).map(|shared| look(shared))
     }
 
+    /// Gives a group's replica an observer, and each later one.
+    pub(crate) fn observe(&self, group: GroupId, observer: Observer) {
+        let groups = self.groups.read();
+        if let Some(shared) = groups.get(&group) {
+            shared.standing.set_observer(observer.clone());
+        }
+        self.observers.lock().insert(group, observer);
+    }
+
     /// Adds a replica, in the place of an earlier one of its group.
     pub(crate) fn insert(&self, shared: Arc<GroupShared>) {
         let mut groups = self.groups.write();
+        if let Some(observer) = self.observers.lock().get(&shared.group) {
+            shared.standing.set_observer(observer.clone());
+            // Its owner looks once `groups` is unlocked.
+            shared.standing.notify();
+        }
         if let Some(earlier) = groups.insert(shared.group, shared) {
             self.past_elections.lock().include(earlier.elections());
         }
@@ -44,6 +60,7 @@ impl Registry {
         let mut groups = self.groups.write();
         if let Some(removed) = groups.remove(&group) {
             self.past_elections.lock().include(removed.elections());
+            removed.standing.notify();
         }
     }
 

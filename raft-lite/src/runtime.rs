@@ -3,6 +3,7 @@
 mod activity;
 mod deferred;
 mod logs;
+mod observing;
 mod proposing;
 mod slow_lane;
 mod threads;

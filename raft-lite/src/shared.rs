@@ -1,6 +1,7 @@
 //! What a group's worker, its applier and everybody else know in common.
 
 mod parts;
+mod standing;
 
 use std::{
     collections::VecDeque,
@@ -14,6 +15,8 @@ use std::{
 use parking_lot::RwLock;
 
 use parts::{ChangeQueue, ElectionCounts, Halt, Lease, ReplicatedTime};
+pub(crate) use standing::Observer;
+use standing::Standing;
 
 use crate::{
     clock::BootTime,
@@ -118,9 +121,7 @@ pub(crate) struct GroupShared {
     found_bytes: AtomicU64,
     /// Old entries of the log are in the way of giving space back.
     needs_room: AtomicBool,
-    /// Index of the first entry of the term this replica leads in; none unless it
-    /// leads.
-    lead_start: AtomicU64,
+    pub(crate) standing: Standing,
     lease: Lease,
     asleep: AtomicBool,
     /// The group's members and epoch, as far as the worker knows.
@@ -154,7 +155,7 @@ impl GroupShared {
             persisted: AtomicU64::new(0),
             found_bytes: AtomicU64::new(0),
             needs_room: AtomicBool::new(false),
-            lead_start: AtomicU64::new(u64::MAX),
+            standing: Standing::new(),
             lease: Lease::new(membership.is_sole_voter(replica)),
             asleep: AtomicBool::new(false),
             members: RwLock::new((Arc::new(membership), epoch)),
@@ -191,13 +192,18 @@ impl GroupShared {
     }
 
     pub(crate) fn set_lead_start(&self, index: Option<Index>) {
-        self.lead_start.store(index.map_or(u64::MAX, |index| index.0), Ordering::Release);
+        self.standing.set_lead_start(index);
     }
 
     /// Index of the first entry of the term this replica leads in; beyond all others
     /// unless it leads.
     pub(crate) fn lead_start(&self) -> Index {
-        Index(self.lead_start.load(Ordering::Acquire))
+        self.standing.lead_start()
+    }
+
+    /// Whether the replica leads, whatever it has applied.
+    pub(crate) fn leads(&self) -> bool {
+        self.halted().is_none() && self.standing.leads()
     }
 
     /// Whether the replica leads and has applied an entry of its own term, and so
@@ -338,6 +344,7 @@ impl GroupShared {
     pub(crate) fn halt(&self, reason: String) {
         tracing::error!(group = self.group.0, replica = self.replica.0, "replica halted: {reason}");
         self.halt.set(reason);
+        self.standing.notify();
     }
 
     /// Takes the replica out of service because the logs of the group contradict each other.

@@ -26,8 +26,6 @@ use crate::{
     network::{Levels, Network},
 };
 
-/// Between two checks that this node's replica of meta still works.
-const INTERVAL: Duration = Duration::from_millis(200);
 /// Between two attempts to follow.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Without a word for so long somebody else is followed.
@@ -44,6 +42,8 @@ pub struct MetaWatch {
     pub(super) levels: Arc<Levels>,
     /// The cluster's own state, as far as this node knows.
     copy: watch::Sender<Arc<MetaState>>,
+    /// Changes when this node's replica of meta begins or ceases to lead, halts, comes or goes.
+    standing: watch::Sender<()>,
     /// Whether another node has told of it since this one was started.
     was_told: AtomicBool,
     /// The last copies, for deltas to other nodes. The one that the node started with is not among
@@ -56,12 +56,16 @@ pub struct MetaWatch {
 impl MetaWatch {
     /// Starts from the state that the node knows at first.
     pub fn new(node: &LocalNode, copy: MetaState) -> Self {
+        let standing = watch::Sender::new(());
+        let sender = standing.clone();
+        node.raft.observe(META_GROUP, move || sender.send_replace(()));
         MetaWatch {
             raft: Arc::clone(&node.raft),
             network: Arc::clone(&node.network),
             machine: Arc::clone(&node.machine),
             levels: Arc::clone(&node.levels),
             copy: watch::Sender::new(Arc::new(copy)),
+            standing,
             was_told: AtomicBool::new(false),
             history: Mutex::default(),
             wants_whole: AtomicBool::new(true),
@@ -102,6 +106,7 @@ impl MetaWatch {
     /// works, else from a node that has.
     pub async fn follow_meta(self: Arc<Self>) {
         let mut own = self.machine.meta();
+        let mut standing = self.subscribe_to_standing();
         loop {
             let state = own.borrow_and_update().clone();
             let is_here = state.is_some() && !self.raft.is_halted(META_GROUP);
@@ -111,7 +116,7 @@ impl MetaWatch {
             tokio::select! {
                 changed = own.changed() => if changed.is_err() { return },
                 () = self.follow_another(), if !is_here => {}
-                () = sleep(INTERVAL), if is_here => {}
+                Ok(()) = standing.changed(), if is_here => {}
             }
         }
     }
@@ -154,6 +159,11 @@ impl MetaWatch {
     /// The cluster's state as this node knows it, now and each time it changes.
     pub fn subscribe(&self) -> watch::Receiver<Arc<MetaState>> {
         self.copy.subscribe()
+    }
+
+    /// Tells when this node's replica of meta begins or ceases to lead, halts, comes or goes.
+    pub(super) fn subscribe_to_standing(&self) -> watch::Receiver<()> {
+        self.standing.subscribe()
     }
 
     /// Whether this node hears of what happens to the cluster first-hand: it replicates the cluster's

@@ -23,8 +23,8 @@ use crate::{
     supervisor::{count_restart, supervise},
 };
 
-/// Between two checks of whether this node leads meta.
-const CHECK_EVERY: Duration = Duration::from_millis(50);
+/// Between two checks of whether a new leader of meta has applied its log.
+const CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// A call, and its answer unless it panicked.
 type Ended = (CallId, Option<Result<Answer, ControlError>>);
@@ -33,6 +33,7 @@ impl NodeAgent {
     /// Drives operations whenever this node leads meta. Dropping the future cancels all calls.
     pub fn control(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            let mut standing = self.meta.subscribe_to_standing();
             loop {
                 if self.raft.leads_settled(META_GROUP) {
                     tracing::info!("this node drives the cluster's operations");
@@ -40,7 +41,11 @@ impl NodeAgent {
                     self.metrics.set_stuck_operations(0);
                     tracing::info!("another node drives the cluster's operations");
                 }
-                sleep(CHECK_EVERY).await;
+                if self.raft.leads(META_GROUP) {
+                    sleep(CHECK_EVERY).await;
+                } else if standing.changed().await.is_err() {
+                    return;
+                }
             }
         })
     }
@@ -66,7 +71,9 @@ impl Driver {
     /// Returns once the node does not lead any more.
     async fn run(mut self) {
         let mut changes = self.agent.meta.subscribe();
-        let mut check_at = Instant::now() + CHECK_EVERY;
+        let mut standing = self.agent.meta.subscribe_to_standing();
+        // The leadership may have ended before the subscription.
+        standing.mark_changed();
         self.observe();
         loop {
             let wake_at = self.controller.wake_at();
@@ -74,15 +81,13 @@ impl Driver {
             let (ended, has_changed) = tokio::select! {
                 biased;
                 Some(ended) = self.calls.join_next() => (ended.ok(), false),
-                () = sleep_until(wake_at.min(check_at).into()) => (None, false),
+                () = sleep_until(wake_at.into()) => (None, false),
+                Ok(()) = standing.changed() => (None, true),
                 Ok(()) = changes.changed() => (None, true),
             };
             let woken = Instant::now();
-            if has_changed || woken >= wake_at.min(check_at) {
-                if !self.agent.raft.leads_settled(META_GROUP) {
-                    return;
-                }
-                check_at = woken + CHECK_EVERY;
+            if !self.agent.raft.leads_settled(META_GROUP) {
+                return;
             }
             let event = match ended {
                 Some((id, answer)) => {
