@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod beat;
 pub mod bounds;
 pub mod clock;
 pub mod failpoint;

@@ -8,10 +8,8 @@ use std::{
 
 use futures::FutureExt;
 use raft_kv_client::duration;
-use tokio::{
-    sync::oneshot,
-    time::{interval, timeout},
-};
+use raft_kv_common::beat::next_beat;
+use tokio::{sync::oneshot, time::timeout};
 use tonic_health::server::HealthReporter;
 
 use super::{
@@ -123,10 +121,8 @@ fn is_on_loopback(listener: &Listener) -> io::Result<bool> {
 
 /// Keeps `grpc.health.v1` and systemd's status at what `/readyz` says.
 async fn report_health(admin: Arc<AdminFront>, health: HealthReporter) {
-    let mut interval = interval(HEALTH_INTERVAL);
     let (mut was_ready, mut reported) = (None, Instant::now());
     loop {
-        interval.tick().await;
         let readiness = admin.readiness();
         let ready = readiness.is_ok();
         if was_ready != Some(ready) || reported.elapsed() >= REASON_INTERVAL {
@@ -137,5 +133,6 @@ async fn report_health(admin: Arc<AdminFront>, health: HealthReporter) {
             grpc::set_health(&health, ready).await;
             was_ready = Some(ready);
         }
+        next_beat(HEALTH_INTERVAL).await;
     }
 }

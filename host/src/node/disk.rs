@@ -8,8 +8,9 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use raft_kv_common::beat::next_beat;
 use raft_lite::MultiRaft;
-use tokio::{task::AbortHandle, time::sleep};
+use tokio::task::AbortHandle;
 
 use super::NodeError;
 use crate::{metrics::Metrics, supervisor::supervise};
@@ -129,7 +130,7 @@ pub(super) fn watch(disk: Disk, raft: Arc<MultiRaft>, metrics: Arc<Metrics>) -> 
         let look = Arc::clone(&look);
         async move {
             loop {
-                sleep(INTERVAL).await;
+                next_beat(INTERVAL).await;
                 (look.lock())();
             }
         }

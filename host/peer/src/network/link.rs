@@ -16,8 +16,9 @@ use std::{
     time::Duration,
 };
 
+use raft_kv_common::beat::next_beat;
 use raft_kv_proto::v1::{Hello, LinkRefusal, PeerFrame};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::{MAX_FRAME_BYTES, outbox::Opened};
@@ -151,7 +152,7 @@ pub(super) async fn run(
 async fn keep_alive(side: Side, heard: &AtomicBool, outbox: &Opened<'_>) {
     let mut silent_ticks = 0;
     while silent_ticks < side.patience_ticks() {
-        sleep(TICK).await;
+        next_beat(TICK).await;
         silent_ticks = if heard.swap(false, Relaxed) { 0 } else { silent_ticks + 1 };
         if side == Side::Caller || silent_ticks == 0 {
             outbox.send_keep_alive();

@@ -13,6 +13,7 @@ use std::{
 };
 
 use futures::future::join_all;
+use raft_kv_common::beat::next_beat;
 use raft_kv_proto::v1::{Hello, Member};
 use raft_kv_topology::node_number;
 use tokio::time::{sleep, timeout};
@@ -111,7 +112,7 @@ impl Network {
 
     async fn search(self: Arc<Self>) {
         loop {
-            sleep(SEARCH_EVERY).await;
+            next_beat(SEARCH_EVERY).await;
             let mut probes = Vec::new();
             for (node, address) in self.places_to_try() {
                 probes.push(self.probe(node, address));

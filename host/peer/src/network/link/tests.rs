@@ -8,6 +8,7 @@ use raft_lite::RaftMessage;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
+    time::sleep,
 };
 
 use super::{frames::BUFFER_BYTES, *};
