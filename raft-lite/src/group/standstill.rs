@@ -15,24 +15,25 @@ use crate::{
 pub(super) struct Standstill {
     patience: Duration,
     applied: Index,
-    since: BootTime,
+    /// `None` while there is nothing to apply: a sleeping group has no ticks that would renew a time.
+    since: Option<BootTime>,
     /// Who was last asked to take over. It may not be able to, and then never does.
     asked: Option<ReplicaId>,
 }
 
 impl Standstill {
     pub(super) fn new(patience: Duration) -> Self {
-        Standstill { patience, applied: Index(0), since: BootTime::ZERO, asked: None }
+        Standstill { patience, applied: Index(0), since: None, asked: None }
     }
 
     /// Whether it has lasted for too long; that is said again after as long.
     fn is_too_long(&mut self, applied: Index, has_more: bool, now: BootTime) -> bool {
         if applied != self.applied || !has_more {
-            (self.applied, self.since, self.asked) = (applied, now, None);
+            (self.applied, self.since, self.asked) = (applied, None, None);
         }
-        let is_too_long = now >= self.since + self.patience;
+        let is_too_long = has_more && now >= *self.since.get_or_insert(now) + self.patience;
         if is_too_long {
-            self.since = now;
+            self.since = Some(now);
         }
         is_too_long
     }
@@ -95,5 +96,15 @@ mod tests {
         assert!(!standstill.is_too_long(Index(7), true, at(130)), "it went on");
         assert!(!standstill.is_too_long(Index(7), false, at(140)), "there is nothing to do");
         assert!(!standstill.is_too_long(Index(7), true, at(149)));
+    }
+
+    #[test]
+    fn the_time_that_a_group_has_slept_is_no_standstill() {
+        let at = Duration::from_secs;
+        let mut standstill = Standstill::new(at(10));
+        assert!(!standstill.is_too_long(Index(6), false, at(100)));
+        assert!(!standstill.is_too_long(Index(6), true, at(500)), "its first tick after waking");
+        assert!(!standstill.is_too_long(Index(6), true, at(509)));
+        assert!(standstill.is_too_long(Index(6), true, at(510)));
     }
 }
