@@ -25,13 +25,15 @@ use raft_lite::GroupId;
 
 use crate::{
     budget::Budget,
-    call::{Call, FIND_WITHIN},
+    call::{Answer, Call, FIND_WITHIN},
     context::Context,
+    error::ControlError,
     exchange::{Ask, Exchange, Job, Metric, Reply},
     observed::Observed,
     patience::Patience,
 };
 
+use leaders::Transfers;
 use review::Review;
 use sizes::Load;
 use timers::{Imbalance, Timers};
@@ -94,8 +96,9 @@ pub(crate) struct Balancer {
 /// The rules' settings and memory. The rules are its methods, in the modules.
 struct Rules {
     config: BalancerConfig,
-    /// Reports have come since leaders were last found even, or asked to hand over.
+    /// Reports have come since leaders were last found even.
     may_transfer: bool,
+    transfers: Transfers,
     timers: Timers,
     loads: BTreeMap<GroupId, Load>,
 }
@@ -126,7 +129,13 @@ impl Balancer {
     pub(crate) fn new(config: BalancerConfig) -> Self {
         let (timers, loads) = (Timers::default(), BTreeMap::new());
         Balancer {
-            rules: Rules { config, may_transfer: false, timers, loads },
+            rules: Rules {
+                config,
+                may_transfer: false,
+                transfers: Transfers::default(),
+                timers,
+                loads,
+            },
             refused: BTreeMap::new(),
             acting: Vec::new(),
             idle_with: None,
@@ -157,14 +166,24 @@ impl Balancer {
 
     /// Takes the reply to the last decisions.
     pub(crate) fn resume(&mut self, reply: Reply, now: Instant) {
-        for answered in self.acting.drain(..).zip(reply.all()) {
+        self.conclude(reply.all(), now);
+    }
+
+    fn conclude(&mut self, answers: Vec<Result<Answer, ControlError>>, now: Instant) {
+        let has_all_failed = answers.iter().all(Result::is_err);
+        for answered in self.acting.drain(..).zip(answers) {
             match answered {
                 (Decision::Begin(request, ..), Err(error)) => {
                     tracing::warn!("balancer: it does not begin: {error}");
                     self.refused.insert(request.to_string(), now);
                 }
-                (Decision::Transfer { shard, .. }, Err(error)) => {
+                (Decision::Transfer { group, shard, .. }, Err(error)) => {
                     tracing::info!("balancer: {shard} is not handed over: {}", error.cause());
+                    self.rules.transfers.note_failure(group, now);
+                    if has_all_failed {
+                        // The fault is probably a node's, and each attempt holds up a shard's writes.
+                        self.rules.timers.forget(Imbalance::Leaders);
+                    }
                 }
                 (_, Ok(_)) => {}
             }

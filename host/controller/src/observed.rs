@@ -54,7 +54,7 @@ pub(crate) struct ReplicaSeen {
     slots: Vec<SlotRange>,
     pub(crate) leads: bool,
     bytes: u64,
-    applied: u64,
+    pub(crate) applied: u64,
     operations: u64,
     /// Operations answered a second between the last two reports.
     rate: f64,

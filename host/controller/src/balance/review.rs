@@ -123,9 +123,10 @@ impl<'a> Review<'a> {
     }
 
     /// Decides on a leader transfer; gives whether it has. It needs room in the budget, but takes none.
-    pub(super) fn transfer(&mut self, shard: &ShardDescriptor, to: &str) -> bool {
+    /// It writes nothing to meta's log, so a review takes up to `per_share` decisions for each share.
+    pub(super) fn transfer(&mut self, shard: &ShardDescriptor, to: &str, per_share: usize) -> bool {
         self.is_spent |= !self.budget.admits(None);
-        let is_open = self.is_open();
+        let is_open = !self.is_spent && self.decisions.len() < per_share * self.budget.shares();
         if is_open {
             let (group, shard, to) = (shard.group, shard.name.clone(), to.to_owned());
             self.taken.insert(group);

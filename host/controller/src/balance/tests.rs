@@ -1,4 +1,5 @@
 mod at_once;
+mod leaders;
 mod skipped;
 
 use raft_kv_formats::peer::{NodeReport, ReplicaReport};

@@ -310,6 +310,29 @@ fn ten_new_nodes_get_their_replicas_within_half_a_minute_and_then_their_leaders(
 }
 
 #[test]
+fn a_thousand_leaders_are_even_within_half_a_minute_and_with_the_fewest_transfers() {
+    // After a bootstrap, and after a restart of the second node.
+    for led in [[322, 11, 667], [500, 0, 500]] {
+        let mut cluster = even_cluster(3, 1000);
+        let leaders = (0..).zip(led).flat_map(|(place, count)| vec![node(place); count]);
+        for (group, leader) in (1..).zip(leaders) {
+            cluster.group_mut(GroupId(group)).preferred = leader;
+        }
+        let version = cluster.meta.version;
+        let mut run = Run::new(cluster);
+        assert_eq!((run.rest(), run.rest()), (333, 0));
+
+        let cluster = &run.world.cluster;
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        for shard in cluster.meta.user_shards() {
+            *counts.entry(cluster.leader(shard.group).unwrap()).or_default() += 1;
+        }
+        assert!(counts.values().all(|count| (333..=334).contains(count)), "{counts:?}");
+        assert_eq!(cluster.meta.version, version);
+    }
+}
+
+#[test]
 #[ignore = "takes long: make balancer-scale"]
 fn a_large_cluster_heals_a_lost_node_and_rests_without_moving_a_replica_twice() {
     let setting = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
