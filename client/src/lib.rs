@@ -35,8 +35,8 @@
 //!
 //! # Coalescing
 //! Requests of all tasks for single keys go over one long-lived stream to each
-//! node. A request is sent at once; those that come while the connection is busy
-//! go out together. A hundred tasks with a request each are thus far cheaper than
+//! node. A lone request is sent at once; those of tasks that are ready together, or
+//! that come while the connection is busy, go out together. A hundred tasks with a request each are thus far cheaper than
 //! a hundred calls, without any setting. When too much waits for a node, callers
 //! wait for room. Requests of more than 256 KiB are calls of their own.
 //!

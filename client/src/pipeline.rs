@@ -314,6 +314,8 @@ struct Places {
     all: Vec<PlaceOf>,
     free: Vec<u32>,
     taken: usize,
+    /// Answers since the last frame of requests began.
+    answered: usize,
     /// Whether sweeps go on, and how many since someone waited.
     swept: bool,
     idle_sweeps: u32,
@@ -371,9 +373,16 @@ impl Waiting {
         !places.closed
     }
 
+    /// Whether several callers wait, or several were answered since this was last asked.
+    fn is_shared(&self) -> bool {
+        let mut places = self.lock();
+        std::mem::take(&mut places.answered) > 1 || places.taken > 1
+    }
+
     fn answer(&self, tag: u64, reply: Reply) {
         let mut places = self.lock();
         places.heard = true;
+        places.answered += 1;
         let waiter = places.take(tag);
         drop(places);
         if let Some(waiter) = waiter {

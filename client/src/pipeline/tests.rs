@@ -103,10 +103,54 @@ fn a_request_still_queued_when_the_stream_breaks_is_reported_as_not_sent_and_nev
         requests.try_send(PipelineRequest { tag, ..PipelineRequest::default() }).unwrap();
         answer
     };
-    let (mut taken, mut queued) = (ask(), ask());
+    let mut taken = ask();
     assert!(matches!(sent.next().now_or_never(), Some(Some(_))));
+    let mut queued = ask();
     waiting.close(&Lost::Broken("x".into()));
     assert!(matches!(taken.try_recv().unwrap(), Err(Lost::Broken(_))));
     assert!(matches!(queued.try_recv().unwrap(), Err(Lost::Unreachable(_))));
     assert!(matches!(sent.next().now_or_never(), Some(None)));
+}
+
+/// Polls a new stream once after each step, in which that many callers ask. Tells which polls gave a request.
+fn polls_that_send(answered: u64, steps: &[usize]) -> Vec<bool> {
+    let (waiting, now) = (Arc::new(Waiting::default()), Instant::now());
+    (0..answered).for_each(|tag| waiting.answer(tag, reply()));
+    let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
+    let (_sending, sent) = Sending::begin(queue, waiting.clone());
+    let mut sent = pin!(sent);
+    let step = |&callers: &usize| {
+        for _ in 0..callers {
+            let (tag, _) = waiting.enter(now, now).unwrap();
+            requests.try_send(PipelineRequest { tag, ..PipelineRequest::default() }).unwrap();
+        }
+        sent.next().now_or_never().is_some()
+    };
+    steps.iter().map(step).collect()
+}
+
+#[test]
+fn the_request_of_a_lone_caller_goes_out_at_once() {
+    assert_eq!(polls_that_send(1, &[0, 1]), [false, true]);
+}
+
+#[test]
+fn a_frame_waits_for_callers_that_were_answered_together_while_they_add_requests() {
+    assert_eq!(polls_that_send(3, &[1, 2, 0, 0, 0, 0]), [false, false, true, true, true, false]);
+}
+
+#[test]
+fn callers_that_keep_asking_delay_a_frame_by_four_turns_at_most() {
+    assert_eq!(polls_that_send(0, &[2; 6]), [false, false, false, false, true, true]);
+}
+
+#[tokio::test]
+async fn a_frame_that_waits_for_other_tasks_is_woken_without_a_further_request() {
+    let (waiting, (requests, queue)) = (Arc::new(Waiting::default()), mpsc::channel(1));
+    (0..2).for_each(|tag| waiting.answer(tag, reply()));
+    let (_sending, sent) = Sending::begin(queue, waiting);
+    requests.try_send(PipelineRequest::default()).unwrap();
+    let sending = tokio::spawn(async { pin!(sent).next().await });
+    let sent = tokio::time::timeout(Duration::from_secs(60), sending).await;
+    assert!(sent.unwrap().unwrap().is_some());
 }
