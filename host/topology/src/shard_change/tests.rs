@@ -163,3 +163,29 @@ fn an_undo_restores_the_target_of_a_rollback_and_counts_as_a_switch() {
     assert_eq!((record.previous, record.previous_allowance), (Some([1; 32]), fuel(1)));
     assert!(record.activated_at > rejected_at);
 }
+
+#[test]
+fn both_parts_of_a_split_name_the_backup_that_filled_the_parent() {
+    let mut node = Node::new();
+    node.replicas.get_mut(&PARENT).unwrap().0.shard.restored_from = Some(BackupId(3));
+    node.apply(PARENT, &split()).unwrap();
+    let named = [PARENT, CHILD].map(|group| node.replicas[&group].0.restored_from);
+    assert_eq!(named, [Some(BackupId(3)); 2]);
+}
+
+#[test]
+fn a_merged_shard_names_a_backup_only_if_it_filled_both_parts() {
+    let (one, other) = (Some(BackupId(3)), Some(BackupId(4)));
+    for (target, source, merged) in
+        [(one, one, one), (one, None, None), (None, one, None), (one, other, None)]
+    {
+        let mut node = Node::new();
+        let frozen_at = node.freeze_child();
+        for (group, backup) in [(PARENT, target), (CHILD, source)] {
+            node.replicas.get_mut(&group).unwrap().0.shard.restored_from = backup;
+        }
+        let absorb = ShardChange::Absorb { merge: MERGE, source: CHILD, frozen_at };
+        node.apply(PARENT, &absorb).unwrap();
+        assert_eq!(node.replicas[&PARENT].0.restored_from, merged, "{target:?} and {source:?}");
+    }
+}
