@@ -14,6 +14,7 @@
 //!   ends the same way on all of them.
 //! - `Seal` notes the backup in the shard's record, which tells an opened shard from one that replaces a
 //!   lost shard. A split passes the note on; a merge keeps it only if both shards have it.
+//! - A deletion does not wait for the restore to end: it would then take rows that were reported as restored.
 //! - The index that the plugin sees and the shard's time go on above the backup's.
 
 use bytes::Bytes;
@@ -71,6 +72,15 @@ impl ShardDescriptor {
     #[inline]
     pub fn is_restoring(&self) -> bool {
         matches!(self.phase, Phase::Restoring { .. })
+    }
+
+    /// Whether the shard can be retired now. During a restore it counts as one with data.
+    pub(crate) fn check_deletion(&self, force: bool) -> Result<(), Refusal> {
+        match (self.is_restoring(), force) {
+            (true, true) => self.settled_nodes().map(drop).ok_or(Refusal::Unsettled),
+            (true, false) => Err(Refusal::NotEmpty),
+            (false, _) => crate::shard_change::check_settled(self, None),
+        }
     }
 
     /// The slot that a command's rows go into.

@@ -305,7 +305,7 @@ impl ShardChange {
                 if *deletion <= record.last_merge && !planted("cancelled deletion takes effect") {
                     return Ok(Err(Refusal::Cancelled));
                 }
-                if let Err(refusal) = check_settled(record, None) {
+                if let Err(refusal) = record.check_deletion(*force) {
                     return Ok(Err(refusal));
                 }
                 if !force && !around.is_empty(record)? {
@@ -391,7 +391,7 @@ fn check_merge(
 }
 
 /// Whether a shard serves, with voters only, on these nodes if any are named.
-fn check_settled(
+pub(crate) fn check_settled(
     record: &ShardDescriptor,
     nodes: Option<&BTreeSet<String>>,
 ) -> Result<(), Refusal> {

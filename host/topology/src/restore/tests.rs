@@ -1,7 +1,7 @@
 use raft_lite::{GroupId, ReplicaId};
 
 use super::*;
-use crate::{Allowance, ShardChange, ShardRecord, SlotRange};
+use crate::{Allowance, MergeId, ShardChange, ShardRecord, SlotRange};
 
 const BACKUP: BackupId = BackupId(7);
 const TERMS: RestoreTerms =
@@ -119,5 +119,20 @@ fn the_record_names_the_backup_from_the_seal_until_the_next_restore_begins() {
     ] {
         replica.step(step).unwrap();
         assert_eq!(replica.record.restored_from, restored_from, "{step:?}");
+    }
+}
+
+#[test]
+fn a_deletion_during_a_restore_requires_force_and_does_not_wait() {
+    let retire = |force| ShardChange::Retire { deletion: MergeId(1), force };
+    for steps in [&[RestoreStep::Begin(TERMS)][..], &[RestoreStep::Begin(TERMS), RestoreStep::Seal]]
+    {
+        let mut replica = Replica::new();
+        for step in steps {
+            replica.step(*step).unwrap();
+        }
+        assert_eq!(replica.change(&retire(false)), Err(Refusal::NotEmpty));
+        replica.change(&retire(true)).unwrap();
+        assert_eq!(replica.record.phase, Phase::Retired);
     }
 }

@@ -115,3 +115,15 @@ async fn an_opened_shard_that_clients_have_emptied_is_not_filled_again() {
     restore(&client, &old.folder("first")).await.unwrap();
     assert!(admin.read_shard(request()).await.unwrap().0.is_empty);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_that_has_its_majority_is_replaced_during_a_restore_too() {
+    let old = Small::new().await;
+    let (node, client) = interrupted(&old, Stage::Writing, 75).await;
+    for words in ["shard delete shard_1 --force --timeout 60s", "shard create shard_1"] {
+        let ran = cli::run(&node.endpoint(), words.split(' '));
+        assert_eq!(ran.code, 0, "{words}: {ran:?}");
+    }
+    restore(&client, &old.folder("first")).await.unwrap();
+    assert_eq!(seen(&client).await, seen(&old.client).await);
+}
