@@ -43,7 +43,7 @@ fn node(place: u64) -> String {
 fn even_cluster(nodes: u64, shards: u64) -> Cluster {
     let mut cluster = Cluster::new(nodes, 0);
     let meta = cluster.groups[&META_GROUP].record.clone();
-    cluster.put(meta, (0..META_REPLICAS as u64).map(node).collect());
+    cluster.put(meta, (0..nodes).take(META_REPLICAS).map(node).collect());
     for n in 0..shards {
         let (group, name, plugin) = (GroupId(n + 1), format!("shard_{n}"), FIRST_PLUGIN);
         let record = ShardDescriptor { group, name, plugin, epoch: Epoch(1), ..Default::default() };
