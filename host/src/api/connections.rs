@@ -6,6 +6,7 @@
 //! whose client takes nothing, once others need the room that its answers have.
 
 use std::{
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -13,7 +14,7 @@ use std::{
 use axum::response::Response;
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
-    server::{conn::auto, graceful::GracefulShutdown},
+    server::conn::auto,
     service::TowerToHyperService,
 };
 use parking_lot::Mutex;
@@ -22,6 +23,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
     net::TcpStream,
+    sync::watch,
     time::{sleep, timeout},
 };
 use tower::util::MapResponse;
@@ -81,13 +83,24 @@ const TELL_EVERY: Duration = Duration::from_secs(10);
 pub(super) struct Server {
     builder: auto::Builder<TokioExecutor>,
     /// None once the node stops.
-    connections: Mutex<Option<GracefulShutdown>>,
+    connections: Mutex<Option<Connections>>,
     limits: ServerLimits,
     /// All that wait to be sent, if there can be large ones.
     answers: Option<Answers>,
     links: Links,
     throttle: Throttle,
     audit: Arc<AuditLog>,
+}
+
+/// The open connections. Each holds a receiver until it ends.
+pub(super) struct Connections(watch::Sender<()>);
+
+impl Connections {
+    /// Has each connection close once its requests are answered, and waits for all of them.
+    pub(super) async fn shutdown(self) {
+        self.0.send_replace(());
+        self.0.closed().await;
+    }
 }
 
 /// What becomes of other nodes' links.
@@ -110,7 +123,7 @@ pub(super) async fn accept(
     entrance: Entrance,
     listener: &Listener,
     stop: impl Future<Output = ()>,
-) -> GracefulShutdown {
+) -> Connections {
     let server = Arc::new(server);
     let mut places = Places::new(server.limits.connections.min(half_of_file_handles()))
         .with_strangers(listener.tls.is_on() || server.audit.has_users);
@@ -150,7 +163,7 @@ impl Server {
         links: Links,
         audit: Arc<AuditLog>,
     ) -> Self {
-        let connections = Mutex::new(Some(GracefulShutdown::new()));
+        let connections = Mutex::new(Some(Connections(watch::Sender::new(()))));
         let throttle = Throttle::default();
         Server {
             builder: connection_builder(&limits),
@@ -189,13 +202,14 @@ impl Server {
         let opened = timeout(PREFACE_WITHIN, Box::pin(opening)).await;
         let Ok(Some((stream, presented, speech, first))) = opened else { return };
         let arrival = Arrival { tls, port, from: caller.ip(), presented };
-        let watcher = self.connections.lock().as_ref().map(GracefulShutdown::watcher);
+        let stopping = self.connections.lock().as_ref().map(|open| open.0.subscribe());
         // A node that stops waits for the connections that hold one.
-        let Some(watcher) = watcher else { return };
+        let Some(mut stopping) = stopping else { return };
+        let claim = guest.claim();
         if speech == Speech::Link {
             let stream = ByteStream::new(stream, first, arrival.node());
             // The guest keeps the connection's place until the link ends.
-            return self.serve_link(stream, &arrival, guest.claim()).await;
+            return self.serve_link(stream, &arrival, claim).await;
         }
         let watched = self.throttle.watch(caller.ip());
         let guest = watched.mark(guest);
@@ -206,10 +220,21 @@ impl Server {
         let stream = TokioIo::new(stream);
         let counted = Arc::clone(&untaken);
         let service = MapResponse::new(guest, move |answer: Response| counted.count(answer));
-        let connection = self.builder.serve_connection(stream, TowerToHyperService::new(service));
+        let (builder, service) = (&self.builder, TowerToHyperService::new(service));
+        let served = async move {
+            let mut connection = pin!(builder.serve_connection(stream, service));
+            tokio::select! {
+                biased;
+                _ = stopping.changed() => {}
+                () = claim.refused() => {}
+                ended = connection.as_mut() => return ended,
+            }
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        };
         let room_is_short = || self.answers.as_ref().is_some_and(Answers::are_many);
         tokio::select! {
-            ended = watcher.watch(connection) => if let Err(error) = ended {
+            ended = served => if let Err(error) = ended {
                 tracing::debug!("a connection ended: {error}");
                 unanswered.explain(error).await;
             },

@@ -9,10 +9,12 @@
 //! hello is accepted. When all places for anybody are taken, the oldest stranger loses its place to a new
 //! connection. Refused, silent and probing callers therefore cannot keep clients out. The displaced one gets
 //! a place kept for nodes: if clients have nearly all others, it may be a node's that has only just come.
+//!
+//! A connection is closed after a refusal, so that its client's next attempt can displace a stranger.
 
 use std::{
     collections::VecDeque,
-    future::{Ready, ready},
+    future::{Ready, pending, ready},
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering},
@@ -22,7 +24,7 @@ use std::{
 
 use axum::response::Response;
 use futures::future::Either;
-use http::{Extensions, Request};
+use http::{Extensions, HeaderValue, Request, Version, header};
 use parking_lot::Mutex;
 use raft_kv_proto::v1::raft_server;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -67,7 +69,7 @@ pub(super) struct Guest<S> {
 }
 
 impl<S> Guest<S> {
-    /// The claim of a connection that is a link, and so has no requests.
+    /// The claim of the connection itself. A link has no requests that could carry one.
     pub(super) fn claim(&self) -> Claim {
         Claim(self.right.as_ref().map(Arc::downgrade).unwrap_or_default())
     }
@@ -85,6 +87,8 @@ struct Right {
     for_anybody: Arc<Semaphore>,
     /// Closes the connection, whose place went to another.
     displaced: Notify,
+    /// Closes an HTTP/2 connection once its requests are answered.
+    refused: Notify,
 }
 
 impl Right {
@@ -120,6 +124,12 @@ impl Claim {
         if let Some(right) = self.0.upgrade() {
             right.is_node.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// Resolves when an HTTP/2 request was refused because the connection has no place for a client.
+    pub(super) async fn refused(self) {
+        let Some(right) = self.0.upgrade() else { return pending().await };
+        right.refused.notified().await;
     }
 
     /// The gate has admitted the request, and it is no health probe.
@@ -185,6 +195,7 @@ impl Places {
             place: Mutex::new(place),
             for_anybody: Arc::clone(&self.for_anybody),
             displaced: Notify::new(),
+            refused: Notify::new(),
         });
         if let Some(strangers) = &mut self.strangers {
             // The queue is swept when it is full, and has room for as many again afterwards.
@@ -258,7 +269,12 @@ where
         let is_admitted = is_of_operator(path)
             || self.right.as_ref().is_none_or(|right| right.admits(is_of_node(path)));
         if !is_admitted {
-            let refusal = refuse(Bound::MaxConnections, is_grpc(request.headers()));
+            let mut refusal = refuse(Bound::MaxConnections, is_grpc(request.headers()));
+            if request.version() < Version::HTTP_2 {
+                refusal.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            } else if let Some(right) = &self.right {
+                right.refused.notify_one();
+            }
             return Either::Left(ready(Ok(refusal)));
         }
         if let Some(right) = &self.right
@@ -283,8 +299,6 @@ pub(super) fn is_of_operator(path: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
-
     use tokio::{sync::oneshot, task::yield_now};
 
     use super::*;
