@@ -15,6 +15,7 @@
 //! - `Seal` notes the backup in the shard's record, which tells an opened shard from one that replaces a
 //!   lost shard. A split passes the note on; a merge keeps it only if both shards have it.
 //! - A deletion does not wait for the restore to end: it would then take rows that were reported as restored.
+//!   It can be late for other reasons, so nodes propose neither `Seal` nor `Open` while a forced one is under way.
 //! - The index that the plugin sees and the shard's time go on above the backup's.
 
 use bytes::Bytes;
@@ -75,9 +76,13 @@ impl ShardDescriptor {
     }
 
     /// Whether the shard can be retired now. During a restore it counts as one with data.
+    ///
+    /// A learner does not hold that deletion up, because no other operation can remove it meanwhile. A
+    /// joint membership does: the leader ends it unasked, which a retired shard would refuse.
     pub(crate) fn check_deletion(&self, force: bool) -> Result<(), Refusal> {
         match (self.is_restoring(), force) {
-            (true, true) => self.settled_nodes().map(drop).ok_or(Refusal::Unsettled),
+            (true, true) if self.membership.is_joint() => Err(Refusal::Unsettled),
+            (true, true) => Ok(()),
             (true, false) => Err(Refusal::NotEmpty),
             (false, _) => crate::shard_change::check_settled(self, None),
         }

@@ -1,4 +1,4 @@
-use raft_lite::{GroupId, ReplicaId};
+use raft_lite::{GroupId, NodeId, ReplicaId};
 
 use super::*;
 use crate::{Allowance, MergeId, ShardChange, ShardRecord, SlotRange};
@@ -135,4 +135,15 @@ fn a_deletion_during_a_restore_requires_force_and_does_not_wait() {
         replica.change(&retire(true)).unwrap();
         assert_eq!(replica.record.phase, Phase::Retired);
     }
+}
+
+#[test]
+fn a_deletion_during_a_restore_waits_for_a_joint_membership_but_not_for_a_learner() {
+    let mut replica = Replica::new();
+    replica.step(RestoreStep::Begin(TERMS)).unwrap();
+    let mut shard = replica.record.shard.clone();
+    shard.membership.learners.insert(ReplicaId(2), NodeId(2));
+    assert_eq!(shard.check_deletion(true), Ok(()));
+    shard.membership.outgoing.insert(ReplicaId(3), NodeId(3));
+    assert_eq!(shard.check_deletion(true), Err(Refusal::Unsettled));
 }

@@ -127,3 +127,27 @@ async fn a_shard_that_has_its_majority_is_replaced_during_a_restore_too() {
     restore(&client, &old.folder("first")).await.unwrap();
     assert_eq!(seen(&client).await, seen(&old.client).await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_does_not_end_while_a_forced_deletion_of_one_of_its_shards_is_under_way() {
+    let old = Small::new().await;
+    let (mut node, client) = interrupted(&old, Stage::Writing, 75).await;
+    node.kill();
+    node.add_env("RAFTKV_FAILPOINTS", "delete=sleep(3600000)");
+    node.restart();
+    let target = "/admin/shard/shard_1?force=true&timeout=0";
+    let begun = node.http().request("DELETE", target, b"").unwrap();
+    assert_eq!(begun.status, 202, "{}", begun.text());
+    let refused = restore(&client, &old.folder("first")).await.unwrap_err();
+    assert!(refused.contains("shard shard_1 is being deleted"), "{refused}");
+
+    node.kill();
+    node.remove_env("RAFTKV_FAILPOINTS");
+    node.restart();
+    let target = format!("/admin/operation/{}?timeout=20", begun.json()["id"]);
+    assert_eq!(node.http().get(&target).unwrap().json()["state"], "done");
+    let created = cli::run(&node.endpoint(), ["shard", "create", "shard_1"]);
+    assert_eq!(created.code, 0, "{created:?}");
+    restore(&client, &old.folder("first")).await.unwrap();
+    assert_eq!(seen(&client).await, seen(&old.client).await);
+}

@@ -15,6 +15,7 @@ use raft_lite::{CommandOutcome, GroupId, Rejection};
 use super::{BackupFront, set_time::LAST_UNIX_MS};
 use crate::{
     machine::{ShardChange, plugin_id},
+    meta::{Change, Delete, META_NAME, Observe, OperationKind},
     network::Forward,
     service::{ServiceError, caller},
     storage::{Phase, Slot},
@@ -29,7 +30,8 @@ impl BackupFront<'_> {
     /// Takes a step of a shard's restore, unless the shard is already where the step leads.
     ///
     /// # Errors
-    /// [`ServiceError::Conflict`] if the shard refuses the step, or the feature level is too low.
+    /// [`ServiceError::Conflict`] if the shard refuses the step or is being deleted, or the feature level is
+    /// too low.
     pub async fn restore_shard(
         &self,
         request: v1::RestoreShardRequest,
@@ -42,6 +44,9 @@ impl BackupFront<'_> {
             what: "shard of group".to_owned(),
             name: request.group.to_string(),
         })?;
+        if matches!(step, RestoreStep::Seal | RestoreStep::Open) {
+            self.check_not_deleted(route.group).await?;
+        }
         let failed = |error| self.admin.routing.request_error(error, route);
         // A deposed leader could show an old phase. One that commits an entry first does not.
         self.admin.router.move_time_on(route, caller::options()).await?;
@@ -65,6 +70,31 @@ impl BackupFront<'_> {
             ChangeOutcome::StaleEpoch => {
                 Err(ServiceError::of_rejection(Rejection::StaleEpoch, &shard.name))
             }
+        }
+    }
+
+    /// Refuses a shard whose forced deletion is under way: that would take the rows after the restore has
+    /// reported them as restored.
+    async fn check_not_deleted(&self, group: GroupId) -> Result<(), ServiceError> {
+        // An empty command brings this node's copy up to date: the deletion may have begun on another node.
+        let nothing = Change::Observe(Observe { records: Vec::new() });
+        let version = self.admin.router.tell_meta(nothing).await?.version;
+        let copy = self.admin.meta.copy().clone();
+        if copy.version < version {
+            let reason = "this node's copy of it is behind".to_owned();
+            return Err(ServiceError::ShardUnavailable { shard: META_NAME.to_owned(), reason });
+        }
+        let running = copy.operation_on(group).filter(|operation| !operation.cancelled);
+        match running.map(|operation| (operation.id.0, &operation.kind)) {
+            Some((id, OperationKind::Delete(Delete { shard, force: true, .. }))) => {
+                Err(ServiceError::Conflict {
+                    message: format!(
+                        "shard {shard} is being deleted by operation {id}: create the shard again \
+                         once that is done, or cancel it; then run the restore again"
+                    ),
+                })
+            }
+            _ => Ok(()),
         }
     }
 
