@@ -7,7 +7,7 @@
 use std::{
     collections::BTreeMap,
     fs, io,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::atomic::{AtomicU64, Ordering},
 };
 
@@ -181,8 +181,7 @@ impl SnapshotFolders {
 
     /// Where a file of a snapshot is; `None` if the name is not that of one.
     pub fn file(&self, id: u64, name: &str) -> Option<PathBuf> {
-        let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '.');
-        (is_plain && !name.starts_with('.')).then(|| self.folder(id).join(name))
+        file_in(&self.folder(id), name)
     }
 
     /// Removes a snapshot.
@@ -193,6 +192,14 @@ impl SnapshotFolders {
             tracing::warn!("cannot remove a snapshot: {error}");
         }
     }
+}
+
+/// The path of a snapshot's file. Names come from other nodes, so this is `None` unless the name consists of
+/// ASCII letters, digits and dots, and begins with a letter or digit.
+pub fn file_in(folder: &Path, name: &str) -> Option<PathBuf> {
+    let is_plain = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '.');
+    is_plain.then(|| folder.join(name))
 }
 
 /// What names fetched data to the machine: the number of its folder.
@@ -262,5 +269,14 @@ mod tests {
         folders.create_for_own(3, eighth).unwrap();
         // Two outdated snapshots do not block each other's successors.
         stage(2).unwrap();
+    }
+
+    #[test]
+    fn a_file_name_cannot_lead_out_of_its_folder() {
+        let folder = Path::new("snapshot");
+        assert_eq!(file_in(folder, "000001.sst"), Some(folder.join("000001.sst")));
+        for name in ["../x", "/x", "", ".", "..", "a/../../x", "a\0"] {
+            assert_eq!(file_in(folder, name), None, "{name:?}");
+        }
     }
 }

@@ -13,6 +13,7 @@ use std::{
     sync::Arc,
 };
 
+use raft_kv_common::folders::file_in;
 use raft_kv_topology::{ApplyState, ShardRecord, SlotRange, meta::MetaState};
 use raft_lite::{GroupId, ReplicaId};
 use rocksdb::{IngestExternalFileOptions, SstFileWriter};
@@ -107,6 +108,7 @@ impl Storage {
         arrival: &Arrival<'_>,
     ) -> Result<(), StorageError> {
         let Arrival { record, state, meta, buried } = arrival;
+        let mut paths = paths_in(folder, files)?;
         let mut rows = BTreeMap::new();
         rows.insert(keys::applied_key(record.group).to_vec(), Some(state.encode().to_vec()));
         rows.insert(keys::record_key(record.group).to_vec(), Some(record.encode()));
@@ -138,7 +140,6 @@ impl Storage {
             writer.delete_range(low, high)?;
         }
         writer.finish()?;
-        let mut paths: Vec<PathBuf> = files.iter().map(|name| folder.join(name)).collect();
         paths.push(path);
         for path in &paths {
             let synced = File::open(path).and_then(|file| file.sync_all());
@@ -152,6 +153,15 @@ impl Storage {
         let ingest = || self.db.ingest_external_file_opts(&options, paths);
         Ok(self.rows.change(Reach::Everything, ingest)?)
     }
+}
+
+/// The paths of a snapshot's files, whose names another node has chosen.
+fn paths_in(folder: &Path, names: &[String]) -> Result<Vec<PathBuf>, StorageError> {
+    let refusal = |name: &String| {
+        let source = io::Error::other("a snapshot's file cannot have this name");
+        StorageError::File { path: format!("{name:?}"), source }
+    };
+    names.iter().map(|name| file_in(folder, name).ok_or_else(|| refusal(name))).collect()
 }
 
 fn file_error(path: &Path, source: io::Error) -> StorageError {
@@ -240,6 +250,24 @@ mod tests {
         drop(target);
         // Without a log, only what was on disk is left: the whole of it was.
         after(&open(to.path()));
+    }
+
+    #[test]
+    fn a_file_outside_the_snapshots_folder_is_not_ingested() {
+        let parent = tempfile::tempdir().unwrap();
+        let (storage, folder) = (open(parent.path()), parent.path().join("snapshot"));
+        fs::create_dir(&folder).unwrap();
+        let snapshot = Arc::new(OwnedSnapshot::new(Arc::clone(&storage)));
+        let name = snapshot.export(&[RANGE], parent.path(), &|| Ok(())).unwrap().remove(0).name;
+        let outside = parent.path().join(&name);
+        let record = ShardDescriptor::default().into_record(ReplicaId(1));
+        let state = ApplyState::INITIAL;
+        let arrival = Arrival { record: &record, state: &state, meta: None, buried: &[] };
+        for name in [format!("../{name}"), outside.display().to_string(), String::new()] {
+            let refused = storage.ingest(&folder, &[name], &arrival).unwrap_err().to_string();
+            assert!(refused.contains("cannot have this name"), "{refused}");
+        }
+        assert!(outside.exists() && storage.records().unwrap().is_empty());
     }
 
     #[test]

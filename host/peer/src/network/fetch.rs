@@ -274,17 +274,21 @@ fn late(_: Elapsed) -> Status {
 mod tests {
     use super::{super::Dialer, *};
 
+    fn absent_peer() -> PeerConfig {
+        PeerConfig {
+            node_id: "node2".to_owned(),
+            number: NodeId(2),
+            address: "127.0.0.1:1".to_owned(),
+            dial: Dialer::default().route(None, "127.0.0.1:1"),
+        }
+    }
+
     #[tokio::test]
     async fn a_snapshot_that_does_not_fit_on_the_disk_is_not_fetched() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("snapshots");
         let folders = SnapshotFolders::open(path.clone()).unwrap();
-        let peer = PeerConfig {
-            node_id: "node2".to_owned(),
-            number: NodeId(2),
-            address: "127.0.0.1:1".to_owned(),
-            dial: Dialer::default().route(None, "127.0.0.1:1"),
-        };
+        let peer = absent_peer();
         // A sum that wraps around would be 0.
         let file = |name: &str| SnapshotFile { name: name.to_owned(), bytes: 1 << 63 };
         let data = SnapshotData { files: vec![file("0.sst"), file("1.sst")], ..Default::default() };
@@ -293,5 +297,23 @@ mod tests {
         let refused = fetching.await.unwrap_err();
         assert!(refused.contains("make room"), "{refused}");
         assert_eq!(std::fs::read_dir(path).unwrap().count(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_with_a_hostile_file_name_is_refused_and_leaves_no_file() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("snapshots");
+        let folders = SnapshotFolders::open(path.clone()).unwrap();
+        let outside = parent.path().join("x");
+        for name in ["../x", outside.to_str().unwrap(), ""] {
+            let files = vec![SnapshotFile { name: name.to_owned(), bytes: 1 }];
+            let data = SnapshotData { files, ..Default::default() };
+            let (peer, description) = (absent_peer(), Bytes::from(data.encode_to_vec()));
+            let fetching = fetch(&peer, Hello::default(), &folders, GroupId(1), description);
+            let refused = fetching.await.unwrap_err();
+            assert!(refused.contains(&format!("is called {name:?}")), "{refused}");
+            assert_eq!(std::fs::read_dir(&path).unwrap().count(), 0);
+        }
+        assert!(!outside.exists());
     }
 }

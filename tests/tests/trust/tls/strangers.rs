@@ -224,3 +224,30 @@ async fn a_removed_node_loses_its_link_stops_no_node_and_joins_again_only_with_a
     let mut raft = RaftClient::new(channel(&node4, at).await);
     assert_says(raft.join(join_request(&hello)).await.unwrap_err().message(), "was revoked");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_cannot_fetch_a_file_outside_a_snapshots_folder() {
+    let pki = Pki::new();
+    let mut cluster = pki.peers();
+    start(&mut cluster);
+    let snapshots = cluster.node(0).data_dir().join("snapshots");
+    let (folder, outside) = (snapshots.join(format!("{:016x}", u64::MAX)), snapshots.join("x"));
+    fs::create_dir(&folder).unwrap();
+    fs::write(folder.join("x"), "inside").unwrap();
+    fs::write(&outside, "outside").unwrap();
+
+    let (node3, hello) = (as_node(&pki, Some(pki.pair("node3"))), hello(&cluster, "node3").await);
+    let mut raft = RaftClient::new(channel(&node3, cluster.node(0).address()).await);
+    let request = |file: &str| v1::FetchSnapshotRequest {
+        hello: Some(hello.clone()),
+        snapshot: u64::MAX,
+        file: file.to_owned(),
+        offset: 0,
+    };
+    let mut chunks = raft.fetch_snapshot(request("x")).await.unwrap().into_inner();
+    assert_eq!(chunks.message().await.unwrap().unwrap().data, "inside");
+    for name in ["../x", outside.to_str().unwrap(), ""] {
+        let refusal = raft.fetch_snapshot(request(name)).await.err();
+        assert_eq!(refusal.map(|status| status.code()), Some(Code::NotFound), "{name:?}");
+    }
+}
