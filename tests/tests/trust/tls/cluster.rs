@@ -137,12 +137,29 @@ fn a_node_does_not_take_another_node_or_a_foreign_one_for_the_one_it_dials() {
     wait_for_log(cluster.node(2), "does not trust the CA of this side's certificate");
 }
 
+/// Gives node1 a short-lived certificate, and tells whether it was loaded. A node refuses an expired one, so a
+/// slow machine needs a longer lifetime.
+fn loads_in_time(pki: &Pki, node1: &Node, lifetime: Duration) -> bool {
+    let until = SystemTime::now() + lifetime;
+    pki.issue_until("node1", Some("node1"), until);
+    let expiry = until.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs_f64();
+    wait_for("the certificate to be loaded or to expire", SOON, || {
+        let has_expired = SystemTime::now() > until;
+        let labels = ["for=\"peers\"", "file=\"cert\""];
+        let in_use = Metrics::of(node1).sum("raftkv_tls_expiry_timestamp_seconds", &labels);
+        // A certificate has whole seconds.
+        let is_loaded = (in_use - expiry).abs() <= 1.0;
+        (is_loaded || has_expired).then_some(is_loaded)
+    })
+}
+
 #[test]
 fn a_certificate_that_expires_in_use_is_named_at_both_ends_and_a_new_one_heals_the_cluster() {
     let pki = Pki::new();
     let mut cluster = pki.peers();
     start(&mut cluster);
-    pki.issue_until("node1", Some("node1"), SystemTime::now() + Duration::from_secs(5));
+    let is_loaded = |seconds| loads_in_time(&pki, cluster.node(0), Duration::from_secs(seconds));
+    assert!([5, 15, 45].into_iter().any(is_loaded), "no certificate was loaded before it expired");
     wait_for_log(cluster.node(0), "node1.crt has expired");
     cluster.kill(1);
     cluster.restart(1);
