@@ -113,8 +113,9 @@ impl Certificates {
         Ok(true)
     }
 
-    /// Ends the open connections whose other side's certificate has expired, was revoked or has lost its CA.
-    /// It is to be called regularly, because it also forgets closed connections. It may verify many chains.
+    /// Closes each connection whose remote certificate has expired, was revoked or no longer has a trusted CA.
+    /// Call it regularly: it also frees the records of closed connections. It can be slow, because it may
+    /// verify the certificate chain of every connection.
     pub fn review_connections(&self) {
         self.open.review(&self.current(), SystemTime::now());
     }

@@ -83,7 +83,8 @@ impl Caller {
         u64::from_le_bytes(first).max(1)
     }
 
-    /// The id under which the cluster knows this user's request for an operation. 0 stays 0, which is none.
+    /// Maps a request id into this user's own ids, so that two users' requests do not collide. The id 0 means
+    /// that the request has none, and is not mapped.
     pub fn own_request(self, request_id: u64) -> u64 {
         if request_id == 0 { 0 } else { self.own_session(request_id) }
     }
