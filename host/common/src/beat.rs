@@ -21,6 +21,18 @@ pub async fn next_beat(period: Duration) {
     sleep_until((origin + beat_after(origin.elapsed(), period)).into()).await;
 }
 
+/// The time until the first beat that is at least half a `period` away, for a thread that sleeps by itself.
+///
+/// # Panics
+/// If `period` is zero.
+pub fn pause_until_beat(period: Duration) -> Duration {
+    pause_after(ORIGIN.elapsed(), period)
+}
+
+fn pause_after(elapsed: Duration, period: Duration) -> Duration {
+    beat_after(elapsed + period / 2, period) - elapsed
+}
+
 /// The first multiple of `period` that is greater than `elapsed`.
 fn beat_after(elapsed: Duration, period: Duration) -> Duration {
     let past_beat = elapsed.as_nanos() % period.as_nanos();
@@ -38,5 +50,12 @@ mod tests {
         };
         assert_eq!([after(501, 500), after(999, 500), after(850, 200)], [1000; 3]);
         assert_eq!([after(0, 500), after(1000, 500), after(7300, 500)], [500, 1500, 7500]);
+    }
+
+    #[test]
+    fn a_pause_ends_on_a_beat_and_lasts_at_least_half_a_period() {
+        let period = Duration::from_millis(200);
+        let pause = |elapsed| pause_after(Duration::from_millis(elapsed), period).as_millis();
+        assert_eq!([pause(1000), pause(1003), pause(1099), pause(1199)], [200, 197, 101, 201]);
     }
 }

@@ -16,6 +16,8 @@ use std::{
     time::Duration,
 };
 
+use raft_kv_common::beat::pause_until_beat;
+
 use crate::supervisor::count_restart;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -91,7 +93,7 @@ impl Follower {
                     count_restart(name);
                 }
                 drop(target);
-                thread::sleep(LOOK_EVERY);
+                thread::sleep(pause_until_beat(LOOK_EVERY));
             }
         });
         started.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
