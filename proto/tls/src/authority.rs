@@ -9,7 +9,7 @@ use std::{
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
     DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
-    RevokedCertParams, SanType, SerialNumber,
+    PKCS_ECDSA_P256_SHA256, RevokedCertParams, SanType, SerialNumber,
 };
 use time::OffsetDateTime;
 use x509_cert::{crl::CertificateList, der::Decode};
@@ -64,7 +64,7 @@ impl Authority {
     /// # Errors
     /// If the system gives no random numbers.
     pub fn create(validity: Validity) -> Result<(Self, Issued), TlsError> {
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = new_key()?;
         let digits = key.public_key_raw().iter().rev().take(4).map(|byte| format!("{byte:02x}"));
         let params = of_ca(&format!("{CA_NAME}{}", digits.collect::<String>()), validity);
         let certificate = params.self_signed(&key).map_err(failed)?.pem();
@@ -177,10 +177,15 @@ impl Authority {
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = new_key()?;
         let certificate = params.signed_by(&key, &self.0).map_err(failed)?.pem();
         Ok(Issued { certificate, key: key.serialize_pem() })
     }
+}
+
+/// rcgen's default is P-384, whose signature costs a node more than a millisecond for each connection.
+fn new_key() -> Result<KeyPair, TlsError> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)
 }
 
 fn named(common_name: &str, validity: Validity) -> CertificateParams {

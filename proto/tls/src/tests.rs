@@ -59,6 +59,16 @@ fn claims(common_name: &str, uris: &[&str]) -> Certificate {
 }
 
 #[test]
+fn issued_keys_are_p256() {
+    let (authority, ca) = Authority::create(Validity::lasting(DAY)).unwrap();
+    let node = authority.node("node1", &[], Validity::lasting(DAY)).unwrap();
+    for issued in [ca, node] {
+        let key = KeyPair::from_pem(&issued.key).unwrap();
+        assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
+}
+
+#[test]
 fn a_certificate_is_a_nodes_or_a_clients_and_never_both() {
     for (certificate, node, client) in [
         (claims("any", &["spiffe://a/b", "raftkv://node/n1"]), Some("n1"), None),
