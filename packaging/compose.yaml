@@ -25,8 +25,6 @@ x-node: &node
   <<: *container
   restart: unless-stopped
   stop_grace_period: 30s
-  ulimits:
-    nofile: 262144
   depends_on:
     certificates:
       condition: service_completed_successfully
