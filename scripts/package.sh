@@ -83,7 +83,8 @@ make_tree() {
     completions zsh zsh/site-functions/_raft-kv-client
     completions fish fish/vendor_completions.d/raft-kv-client.fish
     gzip -9n <"$root/CHANGELOG.md" >"$doc/NEWS.gz"
-    install -m 644 "$root"/packaging/raft-kv.{service,toml} "$doc/examples/"
+    install -m 644 "$root/packaging/raft-kv.toml" "$doc/examples/"
+    sed 's|^ExecStart=/usr/|&local/|' "$root/packaging/raft-kv.service" >"$doc/examples/raft-kv.service"
     install -D -m 644 -t "$tree/share/raft-kv" "$root/plugins/dist/kv.wasm"
     ((${#shared[@]} == ${#names[@]})) || static=(--static)
     "$root/scripts/sbom.py" "${static[@]}" "$doc/sbom.cdx.json" "$doc/copyright"
@@ -105,6 +106,7 @@ make_deb() { # make_deb FILE
     mv "$deb"/usr/share/zsh/{site-functions,vendor-completions}
     install -D -m 644 -t "$deb/etc/raft-kv" "$root/packaging/raft-kv.toml"
     install -D -m 644 -t "$deb/usr/lib/systemd/system" "$root/packaging/raft-kv.service"
+    install -D -m 644 "$root/packaging/debian/preset" "$deb/usr/lib/systemd/system-preset/90-raft-kv.preset"
     install -D -m 644 "$root/packaging/debian/sysusers.conf" "$deb/usr/lib/sysusers.d/raft-kv.conf"
     install -m 755 -t "$deb/DEBIAN" "$root"/packaging/debian/{postinst,prerm,postrm}
     install -D -m 644 "$root/packaging/debian/lintian-overrides" "$deb/usr/share/lintian/overrides/raft-kv"

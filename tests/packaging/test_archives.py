@@ -46,6 +46,11 @@ def test_the_tarball_has_stripped_programs_with_their_pages(dist, tmp_path):
     assert (tmp_path / "share/raft-kv/kv.wasm").read_bytes() == (ROOT / "plugins/dist/kv.wasm").read_bytes()
 
 
+def test_the_tarballs_unit_starts_the_program_below_usr_local(dist):
+    unit = (dist / "image/share/doc/raft-kv/examples/raft-kv.service").read_text()
+    assert "\nExecStart=/usr/local/bin/raft-kv " in unit
+
+
 def test_the_sbom_is_valid_and_lists_linked_code_only(dist):
     [file] = dist.glob("*.cdx.json")
     assert JsonStrictValidator(SchemaVersion.V1_6).validate_str(file.read_text()) is None

@@ -55,6 +55,11 @@ def test_the_unit_is_valid_and_hardened_and_its_user_exists(root):
     assert re.search(rf"^{setting(root, 'User')}:", (root / "etc/passwd").read_text(), re.MULTILINE)
 
 
+def test_the_first_boot_of_a_machine_image_does_not_enable_the_node(root):
+    run("systemctl", f"--root={root}", "--preset-mode=enable-only", "preset-all")
+    assert not list(root.glob("etc/systemd/**/*.service"))
+
+
 class Service:
     """A machine with the package, and systemd's end of NOTIFY_SOCKET."""
 
