@@ -5,6 +5,7 @@ use raft_kv_topology::{
     meta::{Change, Delete, EndShard},
 };
 
+use super::migrate::settle;
 use crate::{
     attempt::{Attempt, Next, ask, done, undone, wait},
     call::{Call, ChangeOutcome, Look},
@@ -41,6 +42,7 @@ pub(crate) fn resume(at: &Attempt<'_>, delete: &Delete, stage: Stage, reply: Rep
                 let name = &delete.shard;
                 undone(format!("shard {name} is not empty: delete it with force to lose its data"))
             }
+            ChangeOutcome::Refused(Refusal::Unsettled, _) => settle(at, delete.group),
             ChangeOutcome::Refused(refusal, _) => wait(refusal.to_string()),
         },
     }

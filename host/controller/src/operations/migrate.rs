@@ -138,6 +138,17 @@ pub(crate) fn move_once(shard: &ShardDescriptor, wanted: &Move, moved: Next) -> 
     order_move(shard, wanted, moved, None)
 }
 
+/// Waits for a shard of the operation to have only voters, and removes a learner that an earlier one has
+/// left. The balancer cannot do that while this operation holds the shard.
+pub(crate) fn settle(at: &Attempt<'_>, group: GroupId) -> Next {
+    let waiting = wait("the shard's replicas are changing");
+    let Some(shard) = at.copy.shards.get(&group) else { return waiting };
+    match shard.node_ids(&shard.membership.learners).pop() {
+        Some(node) => move_once(shard, &Move { from: Some(node), to: None }, waiting),
+        None => waiting,
+    }
+}
+
 fn order_move(
     shard: &ShardDescriptor,
     wanted: &Move,

@@ -7,6 +7,7 @@ use raft_kv_topology::{
 };
 use raft_lite::GroupId;
 
+use super::migrate::settle;
 use crate::{
     attempt::{Attempt, Next, ask, flush, stop_changes, undone, wait},
     call::{Call, ChangeOutcome},
@@ -86,7 +87,7 @@ fn split(at: &Attempt<'_>, cut: Cut, parent: &ShardDescriptor) -> Next {
         return ask(stop_changes(parent)).resume(Stage::Voiding);
     }
     if parent.settled_nodes().is_none() {
-        return wait("the shard's replicas are changing");
+        return settle(at, parent.group);
     }
     let split = Call::change(parent, ShardChange::Split { child, name, slots });
     ask(flush(parent)).then(Call::Failpoint("split")).then(split).resume(Stage::Splitting)

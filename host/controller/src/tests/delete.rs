@@ -65,3 +65,20 @@ fn a_cancelled_deletion_does_not_take_effect_when_its_entry_arrives_late() {
     harness.end_as(id, Outcome::RolledBack);
     check(harness.cluster(), false);
 }
+
+#[test]
+fn a_deletion_removes_a_leftover_learner_even_if_its_node_is_down() {
+    for is_down in [false, true] {
+        let mut harness = Harness::new(4, 2);
+        let cluster = harness.cluster();
+        cluster.order_move("shard_1", "", "node4");
+        assert!(cluster.named("shard_1").replica_on("node4").is_some());
+        if is_down {
+            cluster.dead.insert("node4".into());
+        }
+        let id =
+            harness.begin(Request::Delete(DeleteRequest { shard: "shard_1".into(), force: false }));
+        harness.end_as(id, Outcome::Done);
+        check(harness.cluster(), true);
+    }
+}

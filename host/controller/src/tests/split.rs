@@ -41,6 +41,17 @@ fn a_cancelled_split_does_not_take_effect_when_its_entry_arrives_late() {
     assert_eq!(harness.cluster().shards(), ["shard_0"]);
 }
 
+#[test]
+fn a_split_removes_a_leftover_learner() {
+    let mut harness = Harness::new(4, 1);
+    harness.cluster().order_move("shard_0", "", "node4");
+    assert!(harness.cluster().named("shard_0").replica_on("node4").is_some());
+    let id = harness
+        .begin(Request::Split(SplitRequest { shard: "shard_0".into(), new_shard: "half".into() }));
+    harness.end_as(id, Outcome::Done);
+    assert_eq!(harness.cluster().named("half").voters(), ["node1", "node2", "node3"]);
+}
+
 /// An earlier split took effect late and took the slots, and the shard that it made was deleted.
 #[test]
 fn a_split_is_rolled_back_if_its_slots_went_to_a_shard_that_is_no_more() {
