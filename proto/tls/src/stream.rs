@@ -3,11 +3,11 @@
 use std::{
     io,
     pin::Pin,
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
 };
 
 use tokio::{
-    io::{AsyncBufRead, AsyncRead, AsyncWrite, BufReader, ReadBuf},
+    io::{AsyncRead, AsyncWrite, BufReader, ReadBuf},
     net::TcpStream,
 };
 use tokio_rustls::TlsStream;
@@ -78,39 +78,10 @@ impl AsyncRead for Stream {
             Kind::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
             Kind::Encrypted(stream, trust) => {
                 trust.check(context)?;
-                poll_decrypt(stream, context, buffer)
+                Pin::new(stream).poll_read(context, buffer)
             }
         }
     }
-}
-
-/// Reads the plain text of the records at hand, and waits only if there is none. HTTP/2 polls several times for
-/// each frame that arrives, and rustls would prepare its buffers each time, so the socket is asked first.
-fn poll_decrypt(
-    stream: &mut TlsStream<BufReader<TcpStream>>,
-    context: &mut Context<'_>,
-    buffer: &mut ReadBuf<'_>,
-) -> Poll<io::Result<()>> {
-    let mut has_read = false;
-    while buffer.remaining() > 0 {
-        let (socket, session) = stream.get_ref();
-        if session.wants_read() && socket.buffer().is_empty() {
-            if has_read {
-                break;
-            }
-            ready!(socket.get_ref().poll_read_ready(context))?;
-        }
-        let plain = match Pin::new(&mut *stream).poll_fill_buf(context)? {
-            Poll::Pending if !has_read => return Poll::Pending,
-            Poll::Pending | Poll::Ready([]) => break,
-            Poll::Ready(plain) => plain,
-        };
-        let length = plain.len().min(buffer.remaining());
-        buffer.put_slice(&plain[..length]);
-        Pin::new(&mut *stream).consume(length);
-        has_read = true;
-    }
-    Poll::Ready(Ok(()))
 }
 
 impl AsyncWrite for Stream {
