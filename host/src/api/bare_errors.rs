@@ -3,8 +3,8 @@
 //! hyper answers a head that it cannot parse with an empty 400, 414 or 431, and a head that stops
 //! half way with nothing. It has no hook for either, so the connection's stream steps in.
 //!
-//! Invariant: bytes of a body are never replaced. The stream takes vectored writes, so hyper does
-//! not copy bodies, and [`Untaken`] counts every piece until it is written.
+//! Invariant: bytes of a body are never replaced. Over HTTP/1 the stream takes vectored writes, so
+//! hyper does not copy bodies, and [`Untaken`] counts every piece until it is written.
 
 use std::{
     io::{self, IoSlice},
@@ -37,7 +37,7 @@ pub(super) struct Explained<T> {
     /// The stream, and where it goes when hyper is done with it. None only while this is dropped.
     inner: Option<(T, oneshot::Sender<T>)>,
     untaken: Arc<Untaken>,
-    /// None until the first write.
+    /// None until the first write, unless the preface of HTTP/2 was seen.
     is_http1: Option<bool>,
     /// Whether bytes were read since the last write.
     is_asked: bool,
@@ -54,6 +54,12 @@ impl<T: AsyncWrite + Unpin> Explained<T> {
         let (inner, replacement) = (Some((stream, sender)), Bytes::new());
         let stream = Explained { inner, untaken, is_http1: None, is_asked: false, replacement };
         (stream, Unanswered(receiver))
+    }
+
+    /// Tells whether the client began with the preface of HTTP/2.
+    pub(super) fn with_preface(mut self, is_http2: bool) -> Self {
+        self.is_http1 = is_http2.then_some(false);
+        self
     }
 
     fn stream(&mut self) -> Pin<&mut T> {
@@ -181,8 +187,10 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Explained<T> {
         self.stream().poll_write_vectored(context, parts)
     }
 
+    /// h2 flushes after each data frame that it does not copy into its buffer, which costs a system call
+    /// for every second answer. It copies frames below 256 bytes if writes are vectored, else below 1 KiB.
     fn is_write_vectored(&self) -> bool {
-        true
+        self.is_http1 != Some(false)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

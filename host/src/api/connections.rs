@@ -213,11 +213,12 @@ impl Server {
         }
         let watched = self.throttle.watch(caller.ip());
         let guest = watched.mark(guest);
+        let is_http2 = first.starts_with(PREFACE);
         let (stream, guest) = (Replayed::new(first, stream), Screened::new(guest, arrival));
         let guest = Audited::new(guest, caller, Arc::clone(&self.audit));
         let untaken = Arc::new(Untaken::default());
         let (stream, unanswered) = Explained::new(Coalesced::new(stream), Arc::clone(&untaken));
-        let stream = TokioIo::new(stream);
+        let stream = TokioIo::new(stream.with_preface(is_http2));
         let counted = Arc::clone(&untaken);
         let service = MapResponse::new(guest, move |answer: Response| counted.count(answer));
         let (builder, service) = (&self.builder, TowerToHyperService::new(service));
