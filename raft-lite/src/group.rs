@@ -145,7 +145,8 @@ pub(crate) struct Group {
     lease_reads: bool,
     /// The hard state last given to the log.
     written: HardState,
-    collected: Option<Collected>,
+    /// Boxed, because it is large and most turns have none.
+    collected: Option<Box<Collected>>,
     /// When this replica last stepped or ticked.
     now: BootTime,
     was_leader: bool,
@@ -302,7 +303,7 @@ impl Group {
                 self.reads.confirm(Index(state.index), &state.request_ctx);
             }
             let committed = ready.take_committed_entries();
-            self.collected = Some(Collected { ready, late, committed });
+            self.collected = Some(Box::new(Collected { ready, late, committed }));
         }
         if hard_state != self.written {
             round.write.push(self.replica.group(), LogChange::HardState(hard_state));
@@ -314,7 +315,8 @@ impl Group {
 
     /// Goes on after the round's write is durable.
     pub(crate) fn complete(&mut self, round: &mut Round) -> Result<(), GroupError> {
-        if let Some(Collected { ready, late, mut committed }) = self.collected.take() {
+        if let Some(collected) = self.collected.take() {
+            let Collected { ready, late, mut committed } = *collected;
             self.send(late, round);
             let mut light = self.replica.node.advance_append(ready);
             self.send(light.take_messages(), round);

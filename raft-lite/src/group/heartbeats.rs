@@ -10,7 +10,7 @@
 //! - that entry is at most half an election timeout old when the next beat is due;
 //! - a heartbeat that confirms a read, or asks to fall asleep, is never left out.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
 use raft::{ProgressState, eraftpb::MessageType};
 
@@ -48,18 +48,19 @@ impl Heartbeats {
         let recent = previous.filter(|(_, at)| now < *at + self.most_apart && !are_marked);
         let Some((Index(end), _)) = recent else { return ticked };
         let raft = &mut replica.node.raft;
-        let mut made = raft.msgs.split_off(waiting);
-        let count = made.len();
-        made.retain(|message| {
+        let mut messages = mem::take(&mut raft.msgs);
+        let left_out = messages.extract_if(waiting.., |message| {
             let is_fed = raft.prs().get(message.to).is_some_and(|progress| {
                 progress.state == ProgressState::Replicate && progress.matched > end
             });
             let is_plain =
                 message.get_msg_type() == MessageType::MsgHeartbeat && message.context.is_empty();
-            !(is_fed && is_plain)
+            is_fed && is_plain
         });
-        let are_all_left_out = count > 0 && made.is_empty();
-        raft.msgs.append(&mut made);
+        let are_all_left_out = left_out.count() > 0 && messages.len() == waiting;
+        if !messages.is_empty() {
+            raft.msgs = messages;
+        }
         ticked && !are_all_left_out
     }
 }
