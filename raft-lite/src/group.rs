@@ -7,7 +7,7 @@
 //! A round calls, in this order and with nothing in between for this group:
 //! any number of `step`, `tick`, `propose` and `read`; then [`Group::collect`],
 //! which takes `raft`'s `Ready` and adds to the round's log write; then, once
-//! that write is durable, [`Group::complete`].
+//! that write is durable, [`Group::complete`]. Without a `Ready` it need not wait for the write.
 //!
 //! Rules kept here (see `ARCHITECTURE.md`):
 //! - messages leave before the log is synced only if neither term nor vote
@@ -258,8 +258,9 @@ impl Group {
         self.proposals.propose_changes(&mut self.replica, &self.followers, self.now, time_ms);
     }
 
-    /// Takes what there is to write and send, and adds it to the round.
-    pub(crate) fn collect(&mut self, round: &mut Round) -> Result<(), GroupError> {
+    /// Takes what there is to write and send, and adds it to the round. Returns whether there was a
+    /// `Ready`: only then does [`Group::complete`] have to wait for the round's write.
+    pub(crate) fn collect(&mut self, round: &mut Round) -> Result<bool, GroupError> {
         self.sync_applied()?;
         if let Some(summons) =
             self.elections.take_summons(&self.replica, &self.handover, round.now)?
@@ -310,7 +311,7 @@ impl Group {
             round.must_sync |= ballot_changed && !planted("vote forgotten");
             self.written = hard_state;
         }
-        Ok(())
+        Ok(self.collected.is_some())
     }
 
     /// Goes on after the round's write is durable.

@@ -102,7 +102,8 @@ impl Slot {
 /// A round whose write is durable.
 pub(crate) struct DurableRound {
     round: Round,
-    dirty: Vec<GroupId>,
+    /// The groups whose turn goes on after the write.
+    unfinished: Vec<GroupId>,
 }
 
 pub(crate) struct Worker {
@@ -404,6 +405,7 @@ impl Worker {
         round.write = outside.write;
         round.must_sync = outside.must_sync;
         self.absent.collect(&mut round);
+        let mut unfinished = Vec::with_capacity(dirty.len());
         for &id in &dirty {
             if let Some(slot) = self.groups.get_mut(&id) {
                 slot.dirty = false;
@@ -415,7 +417,18 @@ impl Worker {
             }
             // What a group that fails half-way added to the write is harmless:
             // it does not run again before it was checked at a new start.
-            self.guarded(id, |group| group.collect(&mut round));
+            let is_finished = self.guarded(id, |group| {
+                // A write that is no group's own may create this one's log.
+                if group.collect(&mut round)? || outside.must_sync {
+                    return Ok(false);
+                }
+                // Now the group is still in the processor's cache.
+                group.complete(&mut round)?;
+                Ok(!group.is_dismissed() && !group.replica.wants_snapshot() && !group.has_more())
+            });
+            if is_finished == Some(false) {
+                unfinished.push(id);
+            }
         }
         if !outside.must_sync {
             round.flush(&*self.parts.transport);
@@ -434,14 +447,14 @@ impl Worker {
             round.work.synced_rounds = round.must_sync.into();
         }
         round.work.turns = dirty.len() as u64;
-        Ok(DurableRound { round, dirty })
+        Ok(DurableRound { round, unfinished })
     }
 
     /// Sends and hands over what had to wait for the write.
     pub(crate) fn end_round(&mut self, durable: DurableRound) -> Vec<ApplyTask> {
-        let DurableRound { mut round, dirty } = durable;
+        let DurableRound { mut round, unfinished } = durable;
         let mut wants_snapshots = false;
-        for &id in &dirty {
+        for &id in &unfinished {
             self.guarded(id, |group| group.complete(&mut round));
             let Some(slot) = self.groups.get_mut(&id) else { continue };
             if slot.group.is_dismissed() {
@@ -454,7 +467,7 @@ impl Worker {
             }
         }
         if wants_snapshots {
-            self.make_snapshots(&dirty);
+            self.make_snapshots(&unfinished);
         }
         self.absent.collect(&mut round);
         round.flush(&*self.parts.transport);
