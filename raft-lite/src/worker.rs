@@ -10,6 +10,7 @@ mod absent;
 mod births;
 mod budgets;
 mod input;
+mod prefetch;
 mod ticks;
 mod votes;
 
@@ -27,6 +28,7 @@ use rand::{SeedableRng, rngs::SmallRng};
 use absent::Absentees;
 use births::Expected;
 pub(crate) use input::Input;
+use prefetch::visit_all;
 
 use crate::{
     applier::{ApplyTask, Notice},
@@ -238,7 +240,7 @@ impl Worker {
                 }
             }
             Input::ProposeAll(all) => {
-                all.into_iter().for_each(|proposal| self.handle(Input::Propose(proposal)));
+                visit_all(self, all, |worker, proposal| worker.handle(Input::Propose(proposal)));
             }
             Input::Read(id, read) => match self.group(id) {
                 Ok(group) => group.read(read),
@@ -256,9 +258,7 @@ impl Worker {
             }
             Input::Progress(id, answer) => answer(self.group(id).and_then(|g| g.progress())),
             Input::Messages(from, messages, _permit) => {
-                for message in messages {
-                    self.receive(from, message);
-                }
+                visit_all(self, messages, |worker, message| worker.receive(from, message));
             }
             Input::Remove(id, replica) => {
                 let own = self.groups.get(&id).map(|slot| slot.group.shared().replica);
@@ -406,18 +406,19 @@ impl Worker {
         round.must_sync = outside.must_sync;
         self.absent.collect(&mut round);
         let mut unfinished = Vec::with_capacity(dirty.len());
-        for &id in &dirty {
-            if let Some(slot) = self.groups.get_mut(&id) {
+        round.work.turns = dirty.len() as u64;
+        visit_all(self, dirty, |worker, id| {
+            if let Some(slot) = worker.groups.get_mut(&id) {
                 slot.dirty = false;
                 if slot.group.shared().halted().is_some() {
                     // The applier gave up on it.
-                    self.give_up(id);
-                    continue;
+                    worker.give_up(id);
+                    return;
                 }
             }
             // What a group that fails half-way added to the write is harmless:
             // it does not run again before it was checked at a new start.
-            let is_finished = self.guarded(id, |group| {
+            let is_finished = worker.guarded(id, |group| {
                 // A write that is no group's own may create this one's log.
                 if group.collect(&mut round)? || outside.must_sync {
                     return Ok(false);
@@ -429,7 +430,7 @@ impl Worker {
             if is_finished == Some(false) {
                 unfinished.push(id);
             }
-        }
+        });
         if !outside.must_sync {
             round.flush(&*self.parts.transport);
         }
@@ -446,28 +447,29 @@ impl Worker {
             self.parts.log.write(write, durability)?;
             round.work.synced_rounds = round.must_sync.into();
         }
-        round.work.turns = dirty.len() as u64;
         Ok(DurableRound { round, unfinished })
     }
 
     /// Sends and hands over what had to wait for the write.
     pub(crate) fn end_round(&mut self, durable: DurableRound) -> Vec<ApplyTask> {
         let DurableRound { mut round, unfinished } = durable;
-        let mut wants_snapshots = false;
-        for &id in &unfinished {
-            self.guarded(id, |group| group.complete(&mut round));
-            let Some(slot) = self.groups.get_mut(&id) else { continue };
+        let mut want_snapshots = Vec::new();
+        visit_all(self, unfinished, |worker, id| {
+            worker.guarded(id, |group| group.complete(&mut round));
+            let Some(slot) = worker.groups.get_mut(&id) else { return };
             if slot.group.is_dismissed() {
-                self.destroy(id, "it was removed from the group");
-                continue;
+                worker.destroy(id, "it was removed from the group");
+                return;
             }
-            wants_snapshots |= slot.group.replica.wants_snapshot();
+            if slot.group.replica.wants_snapshot() {
+                want_snapshots.push(id);
+            }
             if slot.group.has_more() {
-                self.touch(id);
+                worker.touch(id);
             }
-        }
-        if wants_snapshots {
-            self.make_snapshots(&unfinished);
+        });
+        if !want_snapshots.is_empty() {
+            self.make_snapshots(&want_snapshots);
         }
         self.absent.collect(&mut round);
         round.flush(&*self.parts.transport);

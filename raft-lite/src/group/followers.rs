@@ -7,6 +7,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    hint::black_box,
     time::Duration,
 };
 
@@ -89,6 +90,11 @@ impl Followers {
             false => self.overfed.remove(&from),
         };
         self.note_installing(replica, from, Index(envelope.installing), now);
+    }
+
+    /// Loads the times of answers into the processor's cache; see `prefetch.rs`.
+    pub(super) fn prefetch(&self) {
+        black_box(self.heard.first_key_value().map(|(member, at)| (*member, *at)));
     }
 
     pub(super) fn is_overfed(&self, member: ReplicaId) -> bool {

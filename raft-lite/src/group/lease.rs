@@ -24,6 +24,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    hint::black_box,
     time::Duration,
 };
 
@@ -95,6 +96,12 @@ impl Lease {
     /// The last round sent.
     pub(super) fn round(&self) -> u64 {
         self.round
+    }
+
+    /// Loads the rounds into the processor's cache; see `prefetch.rs`.
+    pub(super) fn prefetch(&self) {
+        black_box(self.sent.back().copied());
+        black_box(self.echoed.first_key_value().map(|(voter, round)| (*voter, *round)));
     }
 
     /// The number for messages that are sent in the worker's round begun at `now`.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{Worker, WorkerParts};
+use super::{Worker, WorkerParts, visit_all};
 use crate::{clock::BootTime, log_store::LogChange, planted::planted, types::GroupId};
 
 /// Ticks between two reminders that a replica is out of service.
@@ -33,28 +33,29 @@ impl Worker {
         );
         // Those that sleep have nothing in memory.
         let (mut cached, mut backlog) = (0, 0);
-        for id in self.ticked.iter().copied().collect::<Vec<_>>() {
-            let is_awake = self.groups.get_mut(&id).is_some_and(|slot| {
+        let ids: Vec<GroupId> = self.ticked.iter().copied().collect();
+        visit_all(self, ids, |worker, id| {
+            let is_awake = worker.groups.get_mut(&id).is_some_and(|slot| {
                 slot.is_ticked = !slot.group.is_asleep();
                 slot.is_ticked
             });
             if !is_awake {
-                self.ticked.remove(&id);
-                continue;
+                worker.ticked.remove(&id);
+                return;
             }
-            let ticked = self.guarded(id, |group| {
+            let ticked = worker.guarded(id, |group| {
                 cached += group.replica.evict_cache();
                 backlog += group.unapplied_bytes();
                 Ok((group.tick(now)?, group.take_unused_snapshot(now)))
             });
-            let Some((has_work, unused)) = ticked else { continue };
+            let Some((has_work, unused)) = ticked else { return };
             if has_work {
-                self.touch(id);
+                worker.touch(id);
             }
             if let Some(snapshot) = unused {
-                self.parts.upkeep.release_snapshot(id, snapshot);
+                worker.parts.upkeep.release_snapshot(id, snapshot);
             }
-        }
+        });
         self.limit_memory(cached, backlog);
         // At every tick: all that was appended between two looks counts as equally old.
         self.age_logs();
