@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite},
     net::TcpStream,
     sync::watch,
     time::{sleep, timeout},
@@ -31,7 +31,7 @@ use tower::util::MapResponse;
 use super::{
     Entrance, Listener, NodeTls,
     audit::{AuditLog, Audited},
-    bare_errors::Explained,
+    bare_errors::{Explained, Unanswered},
     grpc::node_unavailable,
     limits::{OpenConnection, ServerLimits},
     listener::Port,
@@ -78,6 +78,9 @@ const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
 const SHARE: u64 = 2;
 /// The same trouble is told again after so long.
 const TELL_EVERY: Duration = Duration::from_secs(10);
+
+/// A client's stream, with its first bytes and its unsent ones.
+type Buffered<T> = Coalesced<Replayed<T>>;
 
 /// What all connections have in common.
 pub(super) struct Server {
@@ -213,12 +216,9 @@ impl Server {
         }
         let watched = self.throttle.watch(caller.ip());
         let guest = watched.mark(guest);
-        let is_http2 = first.starts_with(PREFACE);
-        let (stream, guest) = (Replayed::new(first, stream), Screened::new(guest, arrival));
-        let guest = Audited::new(guest, caller, Arc::clone(&self.audit));
+        let guest = Audited::new(Screened::new(guest, arrival), caller, Arc::clone(&self.audit));
         let untaken = Arc::new(Untaken::default());
-        let (stream, unanswered) = Explained::new(Coalesced::new(stream), Arc::clone(&untaken));
-        let stream = TokioIo::new(stream.with_preface(is_http2));
+        let (stream, unanswered) = http_stream(first, stream, Arc::clone(&untaken));
         let counted = Arc::clone(&untaken);
         let service = MapResponse::new(guest, move |answer: Response| counted.count(answer));
         let (builder, service) = (&self.builder, TowerToHyperService::new(service));
@@ -285,6 +285,18 @@ async fn speech_of(stream: &mut (impl AsyncRead + Unpin)) -> Option<(Speech, Vec
     }
 }
 
+/// The stream that hyper is given, of a connection that began with `first`.
+fn http_stream<T: AsyncWrite + Unpin>(
+    first: Vec<u8>,
+    stream: T,
+    untaken: Arc<Untaken>,
+) -> (TokioIo<Explained<Buffered<T>>>, Unanswered<Buffered<T>>) {
+    let is_http2 = first.starts_with(PREFACE);
+    let (stream, unanswered) =
+        Explained::new(Coalesced::new(Replayed::new(first, stream)), untaken);
+    (TokioIo::new(stream.with_preface(is_http2)), unanswered)
+}
+
 fn prepare(stream: &TcpStream, silence: Duration) {
     let keep_alive =
         TcpKeepalive::new().with_time(KEEP_ALIVE_AFTER).with_interval(KEEP_ALIVE_INTERVAL);
@@ -320,9 +332,76 @@ fn connection_builder(limits: &ServerLimits) -> auto::Builder<TokioExecutor> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
+    use std::{
+        io,
+        pin::Pin,
+        task::{Context, Poll},
+    };
+
+    use axum::Router;
+    use tokio::{
+        io::{AsyncWriteExt, duplex, join},
+        net::TcpListener,
+        sync::mpsc,
+    };
 
     use super::*;
+
+    /// Takes every write whole, and reports each one.
+    struct Writes(mpsc::UnboundedSender<Vec<u8>>);
+
+    impl AsyncWrite for Writes {
+        fn poll_write(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            Poll::Ready(self.0.send(bytes.to_vec()).map(|()| bytes.len()).map_err(io::Error::other))
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    /// The writes that it takes to answer requests which arrive together over HTTP/2.
+    async fn writes_for(requests: u8, answer_bytes: usize) -> usize {
+        const FILLING: u8 = 0xf7;
+        let (mut client, incoming) = duplex(4096);
+        // Empty SETTINGS; then HEADERS that end their streams, with `GET http /` from HPACK's static table.
+        client.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
+        for stream in (0..requests).map(|request| 2 * request + 1) {
+            client.write_all(&[0, 0, 3, 1, 5, 0, 0, 0, stream, 0x82, 0x86, 0x84]).await.unwrap();
+        }
+        let (sender, mut written) = mpsc::unbounded_channel();
+        let (stream, _) =
+            http_stream(PREFACE.to_vec(), join(incoming, Writes(sender)), Arc::default());
+        let router =
+            Router::<()>::new().fallback(move || async move { vec![FILLING; answer_bytes] });
+        let builder = connection_builder(&ServerLimits::default());
+        tokio::spawn(
+            builder.serve_connection(stream, TowerToHyperService::new(router)).into_owned(),
+        );
+        let (mut writes, mut answered_bytes) = (0, 0);
+        while answered_bytes < usize::from(requests) * answer_bytes {
+            let write = timeout(Duration::from_secs(60), written.recv()).await.unwrap().unwrap();
+            answered_bytes += write.iter().filter(|byte| **byte == FILLING).count();
+            writes += 1;
+        }
+        writes
+    }
+
+    #[tokio::test]
+    async fn short_answers_over_http2_share_their_writes() {
+        for answer_bytes in [100, 300, 1000] {
+            let writes = writes_for(60, answer_bytes).await;
+            assert!(writes <= 12, "{writes} writes for answers of {answer_bytes} bytes");
+        }
+    }
 
     #[tokio::test]
     async fn a_preface_is_recognised_in_pieces_and_no_byte_is_lost() {
