@@ -31,8 +31,6 @@ mod watches;
 
 use std::sync::Arc;
 
-use axum::Router;
-
 use crate::{
     network::{Introduction, Network},
     service::{
@@ -58,7 +56,7 @@ pub(crate) use tls::MAX_HANDSHAKES;
 pub use tls::{NodeTls, TlsMode};
 
 /// What each connection comes to.
-type Entrance = SameSite<SameCluster<Gate<Throttled<Intake<Router>>>>>;
+type Entrance = SameSite<SameCluster<Gate<Throttled<Intake<grpc::Shortcut>>>>>;
 
 /// The parts of the service. The server gives each handler those that it needs.
 pub struct Parts {

@@ -6,6 +6,7 @@ mod framing;
 mod kv;
 mod pipeline;
 mod raft;
+mod shortcut;
 mod standard;
 mod state_machine;
 mod status;
@@ -47,6 +48,7 @@ use crate::{
     service::{Answers, CallOptions},
 };
 pub(super) use framing::{PREFIX_BYTES, message_length};
+pub(super) use shortcut::Shortcut;
 pub(super) use status::{node_unavailable, status_of, unknown_method};
 
 /// The names that health is reported for; the empty one is the whole node.

@@ -62,7 +62,9 @@ pub async fn serve(
     let hosts = Hosts::new(routing.published_address(), allowed_hosts, is_on_loopback(&listener)?);
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let router = grpc::router(doors, health_service, Arc::clone(&paused))?;
+    let kv = Arc::clone(&parts.kv);
     let router = traced::add_to(router.merge(http::router(parts))).fallback(http::not_found);
+    let router = grpc::Shortcut::new(router, Some(kv), limits.silence);
     let intake = Throttled(Intake::new(router, limits, paused, Some(pacer)));
     let entrance = SameCluster::new(Gate::new(intake, &auth), Some(own));
     let entrance = SameSite::new(entrance, hosts);
@@ -94,6 +96,7 @@ pub async fn serve_birth<T>(
     let asked = introduction.clone();
     let router = router.fallback(move |request| http::not_born(asked, request));
     let limits = ServerLimits::default();
+    let router = grpc::Shortcut::new(router, None, limits.silence);
     let paused = Arc::new(Paused::new(limits.paused_pipelines));
     let entrance = SameCluster::new(
         Gate::new(Throttled(Intake::new(router, limits, paused, None)), auth),

@@ -61,6 +61,20 @@ fn errors_from_before_a_handler_runs_have_a_message_and_a_detail() {
     }
 }
 
+#[test]
+fn a_get_whose_message_is_compressed_malformed_or_cut_off_is_refused() {
+    let node = shared_node();
+    let headers = [("content-type", "application/grpc")];
+    let bodies: [&[u8]; 3] =
+        [&[1, 0, 0, 0, 3, 10, 1, b'k'], &[0, 0, 0, 0, 1, 255], &[0, 0, 0, 0, 4, 10, 1, b'k']];
+    for body in bodies {
+        let answer =
+            node.http().request_with_headers("POST", "/raftkv.v1.Kv/Get", &headers, body).unwrap();
+        assert_eq!(answer.header("grpc-status"), Some("13"), "{body:?}");
+        assert!(answer.header("grpc-status-details-bin").is_some(), "{body:?}");
+    }
+}
+
 #[tokio::test]
 async fn there_is_no_operation_0() {
     let node = shared_node();

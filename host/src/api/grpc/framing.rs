@@ -1,4 +1,4 @@
-//! gRPC's length-prefixed messages, for streams that clients keep open.
+//! gRPC's length-prefixed messages, for streams that clients keep open and for the shortcut of unary calls.
 //!
 //! Tonic has one buffer for each direction of a stream, and neither ever shrinks: an idle pipeline would keep
 //! the memory of its largest request and of its largest answer. Here each message and each frame owns its
@@ -145,7 +145,19 @@ pub(super) fn response(
         let frame = frame.map_or_else(|status| Frame::trailers(trailers(&status)), Frame::data);
         future::ready((!had_ended).then_some(Ok::<_, Infallible>(frame)))
     });
-    let mut response = Response::new(Body::new(StreamBody::new(frames)));
+    response_with_body(Body::new(StreamBody::new(frames)))
+}
+
+/// The response of a unary call that succeeded.
+pub(super) fn unary_response(frame: Bytes) -> Response {
+    let mut trailers = HeaderMap::new();
+    trailers.insert("grpc-status", HeaderValue::from_static("0"));
+    let frames = [Frame::data(frame), Frame::trailers(trailers)].map(Ok::<_, Infallible>);
+    response_with_body(Body::new(StreamBody::new(stream::iter(frames))))
+}
+
+fn response_with_body(body: Body) -> Response {
+    let mut response = Response::new(body);
     response
         .headers_mut()
         .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
