@@ -184,6 +184,11 @@ impl ClusterTime {
         }
     }
 
+    /// This node's time since boot.
+    pub(crate) fn boot_time(&self) -> BootTime {
+        self.clock.now()
+    }
+
     /// Looks whether this node's boot time fell behind that of most nodes that are heard.
     fn compare_pace(&self, peers: &BTreeMap<NodeId, Peer>, now: BootTime) {
         let is_heard = |peer: &&Peer| {

@@ -18,6 +18,7 @@ use parking_lot::RwLock;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 use crate::{
+    clock::BootTime,
     cluster_time::ClusterTime,
     message::{ClockSign, RaftMessage, SignOfLife},
     types::NodeId,
@@ -45,6 +46,8 @@ pub(crate) struct Liveness {
 pub(crate) struct PeerLife {
     /// Ticks since it was last heard.
     pub(crate) silent_ticks: usize,
+    /// When it was last heard.
+    heard_at: BootTime,
     /// The start it said it was.
     start: u64,
     /// How often it came to life: by a new start, or after it counted as dead.
@@ -74,9 +77,20 @@ impl Liveness {
 
     /// A tick passes.
     pub(crate) fn tick(&self) {
-        for peer in self.peers.write().values_mut() {
+        self.tick_at(BootTime::MAX);
+    }
+
+    /// A tick that was due at an earlier time. It does not count for the nodes that were heard since.
+    pub(crate) fn tick_at(&self, due: BootTime) {
+        for peer in self.peers.write().values_mut().filter(|peer| peer.heard_at <= due) {
             peer.silent_ticks = peer.silent_ticks.saturating_add(1);
         }
+    }
+
+    /// Whether a node that counts as alive has been silent for half of the time that it may be.
+    pub(crate) fn is_any_overdue(&self) -> bool {
+        let overdue = self.dead_after_ticks / 2..self.dead_after_ticks;
+        self.peers.read().values().any(|peer| overdue.contains(&peer.silent_ticks))
     }
 
     /// Takes a message in if it is a sign of life, and says whether it was. Any thread may call this.
@@ -88,12 +102,12 @@ impl Liveness {
     ) -> bool {
         let Some(life) = message.life() else { return false };
         time.heard(from, &life.clocks);
-        self.heard(from, &life);
+        self.heard(from, &life, time.boot_time());
         true
     }
 
     /// A node said that it is alive.
-    pub(crate) fn heard(&self, node: NodeId, life: &SignOfLife) {
+    pub(crate) fn heard(&self, node: NodeId, life: &SignOfLife, now: BootTime) {
         let SignOfLife { start, disk_full, .. } = *life;
         let mut peers = self.peers.write();
         let before = peers.get(&node);
@@ -101,7 +115,14 @@ impl Liveness {
         let lives = before.map_or(0, |peer| peer.lives) + u64::from(!goes_on);
         peers.insert(
             node,
-            PeerLife { silent_ticks: 0, start, lives, disk_full, is_connected: true },
+            PeerLife {
+                silent_ticks: 0,
+                heard_at: now,
+                start,
+                lives,
+                disk_full,
+                is_connected: true,
+            },
         );
         self.look_at_disks(&peers);
     }
@@ -203,15 +224,15 @@ mod tests {
     #[test]
     fn a_full_disk_counts_as_long_as_its_node_lives() {
         let liveness = Liveness::new(7, 10);
-        liveness.heard(OTHER, &sign(1, true));
+        liveness.heard(OTHER, &sign(1, true), BootTime::ZERO);
         assert_eq!(full_disk(&liveness), Some(OTHER));
         (0..9).for_each(|_| liveness.tick());
         assert_eq!(full_disk(&liveness), Some(OTHER));
         liveness.tick();
         assert_eq!(full_disk(&liveness), None, "the dead keep nobody from writing");
-        liveness.heard(OTHER, &sign(2, true));
+        liveness.heard(OTHER, &sign(2, true), BootTime::ZERO);
         assert_eq!(full_disk(&liveness), Some(OTHER));
-        liveness.heard(OTHER, &sign(2, false));
+        liveness.heard(OTHER, &sign(2, false), BootTime::ZERO);
         assert_eq!(full_disk(&liveness), None);
         liveness.set_disk_full(true);
         assert_eq!(full_disk(&liveness), Some(OWN));
@@ -220,7 +241,7 @@ mod tests {
     #[test]
     fn nodes_that_left_are_forgotten() {
         let liveness = Liveness::new(7, 10);
-        liveness.heard(OTHER, &sign(1, true));
+        liveness.heard(OTHER, &sign(1, true), BootTime::ZERO);
         liveness.forget_others(&[OWN, OTHER]);
         assert_eq!(full_disk(&liveness), Some(OTHER));
         liveness.forget_others(&[OWN]);
@@ -232,7 +253,7 @@ mod tests {
     fn a_node_that_was_dead_for_a_moment_has_another_life() {
         let liveness = Liveness::new(7, 10);
         let lives = |start| {
-            liveness.heard(OTHER, &sign(start, false));
+            liveness.heard(OTHER, &sign(start, false), BootTime::ZERO);
             liveness.peers()[&OTHER].lives
         };
         assert_eq!([lives(5), lives(5), lives(6)], [1, 1, 2]);
@@ -243,10 +264,29 @@ mod tests {
     }
 
     #[test]
+    fn a_tick_that_is_counted_late_spares_the_nodes_heard_after_it_was_due() {
+        let (liveness, third) = (Liveness::new(7, 10), NodeId(3));
+        liveness.heard(OTHER, &sign(1, false), BootTime::from_millis(40));
+        liveness.heard(third, &sign(1, false), BootTime::from_millis(60));
+        liveness.tick_at(BootTime::from_millis(50));
+        assert_eq!([liveness.silence(OTHER), liveness.silence(third)], [1, 0]);
+    }
+
+    #[test]
+    fn a_node_is_overdue_from_half_of_its_time_until_it_is_dead() {
+        let liveness = Liveness::new(7, 10);
+        liveness.heard(OTHER, &sign(1, false), BootTime::ZERO);
+        for ticks in 0..12 {
+            assert_eq!(liveness.is_any_overdue(), (5..10).contains(&ticks), "after {ticks} ticks");
+            liveness.tick();
+        }
+    }
+
+    #[test]
     fn nodes_never_heard_of_are_silent() {
         let liveness = Liveness::new(7, 10);
         assert_eq!(liveness.silence(OTHER), FOR_EVER);
-        liveness.heard(OTHER, &sign(1, false));
+        liveness.heard(OTHER, &sign(1, false), BootTime::ZERO);
         liveness.tick();
         assert_eq!(liveness.silence(OTHER), 1);
     }

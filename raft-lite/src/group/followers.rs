@@ -219,7 +219,7 @@ mod tests {
     fn a_member_is_caught_up_only_while_it_is_heard_in_this_leadership() {
         let (mut replica, mut followers) = (leader(), Followers::new(&Config::default()));
         let (now, silence) = (BootTime::ZERO, followers.election_timeout * SILENCE_TIMEOUTS);
-        replica.liveness.heard(NodeId(2), &SignOfLife::default());
+        replica.liveness.heard(NodeId(2), &SignOfLife::default(), BootTime::ZERO);
         replica.node.raft.mut_prs().get_mut(OTHER.0).unwrap().matched = 21;
         assert!(!followers.is_caught_up(&replica, OTHER, now));
         followers.hear(&mut replica, OTHER, &Envelope::default(), now);

@@ -68,7 +68,8 @@ pub(super) fn run_worker(
     let mut is_idle = true;
     loop {
         let mut stopping = false;
-        let patience = worker.until_tick().min(deferred.until_due());
+        let skipping = worker.until_tick_after_next();
+        let patience = skipping.unwrap_or_else(|| worker.until_tick()).min(deferred.until_due());
         if !patience.is_zero() && inbox.is_empty() {
             work.lock().wake_ups += 1;
         }
@@ -79,6 +80,9 @@ pub(super) fn run_worker(
             inbox.recv_timeout(patience)
         };
         is_idle = began.elapsed() >= IDLE_AFTER;
+        if skipping.is_some() {
+            worker.count_skipped_tick();
+        }
         match received {
             Ok(first) => {
                 let (mut count, mut bytes) = (0, 0);

@@ -1,7 +1,7 @@
 //! What a worker does by the clock: it ticks its groups, sends and watches signs of life, and
 //! truncates logs.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::{Worker, WorkerParts, visit_all};
 use crate::{clock::BootTime, log_store::LogChange, planted::planted, types::GroupId};
@@ -10,6 +10,33 @@ use crate::{clock::BootTime, log_store::LogChange, planted::planted, types::Grou
 const REMINDER_INTERVAL_TICKS: u64 = 40;
 
 impl Worker {
+    /// Time until the tick after the next, if the next one would only be counted: all groups sleep,
+    /// nothing periodic falls on it, and it can find no node dead. A caller that waits for longer than
+    /// [`Worker::until_tick`] calls [`Worker::count_skipped_tick`] before it handles any input.
+    pub(crate) fn until_tick_after_next(&self) -> Option<Duration> {
+        let WorkerParts { config, liveness, clock, .. } = &self.parts;
+        let periods =
+            [config.heartbeat_ticks as u64, config.compact_interval_ticks, REMINDER_INTERVAL_TICKS];
+        let can_skip = self.ticked.is_empty()
+            && self.dirty.is_empty()
+            && self.absent.is_idle()
+            && !periods.into_iter().any(|period| (self.ticks + 1).is_multiple_of(period))
+            && !liveness.is_any_overdue();
+        can_skip.then(|| (self.next_tick + config.tick_interval).saturating_sub(clock.now()))
+    }
+
+    /// Counts the tick that the worker slept through, if its time has passed.
+    pub(crate) fn count_skipped_tick(&mut self) {
+        if self.parts.clock.now() < self.next_tick {
+            return;
+        }
+        if self.is_first {
+            self.parts.liveness.tick_at(self.next_tick);
+        }
+        self.ticks += 1;
+        self.next_tick += self.parts.config.tick_interval;
+    }
+
     /// Ticks every group at most once; ticks that were missed are not made up
     /// for, so that a pause does not start elections.
     pub(super) fn tick_if_due(&mut self, now: BootTime) {
