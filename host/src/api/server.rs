@@ -31,8 +31,10 @@ use crate::{network::Introduction, service::AdminFront, supervisor::supervise, s
 const DRAIN_TIME: Duration = Duration::from_secs(3);
 /// Time that those who look for their cluster are given then.
 const BIRTH_DRAIN_TIME: Duration = Duration::from_millis(200);
-/// How often the health service learns whether the node can serve.
+/// How often the health service learns whether a node that is not ready can serve.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(200);
+/// The same for one that is ready, on the beat of the links. A stop is reported at once.
+const READY_INTERVAL: Duration = Duration::from_millis(500);
 /// How often systemd learns a new reason why the node is not ready. Some reasons contain a running time.
 const REASON_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -136,6 +138,9 @@ async fn report_health(admin: Arc<AdminFront>, health: HealthReporter) {
             grpc::set_health(&health, ready).await;
             was_ready = Some(ready);
         }
-        next_beat(HEALTH_INTERVAL).await;
+        tokio::select! {
+            () = next_beat(if ready { READY_INTERVAL } else { HEALTH_INTERVAL }) => {}
+            () = admin.stopped(), if ready => {}
+        }
     }
 }

@@ -112,6 +112,11 @@ impl AdminFront {
         Ok(())
     }
 
+    /// Resolves when the node begins to stop. It is not ready from then on.
+    pub fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.admission.stopped()
+    }
+
     /// The shards that cannot serve on this node. No other node is asked, so a shard without a
     /// replica here is listed only if most of its voters are unreachable.
     pub fn unavailable_shards(&self) -> Vec<UnavailableShard> {
