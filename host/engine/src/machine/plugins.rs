@@ -327,11 +327,8 @@ impl PluginStore {
 
     /// Whether a module is stored here, whole, and compiled by this engine.
     pub fn has(&self, id: &PluginId) -> bool {
-        {
-            let loaded = self.loaded.lock();
-            if loaded.modules.contains_key(id) || loaded.whole.contains(id) {
-                return !loaded.damaged.contains(id);
-            }
+        if let Some(known) = self.known_to_have(id) {
+            return known;
         }
         let fits =
             |file: fs::File| PluginModule::artifact_fits(&self.engine, ModuleHash(*id), file);
@@ -341,6 +338,13 @@ impl PluginStore {
             self.loaded.lock().whole.insert(*id);
         }
         is_whole
+    }
+
+    /// The answer of [`PluginStore::has`], if it requires no reading of files.
+    pub fn known_to_have(&self, id: &PluginId) -> Option<bool> {
+        let loaded = self.loaded.lock();
+        let is_known = loaded.modules.contains_key(id) || loaded.whole.contains(id);
+        is_known.then(|| !loaded.damaged.contains(id))
     }
 
     /// A stored module as it was added. After a failure [`PluginStore::has`] is false, so that the

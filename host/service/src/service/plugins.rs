@@ -11,8 +11,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use raft_kv_common::beat::next_beat;
 use raft_kv_proto::FeatureLevel;
-use tokio::{task, time::timeout};
+use tokio::task;
 
 use super::{
     LocalNode, NodeInfo, ServiceError, admission::Admission, meta_watch::MetaWatch,
@@ -162,8 +163,9 @@ impl PluginKeeper {
                     false => known.extend(now),
                 }
             }
-            if let Ok(Err(_)) = timeout(INTERVAL, copies.changed()).await {
-                return;
+            tokio::select! {
+                changed = copies.changed() => if changed.is_err() { return },
+                () = next_beat(INTERVAL) => {}
             }
         }
     }
@@ -191,8 +193,10 @@ impl PluginKeeper {
         refused.retain(|id, at| copy.plugins.contains_key(id) && at.elapsed() < TRY_AGAIN_AFTER);
         for (id, entry) in &copy.plugins {
             let is_refused = entry.refusals.contains_key(node) && refused.contains_key(id);
-            // Its file is read the first time.
-            let is_here = || task::block_in_place(|| self.machine.plugins().has(id));
+            // Its file is read the first time. Only that is worth handing this thread's tasks over.
+            let store = self.machine.plugins();
+            let read = || task::block_in_place(|| store.has(id));
+            let is_here = || store.known_to_have(id).unwrap_or_else(read);
             if is_refused || (copy.has_plugin(node, id) && is_here()) {
                 continue;
             }
