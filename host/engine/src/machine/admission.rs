@@ -133,7 +133,8 @@ impl Machine {
         batch.sessions.begin_entry();
         let mut is_full = false;
         let plugin = shard.module().map(|module| Needs::of(module.info())).unwrap_or_default();
-        for (position, command) in entry.commands.iter().enumerate() {
+        let (first, mut calls) = (batch.admissions.len(), batch.calls.len());
+        for command in &entry.commands {
             let checked = record.check(command, now_ms).and_then(|()| plugin.check(command));
             let admission = match checked {
                 // Once one is left out, so are all behind it: they keep their order.
@@ -141,15 +142,26 @@ impl Machine {
                 Err(rejection) => Admission::Rejected(rejection),
                 Ok(()) if command.session == 0 => Admission::Run,
                 Ok(()) => {
-                    let place = (now_ms, batch.calls.len());
-                    sessions.admit(&mut batch.sessions, &self.storage, command, place)?
+                    sessions.admit(&mut batch.sessions, &self.storage, command, (now_ms, calls))?
                 }
             };
             is_full |= matches!(admission, Admission::Rejected(Rejection::EntryFull));
-            if matches!(admission, Admission::Run) {
-                batch.calls.push(call(record, &batch.state, position, command));
-            }
+            calls += usize::from(matches!(admission, Admission::Run));
             batch.admissions.push(admission);
+        }
+        // In a pass of their own: cloning a payload is atomic, and would wait for each check's cache miss.
+        let commands = entry.commands.iter().enumerate();
+        let state = &batch.state;
+        let call_of =
+            |(position, command): (usize, &Command)| call(record, state, position, command);
+        if calls == batch.calls.len() + entry.commands.len() {
+            // With their number known, they are written in place.
+            batch.calls.extend(commands.map(call_of));
+        } else {
+            let admissions = &batch.admissions[first..];
+            let run =
+                commands.filter(|(position, _)| matches!(admissions[*position], Admission::Run));
+            batch.calls.extend(run.map(call_of));
         }
         if !batch.sessions.is_empty() {
             sessions.sweep_for_created(&mut batch.sessions, &self.storage, now_ms)?;
@@ -188,6 +200,7 @@ pub(super) fn membership_change(
     }
 }
 
+#[inline]
 fn call(record: &ShardRecord, state: &ApplyState, position: usize, command: &Command) -> Call {
     let (index, position) = (state.applied.index.0, position as u32);
     Call {
