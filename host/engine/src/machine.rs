@@ -38,6 +38,7 @@ mod inline_readers;
 mod latest;
 mod latest_storage;
 mod meter;
+mod outcomes;
 mod overlays;
 mod plugin_storage;
 mod plugins;

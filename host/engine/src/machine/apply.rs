@@ -9,20 +9,15 @@ use std::{
 
 use bytes::Bytes;
 use raft_lite::{
-    ApplyError, ChangeScope, Command, CommandFailure, CommandOutcome, Effects, Entry, EntryKind,
-    Epoch, GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange, Rejection, ReplicaId,
+    ApplyError, ChangeScope, CommandFailure, CommandOutcome, Effects, Entry, EntryKind, Epoch,
+    GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange, Rejection, ReplicaId,
     SnapshotMeta, SnapshotReply, StateMachine, Stopped,
 };
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    Machine, OverlayStorage, Shard, ShardChange, ShardPlugin,
-    admission::Batch,
-    applying::scheduling_fuel,
-    checkpoints::Checkpoints,
-    counters,
-    restore::apply_rows,
-    sessions::{Admission, BatchRows, answer_again},
+    Machine, OverlayStorage, Shard, ShardChange, ShardPlugin, admission::Batch,
+    applying::scheduling_fuel, counters, outcomes::Outcomes, restore::apply_rows,
+    sessions::BatchRows,
 };
 use crate::{
     failpoint,
@@ -302,7 +297,6 @@ impl Machine {
             self.applying.note_output(output_bytes);
         }
         meter.note_memory(memory_bytes);
-        let mut written = overlay.0.write_hashes().iter().copied();
         let mut ran: Vec<CommandOutcome> = results.into_iter().map(outcome_of).collect();
         if ran.len() < asked {
             // What is left of the last one's entry is rejected, the entries behind it have to wait.
@@ -312,60 +306,11 @@ impl Machine {
         let Batch { mut state, admissions, entries, mut sessions, changes, record, .. } = batch;
         sessions.finish(&ran, writes);
         let bytes = output_bytes + sessions.bytes();
-        let sent_twice = |admission: &Admission| match admission {
-            Admission::SameAs(place) => Some(*place),
-            _ => None,
-        };
-        let mut sent_twice: Vec<usize> = admissions.iter().filter_map(sent_twice).collect();
-        sent_twice.sort_unstable();
-        let mut places = 0..ran.len();
-        let mut admissions = admissions.into_iter();
         let is_structural =
             changes.iter().any(|outcome| matches!(outcome, CommandOutcome::Applied(_)));
-        let mut changes = changes.into_iter();
-        let mut checkpoints = Vec::new();
-        let nothing = || CommandOutcome::Applied(Bytes::new());
-        outcomes.reserve(admissions.len());
-        for entry in &group.entries[..entries] {
-            let index = entry.position.index.0.to_le_bytes();
-            state.state_hash = xxh3_64_with_seed(&index, state.state_hash);
-            if is_membership(entry) {
-                let outcome = changes.next().expect("each change has an outcome");
-                let is_applied = matches!(outcome, CommandOutcome::Applied(_));
-                state.state_hash = xxh3_64_with_seed(&[u8::from(is_applied)], !state.state_hash);
-                outcomes.push(outcome);
-            }
-            for command in &entry.commands {
-                let hash = state.state_hash;
-                let admission = admissions.next().expect("each command has an admission");
-                let (hash, outcome) = match admission {
-                    Admission::Run => {
-                        let place = places.next().expect("each call has an outcome");
-                        // Only what was applied has written anything.
-                        let is_applied = matches!(ran[place], CommandOutcome::Applied(_));
-                        let written = if is_applied { written.next() } else { None };
-                        let hash = fold(hash, written.unwrap_or(0), &ran[place]);
-                        let outcome = match sent_twice.binary_search(&place).is_ok() {
-                            true => ran[place].clone(),
-                            false => mem::replace(&mut ran[place], nothing()),
-                        };
-                        (hash, outcome)
-                    }
-                    Admission::Known(outcome) => (fold_answered(hash, command), outcome),
-                    Admission::SameAs(place) => {
-                        (fold_answered(hash, command), answer_again(&ran[place]))
-                    }
-                    Admission::Rejected(rejection) => {
-                        (fold_rejected(hash, rejection), CommandOutcome::Rejected(rejection))
-                    }
-                };
-                state.state_hash = hash;
-                outcomes.push(outcome);
-            }
-            if Checkpoints::is_one(entry.position.index) {
-                checkpoints.push((entry.position.index.0, state.state_hash));
-            }
-        }
+        let applied = Outcomes { entries: &group.entries[..entries], admissions, ran, changes };
+        let checkpoints = applied.fold_into(&mut state.state_hash, overlay.0.write_hashes());
+        applied.append_to(outcomes);
         overlay.0.drain_into(writes);
         self.overlays.give_back(overlay);
         writes.put_apply_state(group.group, &state);
@@ -415,30 +360,6 @@ pub(super) fn change_members(
 
 pub(super) fn is_membership(entry: &Entry) -> bool {
     entry.kind == EntryKind::Membership as i32
-}
-
-/// The rolling state hash after one more command that ran.
-fn fold(hash: u64, written: u64, outcome: &CommandOutcome) -> u64 {
-    let hash = xxh3_64_with_seed(&written.to_le_bytes(), hash);
-    match outcome {
-        CommandOutcome::Applied(response) => xxh3_64_with_seed(response, hash),
-        CommandOutcome::Failed(failure) => {
-            let hash = xxh3_64_with_seed(&failure.kind.to_le_bytes(), !hash);
-            let hash = xxh3_64_with_seed(&failure.code.to_le_bytes(), hash);
-            xxh3_64_with_seed(failure.message.as_bytes(), hash)
-        }
-        CommandOutcome::Rejected(rejection) => fold_rejected(hash, *rejection),
-    }
-}
-
-fn fold_rejected(hash: u64, rejection: Rejection) -> u64 {
-    xxh3_64_with_seed(&[rejection.number() as u8], hash)
-}
-
-/// The rolling state hash after one more command that had been answered before.
-fn fold_answered(hash: u64, command: &Command) -> u64 {
-    let hash = xxh3_64_with_seed(&command.session.to_le_bytes(), hash ^ 0xfe);
-    xxh3_64_with_seed(&command.sequence.to_le_bytes(), hash)
 }
 
 fn outcome_of(result: PluginResult) -> CommandOutcome {
