@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
 # Measures what TLS and users cost. Three clusters of three nodes run side by side: one in plain text, one with TLS
 # for clients and between nodes, and one that also has users. They are measured in turn, round by round, so that a
-# noisy machine disturbs all alike. Prints medians over the rounds, and each round's ratio to plain text.
+# noisy machine disturbs all alike. Two equal clusters differ by some percent for as long as they live, so the whole
+# is repeated with new clusters. Prints geometric means, and the 95 % confidence interval of the ratio to plain text.
 #
 # Usage: scripts/compare-tls.sh PROGRAMS
 #
 #   PROGRAMS            the folder with raft-kv, raft-kv-client and raft-kv-benchmark
-#   COMPARE_ROUNDS      rounds (default 21)
-#   COMPARE_DURATION    of each measurement (default 1s)
+#   COMPARE_TRIALS      times that the clusters are made anew (default 30, at least 10)
+#   COMPARE_ROUNDS      rounds of each trial (default 3)
+#   COMPARE_DURATION    of each measurement (default 500ms)
 #   COMPARE_CALLERS     callers, through the client library (default 100)
 #
 # Exit codes: 0 done, 2 bad usage, 3 a cluster does not come up or a measurement failed.
@@ -20,7 +22,11 @@ if [[ ! -x $programs/raft-kv || ! -x $programs/raft-kv-client || ! -x $programs/
 fi
 programs=$(realpath -- "$programs")
 scripts=$(realpath -- "$(dirname "$0")")
-rounds=${COMPARE_ROUNDS:-21}
+trials=${COMPARE_TRIALS:-30} rounds=${COMPARE_ROUNDS:-3}
+if [[ ! $trials =~ ^[1-9][0-9]+$ || ! $rounds =~ ^[1-9][0-9]*$ ]]; then
+    echo "compare-tls: COMPARE_TRIALS has to be 10 or more, and COMPARE_ROUNDS 1 or more" >&2
+    exit 2
+fi
 
 work=$(mktemp -d "$programs/compare.XXXXXX")
 . "$scripts/clusters.sh"
@@ -41,7 +47,7 @@ start() { # start PLACE: the cluster at that place of the list
         (($1 < 1)) || settings+=(RAFT_KV_PEERS_CA=certs/ca.crt RAFT_KV_{TLS,PEERS}_CERT="certs/node$node.crt"
             RAFT_KV_{TLS,PEERS}_KEY="certs/node$node.key")
         (($1 < 2)) || settings+=(RAFT_KV_AUTH_FILE=users.toml)
-        env "${settings[@]}" "$programs/raft-kv" --node-id "node$node" --data-dir "${clusters[$1]}$node" \
+        env "${settings[@]}" "$programs/raft-kv" --node-id "node$node" --data-dir "data/${clusters[$1]}$node" \
             --cluster "$members" >"${clusters[$1]}$node.log" 2>&1 &
         nodes+=($!)
     done
@@ -54,7 +60,7 @@ load() { # load PLACE ARGUMENT...: prints the load generator's report on that cl
     ((place < 2)) || options+=(--token "$token")
     "$programs/raft-kv-benchmark" --endpoints "$scheme://127.0.0.1:$((27431 + 10 * place))" "${options[@]}" \
         --server-pids "${pids// /,}" --via client --concurrency "${COMPARE_CALLERS:-100}" --value-size 256 \
-        --keys 10000 --duration "${COMPARE_DURATION:-1s}" --output json "$@" 2>load.log
+        --keys 10000 --duration "${COMPARE_DURATION:-500ms}" --output json "$@" 2>load.log
 }
 
 fail() {
@@ -62,54 +68,72 @@ fail() {
     exit 3
 }
 
-for place in 0 1 2; do start "$place"; done
-# The first load that succeeds shows that the cluster serves, and writes the keys.
-for place in 0 1 2; do
-    for ((tries = 1; ; tries++)); do
-        if load "$place" --ops get >/dev/null; then break; fi
-        ((tries < 30)) || fail "$place"
-        sleep 1
-    done
-done
-
-for ((round = 1; round <= rounds; round++)); do
-    echo "compare-tls: round $round of $rounds" >&2
-    for op in put get; do
-        for turn in 0 1 2; do
-            place=$(((round + turn) % 3))
-            load "$place" --ops "$op" --no-load >>"${clusters[place]}.$op" || fail "$place"
+trial() { # trial NUMBER: adds the reports on new clusters to CLUSTER.OP.NUMBER
+    local place tries round op turn
+    mkdir data
+    for place in 0 1 2; do start "$place"; done
+    # The first load that succeeds shows that the cluster serves, and writes the keys.
+    for place in 0 1 2; do
+        for ((tries = 1; ; tries++)); do
+            if load "$place" --ops get >/dev/null; then break; fi
+            ((tries < 30)) || fail "$place"
+            sleep 1
         done
     done
+    for op in get put; do
+        for ((round = 0; round < rounds; round++)); do
+            for turn in 0 1 2; do
+                place=$((($1 + round + turn) % 3))
+                load "$place" --ops "$op" --no-load >>"${clusters[place]}.$op.$1" || fail "$place"
+            done
+        done
+    done
+    stop_nodes
+    rm -rf data
+}
+
+for ((number = 0; number < trials; number++)); do
+    echo "compare-tls: trial $((number + 1)) of $trials" >&2
+    trial "$number"
 done
 
-PYTHONPATH=$scripts python3 -B - "${clusters[@]}" <<'PYTHON'
+PYTHONPATH=$scripts python3 -B - "$trials" "${clusters[@]}" <<'PYTHON'
 import json
 import sys
-from statistics import median
+from math import exp, log, sqrt
+from statistics import geometric_mean, mean, stdev
 
 from markdown_table import table
 
+TRIALS = int(sys.argv[1])
+# Student's t for 95 %, within 1 % from 10 trials on.
+T = 1.96 + 2.7 / (TRIALS - 1)
 
-def phases(cluster, op):
-    with open(f"{cluster}.{op}") as lines:
+
+def phases(cluster, op, trial):
+    with open(f"{cluster}.{op}.{trial}") as lines:
         return [json.loads(line)["phases"][0] for line in lines]
 
 
+def by_trial(cluster, op, figure):
+    return [geometric_mean(one[figure] for one in phases(cluster, op, trial)) for trial in range(TRIALS)]
+
+
 def row(cluster, op):
-    rounds = phases(cluster, op)
-    ratios = sorted(one["server_cpu_us"] / plain["server_cpu_us"] for one, plain in zip(rounds, phases("plain", op)))
-    quarter = len(ratios) // 4
+    cpu = by_trial(cluster, op, "server_cpu_us")
+    logs = [log(own / plain) for own, plain in zip(cpu, by_trial("plain", op, "server_cpu_us"))]
+    margin = T * stdev(logs) / sqrt(TRIALS)
     return [
         op,
         cluster,
-        f"{median(one['operations_per_second'] for one in rounds):.0f}",
-        f"{median(one['server_cpu_us'] for one in rounds):.1f}",
-        f"{median(ratios):.3f}",
-        f"{ratios[quarter]:.2f} to {ratios[-1 - quarter]:.2f}",
-        str(sum(one["failed"] for one in rounds)),
+        f"{geometric_mean(by_trial(cluster, op, 'operations_per_second')):.0f}",
+        f"{geometric_mean(cpu):.2f}",
+        f"{exp(mean(logs)):.3f}",
+        f"{exp(mean(logs) - margin):.3f} to {exp(mean(logs) + margin):.3f}",
+        str(sum(one["failed"] for trial in range(TRIALS) for one in phases(cluster, op, trial))),
     ]
 
 
-head = ["workload", "cluster", "ops/s", "CPU (us)", "CPU : plain", "middle half", "errors"]
-print(table(head, [row(cluster, op) for op in ("put", "get") for cluster in sys.argv[1:]], 2))
+head = ["workload", "cluster", "ops/s", "CPU (us)", "CPU : plain", "95 % interval", "errors"]
+print(table(head, [row(cluster, op) for op in ("put", "get") for cluster in sys.argv[2:]], 2))
 PYTHON
