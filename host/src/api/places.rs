@@ -14,7 +14,7 @@
 
 use std::{
     collections::VecDeque,
-    future::{Ready, pending, ready},
+    future::pending,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering},
@@ -22,15 +22,23 @@ use std::{
     task::{Context, Poll},
 };
 
-use axum::response::Response;
-use futures::future::Either;
+use axum::{
+    BoxError,
+    body::{Body, HttpBody},
+    response::Response,
+};
+use bytes::Bytes;
+use futures::future::{BoxFuture, Either};
 use http::{Extensions, HeaderValue, Request, Version, header};
 use parking_lot::Mutex;
 use raft_kv_proto::v1::raft_server;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tower::Service;
 
-use super::{http::is_grpc, limits::refuse};
+use super::{
+    http::is_grpc,
+    limits::{discard_body, refuse},
+};
 use crate::bounds::Bound;
 
 /// One in so many places is kept for nodes,
@@ -255,10 +263,13 @@ impl Places {
 impl<S, B> Service<Request<B>> for Guest<S>
 where
     S: Service<Request<B>, Response = Response>,
+    S::Error: Send + 'static,
+    B: HttpBody<Data = Bytes> + Send + 'static,
+    B::Error: Into<BoxError>,
 {
     type Response = Response;
     type Error = S::Error;
-    type Future = Either<Ready<Result<Response, S::Error>>, S::Future>;
+    type Future = Either<BoxFuture<'static, Result<Response, S::Error>>, S::Future>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(context)
@@ -275,7 +286,11 @@ where
             } else if let Some(right) = &self.right {
                 right.refused.notify_one();
             }
-            return Either::Left(ready(Ok(refusal)));
+            let request = request.map(Body::new);
+            return Either::Left(Box::pin(async move {
+                discard_body(request).await;
+                Ok(refusal)
+            }));
         }
         if let Some(right) = &self.right
             && (right.is_stranger() || is_of_node(path))
@@ -299,6 +314,8 @@ pub(super) fn is_of_operator(path: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use axum::Router;
+    use futures::stream;
     use tokio::{sync::oneshot, task::yield_now};
 
     use super::*;
@@ -400,6 +417,23 @@ mod tests {
             yield_now().await;
         }
         assert_eq!((node.0.strong_count(), stranger.0.strong_count()), (1, 0));
+    }
+
+    #[tokio::test]
+    async fn the_body_of_a_refused_upload_is_read() {
+        let (mut places, mut last) = (Places::new(2), None);
+        for _ in 0..2 {
+            places.give(Router::<()>::new(), |guest| {
+                last = Some(guest);
+                pending()
+            });
+        }
+        let (read, was_read) = oneshot::channel();
+        let piece = async move { read.send(()).map(|()| "value").map_err(|()| "nobody waits") };
+        let put = Request::put("/kv/key").body(Body::from_stream(stream::once(piece))).unwrap();
+        let refusal = last.unwrap().call(put).await.unwrap();
+        assert_eq!(refusal.status(), 429);
+        was_read.await.expect("the body was dropped unread");
     }
 
     /// Waits for a place for anybody.
