@@ -21,7 +21,7 @@ use crate::{
     attempt::{Asks, Attempt, Next, ask, changed, done, flush, undone, wait},
     call::{Call, ChangeOutcome, Look},
     exchange::{Ask, Reply},
-    operations::migrate::{move_once, next_spread, undo_move},
+    operations::migrate::{move_once, next_spread, settle, undo_move},
 };
 
 /// The longest time for which a shard may be frozen for a merge.
@@ -151,6 +151,10 @@ impl<'a> Merging<'a> {
         else {
             return undone("one of the shards is gone");
         };
+        if !operation.is_undone() && !into.membership.learners.is_empty() {
+            // The source must not follow a leftover learner to its node.
+            return settle(self.at, into.group);
+        }
         let nodes: Vec<String> = into.nodes.values().cloned().collect();
         let why = operation.why_undone();
         match next_spread(from, &nodes) {

@@ -47,6 +47,17 @@ fn a_merge_happens_once_or_not_at_all_whatever_fault_any_call_meets() {
 }
 
 #[test]
+fn a_merge_removes_a_leftover_learner_of_its_target() {
+    let (mut harness, id) = begin();
+    harness.cluster().order_move("shard_1", "", "node4");
+    assert!(harness.cluster().named("shard_1").replica_on("node4").is_some());
+    harness.cluster().do_duties();
+    harness.end_as(id, Outcome::Done);
+    assert_eq!(harness.cluster().shards(), ["shard_1"]);
+    assert_eq!(harness.cluster().named("shard_1").voters(), ["node1", "node2", "node3"]);
+}
+
+#[test]
 fn a_merge_moves_the_source_to_the_nodes_of_the_target_whatever_fault_any_call_meets() {
     let nodes = ["node2", "node3", "node4"];
     sweep(|| begin_into(&nodes), |cluster, operation, _| check(cluster, operation, &nodes));
