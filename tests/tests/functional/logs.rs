@@ -2,7 +2,9 @@
 
 use std::{process::Command, time::Duration};
 
-use raft_kv_proto::v1::{ClusterRequest, DeletePluginRequest};
+use raft_kv_proto::v1::{
+    ClusterRequest, DeletePluginRequest, DeleteRequest, GetRequest, IncrementRequest, PutRequest,
+};
 use raft_kv_tests::{Node, NodeOptions, ReservedPort, binary, grpc, wait_for};
 use serde_json::{Value, json};
 
@@ -205,6 +207,27 @@ async fn no_level_logs_a_value_or_a_token() {
     raft_kv_tests::eventually("the node to stop", LOGGED_WITHIN, async || node.exit_status()).await;
     assert!(lines(&node).iter().any(|line| line["level"] == "TRACE"));
     assert_eq!(node.stderr().lines().find(|line| line.contains("hush-hush")), None);
+}
+
+/// Both ways give the same answers, so only the log tells them apart.
+#[tokio::test]
+async fn short_grpc_calls_for_one_key_take_the_shortcut_and_long_ones_do_not() {
+    const TARGET: &str = "raft_kv::api::grpc::shortcut";
+    let node = quiet_node();
+    assert_eq!(put_levels(&node, &json!({"filter": format!("{TARGET}=trace")})).0, 200);
+    let mut kv = grpc::kv(node.channel().await);
+    for bytes in [20_000, 100] {
+        let value = vec![7_u8; bytes].into();
+        kv.put(PutRequest { key: "k".into(), value, ..PutRequest::default() }).await.unwrap();
+    }
+    kv.get(GetRequest { key: "k".into(), consistency: 0 }).await.unwrap();
+    kv.delete(DeleteRequest { key: "k".into(), ..DeleteRequest::default() }).await.unwrap();
+    kv.increment(IncrementRequest { key: "k".into(), delta: 1, once: None }).await.unwrap();
+    let taken = fields_of(&node, TARGET, 4);
+    let paths: Vec<&str> = taken.iter().filter_map(|fields| fields["path"].as_str()).collect();
+    let expected =
+        ["Put", "Get", "Delete", "Increment"].map(|name| format!("/raftkv.v1.Kv/{name}"));
+    assert_eq!(paths, expected);
 }
 
 #[test]

@@ -121,6 +121,7 @@ where
             return router.call(Request::from_parts(head, Body::from_stream(pieces))).await;
         };
         drop((first, body));
+        tracing::trace!(path = head.uri.path(), "a call takes the shortcut");
         let call = tonic::Request::from_http(Request::from_parts(head, message));
         let answered = handler(&api, call).await;
         Ok(match answered {
