@@ -29,6 +29,7 @@ use absent::Absentees;
 use births::Expected;
 pub(crate) use input::Input;
 use prefetch::visit_all;
+pub(crate) use ticks::Pause;
 
 use crate::{
     applier::{ApplyTask, Notice},

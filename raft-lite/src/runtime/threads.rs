@@ -23,7 +23,7 @@ use crate::{
     registry::Registry,
     upkeep::{Upkeep, reclaim},
     work::Work,
-    worker::{Input, Worker},
+    worker::{Input, Pause, Worker},
 };
 
 /// Inputs, and bytes of what they may add to the log, that a worker takes in before it
@@ -68,8 +68,8 @@ pub(super) fn run_worker(
     let mut is_idle = true;
     loop {
         let mut stopping = false;
-        let skipping = worker.until_tick_after_next();
-        let patience = skipping.unwrap_or_else(|| worker.until_tick()).min(deferred.until_due());
+        let pause = Pause::begin(&worker);
+        let patience = pause.longest.min(deferred.until_due());
         if !patience.is_zero() && inbox.is_empty() {
             work.lock().wake_ups += 1;
         }
@@ -80,9 +80,7 @@ pub(super) fn run_worker(
             inbox.recv_timeout(patience)
         };
         is_idle = began.elapsed() >= IDLE_AFTER;
-        if skipping.is_some() {
-            worker.count_skipped_tick();
-        }
+        pause.end(&mut worker);
         match received {
             Ok(first) => {
                 let (mut count, mut bytes) = (0, 0);

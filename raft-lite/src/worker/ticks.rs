@@ -9,34 +9,44 @@ use crate::{clock::BootTime, log_store::LogChange, planted::planted, types::Grou
 /// Ticks between two reminders that a replica is out of service.
 const REMINDER_INTERVAL_TICKS: u64 = 40;
 
-impl Worker {
-    /// Time until the tick after the next, if the next one would only be counted: all groups sleep,
-    /// nothing periodic falls on it, and it can find no node dead. A caller that waits for longer than
-    /// [`Worker::until_tick`] calls [`Worker::count_skipped_tick`] before it handles any input.
-    pub(crate) fn until_tick_after_next(&self) -> Option<Duration> {
-        let WorkerParts { config, liveness, clock, .. } = &self.parts;
+/// A worker's wait for input. It lasts until the next tick, or until the one after it if the next would
+/// only be counted: all groups sleep, nothing periodic falls on it, and it can find no node dead.
+pub(crate) struct Pause {
+    pub(crate) longest: Duration,
+    skips_tick: bool,
+}
+
+impl Pause {
+    pub(crate) fn begin(worker: &Worker) -> Self {
+        let WorkerParts { config, liveness, clock, .. } = &worker.parts;
         let periods =
             [config.heartbeat_ticks as u64, config.compact_interval_ticks, REMINDER_INTERVAL_TICKS];
-        let can_skip = self.ticked.is_empty()
-            && self.dirty.is_empty()
-            && self.absent.is_idle()
-            && !periods.into_iter().any(|period| (self.ticks + 1).is_multiple_of(period))
+        let skips_tick = worker.ticked.is_empty()
+            && worker.dirty.is_empty()
+            && worker.absent.is_idle()
+            && !periods.into_iter().any(|period| (worker.ticks + 1).is_multiple_of(period))
             && !liveness.is_any_overdue();
-        can_skip.then(|| (self.next_tick + config.tick_interval).saturating_sub(clock.now()))
+        let longest = match skips_tick {
+            true => (worker.next_tick + config.tick_interval).saturating_sub(clock.now()),
+            false => worker.until_tick(),
+        };
+        Pause { longest, skips_tick }
     }
 
-    /// Counts the tick that the worker slept through, if its time has passed.
-    pub(crate) fn count_skipped_tick(&mut self) {
-        if self.parts.clock.now() < self.next_tick {
+    /// Counts the tick that the worker slept through, if any. To be called before it handles any input.
+    pub(crate) fn end(self, worker: &mut Worker) {
+        if !self.skips_tick || worker.parts.clock.now() < worker.next_tick {
             return;
         }
-        if self.is_first {
-            self.parts.liveness.tick_at(self.next_tick);
+        if worker.is_first {
+            worker.parts.liveness.tick_at(worker.next_tick);
         }
-        self.ticks += 1;
-        self.next_tick += self.parts.config.tick_interval;
+        worker.ticks += 1;
+        worker.next_tick += worker.parts.config.tick_interval;
     }
+}
 
+impl Worker {
     /// Ticks every group at most once; ticks that were missed are not made up
     /// for, so that a pause does not start elections.
     pub(super) fn tick_if_due(&mut self, now: BootTime) {
