@@ -7,7 +7,7 @@
 # Usage: scripts/compare-tls.sh PROGRAMS
 #
 #   PROGRAMS            the folder with raft-kv, raft-kv-client and raft-kv-benchmark
-#   COMPARE_TRIALS      times that the clusters are made anew (default 30, at least 10)
+#   COMPARE_TRIALS      number of trials, each with new clusters (default 30, at least 10)
 #   COMPARE_ROUNDS      rounds of each trial (default 3)
 #   COMPARE_DURATION    of each measurement (default 500ms)
 #   COMPARE_CALLERS     callers, through the client library (default 100)
