@@ -6,7 +6,7 @@ use raft_kv_topology::{ApplyState, ShardRecord, Slot, SlotRange, meta::ChangedRo
 use raft_lite::{GroupId, ReplicaId};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, ErrorKind, FlushOptions,
-    LruCacheOptions, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
+    LruCacheOptions, Options, ReadOptions, ReadTier, WriteBatch,
     perf::{PerfStatsLevel, set_perf_stats},
 };
 use rustix::process::{Resource, getrlimit};
@@ -15,6 +15,8 @@ use super::{
     flushes::Flushes,
     keys::{self, DATA_PREFIX_LEN, SessionKey},
     row_cache::{Reach, RowCache, WrittenKeys},
+    view::Found,
+    write_buffer::WriteBuffer,
 };
 
 /// The least size of a shard of the block cache. A block that exceeds its shard is never cached, and the
@@ -77,7 +79,8 @@ impl StorageError {
 #[derive(Clone, Copy, Debug)]
 pub struct StorageOptions {
     /// Size of the memtables that are flushed together; a structural entry waits for that. Every write
-    /// searches a skip list, so large ones cost cache misses; small ones cost compactions.
+    /// searches a skip list, so large ones cost cache misses; small ones cost compactions. The write buffer
+    /// takes about a sixteenth as much besides.
     pub memtable_bytes: usize,
     /// Size of the cache of uncompressed blocks. The cache of rows takes up to an eighth as much besides.
     pub block_cache_bytes: usize,
@@ -94,12 +97,13 @@ type EachRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError> + 'a;
 
 /// The node's database.
 pub struct Storage {
-    /// Changed only within [`RowCache::change`].
+    /// The state is `buffer` over `db`. It changes only within [`RowCache::change`].
     pub(super) db: DB,
+    /// Holds only rows that commands write, so that all others can be read from `db` alone.
+    pub(super) buffer: WriteBuffer,
     pub(super) rows: RowCache,
     pub(super) options: Options,
     read_options: ReadOptions,
-    write_options: WriteOptions,
     flushes: Flushes<rocksdb::Error>,
 }
 
@@ -107,28 +111,41 @@ impl Storage {
     /// Opens the database in `path`, making it if there is none.
     pub fn open(path: &Path, settings: StorageOptions) -> Result<Self, StorageError> {
         let options = database_options(settings);
-        Self::opened(DB::open(&options, path), path, options, settings.block_cache_bytes / 8)
+        Self::opened(DB::open(&options, path), path, options, settings)
     }
 
     /// Opens the database in `path` without changing any of its files; writes fail.
     pub fn open_read_only(path: &Path) -> Result<Self, StorageError> {
         let mut options = database_options(StorageOptions::default());
         options.create_if_missing(false);
-        Self::opened(DB::open_for_read_only(&options, path, false), path, options, 0)
+        let no_memory = StorageOptions { memtable_bytes: 0, block_cache_bytes: 0 };
+        Self::opened(DB::open_for_read_only(&options, path, false), path, options, no_memory)
     }
 
     fn opened(
         db: Result<DB, rocksdb::Error>,
         path: &Path,
         options: Options,
-        row_cache_bytes: usize,
+        settings: StorageOptions,
     ) -> Result<Self, StorageError> {
         let db =
             db.map_err(|source| StorageError::Open { path: path.display().to_string(), source })?;
-        let mut write_options = WriteOptions::default();
-        write_options.disable_wal(true);
-        let (read_options, rows) = (ReadOptions::default(), RowCache::new(row_cache_bytes));
-        Ok(Storage { db, rows, options, read_options, write_options, flushes: Flushes::new() })
+        Ok(Storage {
+            db,
+            buffer: WriteBuffer::new(settings.memtable_bytes / 16),
+            rows: RowCache::new(settings.block_cache_bytes / 8),
+            options,
+            read_options: ReadOptions::default(),
+            flushes: Flushes::new(),
+        })
+    }
+
+    /// The latest value of a stored key. A row leaves the buffer only once the database has it.
+    pub(super) fn find(&self, key: &[u8]) -> Result<Option<Found<'_>>, StorageError> {
+        match self.buffer.read(|rows| rows.get(key).map(Found::buffered)) {
+            Some(value) => Ok(value),
+            None => Ok(self.db.get_pinned_opt(key, &self.read_options)?.map(Found::Stored)),
+        }
     }
 
     /// Calls `read` with the value stored under a key, or with none.
@@ -137,19 +154,27 @@ impl Storage {
         key: &[u8],
         read: impl FnOnce(Option<&[u8]>) -> R,
     ) -> Result<R, StorageError> {
-        let value = self.db.get_pinned_opt(key, &self.read_options)?;
-        Ok(read(value.as_deref()))
+        Ok(read(self.find(key)?.as_deref()))
     }
 
     /// Writes everything in `writes`, or nothing.
     pub fn write(&self, writes: WriteSet) -> Result<(), StorageError> {
         stop_counting();
-        let reach = writes.keys.reach(writes.batch.len());
-        Ok(self.rows.change(reach, || self.db.write_opt(writes.batch, &self.write_options))?)
+        let WriteSet { batch, keys, bypasses_buffer } = writes;
+        Ok(self.rows.change(keys.reach(batch.len()), || match bypasses_buffer {
+            true => self.buffer.write_through(&self.db, batch),
+            false => self.buffer.write(&self.db, batch),
+        })?)
+    }
+
+    /// Moves the buffered rows into the database. Like a write, this may wait for compactions.
+    pub(super) fn spill(&self) -> Result<(), StorageError> {
+        Ok(self.buffer.spill(&self.db)?)
     }
 
     /// Brings everything written so far to the disk. Concurrent callers share a flush, and its error.
     pub fn flush(&self) -> Result<(), StorageError> {
+        self.spill()?;
         Ok(self.flushes.share(|| self.db.flush())?)
     }
 
@@ -160,6 +185,7 @@ impl Storage {
 
     /// Begins to bring what was written so far to the disk, and does not wait.
     pub fn start_flush(&self) -> Result<(), StorageError> {
+        self.spill()?;
         let mut options = FlushOptions::default();
         options.set_wait(false);
         Ok(self.db.flush_opt(&options)?)
@@ -247,7 +273,7 @@ impl Storage {
             for range in ranges.iter().filter(|range| range.start < range.end) {
                 let [low, high] = keys::range_bounds(*range);
                 self.db.delete_file_in_range(low, high)?;
-                writes.batch.delete_range(low, high);
+                writes.delete_range(&low, &high);
             }
             self.write(writes)
         })
@@ -255,28 +281,15 @@ impl Storage {
 
     /// How far a group's replica got.
     pub fn apply_state(&self, group: GroupId) -> Result<ApplyState, StorageError> {
-        self.read_apply_state(group, &self.read_options)
+        decode_apply_state(group, self.find(&keys::applied_key(group))?.as_deref())
     }
 
     /// How far a group's replica got, of what would survive a crash now.
     pub fn persisted_apply_state(&self, group: GroupId) -> Result<ApplyState, StorageError> {
         let mut options = ReadOptions::default();
         options.set_read_tier(ReadTier::Persisted);
-        self.read_apply_state(group, &options)
-    }
-
-    pub(super) fn read_apply_state(
-        &self,
-        group: GroupId,
-        options: &ReadOptions,
-    ) -> Result<ApplyState, StorageError> {
-        match self.db.get_pinned_opt(keys::applied_key(group), options)? {
-            None => Ok(ApplyState::INITIAL),
-            Some(bytes) => ApplyState::decode(&bytes).ok_or_else(|| StorageError::Damaged {
-                group,
-                reason: format!("its applied position has {} bytes", bytes.len()),
-            }),
-        }
+        let stored = self.db.get_pinned_opt(keys::applied_key(group), &options)?;
+        decode_apply_state(group, stored.as_deref())
     }
 
     /// Calls `read` with a session's row in a slot, or with none.
@@ -304,6 +317,7 @@ impl Storage {
         from: SessionKey,
         read: &mut dyn FnMut(u64, &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
+        self.spill()?;
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(keys::session_key(from));
         options.set_iterate_upper_bound(keys::sessions_end(from.0));
@@ -325,12 +339,31 @@ impl Storage {
         self.db.property_int_value(name).ok().flatten().unwrap_or(0)
     }
 
-    /// Bytes of memory in memtables and the caches of blocks and rows.
+    /// Bytes of memory in the write buffer, the memtables and the caches of blocks and rows.
     pub fn memory_bytes(&self) -> u64 {
         self.property("rocksdb.cur-size-all-mem-tables")
             + self.property("rocksdb.block-cache-usage")
+            + self.buffer.memory_bytes()
             + self.rows.memory_bytes()
     }
+}
+
+impl Drop for Storage {
+    /// RocksDB flushes its memtables when it closes. Rows that miss that are replayed from the Raft log.
+    fn drop(&mut self) {
+        _ = self.spill();
+    }
+}
+
+pub(super) fn decode_apply_state(
+    group: GroupId,
+    stored: Option<&[u8]>,
+) -> Result<ApplyState, StorageError> {
+    let Some(bytes) = stored else { return Ok(ApplyState::INITIAL) };
+    ApplyState::decode(bytes).ok_or_else(|| StorageError::Damaged {
+        group,
+        reason: format!("its applied position has {} bytes", bytes.len()),
+    })
 }
 
 /// Changes to be written as one.
@@ -338,6 +371,8 @@ impl Storage {
 pub struct WriteSet {
     batch: WriteBatch,
     keys: WrittenKeys,
+    /// It deletes a range or a plugin's key, or has a row that no command writes.
+    bypasses_buffer: bool,
 }
 
 impl WriteSet {
@@ -352,13 +387,25 @@ impl WriteSet {
     }
 
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
-        self.keys.note(key);
+        self.note(key);
         self.batch.put(key, value);
     }
 
     pub(super) fn delete(&mut self, key: &[u8]) {
-        self.keys.note(key);
+        self.note(key);
+        // RocksDB bounds the tombstones that a hasty scan passes, and can count only its own.
+        self.bypasses_buffer |= keys::is_data(key);
         self.batch.delete(key);
+    }
+
+    fn note(&mut self, key: &[u8]) {
+        self.keys.note(key);
+        self.bypasses_buffer |= !keys::is_written_by_commands(key);
+    }
+
+    fn delete_range(&mut self, low: &[u8], high: &[u8]) {
+        self.bypasses_buffer = true;
+        self.batch.delete_range(low, high);
     }
 
     /// Sets a plugin's key in a slot.
@@ -368,7 +415,7 @@ impl WriteSet {
 
     /// Removes all of the plugin's keys in a slot.
     pub fn delete_rows(&mut self, slot: Slot) {
-        self.batch.delete_range(keys::data_prefix(slot), keys::data_end(slot));
+        self.delete_range(&keys::data_prefix(slot), &keys::data_end(slot));
     }
 
     /// Notes how far a group's replica got.
@@ -422,7 +469,7 @@ impl WriteSet {
     /// Removes the state of the cluster's own group.
     pub fn delete_meta(&mut self) {
         let [low, high] = keys::meta_bounds();
-        self.batch.delete_range(low, high);
+        self.delete_range(&low, &high);
     }
 
     /// Puts a replica on record.

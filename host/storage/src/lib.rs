@@ -13,12 +13,14 @@
 mod db;
 mod fence;
 mod flushes;
+mod iterator;
 mod keys;
 mod offline;
 mod overlay;
 mod row_cache;
 mod transfer;
 mod view;
+mod write_buffer;
 
 pub use db::{Storage, StorageError, StorageOptions, WriteSet};
 pub use fence::Fence;

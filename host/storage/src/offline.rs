@@ -14,6 +14,7 @@ use super::{Storage, StorageError, keys};
 impl Storage {
     /// Reads all rows of these slots, which verifies the checksums of their blocks, and counts them.
     pub fn verify(&self, ranges: &[SlotRange]) -> Result<u64, StorageError> {
+        self.spill()?;
         let mut rows = 0;
         for range in ranges {
             let [low, high] = keys::range_bounds(*range);

@@ -225,6 +225,8 @@ impl Overlay {
     /// Opens a scan of the running command's slot. It does not see later writes.
     /// Returns how many rows of the command's own writes were copied for that.
     pub fn scan_open(&mut self, id: u8, start: &[u8], end: Option<&[u8]>, reverse: bool) -> usize {
+        // Before the clock starts: the rows of all shards are not this one's work.
+        self.sealed.view.prepare_scan();
         let started = self.clock.start();
         let bounds = ScanBounds::new(self.slot, start, end, reverse);
         let rows = layer_range(&self.command, &bounds.start, &bounds.end);

@@ -1,9 +1,9 @@
 //! The latest values of small rows that queries read. A hit spares the search of the memtables, whose skip
 //! lists cost a cache miss at nearly every step.
 //!
-//! A hit is exactly what the database would have returned:
+//! A hit is exactly what the write buffer or the database would have returned:
 //!
-//! - Every change of the database runs within [`RowCache::change`]. It removes its rows and closes their
+//! - Every change of the state runs within [`RowCache::change`]. It removes its rows and closes their
 //!   buckets first. Afterwards it advances the cache's clock, stamps them with the time and opens them.
 //! - A reader notes the [`Moment`] *before* it fixes the state that it reads. It may use a bucket, to get a
 //!   row or to offer one, only while that is open and its stamp is no later than this moment.
@@ -162,7 +162,7 @@ impl RowCache {
         bucket.rows[..=place].rotate_right(1);
     }
 
-    /// Runs `write`, which changes the database. If it panics, its buckets stay closed.
+    /// Runs `write`, which changes the state. If it panics, its buckets stay closed.
     pub(super) fn change<R>(&self, reach: Reach<'_>, write: impl FnOnce() -> R) -> R {
         self.each_bucket(reach, |bucket, hash| {
             bucket.writers += 1;

@@ -64,7 +64,7 @@ impl OwnedSnapshot {
         for range in ranges {
             let bounds = ScanBounds::whole_range(*range);
             let [low, high] = keys::range_bounds(*range);
-            let mut rows = view.iterate(&bounds);
+            let mut rows = view.iterate(&bounds)?;
             let mut start = low.to_vec();
             let mut is_done = false;
             while !is_done {
@@ -150,6 +150,8 @@ impl Storage {
         options.set_snapshot_consistency(true);
         options.set_allow_global_seqno(true);
         options.set_allow_blocking_flush(true);
+        // Buffered rows are older than the files, and would hide their rows.
+        self.spill()?;
         let ingest = || self.db.ingest_external_file_opts(&options, paths);
         Ok(self.rows.change(Reach::Everything, ingest)?)
     }

@@ -8,22 +8,31 @@ use std::{mem, ops::Deref, sync::Arc};
 
 use raft_kv_topology::{ApplyState, ShardRecord, Slot};
 use raft_lite::GroupId;
-use rocksdb::{DBPinnableSlice, DBRawIterator, ReadOptions, Snapshot};
+use rocksdb::{DBPinnableSlice, ReadOptions, Snapshot};
 
 use super::{
-    db::{Storage, StorageError, stop_counting},
+    db::{Storage, StorageError, decode_apply_state, stop_counting},
+    iterator::{Row, RowIterator},
     keys,
     overlay::{RowSink, ScanBounds},
-    row_cache::{CachedRow, Moment},
+    row_cache::{CachedRow, Moment, RowCache},
+    write_buffer::{BufferedRows, Write},
 };
 
 /// Removed rows that a hasty scan passes at a time: some hundred microseconds.
 const MOST_SKIPPED: u64 = 10_000;
 
-/// A value that a query has read.
-enum Found<'a> {
+/// A value that was read.
+pub(super) enum Found<'a> {
     Cached(CachedRow),
+    Buffered(Vec<u8>),
     Stored(DBPinnableSlice<'a>),
+}
+
+impl Found<'_> {
+    pub(super) fn buffered(write: Write<'_>) -> Option<Self> {
+        write.map(|value| Found::Buffered(value.to_vec()))
+    }
 }
 
 impl Deref for Found<'_> {
@@ -32,26 +41,35 @@ impl Deref for Found<'_> {
     fn deref(&self) -> &[u8] {
         match self {
             Found::Cached(row) => row,
+            Found::Buffered(value) => value,
             Found::Stored(value) => value,
         }
     }
 }
 
-/// Reads a key through the cache of rows. `before` was noted before the state that `options` read was fixed.
-fn find<'a>(
-    storage: &'a Storage,
+/// Reads a key through the cache of rows. `before` was noted before the state that `find` reads was fixed.
+fn through_cache<'a>(
+    cache: &RowCache,
     key: &[u8],
-    options: &ReadOptions,
     before: Moment,
+    find: impl FnOnce() -> Result<Option<Found<'a>>, StorageError>,
 ) -> Result<Option<Found<'a>>, StorageError> {
-    if let Some(row) = storage.rows.get(key, before) {
+    if let Some(row) = cache.get(key, before) {
         return Ok(Some(Found::Cached(row)));
     }
-    let value = storage.db.get_pinned_opt(key, options)?;
+    let value = find()?;
     if let Some(value) = &value {
-        storage.rows.offer(key, value, before);
+        cache.offer(key, value, before);
     }
-    Ok(value.map(Found::Stored))
+    Ok(value)
+}
+
+/// Options for an iterator within `bounds`.
+fn bounded(bounds: &ScanBounds) -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.set_iterate_lower_bound(bounds.start.as_slice());
+    options.set_iterate_upper_bound(bounds.end.as_slice());
+    options
 }
 
 /// The state of the database at one moment.
@@ -60,6 +78,8 @@ pub struct OwnedSnapshot {
     options: ReadOptions,
     // Declared before `storage`, so dropped before it.
     snapshot: Snapshot<'static>,
+    /// The rows that were buffered over `snapshot`.
+    buffered: Arc<BufferedRows>,
     /// Noted before the snapshot was taken.
     before: Moment,
     storage: Arc<Storage>,
@@ -70,21 +90,34 @@ impl OwnedSnapshot {
     pub fn new(storage: Arc<Storage>) -> Self {
         stop_counting();
         let before = storage.rows.now();
-        let snapshot = storage.db.snapshot();
+        let (buffered, snapshot) =
+            storage.buffer.read(|rows| (Arc::clone(rows), storage.db.snapshot()));
         // SAFETY: the snapshot borrows the database within `storage`, which lives
         // behind an `Arc` that this value holds for as long as the snapshot, and
         // so neither moves nor is dropped before it.
         let snapshot = unsafe { mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
         let mut options = ReadOptions::default();
         options.set_snapshot(&snapshot);
-        OwnedSnapshot { options, snapshot, before, storage }
+        OwnedSnapshot { options, snapshot, buffered, before, storage }
     }
-}
 
-impl OwnedSnapshot {
+    /// The value of a stored key.
+    fn find(&self, key: &[u8]) -> Result<Option<Found<'_>>, StorageError> {
+        through_cache(&self.storage.rows, key, self.before, || match self.buffered.get(key) {
+            Some(write) => Ok(Found::buffered(write)),
+            None => Ok(self.storage.db.get_pinned_opt(key, &self.options)?.map(Found::Stored)),
+        })
+    }
+
+    /// Iterates within `bounds`, which `options` must have as well.
+    fn iterate(&self, bounds: &ScanBounds, mut options: ReadOptions) -> RowIterator<'_> {
+        options.set_snapshot(&self.snapshot);
+        RowIterator::new(self.storage.db.raw_iterator_opt(options), Some(&self.buffered), bounds)
+    }
+
     /// How far a group's replica had got.
     pub fn apply_state(&self, group: GroupId) -> Result<ApplyState, StorageError> {
-        self.storage.read_apply_state(group, &self.options)
+        decode_apply_state(group, self.find(&keys::applied_key(group))?.as_deref())
     }
 
     /// The joined rows of the cluster's own group, if this node had a replica of it.
@@ -96,8 +129,8 @@ impl OwnedSnapshot {
 
     /// A group's replica as it was on record.
     pub fn record(&self, group: GroupId) -> Result<Option<ShardRecord>, StorageError> {
-        let found = self.storage.db.get_pinned_opt(keys::record_key(group), &self.options)?;
-        let decode = |bytes: DBPinnableSlice<'_>| ShardRecord::decode(&bytes);
+        let found = self.find(&keys::record_key(group))?;
+        let decode = |bytes: Found<'_>| ShardRecord::decode(&bytes);
         found.map(decode).transpose().map_err(|reason| StorageError::Damaged { group, reason })
     }
 
@@ -110,19 +143,17 @@ impl OwnedSnapshot {
         row: &mut RowSink<'_>,
     ) -> Result<(), StorageError> {
         stop_counting();
-        let mut options = ReadOptions::default();
-        options.set_snapshot(&self.snapshot);
-        options.set_iterate_upper_bound(keys::data_end(slot));
+        let bounds = ScanBounds::new(slot, from, None, false);
+        let mut options = bounded(&bounds);
         options.fill_cache(false);
-        let mut iterator = self.storage.db.raw_iterator_opt(options);
-        iterator.seek(keys::data_key(slot, from));
-        while let Some((key, value)) = iterator.item() {
+        let mut iterator = self.iterate(&bounds, options);
+        while let Some((key, value)) = iterator.row()? {
             if row(&key[keys::DATA_PREFIX_LEN..], value).is_break() {
                 break;
             }
-            iterator.next();
+            iterator.advance();
         }
-        Ok(iterator.status()?)
+        Ok(())
     }
 
     /// The database below.
@@ -135,23 +166,17 @@ impl OwnedSnapshot {
 /// taking and releasing a snapshot both lock the database's mutex.
 pub struct LazySnapshot {
     // Declared before `storage`, so dropped before it.
-    first: Option<FirstRead>,
+    /// The value of the key that was read, once one was.
+    first: Option<Option<Found<'static>>>,
     /// The stored key of `first`, kept for its allocation.
     key: Vec<u8>,
-    options: ReadOptions,
     storage: Arc<Storage>,
-}
-
-struct FirstRead {
-    value: Option<Found<'static>>,
-    /// The database's sequence number before the read.
-    sequence: u64,
 }
 
 impl LazySnapshot {
     /// Nothing is read yet.
     pub fn new(storage: Arc<Storage>) -> Self {
-        LazySnapshot { first: None, key: Vec::new(), options: ReadOptions::default(), storage }
+        LazySnapshot { first: None, key: Vec::new(), storage }
     }
 
     /// Calls `read` with the value of a plugin's key, which is the same each time. Returns false instead
@@ -166,7 +191,7 @@ impl LazySnapshot {
         if let Some(first) = &self.first {
             let is_same = self.key.strip_prefix(prefix.as_slice()) == Some(key);
             if is_same {
-                read(first.value.as_deref());
+                read(first.as_deref());
             }
             return Ok(is_same);
         }
@@ -174,27 +199,23 @@ impl LazySnapshot {
         self.key.extend_from_slice(&prefix);
         self.key.extend_from_slice(key);
         stop_counting();
-        let sequence = self.storage.db.latest_sequence_number();
-        let value = find(&self.storage, &self.key, &self.options, self.storage.rows.now())?;
+        let cache = &self.storage.rows;
+        let value = through_cache(cache, &self.key, cache.now(), || self.storage.find(&self.key))?;
         read(value.as_deref());
         // SAFETY: the value borrows the database within `storage`, which lives behind an
         // `Arc` that `self` holds for as long as the value.
         let value = unsafe { mem::transmute::<Option<Found<'_>>, Option<Found<'static>>>(value) };
-        self.first = Some(FirstRead { value, sequence });
+        self.first = Some(value);
         Ok(true)
     }
 
     /// The state now, or none if the key that was read has another value in it.
     pub fn take(&self) -> Result<Option<OwnedSnapshot>, StorageError> {
         let snapshot = OwnedSnapshot::new(Arc::clone(&self.storage));
-        let db = &self.storage.db;
         if let Some(first) = &self.first
-            && first.sequence != db.latest_sequence_number()
+            && snapshot.find(&self.key)?.as_deref() != first.as_deref()
         {
-            let now = db.get_pinned_opt(&self.key, &snapshot.options)?;
-            if now.as_deref() != first.value.as_deref() {
-                return Ok(None);
-            }
+            return Ok(None);
         }
         Ok(Some(snapshot))
     }
@@ -209,7 +230,7 @@ impl LazySnapshot {
 #[derive(Clone)]
 pub enum ReadView {
     /// Whatever was written last. For those who are the only writers of what
-    /// they read.
+    /// they read: a scan spills the write buffer, and so may wait as a write does.
     Latest(Arc<Storage>),
     /// The state at one moment.
     Snapshot(Arc<OwnedSnapshot>),
@@ -228,51 +249,52 @@ impl ReadView {
         match self {
             ReadView::Latest(storage) => storage.get(key, read),
             ReadView::Snapshot(snapshot) | ReadView::Hasty(snapshot) => {
-                let value = find(&snapshot.storage, key, &snapshot.options, snapshot.before)?;
-                Ok(read(value.as_deref()))
+                Ok(read(snapshot.find(key)?.as_deref()))
             }
+        }
+    }
+
+    /// Does the spill that an iterator needs, ahead of it. If that fails, so does the iterator.
+    pub(super) fn prepare_scan(&self) {
+        if let ReadView::Latest(storage) = self {
+            _ = storage.spill();
         }
     }
 
     /// An iterator over the stored keys within `bounds`.
-    pub(super) fn iterate(&self, bounds: &ScanBounds) -> OwnedIterator {
+    pub(super) fn iterate(&self, bounds: &ScanBounds) -> Result<OwnedIterator, StorageError> {
         self.iterate_skipping(bounds, matches!(self, ReadView::Hasty(_)).then_some(MOST_SKIPPED))
     }
 
-    /// The same. It gives up at a step that has to pass more than `most` removed rows.
-    pub(super) fn iterate_skipping(&self, bounds: &ScanBounds, most: Option<u64>) -> OwnedIterator {
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(bounds.start.as_slice());
-        options.set_iterate_upper_bound(bounds.end.as_slice());
+    /// The same. It gives up at a step that has to pass more than `most` of the database's tombstones.
+    pub(super) fn iterate_skipping(
+        &self,
+        bounds: &ScanBounds,
+        most: Option<u64>,
+    ) -> Result<OwnedIterator, StorageError> {
+        let mut options = bounded(bounds);
         if let Some(most) = most {
             options.set_max_skippable_internal_keys(most);
         }
-        let (storage, snapshot) = match self {
-            ReadView::Latest(storage) => (storage, None),
+        let rows = match self {
+            ReadView::Latest(storage) => {
+                // Not merged: the gaps that bound a command's scans must count every tombstone.
+                storage.spill()?;
+                RowIterator::new(storage.db.raw_iterator_opt(options), None, bounds)
+            }
             ReadView::Snapshot(snapshot) | ReadView::Hasty(snapshot) => {
-                options.set_snapshot(&snapshot.snapshot);
-                (&snapshot.storage, Some(Arc::clone(snapshot)))
+                snapshot.iterate(bounds, options)
             }
         };
-        let iterator = storage.db.raw_iterator_opt(options);
-        // SAFETY: the iterator borrows the database within `storage`, which lives
-        // behind an `Arc` that the returned value holds for as long as it. The
-        // snapshot, if any, is kept alive in the same way.
-        let iterator =
-            unsafe { mem::transmute::<DBRawIterator<'_>, DBRawIterator<'static>>(iterator) };
-        let mut iterator = OwnedIterator {
-            iterator,
-            reverse: bounds.reverse,
-            _snapshot: snapshot,
-            _storage: Arc::clone(storage),
-        };
-        iterator.rewind();
-        iterator
+        // SAFETY: the iterator borrows the database and the snapshot, if any. Both live behind
+        // the `Arc` in this view, and the returned value holds a clone of it for as long as the iterator.
+        let rows = unsafe { mem::transmute::<RowIterator<'_>, RowIterator<'static>>(rows) };
+        Ok(OwnedIterator { rows, _view: self.clone() })
     }
 
     /// Offers the rows within `bounds`, in order, until `row` breaks.
     pub fn scan(&self, bounds: &ScanBounds, row: &mut RowSink<'_>) -> Result<(), StorageError> {
-        let mut iterator = self.iterate(bounds);
+        let mut iterator = self.iterate(bounds)?;
         while let Some((key, value)) = iterator.row()? {
             if row(key, value).is_break() {
                 break;
@@ -286,50 +308,25 @@ impl ReadView {
 /// An iterator over stored keys, in either direction.
 pub struct OwnedIterator {
     // Declared before what it borrows from, so dropped before it.
-    iterator: DBRawIterator<'static>,
-    reverse: bool,
-    _snapshot: Option<Arc<OwnedSnapshot>>,
-    _storage: Arc<Storage>,
+    rows: RowIterator<'static>,
+    _view: ReadView,
 }
 
-/// A stored key and its value.
-pub(super) type Row<'a> = (&'a [u8], &'a [u8]);
-
+/// See [`RowIterator`].
 impl OwnedIterator {
-    fn rewind(&mut self) {
-        if self.reverse {
-            self.iterator.seek_to_last();
-        } else {
-            self.iterator.seek_to_first();
-        }
-    }
-
-    /// The row the iterator stands at, if any is left.
     pub(super) fn row(&self) -> Result<Option<Row<'_>>, StorageError> {
-        match self.iterator.item() {
-            Some(row) => Ok(Some(row)),
-            None => {
-                self.iterator.status()?;
-                Ok(None)
-            }
-        }
+        self.rows.row()
     }
 
-    /// The key of that row; none also after an error.
     pub(super) fn key(&self) -> Option<&[u8]> {
-        self.iterator.key()
+        self.rows.key()
     }
 
-    /// Whether the last step had to pass too many removed rows.
     pub(super) fn has_given_up(&self) -> bool {
-        !self.iterator.valid() && self.row().is_err_and(|error| error.is_incomplete())
+        self.rows.has_given_up()
     }
 
     pub(super) fn advance(&mut self) {
-        if self.reverse {
-            self.iterator.prev();
-        } else {
-            self.iterator.next();
-        }
+        self.rows.advance();
     }
 }

@@ -134,7 +134,7 @@ impl StateMachine for Machine {
 
     fn request_flush(&self) {
         if let Err(error) = self.storage.start_flush() {
-            // The next write meets the same trouble, and stops the replica.
+            // A later write meets the same trouble, and stops the replica.
             tracing::warn!("cannot flush the database: {error}");
         }
     }

@@ -58,7 +58,7 @@ pub struct NodeFigures {
 pub struct StorageFigures {
     /// Bytes of the data folder.
     pub disk_usage_bytes: u64,
-    /// Bytes of memtables, block cache and row cache.
+    /// Bytes of write buffer, memtables, block cache and row cache.
     pub memory_bytes: u64,
     /// Flushes of the database that were waited for since the start.
     pub flushes: u64,
@@ -251,7 +251,7 @@ impl StorageFigures {
     fn write(&self, page: &mut Page) {
         let help = "Bytes of the data folder";
         page.gauge("raftkv_storage_disk_usage_bytes", help).set(self.disk_usage_bytes);
-        let help = "Bytes of memtables, block cache and row cache";
+        let help = "Bytes of write buffer, memtables, block cache and row cache";
         page.gauge("raftkv_storage_memory_bytes", help).set(self.memory_bytes);
         let help =
             "Flushes of the database that were waited for; changes of several shards share one";

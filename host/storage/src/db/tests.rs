@@ -49,7 +49,7 @@ fn a_full_memtable_waits_for_the_next_one_but_not_beyond_a_flush() {
     // One and a half memtables.
     for index in 1..=1500 {
         let mut writes = WriteSet::new();
-        writes.put(b"row", &[7; 1000]);
+        writes.put(format!("row {index}").as_bytes(), &[7; 1000]);
         writes.put_apply_state(group, &state(index));
         storage.write(writes).unwrap();
     }

@@ -353,6 +353,7 @@ fn a_get_passes_a_memtable_without_its_key_but_sees_the_ranges_deleted_there() {
     fixture.storage.flush().unwrap();
     fixture.seal_all([2], Some(b"new".as_slice()));
     fixture.write();
+    fixture.storage.spill().unwrap();
     set_perf_stats(PerfStatsLevel::EnableCount);
     let mut counters = PerfContext::default();
     counters.reset();

@@ -1,0 +1,222 @@
+//! Collects small writes in front of RocksDB, and *spills* them into it as one sorted batch.
+//!
+//! Each put also rewrites its session's row and its shard's apply state. The buffer keeps only the last
+//! version of a row, and sorted inserts find most of their path through a memtable's skip list in the
+//! processor's cache. Nothing becomes less durable: without a write-ahead log, a memtable is not either.
+//!
+//! Invariants:
+//! - The node's state is the buffer's rows over the database's.
+//! - A spill is one atomic write of the whole buffer, and precedes every batch that bypasses the buffer. So
+//!   the database alone always holds the state after some write, and so does the disk.
+//! - Rows that a snapshot holds never change.
+//! - Queries never wait for a write to the database, which may stall. They may wait while a batch is copied
+//!   into the buffer, and that for a snapshot that is being taken.
+
+use std::{
+    hash::{BuildHasher, RandomState},
+    ops::Range,
+    sync::{Arc, OnceLock},
+};
+
+use hashbrown::{HashTable, hash_table::Entry};
+use parking_lot::{Mutex, RwLock};
+use rocksdb::{DB, WriteBatch, WriteBatchIterator, WriteOptions};
+
+/// The largest buffer, counting overwritten versions. A spill takes an applier about two milliseconds.
+const MOST_BYTES: usize = 1 << 20;
+/// Bytes of capacity for each row that it holds at most. This bounds the sorting that a scan waits for.
+const BYTES_PER_ROW: usize = 256;
+
+/// A value that was set, or none for one that was removed.
+pub(super) type Write<'a> = Option<&'a [u8]>;
+
+/// The location of a key in [`BufferedRows::bytes`]. Its value follows it.
+#[derive(Clone, Copy)]
+struct Place {
+    start: u32,
+    key_len: u32,
+    value_len: Option<u32>,
+}
+
+impl Place {
+    fn key(self, bytes: &[u8]) -> &[u8] {
+        &bytes[self.start as usize..][..self.key_len as usize]
+    }
+
+    fn write(self, bytes: &[u8]) -> Write<'_> {
+        Some(&bytes[(self.start + self.key_len) as usize..][..self.value_len? as usize])
+    }
+}
+
+/// The last write of each key since the last spill.
+#[derive(Clone, Default)]
+pub(super) struct BufferedRows {
+    /// Keys and values in the order of their writes.
+    bytes: Vec<u8>,
+    places: HashTable<Place>,
+    hasher: RandomState,
+    /// The places in key order, once a scan or a spill has needed them.
+    sorted: OnceLock<Vec<Place>>,
+}
+
+impl BufferedRows {
+    pub(super) fn get(&self, key: &[u8]) -> Option<Write<'_>> {
+        if self.places.is_empty() {
+            return None;
+        }
+        let has_key = |place: &Place| place.key(&self.bytes) == key;
+        Some(self.places.find(self.hasher.hash_one(key), has_key)?.write(&self.bytes))
+    }
+
+    /// The ranks of the rows with `start <= key < end`.
+    pub(super) fn ranks(&self, start: &[u8], end: &[u8]) -> Range<usize> {
+        let rank = |key| self.sorted().partition_point(|place| place.key(&self.bytes) < key);
+        rank(start)..rank(end)
+    }
+
+    /// The row with this rank in key order.
+    pub(super) fn row(&self, rank: usize) -> (&[u8], Write<'_>) {
+        let place = self.sorted()[rank];
+        (place.key(&self.bytes), place.write(&self.bytes))
+    }
+
+    fn sorted(&self) -> &[Place] {
+        self.sorted.get_or_init(|| {
+            let keyed = self.places.iter().map(|place| (place.key(&self.bytes), *place));
+            // Most comparisons end at a key's first bytes, and need not load it.
+            let mut rows: Vec<_> = keyed.map(|(key, place)| (head(key), key, place)).collect();
+            rows.sort_unstable_by_key(|(head, key, _)| (*head, *key));
+            rows.into_iter().map(|(_, _, place)| place).collect()
+        })
+    }
+
+    fn insert(&mut self, key: &[u8], write: Write<'_>) {
+        let BufferedRows { bytes, places, hasher, sorted } = self;
+        sorted.take();
+        // These fit: only batches of at most `MOST_BYTES` are buffered.
+        let value_len = write.map(|value| value.len() as u32);
+        let place = Place { start: bytes.len() as u32, key_len: key.len() as u32, value_len };
+        bytes.extend_from_slice(key);
+        bytes.extend_from_slice(write.unwrap_or_default());
+        let has_key = |other: &Place| other.key(bytes) == key;
+        let hash = |other: &Place| hasher.hash_one(other.key(bytes));
+        match places.entry(hasher.hash_one(key), has_key, hash) {
+            Entry::Occupied(mut old) => *old.get_mut() = place,
+            Entry::Vacant(free) => drop(free.insert(place)),
+        }
+    }
+
+    fn to_batch(&self) -> WriteBatch {
+        let mut batch = WriteBatch::with_capacity_bytes(self.bytes.len());
+        for rank in 0..self.places.len() {
+            match self.row(rank) {
+                (key, Some(value)) => batch.put(key, value),
+                (key, None) => batch.delete(key),
+            }
+        }
+        batch
+    }
+
+    fn clear(&mut self) {
+        self.bytes.clear();
+        self.places.clear();
+        self.sorted.take();
+    }
+}
+
+/// The first bytes of a key, as a number that is ordered as they are.
+fn head(key: &[u8]) -> u128 {
+    let mut head = [0; 16];
+    let len = key.len().min(head.len());
+    head[..len].copy_from_slice(&key[..len]);
+    u128::from_be_bytes(head)
+}
+
+impl WriteBatchIterator for BufferedRows {
+    fn put(&mut self, key: &[u8], value: &[u8]) {
+        self.insert(key, Some(value));
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        self.insert(key, None);
+    }
+}
+
+pub(super) struct WriteBuffer {
+    rows: RwLock<Arc<BufferedRows>>,
+    /// Held during a write or a spill.
+    writing: Mutex<()>,
+    options: WriteOptions,
+    most_bytes: usize,
+}
+
+impl WriteBuffer {
+    /// An empty buffer for up to `bytes` of keys and values.
+    pub(super) fn new(bytes: usize) -> Self {
+        let mut options = WriteOptions::default();
+        options.disable_wal(true);
+        let most_bytes = bytes.min(MOST_BYTES);
+        WriteBuffer { rows: RwLock::default(), writing: Mutex::default(), options, most_bytes }
+    }
+
+    /// Calls `read` with the current rows, which are not replaced meanwhile. Together with a snapshot of the
+    /// database that is taken within `read`, they are one state. Writers wait for it.
+    pub(super) fn read<R>(&self, read: impl FnOnce(&Arc<BufferedRows>) -> R) -> R {
+        read(&self.rows.read())
+    }
+
+    /// Writes all of a batch or nothing. It must have only puts and deletes of single keys.
+    pub(super) fn write(&self, db: &DB, batch: WriteBatch) -> Result<(), rocksdb::Error> {
+        let fits_beside = |bytes: usize, rows: usize| {
+            (bytes + batch.size_in_bytes()).max((rows + batch.len()) * BYTES_PER_ROW)
+                <= self.most_bytes
+        };
+        if !fits_beside(0, 0) {
+            return self.write_through(db, batch);
+        }
+        let _writing = self.writing.lock();
+        // Rows that were read are spilled, so that each is copied and sorted at most once.
+        let is_unread =
+            |rows: &Arc<BufferedRows>| Arc::strong_count(rows) == 1 && rows.sorted.get().is_none();
+        if !self.read(|rows| is_unread(rows) && fits_beside(rows.bytes.len(), rows.places.len())) {
+            self.spill_while_writing(db)?;
+        }
+        batch.iterate(Arc::make_mut(&mut self.rows.write()));
+        Ok(())
+    }
+
+    /// Writes all of a batch or nothing, to the database itself.
+    pub(super) fn write_through(&self, db: &DB, batch: WriteBatch) -> Result<(), rocksdb::Error> {
+        let _writing = self.writing.lock();
+        self.spill_while_writing(db)?;
+        db.write_opt(batch, &self.options)
+    }
+
+    /// Moves all rows into the database. They stay here if that fails.
+    pub(super) fn spill(&self, db: &DB) -> Result<(), rocksdb::Error> {
+        let _writing = self.writing.lock();
+        self.spill_while_writing(db)
+    }
+
+    fn spill_while_writing(&self, db: &DB) -> Result<(), rocksdb::Error> {
+        let Some(batch) = self.read(|rows| (!rows.places.is_empty()).then(|| rows.to_batch()))
+        else {
+            return Ok(());
+        };
+        db.write_opt(batch, &self.options)?;
+        let mut rows = self.rows.write();
+        match Arc::get_mut(&mut rows) {
+            Some(rows) => rows.clear(),
+            None => *rows = Arc::default(),
+        }
+        Ok(())
+    }
+
+    /// Bytes of memory that the current rows take, roughly.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.read(|rows| rows.bytes.capacity() + rows.places.allocation_size()) as u64
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,244 @@
+//! The buffer over the database against a plain map, and what reaches the database.
+
+use std::{
+    collections::BTreeMap,
+    ops::ControlFlow,
+    path::Path,
+    sync::mpsc,
+    thread,
+    time::{Duration, Instant},
+};
+
+use raft_lite::{GroupId, Index, LogPosition, Term};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
+
+use super::*;
+use crate::{
+    ApplyState, Overlay, OwnedSnapshot, ReadView, ScanBounds, Slot, Storage, StorageOptions,
+    WriteSet, data_key, keys,
+};
+
+const SLOT: Slot = Slot(1);
+const GROUP: GroupId = GroupId(1);
+/// The buffer then holds 64 rows, or 16 KiB.
+const MEMTABLE_BYTES: usize = 256 << 10;
+
+type Model = BTreeMap<Vec<u8>, Vec<u8>>;
+
+fn open(folder: &Path) -> Arc<Storage> {
+    let options = StorageOptions { memtable_bytes: MEMTABLE_BYTES, ..StorageOptions::default() };
+    Arc::new(Storage::open(folder, options).unwrap())
+}
+
+fn state(index: u64) -> ApplyState {
+    let applied = LogPosition { index: Index(index), term: Term(6) };
+    ApplyState { applied, time_ms: 1, state_hash: 2 }
+}
+
+/// Writes a row and the apply state, as the entry with this index does.
+fn apply(storage: &Storage, index: u64, key: &[u8], value: &[u8]) {
+    let mut writes = WriteSet::new();
+    writes.put_row(SLOT, key, value);
+    writes.put_apply_state(GROUP, &state(index));
+    storage.write(writes).unwrap();
+}
+
+fn snapshot(storage: &Arc<Storage>) -> ReadView {
+    ReadView::Snapshot(Arc::new(OwnedSnapshot::new(Arc::clone(storage))))
+}
+
+fn scan(view: &ReadView, bounds: &ScanBounds) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let mut rows = Vec::new();
+    let mut take = |key: &[u8], value: &[u8]| {
+        rows.push((key.to_vec(), value.to_vec()));
+        ControlFlow::Continue(())
+    };
+    view.scan(bounds, &mut take).unwrap();
+    rows
+}
+
+/// A stored key, mostly in the sessions' space, where deletes are buffered too. Some keys are prefixes of
+/// others, and some differ only behind their [`head`].
+fn random_key(rng: &mut SmallRng) -> Vec<u8> {
+    let mut key = data_key(SLOT, &vec![0; [0, 12, 20][rng.random_range(0..3)]]);
+    key[2] += u8::from(rng.random_ratio(9, 10));
+    key.extend((0..rng.random_range(0..=3)).map(|_| [0, 1, 255][rng.random_range(0..3)]));
+    key
+}
+
+fn write_at_random(storage: &Storage, model: &mut Model, rng: &mut SmallRng) {
+    let mut writes = WriteSet::new();
+    // One batch in twenty has more rows than the buffer.
+    for _ in 0..if rng.random_ratio(1, 20) { 100 } else { rng.random_range(0..6) } {
+        let key = random_key(rng);
+        match rng.random_range(0..300) {
+            0 => {
+                writes.delete_rows(SLOT);
+                model.retain(|key, _| !keys::is_data(key));
+            }
+            1..100 => {
+                writes.delete(&key);
+                model.remove(&key);
+            }
+            _ => {
+                let value = vec![rng.random(); [0, 1, 600][rng.random_range(0..3)]];
+                writes.put(&key, &value);
+                model.insert(key, value);
+            }
+        }
+    }
+    storage.write(writes).unwrap();
+}
+
+fn check_at_random(view: &ReadView, model: &Model, rng: &mut SmallRng) {
+    let key = random_key(rng);
+    assert_eq!(
+        view.get(&key, |value| value.map(<[u8]>::to_vec)).unwrap().as_ref(),
+        model.get(&key)
+    );
+    if rng.random_ratio(1, 8) {
+        let (one, other) = (random_key(rng), random_key(rng));
+        let (start, end) = if one < other { (one, other) } else { (other, one) };
+        let bounds = ScanBounds { start, end, reverse: rng.random() };
+        let rows = model.range(bounds.start.clone()..bounds.end.clone());
+        let mut rows: Vec<_> = rows.map(|(key, value)| (key.clone(), value.clone())).collect();
+        if bounds.reverse {
+            rows.reverse();
+        }
+        assert_eq!(scan(view, &bounds), rows, "{bounds:?}");
+    }
+}
+
+#[test]
+fn the_latest_state_and_every_snapshot_read_like_a_map() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open(folder.path());
+    let (mut model, mut rng) = (Model::new(), SmallRng::seed_from_u64(1));
+    let mut older = [(); 3].map(|()| (snapshot(&storage), Model::new()));
+    for _ in 0..10_000 {
+        write_at_random(&storage, &mut model, &mut rng);
+        if rng.random_ratio(1, 10) {
+            older[rng.random_range(0..3)] = (snapshot(&storage), model.clone());
+        }
+        for (view, model) in &older {
+            check_at_random(view, model, &mut rng);
+        }
+        if rng.random_ratio(1, 3) {
+            check_at_random(&ReadView::Latest(Arc::clone(&storage)), &model, &mut rng);
+        }
+    }
+}
+
+#[test]
+fn a_row_that_is_written_many_times_reaches_the_database_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open(folder.path());
+    (1..=100).for_each(|index| apply(&storage, index, b"hot", b"value"));
+    assert_eq!(storage.db.latest_sequence_number(), 0);
+    storage.flush().unwrap();
+    assert_eq!(storage.db.latest_sequence_number(), 2);
+    assert_eq!(storage.persisted_apply_state(GROUP).unwrap(), state(100));
+}
+
+#[test]
+fn the_database_alone_has_exactly_the_rows_of_its_applied_position() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open(folder.path());
+    let mut rng = SmallRng::seed_from_u64(2);
+    let mut lags = Vec::new();
+    for index in 1..=1000_u64 {
+        // The longest value bypasses the buffer.
+        let len = if rng.random_ratio(1, 100) { 20_000 } else { rng.random_range(0..500) };
+        apply(&storage, index, &index.to_be_bytes(), &vec![7; len]);
+        // As RocksDB may do at any moment.
+        if rng.random_ratio(1, 50) {
+            storage.db.flush().unwrap();
+            let persisted = storage.persisted_apply_state(GROUP).unwrap();
+            let last = if persisted == ApplyState::INITIAL { 0 } else { persisted.applied.index.0 };
+            let is_stored =
+                |n: &u64| storage.db.get(data_key(SLOT, &n.to_be_bytes())).unwrap().is_some();
+            assert!((1..=index).filter(is_stored).eq(1..=last));
+            lags.push(index - last);
+        }
+    }
+    assert!((1..64).contains(lags.iter().max().unwrap()), "{lags:?}");
+}
+
+#[test]
+fn buffered_rows_survive_an_orderly_close_and_a_read_only_database_takes_none() {
+    let folder = tempfile::tempdir().unwrap();
+    apply(&open(folder.path()), 9, b"key", b"value");
+    let storage = Storage::open_read_only(folder.path()).unwrap();
+    assert_eq!(storage.apply_state(GROUP).unwrap(), state(9));
+    let mut writes = WriteSet::new();
+    writes.put_apply_state(GROUP, &state(10));
+    assert!(storage.write(writes).is_err());
+}
+
+#[test]
+fn a_flush_that_is_only_started_covers_the_buffered_rows() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open(folder.path());
+    apply(&storage, 9, b"key", b"value");
+    storage.start_flush().unwrap();
+    let began = Instant::now();
+    while storage.persisted_apply_state(GROUP).unwrap() != state(9) {
+        assert!(began.elapsed() < Duration::from_secs(30), "the rows are not flushed");
+        thread::yield_now();
+    }
+}
+
+#[test]
+fn a_hasty_scan_gives_up_at_a_long_run_of_tombstones_whose_last_deletes_were_few() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = Arc::new(Storage::open(folder.path(), StorageOptions::default()).unwrap());
+    let write = |is_chosen: fn(u16) -> bool, change: fn(&mut WriteSet, &[u8])| {
+        let mut writes = WriteSet::new();
+        for number in (0..20_000).filter(|number| is_chosen(*number)) {
+            change(&mut writes, &data_key(SLOT, &number.to_be_bytes()));
+        }
+        storage.write(writes).unwrap();
+    };
+    write(|_| true, |writes, key| writes.put(key, b""));
+    write(|number| number % 500 != 0, WriteSet::delete);
+    write(|number| number % 500 == 0, WriteSet::delete);
+    let view = ReadView::Hasty(Arc::new(OwnedSnapshot::new(storage)));
+    let scanned = view.scan(&ScanBounds::whole_slot(SLOT), &mut |_, _| ControlFlow::Continue(()));
+    assert!(scanned.unwrap_err().is_incomplete());
+}
+
+#[test]
+fn a_commands_scan_spills_when_it_is_opened_and_not_while_it_is_timed() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open(folder.path());
+    apply(&storage, 9, b"key", b"value");
+    Overlay::new(ReadView::Latest(Arc::clone(&storage))).scan_open(0, b"", None, false);
+    assert_eq!(storage.db.latest_sequence_number(), 2);
+}
+
+#[test]
+fn rows_stay_buffered_when_a_spill_fails() {
+    let folder = tempfile::tempdir().unwrap();
+    drop(open(folder.path()));
+    let storage = Storage::open_read_only(folder.path()).unwrap();
+    let buffer = WriteBuffer::new(2 * BYTES_PER_ROW);
+    let write = |key: &[u8]| {
+        let mut batch = WriteBatch::default();
+        batch.put(key, b"value");
+        buffer.write(&storage.db, batch).is_ok()
+    };
+    assert_eq!([b"a", b"b", b"c"].map(|key| write(key)), [true, true, false]);
+    let has = |key: &[u8]| buffer.read(|rows| rows.get(key).is_some());
+    assert_eq!([b"a", b"b", b"c"].map(|key| has(key)), [true, true, false]);
+}
+
+#[test]
+fn a_query_scans_buffered_rows_while_a_writer_has_its_turn() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open(folder.path());
+    apply(&storage, 9, b"key", b"value");
+    let _turn = storage.buffer.writing.lock();
+    let (reader, (sender, rows)) = (Arc::clone(&storage), mpsc::channel());
+    thread::spawn(move || sender.send(scan(&snapshot(&reader), &ScanBounds::whole_slot(SLOT))));
+    assert_eq!(rows.recv_timeout(Duration::from_secs(30)).unwrap().len(), 1);
+}
