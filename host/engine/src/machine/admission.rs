@@ -150,18 +150,11 @@ impl Machine {
             batch.admissions.push(admission);
         }
         // In a pass of their own: cloning a payload is atomic, and would wait for each check's cache miss.
-        let commands = entry.commands.iter().enumerate();
-        let state = &batch.state;
-        let call_of =
-            |(position, command): (usize, &Command)| call(record, state, position, command);
-        if calls == batch.calls.len() + entry.commands.len() {
-            // With their number known, they are written in place.
-            batch.calls.extend(commands.map(call_of));
-        } else {
-            let admissions = &batch.admissions[first..];
-            let run =
-                commands.filter(|(position, _)| matches!(admissions[*position], Admission::Run));
-            batch.calls.extend(run.map(call_of));
+        let commands = entry.commands.iter().zip(&batch.admissions[first..]).enumerate();
+        for (position, (command, admission)) in commands {
+            if matches!(admission, Admission::Run) {
+                batch.calls.push(call(record, &batch.state, position, command));
+            }
         }
         if !batch.sessions.is_empty() {
             sessions.sweep_for_created(&mut batch.sessions, &self.storage, now_ms)?;

@@ -63,8 +63,6 @@ impl Outcomes<'_> {
     pub(super) fn append_to(mut self, outcomes: &mut Vec<CommandOutcome>) {
         if self.ran.len() != self.admissions.len() || !self.changes.is_empty() {
             self.interleave(outcomes);
-        } else if outcomes.capacity() == 0 {
-            *outcomes = self.ran;
         } else {
             outcomes.append(&mut self.ran);
         }
