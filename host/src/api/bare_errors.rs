@@ -37,8 +37,7 @@ pub(super) struct Explained<T> {
     /// The stream, and where it goes when hyper is done with it. None only while this is dropped.
     inner: Option<(T, oneshot::Sender<T>)>,
     untaken: Arc<Untaken>,
-    /// None until the first write, unless the preface of HTTP/2 was seen.
-    is_http1: Option<bool>,
+    is_http1: bool,
     /// Whether bytes were read since the last write.
     is_asked: bool,
     /// The unwritten part of the answer that replaces hyper's.
@@ -49,17 +48,11 @@ pub(super) struct Explained<T> {
 pub(super) struct Unanswered<T>(oneshot::Receiver<T>);
 
 impl<T: AsyncWrite + Unpin> Explained<T> {
-    pub(super) fn new(stream: T, untaken: Arc<Untaken>) -> (Self, Unanswered<T>) {
+    pub(super) fn new(stream: T, is_http1: bool, untaken: Arc<Untaken>) -> (Self, Unanswered<T>) {
         let (sender, receiver) = oneshot::channel();
         let (inner, replacement) = (Some((stream, sender)), Bytes::new());
-        let stream = Explained { inner, untaken, is_http1: None, is_asked: false, replacement };
+        let stream = Explained { inner, untaken, is_http1, is_asked: false, replacement };
         (stream, Unanswered(receiver))
-    }
-
-    /// Tells whether the client began with the preface of HTTP/2.
-    pub(super) fn with_preface(mut self, is_http2: bool) -> Self {
-        self.is_http1 = is_http2.then_some(false);
-        self
     }
 
     fn stream(&mut self) -> Pin<&mut T> {
@@ -69,7 +62,7 @@ impl<T: AsyncWrite + Unpin> Explained<T> {
     /// Notes a write that begins with `bytes`. Returns whether these are replaced.
     fn replaces(&mut self, bytes: &[u8]) -> bool {
         self.is_asked = false;
-        if !*self.is_http1.get_or_insert_with(|| bytes.starts_with(b"HTTP/1.")) {
+        if !self.is_http1 {
             return false;
         }
         let error = bare_error(bytes).filter(|_| self.untaken.is_empty());
@@ -190,7 +183,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Explained<T> {
     /// h2 flushes after each data frame that it does not copy into its buffer, which costs a system call
     /// for every second answer. It copies frames below 256 bytes if writes are vectored, else below 1 KiB.
     fn is_write_vectored(&self) -> bool {
-        self.is_http1 != Some(false)
+        self.is_http1
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -220,7 +213,7 @@ mod tests {
     async fn received_after(sent: &str) -> String {
         let (mut client, stream) = duplex(4096);
         client.write_all(sent.as_bytes()).await.unwrap();
-        let (stream, unanswered) = Explained::new(stream, Arc::default());
+        let (stream, unanswered) = Explained::new(stream, true, Arc::default());
         let mut builder = auto::Builder::new(TokioExecutor::new());
         builder.http1().timer(TokioTimer::new()).header_read_timeout(Duration::from_millis(50));
         let service = TowerToHyperService::new(Router::<()>::new());

@@ -291,10 +291,10 @@ fn http_stream<T: AsyncWrite + Unpin>(
     stream: T,
     untaken: Arc<Untaken>,
 ) -> (TokioIo<Explained<Buffered<T>>>, Unanswered<Buffered<T>>) {
-    let is_http2 = first.starts_with(PREFACE);
+    let is_http1 = !first.starts_with(PREFACE);
     let (stream, unanswered) =
-        Explained::new(Coalesced::new(Replayed::new(first, stream)), untaken);
-    (TokioIo::new(stream.with_preface(is_http2)), unanswered)
+        Explained::new(Coalesced::new(Replayed::new(first, stream)), is_http1, untaken);
+    (TokioIo::new(stream), unanswered)
 }
 
 fn prepare(stream: &TcpStream, silence: Duration) {

@@ -33,7 +33,7 @@ use super::{
     audit::{self, AuditLog},
     grpc::{PIPELINE, status_of},
     http::{ApiError, is_grpc},
-    limits::discard_body,
+    limits::refuse_with,
     places::Claim,
 };
 use crate::service::{Caller, ServiceError};
@@ -114,11 +114,7 @@ where
                     true => status_of(error).into_http(),
                     false => ApiError::from(error).into_response(),
                 };
-                let request = request.map(Body::new);
-                return Either::Right(Box::pin(async move {
-                    discard_body(request).await;
-                    Ok(refusal)
-                }));
+                return Either::Right(Box::pin(refuse_with(request.map(Body::new), refusal)));
             }
         };
         if let Some(claim) = request.extensions().get::<Claim>()

@@ -77,6 +77,15 @@ pub(super) fn refuse(bound: Bound, is_grpc: bool) -> Response {
     }
 }
 
+/// Answers with `refusal` once the request's body is discarded.
+pub(super) async fn refuse_with<E>(
+    request: Request<Body>,
+    refusal: Response,
+) -> Result<Response, E> {
+    discard_body(request).await;
+    Ok(refusal)
+}
+
 /// Reads and drops the body of a refused request. Many HTTP/1 clients read the answer only once they have
 /// sent the body, and would see a reset instead.
 pub(super) async fn discard_body(request: Request<Body>) {

@@ -37,7 +37,7 @@ use tower::Service;
 
 use super::{
     http::is_grpc,
-    limits::{discard_body, refuse},
+    limits::{refuse, refuse_with},
 };
 use crate::bounds::Bound;
 
@@ -286,11 +286,7 @@ where
             } else if let Some(right) = &self.right {
                 right.refused.notify_one();
             }
-            let request = request.map(Body::new);
-            return Either::Left(Box::pin(async move {
-                discard_body(request).await;
-                Ok(refusal)
-            }));
+            return Either::Left(Box::pin(refuse_with(request.map(Body::new), refusal)));
         }
         if let Some(right) = &self.right
             && (right.is_stranger() || is_of_node(path))
@@ -429,7 +425,8 @@ mod tests {
             });
         }
         let (read, was_read) = oneshot::channel();
-        let piece = async move { read.send(()).map(|()| "value").map_err(|()| "nobody waits") };
+        let piece =
+            async move { read.send(()).map(|()| "value").map_err(|()| "the test has ended") };
         let put = Request::put("/kv/key").body(Body::from_stream(stream::once(piece))).unwrap();
         let refusal = last.unwrap().call(put).await.unwrap();
         assert_eq!(refusal.status(), 429);

@@ -29,7 +29,7 @@ use super::{
     NodeTls, TlsMode, audit,
     grpc::HEALTH_WATCH,
     http::{ApiError, is_grpc},
-    limits::discard_body,
+    limits::refuse_with,
     listener::Port,
     places::is_of_node,
     watches::Source,
@@ -172,11 +172,7 @@ where
             if request.version() < Version::HTTP_2 {
                 refusal.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
-            let request = request.map(Body::new);
-            return Either::Left(Box::pin(async move {
-                discard_body(request).await;
-                Ok(refusal)
-            }));
+            return Either::Left(Box::pin(refuse_with(request.map(Body::new), refusal)));
         }
         if let Some(Presented::Valid(identity)) = &arrival.presented {
             if let Identity::Client(name) = identity {
