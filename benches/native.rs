@@ -14,8 +14,8 @@ use raft_kv_plugin_kv::KeyValue;
 use raft_kv_sandbox::Seed;
 use raft_kv_sdk::{Level, Place, ScanRange, native};
 use raft_kv_storage::{
-    ApplyState, Overlay, OwnedSnapshot, ReadView, ShardRecord, Slot, Storage, StorageError,
-    WriteSet,
+    ApplyState, LazySnapshot, Overlay, OwnedSnapshot, ReadView, ShardRecord, Slot, Storage,
+    StorageError, WriteSet,
 };
 use raft_lite::{
     ApplyError, CommandOutcome, Effects, GroupDescriptor, GroupEntries, GroupId, Index, Rejection,
@@ -31,6 +31,8 @@ pub struct NativeMachine {
     record: ShardRecord,
     /// Kept from one batch to the next for its allocations, as the node keeps its own.
     overlay: Mutex<Option<Overlay>>,
+    /// The same for gets.
+    lazy: Mutex<LazySnapshot>,
     _folder: tempfile::TempDir,
 }
 
@@ -40,6 +42,7 @@ impl NativeMachine {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         let storage = open_storage(&folder.path().join("state"));
         NativeMachine {
+            lazy: Mutex::new(LazySnapshot::new(Arc::clone(&storage))),
             storage,
             record: shard_record(),
             overlay: Mutex::default(),
@@ -47,23 +50,27 @@ impl NativeMachine {
         }
     }
 
-    /// Answers a query that reads one key. The node takes no snapshot for it either.
+    /// Answers a query that reads one key as the node does: through the cache of rows, without a snapshot.
     pub fn get(&self, slot: Slot, request: &[u8]) -> Vec<u8> {
-        answer(ReadView::Latest(Arc::clone(&self.storage)), slot, request)
+        let mut lazy = self.lazy.lock().expect("no query has panicked");
+        let response = answer(&mut OneKeyHost { lazy: &mut lazy, slot }, request);
+        lazy.reset();
+        response
     }
 
     /// Answers one query from a snapshot.
     pub fn query(&self, slot: Slot, request: &[u8]) -> Vec<u8> {
         let snapshot = OwnedSnapshot::new(Arc::clone(&self.storage));
-        answer(ReadView::Snapshot(Arc::new(snapshot)), slot, request)
+        let overlay = Overlay::new(ReadView::Snapshot(Arc::new(snapshot)));
+        let mut host = NativeHost { overlay, place: place(slot.0, 0, 0) };
+        host.overlay.begin(slot);
+        answer(&mut host, request)
     }
 }
 
 #[inline]
-fn answer(view: ReadView, slot: Slot, request: &[u8]) -> Vec<u8> {
-    let mut host = NativeHost { overlay: Overlay::new(view), place: place(slot.0, 0, 0) };
-    host.overlay.begin(slot);
-    let response = native::query::<KeyValue>(&mut host, request);
+fn answer(host: &mut dyn native::Host, request: &[u8]) -> Vec<u8> {
+    let response = native::query::<KeyValue>(host, request);
     response.expect("the query is well-formed").into_vec()
 }
 
@@ -228,6 +235,54 @@ impl native::Host for NativeHost {
     fn scan_close(&mut self, handle: u32) {
         self.overlay.scan_close(handle as u8);
     }
+
+    fn log(&mut self, _level: Level, _message: &str) {}
+}
+
+/// The host of a query that reads one key.
+struct OneKeyHost<'a> {
+    lazy: &'a mut LazySnapshot,
+    slot: Slot,
+}
+
+impl native::Host for OneKeyHost<'_> {
+    fn place(&self) -> Place {
+        place(self.slot.0, 0, 0)
+    }
+
+    fn key(&self) -> &[u8] {
+        &[]
+    }
+
+    fn seed(&self) -> [u8; 32] {
+        [0; 32]
+    }
+
+    fn get(&mut self, key: &[u8], value: &mut Vec<u8>) -> bool {
+        let mut is_found = false;
+        let read = self.lazy.try_get(self.slot, key, |found| {
+            is_found = found.is_some();
+            value.extend_from_slice(found.unwrap_or_default());
+        });
+        assert!(read.expect("the database can be read"), "a get reads one key");
+        is_found
+    }
+
+    fn put(&mut self, _key: &[u8], _value: &[u8]) {
+        unreachable!("a get writes nothing")
+    }
+
+    fn delete(&mut self, _key: &[u8]) {
+        unreachable!("a get writes nothing")
+    }
+
+    fn scan_open(&mut self, _range: &ScanRange<'_>) -> u32 {
+        unreachable!("a get does not scan")
+    }
+
+    fn scan_next(&mut self, _handle: u32, _max_bytes: usize, _rows: &mut Vec<u8>) {}
+
+    fn scan_close(&mut self, _handle: u32) {}
 
     fn log(&mut self, _level: Level, _message: &str) {}
 }
