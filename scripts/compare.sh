@@ -18,7 +18,7 @@
 #   COMPARE_DIR               an existing folder for the data (default FOLDER)
 #   COMPARE_FIGURES           names from compare/figures.sh, or "all": adds a table of them beside their targets
 #   COMPARE_ONLY_FIGURES      if not empty, nothing else is measured
-#   COMPARE_IDLE_SECONDS      how long idle shards settle, and how long they are then measured (default 15)
+#   COMPARE_IDLE_SECONDS      how long idle shards must keep their leaders, and are then measured (default 15)
 #   COMPARE_KILLS             leaders to kill (default 10)
 #   COMPARE_PROFILE           the build profile of the programs, for the page
 #

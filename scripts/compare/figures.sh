@@ -56,10 +56,26 @@ figure_cpu() {
 # The nodes' own counters leave out orders, and with them the reports to the controller.
 loopback_bytes() { awk '{ sub(/:/, " ") } $1 == "lo" { print $2 }' /proc/net/dev; }
 
+leader_changes() {
+    curl -s --noproxy '*' -m 30 "http://127.0.0.1:${ports[probe]}/metrics" | grep '^raftkv_raft_leader_changes_total'
+}
+
+# Waits until no leader has changed for `idle_seconds`. The balancer needs over a minute for 10,000 shards.
+settle() {
+    local before=none now tries
+    for ((tries = 0; tries * idle_seconds <= 300 + idle_seconds; tries++)); do
+        now=$(leader_changes) || quit 3 "the first node of the idle cluster gives no metrics"
+        [[ $now != "$before" ]] || return 0
+        before=$now
+        sleep "$idle_seconds"
+    done
+    quit 3 "the leaders of an idle cluster still change after five minutes"
+}
+
 # Measures once elections and leader transfers are over: NAME is percent of one core, NAME-bytes are bytes a second.
 probe_idle() { # probe_idle NAME PID...
     local ticks bytes began
-    sleep "$idle_seconds"
+    settle
     ticks=$(cpu_ticks "${@:2}") bytes=$(loopback_bytes) began=$(microseconds)
     sleep "$idle_seconds"
     probe "$1" "$(cores $(($(cpu_ticks "${@:2}") - ticks)) "$began" 100)"
