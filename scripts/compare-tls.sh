@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Measures what TLS and users cost. Three clusters of three nodes run side by side: one in plain text, one with TLS
 # for clients and between nodes, and one that also has users. They are measured in turn, round by round, so that a
-# noisy machine disturbs all alike. Two equal clusters differ by some percent for as long as they live, so the whole
-# is repeated with new clusters. Prints geometric means, and the 95 % confidence interval of the ratio to plain text.
+# noisy machine disturbs all alike. All have their leaders on the same nodes. Two equal clusters still differ for as
+# long as they live, so the whole is repeated with new clusters.
+# Prints geometric means, and the 95 % confidence interval of the ratio to plain text.
 #
 # Usage: scripts/compare-tls.sh PROGRAMS
 #
@@ -37,7 +38,8 @@ cd "$work"
 clusters=(plain tls users)
 "$programs/raft-kv-client" certs init >/dev/null
 for node in 0 1 2; do "$programs/raft-kv-client" certs node "node$node" >/dev/null; done
-token=$(RAFT_KV_AUTH_FILE=users.toml "$programs/raft-kv-client" user add load --admin 2>/dev/null)
+token=$(RAFT_KV_AUTH_FILE=users.toml "$programs/raft-kv-client" user add load --admin 2>load.log) ||
+    { cat load.log >&2; exit 3; }
 
 start() { # start PLACE: the cluster at that place of the list
     local port=$((27431 + 10 * $1)) node settings members=
@@ -53,29 +55,43 @@ start() { # start PLACE: the cluster at that place of the list
     done
 }
 
-load() { # load PLACE ARGUMENT...: prints the load generator's report on that cluster
-    local place=$1 scheme=http options=() pids=${nodes[*]:3*$1:3}
-    shift
+call() { # call PLACE PROGRAM ARGUMENT...: runs a client of that cluster
+    local place=$1 program=$2 scheme=http options=()
+    shift 2
     ((place < 1)) || scheme=https options+=(--cacert certs/ca.crt)
     ((place < 2)) || options+=(--token "$token")
-    "$programs/raft-kv-benchmark" --endpoints "$scheme://127.0.0.1:$((27431 + 10 * place))" "${options[@]}" \
-        --server-pids "${pids// /,}" --via client --concurrency "${COMPARE_CALLERS:-100}" --value-size 256 \
-        --keys 10000 --duration "${COMPARE_DURATION:-500ms}" --output json "$@" 2>load.log
+    "$programs/$program" --endpoints "$scheme://127.0.0.1:$((27431 + 10 * place))" "${options[@]}" "$@" 2>load.log
+}
+
+load() { # load PLACE ARGUMENT...: prints the load generator's report on that cluster
+    local pids=${nodes[*]:3*$1:3}
+    call "$1" raft-kv-benchmark --server-pids "${pids// /,}" --via client --concurrency "${COMPARE_CALLERS:-100}" \
+        --value-size 256 --keys 10000 --duration "${COMPARE_DURATION:-500ms}" --output json "${@:2}"
+}
+
+# A new cluster's leaders are placed by chance, and the balancer spreads them only after ten seconds. With all of
+# them on one node, a frame holds three times as many requests.
+spread_leaders() { # spread_leaders PLACE
+    local shard
+    for shard in 0 1 2 3; do
+        call "$1" raft-kv-client shard transfer-leader "shard_$shard" "node$((shard % 3))" >/dev/null || return
+    done
 }
 
 fail() {
     echo "compare-tls: the load on the cluster '${clusters[$1]}' failed: $(tail -n 1 load.log)" >&2
+    tail -n 3 "${clusters[$1]}"?.log >&2
     exit 3
 }
 
 trial() { # trial NUMBER: adds the reports on new clusters to CLUSTER.OP.NUMBER
-    local place tries round op turn
+    local place tries round op turn report
     mkdir data
     for place in 0 1 2; do start "$place"; done
     # The first load that succeeds shows that the cluster serves, and writes the keys.
     for place in 0 1 2; do
         for ((tries = 1; ; tries++)); do
-            if load "$place" --ops get >/dev/null; then break; fi
+            if spread_leaders "$place" && load "$place" --ops get >/dev/null; then break; fi
             ((tries < 30)) || fail "$place"
             sleep 1
         done
@@ -83,8 +99,12 @@ trial() { # trial NUMBER: adds the reports on new clusters to CLUSTER.OP.NUMBER
     for op in get put; do
         for ((round = 0; round < rounds; round++)); do
             for turn in 0 1 2; do
-                place=$((($1 + round + turn) % 3))
-                load "$place" --ops "$op" --no-load >>"${clusters[place]}.$op.$1" || fail "$place"
+                # Odd trials go backwards, so that a cluster's late flushes do not always disturb the same other one.
+                place=$((($1 + (round + turn) * (1 + $1 % 2)) % 3))
+                report=$(load "$place" --ops "$op" --no-load) || fail "$place"
+                # A node that has ended has no processor time.
+                [[ $report =~ \"server_cpu_us\":[0-9.]*[1-9] ]] || fail "$place"
+                echo "$report" >>"${clusters[place]}.$op.$1"
             done
         done
     done
