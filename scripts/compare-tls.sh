@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures what TLS and users cost. Three clusters of three nodes run side by side: one in plain text, one with TLS
 # for clients and between nodes, and one that also has users. They are measured in turn, round by round, so that a
-# noisy machine disturbs all alike. All have their leaders on the same nodes. Two equal clusters still differ for as
+# noisy machine disturbs all alike. All have their shards' leaders on the same nodes. Two equal clusters still differ for as
 # long as they live, so the whole is repeated with new clusters.
 # Prints geometric means, and the 95 % confidence interval of the ratio to plain text.
 #
@@ -102,8 +102,8 @@ trial() { # trial NUMBER: adds the reports on new clusters to CLUSTER.OP.NUMBER
                 # Odd trials go backwards, so that a cluster's late flushes do not always disturb the same other one.
                 place=$((($1 + (round + turn) * (1 + $1 % 2)) % 3))
                 report=$(load "$place" --ops "$op" --no-load) || fail "$place"
-                # A node that has ended has no processor time.
-                [[ $report =~ \"server_cpu_us\":[0-9.]*[1-9] ]] || fail "$place"
+                [[ $report =~ \"server_cpu_us\":[0-9.]*[1-9] ]] ||
+                    { echo "it reports no processor time" >load.log; fail "$place"; }
                 echo "$report" >>"${clusters[place]}.$op.$1"
             done
         done

@@ -69,9 +69,11 @@ fn random_key(rng: &mut SmallRng) -> Vec<u8> {
 fn write_at_random(storage: &Storage, model: &mut Model, rng: &mut SmallRng) {
     let mut writes = WriteSet::new();
     // One batch in twenty has more rows than the buffer.
-    for _ in 0..if rng.random_ratio(1, 20) { 100 } else { rng.random_range(0..6) } {
+    let is_large = rng.random_ratio(1, 20);
+    for _ in 0..if is_large { 100 } else { rng.random_range(0..6) } {
         let key = random_key(rng);
-        match rng.random_range(0..300) {
+        // Only its size makes a large batch bypass the buffer.
+        match rng.random_range(if is_large { 100 } else { 0 }..300) {
             0 => {
                 writes.delete_rows(SLOT);
                 model.retain(|key, _| !keys::is_data(key));
@@ -208,7 +210,7 @@ fn a_hasty_scan_gives_up_at_a_long_run_of_tombstones_whose_last_deletes_were_few
 }
 
 #[test]
-fn a_commands_scan_spills_when_it_is_opened_and_not_while_it_is_timed() {
+fn a_commands_scan_spills_when_it_is_opened() {
     let folder = tempfile::tempdir().unwrap();
     let storage = open(folder.path());
     apply(&storage, 9, b"key", b"value");
