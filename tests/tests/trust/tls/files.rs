@@ -121,8 +121,9 @@ async fn revoked_certificates_are_refused_without_a_restart() {
         let tls = pki.client_with(pki.pair(name));
         assert_eq!(get(&tls, &node, "/status").await.0, 200);
         pki.certs(&["revoke", &pki.pair(name).0]);
+        // A connection that is open at the moment of the reload is closed without an answer.
         eventually("the revocation", SOON, async || {
-            get(&tls, &node, "/status").await.1.contains("was revoked").then_some(())
+            try_get(&tls, node.address(), "/status").await?.1.contains("was revoked").then_some(())
         })
         .await;
     }
