@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Measures what TLS and users cost. Three clusters of three nodes run side by side: one in plain text, one with TLS
 # for clients and between nodes, and one that also has users. They are measured in turn, round by round, so that a
-# noisy machine disturbs all alike. All have their shards' leaders on the same nodes. Two equal clusters still differ for as
-# long as they live, so the whole is repeated with new clusters.
-# Prints geometric means, and the 95 % confidence interval of the ratio to plain text.
+# noisy machine disturbs all alike. All have their shards' leaders on the same nodes. Two equal clusters still differ
+# for as long as they live, so the whole is repeated with new clusters. Prints geometric means, and the 95 % confidence
+# interval of the ratio to plain text.
 #
 # Usage: scripts/compare-tls.sh PROGRAMS
 #
