@@ -222,7 +222,9 @@ impl native::Host for NativeHost {
     }
 
     fn scan_open(&mut self, range: &ScanRange<'_>) -> u32 {
-        self.overlay.scan_open(0, range.start, range.end, range.reverse);
+        self.overlay
+            .scan_open(0, range.start, range.end, range.reverse)
+            .expect("the database can be read");
         0
     }
 

@@ -2,21 +2,23 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow, path::Path};
 
-use raft_kv_topology::{ApplyState, ShardRecord, Slot, SlotRange, meta::ChangedRows};
+use raft_kv_topology::{ApplyState, ShardRecord, SlotRange};
 use raft_lite::{GroupId, ReplicaId};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, ErrorKind, FlushOptions,
-    LruCacheOptions, Options, ReadOptions, ReadTier, WriteBatch,
+    LruCacheOptions, Options, ReadOptions, ReadTier, Snapshot,
     perf::{PerfStatsLevel, set_perf_stats},
 };
 use rustix::process::{Resource, getrlimit};
 
 use super::{
     flushes::Flushes,
+    iterator::bounded,
     keys::{self, DATA_PREFIX_LEN, SessionKey},
-    row_cache::{Reach, RowCache, WrittenKeys},
+    row_cache::{Reach, RowCache},
     view::Found,
     write_buffer::WriteBuffer,
+    write_set::WriteSet,
 };
 
 /// The least size of a shard of the block cache. A block that exceeds its shard is never cached, and the
@@ -93,7 +95,7 @@ impl Default for StorageOptions {
 }
 
 /// Takes a row.
-type EachRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError> + 'a;
+pub(super) type EachRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError> + 'a;
 
 /// The node's database.
 pub struct Storage {
@@ -161,10 +163,8 @@ impl Storage {
     pub fn write(&self, writes: WriteSet) -> Result<(), StorageError> {
         stop_counting();
         let WriteSet { batch, keys, bypasses_buffer } = writes;
-        Ok(self.rows.change(keys.reach(batch.len()), || match bypasses_buffer {
-            true => self.buffer.write_through(&self.db, batch),
-            false => self.buffer.write(&self.db, batch),
-        })?)
+        let reach = keys.reach(batch.len());
+        Ok(self.rows.change(reach, || self.buffer.write(&self.db, batch, bypasses_buffer))?)
     }
 
     /// Moves the buffered rows into the database. Like a write, this may wait for compactions.
@@ -194,7 +194,7 @@ impl Storage {
     /// All replicas on record, in the order of their groups.
     pub fn records(&self) -> Result<Vec<ShardRecord>, StorageError> {
         let mut records = Vec::new();
-        self.each(keys::record_bounds(), ReadOptions::default(), &mut |key, value| {
+        self.each(bounded(keys::record_bounds()), &mut |key, value| {
             let record = ShardRecord::decode(value).map_err(|reason| {
                 let group = keys::group_of(key).unwrap_or_default();
                 StorageError::Damaged { group, reason }
@@ -208,7 +208,7 @@ impl Storage {
     /// The newest replica of each group that was removed from this node.
     pub fn tombstones(&self) -> Result<BTreeMap<GroupId, ReplicaId>, StorageError> {
         let mut tombstones = BTreeMap::new();
-        self.each(keys::tombstone_bounds(), ReadOptions::default(), &mut |key, value| {
+        self.each(bounded(keys::tombstone_bounds()), &mut |key, value| {
             let group = keys::group_of(key).unwrap_or_default();
             let replica = value.try_into().map(u64::from_le_bytes);
             let strange =
@@ -226,12 +226,19 @@ impl Storage {
 
     /// The joined rows of the cluster's own group, if this node has a replica of it.
     pub fn meta(&self) -> Result<Option<Vec<u8>>, StorageError> {
-        self.read_meta(ReadOptions::default())
+        self.read_meta(None)
     }
 
-    pub(super) fn read_meta(&self, options: ReadOptions) -> Result<Option<Vec<u8>>, StorageError> {
+    pub(super) fn read_meta(
+        &self,
+        snapshot: Option<&Snapshot<'_>>,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        let mut options = bounded(keys::meta_bounds());
+        if let Some(snapshot) = snapshot {
+            options.set_snapshot(snapshot);
+        }
         let mut joined: Option<Vec<u8>> = None;
-        self.each(keys::meta_bounds(), options, &mut |_, value| {
+        self.each(options, &mut |_, value| {
             joined.get_or_insert_default().extend_from_slice(value);
             Ok(())
         })?;
@@ -246,15 +253,12 @@ impl Storage {
         self.db.get_approximate_sizes(&ranges).into_iter().sum()
     }
 
-    /// Calls `row` with each row within bounds, in order.
-    fn each(
+    /// Calls `row` with each row of the database within the bounds of `options`, in order.
+    pub(super) fn each(
         &self,
-        [low, high]: [[u8; 3]; 2],
-        mut options: ReadOptions,
+        options: ReadOptions,
         row: &mut EachRow<'_>,
     ) -> Result<(), StorageError> {
-        options.set_iterate_lower_bound(low);
-        options.set_iterate_upper_bound(high);
         let mut iterator = self.db.raw_iterator_opt(options);
         iterator.seek_to_first();
         while let Some((key, value)) = iterator.item() {
@@ -318,9 +322,7 @@ impl Storage {
         read: &mut dyn FnMut(u64, &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         self.spill()?;
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(keys::session_key(from));
-        options.set_iterate_upper_bound(keys::sessions_end(from.0));
+        let options = bounded([&keys::session_key(from)[..], &keys::sessions_end(from.0)]);
         let mut iterator = self.db.raw_iterator_opt(options);
         iterator.seek_to_first();
         while let (Some(key), Some(row)) = (iterator.key(), iterator.value()) {
@@ -364,118 +366,6 @@ pub(super) fn decode_apply_state(
         group,
         reason: format!("its applied position has {} bytes", bytes.len()),
     })
-}
-
-/// Changes to be written as one.
-#[derive(Default)]
-pub struct WriteSet {
-    batch: WriteBatch,
-    keys: WrittenKeys,
-    /// It deletes a range or a plugin's key, or has a row that no command writes.
-    bypasses_buffer: bool,
-}
-
-impl WriteSet {
-    /// Nothing yet.
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// How many bytes it takes.
-    pub fn bytes(&self) -> u64 {
-        self.batch.size_in_bytes() as u64
-    }
-
-    pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
-        self.note(key);
-        self.batch.put(key, value);
-    }
-
-    pub(super) fn delete(&mut self, key: &[u8]) {
-        self.note(key);
-        // RocksDB bounds the tombstones that a hasty scan passes, and can count only its own.
-        self.bypasses_buffer |= keys::is_data(key);
-        self.batch.delete(key);
-    }
-
-    fn note(&mut self, key: &[u8]) {
-        self.keys.note(key);
-        self.bypasses_buffer |= !keys::is_written_by_commands(key);
-    }
-
-    fn delete_range(&mut self, low: &[u8], high: &[u8]) {
-        self.bypasses_buffer = true;
-        self.batch.delete_range(low, high);
-    }
-
-    /// Sets a plugin's key in a slot.
-    pub fn put_row(&mut self, slot: Slot, key: &[u8], value: &[u8]) {
-        self.put(&keys::data_key(slot, key), value);
-    }
-
-    /// Removes all of the plugin's keys in a slot.
-    pub fn delete_rows(&mut self, slot: Slot) {
-        self.delete_range(&keys::data_prefix(slot), &keys::data_end(slot));
-    }
-
-    /// Notes how far a group's replica got.
-    pub fn put_apply_state(&mut self, group: GroupId, state: &ApplyState) {
-        self.put(&keys::applied_key(group), &state.encode());
-    }
-
-    /// Sets a session's row in a slot.
-    pub fn put_session(&mut self, session: SessionKey, row: &[u8]) {
-        self.put(&keys::session_key(session), row);
-    }
-
-    /// Removes a session's row in a slot.
-    pub fn delete_session(&mut self, session: SessionKey) {
-        self.delete(&keys::session_key(session));
-    }
-
-    /// Stores what a session's command came to by itself.
-    pub fn put_outcome(&mut self, session: SessionKey, sequence: u64, outcome: &[u8]) {
-        self.put(&keys::outcome_key(session, sequence), outcome);
-    }
-
-    /// Removes it.
-    pub fn delete_outcome(&mut self, session: SessionKey, sequence: u64) {
-        self.delete(&keys::outcome_key(session, sequence));
-    }
-
-    /// Notes that the cluster's first shards were put on record.
-    pub fn put_founded(&mut self) {
-        self.put(&keys::founded_key(), &[]);
-    }
-
-    /// Takes a replica off the record, for good.
-    pub fn bury(&mut self, group: GroupId, replica: ReplicaId) {
-        self.put(&keys::tombstone_key(group), &replica.0.to_le_bytes());
-        self.delete(&keys::record_key(group));
-        self.delete(&keys::applied_key(group));
-        self.delete(&keys::fence_key(group));
-    }
-
-    /// Changes rows of the cluster's own group.
-    pub fn change_meta(&mut self, rows: &ChangedRows) {
-        for (key, value) in &rows.put {
-            self.put(&keys::meta_key(key), value);
-        }
-        for key in &rows.removed {
-            self.delete(&keys::meta_key(key));
-        }
-    }
-
-    /// Removes the state of the cluster's own group.
-    pub fn delete_meta(&mut self) {
-        let [low, high] = keys::meta_bounds();
-        self.delete_range(&low, &high);
-    }
-
-    /// Puts a replica on record.
-    pub fn put_record(&mut self, record: &ShardRecord) {
-        self.put(&keys::record_key(record.group), &record.encode());
-    }
 }
 
 /// Turns off this thread's statistics: RocksDB would count every comparison of keys.

@@ -2,7 +2,7 @@
 
 use std::{cmp::Ordering, ops::Range, sync::Arc};
 
-use rocksdb::{DBRawIterator, ErrorKind};
+use rocksdb::{DBRawIterator, ReadOptions};
 
 use super::{
     db::StorageError,
@@ -12,6 +12,14 @@ use super::{
 
 /// A stored key and its value.
 pub(super) type Row<'a> = (&'a [u8], &'a [u8]);
+
+/// Options for an iterator over the stored keys with `start <= key < end`.
+pub(super) fn bounded([start, end]: [impl AsRef<[u8]>; 2]) -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.set_iterate_lower_bound(start.as_ref());
+    options.set_iterate_upper_bound(end.as_ref());
+    options
+}
 
 /// The rows within some bounds, in either direction.
 pub(super) struct RowIterator<'a> {
@@ -63,7 +71,7 @@ impl<'a> RowIterator<'a> {
     /// Whether the last step had to pass too many tombstones.
     pub(super) fn has_given_up(&self) -> bool {
         !self.stored.valid()
-            && self.stored.status().is_err_and(|error| error.kind() == ErrorKind::Incomplete)
+            && self.stored.status().is_err_and(|error| StorageError::from(error).is_incomplete())
     }
 
     pub(super) fn advance(&mut self) {

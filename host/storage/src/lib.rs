@@ -21,8 +21,9 @@ mod row_cache;
 mod transfer;
 mod view;
 mod write_buffer;
+mod write_set;
 
-pub use db::{Storage, StorageError, StorageOptions, WriteSet};
+pub use db::{Storage, StorageError, StorageOptions};
 pub use fence::Fence;
 pub use keys::{SessionKey, data_key, group_of};
 pub use offline::copy_database;
@@ -38,4 +39,5 @@ pub use raft_kv_topology::{
     normalized, overlap, slot_of, split_at, without,
 };
 pub use transfer::{Arrival, ExportedFile};
-pub use view::{LazySnapshot, OwnedIterator, OwnedSnapshot, ReadView};
+pub use view::{LazySnapshot, OwnedSnapshot, ReadView};
+pub use write_set::WriteSet;

@@ -7,9 +7,8 @@ use std::{
 };
 
 use raft_kv_topology::SlotRange;
-use rocksdb::ReadOptions;
 
-use super::{Storage, StorageError, keys};
+use super::{Storage, StorageError, iterator::bounded, keys};
 
 impl Storage {
     /// Reads all rows of these slots, which verifies the checksums of their blocks, and counts them.
@@ -17,19 +16,13 @@ impl Storage {
         self.spill()?;
         let mut rows = 0;
         for range in ranges {
-            let [low, high] = keys::range_bounds(*range);
-            let mut options = ReadOptions::default();
-            options.set_iterate_lower_bound(low);
-            options.set_iterate_upper_bound(high);
+            let mut options = bounded(keys::range_bounds(*range));
             options.set_verify_checksums(true);
             options.fill_cache(false);
-            let mut iterator = self.db.raw_iterator_opt(options);
-            iterator.seek_to_first();
-            while iterator.valid() {
+            self.each(options, &mut |_, _| {
                 rows += 1;
-                iterator.next();
-            }
-            iterator.status()?;
+                Ok(())
+            })?;
         }
         Ok(rows)
     }

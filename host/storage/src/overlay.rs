@@ -27,9 +27,10 @@ use self::{
     sealed::{Sealed, SealedScan},
 };
 use super::{
-    db::{StorageError, WriteSet},
+    db::StorageError,
     keys::{self, DATA_PREFIX_LEN},
     view::ReadView,
+    write_set::WriteSet,
 };
 
 /// Takes the next row, or breaks to leave it. Keys are stored keys in
@@ -224,9 +225,15 @@ impl Overlay {
 
     /// Opens a scan of the running command's slot. It does not see later writes.
     /// Returns how many rows of the command's own writes were copied for that.
-    pub fn scan_open(&mut self, id: u8, start: &[u8], end: Option<&[u8]>, reverse: bool) -> usize {
+    pub fn scan_open(
+        &mut self,
+        id: u8,
+        start: &[u8],
+        end: Option<&[u8]>,
+        reverse: bool,
+    ) -> Result<usize, StorageError> {
         // Before the clock starts: the rows of all shards are not this one's work.
-        self.sealed.view.prepare_scan();
+        self.sealed.view.prepare_scan()?;
         let started = self.clock.start();
         let bounds = ScanBounds::new(self.slot, start, end, reverse);
         let rows = layer_range(&self.command, &bounds.start, &bounds.end);
@@ -238,7 +245,7 @@ impl Overlay {
         let command = command.into_iter().peekable();
         self.scans.insert(id, OverlayScan { sealed: SealedScan::new(bounds), command });
         self.clock.stop(started);
-        copied
+        Ok(copied)
     }
 
     /// Offers rows of a scan in order until `row` breaks; the row at which it

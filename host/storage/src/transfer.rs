@@ -64,7 +64,7 @@ impl OwnedSnapshot {
         for range in ranges {
             let bounds = ScanBounds::whole_range(*range);
             let [low, high] = keys::range_bounds(*range);
-            let mut rows = view.iterate(&bounds)?;
+            let mut rows = view.iterate(&bounds);
             let mut start = low.to_vec();
             let mut is_done = false;
             while !is_done {

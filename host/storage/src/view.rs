@@ -12,7 +12,7 @@ use rocksdb::{DBPinnableSlice, ReadOptions, Snapshot};
 
 use super::{
     db::{Storage, StorageError, decode_apply_state, stop_counting},
-    iterator::{Row, RowIterator},
+    iterator::{Row, RowIterator, bounded},
     keys,
     overlay::{RowSink, ScanBounds},
     row_cache::{CachedRow, Moment, RowCache},
@@ -62,14 +62,6 @@ fn through_cache<'a>(
         cache.offer(key, value, before);
     }
     Ok(value)
-}
-
-/// Options for an iterator within `bounds`.
-fn bounded(bounds: &ScanBounds) -> ReadOptions {
-    let mut options = ReadOptions::default();
-    options.set_iterate_lower_bound(bounds.start.as_slice());
-    options.set_iterate_upper_bound(bounds.end.as_slice());
-    options
 }
 
 /// The state of the database at one moment.
@@ -122,9 +114,7 @@ impl OwnedSnapshot {
 
     /// The joined rows of the cluster's own group, if this node had a replica of it.
     pub fn meta(&self) -> Result<Option<Vec<u8>>, StorageError> {
-        let mut options = ReadOptions::default();
-        options.set_snapshot(&self.snapshot);
-        self.storage.read_meta(options)
+        self.storage.read_meta(Some(&self.snapshot))
     }
 
     /// A group's replica as it was on record.
@@ -144,7 +134,7 @@ impl OwnedSnapshot {
     ) -> Result<(), StorageError> {
         stop_counting();
         let bounds = ScanBounds::new(slot, from, None, false);
-        let mut options = bounded(&bounds);
+        let mut options = bounded([&bounds.start, &bounds.end]);
         options.fill_cache(false);
         let mut iterator = self.iterate(&bounds, options);
         while let Some((key, value)) = iterator.row()? {
@@ -254,32 +244,29 @@ impl ReadView {
         }
     }
 
-    /// Does the spill that an iterator needs, ahead of it. If that fails, so does the iterator.
-    pub(super) fn prepare_scan(&self) {
-        if let ReadView::Latest(storage) = self {
-            _ = storage.spill();
+    /// Spills what was written so far, if this is the latest state. Its iterators read only the database,
+    /// because the gaps that bound a command's scans must count every tombstone.
+    pub(super) fn prepare_scan(&self) -> Result<(), StorageError> {
+        match self {
+            ReadView::Latest(storage) => storage.spill(),
+            ReadView::Snapshot(_) | ReadView::Hasty(_) => Ok(()),
         }
     }
 
-    /// An iterator over the stored keys within `bounds`.
-    pub(super) fn iterate(&self, bounds: &ScanBounds) -> Result<OwnedIterator, StorageError> {
+    /// An iterator over the stored keys within `bounds`. [`prepare_scan`](Self::prepare_scan) must have been
+    /// called since the last write to them.
+    pub(super) fn iterate(&self, bounds: &ScanBounds) -> OwnedIterator {
         self.iterate_skipping(bounds, matches!(self, ReadView::Hasty(_)).then_some(MOST_SKIPPED))
     }
 
     /// The same. It gives up at a step that has to pass more than `most` of the database's tombstones.
-    pub(super) fn iterate_skipping(
-        &self,
-        bounds: &ScanBounds,
-        most: Option<u64>,
-    ) -> Result<OwnedIterator, StorageError> {
-        let mut options = bounded(bounds);
+    pub(super) fn iterate_skipping(&self, bounds: &ScanBounds, most: Option<u64>) -> OwnedIterator {
+        let mut options = bounded([&bounds.start, &bounds.end]);
         if let Some(most) = most {
             options.set_max_skippable_internal_keys(most);
         }
         let rows = match self {
             ReadView::Latest(storage) => {
-                // Not merged: the gaps that bound a command's scans must count every tombstone.
-                storage.spill()?;
                 RowIterator::new(storage.db.raw_iterator_opt(options), None, bounds)
             }
             ReadView::Snapshot(snapshot) | ReadView::Hasty(snapshot) => {
@@ -289,12 +276,13 @@ impl ReadView {
         // SAFETY: the iterator borrows the database and the snapshot, if any. Both live behind
         // the `Arc` in this view, and the returned value holds a clone of it for as long as the iterator.
         let rows = unsafe { mem::transmute::<RowIterator<'_>, RowIterator<'static>>(rows) };
-        Ok(OwnedIterator { rows, _view: self.clone() })
+        OwnedIterator { rows, _view: self.clone() }
     }
 
     /// Offers the rows within `bounds`, in order, until `row` breaks.
     pub fn scan(&self, bounds: &ScanBounds, row: &mut RowSink<'_>) -> Result<(), StorageError> {
-        let mut iterator = self.iterate(bounds)?;
+        self.prepare_scan()?;
+        let mut iterator = self.iterate(bounds);
         while let Some((key, value)) = iterator.row()? {
             if row(key, value).is_break() {
                 break;
@@ -306,7 +294,7 @@ impl ReadView {
 }
 
 /// An iterator over stored keys, in either direction.
-pub struct OwnedIterator {
+pub(super) struct OwnedIterator {
     // Declared before what it borrows from, so dropped before it.
     rows: RowIterator<'static>,
     _view: ReadView,

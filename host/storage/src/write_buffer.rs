@@ -165,16 +165,23 @@ impl WriteBuffer {
         read(&self.rows.read())
     }
 
-    /// Writes all of a batch or nothing. It must have only puts and deletes of single keys.
-    pub(super) fn write(&self, db: &DB, batch: WriteBatch) -> Result<(), rocksdb::Error> {
+    /// Writes all of a batch or nothing. It goes to the database itself if it is too large or `must_bypass`,
+    /// as one must that has more than puts and deletes of single keys.
+    pub(super) fn write(
+        &self,
+        db: &DB,
+        batch: WriteBatch,
+        must_bypass: bool,
+    ) -> Result<(), rocksdb::Error> {
         let fits_beside = |bytes: usize, rows: usize| {
             (bytes + batch.size_in_bytes()).max((rows + batch.len()) * BYTES_PER_ROW)
                 <= self.most_bytes
         };
-        if !fits_beside(0, 0) {
-            return self.write_through(db, batch);
-        }
         let _writing = self.writing.lock();
+        if must_bypass || !fits_beside(0, 0) {
+            self.spill_while_writing(db)?;
+            return db.write_opt(batch, &self.options);
+        }
         // Rows that were read are spilled, so that each is copied and sorted at most once.
         let is_unread =
             |rows: &Arc<BufferedRows>| Arc::strong_count(rows) == 1 && rows.sorted.get().is_none();
@@ -183,13 +190,6 @@ impl WriteBuffer {
         }
         batch.iterate(Arc::make_mut(&mut self.rows.write()));
         Ok(())
-    }
-
-    /// Writes all of a batch or nothing, to the database itself.
-    pub(super) fn write_through(&self, db: &DB, batch: WriteBatch) -> Result<(), rocksdb::Error> {
-        let _writing = self.writing.lock();
-        self.spill_while_writing(db)?;
-        db.write_opt(batch, &self.options)
     }
 
     /// Moves all rows into the database. They stay here if that fails.

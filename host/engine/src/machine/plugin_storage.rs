@@ -36,7 +36,7 @@ impl PluginStorage for OverlayStorage {
     }
 
     fn scan_open(&mut self, scan: ScanId, range: ScanRange<'_>) -> Result<usize, StorageError> {
-        Ok(self.0.scan_open(scan.0, range.start, range.end, range.reverse))
+        self.0.scan_open(scan.0, range.start, range.end, range.reverse).map_err(StorageError::new)
     }
 
     fn scan_next(&mut self, scan: ScanId, row: &mut RowFn<'_>) -> Result<(), StorageError> {

@@ -169,7 +169,7 @@ impl StoredScan {
             gaps.skip(&mut rest);
             *self = match rest.is_empty() {
                 true => StoredScan::Exhausted,
-                false => StoredScan::Open(view.iterate_skipping(&rest, Some(LONG_RUN))?),
+                false => StoredScan::Open(view.iterate_skipping(&rest, Some(LONG_RUN))),
             };
         }
         if matches!(&*self, StoredScan::Open(rows) if rows.has_given_up()) {
@@ -188,7 +188,7 @@ impl StoredScan {
                 break StoredScan::Exhausted;
             }
             let part = gaps.before_next(&ahead);
-            let rows = view.iterate(&part)?;
+            let rows = view.iterate(&part);
             let found = rows.row()?;
             if let Some((key, _)) = found {
                 ahead.move_to(key);

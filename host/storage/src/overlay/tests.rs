@@ -35,7 +35,7 @@ impl Fixture {
     }
 
     fn scan(&mut self, start: &[u8], end: Option<&[u8]>, reverse: bool) -> Vec<(Vec<u8>, Vec<u8>)> {
-        self.overlay.scan_open(0, start, end, reverse);
+        self.overlay.scan_open(0, start, end, reverse).unwrap();
         let mut rows = Vec::new();
         self.overlay
             .scan_next(0, &mut |key, value| {
@@ -148,7 +148,7 @@ fn a_scan_does_not_see_writes_made_after_it_was_opened() {
     let mut fixture = fixture();
     fixture.overlay.begin(Slot(1));
     fixture.overlay.put(b"a", b"1");
-    fixture.overlay.scan_open(5, b"", None, false);
+    fixture.overlay.scan_open(5, b"", None, false).unwrap();
     fixture.overlay.put(b"b", b"2");
     let mut keys = Vec::new();
     let mut row = |key: &[u8], _: &[u8]| {
@@ -164,7 +164,7 @@ fn a_row_that_was_left_comes_again() {
     let mut fixture = fixture();
     fixture.overlay.begin(Slot(1));
     fixture.overlay.put(b"a", b"1");
-    fixture.overlay.scan_open(0, b"", None, false);
+    fixture.overlay.scan_open(0, b"", None, false).unwrap();
     fixture.overlay.scan_next(0, &mut |_, _| ControlFlow::Break(())).unwrap();
     let mut seen = 0;
     fixture
@@ -223,7 +223,7 @@ fn many_scans_of_a_commands_large_writes_hold_them_once() {
     fixture.overlay.begin(Slot(1));
     fixture.overlay.put(b"large", &vec![7; 1 << 20]);
     for id in 0..16 {
-        assert_eq!(fixture.overlay.scan_open(id, b"", None, id % 2 == 0), 1);
+        assert_eq!(fixture.overlay.scan_open(id, b"", None, id % 2 == 0).unwrap(), 1);
     }
     let (key, value) = fixture.overlay.command.first_key_value().unwrap();
     assert_eq!((Arc::strong_count(key), Arc::strong_count(value.as_ref().unwrap())), (17, 17));
@@ -246,7 +246,7 @@ fn a_scan_that_has_ended_does_not_repeat_the_rows_of_earlier_commands() {
     fixture.seal_all([1, 2], Some(b"v".as_slice()));
     for reverse in [false, true] {
         fixture.overlay.begin(Slot(1));
-        fixture.overlay.scan_open(0, b"", None, reverse);
+        fixture.overlay.scan_open(0, b"", None, reverse).unwrap();
         assert_eq!(fixture.take(0, 10).len(), 2);
         assert_eq!(fixture.take(0, 10), vec![]);
     }
@@ -292,7 +292,7 @@ fn scans_over_long_runs_of_tombstones_read_like_a_map() {
                 let end = nth_key(rng.random_range(500..2_500));
                 let end = rng.random_bool(0.7).then_some(end.as_slice());
                 let reverse = rng.random_bool(0.5);
-                fixture.overlay.scan_open(id, &start, end, reverse);
+                fixture.overlay.scan_open(id, &start, end, reverse).unwrap();
                 expected.push(model_scan(&running, &start, end, reverse).into_iter());
                 if rng.random_bool(0.5) {
                     write_at_random(&mut fixture.overlay, &mut running, &mut rng);
@@ -372,7 +372,7 @@ fn a_reset_overlay_keeps_nothing_of_its_last_batch() {
     fixture.seal_all([2], Some(b"sealed".as_slice()));
     fixture.overlay.begin(Slot(1));
     fixture.overlay.put(&[0, 3], b"running");
-    fixture.overlay.scan_open(7, &[], None, false);
+    fixture.overlay.scan_open(7, &[], None, false).unwrap();
     assert_eq!(fixture.take(7, 1).len(), 1);
     assert_eq!(fixture.overlay.write_hashes().len(), 2);
 

@@ -214,8 +214,22 @@ fn a_commands_scan_spills_when_it_is_opened() {
     let folder = tempfile::tempdir().unwrap();
     let storage = open(folder.path());
     apply(&storage, 9, b"key", b"value");
-    Overlay::new(ReadView::Latest(Arc::clone(&storage))).scan_open(0, b"", None, false);
+    let mut overlay = Overlay::new(ReadView::Latest(Arc::clone(&storage)));
+    overlay.begin(SLOT);
+    overlay.scan_open(0, b"", None, false).unwrap();
     assert_eq!(storage.db.latest_sequence_number(), 2);
+
+    // What another applier writes meanwhile is not this scan's to spill.
+    let mut writes = WriteSet::new();
+    writes.put_row(Slot(SLOT.0 + 1), b"key", b"value");
+    storage.write(writes).unwrap();
+    let mut rows = 0;
+    let mut count = |_: &[u8], _: &[u8]| {
+        rows += 1;
+        ControlFlow::Continue(())
+    };
+    overlay.scan_next(0, &mut count).unwrap();
+    assert_eq!((rows, storage.db.latest_sequence_number()), (1, 2));
 }
 
 #[test]
@@ -227,7 +241,7 @@ fn rows_stay_buffered_when_a_spill_fails() {
     let write = |key: &[u8]| {
         let mut batch = WriteBatch::default();
         batch.put(key, b"value");
-        buffer.write(&storage.db, batch).is_ok()
+        buffer.write(&storage.db, batch, false).is_ok()
     };
     assert_eq!([b"a", b"b", b"c"].map(|key| write(key)), [true, true, false]);
     let has = |key: &[u8]| buffer.read(|rows| rows.get(key).is_some());

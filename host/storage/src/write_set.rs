@@ -1,0 +1,122 @@
+//! The changes of one atomic write, in the terms of those who make them.
+
+use raft_kv_topology::{ApplyState, ShardRecord, Slot, meta::ChangedRows};
+use raft_lite::{GroupId, ReplicaId};
+use rocksdb::WriteBatch;
+
+use super::{
+    keys::{self, SessionKey},
+    row_cache::WrittenKeys,
+};
+
+/// Changes to be written as one.
+#[derive(Default)]
+pub struct WriteSet {
+    pub(super) batch: WriteBatch,
+    pub(super) keys: WrittenKeys,
+    /// It deletes a range or a plugin's key, or has a row that no command writes.
+    pub(super) bypasses_buffer: bool,
+}
+
+impl WriteSet {
+    /// Nothing yet.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// How many bytes it takes.
+    pub fn bytes(&self) -> u64 {
+        self.batch.size_in_bytes() as u64
+    }
+
+    pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
+        self.note(key);
+        self.batch.put(key, value);
+    }
+
+    pub(super) fn delete(&mut self, key: &[u8]) {
+        self.note(key);
+        // RocksDB bounds the tombstones that a hasty scan passes, and can count only its own.
+        self.bypasses_buffer |= keys::is_data(key);
+        self.batch.delete(key);
+    }
+
+    fn note(&mut self, key: &[u8]) {
+        self.keys.note(key);
+        self.bypasses_buffer |= !keys::is_written_by_commands(key);
+    }
+
+    pub(super) fn delete_range(&mut self, low: &[u8], high: &[u8]) {
+        self.bypasses_buffer = true;
+        self.batch.delete_range(low, high);
+    }
+
+    /// Sets a plugin's key in a slot.
+    pub fn put_row(&mut self, slot: Slot, key: &[u8], value: &[u8]) {
+        self.put(&keys::data_key(slot, key), value);
+    }
+
+    /// Removes all of the plugin's keys in a slot.
+    pub fn delete_rows(&mut self, slot: Slot) {
+        self.delete_range(&keys::data_prefix(slot), &keys::data_end(slot));
+    }
+
+    /// Notes how far a group's replica got.
+    pub fn put_apply_state(&mut self, group: GroupId, state: &ApplyState) {
+        self.put(&keys::applied_key(group), &state.encode());
+    }
+
+    /// Sets a session's row in a slot.
+    pub fn put_session(&mut self, session: SessionKey, row: &[u8]) {
+        self.put(&keys::session_key(session), row);
+    }
+
+    /// Removes a session's row in a slot.
+    pub fn delete_session(&mut self, session: SessionKey) {
+        self.delete(&keys::session_key(session));
+    }
+
+    /// Stores what a session's command came to by itself.
+    pub fn put_outcome(&mut self, session: SessionKey, sequence: u64, outcome: &[u8]) {
+        self.put(&keys::outcome_key(session, sequence), outcome);
+    }
+
+    /// Removes it.
+    pub fn delete_outcome(&mut self, session: SessionKey, sequence: u64) {
+        self.delete(&keys::outcome_key(session, sequence));
+    }
+
+    /// Notes that the cluster's first shards were put on record.
+    pub fn put_founded(&mut self) {
+        self.put(&keys::founded_key(), &[]);
+    }
+
+    /// Takes a replica off the record, for good.
+    pub fn bury(&mut self, group: GroupId, replica: ReplicaId) {
+        self.put(&keys::tombstone_key(group), &replica.0.to_le_bytes());
+        self.delete(&keys::record_key(group));
+        self.delete(&keys::applied_key(group));
+        self.delete(&keys::fence_key(group));
+    }
+
+    /// Changes rows of the cluster's own group.
+    pub fn change_meta(&mut self, rows: &ChangedRows) {
+        for (key, value) in &rows.put {
+            self.put(&keys::meta_key(key), value);
+        }
+        for key in &rows.removed {
+            self.delete(&keys::meta_key(key));
+        }
+    }
+
+    /// Removes the state of the cluster's own group.
+    pub fn delete_meta(&mut self) {
+        let [low, high] = keys::meta_bounds();
+        self.delete_range(&low, &high);
+    }
+
+    /// Puts a replica on record.
+    pub fn put_record(&mut self, record: &ShardRecord) {
+        self.put(&keys::record_key(record.group), &record.encode());
+    }
+}
