@@ -18,9 +18,9 @@ NODE_ID ?= node1
 DATA_DIR ?= ./data/$(NODE_ID)
 PORT ?= 5001
 
-# With ccache a C++ file is compiled once a machine. It gets in by the PATH because cargo would take
-# another CXX for a reason to build anew.
-export PATH := /usr/lib/ccache:$(PATH)
+# RocksDB is compiled as a unity build, and with ccache once a machine. Both get in by the PATH because
+# cargo would take another CXX for a reason to build anew.
+export PATH := $(CURDIR)/scripts/unity:/usr/lib/ccache:$(PATH)
 
 .DEFAULT_GOAL := help
 .PHONY: help run cluster build check lint sim balancer-scale hostile fuzz fmt bench compare profile plugins dist clean-data

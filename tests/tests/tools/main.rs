@@ -11,6 +11,7 @@ mod packages;
 mod prometheus;
 mod readme;
 mod terminal;
+mod unity;
 
 use std::process::Command;
 
