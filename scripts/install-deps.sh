@@ -71,7 +71,8 @@ has_protoc() {
 }
 
 check_build() {
-    has c++ && has cc && has make || need "RocksDB is C++" build-essential
+    # Under make, `c++` is always found: it is scripts/unity/c++.
+    c++ --version >/dev/null 2>&1 && has cc && has make || need "RocksDB is C++" build-essential
     has_libclang || need "the bindings to RocksDB are made by bindgen, with libclang" clang libclang-dev
     # The compiler's own messages, which it finds beside itself, are in a package of their own.
     has_protoc || need "the load generator's client of etcd is made by protoc" \

@@ -16,7 +16,13 @@ fn each_source_file_is_compiled_once_as_part_of_a_unit() {
     let path =
         format!("{}:{}", workspace().join("scripts/unity").display(), env::var("PATH").unwrap());
     let run = |program: &str, arguments: &[&str]| {
-        stdout_of(Command::new(program).args(arguments).current_dir(&folder).env("PATH", &path))
+        stdout_of(
+            Command::new(program)
+                .args(arguments)
+                .current_dir(&folder)
+                .env("NUM_JOBS", "1")
+                .env("PATH", &path),
+        )
     };
     // Returns how many functions the object of a file with one function has.
     let compile = |name: &str| {
