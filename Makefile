@@ -19,7 +19,7 @@ DATA_DIR ?= ./data/$(NODE_ID)
 PORT ?= 5001
 
 # RocksDB is compiled as a unity build, and with ccache once a machine. Both get in by the PATH because
-# cargo would take another CXX for a reason to build anew.
+# cargo would take another CXX for a reason to build anew. Whoever sets CXX gets neither.
 export PATH := $(CURDIR)/scripts/unity:/usr/lib/ccache:$(PATH)
 
 .DEFAULT_GOAL := help
@@ -138,11 +138,20 @@ PROFILE_CARGO := $(PROFILE_ENV) scripts/cargo-profile.sh '$(PROFILE)'
 WORKSPACE := --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
 MEASURED := $(TARGET_DIR)/$(PROFILE)
 
+# With PGO=yes, `make dist` and `make compare` build the node with profile-guided optimisation.
+PGO ?= no
+WITH_PGO := $(filter yes,$(PGO))
+ifneq ($(and $(WITH_PGO),$(BASE)$(filter-out dist,$(PROFILE))),)
+$(error PGO=yes works only with the profile dist, and without BASE)
+endif
+BUILD_WITH_PGO := $(PROFILE_ENV) scripts/pgo.sh '$(TARGET_DIR)'
+
 STATIC ?= yes
-STATIC_LINK := --config 'build.rustc-workspace-wrapper="$(CURDIR)/scripts/link-static.sh"'
-dist: ## Build static programs, and pack them into ./dist: tarball, Debian package, SBOM; STATIC=no for shared libraries
+STATIC_LINK := $(if $(filter yes,$(STATIC)),--config 'build.rustc-workspace-wrapper="$(CURDIR)/scripts/link-static.sh"')
+dist: ## Build static programs, and pack them into ./dist: tarball, Debian package, SBOM; STATIC=no for shared libraries, PGO=yes for a faster node
 	@scripts/install-deps.sh dist
-	$(PROFILE_CARGO) build $(WORKSPACE) --bins $(if $(filter yes,$(STATIC)),$(STATIC_LINK))
+	$(PROFILE_CARGO) build $(WORKSPACE) --bins $(STATIC_LINK)
+	$(if $(WITH_PGO),$(BUILD_WITH_PGO) $(STATIC_LINK))
 	CARGO='$(CARGO)' scripts/package.sh $(if $(filter yes,$(STATIC)),--static) '$(MEASURED)' dist
 
 bench: ## Run the benchmarks; the table of what plugins cost goes into the README
@@ -164,9 +173,10 @@ else
 		$(PROFILE_CARGO) build -p raft-kv-load --no-default-features --features nats $(CARGO_FLAGS) && \
 		cp -f '$(MEASURED)/raft-kv-benchmark' '$(MEASURED)/raft-kv-benchmark-nats'; \
 	fi
-	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
+	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv-benchmark --bin $(if $(WITH_PGO),raft-kv-client,raft-kv)
+	$(if $(WITH_PGO),$(BUILD_WITH_PGO))
 	scripts/build-plugins.sh --out '$(MEASURED)' ledger
-	COMPARE_PROFILE='$(PROFILE)' COMPARE_FIGURES='$(or $(FIGURES),all)' COMPARE_ONLY_FIGURES='$(FIGURES)' \
+	COMPARE_PROFILE='$(PROFILE)$(if $(WITH_PGO), PGO=yes)' COMPARE_FIGURES='$(or $(FIGURES),all)' COMPARE_ONLY_FIGURES='$(FIGURES)' \
 		scripts/compare.sh '$(MEASURED)' $(if $(FIGURES),,docs/benchmarks.md)
 endif
 
