@@ -19,7 +19,7 @@ DATA_DIR ?= ./data/$(NODE_ID)
 PORT ?= 5001
 
 # RocksDB is compiled as a unity build, and with ccache once a machine. Both get in by the PATH because
-# cargo would take another CXX for a reason to build anew. Whoever sets CXX gets neither.
+# cargo would take another CXX for a reason to build anew. CXX=g++ leaves out the unity build.
 export PATH := $(CURDIR)/scripts/unity:/usr/lib/ccache:$(PATH)
 
 .DEFAULT_GOAL := help
@@ -141,6 +141,9 @@ MEASURED := $(TARGET_DIR)/$(PROFILE)
 # With PGO=yes, `make dist` and `make compare` build the node with profile-guided optimisation.
 PGO ?= no
 WITH_PGO := $(filter yes,$(PGO))
+ifneq ($(filter-out yes no,$(PGO)),)
+$(error PGO has to be yes or no)
+endif
 ifneq ($(and $(WITH_PGO),$(BASE)$(filter-out dist,$(PROFILE))),)
 $(error PGO=yes works only with the profile dist, and without BASE)
 endif
@@ -150,6 +153,7 @@ STATIC ?= yes
 STATIC_LINK := $(if $(filter yes,$(STATIC)),--config 'build.rustc-workspace-wrapper="$(CURDIR)/scripts/link-static.sh"')
 dist: ## Build static programs, and pack them into ./dist: tarball, Debian package, SBOM; STATIC=no for shared libraries, PGO=yes for a faster node
 	@scripts/install-deps.sh dist
+	@$(if $(WITH_PGO),scripts/pgo.sh --check)
 	$(PROFILE_CARGO) build $(WORKSPACE) --bins $(STATIC_LINK)
 	$(if $(WITH_PGO),$(BUILD_WITH_PGO) $(STATIC_LINK))
 	CARGO='$(CARGO)' scripts/package.sh $(if $(filter yes,$(STATIC)),--static) '$(MEASURED)' dist
@@ -166,6 +170,7 @@ ifdef BASE
 	scripts/compare-base.sh '$(MEASURED)' '$(TARGET_DIR)/base/bin'
 else
 	@scripts/install-deps.sh compare
+	@$(if $(WITH_PGO),scripts/pgo.sh --check)
 	@scripts/install-deps.sh plugins
 # The load generator for NATS is built alone, or its features would rebuild RocksDB and wasmtime. It is copied
 # to its own name, and the next build puts the ordinary one back from cargo's cache.

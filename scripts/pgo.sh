@@ -4,6 +4,7 @@
 # optimised so, not RocksDB. Each build compiles all crates that the node needs.
 #
 # Usage: scripts/pgo.sh TARGET_DIR [ARGUMENT...]
+#        scripts/pgo.sh --check     only checks the tools and the environment
 #
 #   TARGET_DIR           cargo's target folder. The training uses raft-kv-client and raft-kv-benchmark from
 #                        TARGET_DIR/dist, and the optimised raft-kv is put there; the next ordinary build replaces it
@@ -16,18 +17,20 @@ set -euo pipefail
 scripts=$(realpath -- "$(dirname "$0")")
 . "$scripts/helpers.sh"
 
-[[ -x ${1:-}/dist/raft-kv-client && -x $1/dist/raft-kv-benchmark ]] ||
-    quit 2 "usage: scripts/pgo.sh TARGET_DIR [ARGUMENT...], with raft-kv-client and raft-kv-benchmark in TARGET_DIR/dist"
-target=$(realpath -- "$1")
-shift
 host=$(rustc --print host-tuple)
-[[ -z ${RUSTFLAGS+set}${CARGO_ENCODED_RUSTFLAGS+set} ]] ||
-    quit 2 "RUSTFLAGS would replace the flags for PGO; set target.$host.rustflags in cargo's configuration instead"
+[[ -z ${RUSTFLAGS+set}${CARGO_ENCODED_RUSTFLAGS+set}${CARGO_BUILD_RUSTFLAGS+set} ]] ||
+    quit 2 "RUSTFLAGS and the flags for PGO exclude each other; set target.$host.rustflags in cargo's configuration instead"
 llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata}
 [[ -n ${LLVM_PROFDATA:-} ]] || has "$profdata" || profdata=llvm-profdata-$llvm
 has "$profdata" || quit 3 "PGO needs llvm-profdata of LLVM $llvm: run \`rustup component add llvm-tools\`, \
 install Debian's llvm-$llvm, or set LLVM_PROFDATA"
+[[ ${1:-} != --check ]] || exit 0
+
+[[ -x ${1:-}/dist/raft-kv-client && -x $1/dist/raft-kv-benchmark ]] ||
+    quit 2 "usage: scripts/pgo.sh TARGET_DIR [ARGUMENT...], with raft-kv-client and raft-kv-benchmark in TARGET_DIR/dist"
+target=$(realpath -- "$1")
+shift
 
 # With a target named, the flags do not reach build scripts and macros, and the node gets a folder of its own.
 built=$target/$host/dist
