@@ -134,6 +134,9 @@ async fn a_prefix_with_a_tag_finds_the_keys_of_that_tag() {
     let found = client.scan("{scan-a}:").after("{scan-a}:00150").limit(20);
     let expected = pairs.iter().filter(|(key, _)| key.starts_with(b"{scan-a}:"));
     assert_pairs(&found.collect().await.unwrap(), expected.skip(151).take(20));
+    // All slots are scanned in small chunks, and one of them has all the pairs.
+    let found = client.scan("{scan-b").limit(21).collect().await.unwrap();
+    assert_pairs(&found, pairs.iter().filter(|(key, _)| key.starts_with(b"{scan-b")).take(21));
 }
 
 #[tokio::test]

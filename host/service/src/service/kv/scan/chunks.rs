@@ -7,7 +7,9 @@
 use super::PAGE_PAIRS;
 
 /// Pairs of a slot's first chunk: enough for a page from a single slot, and few from each of many.
-const FIRST_PAIRS: (usize, usize) = (8, 512);
+const FIRST_PAIRS: (u64, u64) = (8, 512);
+/// The fewest pairs of a chunk when the limit needs less. With one, each pair given would cost a seek.
+const FEWEST_PAIRS: u64 = 2;
 /// Bytes that the chunks of all slots may have together, roughly.
 const CHUNKS_BYTES: usize = 16 << 20;
 /// The memory of a waiting pair besides its key and value, roughly.
@@ -26,11 +28,13 @@ impl ChunkSize {
     /// For a scan of this number of slots that gives up to `limit` pairs.
     pub(super) fn new(slots: usize, limit: u64) -> Self {
         let slots = slots.max(1);
-        let wanted = usize::try_from(limit).unwrap_or(usize::MAX).min(PAGE_PAIRS);
+        // Twice a slot's share, since keys are not spread evenly.
+        let share_of = |pairs: u64| pairs.saturating_mul(2).div_ceil(slots as u64);
         let (least, most) = FIRST_PAIRS;
+        let for_page = share_of(PAGE_PAIRS as u64).clamp(least, most);
         ChunkSize {
             slots: slots as u64,
-            first_pairs: (2 * wanted / slots).clamp(least, most) as u32,
+            first_pairs: share_of(limit).clamp(FEWEST_PAIRS, for_page) as u32,
             bytes: (CHUNKS_BYTES / slots).clamp(1 << 10, 64 << 10) as u32,
             given_pairs: 0,
             given_bytes: 0,
@@ -77,6 +81,13 @@ mod tests {
     fn chunks_grow_with_the_pairs_given_until_they_fill_their_bytes() {
         let pairs = |given| pairs_after(256, given, 1024, u64::MAX);
         assert_eq!([0, 2048, 8192, 100_000].map(pairs), [8, 8, 32, 56]);
+    }
+
+    #[test]
+    fn a_scan_with_a_small_limit_reads_few_pairs_of_each_slot() {
+        let pairs = |slots, limit| ChunkSize::new(slots, limit).first_pairs();
+        assert_eq!([0, 50, 500, 1000, u64::MAX].map(|limit| pairs(256, limit)), [2, 2, 4, 8, 8]);
+        assert_eq!([1, 50, u64::MAX].map(|limit| pairs(1, limit)), [2, 100, 512]);
     }
 
     #[test]
