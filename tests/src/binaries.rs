@@ -9,6 +9,9 @@ use std::{
 
 use crate::workspace;
 
+/// Prefixes of the environment variables that describe the running test's package.
+const PACKAGE_VARIABLES: [&str; 3] = ["CARGO_MANIFEST_", "CARGO_PKG_", "OUT_DIR"];
+
 /// The program of this name, built with the profile of the running test.
 ///
 /// # Panics
@@ -39,7 +42,15 @@ fn build() -> PathBuf {
         None => panic!("{} is not in the folder of a profile", test.display()),
     };
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let status = Command::new(cargo)
+    let mut command = Command::new(cargo);
+    // Cargo sets these for a test. Build scripts watch them (ring's does), so with them each
+    // build would discard the one before it.
+    for (name, _) in env::vars_os() {
+        if PACKAGE_VARIABLES.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            command.env_remove(name);
+        }
+    }
+    let status = command
         .current_dir(workspace())
         .args(["build", "--quiet", "--workspace", "--exclude", "raft-lite-sim"])
         .args(["--profile", profile])
