@@ -36,7 +36,7 @@ use crate::{
     service::{
         CallOptions, Caller, Consistency, ServiceError,
         admission::{Admission, ScanCounting, Share, check_length, timed},
-        router::backoff,
+        router::{CaughtUp, backoff},
         routing::ShardRoute,
     },
     storage::{Slot, slot_of},
@@ -367,9 +367,10 @@ impl KvFront {
         request: &ScanRequest,
     ) -> Result<(crate::machine::ShardReader, Vec<Slot>), ServiceError> {
         let options = request.options();
+        let caught_up = CaughtUp::for_scan(route);
         let mut reader = self.router.reader(route, request.consistency, options).await?;
         if request.consistency == Consistency::Linearizable
-            && self.router.lags(route, reader.time_ms())
+            && self.router.lags(reader.time_ms(), caught_up).await
         {
             // Before the first pair is given: a scan keeps its snapshot.
             let expiring;
