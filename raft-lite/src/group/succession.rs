@@ -101,7 +101,9 @@ mod tests {
     use raft::eraftpb;
 
     use super::*;
-    use crate::{group::fixtures::follower_among, message::SignOfLife, types::NodeId};
+    use crate::{
+        clock::BootTime, group::fixtures::follower_among, message::SignOfLife, types::NodeId,
+    };
 
     /// With replica 3 as the leader of group 1, replica 2 has the first turn.
     const FIRST: u64 = 2;
@@ -116,7 +118,7 @@ mod tests {
         /// One of three, whose leader's node has been silent for an election timeout.
         fn new(own: u64, is_connected: bool) -> Survivor {
             let replica = follower_among(own, 3);
-            replica.liveness.heard(NodeId(3), &SignOfLife::default(), crate::clock::BootTime::ZERO);
+            replica.liveness.heard(NodeId(3), &SignOfLife::default(), BootTime::ZERO);
             (0..10).for_each(|_| replica.liveness.tick());
             replica.liveness.note_connection(NodeId(3), is_connected);
             let mut succession = Succession::default();
@@ -156,11 +158,7 @@ mod tests {
     fn a_leader_that_is_still_connected_or_is_heard_again_keeps_the_random_timeout() {
         assert!(Survivor::new(FIRST, true).asks_at().is_empty());
         let mut survivor = Survivor::new(FIRST, false);
-        survivor.replica.liveness.heard(
-            NodeId(3),
-            &SignOfLife::default(),
-            crate::clock::BootTime::ZERO,
-        );
+        survivor.replica.liveness.heard(NodeId(3), &SignOfLife::default(), BootTime::ZERO);
         survivor.replica.liveness.note_connection(NodeId(3), false);
         assert!(survivor.asks_at().is_empty());
     }
