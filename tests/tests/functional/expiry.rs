@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use raft_kv_client::{Error, Operation, Outcome, PutOptions, RaftKVClient, Version};
 use raft_kv_proto::v1::{self, PutRequest, error_detail::Detail};
-use raft_kv_tests::{Metrics, Node, NodeOptions, cli, eventually, grpc, http, shared_node};
+use raft_kv_tests::{Node, NodeOptions, cli, eventually, grpc, http, shared_node};
 use tonic::Code;
 
 /// Long enough not to be over before it is looked at, even if the node stalls.
@@ -101,6 +101,7 @@ async fn finds_when_overtaken(finds: impl AsyncFn(&RaftKVClient) -> bool) -> boo
     let (slow, fast) = (node.client().await, node.client().await);
     fast.put_with_ttl("k", "v", Duration::from_millis(50)).await.unwrap();
     stay_idle().await;
+    let mut overtaken = 0;
     let overtake = async {
         eventually("the first read to wait", GONE_WITHIN, async || {
             node.stderr().contains("waiting at the point read-time").then_some(())
@@ -108,12 +109,15 @@ async fn finds_when_overtaken(finds: impl AsyncFn(&RaftKVClient) -> bool) -> boo
         .await;
         loop {
             assert_eq!(fast.get("k").await.unwrap(), None);
+            overtaken += 1;
         }
     };
-    tokio::select! {
+    let found = tokio::select! {
         found = finds(&slow) => found,
         never = overtake => never,
-    }
+    };
+    assert!(overtaken > 0, "no other read ended meanwhile");
+    found
 }
 
 #[tokio::test]
@@ -125,35 +129,6 @@ async fn a_get_does_not_rely_on_an_entry_that_its_state_lacks() {
 async fn a_scan_does_not_rely_on_an_entry_that_its_state_lacks() {
     let finds = async |client: &RaftKVClient| !client.scan("").collect().await.unwrap().is_empty();
     assert!(!finds_when_overtaken(finds).await);
-}
-
-#[tokio::test]
-async fn scans_of_an_idle_shard_share_their_search_for_expired_keys() {
-    const SLOTS: f64 = 256.0;
-    const SCANS: f64 = 40.0;
-    let node = idle_node();
-    let client = node.client().await;
-    client.put("a", "v").await.unwrap();
-    stay_idle().await;
-    let queries = || Metrics::of(&node).sum("raftkv_plugin_queries_total", &[]);
-    let (before, began) = (queries(), Instant::now());
-    for _ in 0..SCANS as usize {
-        assert_eq!(client.scan("").collect().await.unwrap().len(), 1);
-    }
-    // A scan asks each slot once, and so does a search, which holds for a quarter of a second.
-    let searches = (queries() - before) / SLOTS - SCANS;
-    let most = 1.0 + began.elapsed().as_secs_f64() * 4.0;
-    assert!((1.0..=most).contains(&searches), "{searches} searches, at most {most}");
-}
-
-#[tokio::test]
-async fn a_search_of_one_slot_says_nothing_about_the_others() {
-    let node = idle_node();
-    let client = node.client().await;
-    client.put_with_ttl("{a}k", "v", Duration::from_millis(50)).await.unwrap();
-    stay_idle().await;
-    assert_eq!(client.scan("{b}").collect().await.unwrap(), []);
-    assert_eq!(client.scan("").collect().await.unwrap(), []);
 }
 
 #[tokio::test]

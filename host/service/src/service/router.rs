@@ -19,7 +19,7 @@ use raft_lite::MultiRaft;
 use super::{LocalNode, NodeInfo, admission::Admission, meta_watch::MetaWatch, routing::Routing};
 use crate::{machine::Machine, network::Network};
 
-pub(super) use idle_time::CaughtUp;
+pub(super) use idle_time::MovedOn;
 pub(super) use propose::backoff;
 pub use state_machine::{Request, RequestKind, RequestTerms, ShardRequests};
 pub use together::propose_together;

@@ -79,8 +79,6 @@ pub struct ShardRoute {
     /// When this node last moved the shard's replicated time on, by the cluster's clock,
     /// in milliseconds since 1970.
     pub moved_on_ms: Arc<AtomicU64>,
-    /// When a scan last found that no key in `slots` had expired since the shard's time, by the same clock.
-    pub unexpired_ms: Arc<AtomicU64>,
 }
 
 /// A shard and who leads it, for clients that ask the leaders themselves.
@@ -225,8 +223,6 @@ impl Routing {
                     .unwrap_or_default(),
                 fuel_window: known.map(|route| Arc::clone(&route.fuel_window)).unwrap_or_default(),
                 moved_on_ms: known.map(|route| Arc::clone(&route.moved_on_ms)).unwrap_or_default(),
-                // The slots may be others now.
-                unexpired_ms: Arc::default(),
                 takes_key: Arc::new(AtomicBool::new(takes_key)),
                 takes_caller: Arc::new(AtomicBool::new(takes_caller)),
                 name: name.into(),
@@ -408,7 +404,6 @@ mod tests {
             answer_bytes: Arc::default(),
             fuel_window: Arc::default(),
             moved_on_ms: Arc::default(),
-            unexpired_ms: Arc::default(),
         };
         RoutingTable::new(1, 1, vec![Arc::new(route)], None)
     }

@@ -36,7 +36,7 @@ use crate::{
     service::{
         CallOptions, Caller, Consistency, ServiceError,
         admission::{Admission, ScanCounting, Share, check_length, timed},
-        router::{CaughtUp, backoff},
+        router::{MovedOn, backoff},
         routing::ShardRoute,
     },
     storage::{Slot, slot_of},
@@ -367,10 +367,10 @@ impl KvFront {
         request: &ScanRequest,
     ) -> Result<(crate::machine::ShardReader, Vec<Slot>), ServiceError> {
         let options = request.options();
-        let caught_up = CaughtUp::for_scan(route);
+        let moved_on = MovedOn::load(route);
         let mut reader = self.router.reader(route, request.consistency, options).await?;
         if request.consistency == Consistency::Linearizable
-            && self.router.lags(reader.time_ms(), caught_up).await
+            && self.router.lags(reader.time_ms(), moved_on).await
         {
             // Before the first pair is given: a scan keeps its snapshot.
             let expiring;

@@ -18,31 +18,25 @@ use crate::{
 /// How far a shard's time may be behind the cluster's for a read that depends on it.
 const LONGEST_LAG_MS: u64 = 250;
 
-/// When a shard had last caught up with the cluster's clock, in milliseconds since 1970. A read notes it
-/// *before* it takes its state: that state may lack the entry by which the shard catches up later.
+/// When this node last moved a shard's time on, in milliseconds since 1970. A read loads it *before*
+/// it takes its snapshot, because the snapshot lacks later entries.
 #[derive(Clone, Copy)]
-pub(in crate::service) struct CaughtUp(u64);
+pub(in crate::service) struct MovedOn(u64);
 
-impl CaughtUp {
-    /// For any read: its time was moved on.
-    pub(in crate::service) fn for_query(route: &ShardRoute) -> Self {
-        CaughtUp(route.moved_on_ms.load(Ordering::Acquire))
-    }
-
-    /// For a scan, which shows no time to live, it is enough that no key had expired.
-    pub(in crate::service) fn for_scan(route: &ShardRoute) -> Self {
-        CaughtUp(Self::for_query(route).0.max(route.unexpired_ms.load(Ordering::Acquire)))
+impl MovedOn {
+    pub(in crate::service) fn load(route: &ShardRoute) -> Self {
+        MovedOn(route.moved_on_ms.load(Ordering::Acquire))
     }
 }
 
 impl RequestRouter {
     /// Whether a state with this time is too far behind for a read, and an entry may mend that. A shard's
     /// time may be behind for long, and is then drawn on slowly: an entry now and then has to do.
-    pub(in crate::service) async fn lags(&self, time_ms: u64, caught_up: CaughtUp) -> bool {
+    pub(in crate::service) async fn lags(&self, time_ms: u64, moved_on: MovedOn) -> bool {
         failpoint::hit("read-time").await;
         let now_ms = self.routing.unix_ms();
         let is_behind = now_ms > time_ms.saturating_add(LONGEST_LAG_MS);
-        is_behind && now_ms.abs_diff(caught_up.0) > LONGEST_LAG_MS
+        is_behind && now_ms.abs_diff(moved_on.0) > LONGEST_LAG_MS
     }
 
     /// Moves a shard's replicated time on, as far as its leader lets it.
@@ -61,7 +55,7 @@ impl RequestRouter {
         };
         // Whoever leads does it, even if the read is for this node alone.
         let options = CallOptions { direct: false, ..options };
-        // The entry's time is no earlier than this, however long it takes to commit.
+        // The entry gets its time when it is proposed, however long it takes to commit.
         let began_ms = self.routing.unix_ms();
         let moved = self.propose_one(route, nothing, options).await;
         match moved {

@@ -16,7 +16,7 @@ use raft_kv_proto::v1::{QueryAnswer, QueryOrder, SlotQuery};
 use raft_lite::{Command, CommandFailure, CommandOutcome, GroupId, Rejection, RequestError};
 use tokio::{sync::oneshot, task, time::timeout_at};
 
-use super::{CaughtUp, RequestRouter, propose::backoff};
+use super::{MovedOn, RequestRouter, propose::backoff};
 use crate::{
     bounds::Bound,
     machine::{
@@ -109,7 +109,7 @@ impl RequestRouter {
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
-        let caught_up = CaughtUp::for_query(route);
+        let moved_on = MovedOn::load(route);
         let latest = match requests {
             [request] if !is_long => {
                 read_latest(self, route, request, consistency, options).await?
@@ -130,7 +130,7 @@ impl RequestRouter {
         let is_fresh = consistency == Consistency::Linearizable;
         if is_fresh
             && let Some(time_ms) = time_ms
-            && self.lags(time_ms, caught_up).await
+            && self.lags(time_ms, moved_on).await
         {
             Box::pin(self.move_time_on(route, options)).await?;
             let reader = self.reader(route, consistency, options).await?;

@@ -1,7 +1,5 @@
 //! Tells whether a scan has to move an idle shard's time on first.
 
-use std::sync::atomic::Ordering;
-
 use raft_kv_plugin_kv::protocol;
 
 use crate::{
@@ -11,16 +9,14 @@ use crate::{
 };
 
 impl KvFront {
-    /// Whether a value of these slots is to be gone between a state's time and now. If none of the whole
-    /// shard's is, that is noted in its route, and spares the next scans a seek in each slot.
+    /// Whether a value of these slots is to be gone between a state's time and now.
     pub(super) async fn is_expiring(
         &self,
         route: &ShardRoute,
         reader: ShardReader,
         slots: &[Slot],
     ) -> Result<(ShardReader, bool), ServiceError> {
-        let until_ms = self.routing.unix_ms();
-        let query = protocol::Query::Expiring { until_ms }.encode();
+        let query = protocol::Query::Expiring { until_ms: self.routing.unix_ms() }.encode();
         let request = bytes::Bytes::from(query);
         let query =
             |slot: &Slot| Query { slot: *slot, request: request.clone(), key: None, caller: None };
@@ -38,13 +34,6 @@ impl KvFront {
         };
         // A slot that was not asked may have such a value.
         let is_cut_short = answers.replies.len() < slots.len();
-        let is_expiring = is_cut_short || answers.replies.into_iter().any(is_expiring);
-        let of_shard = route.slots.iter().flat_map(|range| range.slots());
-        let is_whole_shard =
-            of_shard.eq(slots.iter().copied()) && slots.iter().all(|slot| reader.owns(*slot));
-        if is_whole_shard && !is_expiring {
-            route.unexpired_ms.store(until_ms, Ordering::Release);
-        }
-        Ok((reader, is_expiring))
+        Ok((reader, is_cut_short || answers.replies.into_iter().any(is_expiring)))
     }
 }
