@@ -1,6 +1,6 @@
 //! RocksDB, as this program uses it: one column family, no write-ahead log.
 
-use std::{collections::BTreeMap, ops::ControlFlow, path::Path};
+use std::{collections::BTreeMap, ops::ControlFlow, path::Path, sync::Arc};
 
 use raft_kv_topology::{ApplyState, ShardRecord, SlotRange};
 use raft_lite::{GroupId, ReplicaId};
@@ -13,8 +13,9 @@ use rustix::process::{Resource, getrlimit};
 
 use super::{
     flushes::Flushes,
-    iterator::bounded,
+    iterator::{RowIterator, bounded},
     keys::{self, DATA_PREFIX_LEN, SessionKey},
+    overlay::ScanBounds,
     row_cache::{Reach, RowCache},
     view::Found,
     write_buffer::WriteBuffer,
@@ -162,9 +163,9 @@ impl Storage {
     /// Writes everything in `writes`, or nothing.
     pub fn write(&self, writes: WriteSet) -> Result<(), StorageError> {
         stop_counting();
-        let WriteSet { batch, keys, bypasses_buffer } = writes;
+        let WriteSet { batch, keys } = writes;
         let reach = keys.reach(batch.len());
-        Ok(self.rows.change(reach, || self.buffer.write(&self.db, batch, bypasses_buffer))?)
+        Ok(self.rows.change(reach, || self.buffer.write(&self.db, batch))?)
     }
 
     /// Moves the buffered rows into the database. Like a write, this may wait for compactions.
@@ -315,25 +316,27 @@ impl Storage {
         self.get(&keys::outcome_key(session, sequence), read)
     }
 
-    /// Calls `read` with each session in a slot and its row, from one on, until it breaks.
+    /// Calls `read` with each session in a slot and its row, from one on, until it breaks. For the only
+    /// writer of that slot.
     pub fn sessions(
         &self,
         from: SessionKey,
         read: &mut dyn FnMut(u64, &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        self.spill()?;
-        let options = bounded([&keys::session_key(from)[..], &keys::sessions_end(from.0)]);
-        let mut iterator = self.db.raw_iterator_opt(options);
-        iterator.seek_to_first();
-        while let (Some(key), Some(row)) = (iterator.key(), iterator.value()) {
+        let (bounds, space) = (ScanBounds::sessions(from), keys::session_prefix(from.0));
+        // In this order, because a row leaves the buffer only once the database has it.
+        let buffered = Arc::new(self.buffer.read(|rows| rows.with_prefix(space)));
+        let stored = self.db.raw_iterator_opt(bounded([&bounds.start, &bounds.end]));
+        let mut rows = RowIterator::new(stored, Some(&buffered), &bounds);
+        while let Some((key, row)) = rows.row()? {
             let session = key.get(DATA_PREFIX_LEN..).and_then(|session| session.try_into().ok());
             let strange = || StorageError::Session("its key is too short".to_owned());
             if read(u64::from_be_bytes(session.ok_or_else(strange)?), row).is_break() {
-                return Ok(());
+                break;
             }
-            iterator.next();
+            rows.advance();
         }
-        Ok(iterator.status()?)
+        Ok(())
     }
 
     /// A property of RocksDB's, as a number.
@@ -390,7 +393,11 @@ fn database_options(settings: StorageOptions) -> Options {
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table.set_format_version(5);
 
-    let mut options = Options::default();
+    // Spills are sorted, so each insert searches the skip list from the place of the last one. All keys
+    // have the empty prefix, and so share that hint. The C API has no setter for it.
+    let mut options = Options::default()
+        .get_options_from_string("memtable_insert_with_hint_prefix_extractor=fixed:0")
+        .expect("the linked RocksDB has this option");
     options.create_if_missing(true);
     options.set_block_based_table_factory(&table);
     options.set_compression_type(DBCompressionType::Lz4);

@@ -66,20 +66,26 @@ pub(super) fn slot_bounds(slot: Slot) -> [[u8; 2]; 2] {
 /// A client's session in a slot.
 pub type SessionKey = (Slot, u64);
 
+/// What the stored keys of all sessions in a slot begin with.
+#[inline]
+pub(super) fn session_prefix(slot: Slot) -> [u8; DATA_PREFIX_LEN] {
+    let [high, low] = (slot.0 as u16).to_be_bytes();
+    [high, low, SESSION_SPACE]
+}
+
 /// Where a client's session in a slot is.
 #[inline]
 pub(super) fn session_key((slot, session): SessionKey) -> [u8; 11] {
     let mut key = [0; 11];
-    key[..2].copy_from_slice(&(slot.0 as u16).to_be_bytes());
-    key[2] = SESSION_SPACE;
+    key[..3].copy_from_slice(&session_prefix(slot));
     key[3..].copy_from_slice(&session.to_be_bytes());
     key
 }
 
 /// The first stored key after all sessions in a slot.
 pub(super) fn sessions_end(slot: Slot) -> [u8; 3] {
-    let [high, low] = (slot.0 as u16).to_be_bytes();
-    [high, low, SESSION_SPACE + 1]
+    let [high, low, space] = session_prefix(slot);
+    [high, low, space + 1]
 }
 
 /// Where the outcome of a session's command is that is stored by itself.

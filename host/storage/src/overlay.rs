@@ -15,7 +15,7 @@ use std::{
     mem,
     ops::{Bound, ControlFlow},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
     vec,
 };
 
@@ -28,7 +28,7 @@ use self::{
 };
 use super::{
     db::StorageError,
-    keys::{self, DATA_PREFIX_LEN},
+    keys::{self, DATA_PREFIX_LEN, SessionKey},
     view::ReadView,
     write_set::WriteSet,
 };
@@ -63,6 +63,12 @@ impl ScanBounds {
             None => keys::data_end(slot).to_vec(),
         };
         ScanBounds { start, end, reverse }
+    }
+
+    /// The rows of a slot's sessions, from one on.
+    pub(super) fn sessions(from: SessionKey) -> Self {
+        let (start, end) = (keys::session_key(from), keys::sessions_end(from.0));
+        ScanBounds { start: start.to_vec(), end: end.to_vec(), reverse: false }
     }
 
     /// Everything that is stored in a range of slots.
@@ -234,7 +240,10 @@ impl Overlay {
     ) -> Result<usize, StorageError> {
         // Before the clock starts: the rows of all shards are not this one's work.
         self.sealed.view.prepare_scan()?;
-        let started = self.clock.start();
+        if matches!(self.sealed.view, ReadView::Latest(_)) {
+            self.clock.note_cpu_time();
+        }
+        let started = Instant::now();
         let bounds = ScanBounds::new(self.slot, start, end, reverse);
         let rows = layer_range(&self.command, &bounds.start, &bounds.end);
         let mut command: Vec<_> = rows.map(|(k, w)| (k.clone(), w.clone())).collect();
@@ -244,7 +253,7 @@ impl Overlay {
         let copied = command.len();
         let command = command.into_iter().peekable();
         self.scans.insert(id, OverlayScan { sealed: SealedScan::new(bounds), command });
-        self.clock.stop(started);
+        self.clock.add_since(started);
         Ok(copied)
     }
 
@@ -252,9 +261,9 @@ impl Overlay {
     /// broke comes first the next time. A scan that is not open has no rows.
     pub fn scan_next(&mut self, id: u8, row: &mut RowSink<'_>) -> Result<(), StorageError> {
         let Some(scan) = self.scans.get_mut(&id) else { return Ok(()) };
-        let started = self.clock.start();
+        let started = Instant::now();
         let result = scan.next(&mut self.sealed, row);
-        self.clock.stop(started);
+        self.clock.add_since(started);
         result
     }
 
@@ -265,7 +274,7 @@ impl Overlay {
     }
 
     /// The same, limited to the processor time since the first scan, so that waiting for a core
-    /// counts little. The calling thread must be the one that scanned.
+    /// counts little. The calling thread must be the one that scanned. Zero over a snapshot.
     #[inline]
     pub fn busy_scan_time(&self) -> Duration {
         self.clock.busy()

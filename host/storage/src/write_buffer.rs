@@ -12,15 +12,21 @@
 //! - Queries never wait for a write to the database, which may stall. They may wait while a batch is copied
 //!   into the buffer, and that for a snapshot that is being taken.
 
+mod batch;
+
 use std::{
     hash::{BuildHasher, RandomState},
+    mem,
     ops::Range,
     sync::{Arc, OnceLock},
 };
 
 use hashbrown::{HashTable, hash_table::Entry};
 use parking_lot::{Mutex, RwLock};
-use rocksdb::{DB, WriteBatch, WriteBatchIterator, WriteOptions};
+use rocksdb::{DB, WriteBatch, WriteOptions};
+
+pub(super) use batch::Batch;
+use batch::{SmallBatch, to_write_batch};
 
 /// The largest buffer, counting overwritten versions. A spill takes an applier about two milliseconds.
 const MOST_BYTES: usize = 1 << 20;
@@ -30,15 +36,29 @@ const BYTES_PER_ROW: usize = 256;
 /// A value that was set, or none for one that was removed.
 pub(super) type Write<'a> = Option<&'a [u8]>;
 
-/// The location of a key in [`BufferedRows::bytes`]. Its value follows it.
+/// The location of a key in a list of rows' bytes. Its value follows it.
 #[derive(Clone, Copy)]
 struct Place {
+    /// The first bytes of the key, padded with zeros. Most comparisons end here, and need not load the key.
+    head: [u8; 16],
     start: u32,
     key_len: u32,
     value_len: Option<u32>,
 }
 
 impl Place {
+    /// Appends a row to `bytes`, which must stay within [`MOST_BYTES`].
+    fn append(bytes: &mut Vec<u8>, key: &[u8], write: Write<'_>) -> Place {
+        let mut head = [0; 16];
+        let head_len = key.len().min(head.len());
+        head[..head_len].copy_from_slice(&key[..head_len]);
+        let value_len = write.map(|value| value.len() as u32);
+        let place = Place { head, start: bytes.len() as u32, key_len: key.len() as u32, value_len };
+        bytes.extend_from_slice(key);
+        bytes.extend_from_slice(write.unwrap_or_default());
+        place
+    }
+
     fn key(self, bytes: &[u8]) -> &[u8] {
         &bytes[self.start as usize..][..self.key_len as usize]
     }
@@ -74,6 +94,20 @@ impl BufferedRows {
         rank(start)..rank(end)
     }
 
+    /// A copy of the rows whose keys begin with `prefix`. Unlike [`ranks`](Self::ranks), it causes no spill.
+    pub(super) fn with_prefix<const N: usize>(&self, prefix: [u8; N]) -> BufferedRows {
+        let has_prefix = |place: &&Place| {
+            place.head.first_chunk() == Some(&prefix) && place.key_len as usize >= N
+        };
+        let mut rows = BufferedRows::default();
+        for place in self.places.iter().filter(has_prefix) {
+            let copy =
+                Place::append(&mut rows.bytes, place.key(&self.bytes), place.write(&self.bytes));
+            rows.index(copy);
+        }
+        rows
+    }
+
     /// The row with this rank in key order.
     pub(super) fn row(&self, rank: usize) -> (&[u8], Write<'_>) {
         let place = self.sorted()[rank];
@@ -82,22 +116,28 @@ impl BufferedRows {
 
     fn sorted(&self) -> &[Place] {
         self.sorted.get_or_init(|| {
-            let keyed = self.places.iter().map(|place| (place.key(&self.bytes), *place));
-            // Most comparisons end at a key's first bytes, and need not load it.
-            let mut rows: Vec<_> = keyed.map(|(key, place)| (head(key), key, place)).collect();
-            rows.sort_unstable_by_key(|(head, key, _)| (*head, *key));
-            rows.into_iter().map(|(_, _, place)| place).collect()
+            let mut places: Vec<Place> = self.places.iter().copied().collect();
+            places.sort_unstable_by(|one, other| {
+                let by_head = u128::from_be_bytes(one.head).cmp(&u128::from_be_bytes(other.head));
+                by_head.then_with(|| one.key(&self.bytes).cmp(other.key(&self.bytes)))
+            });
+            places
         })
     }
 
-    fn insert(&mut self, key: &[u8], write: Write<'_>) {
-        let BufferedRows { bytes, places, hasher, sorted } = self;
-        sorted.take();
-        // These fit: only batches of at most `MOST_BYTES` are buffered.
-        let value_len = write.map(|value| value.len() as u32);
-        let place = Place { start: bytes.len() as u32, key_len: key.len() as u32, value_len };
-        bytes.extend_from_slice(key);
-        bytes.extend_from_slice(write.unwrap_or_default());
+    fn append(&mut self, batch: &SmallBatch) {
+        self.sorted.take();
+        let offset = self.bytes.len() as u32;
+        self.bytes.extend_from_slice(&batch.bytes);
+        for place in &batch.places {
+            self.index(Place { start: offset + place.start, ..*place });
+        }
+    }
+
+    /// Makes a row in `bytes` the last version of its key.
+    fn index(&mut self, place: Place) {
+        let BufferedRows { bytes, places, hasher, .. } = self;
+        let key = place.key(bytes);
         let has_key = |other: &Place| other.key(bytes) == key;
         let hash = |other: &Place| hasher.hash_one(other.key(bytes));
         match places.entry(hasher.hash_one(key), has_key, hash) {
@@ -107,38 +147,13 @@ impl BufferedRows {
     }
 
     fn to_batch(&self) -> WriteBatch {
-        let mut batch = WriteBatch::with_capacity_bytes(self.bytes.len());
-        for rank in 0..self.places.len() {
-            match self.row(rank) {
-                (key, Some(value)) => batch.put(key, value),
-                (key, None) => batch.delete(key),
-            }
-        }
-        batch
+        to_write_batch(&self.bytes, self.sorted())
     }
 
     fn clear(&mut self) {
         self.bytes.clear();
         self.places.clear();
         self.sorted.take();
-    }
-}
-
-/// The first bytes of a key, as a number that is ordered as they are.
-fn head(key: &[u8]) -> u128 {
-    let mut head = [0; 16];
-    let len = key.len().min(head.len());
-    head[..len].copy_from_slice(&key[..len]);
-    u128::from_be_bytes(head)
-}
-
-impl WriteBatchIterator for BufferedRows {
-    fn put(&mut self, key: &[u8], value: &[u8]) {
-        self.insert(key, Some(value));
-    }
-
-    fn delete(&mut self, key: &[u8]) {
-        self.insert(key, None);
     }
 }
 
@@ -165,31 +180,31 @@ impl WriteBuffer {
         read(&self.rows.read())
     }
 
-    /// Writes all of a batch or nothing. It goes to the database itself if it is too large or `must_bypass`,
-    /// as one must that has more than puts and deletes of single keys.
-    pub(super) fn write(
-        &self,
-        db: &DB,
-        batch: WriteBatch,
-        must_bypass: bool,
-    ) -> Result<(), rocksdb::Error> {
+    /// Writes all of a batch or nothing. It goes to the database itself if it is too large, or says so.
+    pub(super) fn write(&self, db: &DB, mut batch: Batch) -> Result<(), rocksdb::Error> {
+        let (new_bytes, new_rows) = (batch.bytes(), batch.len());
         let fits_beside = |bytes: usize, rows: usize| {
-            (bytes + batch.size_in_bytes()).max((rows + batch.len()) * BYTES_PER_ROW)
-                <= self.most_bytes
+            (bytes + new_bytes).max((rows + new_rows) * BYTES_PER_ROW) <= self.most_bytes
+        };
+        let batch = match &batch {
+            Batch::Small(small) if fits_beside(0, 0) => small,
+            _ => return self.write_directly(db, mem::take(batch.bypass())),
         };
         let _writing = self.writing.lock();
-        if must_bypass || !fits_beside(0, 0) {
-            self.spill_while_writing(db)?;
-            return db.write_opt(batch, &self.options);
-        }
         // Rows that were read are spilled, so that each is copied and sorted at most once.
         let is_unread =
             |rows: &Arc<BufferedRows>| Arc::strong_count(rows) == 1 && rows.sorted.get().is_none();
         if !self.read(|rows| is_unread(rows) && fits_beside(rows.bytes.len(), rows.places.len())) {
             self.spill_while_writing(db)?;
         }
-        batch.iterate(Arc::make_mut(&mut self.rows.write()));
+        Arc::make_mut(&mut self.rows.write()).append(batch);
         Ok(())
+    }
+
+    fn write_directly(&self, db: &DB, batch: WriteBatch) -> Result<(), rocksdb::Error> {
+        let _writing = self.writing.lock();
+        self.spill_while_writing(db)?;
+        db.write_opt(batch, &self.options)
     }
 
     /// Moves all rows into the database. They stay here if that fails.

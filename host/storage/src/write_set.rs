@@ -2,20 +2,19 @@
 
 use raft_kv_topology::{ApplyState, ShardRecord, Slot, meta::ChangedRows};
 use raft_lite::{GroupId, ReplicaId};
-use rocksdb::WriteBatch;
 
 use super::{
     keys::{self, SessionKey},
     row_cache::WrittenKeys,
+    write_buffer::{Batch, Write},
 };
 
 /// Changes to be written as one.
 #[derive(Default)]
 pub struct WriteSet {
-    pub(super) batch: WriteBatch,
+    /// It bypasses the write buffer if it deletes a range or a plugin's key, or has a row that no command writes.
+    pub(super) batch: Batch,
     pub(super) keys: WrittenKeys,
-    /// It deletes a range or a plugin's key, or has a row that no command writes.
-    pub(super) bypasses_buffer: bool,
 }
 
 impl WriteSet {
@@ -24,31 +23,33 @@ impl WriteSet {
         Self::default()
     }
 
-    /// How many bytes it takes.
+    /// Bytes of its keys and values, roughly.
     pub fn bytes(&self) -> u64 {
-        self.batch.size_in_bytes() as u64
+        self.batch.bytes() as u64
     }
 
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
-        self.note(key);
-        self.batch.put(key, value);
+        self.push(key, Some(value));
     }
 
     pub(super) fn delete(&mut self, key: &[u8]) {
-        self.note(key);
         // RocksDB bounds the tombstones that a hasty scan passes, and can count only its own.
-        self.bypasses_buffer |= keys::is_data(key);
-        self.batch.delete(key);
+        if keys::is_data(key) {
+            self.batch.bypass();
+        }
+        self.push(key, None);
     }
 
-    fn note(&mut self, key: &[u8]) {
+    fn push(&mut self, key: &[u8], write: Write<'_>) {
         self.keys.note(key);
-        self.bypasses_buffer |= !keys::is_written_by_commands(key);
+        if !keys::is_written_by_commands(key) {
+            self.batch.bypass();
+        }
+        self.batch.push(key, write);
     }
 
     pub(super) fn delete_range(&mut self, low: &[u8], high: &[u8]) {
-        self.bypasses_buffer = true;
-        self.batch.delete_range(low, high);
+        self.batch.bypass().delete_range(low, high);
     }
 
     /// Sets a plugin's key in a slot.

@@ -7,17 +7,17 @@ use raft_kv_common::clock::thread_cpu_time;
 #[derive(Default)]
 pub(super) struct ScanClock {
     elapsed: Duration,
-    /// The thread's processor time at the first scan. Reading it is a system call.
+    /// The thread's processor time at the first scan, if it was noted.
     first_cpu_time: Option<Duration>,
 }
 
 impl ScanClock {
-    pub(super) fn start(&mut self) -> Instant {
+    /// Required before a scan that counts for [`busy`](Self::busy). The first time, it is a system call.
+    pub(super) fn note_cpu_time(&mut self) {
         self.first_cpu_time.get_or_insert_with(thread_cpu_time);
-        Instant::now()
     }
 
-    pub(super) fn stop(&mut self, started: Instant) {
+    pub(super) fn add_since(&mut self, started: Instant) {
         self.elapsed += started.elapsed();
     }
 

@@ -58,7 +58,7 @@ fn scan(view: &ReadView, bounds: &ScanBounds) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 /// A stored key, mostly in the sessions' space, where deletes are buffered too. Some keys are prefixes of
-/// others, and some differ only behind their [`head`].
+/// others, and some differ only behind their heads.
 fn random_key(rng: &mut SmallRng) -> Vec<u8> {
     let mut key = data_key(SLOT, &vec![0; [0, 12, 20][rng.random_range(0..3)]]);
     key[2] += u8::from(rng.random_ratio(9, 10));
@@ -239,9 +239,9 @@ fn rows_stay_buffered_when_a_spill_fails() {
     let storage = Storage::open_read_only(folder.path()).unwrap();
     let buffer = WriteBuffer::new(2 * BYTES_PER_ROW);
     let write = |key: &[u8]| {
-        let mut batch = WriteBatch::default();
-        batch.put(key, b"value");
-        buffer.write(&storage.db, batch, false).is_ok()
+        let mut batch = Batch::default();
+        batch.push(key, Some(b"value"));
+        buffer.write(&storage.db, batch).is_ok()
     };
     assert_eq!([b"a", b"b", b"c"].map(|key| write(key)), [true, true, false]);
     let has = |key: &[u8]| buffer.read(|rows| rows.get(key).is_some());
@@ -257,4 +257,58 @@ fn a_query_scans_buffered_rows_while_a_writer_has_its_turn() {
     let (reader, (sender, rows)) = (Arc::clone(&storage), mpsc::channel());
     thread::spawn(move || sender.send(scan(&snapshot(&reader), &ScanBounds::whole_slot(SLOT))));
     assert_eq!(rows.recv_timeout(Duration::from_secs(30)).unwrap().len(), 1);
+}
+
+#[test]
+fn sessions_are_listed_from_the_buffer_and_the_database_without_a_spill() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open(folder.path());
+    let (mut model, mut rng) = (BTreeMap::new(), SmallRng::seed_from_u64(3));
+    let random_session = |rng: &mut SmallRng| {
+        let id = if rng.random_ratio(1, 20) { u64::MAX } else { rng.random_range(0..40) };
+        (Slot(rng.random_range(0..3)), id)
+    };
+    for number in 0..2000_u32 {
+        let (mut writes, session) = (WriteSet::new(), random_session(&mut rng));
+        if rng.random_ratio(1, 3) {
+            writes.delete_session(session);
+            model.remove(&session);
+        } else {
+            writes.put_session(session, &number.to_be_bytes());
+            model.insert(session, number.to_be_bytes().to_vec());
+        }
+        // The rows on both sides of a slot's sessions.
+        writes.put_row(session.0, b"key", b"value");
+        writes.put_outcome(session, 0, b"outcome");
+        storage.write(writes).unwrap();
+
+        let (from, written) = (random_session(&mut rng), storage.db.latest_sequence_number());
+        let mut listed = Vec::new();
+        let mut take = |id, row: &[u8]| {
+            listed.push(((from.0, id), row.to_vec()));
+            ControlFlow::Continue(())
+        };
+        storage.sessions(from, &mut take).unwrap();
+        let rows = model.range(from..=(from.0, u64::MAX));
+        assert_eq!(listed, rows.map(|(key, row)| (*key, row.clone())).collect::<Vec<_>>());
+        // Nor may the next write spill because of it.
+        storage.write(WriteSet::new()).unwrap();
+        assert_eq!(storage.db.latest_sequence_number(), written);
+    }
+    assert!(storage.db.latest_sequence_number() > 0, "some rows were in the database");
+}
+
+#[test]
+fn a_batch_that_outgrows_the_largest_buffer_keeps_the_order_of_its_rows() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = Arc::new(Storage::open(folder.path(), StorageOptions::default()).unwrap());
+    apply(&storage, 9, b"buffered", b"old");
+    let (mut writes, large) = (WriteSet::new(), vec![7; MOST_BYTES]);
+    let rows: [(&[u8], &[u8]); 5] =
+        [(b"a", b"1"), (b"buffered", b"new"), (b"a", b"2"), (b"large", &large), (b"z", b"3")];
+    rows.iter().for_each(|(key, value)| writes.put_row(SLOT, key, value));
+    storage.write(writes).unwrap();
+    for (key, value) in &rows[1..] {
+        assert_eq!(storage.db.get(data_key(SLOT, key)).unwrap().as_deref(), Some(*value));
+    }
 }
