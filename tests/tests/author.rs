@@ -121,7 +121,8 @@ fn a_bench_tells_what_is_the_plugins_and_what_the_hosts() {
         (50_000..51_500).contains(&fuel("median")) && fuel("median") == fuel("max"),
         "{report}"
     );
-    assert!(report["bytes_written"].as_f64().unwrap() > 10.0, "{report}");
+    // Keys and values of 1, 2 and 2 bytes, and 3 bytes in front of each key.
+    assert!((6.0..6.7).contains(&report["bytes_written"].as_f64().unwrap()), "{report}");
     assert_eq!(report["commands"][1]["batch"], 16);
     for speed in [&report["commands"][0], &report["commands"][1], &report["queries"]] {
         let of = |field: &str| speed[field].as_f64().unwrap();

@@ -163,7 +163,7 @@ impl Storage {
     /// Writes everything in `writes`, or nothing.
     pub fn write(&self, writes: WriteSet) -> Result<(), StorageError> {
         stop_counting();
-        let WriteSet { batch, keys } = writes;
+        let WriteSet { batch, keys, .. } = writes;
         let reach = keys.reach(batch.len());
         Ok(self.rows.change(reach, || self.buffer.write(&self.db, batch))?)
     }

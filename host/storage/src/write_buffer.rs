@@ -10,7 +10,7 @@
 //!   the database alone always holds the state after some write, and so does the disk.
 //! - Rows that a snapshot holds never change.
 //! - Queries never wait for a write to the database, which may stall. They may wait while a batch is copied
-//!   into the buffer, and that for a snapshot that is being taken.
+//!   into the buffer, and that for a snapshot that is being taken or a slot's sessions that are being copied.
 
 mod batch;
 
@@ -32,6 +32,8 @@ use batch::{SmallBatch, to_write_batch};
 const MOST_BYTES: usize = 1 << 20;
 /// Bytes of capacity for each row that it holds at most. This bounds the sorting that a scan waits for.
 const BYTES_PER_ROW: usize = 256;
+/// So much of a key is compared as one number.
+const HEAD_BYTES: usize = size_of::<u128>();
 
 /// A value that was set, or none for one that was removed.
 pub(super) type Write<'a> = Option<&'a [u8]>;
@@ -40,7 +42,7 @@ pub(super) type Write<'a> = Option<&'a [u8]>;
 #[derive(Clone, Copy)]
 struct Place {
     /// The first bytes of the key, padded with zeros. Most comparisons end here, and need not load the key.
-    head: [u8; 16],
+    head: [u8; HEAD_BYTES],
     start: u32,
     key_len: u32,
     value_len: Option<u32>,
@@ -49,7 +51,7 @@ struct Place {
 impl Place {
     /// Appends a row to `bytes`, which must stay within [`MOST_BYTES`].
     fn append(bytes: &mut Vec<u8>, key: &[u8], write: Write<'_>) -> Place {
-        let mut head = [0; 16];
+        let mut head = [0; HEAD_BYTES];
         let head_len = key.len().min(head.len());
         head[..head_len].copy_from_slice(&key[..head_len]);
         let value_len = write.map(|value| value.len() as u32);
@@ -96,6 +98,7 @@ impl BufferedRows {
 
     /// A copy of the rows whose keys begin with `prefix`. Unlike [`ranks`](Self::ranks), it causes no spill.
     pub(super) fn with_prefix<const N: usize>(&self, prefix: [u8; N]) -> BufferedRows {
+        const { assert!(N <= HEAD_BYTES) };
         let has_prefix = |place: &&Place| {
             place.head.first_chunk() == Some(&prefix) && place.key_len as usize >= N
         };
@@ -182,19 +185,19 @@ impl WriteBuffer {
 
     /// Writes all of a batch or nothing. It goes to the database itself if it is too large, or says so.
     pub(super) fn write(&self, db: &DB, mut batch: Batch) -> Result<(), rocksdb::Error> {
-        let (new_bytes, new_rows) = (batch.bytes(), batch.len());
-        let fits_beside = |bytes: usize, rows: usize| {
-            (bytes + new_bytes).max((rows + new_rows) * BYTES_PER_ROW) <= self.most_bytes
-        };
+        let fits = |bytes: usize, rows: usize| bytes.max(rows * BYTES_PER_ROW) <= self.most_bytes;
         let batch = match &batch {
-            Batch::Small(small) if fits_beside(0, 0) => small,
+            Batch::Small(small) if fits(small.bytes.len(), small.places.len()) => small,
             _ => return self.write_directly(db, mem::take(batch.bypass())),
         };
         let _writing = self.writing.lock();
         // Rows that were read are spilled, so that each is copied and sorted at most once.
         let is_unread =
             |rows: &Arc<BufferedRows>| Arc::strong_count(rows) == 1 && rows.sorted.get().is_none();
-        if !self.read(|rows| is_unread(rows) && fits_beside(rows.bytes.len(), rows.places.len())) {
+        let has_room = |rows: &BufferedRows| {
+            fits(rows.bytes.len() + batch.bytes.len(), rows.places.len() + batch.places.len())
+        };
+        if !self.read(|rows| is_unread(rows) && has_room(rows)) {
             self.spill_while_writing(db)?;
         }
         Arc::make_mut(&mut self.rows.write()).append(batch);

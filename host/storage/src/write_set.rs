@@ -15,6 +15,7 @@ pub struct WriteSet {
     /// It bypasses the write buffer if it deletes a range or a plugin's key, or has a row that no command writes.
     pub(super) batch: Batch,
     pub(super) keys: WrittenKeys,
+    row_bytes: u64,
 }
 
 impl WriteSet {
@@ -23,9 +24,9 @@ impl WriteSet {
         Self::default()
     }
 
-    /// Bytes of its keys and values, roughly.
+    /// Bytes of the stored keys and values that it puts or deletes one by one.
     pub fn bytes(&self) -> u64 {
-        self.batch.bytes() as u64
+        self.row_bytes
     }
 
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
@@ -42,6 +43,7 @@ impl WriteSet {
 
     fn push(&mut self, key: &[u8], write: Write<'_>) {
         self.keys.note(key);
+        self.row_bytes += (key.len() + write.map_or(0, <[u8]>::len)) as u64;
         if !keys::is_written_by_commands(key) {
             self.batch.bypass();
         }

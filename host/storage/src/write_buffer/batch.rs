@@ -63,14 +63,6 @@ impl Batch {
             Batch::Direct(batch) => batch.len(),
         }
     }
-
-    /// Bytes of its keys and values, roughly.
-    pub(crate) fn bytes(&self) -> usize {
-        match self {
-            Batch::Small(small) => small.bytes.len(),
-            Batch::Direct(batch) => batch.size_in_bytes(),
-        }
-    }
 }
 
 /// RocksDB's batch of the rows at these places, in their order.

@@ -2,8 +2,9 @@
 
 use std::{
     collections::BTreeMap,
+    fs,
     ops::ControlFlow,
-    path::Path,
+    path::{Path, PathBuf},
     sync::mpsc,
     thread,
     time::{Duration, Instant},
@@ -311,4 +312,16 @@ fn a_batch_that_outgrows_the_largest_buffer_keeps_the_order_of_its_rows() {
     for (key, value) in &rows[1..] {
         assert_eq!(storage.db.get(data_key(SLOT, key)).unwrap().as_deref(), Some(*value));
     }
+}
+
+/// RocksDB ignores a value that it does not know.
+#[test]
+fn the_database_has_taken_the_hint_for_sorted_inserts() {
+    let folder = tempfile::tempdir().unwrap();
+    drop(open(folder.path()));
+    let paths = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
+    let is_options =
+        |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with("OPTIONS");
+    let options = fs::read_to_string(paths.filter(is_options).max().unwrap()).unwrap();
+    assert!(options.contains("memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.0"));
 }
