@@ -316,8 +316,8 @@ impl Storage {
         self.get(&keys::outcome_key(session, sequence), read)
     }
 
-    /// Calls `read` with each session in a slot and its row, from one on, until it breaks. For the only
-    /// writer of that slot.
+    /// Calls `read` with each session in a slot and its row, from one on, until it breaks. The caller must
+    /// be the slot's only writer.
     pub fn sessions(
         &self,
         from: SessionKey,

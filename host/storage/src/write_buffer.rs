@@ -32,7 +32,7 @@ use batch::{SmallBatch, to_write_batch};
 const MOST_BYTES: usize = 1 << 20;
 /// Bytes of capacity for each row that it holds at most. This bounds the sorting that a scan waits for.
 const BYTES_PER_ROW: usize = 256;
-/// So much of a key is compared as one number.
+/// The length of the key prefix that a sort compares as one integer.
 const HEAD_BYTES: usize = size_of::<u128>();
 
 /// A value that was set, or none for one that was removed.
@@ -41,7 +41,7 @@ pub(super) type Write<'a> = Option<&'a [u8]>;
 /// The location of a key in a list of rows' bytes. Its value follows it.
 #[derive(Clone, Copy)]
 struct Place {
-    /// The first bytes of the key, padded with zeros. Most comparisons end here, and need not load the key.
+    /// The first bytes of the key, padded with zeros. They spare sorts and prefix searches most loads of keys.
     head: [u8; HEAD_BYTES],
     start: u32,
     key_len: u32,
@@ -183,7 +183,7 @@ impl WriteBuffer {
         read(&self.rows.read())
     }
 
-    /// Writes all of a batch or nothing. It goes to the database itself if it is too large, or says so.
+    /// Writes all of a batch or nothing. A [`Batch::Direct`] bypasses the buffer, and so does one that is too large.
     pub(super) fn write(&self, db: &DB, mut batch: Batch) -> Result<(), rocksdb::Error> {
         let fits = |bytes: usize, rows: usize| bytes.max(rows * BYTES_PER_ROW) <= self.most_bytes;
         let batch = match &batch {

@@ -1,6 +1,6 @@
 //! The rows of one atomic write, on their way into the write buffer or past it.
 //!
-//! Most are small and never reach RocksDB as they are, so its own batch is built only for those that do.
+//! A RocksDB `WriteBatch` is built only for a write that bypasses the buffer.
 
 use rocksdb::WriteBatch;
 

@@ -1,8 +1,8 @@
 //! The time of shards that are idle.
 //!
 //! A shard's replicated time is that of the last entry applied, so it stands still while
-//! nothing is written. A read whose answer depends on the time, because a value it met is
-//! to be gone at some time, must not be answered by a time that has long passed: then an
+//! nothing is written. A read whose answer depends on the time, because it met a key with
+//! a TTL, must not be answered by a time that has long passed: then an
 //! entry without commands, which carries the time as its leader counts it, moves it on first. What does
 //! not depend on the time never costs an entry, and neither do stale reads.
 

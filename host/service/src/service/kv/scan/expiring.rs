@@ -9,7 +9,7 @@ use crate::{
 };
 
 impl KvFront {
-    /// Whether a value of these slots is to be gone between a state's time and now.
+    /// Returns the reader, and whether a key in these slots may have expired since the reader's replicated time.
     pub(super) async fn is_expiring(
         &self,
         route: &ShardRoute,
