@@ -16,11 +16,14 @@ impl FeatureLevel {
     pub const BASE: Self = FeatureLevel(1);
     /// Callers and protocols in log entries, join tokens, and restores.
     pub const TRUST: Self = FeatureLevel(2);
+    /// Data layouts, entropy and initialisers of plugins, generations of shards, and fingerprints of
+    /// admin requests.
+    pub const PLATFORM: Self = FeatureLevel(3);
 
     /// The lowest level that this build runs at.
     pub const OLDEST: Self = Self::BASE;
     /// The highest level that this build runs at.
-    pub const NEWEST: Self = Self::TRUST;
+    pub const NEWEST: Self = Self::PLATFORM;
 
     /// Reads a field of a message or a file. It is absent, and so 0, at level 1.
     pub fn from_wire(number: u32) -> Self {
