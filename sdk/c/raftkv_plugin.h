@@ -40,18 +40,23 @@ extern "C" {
 RAFTKV_STATIC_ASSERT(sizeof(void *) == 4, "plugins are built for wasm32");
 #define RAFTKV_IMPORT(name) __attribute__((import_module("raftkv_v1"), import_name(#name)))
 #define RAFTKV_EXPORT(name) __attribute__((export_name(#name)))
-/* The custom section `raftkv`, without which the host refuses the module. `name` has 1 to 64 characters
- * of a-z, 0-9, - and _; `version` is a semantic version of at most 64 characters. Both are literals. */
-#define RAFTKV_PLUGIN(name, version)                                                          \
-    __asm__(".section .custom_section.raftkv,\"\",@\n"                                        \
-            ".ascii \"name=" name "\\nversion=" version "\\nabi=" RAFTKV_ABI_VERSION "\\n\"\n" \
-            ".text\n")
+#define RAFTKV_MANIFEST(lines) \
+    __asm__(".section .custom_section.raftkv,\"\",@\n.ascii \"" lines "\"\n.text\n")
 #else
 #define RAFTKV_IMPORT(name)
 #define RAFTKV_EXPORT(name)
-#define RAFTKV_PLUGIN(name, version) \
-    RAFTKV_STATIC_ASSERT(sizeof(name) > 1 && sizeof(name) <= 65, "the name has 1 to 64 characters")
+#define RAFTKV_MANIFEST(lines) RAFTKV_STATIC_ASSERT(sizeof(lines) > 1, "the lines are a literal")
 #endif
+
+/* The custom section `raftkv`, without which the host refuses the module. `name` has 1 to 64 characters
+ * of a-z, 0-9, - and _; `version` is a semantic version of at most 64 characters. Both are literals. */
+#define RAFTKV_PLUGIN(name, version)                                                                 \
+    RAFTKV_STATIC_ASSERT(sizeof(name) > 1 && sizeof(name) <= 65, "the name has 1 to 64 characters"); \
+    RAFTKV_MANIFEST("name=" name "\\nversion=" version "\\nabi=" RAFTKV_ABI_VERSION "\\n")
+
+/* Optional: a command may run on the memory that earlier ones left. That is faster, but replicas differ
+ * if anything left there reaches a result. */
+#define RAFTKV_REUSE_INSTANCES() RAFTKV_MANIFEST("instances=reuse\\n")
 
 /* What raftkv_next_command and raftkv_get give if there is nothing. */
 #define RAFTKV_NONE INT64_C(-1)

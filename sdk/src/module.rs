@@ -9,17 +9,20 @@
 /// If the environment variable `RAFTKV_SOURCE_HASH` is set while compiling, the module carries it as
 /// the hash of its sources.
 ///
+/// With `instances: reuse` as the last option, a command may run on the memory that earlier ones left.
+/// That is faster, but replicas differ if a `static` or the order of a `HashMap` reaches a result.
+///
 /// Natively this only checks the name; a crate can be tested as it is.
 #[macro_export]
 macro_rules! plugin {
-    ($machine:ty) => {
-        $crate::plugin!($machine, name: ::core::env!("CARGO_PKG_NAME"));
+    ($machine:ty $(, instances: $instances:ident)?) => {
+        $crate::plugin!($machine, name: ::core::env!("CARGO_PKG_NAME") $(, instances: $instances)?);
     };
-    ($machine:ty, migrate) => {
-        $crate::plugin!($machine, name: ::core::env!("CARGO_PKG_NAME"), migrate);
+    ($machine:ty, migrate $(, instances: $instances:ident)?) => {
+        $crate::plugin!($machine, name: ::core::env!("CARGO_PKG_NAME"), migrate $(, instances: $instances)?);
     };
-    ($machine:ty, name: $name:expr, migrate) => {
-        $crate::plugin!($machine, name: $name);
+    ($machine:ty, name: $name:expr, migrate $(, instances: $instances:ident)?) => {
+        $crate::plugin!($machine, name: $name $(, instances: $instances)?);
         const _: () = {
             // SAFETY: this is the name that the ABI reserves for this function.
             #[cfg(target_arch = "wasm32")]
@@ -34,7 +37,7 @@ macro_rules! plugin {
             const _: () = migrates::<$machine>();
         };
     };
-    ($machine:ty, name: $name:expr) => {
+    ($machine:ty, name: $name:expr $(, instances: $instances:ident)?) => {
         const _: () = {
             const SOURCE_HASH: ::core::option::Option<&str> = ::core::option_env!("RAFTKV_SOURCE_HASH");
             const TEXT: [&str; 7] = [
@@ -42,7 +45,7 @@ macro_rules! plugin {
                 $name,
                 "\nversion=",
                 ::core::env!("CARGO_PKG_VERSION"),
-                "\nabi=1\n",
+                ::core::concat!("\nabi=1\n" $(, "instances=", ::core::stringify!($instances), "\n")?),
                 match SOURCE_HASH {
                     ::core::option::Option::Some(_) => "source-hash=",
                     ::core::option::Option::None => "",

@@ -21,6 +21,8 @@ pub struct Manifest {
     pub source_hash: Option<[u8; 32]>,
     /// The rules that count its stack and fuel.
     pub accounting: Accounting,
+    /// Whether it says `instances=reuse`: a command may then run on the memory that earlier ones left.
+    pub reuse_instances: bool,
 }
 
 impl Manifest {
@@ -40,7 +42,13 @@ impl Manifest {
         check_version(version)?;
         let source_hash = fields.get("source-hash").map(parse_hash).transpose()?;
         let accounting = Accounting::parse(fields.get("accounting"))?;
-        Ok(Manifest { name: name.to_owned(), version: version.to_owned(), source_hash, accounting })
+        Ok(Manifest {
+            name: name.to_owned(),
+            version: version.to_owned(),
+            source_hash,
+            accounting,
+            reuse_instances: parse_instances(fields.get("instances"))?,
+        })
     }
 }
 
@@ -132,6 +140,16 @@ fn identifiers(text: &str, numbers_are_strict: bool) -> bool {
     })
 }
 
+fn parse_instances(value: Option<&str>) -> Result<bool, ModuleError> {
+    match value {
+        None | Some("clean") => Ok(false),
+        Some("reuse") => Ok(true),
+        Some(other) => {
+            Err(wrong(format!("`instances` is {:?}, and must be `clean` or `reuse`", shown(other))))
+        }
+    }
+}
+
 fn parse_hash(hex: &str) -> Result<[u8; 32], ModuleError> {
     let malformed = || wrong("`source-hash` is not 64 hexadecimal digits");
     if hex.len() != 64 || !hex.bytes().all(|b| b.is_ascii_hexdigit()) {
@@ -142,4 +160,22 @@ fn parse_hash(hex: &str) -> Result<[u8; 32], ModuleError> {
         *byte = u8::from_str_radix(&hex[at..at + 2], 16).map_err(|_| malformed())?;
     }
     Ok(hash)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(lines: &str) -> Result<Manifest, String> {
+        let section = format!("name=a\nversion=1.0.0\n{lines}");
+        Manifest::parse(section.as_bytes()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn instances_are_reused_only_on_request() {
+        assert!(!parse("abi=1\n").unwrap().reuse_instances);
+        assert!(!parse("abi=1\ninstances=clean\n").unwrap().reuse_instances);
+        assert!(parse("abi=1\ninstances=reuse\n").unwrap().reuse_instances);
+        assert!(parse("abi=1\ninstances=yes\n").unwrap_err().contains("`clean` or `reuse`"));
+    }
 }
