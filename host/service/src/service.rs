@@ -60,7 +60,9 @@ pub use kv::{
     OperationReply, Pair, PutTerms, ScanRequest, Scanner, Versioned,
 };
 pub use meta_watch::MetaWatch;
-pub use plugins::{ActiveShard, Plugin, PluginKeeper, PluginView, describe_plugin};
+pub use plugins::{
+    ActiveShard, Plugin, PluginKeeper, PluginView, describe_plugin, level_of_module,
+};
 pub use raft_kv_controller::BalancerConfig;
 pub use router::{
     Request, RequestKind, RequestRouter, RequestTerms, ShardRequests, propose_together,

@@ -18,7 +18,7 @@ use crate::{
         NodeEntry, OperationId, PluginEntry, REPLICAS,
     },
     network::{Born, Dialer, Founding, Introduction, Member, Route, find_cluster},
-    service::describe_plugin,
+    service::{describe_plugin, level_of_module},
     storage::{PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number},
     wasm::{Limits, ModuleHash, ModuleInfo, check_module},
 };
@@ -213,8 +213,7 @@ fn refuse_change(config: &NodeConfig, identity: &Identity) -> Result<(), NodeErr
 pub(super) struct PluginFile<'a> {
     path: &'a Path,
     bytes: Vec<u8>,
-    initial_memory_bytes: u64,
-    takes_caller: bool,
+    info: ModuleInfo,
 }
 
 impl<'a> PluginFile<'a> {
@@ -222,27 +221,26 @@ impl<'a> PluginFile<'a> {
         let bytes = std::fs::read(path)
             .map_err(|error| NodeError::Config(format!("--plugin {}: {error}", path.display())))?;
         let refused = |source| PluginFileError::Module { path: path.to_owned(), source };
-        let ModuleInfo { initial_memory_bytes, takes_caller, .. } =
-            check_module(&bytes).map_err(refused)?;
-        Ok(PluginFile { path, bytes, initial_memory_bytes, takes_caller })
+        let info = check_module(&bytes).map_err(refused)?;
+        Ok(PluginFile { path, bytes, info })
     }
 
-    /// A cluster that starts at `level` writes no callers to its logs unless the level has them.
+    /// Checks that a cluster that starts at `level` may run the module.
     fn check_level(&self, level: FeatureLevel) -> Result<(), NodeError> {
-        if !self.takes_caller || level >= FeatureLevel::TRUST {
+        let (needed, feature) = level_of_module(&self.info);
+        if level >= needed {
             return Ok(());
         }
         Err(NodeError::Config(format!(
-            "--plugin {}: a plugin that imports `caller` requires feature level {}; leave \
-             upgrade.hold-level out",
-            self.path.display(),
-            FeatureLevel::TRUST
+            "--plugin {}: {feature} requires feature level {needed}; leave upgrade.hold-level out",
+            self.path.display()
         )))
     }
 
     /// The first shards have the default limits: with more memory every command would fail.
     fn check_memory(&self) -> Result<(), NodeError> {
-        let (needed, limit) = (self.initial_memory_bytes, Limits::default().memory_bytes as u64);
+        let (needed, limit) =
+            (self.info.initial_memory_bytes, Limits::default().memory_bytes as u64);
         if needed <= limit {
             return Ok(());
         }

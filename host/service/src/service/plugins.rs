@@ -1,6 +1,7 @@
 //! The plugin keeper: owns the modules on this node. It takes uploads, fetches the modules that the
 //! cluster knows, removes forgotten ones, and describes them.
 
+mod level;
 mod upload;
 mod view;
 
@@ -12,7 +13,6 @@ use std::{
 
 use bytes::Bytes;
 use raft_kv_common::beat::next_beat;
-use raft_kv_proto::FeatureLevel;
 use tokio::task;
 
 use super::{
@@ -28,6 +28,7 @@ use crate::{
     wasm::{ModuleHash, PluginModule},
 };
 
+pub use level::level_of_module;
 use upload::Uploads;
 use view::view_of;
 pub use view::{ActiveShard, Plugin, PluginView};
@@ -71,9 +72,8 @@ impl PluginKeeper {
         module: &PluginModule,
         bytes: usize,
     ) -> Result<(), ServiceError> {
-        if module.info().takes_caller {
-            self.meta.level().require(FeatureLevel::TRUST, "a plugin that imports `caller`")?;
-        }
+        let (needed, feature) = level_of_module(module.info());
+        self.meta.level().require(needed, feature)?;
         let (node, folder) = (self.info.node_id.clone(), self.network.folder().0);
         let put = PutPlugin { description: describe_plugin(module, bytes), node, folder };
         self.router.tell_meta(Change::PutPlugin(put)).await?;
