@@ -25,13 +25,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_lite::{EngineLogStore, EngineOptions, GroupId, MultiRaft, Parts, SystemClock};
+use raft_lite::{EngineLogStore, EngineOptions, Entropy, GroupId, MultiRaft, Parts, SystemClock};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::{
     api,
     machine::{Compiler, Machine, PluginStore, Threads, plugin_id},
-    meta::{FolderId, META_GROUP, MetaState, Table},
+    meta::{FeatureLevel, FolderId, META_GROUP, MetaState, Table},
     metrics::Metrics,
     network::{Dialer, Introduction, Levels, Network, NetworkConfig, PeerConfig},
     service::{
@@ -199,7 +199,9 @@ impl Node {
             transport: Arc::clone(&network) as _,
             clock: Arc::new(SystemClock),
         };
-        let raft = Arc::new(MultiRaft::start(config.raft.clone(), parts, machine.descriptors()?)?);
+        let raft =
+            raft_lite::Config { entropy: entropy(Arc::clone(&levels)), ..config.raft.clone() };
+        let raft = Arc::new(MultiRaft::start(raft, parts, machine.descriptors()?)?);
         machine.note_started()?;
         folder.note_begun()?;
         // Not before: a start that failed has not used the folder, and --folder-moved holds for one.
@@ -341,6 +343,13 @@ fn open_machine(
 fn stored_copy(data_dir: &Path) -> Option<MetaState> {
     let stored = std::fs::read(data_dir.join(COPY_FILE)).ok()?;
     MetaState::decode(&stored).ok()
+}
+
+/// Every entry gets entropy: the leader cannot know which module will apply it.
+fn entropy(levels: Arc<Levels>) -> Entropy {
+    Entropy::new(move || {
+        (levels.cluster() >= FeatureLevel::PLATFORM).then(|| rand::random::<u128>().to_le_bytes())
+    })
 }
 
 fn network_config(

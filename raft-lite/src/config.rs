@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::{
+    entropy::Entropy,
     membership::Membership,
     shared::GroupShared,
     startup::ReplicaRecord,
@@ -16,6 +17,8 @@ pub struct Config {
     pub workers: usize,
     /// Threads that apply committed entries; a group belongs to one.
     pub appliers: usize,
+    /// Random bytes for the entries that this node proposes.
+    pub entropy: Entropy,
     /// Time between two ticks.
     pub tick_interval: Duration,
     /// Ticks without a leader after which a follower stands for election, at the
@@ -97,6 +100,7 @@ impl Default for Config {
         Config {
             workers: 1,
             appliers: 1,
+            entropy: Entropy::default(),
             tick_interval: Duration::from_millis(50),
             election_ticks: 10,
             heartbeat_ticks: 2,

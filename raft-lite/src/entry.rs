@@ -11,15 +11,15 @@
 use bytes::{Buf, Bytes};
 use prost::{
     Message,
-    encoding::{self, DecodeContext, decode_key, int32, message, skip_field, uint64},
+    encoding::{self, DecodeContext, decode_key, fixed64, int32, message, skip_field, uint64},
 };
 
 use crate::{membership::MembershipChange, types::LogPosition};
 
 /// Version of the entry format.
 const FORMAT_VERSION: u8 = 1;
-/// The most that the version, kind, epoch and time take, with the tag and length of a structural change.
-const HEAD_BYTES: usize = 1 + 4 * 11;
+/// The most that the version, kind, epoch, time and entropy take, with the tag and length of a structural change.
+const HEAD_BYTES: usize = 1 + 4 * 11 + 2 * 9;
 
 /// What kind of change an entry makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -55,6 +55,8 @@ pub struct Entry {
     pub structural: Bytes,
     /// 6: the change of members.
     pub membership: Option<MembershipChange>,
+    /// 7 and 8, half each: random bytes from the leader.
+    pub entropy: Option<[u8; 16]>,
 }
 
 /// One command of a client.
@@ -131,6 +133,11 @@ impl Entry {
         if let Some(change) = &self.membership {
             message::encode(6, change, &mut buffer);
         }
+        if let Some(entropy) = &self.entropy {
+            for (tag, half) in (7..).zip(entropy.as_chunks().0) {
+                fixed64::encode(tag, &u64::from_le_bytes(*half), &mut buffer);
+            }
+        }
         buffer
     }
 
@@ -153,6 +160,13 @@ impl Entry {
                 4 => message::merge_repeated(wire, &mut entry.commands, rest, context),
                 5 => encoding::bytes::merge(wire, &mut entry.structural, rest, context),
                 6 => message::merge(wire, entry.membership.get_or_insert_default(), rest, context),
+                7 | 8 => {
+                    let (halves, _) = entry.entropy.get_or_insert_default().as_chunks_mut();
+                    let mut half = 0;
+                    fixed64::merge(wire, &mut half, rest, context)?;
+                    halves[tag as usize - 7] = half.to_le_bytes();
+                    Ok(())
+                }
                 _ => skip_field(wire, tag, rest, context),
             }?;
         }
@@ -212,10 +226,11 @@ mod tests {
             }],
             structural: Bytes::from_static(b"change"),
             membership: Some(MembershipChange::leave_joint()),
+            entropy: Some(*b"0123456789abcdef"),
         };
         let mut encoded = entry.encode();
         assert_eq!(decode(encoded.clone()).unwrap(), entry);
-        uint64::encode(7, &1, &mut encoded);
+        uint64::encode(15, &1, &mut encoded);
         assert_eq!(decode(encoded).unwrap(), entry, "an unknown field is skipped");
     }
 

@@ -16,6 +16,7 @@ use super::{Flow, LEADER_CHANGED, Replica};
 use crate::{
     applier::EntryReplies,
     config::Config,
+    entropy::Entropy,
     entry::{Entry, EntryKind},
     log_store::LogEntry,
     planted::forgotten_by,
@@ -83,6 +84,7 @@ pub(super) struct Proposals {
     proposed_structural: Index,
     in_flight: VecDeque<InFlight>,
     max_entry: EntrySize,
+    entropy: Entropy,
 }
 
 impl Proposals {
@@ -93,6 +95,7 @@ impl Proposals {
             proposed_structural: Index(0),
             in_flight: VecDeque::new(),
             max_entry: EntrySize::largest(config),
+            entropy: config.entropy.clone(),
         }
     }
 
@@ -157,6 +160,7 @@ impl Proposals {
             kind: EntryKind::Commands as i32,
             epoch: replica.epoch().0,
             time_ms,
+            entropy: self.entropy.draw(),
             ..Default::default()
         };
         let mut replies = Vec::with_capacity(merged.len());

@@ -153,7 +153,8 @@ impl Machine {
         let commands = entry.commands.iter().zip(&batch.admissions[first..]).enumerate();
         for (position, (command, admission)) in commands {
             if matches!(admission, Admission::Run) {
-                batch.calls.push(call(record, &batch.state, position, command));
+                let call = call(record, &batch.state, position, command);
+                batch.calls.push(Call { seed: call.seed.with_entropy(entry.entropy), ..call });
             }
         }
         if !batch.sessions.is_empty() {

@@ -67,6 +67,7 @@ impl Proposals {
             epoch: epoch.0,
             time_ms,
             structural: change,
+            entropy: self.entropy.draw(),
             ..Default::default()
         };
         match replica.node.propose(entry.encode(), Vec::new()) {
