@@ -13,7 +13,7 @@ pub(crate) fn engine() -> &'static PluginEngine {
 /// 4096, and its length is in `$n`.
 pub(crate) fn each(body: &str) -> PluginModule {
     let text = format!(
-        r#"(module (@custom "raftkv" "name=test\nversion=0.1.0\nabi=1\n")
+        r#"(module (@custom "raftkv" "name=test\nversion=0.1.0\nabi=1\ninstances=reuse\n")
         (import "raftkv_v1" "next_command" (func $next_command (param i32 i32) (result i64)))
         (import "raftkv_v1" "put" (func $put (param i32 i32 i32 i32)))
         (import "raftkv_v1" "respond" (func $respond (param i32 i32)))

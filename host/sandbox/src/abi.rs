@@ -23,9 +23,17 @@ pub(super) const KEY: &str = "key";
 /// The import by which a module asks for the callers of its commands.
 pub(super) const CALLER: &str = "caller";
 
-/// What C and C++ call to set up a module that is linked as a reactor. The host does not.
+/// The initialiser of a module that is linked as a reactor.
 pub(super) const INITIALIZE: &str = "_initialize";
+/// The linker's function that calls all constructors.
+pub(super) const CONSTRUCTORS: &str = "__wasm_call_ctors";
+/// The entry point of a module that is linked as a program.
+pub(super) const MAIN: &str = "_start";
 
+/// An export that the host adds: the start function, which then runs only when it is called.
+pub(super) const START: &str = "raftkv:start";
+/// Exports that the host adds: each mutable global, with its index after this.
+pub(super) const GLOBAL_PREFIX: &str = "raftkv:global:";
 /// An export that the host adds: the counter that recursion is limited by.
 pub(super) const STACK_LEFT: &str = "raftkv:stack-left";
 

@@ -16,7 +16,7 @@ use super::module::{ModuleHash, PluginModule};
 
 /// What an artifact begins with. The last byte is the version of what is done to a module before it is
 /// compiled, and of this layout.
-const MAGIC: [u8; 16] = *b"raftkv-compiled\x02";
+const MAGIC: [u8; 16] = *b"raftkv-compiled\x03";
 
 /// Bytes before the code: the magic, engine and settings, module, checksum.
 const HEADER_BYTES: usize = 16 + 16 + 32 + 16;

@@ -10,7 +10,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::abi;
 use super::frame::Code;
 use super::fuel;
 use super::outline::Outline;
@@ -32,6 +31,10 @@ pub(super) struct StackPlan {
     pub(super) most_merges: (u64, u32),
     /// What it takes to compile all of them: the time grows with the square of such values.
     pub(super) merging_work: u64,
+    /// The functions that no code calls by name, each with the stack that it takes without recursion.
+    pub(super) uncalled: BTreeMap<u32, u64>,
+    /// Whether any function changes a table or drops a segment.
+    pub(super) changes_tables: bool,
 }
 
 impl StackPlan {
@@ -48,7 +51,7 @@ impl StackPlan {
             let own = (node as usize).checked_sub(imported);
             own.and_then(|own| code.functions.get(own)).map_or(0, |f| f.frame_bytes)
         };
-        let mut plan = StackPlan::default();
+        let mut plan = StackPlan { changes_tables: code.changes_tables, ..StackPlan::default() };
         for (index, function) in (imported as u32..).zip(&code.functions) {
             plan.most_merges = plan.most_merges.max((function.merges, index));
             let work = function.merges.saturating_mul(function.merges);
@@ -74,10 +77,12 @@ impl StackPlan {
                 plan.largest_frame = plan.largest_frame.max((frame, node));
             }
         }
-        let entries = [abi::APPLY, abi::QUERY, abi::MIGRATE];
-        let entries = entries.iter().filter_map(|name| outline.export(name));
-        let taken = entries.filter_map(|(_, index)| below.get(index as usize));
+        let taken = outline.entries().filter_map(|index| below.get(index as usize));
         plan.others_bytes = taken.copied().max().unwrap_or(0);
+        plan.uncalled = (0..).zip(below).take(outline.functions.len()).collect();
+        for called in code.functions.iter().flat_map(|function| &function.calls) {
+            plan.uncalled.remove(called);
+        }
         Ok(plan)
     }
 }

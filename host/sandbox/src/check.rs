@@ -16,6 +16,7 @@ use super::limits::{
 };
 use super::manifest::Manifest;
 use super::outline::Outline;
+use super::startup::Startup;
 use super::validate::{Halt, validate};
 
 /// The largest module that can be uploaded.
@@ -45,6 +46,8 @@ pub struct ModuleInfo {
     /// The memory that every instance starts with, in bytes. More than a shard's limit means that
     /// each of its commands fails.
     pub initial_memory_bytes: u64,
+    /// How its instances start.
+    pub startup: Startup,
     /// Whether it exports `migrate`.
     pub has_migrate: bool,
     /// Whether it imports `key`: its commands then carry their routing keys in the log.
@@ -84,7 +87,7 @@ pub fn interface_faults(bytes: &[u8]) -> Vec<String> {
         check_entry(&outline, abi::QUERY, true),
         check_entry(&outline, abi::MIGRATE, false),
         check_other_exports(&outline),
-        check_start(&outline),
+        check_entry(&outline, abi::INITIALIZE, false),
         check_memory(&outline),
     ]);
     checks.into_iter().filter_map(Result::err).map(|fault| fault.to_string()).collect()
@@ -113,7 +116,6 @@ fn examine_wanted<'a>(
     let manifest = check_manifest(&outline)?;
     check_imports(&outline)?;
     check_exports(&outline)?;
-    check_start(&outline)?;
     check_memory(&outline)?;
     check_counts(&outline)?;
     check_segments(&outline)?;
@@ -127,6 +129,7 @@ fn examine_wanted<'a>(
     let info = ModuleInfo {
         manifest,
         initial_memory_bytes: outline.initial_memory_bytes(),
+        startup: Startup::of(&outline, &stack),
         has_migrate: outline.export(abi::MIGRATE).is_some(),
         takes_key: outline.imports.iter().any(|import| import.1 == abi::KEY),
         takes_caller: outline.imports.iter().any(|import| import.1 == abi::CALLER),
@@ -273,20 +276,16 @@ fn check_exports(outline: &Outline<'_>) -> Result<(), ModuleError> {
     check_entry(outline, abi::APPLY, true)?;
     check_entry(outline, abi::QUERY, true)?;
     check_entry(outline, abi::MIGRATE, false)?;
+    check_entry(outline, abi::INITIALIZE, false)?;
     check_other_exports(outline)
 }
 
 fn check_other_exports(outline: &Outline<'_>) -> Result<(), ModuleError> {
-    if outline.export(abi::STACK_LEFT).is_some() {
-        let problem = "is the host's own: give that export another name".to_owned();
-        return Err(ModuleError::Export { name: abi::STACK_LEFT, problem });
-    }
-    if outline.export(abi::INITIALIZE).is_some() {
-        let problem = "would never be called, and what it sets up would be missing: link with \
-                       `--no-entry` and not as a reactor, so that each entry sets up by itself, or \
-                       call it in `apply` and `query` and do not export it"
-            .to_owned();
-        return Err(ModuleError::Export { name: abi::INITIALIZE, problem });
+    for name in [abi::STACK_LEFT, abi::START, abi::GLOBAL_PREFIX] {
+        if outline.exports.iter().any(|export| export.0.starts_with(name)) {
+            let problem = "is the host's own: give that export another name".to_owned();
+            return Err(ModuleError::Export { name, problem });
+        }
     }
     let problem = match outline.export(abi::MEMORY) {
         Some((ExternalKind::Memory, _)) => return Ok(()),
@@ -313,10 +312,6 @@ fn check_entry(
         Some(_) => "is not a function: give that export another name".to_owned(),
     };
     Err(ModuleError::Export { name, problem })
-}
-
-fn check_start(outline: &Outline<'_>) -> Result<(), ModuleError> {
-    if outline.has_start { Err(ModuleError::StartFunction) } else { Ok(()) }
 }
 
 fn check_memory(outline: &Outline<'_>) -> Result<(), ModuleError> {

@@ -214,12 +214,6 @@ pub enum ModuleError {
         /// What is wrong with it, and what to do.
         problem: String,
     },
-    /// It has a start function.
-    #[error(
-        "the module has a start function, which would run outside any command: do that work at the \
-         beginning of `apply` and `query` (AssemblyScript: `--exportStart` and call it yourself)"
-    )]
-    StartFunction,
     /// Every instance would trap before its first command.
     #[error("no instance of the module could start: {0}")]
     NeverStarts(String),

@@ -1,4 +1,4 @@
-//! Runs batches: on a kept instance as far as it goes, one by one on fresh ones where it does not.
+//! Runs batches: each call from the module's clean image, or on a kept instance if the module asks for that.
 //!
 //! The [crate's documentation](crate) argues why results cannot depend on the batching.
 
@@ -6,10 +6,12 @@ use std::mem;
 
 use super::engine::{PluginEngine, Seat};
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult};
+use super::image::Image;
 use super::instance::{Ended, Instance, Visit};
 use super::limits::Limits;
 use super::memory::MemoryStorage;
 use super::module::{ModuleHash, PluginModule};
+use super::origin::Origin;
 use super::state::{Call, Entry, Job};
 use super::storage::PluginStorage;
 
@@ -73,7 +75,8 @@ pub struct SingleOutcome {
 /// Whether instances are used for more than one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reuse {
-    /// Keep them between commands and batches. What nodes do.
+    /// Keep them between commands and batches, and reset them unless the module asks for reuse. What
+    /// nodes do.
     Keep,
     /// Every command on its own fresh instance: slow, and by definition free of anything that
     /// earlier commands left behind. To find plugins whose results depend on that.
@@ -213,6 +216,20 @@ impl Executor {
         }
     }
 
+    /// The failure of initialisers that the module runs without, if any.
+    ///
+    /// # Errors
+    /// If this node failed.
+    pub fn skipped_initialisers(
+        &mut self,
+        module: &PluginModule,
+    ) -> Result<Option<PluginFailure>, HostError> {
+        Ok(match module.origin()? {
+            Origin::Skipped(failure) => Some(failure.clone()),
+            _ => None,
+        })
+    }
+
     /// The exports among `apply` and `query` that return without pulling `call`, each on a fresh
     /// instance over empty storage.
     ///
@@ -259,13 +276,48 @@ impl Executor {
             stand_in.run(job);
             return Ok(());
         }
+        if !job.is_done() && budget.inline_fuel.is_some_and(|fuel| module.is_slow_to_start(fuel)) {
+            budget.exceed(job);
+            return Ok(());
+        }
         let is_fresh = self.reuse == Reuse::Never || budget.limits.fresh_instances;
+        if !is_fresh && module.reuses_instances() {
+            while !job.is_done() {
+                if !self.run_kept(module, budget, job)? {
+                    run_alone(module, budget, job)?;
+                }
+            }
+            return Ok(());
+        }
+        let origin = module.origin()?;
+        let image = origin.image(&budget.limits).filter(|_| !is_fresh);
         while !job.is_done() {
-            if is_fresh || !self.run_kept(module, budget, job)? {
-                run_alone(module, budget, job)?;
+            job.fuel += origin.effort();
+            match image {
+                Some(image) => run_one(module, budget, job, |limits, job| {
+                    self.visit_clean(module, image, limits, job)
+                })?,
+                None => run_alone(module, budget, job)?,
             }
         }
         Ok(())
+    }
+
+    /// Resets a kept instance to the image, and enters it.
+    fn visit_clean(
+        &mut self,
+        module: &PluginModule,
+        image: &Image,
+        limits: Limits,
+        job: &mut Job,
+    ) -> Result<Visit, Ended> {
+        let instance = self.ready(module, limits, Instance::bare)?;
+        let visit = instance.restore(image).and_then(|()| instance.visit(job).map_err(Ended::Host));
+        if !matches!(visit, Ok(Visit::Returned)) || instance.memory_bytes() > image.memory_bytes() {
+            self.kept.pop();
+        }
+        self.trim();
+        visit
     }
 
     /// Enters a kept instance once. False if the next command has to run alone.
@@ -276,7 +328,11 @@ impl Executor {
         job: &mut Job,
     ) -> Result<bool, HostError> {
         let limits = budget.kept();
-        let Some(instance) = self.ready(module, limits)? else { return Ok(false) };
+        let instance = match self.ready(module, limits, Instance::to_keep) {
+            Ok(instance) => instance,
+            Err(Ended::Plugin(_)) => return Ok(false),
+            Err(Ended::Host(error)) => return Err(error),
+        };
         let before = job.results.len();
         let visit = instance.visit(job);
         if !matches!(visit, Ok(Visit::Returned)) {
@@ -295,7 +351,8 @@ impl Executor {
         &mut self,
         module: &PluginModule,
         limits: Limits,
-    ) -> Result<Option<&mut Instance>, HostError> {
+        create: fn(&PluginModule, Limits) -> Result<Instance, Ended>,
+    ) -> Result<&mut Instance, Ended> {
         let hash = module.hash();
         // Shards have limits of their own, the instance may come from one with higher ones.
         let fits = |(of, instance): &(ModuleHash, Instance)| {
@@ -305,16 +362,12 @@ impl Executor {
             let found = self.kept.iter().position(|kept| kept.0 == hash);
             match found.map(|position| self.kept.remove(position)).filter(fits) {
                 Some(kept) => self.kept.push(kept),
-                None => match Instance::to_keep(module, limits) {
-                    Ok(instance) => self.kept.push((hash, instance)),
-                    Err(Ended::Plugin(_)) => return Ok(None),
-                    Err(Ended::Host(error)) => return Err(error),
-                },
+                None => self.kept.push((hash, create(module, limits)?)),
             }
         }
         let (_, instance) = self.kept.last_mut().expect("one was there or has been added");
         instance.set_limits(limits);
-        Ok(Some(instance))
+        Ok(instance)
     }
 
     /// Drops the least recently used instances until the rest are within their bounds.
@@ -327,15 +380,27 @@ impl Executor {
     }
 }
 
-/// Runs the next command on a fresh instance of its own, with all that one command may use. What
-/// comes out is its result.
+/// Runs the next command on a fresh instance of its own.
 fn run_alone(module: &PluginModule, budget: &mut Budget, job: &mut Job) -> Result<(), HostError> {
+    run_one(module, budget, job, |limits, job| {
+        Instance::alone(module, limits)?.visit(job).map_err(Ended::Host)
+    })
+}
+
+/// Runs the next command as a batch of one, with all that one command may use. What comes out is its
+/// result.
+fn run_one(
+    module: &PluginModule,
+    budget: &mut Budget,
+    job: &mut Job,
+    visit: impl FnOnce(Limits, &mut Job) -> Result<Visit, Ended>,
+) -> Result<(), HostError> {
     let limits = budget.alone();
     let before = job.results.len();
     let fuel_before = job.fuel;
     job.offer_one();
-    let visit = match Instance::alone(module, limits) {
-        Ok(mut instance) => instance.visit(job)?,
+    let visit = match visit(limits, job) {
+        Ok(visit) => visit,
         Err(Ended::Plugin(failure)) => Visit::Trapped(failure),
         Err(Ended::Host(error)) => return Err(error),
     };
@@ -400,10 +465,15 @@ impl Budget {
         let over = failure.kind == FailureKind::OutOfFuel
             && self.inline_fuel == Some(limits.fuel_per_command);
         if over {
-            self.exceeded = Some(job.results.len());
-            job.push(Err(failure.clone()), 0);
-            job.end_here();
+            self.exceed(job);
         }
         over
+    }
+
+    /// Ends the job with its next call, whose result is a placeholder.
+    fn exceed(&mut self, job: &mut Job) {
+        self.exceeded = Some(job.results.len());
+        job.push(Err(PluginFailure::of(FailureKind::OutOfFuel, "")), 0);
+        job.end_here();
     }
 }

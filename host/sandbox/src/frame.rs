@@ -63,6 +63,8 @@ pub(super) struct Code {
     pub(super) functions: Vec<Function>,
     /// Functions that code names otherwise than by calling them.
     pub(super) referenced: BTreeSet<u32>,
+    /// Whether any instruction changes a table or drops a segment.
+    pub(super) changes_tables: bool,
 }
 
 impl Code {
@@ -122,6 +124,16 @@ impl Code {
                 }
                 Operator::RefFunc { function_index } => {
                     self.referenced.insert(function_index);
+                    None
+                }
+                Operator::TableSet { .. }
+                | Operator::TableGrow { .. }
+                | Operator::TableFill { .. }
+                | Operator::TableCopy { .. }
+                | Operator::TableInit { .. }
+                | Operator::ElemDrop { .. }
+                | Operator::DataDrop { .. } => {
+                    self.changes_tables = true;
                     None
                 }
                 Operator::I32Const { value } => {

@@ -40,7 +40,7 @@ pub fn idle_module() -> Vec<u8> {
         .instruction(&Instruction::End);
     let mut code = CodeSection::new();
     code.function(&run);
-    let manifest = b"name=idle\nversion=1.0.0\nabi=1\n";
+    let manifest = b"name=idle\nversion=1.0.0\nabi=1\ninstances=reuse\n";
     let mut module = Module::new();
     module
         .section(&types)

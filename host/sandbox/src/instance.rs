@@ -6,8 +6,11 @@ use super::abi;
 use super::accounting::Accounting;
 use super::error::{FailureKind, HostError, PluginFailure, Stop};
 use super::fuel;
-use super::limits::{Limits, MAX_RECURSION_BYTES};
+use super::image::Image;
+use super::limits::{INITIALISER_FUEL, Limits, MAX_MESSAGE_BYTES, MAX_RECURSION_BYTES};
 use super::module::PluginModule;
+use super::origin::Origin;
+use super::startup;
 use super::state::{Entry, GuestState, Job, Phase};
 
 /// Why something did not go on.
@@ -33,41 +36,50 @@ pub(super) enum Visit {
 /// An instance with a store of its own, so that dropping it gives everything back.
 pub(super) struct Instance {
     store: Store<GuestState>,
+    exports: wasmtime::Instance,
     apply: TypedFunc<(), ()>,
     query: TypedFunc<(), ()>,
     migrate: Option<TypedFunc<(), ()>>,
-    /// Counts the stack that recursion has left, if there is any in the module.
-    stack_left: Option<Global>,
+    /// Counts the stack that recursion has left.
+    stack_left: Global,
 }
 
 impl Instance {
-    /// A fresh instance for one command, with memory as the module describes it.
+    /// A fresh instance for one command, as the module's initialisers leave it.
     pub(super) fn alone(module: &PluginModule, limits: Limits) -> Result<Instance, Ended> {
-        Instance::new(module, limits, MAX_RECURSION_BYTES)
+        let origin = module.origin().map_err(Ended::Host)?;
+        let mut instance = Instance::bare(module, limits)?;
+        match origin {
+            Origin::New | Origin::Shortcut(_) | Origin::Skipped(_) => {}
+            Origin::Initialised(image) => instance.restore(image)?,
+            Origin::Repeated(_) => drop(instance.initialise(module)?),
+            Origin::Failed(failure) => return Err(Ended::Plugin(failure.clone())),
+        }
+        Ok(instance)
     }
 
     /// One for many commands. It allows half of the recursion: what goes for fuel and memory goes
     /// for the stack.
     pub(super) fn to_keep(module: &PluginModule, limits: Limits) -> Result<Instance, Ended> {
-        Instance::new(module, limits, MAX_RECURSION_BYTES / 2)
+        let mut instance = Instance::alone(module, limits)?;
+        let half = Val::I32(MAX_RECURSION_BYTES as i32 / 2);
+        let set = instance.stack_left.set(&mut instance.store, half);
+        set.map_err(|error| Ended::Host(HostError::Wasmtime(error)))?;
+        Ok(instance)
     }
 
-    fn new(module: &PluginModule, limits: Limits, recursion_bytes: u32) -> Result<Instance, Ended> {
+    /// One in which no code has run.
+    pub(super) fn bare(module: &PluginModule, limits: Limits) -> Result<Instance, Ended> {
         let Accounting::V1 = module.info().manifest.accounting;
         let pre = module.pre();
         let state = GuestState::new(module.log().clone(), limits);
         let mut store = Store::new(pre.module().engine(), state);
         store.limiter(|state| &mut state.limiter);
-        Instance::start(store, module, recursion_bytes)
-            .map_err(|error| classify(error, limits.fuel_per_command))
+        Instance::start(store, module).map_err(|error| classify(error, limits.fuel_per_command))
     }
 
-    fn start(
-        mut store: Store<GuestState>,
-        module: &PluginModule,
-        recursion_bytes: u32,
-    ) -> wasmtime::Result<Instance> {
-        // There is no start function; this is for what the initial data and tables might cost.
+    fn start(mut store: Store<GuestState>, module: &PluginModule) -> wasmtime::Result<Instance> {
+        // The start function was taken out; this is for what the initial data and tables might cost.
         store.set_fuel(u64::MAX)?;
         let instance = module.pre().instantiate(&mut store)?;
         let apply = instance.get_typed_func(&mut store, abi::APPLY)?;
@@ -79,11 +91,38 @@ impl Instance {
         };
         store.data_mut().memory = instance.get_memory(&mut store, abi::MEMORY);
         let stack_left = instance.get_global(&mut store, abi::STACK_LEFT);
+        let stack_left = stack_left.expect("the host adds the counter to every module");
         // Once is enough: a visit that returns has put back all that it took.
-        if let Some(stack_left) = stack_left {
-            stack_left.set(&mut store, Val::I32(recursion_bytes as i32))?;
+        stack_left.set(&mut store, Val::I32(MAX_RECURSION_BYTES as i32))?;
+        Ok(Instance { store, exports: instance, apply, query, migrate, stack_left })
+    }
+
+    /// Runs the module's initialisers, and returns the fuel that they used. No command is running, so
+    /// the host refuses them storage and context.
+    pub(super) fn initialise(&mut self, module: &PluginModule) -> Result<u64, Ended> {
+        let defect = |error| Ended::Host(HostError::Wasmtime(error));
+        self.store.set_fuel(INITIALISER_FUEL).map_err(defect)?;
+        for export in &module.info().startup.initialisers {
+            let function = self.exports.get_typed_func::<(), ()>(&mut self.store, export);
+            if let Err(error) = function.map_err(defect)?.call(&mut self.store, ()) {
+                let mut ended = self.blame(error);
+                if let Ended::Plugin(PluginFailure { message, .. }) = &mut ended {
+                    *message = format!("initialising, in {}: {message}", startup::shown(export));
+                    message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
+                }
+                return Err(ended);
+            }
         }
-        Ok(Instance { store, apply, query, migrate, stack_left })
+        Ok(INITIALISER_FUEL - self.store.get_fuel().map_err(defect)?)
+    }
+
+    pub(super) fn image(&mut self) -> Image {
+        Image::take(&mut self.store, self.exports)
+    }
+
+    /// Replaces its state. It has not trapped, and its memory is no larger than the image's.
+    pub(super) fn restore(&mut self, image: &Image) -> Result<(), Ended> {
+        image.restore(&mut self.store, self.exports).map_err(|error| self.blame(error))
     }
 
     /// Linear memory it holds now, in bytes.
@@ -129,10 +168,16 @@ impl Instance {
         }
     }
 
-    /// Whether the last visit ended in a guard's trap: nothing runs on once the counter is below zero.
-    fn is_too_deep(&mut self) -> bool {
-        let left = self.stack_left.map(|left| left.get(&mut self.store));
-        matches!(left, Some(Val::I32(left)) if left < 0)
+    /// Whose fault an error was. A counter below zero means a guard's trap: nothing runs on after that.
+    fn blame(&mut self, error: wasmtime::Error) -> Ended {
+        let is_too_deep = matches!(self.stack_left.get(&mut self.store), Val::I32(..0));
+        match classify(error, self.store.data().fuel_per_command) {
+            Ended::Plugin(_) if is_too_deep => {
+                let message = "the call stack is exhausted";
+                Ended::Plugin(PluginFailure::of(FailureKind::CallDepth, message))
+            }
+            ended => ended,
+        }
     }
 
     /// Brings the state to rest: no command open, its fate decided.
@@ -141,21 +186,14 @@ impl Instance {
             return Ok(Visit::Returned);
         }
         let left = self.store.get_fuel().unwrap_or(0);
-        let too_deep = outcome.is_err() && self.is_too_deep();
+        let outcome = outcome.map_err(|error| self.blame(error));
         let state = self.store.data_mut();
         if state.phase == Phase::Running {
             state.job.fuel += state.fuel_per_command.saturating_sub(left);
         }
-        let Err(error) = outcome else {
+        let Err(ended) = outcome else {
             state.end();
             return Ok(Visit::Returned);
-        };
-        let ended = match classify(error, state.fuel_per_command) {
-            Ended::Plugin(_) if too_deep => {
-                let message = "the call stack is exhausted";
-                Ended::Plugin(PluginFailure::of(FailureKind::CallDepth, message))
-            }
-            ended => ended,
         };
         match ended {
             Ended::Host(error) => Err(error),

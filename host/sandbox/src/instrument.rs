@@ -19,8 +19,8 @@
 //! frame costs more to call: it begins with as many constants that nobody uses, which take fuel and no
 //! time. Everything else is copied byte by byte, since a type, a global and an export are only ever
 //! added behind those there are. A trap leaves the counter where it was, but an instance that trapped is never entered again.
-
-use std::borrow::Cow;
+//!
+//! The mutable globals and the start function become exports, for the module's [image](super::image).
 
 use wasm_encoder::{
     BlockType, ConstExpr, Encode, ExportKind, GlobalType, Instruction, Module, RawSection,
@@ -36,15 +36,12 @@ use super::outline::Outline;
 #[cfg(test)]
 pub(super) const GUARD_FUEL: u64 = 12;
 
-/// The module with its guards. One without recursion and large frames is left as it is.
-pub(super) fn instrument<'a>(
-    bytes: &'a [u8],
+/// The module with its guards and the host's exports.
+pub(super) fn instrument(
+    bytes: &[u8],
     outline: &Outline<'_>,
     plan: &StackPlan,
-) -> wasmparser::Result<Cow<'a, [u8]>> {
-    if plan.guarded.is_empty() && plan.charged.is_empty() {
-        return Ok(Cow::Borrowed(bytes));
-    }
+) -> wasmparser::Result<Vec<u8>> {
     let mut rewriter = Rewriter {
         bytes,
         outline,
@@ -56,7 +53,7 @@ pub(super) fn instrument<'a>(
         has_global: false,
     };
     rewriter.run()?;
-    Ok(Cow::Owned(rewriter.module.finish()))
+    Ok(rewriter.module.finish())
 }
 
 struct Rewriter<'a, 'o> {
@@ -95,9 +92,10 @@ impl<'a> Rewriter<'a, '_> {
                 }
                 Payload::ExportSection(exports) => {
                     let old = self.items(exports.range().end, exports.original_position());
-                    self.section(SectionId::Export, exports.count() + 1, old, &self.export());
+                    let (count, added) = self.exports();
+                    self.section(SectionId::Export, exports.count() + count, old, &added);
                 }
-                Payload::CodeSectionStart { .. } => {}
+                Payload::StartSection { .. } | Payload::CodeSectionStart { .. } => {}
                 Payload::CodeSectionEntry(body) => self.body(body)?,
                 // Custom sections stay behind: nobody asks for them any more.
                 other => {
@@ -132,12 +130,23 @@ impl<'a> Rewriter<'a, '_> {
         out
     }
 
-    fn export(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        abi::STACK_LEFT.encode(&mut out);
-        ExportKind::Global.encode(&mut out);
-        self.global().encode(&mut out);
-        out
+    /// The number of exports that are added, and their bytes.
+    fn exports(&self) -> (u32, Vec<u8>) {
+        let (mut count, mut out) = (0, Vec::new());
+        let mut add = |name: &str, kind: ExportKind, index: u32| {
+            name.encode(&mut out);
+            kind.encode(&mut out);
+            index.encode(&mut out);
+            count += 1;
+        };
+        add(abi::STACK_LEFT, ExportKind::Global, self.global());
+        for (index, _) in &self.outline.mutable_globals {
+            add(&format!("{}{index}", abi::GLOBAL_PREFIX), ExportKind::Global, *index);
+        }
+        if let Some(start) = self.outline.start {
+            add(abi::START, ExportKind::Func, start);
+        }
+        (count, out)
     }
 
     /// The counter's index: behind all others.

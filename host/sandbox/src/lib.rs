@@ -15,7 +15,11 @@
 //! # Results do not depend on how commands were batched
 //!
 //! Replicas cut the same log into different batches, and their instances have run different commands
-//! before. What is recorded for a command must be the same everywhere. The argument:
+//! before. What is recorded for a command must be the same everywhere. So each call is a batch of its
+//! own, with all of the limits, and begins with the same memory, globals and tables (`origin`). Its
+//! result is a function of the module, the limits, the call and the storage; (4) and (5) below apply too.
+//!
+//! A module may ask for its instances to be reused as they are. The argument is then:
 //!
 //! 1. *A command's boundaries are the plugin's doing.* It ends when the plugin pulls again or returns
 //!    from the export, whether or not another one follows. A pull that finds the batch over does all
@@ -43,7 +47,7 @@
 //!    costs, canonical NaNs; recorded texts are ours, not wasmtime's.
 //!
 //! What is left is the plugin's word in (3): a plugin that answers from a static can be told apart by
-//! its batches. [`Reuse::Never`] runs every command on its own instance (3 to 4 µs each), so that a
+//! its batches. [`Reuse::Never`] runs every command on its own instance, so that a
 //! dry run can compare; the shards' rolling hash finds the rest.
 //!
 //! How deep calls may nest is counted by the code itself (`instrument`), so that it is the same on
@@ -68,6 +72,7 @@ mod frame;
 mod fuel;
 mod host_calls;
 mod idle;
+mod image;
 mod instance;
 mod instrument;
 mod limits;
@@ -75,10 +80,12 @@ mod log;
 mod manifest;
 mod memory;
 mod module;
+mod origin;
 mod outline;
 mod read_cost;
 mod seed;
 mod stand_in;
+mod startup;
 mod state;
 mod storage;
 #[cfg(test)]
@@ -103,5 +110,6 @@ pub use memory::{MemoryStorage, Writes};
 pub use module::{ModuleHash, PluginModule, instrumentation_fault};
 pub use seed::Seed;
 pub use stand_in::{StandIn, StandInFn};
+pub use startup::Startup;
 pub use state::Call;
 pub use storage::{PluginStorage, RowFn, ScanId, ScanRange};

@@ -29,6 +29,11 @@ pub const MAX_LOG_LINES_PER_SECOND: u32 = 100;
 /// Elements that one table may have.
 pub(super) const MAX_TABLE_ELEMENTS: usize = 100_000;
 
+/// Fuel for all initialisers of a module together.
+pub(super) const INITIALISER_FUEL: u64 = 100_000_000;
+/// Bytes by which they may grow its memory.
+pub(super) const INITIALISER_GROWTH_BYTES: usize = 64 << 20;
+
 /// What the frames of functions that can come to call themselves may take of the native stack, as
 /// the host reckons it, in bytes. A small function is reckoned at 280, an ordinary one at 1,000.
 pub(super) const MAX_RECURSION_BYTES: u32 = 2 << 20;

@@ -9,12 +9,20 @@ use wasmtime::{InstancePre, Module};
 use super::accounting::Accounting;
 use super::check::{self, ModuleInfo};
 use super::engine::{FEATURES, PluginEngine};
-use super::error::ModuleError;
+use super::error::{HostError, ModuleError};
 use super::instrument::instrument;
 use super::log::PluginLog;
+use super::origin::Origin;
 use super::stand_in::StandIn;
 use super::state::GuestState;
 use super::validate::{Halt, validate};
+
+/// The released modules of `kv` that predate the manifest's `instances=reuse`.
+const AUDITED_FOR_REUSE: [&str; 3] = [
+    "b8a96979e7c5c36da1e45607f32da5fc8cf181d7446162a8e1925cb083e41ab9",
+    "8accf5b66043e4abcd8bc7ee50109705958ff3372a5544e750f2b316b5476d2b",
+    "fd01d4719f4bab0e17e9771a55fcecef605fa3973c11f5d93a50e7a89a54f847",
+];
 
 /// A module's name in the whole system: the SHA-256 of its bytes, as they were uploaded.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -51,6 +59,8 @@ struct Inner {
     label: Arc<str>,
     log: Arc<PluginLog>,
     pre: InstancePre<GuestState>,
+    reuses_instances: bool,
+    origin: OnceLock<Origin>,
     stand_in: OnceLock<StandIn>,
 }
 
@@ -79,7 +89,10 @@ impl PluginModule {
         let pre = engine.linker().instantiate_pre(module).map_err(ModuleError::Compile)?;
         let label: Arc<str> = format!("{} {}", info.manifest.name, info.manifest.version).into();
         let log = Arc::new(PluginLog::new(Arc::clone(&label), engine.log_lines_per_second));
-        let inner = Inner { hash, info, label, log, pre, stand_in: OnceLock::new() };
+        let reuses_instances =
+            info.manifest.reuse_instances || AUDITED_FOR_REUSE.contains(&&*hash.to_string());
+        let (origin, stand_in) = (OnceLock::new(), OnceLock::new());
+        let inner = Inner { hash, info, label, log, pre, reuses_instances, origin, stand_in };
         Ok(PluginModule { inner: Arc::new(inner) })
     }
 
@@ -93,6 +106,27 @@ impl PluginModule {
     #[inline]
     pub fn info(&self) -> &ModuleInfo {
         &self.inner.info
+    }
+
+    /// Whether a call may find what earlier ones left in memory, instead of the clean image.
+    #[inline]
+    pub fn reuses_instances(&self) -> bool {
+        self.inner.reuses_instances
+    }
+
+    /// The state that its calls begin in. The first caller runs the initialisers, in an executor's place
+    /// of the pool; callers that race find the same.
+    pub(super) fn origin(&self) -> Result<&Origin, HostError> {
+        match self.inner.origin.get() {
+            Some(origin) => Ok(origin),
+            None => Origin::of(self).map(|origin| self.inner.origin.get_or_init(|| origin)),
+        }
+    }
+
+    /// Whether getting ready for a call may be more work than `fuel`.
+    pub(super) fn is_slow_to_start(&self, fuel: u64) -> bool {
+        self.info().startup.has_initialisers()
+            && self.inner.origin.get().is_none_or(|origin| origin.effort() > fuel)
     }
 
     /// For benchmarks: from now on, executors run `stand_in` instead of this module and its clones.

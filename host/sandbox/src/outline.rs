@@ -3,7 +3,7 @@
 use wasmparser::{
     CompositeInnerType, ConstExpr, DataKind, ElementItems, ElementKind, ElementSectionReader,
     ExternalKind, FuncType, FunctionBody, MemoryType, Operator, Parser, Payload, TableInit,
-    TableType, TypeRef,
+    TableType, TypeRef, ValType,
 };
 
 use super::abi;
@@ -21,8 +21,10 @@ pub(super) struct Outline<'a> {
     pub(super) tables: Vec<TableType>,
     pub(super) memories: Vec<MemoryType>,
     pub(super) globals: u64,
+    /// The index and type of each global that code can set.
+    pub(super) mutable_globals: Vec<(u32, ValType)>,
     pub(super) exports: Vec<(&'a str, ExternalKind, u32)>,
-    pub(super) has_start: bool,
+    pub(super) start: Option<u32>,
     pub(super) bodies: Vec<FunctionBody<'a>>,
     /// Where the data end that an instance starts with, one for each segment.
     pub(super) data_ends: Vec<u64>,
@@ -94,8 +96,12 @@ impl<'a> Outline<'a> {
             }
             Payload::GlobalSection(globals) => {
                 self.globals = u64::from(globals.count());
-                for global in globals {
-                    self.refer(&global?.init_expr)?;
+                for (index, global) in (0..).zip(globals) {
+                    let global = global?;
+                    self.refer(&global.init_expr)?;
+                    if global.ty.mutable {
+                        self.mutable_globals.push((index, global.ty.content_type));
+                    }
                 }
             }
             Payload::ElementSection(segments) => self.add_elements(segments)?,
@@ -114,7 +120,7 @@ impl<'a> Outline<'a> {
                     self.exports.push((export.name, export.kind, export.index));
                 }
             }
-            Payload::StartSection { .. } => self.has_start = true,
+            Payload::StartSection { func, .. } => self.start = Some(func),
             Payload::CodeSectionEntry(body) => self.bodies.push(body),
             _ => {}
         }
@@ -160,6 +166,13 @@ impl<'a> Outline<'a> {
 
     pub(super) fn export(&self, name: &str) -> Option<(ExternalKind, u32)> {
         self.exports.iter().find(|export| export.0 == name).map(|export| (export.1, export.2))
+    }
+
+    /// The functions that the host enters in any case.
+    pub(super) fn entries(&self) -> impl Iterator<Item = u32> {
+        let names = [abi::APPLY, abi::QUERY, abi::MIGRATE, abi::INITIALIZE];
+        let exports = names.into_iter().filter_map(|name| self.export(name));
+        exports.map(|(_, index)| index).chain(self.start)
     }
 
     pub(super) fn function_type(&self, index: u32) -> Option<&FuncType> {

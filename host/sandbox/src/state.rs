@@ -130,7 +130,7 @@ impl Job {
 
     /// What an instance holds between batches. Allocates nothing.
     pub(super) fn none() -> Job {
-        Job::new(Entry::Query, Vec::new(), Box::new(Detached))
+        Job::new(Entry::Apply, Vec::new(), Box::new(Detached))
     }
 
     pub(super) fn is_done(&self) -> bool {

@@ -164,9 +164,9 @@ fn wrong_exports() -> Vec<Case> {
     use Refused::*;
     vec![
         (
-            "start function",
-            with_memory("(func $s (loop $l (br $l))) (start $s)"),
-            Other("start function"),
+            "an export of the host's",
+            with_memory(r#"(func (export "raftkv:global:0"))"#),
+            Other("the host's own"),
         ),
         (
             "apply with arguments",

@@ -6,6 +6,7 @@ mod costs;
 mod failures;
 mod hostile;
 mod hostile_commands;
+mod images;
 mod recursion;
 mod refusals;
 mod support;

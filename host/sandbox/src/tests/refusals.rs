@@ -160,10 +160,10 @@ fn exports_are_needed_with_their_types() {
 }
 
 #[test]
-fn set_up_that_nobody_would_call_is_refused() {
+fn an_initialiser_with_parameters_is_refused() {
     refused_with(
-        &format!(r#"{EXPORTS} (func (export "_initialize"))"#),
-        "`_initialize` would never",
+        &format!(r#"{EXPORTS} (func (export "_initialize") (param i32))"#),
+        "`_initialize` has the type",
     );
 }
 
@@ -181,11 +181,6 @@ fn modules_of_which_no_instance_could_start_are_refused() {
     let fits = r#"(data (i32.const 65535) "x") (data (i32.const 65536) "") (data "passive")
                   (table 1 funcref) (func $f) (elem (i32.const 0) func $f)"#;
     compile(&format!("(module {MANIFEST} {EXPORTS} {fits})")).unwrap();
-}
-
-#[test]
-fn start_function_is_refused() {
-    refused_with(&format!("{EXPORTS} (func $s) (start $s)"), "start function");
 }
 
 #[test]

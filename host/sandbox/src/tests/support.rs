@@ -46,9 +46,18 @@ pub(super) fn executor() -> Executor {
     Executor::new(engine(), Reuse::Keep).unwrap()
 }
 
-/// A module with all imports and the given fields.
+/// A module with all imports and the given fields, which asks for its instances to be reused.
 pub(super) fn module(fields: &str) -> PluginModule {
-    let text = format!("(module {MANIFEST} {IMPORTS} {fields})");
+    compiled(&MANIFEST.replace("abi=1", r"abi=1\ninstances=reuse"), fields)
+}
+
+/// The same without reuse.
+pub(super) fn clean_module(fields: &str) -> PluginModule {
+    compiled(MANIFEST, fields)
+}
+
+fn compiled(manifest: &str, fields: &str) -> PluginModule {
+    let text = format!("(module {manifest} {IMPORTS} {fields})");
     PluginModule::compile(engine(), &wat::parse_str(text).unwrap()).unwrap()
 }
 
@@ -60,7 +69,12 @@ pub(super) fn each(body: &str) -> PluginModule {
 
 /// The same with the given memory and other fields.
 pub(super) fn each_with(fields: &str, body: &str) -> PluginModule {
-    module(&format!(
+    module(&pulling(fields, body))
+}
+
+/// The fields of such a module.
+pub(super) fn pulling(fields: &str, body: &str) -> String {
+    format!(
         r#"{fields}
         (func $command (param $n i32) (local $i i32) (local $size i64) {body})
         (func $run (local $n i64)
@@ -71,7 +85,7 @@ pub(super) fn each_with(fields: &str, body: &str) -> PluginModule {
             (br $pull)))
         (export "apply" (func $run))
         (export "query" (func $run))"#
-    ))
+    )
 }
 
 pub(super) fn call(payload: impl AsRef<[u8]>) -> Call {

@@ -1,0 +1,103 @@
+//! The state in which every call of a module begins. It is worked out once, from the module's bytes alone:
+//! under fixed limits, and without storage, time or entropy.
+//!
+//! A new instance costs system calls and page faults, so an instance is reset to an [`Image`] where that is
+//! possible. Memory cannot shrink, and most allocators grow it before the first command is pulled. So the
+//! image of such a module is taken after empty batches, provided that a further one changes nothing. The
+//! work before a pull is not charged to a command, so fuel is that of a new instance too.
+
+use super::error::{HostError, PluginFailure};
+use super::image::Image;
+use super::instance::{Ended, Instance, Visit};
+use super::limits::{INITIALISER_FUEL, INITIALISER_GROWTH_BYTES, Limits};
+use super::module::PluginModule;
+use super::state::Job;
+
+/// What an empty batch may use. With more memory, a new copy-on-write instance is cheaper than a reset.
+const WARM_UP: Limits =
+    Limits { fuel_per_command: 100_000, memory_bytes: 2 << 20, fresh_instances: false };
+/// Bytes of an image that are restored in about the time of one unit of fuel.
+const BYTES_PER_UNIT: usize = 16;
+
+pub(super) enum Origin {
+    /// A new instance.
+    New,
+    /// A new instance, or this image as a shortcut.
+    Shortcut(Image),
+    /// The image that the initialisers left.
+    Initialised(Image),
+    /// No image can hold the module's tables, so each instance runs the initialisers, for this fuel.
+    Repeated(u64),
+    /// A new instance: the initialisers failed, and the module may do without them.
+    Skipped(PluginFailure),
+    /// The initialisers failed, and so does every call.
+    Failed(PluginFailure),
+}
+
+impl Origin {
+    /// Uses one instance at a time.
+    pub(super) fn of(module: &PluginModule) -> Result<Origin, HostError> {
+        let startup = &module.info().startup;
+        let found = match startup.has_initialisers() {
+            true => initialised(module),
+            false if startup.is_restorable && !module.reuses_instances() => shortcut(module),
+            false => Ok(Origin::New),
+        };
+        match found {
+            Ok(origin) => Ok(origin),
+            Err(Ended::Host(error)) => Err(error),
+            Err(Ended::Plugin(_)) if !startup.has_initialisers() => Ok(Origin::New),
+            Err(Ended::Plugin(failure)) if startup.tolerates_failure() => {
+                module.log().fault(&failure);
+                Ok(Origin::Skipped(failure))
+            }
+            Err(Ended::Plugin(failure)) => Ok(Origin::Failed(failure)),
+        }
+    }
+
+    /// The image that a shard with these limits resets its instances to, if any.
+    pub(super) fn image(&self, limits: &Limits) -> Option<&Image> {
+        let image = match self {
+            Origin::Shortcut(image) if limits.fuel_per_command >= WARM_UP.fuel_per_command => image,
+            Origin::Initialised(image) => image,
+            _ => return None,
+        };
+        (image.memory_bytes() <= limits.memory_bytes).then_some(image)
+    }
+
+    /// The work of getting there for one call, in units of fuel. It serves scheduling, and no result.
+    pub(super) fn effort(&self) -> u64 {
+        match self {
+            Origin::Initialised(image) => (image.memory_bytes() / BYTES_PER_UNIT) as u64,
+            Origin::Repeated(fuel) => *fuel,
+            _ => 0,
+        }
+    }
+}
+
+fn initialised(module: &PluginModule) -> Result<Origin, Ended> {
+    let memory_bytes = module.info().initial_memory_bytes as usize + INITIALISER_GROWTH_BYTES;
+    let limits = Limits { fuel_per_command: INITIALISER_FUEL, memory_bytes, ..Limits::default() };
+    let mut instance = Instance::bare(module, limits)?;
+    let fuel = instance.initialise(module)?;
+    Ok(match module.info().startup.is_restorable {
+        true => Origin::Initialised(instance.image()),
+        false => Origin::Repeated(fuel),
+    })
+}
+
+fn shortcut(module: &PluginModule) -> Result<Origin, Ended> {
+    let mut instance = Instance::bare(module, WARM_UP)?;
+    let declared = instance.image();
+    // The first batch leaves other remains on the stack than the later ones.
+    let mut images = Vec::new();
+    for _ in 0..3 {
+        let visit = instance.visit(&mut Job::none()).map_err(Ended::Host)?;
+        if !matches!(visit, Visit::Returned) || instance.memory_bytes() == declared.memory_bytes() {
+            return Ok(Origin::Shortcut(declared));
+        }
+        images.push(instance.image());
+    }
+    let settled = images.pop().filter(|last| images.last() == Some(last));
+    Ok(settled.map_or(Origin::New, Origin::Shortcut))
+}
