@@ -54,6 +54,14 @@ RAFTKV_STATIC_ASSERT(sizeof(void *) == 4, "plugins are built for wasm32");
     RAFTKV_STATIC_ASSERT(sizeof(name) > 1 && sizeof(name) <= 65, "the name has 1 to 64 characters"); \
     RAFTKV_MANIFEST("name=" name "\\nversion=" version "\\nabi=" RAFTKV_ABI_VERSION "\\n")
 
+/* In place of RAFTKV_PLUGIN, for a plugin whose data layout has a number, a literal such as "2". migrate
+ * then runs only between different layouts. It requires a cluster at feature level 3. */
+#define RAFTKV_PLUGIN_WITH_LAYOUT(name, version, layout) \
+    RAFTKV_MANIFEST("name=" name "\\nversion=" version "\\nabi=1.1\\nlayout=" layout "\\n")
+
+/* Optional, with a layout only: the other plugins whose data this one accepts, such as "kv,notes". */
+#define RAFTKV_TAKES_OVER(names) RAFTKV_MANIFEST("takes-over=" names "\\n")
+
 /* Optional: a command may run on the memory that earlier ones left. That is faster, but replicas differ
  * if anything left there reaches a result. */
 #define RAFTKV_REUSE_INSTANCES() RAFTKV_MANIFEST("instances=reuse\\n")

@@ -4,7 +4,8 @@ use std::sync::Once;
 
 use crate::imports::{self, Backend};
 use crate::{
-    Buffer, Context, Failure, Migrate, Migration, QueryContext, Response, StateMachine, codes,
+    Buffer, Context, Failure, Layout, Migrate, Migration, QueryContext, Response, StateMachine,
+    codes,
 };
 
 /// What the export `apply` does.
@@ -33,6 +34,14 @@ pub fn migrate<M: Migrate>() {
     });
 }
 
+/// The same for a plugin with a numbered layout.
+pub fn migrate_layout(layout: &Layout) {
+    run_batch(imports::exchange_placed, |request, place| {
+        layout.migrate(&Context::new(Backend::new(), Some(place)), request)?;
+        Ok(Response::empty())
+    });
+}
+
 /// Pulls commands with `next`, which is given the response to the one before.
 fn run_batch<P>(
     next: impl Fn(&[u8], &mut Vec<u8>) -> Option<P>,
@@ -55,6 +64,10 @@ fn send_panics_to_the_host() {
     HOOK.call_once(|| {
         std::panic::set_hook(Box::new(|panic| {
             let message = panic.payload_as_str().unwrap_or("a panic without a text");
+            // The standard library's own text and place would not tell the author what to change.
+            if message.starts_with("time not implemented") {
+                imports::abort("a plugin has no clock: use context.time_ms() instead of now()");
+            }
             match panic.location() {
                 Some(place) => imports::abort(&format!("{message} ({place})")),
                 None => imports::abort(message),

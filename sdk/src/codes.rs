@@ -18,3 +18,6 @@ pub const TOO_LONG: u32 = 1_000_004;
 /// A reply or a value has no form in the format it is to be written in, such as a map in JSON whose
 /// keys are no strings.
 pub const UNWRITABLE: u32 = 1_000_005;
+
+/// The [`Layout`](crate::Layout) has no step or takeover for the stored data.
+pub const NO_MIGRATION: u32 = 1_000_006;

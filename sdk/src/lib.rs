@@ -48,8 +48,8 @@
 //! contract between module and host is written down in `docs/plugin-abi.md`; this crate is one way of
 //! keeping it.
 //!
-//! - [`StateMachine`], [`Response`], [`Failure`]: what a plugin is; [`Migrate`], how it carries over the
-//!   state of another version.
+//! - [`StateMachine`], [`Response`], [`Failure`]: what a plugin is; [`Layout`] and [`Step`], how its
+//!   stored data changes between versions.
 //! - [`Context`], [`QueryContext`], [`Scan`]: what it may do.
 //! - [`plugin!`]: makes it a module.
 //! - [`TypedMachine`], [`Typed`]: commands that are types instead of bytes, in JSON (feature `json`),
@@ -69,6 +69,7 @@ mod buffer;
 pub mod codes;
 mod context;
 mod formats;
+mod layout;
 mod limits;
 mod logging;
 mod machine;
@@ -94,6 +95,7 @@ pub use context::{Context, Level, Place, QueryContext};
 pub use formats::Json;
 #[cfg(feature = "prost")]
 pub use formats::Prost;
+pub use layout::{Layout, Step, StepFn, TakeoverFn};
 pub use limits::{MAX_CALLER_LEN, MAX_KEY_LEN, MAX_OPEN_SCANS, MAX_VALUE_LEN};
 pub use machine::{Failure, Migrate, Migration, Response, StateMachine};
 pub use random::Random;
@@ -105,6 +107,6 @@ pub use values::Values;
 #[doc(hidden)]
 pub mod __private {
     #[cfg(target_arch = "wasm32")]
-    pub use crate::batch::{apply, migrate, query};
-    pub use crate::module::{check, section, section_len};
+    pub use crate::batch::{apply, migrate, migrate_layout, query};
+    pub use crate::module::Section;
 }

@@ -23,13 +23,11 @@ pub trait StateMachine {
     fn query(context: &QueryContext<'_>, request: &[u8]) -> Result<Response, Failure>;
 }
 
-/// How the state that another version left is carried over.
+/// A migration without layout numbers. Prefer a [`Layout`](crate::Layout), whose steps run once.
 ///
-/// A plugin that changes what it stores says so with `plugin!(Machine, migrate)`, and is then asked,
-/// slot by slot, when a shard is switched to it or away from it:
-///
-/// - from an older version of the plugin to this one, or from a plugin of another name;
-/// - from this version back to an older one, which knows nothing of what came after it.
+/// With `plugin!(Machine, migrate)` this runs, slot by slot, at **every** switch between this version
+/// and an older one, in both directions. It must therefore check the versions in the [`Migration`]. It
+/// also runs when an activation is forced on the data of another plugin.
 ///
 /// All slots of a shard are carried over at one index of its log, with the switch itself, or the shard
 /// stays as it is. There is a limit on the rows, bytes and fuel of one switch (see the ABI).
@@ -40,6 +38,9 @@ pub trait StateMachine {
 ///
 /// impl Migrate for Counter {
 ///     fn migrate(context: &Context<'_>, migration: &Migration<'_>) -> Result<(), Failure> {
+///         if ![migration.from_version, migration.to_version].contains(&"0.1.0") {
+///             return Ok(());
+///         }
 ///         let (old, new) = (&b"count"[..], &b"total"[..]);
 ///         let (from, to) = if migration.is_upgrade { (old, new) } else { (new, old) };
 ///         if let Some(value) = context.get(from) {
@@ -88,9 +89,7 @@ impl<'a> Migration<'a> {
     #[doc(hidden)]
     #[must_use]
     pub fn parse(command: &'a [u8]) -> Option<Self> {
-        let text = std::str::from_utf8(command).ok()?;
-        let value =
-            |key: &str| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+        let value = |key| request_value(command, key);
         Some(Self {
             is_upgrade: match value("direction")? {
                 "up" => true,
@@ -103,6 +102,12 @@ impl<'a> Migration<'a> {
             to_version: value("to-version")?,
         })
     }
+}
+
+/// The value of a line of the host's request to `migrate`.
+pub(crate) fn request_value<'a>(request: &'a [u8], key: &str) -> Option<&'a str> {
+    let mut lines = std::str::from_utf8(request).ok()?.lines();
+    lines.find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
 }
 
 /// The answer to a command or a query: any bytes, made from what one has with `into()`.

@@ -1,28 +1,27 @@
 //! What makes a crate a module the host accepts: the exports `apply`, `query` and perhaps `migrate`, and
 //! the custom section `raftkv`. All of it is put together at compile time.
 
-/// Makes a [`StateMachine`](crate::StateMachine) the plugin of this crate.
+use crate::Layout;
+
+/// Makes a [`StateMachine`](crate::StateMachine) the plugin of this crate: `plugin!(Counter)`.
 ///
-/// `plugin!(Counter)` names the plugin after the crate; `plugin!(Counter, name: "counter")` names it
-/// otherwise. With `migrate` at the end, `plugin!(Counter, migrate)`, the module carries over state of
-/// other versions, as its [`Migrate`](crate::Migrate) says. A name has 1–64 characters of `a-z`, `0-9`, `-` and `_`. The version is the crate's.
-/// If the environment variable `RAFTKV_SOURCE_HASH` is set while compiling, the module carries it as
-/// the hash of its sources.
+/// Options follow the type, in this order:
 ///
-/// With `instances: reuse` as the last option, a command may run on the memory that earlier ones left.
-/// That is faster, but replicas differ if a `static` or the order of a `HashMap` reaches a result.
+/// | option | meaning |
+/// |---|---|
+/// | `name: "counter"` | 1–64 characters of `a-z`, `0-9`, `-` and `_`; the crate's name unless given |
+/// | `layout: LAYOUT` | the [`Layout`](crate::Layout) of its data, with the steps from older ones |
+/// | `migrate` | in place of `layout`: its [`Migrate`](crate::Migrate) runs at every change of version |
+/// | `instances: reuse` | a command may run on the memory that earlier ones left. That is faster, but replicas differ if a `static` or the order of a `HashMap` reaches a result |
 ///
-/// Natively this only checks the name; a crate can be tested as it is.
+/// The version is the crate's. If the environment variable `RAFTKV_SOURCE_HASH` is set while compiling,
+/// the module carries it as the hash of its sources.
+///
+/// Natively this only checks the options; a crate can be tested as it is.
 #[macro_export]
 macro_rules! plugin {
-    ($machine:ty $(, instances: $instances:ident)?) => {
-        $crate::plugin!($machine, name: ::core::env!("CARGO_PKG_NAME") $(, instances: $instances)?);
-    };
-    ($machine:ty, migrate $(, instances: $instances:ident)?) => {
-        $crate::plugin!($machine, name: ::core::env!("CARGO_PKG_NAME"), migrate $(, instances: $instances)?);
-    };
-    ($machine:ty, name: $name:expr, migrate $(, instances: $instances:ident)?) => {
-        $crate::plugin!($machine, name: $name $(, instances: $instances)?);
+    ($machine:ty $(, name: $name:expr)?, migrate $(, instances: $instances:ident)? $(,)?) => {
+        $crate::plugin!($machine $(, name: $name)? $(, instances: $instances)?);
         const _: () = {
             // SAFETY: this is the name that the ABI reserves for this function.
             #[cfg(target_arch = "wasm32")]
@@ -37,33 +36,25 @@ macro_rules! plugin {
             const _: () = migrates::<$machine>();
         };
     };
-    ($machine:ty, name: $name:expr $(, instances: $instances:ident)?) => {
+    (
+        $machine:ty $(, name: $name:expr)? $(, layout: $layout:expr)?
+        $(, instances: $instances:ident)? $(,)?
+    ) => {
         const _: () = {
-            const SOURCE_HASH: ::core::option::Option<&str> = ::core::option_env!("RAFTKV_SOURCE_HASH");
-            const TEXT: [&str; 7] = [
-                "name=",
-                $name,
-                "\nversion=",
+            const RAFTKV_SECTION: $crate::__private::Section = $crate::__private::Section::new(
+                [$($name,)? ::core::env!("CARGO_PKG_NAME")][0],
                 ::core::env!("CARGO_PKG_VERSION"),
-                ::core::concat!("\nabi=1\n" $(, "instances=", ::core::stringify!($instances), "\n")?),
-                match SOURCE_HASH {
-                    ::core::option::Option::Some(_) => "source-hash=",
-                    ::core::option::Option::None => "",
-                },
-                match SOURCE_HASH {
-                    ::core::option::Option::Some(hash) => hash,
-                    ::core::option::Option::None => "",
-                },
-            ];
-            const _: () = $crate::__private::check(TEXT[1], TEXT[3]);
+                [$(::core::option::Option::Some($layout),)? ::core::option::Option::None][0],
+            )
+            $(.instances(::core::stringify!($instances)))?
+            .source_hash(::core::option_env!("RAFTKV_SOURCE_HASH"));
+            const _: usize = RAFTKV_SECTION.size();
 
-            #[cfg(target_arch = "wasm32")]
-            const LEN: usize = $crate::__private::section_len(&TEXT);
             // SAFETY: a custom section is no part of the program; its bytes hold no pointers.
             #[cfg(target_arch = "wasm32")]
             #[used]
             #[unsafe(link_section = "raftkv")]
-            static SECTION: [u8; LEN] = $crate::__private::section(&TEXT);
+            static SECTION: [u8; RAFTKV_SECTION.size()] = RAFTKV_SECTION.bytes();
 
             // SAFETY: these are the names that the ABI reserves for these functions.
             #[cfg(target_arch = "wasm32")]
@@ -79,6 +70,15 @@ macro_rules! plugin {
                 $crate::__private::query::<$machine>();
             }
 
+            $(
+                // SAFETY: as above.
+                #[cfg(target_arch = "wasm32")]
+                #[unsafe(export_name = "migrate")]
+                extern "C" fn raftkv_migrate() {
+                    $crate::__private::migrate_layout(&const { $layout });
+                }
+            )?
+
             // The machine is checked natively too.
             #[cfg(not(target_arch = "wasm32"))]
             const fn is_a_state_machine<M: $crate::StateMachine>() {}
@@ -88,68 +88,123 @@ macro_rules! plugin {
     };
 }
 
-/// Fails to compile if the host would refuse the name or the version.
-pub const fn check(name: &str, version: &str) {
-    let name = name.as_bytes();
-    let mut valid = matches!(name.len(), 1..=64);
-    let mut at = 0;
-    while at < name.len() {
-        valid &= matches!(name[at], b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
-        at += 1;
-    }
-    assert!(valid, "the name of a plugin has 1 to 64 characters of a-z, 0-9, - and _");
-    assert!(matches!(version.len(), 1..=64), "the version of a plugin has at most 64 characters");
+const MAX_TAKEOVERS: usize = 16;
+/// Room for every key with its longest value.
+const MAX_SECTION_BYTES: usize = 2048;
+
+/// The text of the custom section. Its functions fail to compile for values that the host would refuse.
+pub struct Section {
+    bytes: [u8; MAX_SECTION_BYTES],
+    len: usize,
 }
 
-/// Length of the section made of `parts`, the last of which ends a line if it is not empty.
-pub const fn section_len(parts: &[&str]) -> usize {
-    let mut len = 0;
-    let mut part = 0;
-    while part < parts.len() {
-        len += parts[part].len();
-        part += 1;
-    }
-    len + !parts[parts.len() - 1].is_empty() as usize
-}
-
-/// The bytes of the section made of `parts`; `N` is their [`section_len`].
-pub const fn section<const N: usize>(parts: &[&str]) -> [u8; N] {
-    let mut bytes = [b'\n'; N];
-    let mut len = 0;
-    let mut part = 0;
-    while part < parts.len() {
-        let text = parts[part].as_bytes();
+impl Section {
+    /// The lines that name the plugin, its ABI and its layout.
+    pub const fn new(name: &str, version: &str, layout: Option<Layout>) -> Self {
+        assert!(
+            matches!(version.len(), 1..=64),
+            "the version of a plugin has at most 64 characters"
+        );
+        let empty = Self { bytes: [0; MAX_SECTION_BYTES], len: 0 };
+        let named = empty.text("name=").name(name).text("\nversion=").text(version);
+        let Some(Layout { number, takeovers, .. }) = layout else { return named.text("\nabi=1\n") };
+        assert!(takeovers.len() <= MAX_TAKEOVERS, "a plugin takes over from at most 16 others");
+        let mut section = named.text("\nabi=1.1\nlayout=").number(number);
         let mut at = 0;
-        while at < text.len() {
-            bytes[len] = text[at];
-            len += 1;
+        while at < takeovers.len() {
+            section =
+                section.text(if at == 0 { "\ntakes-over=" } else { "," }).name(takeovers[at].0);
             at += 1;
         }
-        part += 1;
+        section.text("\n")
     }
-    bytes
+
+    /// Adds the line `instances`.
+    pub const fn instances(self, value: &str) -> Self {
+        assert!(
+            matches!(value.as_bytes(), b"clean" | b"reuse"),
+            "instances are `clean` or `reuse`"
+        );
+        self.text("instances=").text(value).text("\n")
+    }
+
+    /// Adds the line `source-hash`, if there is a hash.
+    pub const fn source_hash(self, hash: Option<&str>) -> Self {
+        match hash {
+            Some(hash) => self.text("source-hash=").text(hash).text("\n"),
+            None => self,
+        }
+    }
+
+    /// The number of its bytes.
+    pub const fn size(&self) -> usize {
+        self.len
+    }
+
+    /// Its bytes; `N` is its size.
+    pub const fn bytes<const N: usize>(&self) -> [u8; N] {
+        *self.bytes.first_chunk().expect("the size is within the buffer")
+    }
+
+    const fn name(self, name: &str) -> Self {
+        let mut valid = matches!(name.len(), 1..=64);
+        let mut at = 0;
+        while at < name.len() {
+            valid &= matches!(name.as_bytes()[at], b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
+            at += 1;
+        }
+        assert!(valid, "the name of a plugin has 1 to 64 characters of a-z, 0-9, - and _");
+        self.text(name)
+    }
+
+    const fn number(self, number: u32) -> Self {
+        let higher = if number < 10 { self } else { self.number(number / 10) };
+        higher.byte(b'0' + (number % 10) as u8)
+    }
+
+    const fn text(mut self, text: &str) -> Self {
+        let mut at = 0;
+        while at < text.len() {
+            self = self.byte(text.as_bytes()[at]);
+            at += 1;
+        }
+        self
+    }
+
+    const fn byte(mut self, byte: u8) -> Self {
+        self.bytes[self.len] = byte;
+        self.len += 1;
+        self
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{check, section, section_len};
+    use super::{Layout, Section};
 
     #[test]
     fn each_line_of_the_section_ends_in_a_newline() {
-        const WITH_HASH: [&str; 3] = ["abi=1\n", "source-hash=", "ab"];
-        const BYTES: [u8; section_len(&WITH_HASH)] = section(&WITH_HASH);
-        assert_eq!(&BYTES, b"abi=1\nsource-hash=ab\n");
+        const SHORT: Section = Section::new("a", "1.0.0", None).source_hash(None);
+        assert_eq!(&SHORT.bytes::<{ SHORT.size() }>(), b"name=a\nversion=1.0.0\nabi=1\n");
 
-        const WITHOUT: [&str; 3] = ["abi=1\n", "", ""];
-        const SHORT: [u8; section_len(&WITHOUT)] = section(&WITHOUT);
-        assert_eq!(&SHORT, b"abi=1\n");
+        const LAYOUT: Layout =
+            Layout::new(120, &[]).takes_over(&[("kv", |_, _| Ok(())), ("b", |_, _| Ok(()))]);
+        const FULL: Section =
+            Section::new("a", "1.0.0", Some(LAYOUT)).instances("reuse").source_hash(Some("ab"));
+        assert_eq!(
+            &FULL.bytes::<{ FULL.size() }>(),
+            b"name=a\nversion=1.0.0\nabi=1.1\nlayout=120\ntakes-over=kv,b\ninstances=reuse\nsource-hash=ab\n"
+        );
     }
 
     #[test]
     fn names_the_host_would_refuse_are_refused() {
-        check("kv-2_x", "1.0.0-rc.1+5");
+        Section::new("kv-2_x", "1.0.0-rc.1+5", None);
         for name in ["", "Kv", "k v", "k\nabi=2", "é", &"k".repeat(65)] {
-            assert!(std::panic::catch_unwind(|| check(name, "1.0.0")).is_err(), "{name}");
+            assert!(
+                std::panic::catch_unwind(|| Section::new(name, "1.0.0", None)).is_err(),
+                "{name}"
+            );
         }
     }
 }

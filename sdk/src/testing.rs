@@ -15,16 +15,21 @@ use std::ops::Bound;
 use std::vec::IntoIter;
 
 use self::record::{Ran, Record};
-use crate::native::{self, Host, append_row, row_len};
+use crate::native::{self, Backend, Host, append_row, row_len};
 use crate::{
-    Decode, Encode, Failure, Level, MAX_CALLER_LEN, MAX_KEY_LEN, MAX_OPEN_SCANS, MAX_VALUE_LEN,
-    Migrate, Migration, Place, Response, ScanRange, StateMachine, Typed, TypedMachine,
+    Context, Decode, Encode, Failure, Layout, Level, MAX_CALLER_LEN, MAX_KEY_LEN, MAX_OPEN_SCANS,
+    MAX_VALUE_LEN, Migrate, Migration, Place, Response, ScanRange, StateMachine, Typed,
+    TypedMachine,
 };
 
 /// The keys and values of one slot.
 pub type KeySpace = BTreeMap<Vec<u8>, Vec<u8>>;
 
 type OwnedRow = (Vec<u8>, Vec<u8>);
+
+/// A test host does not know the name or the version of its plugin.
+const UNNAMED: Migration<'static> =
+    Migration { is_upgrade: true, from_name: "", from_version: "", to_name: "", to_version: "" };
 
 /// A shard in memory, with a log index that goes up by one an entry and a time that goes on only when
 /// told to.
@@ -160,6 +165,32 @@ impl<M: StateMachine> TestHost<M> {
     #[must_use]
     pub fn logs(&self) -> &[(Level, String)] {
         &self.logs
+    }
+
+    /// Runs the steps from layout `from` to layout `to` on the slot in use, up or down, as a switch
+    /// between two versions does. A failure leaves the slot as it was.
+    pub fn migrate_layout(&mut self, layout: &Layout, from: u32, to: u32) -> Result<(), Failure> {
+        let request = Migration { is_upgrade: from <= to, ..UNNAMED }.request();
+        self.carry_over(layout, &format!("{request}from-layout={from}\nto-layout={to}\n"))
+    }
+
+    /// Converts the slot in use from the data of another plugin. A failure leaves it as it was.
+    pub fn take_over(
+        &mut self,
+        layout: &Layout,
+        from_name: &str,
+        from_version: &str,
+    ) -> Result<(), Failure> {
+        self.carry_over(layout, &Migration { from_name, from_version, ..UNNAMED }.request())
+    }
+
+    fn carry_over(&mut self, layout: &Layout, request: &str) -> Result<(), Failure> {
+        self.log_index += 1;
+        let migrate = |host: &mut dyn Host| {
+            layout.migrate(&Context::new(Backend::new(host), None), request.as_bytes())?;
+            Ok(Response::empty())
+        };
+        self.run("migrate", 0, request.as_bytes(), migrate).map(drop)
     }
 
     fn run(

@@ -9,6 +9,10 @@ use super::error::ModuleError;
 
 const MAX_NAME_CHARS: usize = 64;
 const MAX_VERSION_CHARS: usize = 64;
+const MAX_TAKEOVERS: usize = 16;
+/// ABI 1 with the keys `layout` and `takes-over`. It has a number of its own so that a node which would
+/// ignore these keys, and migrate differently, refuses the module.
+const ABI_WITH_LAYOUT: &str = "1.1";
 
 /// The contents of the section.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,19 +27,32 @@ pub struct Manifest {
     pub accounting: Accounting,
     /// Whether it says `instances=reuse`: a command may then run on the memory that earlier ones left.
     pub reuse_instances: bool,
+    /// The number of its data layout, from 1. Modules of ABI 1 have none.
+    pub layout: Option<u32>,
+    /// The other plugins whose data it accepts.
+    pub takes_over: Vec<String>,
 }
 
 impl Manifest {
+    /// The ABI that it names.
+    pub fn abi(&self) -> &'static str {
+        if self.layout.is_some() { ABI_WITH_LAYOUT } else { abi::ABI_VERSION }
+    }
+
     /// Reads the section's bytes. Keys that ABI 1 does not know are left alone.
     #[doc(hidden)]
     pub fn parse(section: &[u8]) -> Result<Manifest, ModuleError> {
         let text = std::str::from_utf8(section).map_err(|_| wrong("it is not UTF-8 text"))?;
         let fields = Fields::parse(text)?;
         // First, because another ABI may well have other rules for the rest.
-        let abi = fields.need("abi")?;
-        if abi != abi::ABI_VERSION {
-            return Err(ModuleError::Abi { found: shown(abi) });
-        }
+        let (layout, takes_over) = match fields.need("abi")? {
+            abi::ABI_VERSION => (None, Vec::new()),
+            ABI_WITH_LAYOUT => (
+                Some(parse_layout(fields.need("layout")?)?),
+                parse_takeovers(fields.get("takes-over"))?,
+            ),
+            other => return Err(ModuleError::Abi { found: shown(other) }),
+        };
         let name = fields.need("name")?;
         check_name(name)?;
         let version = fields.need("version")?;
@@ -48,6 +65,8 @@ impl Manifest {
             source_hash,
             accounting,
             reuse_instances: parse_instances(fields.get("instances"))?,
+            layout,
+            takes_over,
         })
     }
 }
@@ -140,6 +159,25 @@ fn identifiers(text: &str, numbers_are_strict: bool) -> bool {
     })
 }
 
+fn parse_layout(text: &str) -> Result<u32, ModuleError> {
+    text.parse().ok().filter(|layout| *layout > 0 && is_number(text)).ok_or_else(|| {
+        wrong(format!("the layout {:?} is not a number from 1 to {}", shown(text), u32::MAX))
+    })
+}
+
+fn parse_takeovers(list: Option<&str>) -> Result<Vec<String>, ModuleError> {
+    let Some(list) = list else { return Ok(Vec::new()) };
+    let names = list.split(',');
+    if names.clone().count() > MAX_TAKEOVERS || !names.clone().all(is_plugin_name) {
+        return Err(wrong(format!(
+            "`takes-over` is {:?}, and must be 1 to {MAX_TAKEOVERS} names of plugins, separated by \
+             commas",
+            shown(list)
+        )));
+    }
+    Ok(names.map(str::to_owned).collect())
+}
+
 fn parse_instances(value: Option<&str>) -> Result<bool, ModuleError> {
     match value {
         None | Some("clean") => Ok(false),
@@ -169,6 +207,21 @@ mod tests {
     fn parse(lines: &str) -> Result<Manifest, String> {
         let section = format!("name=a\nversion=1.0.0\n{lines}");
         Manifest::parse(section.as_bytes()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_layout_and_takeovers_belong_to_abi_1_1() {
+        let numbered = parse("abi=1.1\nlayout=12\ntakes-over=kv,b\n").unwrap();
+        assert_eq!(numbered.layout, Some(12));
+        assert_eq!(numbered.takes_over, ["kv", "b"]);
+        assert_eq!(parse("abi=1\nlayout=any\ntakes-over=?\n"), parse("abi=1\n"));
+        for line in ["", "layout=0\n", "layout=+1\n", "layout=4294967296\n"] {
+            assert!(parse(&format!("abi=1.1\n{line}")).unwrap_err().contains("layout"), "{line}");
+        }
+        for list in ["", "a, b", &["a"; 17].join(",")] {
+            let refusal = parse(&format!("abi=1.1\nlayout=1\ntakes-over={list}\n")).unwrap_err();
+            assert!(refusal.contains("`takes-over`"), "{refusal}");
+        }
     }
 
     #[test]

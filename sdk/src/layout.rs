@@ -1,0 +1,121 @@
+//! Numbered data layouts, and the steps between them.
+
+use crate::machine::request_value;
+use crate::{Context, Failure, Migration, codes};
+
+/// Rewrites the rows of one slot. A failure refuses the switch for the whole shard.
+pub type StepFn = fn(&Context<'_>) -> Result<(), Failure>;
+
+/// Converts another plugin's rows of one slot to the present layout.
+pub type TakeoverFn = fn(&Context<'_>, &Migration<'_>) -> Result<(), Failure>;
+
+/// The form in which a plugin stores its data: a number, and the steps that lead to it.
+///
+/// A switch between two versions runs exactly the steps between their layouts, in order, on each slot
+/// that has data. Between versions of one layout nothing runs. A plugin that names no layout counts as
+/// layout 1. One that names a layout requires a cluster at feature level 3.
+///
+/// ```
+/// use raft_kv_sdk::{Context, Failure, Layout, Step, storage::Counter};
+/// # use raft_kv_sdk::{QueryContext, Response, StateMachine};
+/// # struct Shop;
+/// # impl StateMachine for Shop {
+/// #     fn apply(_: &Context<'_>, _: &[u8]) -> Result<Response, Failure> { Ok(Response::empty()) }
+/// #     fn query(_: &QueryContext<'_>, _: &[u8]) -> Result<Response, Failure> { Ok(Response::empty()) }
+/// # }
+///
+/// const PRICE: Counter = Counter::new("price");
+/// pub const LAYOUT: Layout = Layout::new(2, &[Step::new(2, to_cents, to_euros)]);
+///
+/// fn to_cents(context: &Context<'_>) -> Result<(), Failure> {
+///     PRICE.set(context, PRICE.get(context)? * 100)
+/// }
+///
+/// fn to_euros(context: &Context<'_>) -> Result<(), Failure> {
+///     PRICE.set(context, PRICE.get(context)? / 100)
+/// }
+///
+/// raft_kv_sdk::plugin!(Shop, name: "shop", layout: LAYOUT);
+/// ```
+#[derive(Clone, Copy, Debug)]
+pub struct Layout {
+    pub(crate) number: u32,
+    steps: &'static [Step],
+    pub(crate) takeovers: &'static [(&'static str, TakeoverFn)],
+}
+
+/// The change between a [`Layout`] and the one before it.
+#[derive(Clone, Copy, Debug)]
+pub struct Step {
+    layout: u32,
+    up: StepFn,
+    down: StepFn,
+}
+
+impl Step {
+    /// `up` turns layout `layout - 1` into `layout`, and `down` undoes that. The `down` of a step that
+    /// cannot be undone returns a failure.
+    #[must_use]
+    pub const fn new(layout: u32, up: StepFn, down: StepFn) -> Self {
+        Self { layout, up, down }
+    }
+}
+
+impl Layout {
+    /// Layout `number`, from 1, with its steps in rising order. The oldest steps may be left out once
+    /// no shard needs them.
+    ///
+    /// # Panics
+    /// If the steps have a gap or do not end at `number`. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn new(number: u32, steps: &'static [Step]) -> Self {
+        assert!(steps.len() < number as usize, "layouts count from 1, and steps from 2");
+        let mut back = 0;
+        while back < steps.len() {
+            assert!(
+                steps[steps.len() - 1 - back].layout == number - back as u32,
+                "steps must rise by one, and the last must have the number of the layout"
+            );
+            back += 1;
+        }
+        Self { number, steps, takeovers: &[] }
+    }
+
+    /// Names up to 16 other plugins whose data this one accepts, each with its conversion:
+    /// `.takes_over(&[("kv", from_kv)])`. A shard with data of any other plugin refuses this one.
+    #[must_use]
+    pub const fn takes_over(self, takeovers: &'static [(&'static str, TakeoverFn)]) -> Self {
+        Self { takeovers, ..self }
+    }
+
+    /// Carries one slot over as the host's request to `migrate` says.
+    pub(crate) fn migrate(&self, context: &Context<'_>, request: &[u8]) -> Result<(), Failure> {
+        let unknown = || Failure::new(codes::MALFORMED, "the host's request to migrate is unknown");
+        let migration = Migration::parse(request).ok_or_else(unknown)?;
+        if migration.from_name != migration.to_name {
+            return self.takeover(migration.from_name)?(context, &migration);
+        }
+        let layout = |key| request_value(request, key)?.parse::<u32>().ok();
+        let (from, to) = layout("from-layout").zip(layout("to-layout")).ok_or_else(unknown)?;
+        // At most one of the two ranges has anything in it.
+        (from..to).try_for_each(|lower| (self.step_after(lower)?.up)(context))?;
+        (to..from).rev().try_for_each(|lower| (self.step_after(lower)?.down)(context))
+    }
+
+    fn step_after(&self, lower: u32) -> Result<&Step, Failure> {
+        let upper = lower + 1;
+        self.steps.iter().find(|step| step.layout == upper).ok_or_else(|| {
+            let message = format!(
+                "there is no step between layouts {lower} and {upper}: go through a version that has it"
+            );
+            Failure::new(codes::NO_MIGRATION, message)
+        })
+    }
+
+    fn takeover(&self, plugin: &str) -> Result<TakeoverFn, Failure> {
+        let found = self.takeovers.iter().find(|(name, _)| *name == plugin);
+        found.map(|(_, convert)| *convert).ok_or_else(|| {
+            Failure::new(codes::NO_MIGRATION, format!("the layout takes over no data of {plugin}"))
+        })
+    }
+}
