@@ -99,6 +99,8 @@ ADVICE
     export CARGO_PROFILE_RELEASE_PANIC=abort
     export CARGO_PROFILE_RELEASE_STRIP=true
     export CARGO_PROFILE_RELEASE_DEBUG=false
+    # An integer overflow fails the command instead of storing a wrapped number.
+    export CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS=true
     unset CARGO_ENCODED_RUSTFLAGS
 
     # A small stack keeps the memory small; as the first thing in it, its overflow traps instead of

@@ -13,6 +13,7 @@ pub mod bench;
 pub mod commands;
 pub mod compare;
 pub mod determinism;
+pub mod pitfalls;
 pub mod project;
 #[cfg(test)]
 mod testing;

@@ -16,8 +16,10 @@ const DEBIAN_CARGO: &str = "/usr/bin/cargo";
 /// A small stack keeps the memory small; as the first thing in it, its overflow traps instead of
 /// overwriting data.
 const LINK: &str = "-Clink-arg=-zstack-size=262144 -Clink-arg=--stack-first";
-/// Small and fast modules, whatever the project's own profile says.
-const PROFILE: [(&str, &str); 6] = [
+/// Small and fast modules, whatever the project's own profile says. An integer overflow panics, as it
+/// does in `cargo test`: the command fails instead of storing a wrapped number.
+const PROFILE: [(&str, &str); 7] = [
+    ("OVERFLOW_CHECKS", "true"),
     ("OPT_LEVEL", "3"),
     ("LTO", "fat"),
     ("CODEGEN_UNITS", "1"),

@@ -17,11 +17,13 @@ use std::{
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use raft_kv::{
     author::{
-        bench, commands, compare, determinism,
+        bench, commands, compare, determinism, pitfalls,
         project::{self, ProjectError},
         toolchain::{self, BuildError},
     },
     client::duration::parse_or_seconds,
+    meta::FeatureLevel,
+    service::level_of_module,
     wasm::{
         HostError, Limits, ModuleError, ModuleHash, PluginEngine, PluginModule, interface_faults,
     },
@@ -65,7 +67,7 @@ enum Action {
         #[arg(long)]
         sdk: Option<PathBuf>,
     },
-    /// Build a project's module, target/NAME.wasm, and check it
+    /// Build a project's module, target/NAME.wasm, and check it; test its determinism if it reuses instances
     Build {
         /// The project's folder
         #[arg(default_value = ".")]
@@ -207,11 +209,8 @@ fn main() -> ExitCode {
 fn run(action: Action) -> Result<(), Failure> {
     match action {
         Action::New { name, dir, sdk } => new(&name, dir, sdk),
-        Action::Build { dir } => {
-            let module = toolchain::build(&dir)?;
-            check(&module)
-        }
-        Action::Check { module } => check(&module),
+        Action::Build { dir } => build(&dir),
+        Action::Check { module } => check(&module).map(drop),
         Action::Test(Try { module, compare: Some(dir), machine, .. }) => {
             compared(&module, &dir, machine.as_deref())
         }
@@ -232,7 +231,16 @@ fn new(name: &str, dir: Option<PathBuf>, sdk: Option<PathBuf>) -> Result<(), Fai
     ))
 }
 
-fn check(path: &Path) -> Result<(), Failure> {
+fn build(dir: &Path) -> Result<(), Failure> {
+    let path = toolchain::build(dir)?;
+    if !check(&path)?.info().manifest.reuse_instances {
+        return Ok(());
+    }
+    say("the module asks for instance reuse: testing its determinism with commands.txt")?;
+    test(&path, &dir.join("commands.txt"), Some(1))
+}
+
+fn check(path: &Path) -> Result<PluginModule, Failure> {
     let engine = engine()?;
     let (bytes, module) = load(path, &engine)?;
     let (info, manifest) = (module.info(), &module.info().manifest);
@@ -245,24 +253,42 @@ fn check(path: &Path) -> Result<(), Failure> {
         }
         false => String::new(),
     };
-    say(&format!(
-        "{}: a node would take it\nplugin       {} {}\nABI          1\nsize         {} bytes\nmemory       \
-         {needed} bytes at the start{advice}\nmigrate      {}\nrouting key  {}\ncaller       {}\nsource hash  {sources}\nmodule hash  {}",
-        path.display(),
-        manifest.name,
-        manifest.version,
-        bytes.len(),
-        if info.has_migrate { "yes" } else { "no" },
-        if info.takes_key { "used" } else { "not used" },
-        if info.takes_caller { "used: it requires feature level 2" } else { "not used" },
-        module.hash(),
-    ))?;
+    let used = |is_used| if is_used { "used" } else { "not used" }.to_owned();
+    let takes_over = match manifest.takes_over.as_slice() {
+        [] => "nothing".to_owned(),
+        names => names.join(", "),
+    };
+    let level = match level_of_module(info) {
+        (FeatureLevel::BASE, _) => "any feature level".to_owned(),
+        (level, feature) => format!("{feature} requires feature level {level}"),
+    };
+    say(&format!("{}: a node would take it", path.display()))?;
+    for (fact, value) in [
+        ("plugin", module.to_string()),
+        ("ABI", manifest.abi().to_owned()),
+        ("size", format!("{} bytes", bytes.len())),
+        ("memory", format!("{needed} bytes at the start{advice}")),
+        ("instances", if manifest.reuse_instances { "reuse" } else { "clean" }.to_owned()),
+        ("layout", manifest.layout.map_or_else(|| "no number".to_owned(), |n| n.to_string())),
+        ("takes over", takes_over),
+        ("migrate", if info.has_migrate { "yes" } else { "no" }.to_owned()),
+        ("routing key", used(info.takes_key)),
+        ("caller", used(info.takes_caller)),
+        ("cluster", level),
+        ("source hash", sources),
+        ("module hash", module.hash().to_string()),
+    ] {
+        say(&format!("{fact:<13}{value}"))?;
+    }
+    for warning in pitfalls::warnings(&bytes, info) {
+        say(&format!("warning: {warning}"))?;
+    }
     for export in determinism::idle_exports(&engine, &module)? {
         say(&format!(
             "warning: `{export}` returns without calling `next_command`, so all its calls will fail"
         ))?;
     }
-    Ok(())
+    Ok(module)
 }
 
 fn test(path: &Path, commands: &Path, seed: Option<u64>) -> Result<(), Failure> {
