@@ -9,24 +9,27 @@ use bytes::Bytes;
 use prost::Message;
 use raft_kv_formats::{
     FeatureLevel,
-    peer::{MetaCopy, Order, OrderRequest, OrderResponse, PeerFrame, WatchMetaRequest},
+    peer::{
+        JoinRequest, JoinResponse, MeetRequest, MeetResponse, MetaCopy, Order, OrderRequest,
+        OrderResponse, PeerFrame, WatchMetaRequest,
+    },
     stored::SnapshotData,
 };
 use raft_kv_topology::{
     ApplyState, ShardChange, ShardRecord,
-    meta::{MetaCommand, MetaState},
+    meta::{MetaCommand, MetaReply, MetaState},
 };
 use raft_lite::{Entry, Index, LogPosition, Term};
 
 /// The named samples of one kind, of all levels that this build has to upgrade from.
-fn recorded(kind: &str) -> Vec<(String, Vec<u8>)> {
+fn recorded(kind: &str) -> Vec<(u32, String, Vec<u8>)> {
     let mut samples = Vec::new();
     for level in FeatureLevel::OLDEST.number()..FeatureLevel::NEWEST.number() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("levels/{level}/{kind}"));
         for line in fs::read_to_string(path).unwrap().lines().skip(1) {
             let (name, hex) = line.rsplit_once(' ').unwrap();
             let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-            samples.push((name.to_owned(), (0..hex.len()).step_by(2).map(byte).collect()));
+            samples.push((level, name.to_owned(), (0..hex.len()).step_by(2).map(byte).collect()));
         }
     }
     assert!(!samples.is_empty());
@@ -37,37 +40,54 @@ fn recoded<M: Message + Default>(bytes: &[u8]) -> Vec<u8> {
     M::decode(bytes).unwrap().encode_to_vec()
 }
 
+/// Applies a delta to the recorded state of that name, and computes it again.
+fn recoded_delta(level: u32, base: &str, delta: &[u8]) -> Vec<u8> {
+    let mut stored = recorded("stored").into_iter();
+    let (.., base) = stored.find(|(of, name, _)| *of == level && name == base).unwrap();
+    let base = MetaState::decode(&base).unwrap();
+    base.with_delta(delta).unwrap().delta_since(&base)
+}
+
 #[test]
 fn messages_of_older_levels_are_read_without_loss() {
-    for (name, bytes) in recorded("sent") {
+    for (level, name, bytes) in recorded("sent") {
         let again = match name.as_str() {
             "frame" => recoded::<PeerFrame>(&bytes),
-            "meta: delta" => recoded::<MetaCopy>(&bytes),
+            "join" => recoded::<JoinRequest>(&bytes),
+            "join's response" => recoded::<JoinResponse>(&bytes),
+            "meet" => recoded::<MeetRequest>(&bytes),
+            "meet's response" => recoded::<MeetResponse>(&bytes),
+            "meta: delta" if level == 1 => recoded::<MetaCopy>(&bytes),
+            "meta: delta" => recoded_delta(level, "meta", &bytes),
+            "meta: delta of a removed node" => {
+                recoded_delta(level, "meta with a removed node", &bytes)
+            }
             "meta: watch" => recoded::<WatchMetaRequest>(&bytes),
             "order's response" => recoded::<OrderResponse>(&bytes),
             "order: change" => recoded::<OrderRequest>(&bytes),
             _ => recoded::<Order>(&bytes),
         };
-        assert_eq!(again, bytes, "{name}");
+        assert_eq!(again, bytes, "level {level}: {name}");
     }
 }
 
 #[test]
 fn entries_and_records_of_older_levels_are_read_without_loss() {
     let position = LogPosition { index: Index(0), term: Term(0) };
-    for (name, bytes) in recorded("stored") {
+    for (level, name, bytes) in recorded("stored") {
         let again = match name.split_inclusive(':').next().unwrap() {
             "apply state" => ApplyState::decode(&bytes).unwrap().encode().to_vec(),
             "change:" => ShardChange::decode(&bytes).unwrap().encode().to_vec(),
             "entry:" => Entry::decode(position, Bytes::from(bytes.clone())).unwrap().encode(),
-            "meta" => MetaState::decode(&bytes).unwrap().encode(),
+            "meta" | "meta with a removed node" => MetaState::decode(&bytes).unwrap().encode(),
             "meta:" => recoded::<MetaCommand>(&bytes),
-            "record" => ShardRecord::decode(&bytes).unwrap().encode(),
+            "reply of meta" => recoded::<MetaReply>(&bytes),
+            "record" | "record:" => ShardRecord::decode(&bytes).unwrap().encode(),
             "snapshot" => recoded::<SnapshotData>(&bytes),
             // Keys and values are joined here; the recorded data folder has real rows.
-            "rows of meta" => continue,
+            "rows of meta" | "rows of meta with a removed node" => continue,
             _ => panic!("{name} has no decoder"),
         };
-        assert_eq!(again, bytes, "{name}");
+        assert_eq!(again, bytes, "level {level}: {name}");
     }
 }

@@ -59,7 +59,7 @@ async fn hello(cluster: &Cluster) -> Hello {
         from: "node2".into(),
         to: "node1".into(),
         election_timeout_ms: 500,
-        newest_level: 2,
+        newest_level: raft_kv_proto::FeatureLevel::NEWEST.to_wire(),
         ..Hello::default()
     }
 }

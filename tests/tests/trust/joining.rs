@@ -70,7 +70,7 @@ async fn a_join_can_be_repeated_until_its_token_expires() {
     let mut join = async |token: &serde_json::Value, folder| {
         let from = v1::Member { node_id: "node2".into(), address: "127.0.0.1:1".into(), folder };
         let request = v1::JoinRequest {
-            newest_level: 2,
+            newest_level: raft_kv_proto::FeatureLevel::NEWEST.to_wire(),
             protocol: 12,
             from: Some(from),
             election_timeout_ms: 500,

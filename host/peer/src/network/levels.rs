@@ -216,7 +216,8 @@ pub(super) mod tests {
         let report = levels.carry_out(order(Action::PrepareDespiteHold, 1)).unwrap();
         assert_eq!(report.prepared_level, 2);
         assert!(!levels.carry_out(order(Action::Release, 1)).unwrap().holds);
-        assert!(levels.carry_out(order(Action::Prepare, 2)).is_err(), "there is no level 3");
+        let beyond = order(Action::Prepare, FeatureLevel::NEWEST.number());
+        assert!(levels.carry_out(beyond).is_err(), "there is no level after the newest");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Clusters of this build and the previous release. `make upgrade-test` runs these tests; they take the
 //! folder of that release's programs from `RAFTKV_TEST_PREVIOUS`.
 
-use std::{env, fs, os::unix::fs::symlink, path::PathBuf};
+use std::{env, fs, os::unix::fs::symlink, path::PathBuf, sync::LazyLock};
 
 use raft_kv_client::{Change, RaftKVClient};
 use raft_kv_tests::{
@@ -10,7 +10,7 @@ use raft_kv_tests::{
 use tempfile::TempDir;
 
 use super::{
-    WITHIN, cluster_command, format_of, holding, restart, strict_load, wait_for_level,
+    HOLD, SETTLE, WITHIN, cluster_command, format_of, restart, strict_load, wait_for_level,
     wait_for_reason,
 };
 
@@ -45,6 +45,13 @@ impl Installed {
         symlink(program.canonicalize().unwrap(), self.path()).unwrap();
     }
 }
+
+/// The format that the previous release gives a new data folder, and its feature level.
+static PREVIOUS: LazyLock<(u64, u64)> = LazyLock::new(|| {
+    let installed = Installed::new(Release::Previous);
+    let node = NodeOptions::new().default_plugin().program(installed.path()).start();
+    (format_of(&node), node.status()["feature_level"].as_u64().unwrap_or(1))
+});
 
 fn id(place: usize) -> String {
     format!("node{}", place + 1)
@@ -94,7 +101,7 @@ async fn roll(cluster: &mut Cluster, load: &Load, installed: &Installed, to: Rel
         exercise(cluster, &client, (place + 1) % 3).await;
         load.wait_for_acknowledged(300).await;
         assert_guard_is_quiet(cluster);
-        assert_eq!(format_of(cluster.node(place)), 9);
+        assert_eq!(format_of(cluster.node(place)), PREVIOUS.0);
         println!("{} runs {to:?}; {:?}", id(place), load.tally());
         if (to, place) == (Release::This, 0) {
             wait_for_reason(cluster.node(0), "node node2 runs an older release");
@@ -108,15 +115,17 @@ async fn roll(cluster: &mut Cluster, load: &Load, installed: &Installed, to: Rel
 #[ignore = "needs the previous release: make upgrade-test"]
 async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
     let installed = Installed::new(Release::Previous);
-    let mut cluster = ClusterOptions::new().node(holding().program(installed.path())).start();
+    let (_, level) = *PREVIOUS;
+    let held = NodeOptions::new().env(HOLD, level.to_string()).env(SETTLE, "0s");
+    let mut cluster = ClusterOptions::new().node(held.program(installed.path())).start();
     cluster.stop_balancer();
     let mut load = strict_load(&cluster).await;
     load.wait_for_acknowledged(300).await;
     for release in [Release::This, Release::Previous, Release::This] {
         roll(&mut cluster, &load, &installed, release).await;
     }
-    assert_eq!(cluster_command(cluster.node(1), "raise-level").text(), "feature level 2\n");
-    (0..3).for_each(|place| wait_for_level(cluster.node(place), 2));
+    assert_eq!(cluster_command(cluster.node(1), "raise-level").text(), "feature level 3\n");
+    (0..3).for_each(|place| wait_for_level(cluster.node(place), 3));
     let client = cluster.client().await;
     exercise(&cluster, &client, 0).await;
 
@@ -124,13 +133,14 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
     cluster.node_mut(2).stop();
     cluster.restart(2);
     assert_eq!(cluster.node_mut(2).wait_until_ended(WITHIN).code(), Some(2));
-    assert!(cluster.node(2).stderr().contains("has format 10, this program knows 9"));
+    assert!(cluster.node(2).stderr().contains("has format 11, this program knows 9"));
     let at = cluster.node(0).address().to_string();
     let options = NodeOptions::new().program(installed.path());
     let mut old = options.arg("--node-id").arg("node4").arg("--join").arg(at).create();
     old.launch();
     assert_eq!(old.wait_until_ended(WITHIN).code(), Some(2));
-    assert!(old.stderr().contains("node4 supports feature level 1 at most"), "{}", old.stderr());
+    let refusal = format!("node4 supports feature level {level} at most");
+    assert!(old.stderr().contains(&refusal), "{}", old.stderr());
     installed.switch_to(Release::This);
     restart(&mut cluster, 2);
     // A new node has to fetch the previous release's module of the key-value store.
@@ -148,7 +158,7 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the previous release: make upgrade-test"]
-async fn founders_of_both_releases_make_a_cluster_of_level_1_that_both_can_join() {
+async fn founders_of_both_releases_make_a_cluster_of_the_older_level_that_both_can_join() {
     // The first node is the one that founds the cluster.
     for old in [0, 2] {
         let installed = Installed::new(Release::This);
@@ -166,7 +176,7 @@ async fn founders_of_both_releases_make_a_cluster_of_level_1_that_both_can_join(
             installed.switch_to(release);
             let place = cluster.join(by);
             cluster.wait_until_ready();
-            assert_eq!(format_of(cluster.node(place)), 9);
+            assert_eq!(format_of(cluster.node(place)), PREVIOUS.0);
         }
         wait_for_reason(cluster.node(4), "node node4 runs an older release");
         let mut load = strict_load(&cluster).await;

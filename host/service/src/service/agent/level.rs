@@ -158,7 +158,8 @@ impl<'a> LevelKeeper<'a> {
         Err(ServiceError::Conflict { message })
     }
 
-    /// Raises the level now, despite holds and the settling time, and lifts the stored holds.
+    /// Raises the level to the highest that all nodes support, despite holds and the settling time, and
+    /// lifts the stored holds.
     ///
     /// # Errors
     /// If a node on record is down or runs an older release; nothing has changed then.
@@ -167,8 +168,10 @@ impl<'a> LevelKeeper<'a> {
         if level < FeatureLevel::NEWEST {
             let answers = self.ask_all(self.listed_nodes(), Action::Report, level).await;
             check(level, &answers)?;
-            self.raise_from(level, Action::PrepareDespiteHold).await?;
-            level = level.next();
+            while level < FeatureLevel::NEWEST && answers.obstacles(level).is_empty() {
+                self.raise_from(level, Action::PrepareDespiteHold).await?;
+                level = level.next();
+            }
         }
         Ok(self.ask_all(self.listed_nodes(), Action::Release, level).await.view(level))
     }
