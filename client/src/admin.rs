@@ -9,6 +9,7 @@ mod change;
 mod join_token;
 mod level;
 mod log_level;
+mod once;
 mod plugin;
 mod view;
 
@@ -124,7 +125,7 @@ impl Admin {
 
     /// Begins an operation, and does not wait for its end.
     pub async fn begin(&self, change: Change) -> Result<ClusterOperation> {
-        let time = self.timeout.min(self.cluster.request_timeout);
+        let time = self.timeout.min(self.cluster.request_timeout).min(once::RETRIED_WITHIN);
         let request_id = rand::random_range(1..=u64::MAX);
         let begin = change::Begin { change, timeout_ms: poll_ms(time), request_id };
         operation_in(self.cluster.call_within(time, begin, change::send).await?.answer)
@@ -158,7 +159,7 @@ impl Admin {
         let request = v1::OperationRequest { id, timeout_ms: poll_ms(time) };
         let cancel =
             |channel, request| async move { admin(channel).cancel_operation(request).await };
-        let operation = self.ask(time, request, cancel).await?;
+        let operation = operation_in(self.once_within(time, request, cancel).await?.operation)?;
         self.until_ended(operation, deadline).await
     }
 
@@ -186,7 +187,7 @@ impl Admin {
         let request = change::replica(shard, node);
         let transfer =
             |channel, request| async move { admin(channel).transfer_leader(request).await };
-        Ok(self.cluster.call(request, transfer).await?.answer.replica)
+        Ok(self.once(request, transfer).await?.replica)
     }
 
     /// Has a shard's time go on from `to`, earlier or later, or from the cluster's time if it is
@@ -209,13 +210,13 @@ impl Admin {
 
     async fn ask_time(&self, request: v1::SetShardTimeRequest) -> Result<TimeChange> {
         let ask = |channel, request| async move { admin(channel).set_shard_time(request).await };
-        Ok(self.cluster.call(request, ask).await?.answer.into())
+        Ok(self.once(request, ask).await?.into())
     }
 
     /// Has the cluster spread replicas and leaders over its nodes by itself, or not.
     pub async fn set_balancer(&self, on: bool) -> Result<()> {
         let set = |channel, request| async move { admin(channel).set_balancer(request).await };
-        self.cluster.call(v1::SetBalancerRequest { enabled: on }, set).await?;
+        self.once(v1::SetBalancerRequest { enabled: on }, set).await?;
         Ok(())
     }
 

@@ -10,6 +10,7 @@ mod follow;
 mod gate;
 mod grpc;
 mod http;
+mod idempotency;
 mod intake;
 mod limits;
 mod listener;

@@ -5,7 +5,10 @@ use std::{fmt, time::Duration};
 use raft_kv_proto::v1;
 
 use super::Admin;
-use crate::{error::Result, rpc::admin};
+use crate::{
+    error::{Error, Result},
+    rpc::admin,
+};
 
 /// A token with which a node can join once. `Debug` does not show the secret.
 #[derive(Clone)]
@@ -35,7 +38,7 @@ impl Admin {
     /// 7 days. It replaces the id's earlier token.
     ///
     /// # Errors
-    /// [`Error::Conflict`](crate::error::Error::Conflict) if the cluster is below feature level 2, or has
+    /// [`Error::Conflict`] if the cluster is below feature level 2, or has
     /// too many tokens.
     pub async fn create_join_token(&self, node: &str, valid_for: Duration) -> Result<JoinToken> {
         // To the nodes 0 is their own choice.
@@ -43,7 +46,11 @@ impl Admin {
         let request = v1::CreateJoinTokenRequest { node_id: node.to_owned(), valid_for_ms };
         let create =
             |channel, request| async move { admin(channel).create_join_token(request).await };
-        let made = self.cluster.call(request, create).await?.answer;
+        let made = match self.once(request.clone(), create).await {
+            // The first secret was lost with its answer, so nobody has the token that this replaces.
+            Err(Error::AnswerNotKept { .. }) => self.once(request, create).await?,
+            made => made?,
+        };
         Ok(JoinToken {
             secret: made.token,
             valid_for: Duration::from_millis(made.valid_for_ms),

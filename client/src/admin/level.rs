@@ -12,8 +12,8 @@ impl Admin {
     /// [`Error::Conflict`](crate::Error::Conflict) if a raise has begun.
     pub async fn hold_level(&self) -> Result<LevelStatus> {
         let hold = |channel, request| async move { admin(channel).hold_level(request).await };
-        let answered = self.cluster.call(v1::HoldLevelRequest {}, hold).await?;
-        Ok(answered.answer.status.unwrap_or_default())
+        let answered = self.once(v1::HoldLevelRequest {}, hold).await?;
+        Ok(answered.status.unwrap_or_default())
     }
 
     /// Raises the feature level now, and lifts a hold. This cannot be undone.
@@ -22,7 +22,7 @@ impl Admin {
     /// [`Error::Conflict`](crate::Error::Conflict) if a node is down or runs an older release.
     pub async fn raise_level(&self) -> Result<LevelStatus> {
         let raise = |channel, request| async move { admin(channel).raise_level(request).await };
-        let answered = self.cluster.call(v1::RaiseLevelRequest {}, raise).await?;
-        Ok(answered.answer.status.unwrap_or_default())
+        let answered = self.once(v1::RaiseLevelRequest {}, raise).await?;
+        Ok(answered.status.unwrap_or_default())
     }
 }

@@ -121,7 +121,8 @@ impl Admin {
             admin(channel).upload_plugin(request).await
         };
         // A large one takes a while to be compiled.
-        let call = self.cluster.call_probing(Probe::Patient, self.timeout, request, upload);
+        let time = self.timeout.min(super::once::RETRIED_WITHIN);
+        let call = self.cluster.call_probing(Probe::Patient, time, request, upload);
         let answer = call.await?.answer;
         let missing = || Error::BadResponse { message: "without the plugin".to_owned() };
         let plugin = answer.plugin.ok_or_else(missing)?;
@@ -157,7 +158,7 @@ impl Admin {
             admin(channel).delete_plugin(request).await
         };
         let (name, version) = (name.to_owned(), version.to_owned());
-        self.cluster.call(v1::DeletePluginRequest { name, version }, delete).await?;
+        self.once(v1::DeletePluginRequest { name, version }, delete).await?;
         Ok(())
     }
 }

@@ -79,11 +79,13 @@ pub enum Bound {
     CallerStreams,
     /// Callers that are counted apart.
     TrackedCallers,
+    /// Outcomes of admin requests that are kept for retries.
+    AdminReceipts,
 }
 
 impl Bound {
     /// All of them.
-    pub const ALL: [Bound; 34] = [
+    pub const ALL: [Bound; 35] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
@@ -118,6 +120,7 @@ impl Bound {
         Bound::CallerConnections,
         Bound::CallerStreams,
         Bound::TrackedCallers,
+        Bound::AdminReceipts,
     ];
 
     /// Its name.
@@ -147,6 +150,7 @@ impl Bound {
             Bound::ValueBytes => "value-bytes",
             Bound::BatchOperations => "batch-operations",
             Bound::ScanPairs => "scan-pairs",
+            Bound::AdminReceipts => "admin-receipts",
             Bound::KeptAnswer => "kept-answer",
             Bound::ModuleBytes => "module-bytes",
             Bound::HeavyCpu => "heavy-cpu-percent",

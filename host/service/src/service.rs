@@ -53,7 +53,7 @@ pub use admin::{
 };
 pub use admission::{Admission, Answers, Pacer, RequestLimits, Share, heavy_cpu_percent};
 pub use agent::{COPY_FILE, LevelKeeper, LevelView, NodeAgent, keep_level, transfer_leaderships};
-pub use caller::with_deadline;
+pub use caller::{request_id_of, with_deadline, with_request_id};
 pub use error::{FailureKind, ServiceError};
 pub use kv::{
     AtomicReply, AtomicRequest, Compare, Condition, Expected, KvFront, KvKind, Number, Operation,

@@ -15,17 +15,22 @@ pub(super) fn show(admin: &AdminFront) -> LogLevelResponse {
     response(admin, logging::levels())
 }
 
-pub(super) fn set(
+pub(super) async fn set(
     admin: &AdminFront,
     filter: &str,
     lasts: Option<Duration>,
 ) -> Result<LogLevelResponse, ServiceError> {
     let time = lasts.map(|lasts| format!(" for {}", duration::format(lasts))).unwrap_or_default();
     audit::describe(&format!("log levels{time}: {filter}"));
-    let levels = logging::override_levels(filter, lasts).map_err(|error| {
-        ServiceError::invalid("filter", "levels and TARGET=LEVEL", &error.to_string())
-    })?;
-    Ok(response(admin, levels))
+    let lasts_ms = lasts.unwrap_or_default().as_millis().to_le_bytes();
+    let arguments = [admin.node_id().as_bytes(), filter.as_bytes(), &lasts_ms];
+    let set = async {
+        let levels = logging::override_levels(filter, lasts).map_err(|error| {
+            ServiceError::invalid("filter", "levels and TARGET=LEVEL", &error.to_string())
+        })?;
+        Ok(response(admin, levels))
+    };
+    admin.once("log level", &arguments, set).await
 }
 
 fn response(admin: &AdminFront, levels: Levels) -> LogLevelResponse {

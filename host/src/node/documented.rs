@@ -7,7 +7,7 @@ use crate::{
     api::{MAX_HANDSHAKES, MAX_HEALTH_CALLS},
     bounds::{self, Bound},
     machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES},
-    meta::{MAX_JOIN_TOKENS, MAX_REMOVED_NODES},
+    meta::{MAX_JOIN_TOKENS, MAX_RECEIPT_BYTES, MAX_REMOVED_NODES},
     metrics::{Metrics, NodeFigures},
     service::{RequestLimits, heavy_cpu_percent},
     wasm::{
@@ -45,6 +45,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("max-requests", count(server.requests as u64)),
         ("health-calls", count(MAX_HEALTH_CALLS as u64)),
         ("tls-handshakes", count(MAX_HANDSHAKES as u64)),
+        ("admin-receipts", bytes(MAX_RECEIPT_BYTES as u64)),
         ("join-tokens", count(MAX_JOIN_TOKENS as u64)),
         ("removed-nodes", count(MAX_REMOVED_NODES as u64)),
         ("max-incoming-bytes", bytes(server.incoming_bytes as u64)),

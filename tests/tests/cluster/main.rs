@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod addresses;
+mod admin_once;
 mod birth;
 mod budgets;
 mod clocks;

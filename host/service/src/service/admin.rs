@@ -27,7 +27,7 @@ use super::{
     agent::{LevelKeeper, NodeAgent},
     meta_watch::MetaWatch,
     plugins::PluginKeeper,
-    router::RequestRouter,
+    router::{AdminCall, RequestRouter},
     routing::Routing,
 };
 use crate::{machine::Machine, metrics::Metrics, network::Network};
@@ -100,6 +100,23 @@ impl AdminFront {
     /// # Errors
     /// If there is no such plugin, or a shard or a replica may still need it.
     pub async fn delete_plugin(&self, name: &str, version: &str) -> Result<(), ServiceError> {
-        self.agent.delete_plugin(name, version).await
+        let call =
+            AdminCall::new(&self.router, "delete plugin", &[name.as_bytes(), version.as_bytes()]);
+        call.apply(self.agent.check_plugin_deletion(name, version).await).await?;
+        Ok(())
+    }
+
+    /// Runs an idempotent `action` unless an earlier attempt of this call has recorded its outcome.
+    /// `name` and `arguments` identify the call.
+    ///
+    /// # Errors
+    /// The first attempt's, or that the request id was used for another call.
+    pub async fn once<T: prost::Message + Default>(
+        &self,
+        name: &str,
+        arguments: &[&[u8]],
+        action: impl Future<Output = Result<T, ServiceError>>,
+    ) -> Result<T, ServiceError> {
+        AdminCall::new(&self.router, name, arguments).perform(Ok(()), |()| action).await
     }
 }

@@ -1,17 +1,36 @@
-//! The deadline of an admin call.
+//! The deadline and the request id of an admin call.
 //!
-//! Admin calls share their code with the node's own tasks, which have no caller. So the deadline belongs
-//! to the task that serves the call, and is not passed along. Tasks that it spawns do not inherit it.
+//! Admin calls share their code with the node's own tasks, which have no caller. So both belong to the
+//! task that serves the call, and are not passed along. Tasks that it spawns do not inherit them.
 
 use std::time::{Duration, Instant};
 
-use super::CallOptions;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{CallOptions, Caller};
 
 /// A wait leaves a quarter of the caller's time for the answer to arrive, and at most this.
 const LONGEST_MARGIN: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     static DEADLINE: Option<Instant>;
+    static REQUEST_ID: u64;
+}
+
+/// The request id for a user's idempotency key. The derivation must not change between versions.
+pub fn request_id_of(key: &str, caller: Option<Caller>) -> u64 {
+    let id = xxh3_64(key.as_bytes()).max(1);
+    caller.map_or(id, |caller| caller.own_request(id))
+}
+
+/// Runs an admin call that takes effect once for this id. With 0 it keeps the id that it has, if any.
+pub async fn with_request_id<T>(id: u64, call: impl Future<Output = T>) -> T {
+    REQUEST_ID.scope(if id == 0 { request_id() } else { id }, call).await
+}
+
+/// The request id of the admin call that this task serves; 0 for none.
+pub(super) fn request_id() -> u64 {
+    REQUEST_ID.try_with(|id| *id).unwrap_or(0)
 }
 
 /// Runs an admin call. Its commands for meta carry `deadline`, and its waits for operations end before it.

@@ -144,8 +144,8 @@ pub enum ServiceError {
     },
     /// The write took effect when it was sent first, and its answer is not there any more.
     #[error(
-        "the write took effect when it was sent first; its answer was too long to be kept: read what \
-         it wrote (kept-answer)"
+        "the write took effect when it was sent first; its answer was too long to be kept, or a \
+         secret: read what it wrote (kept-answer)"
     )]
     AnswerNotKept,
     /// Whether the write took effect is not known.
@@ -209,6 +209,11 @@ impl ServiceError {
         }
     }
 
+    /// A field that does not fit the cluster's state.
+    pub(super) fn invalid_in_meta(field: &str, message: &str) -> Self {
+        ServiceError::invalid(field, "what makes sense as things are", message)
+    }
+
     /// What a response that the default plugin should have given, but did not,
     /// means.
     pub(super) fn foreign_response(error: impl std::fmt::Display) -> Self {
@@ -245,6 +250,7 @@ impl ServiceError {
             Bound::ValueBytes => "a value is too long",
             Bound::BatchOperations => "a batch has too many operations",
             Bound::ScanPairs => "a page has too many pairs",
+            Bound::AdminReceipts => "too many admin requests with ids came in the last 30 minutes",
             Bound::KeptAnswer => "an answer is too long to be kept",
             Bound::ModuleBytes => "a module is too long",
             Bound::HeavyCpu => "requests with very long answers give way to light ones",
@@ -363,9 +369,7 @@ impl From<MetaError> for ServiceError {
                 ServiceError::NotFound { what: what.to_owned(), name }
             }
             MetaError::Conflict(message) => ServiceError::Conflict { message },
-            MetaError::Invalid { field, message } => {
-                ServiceError::invalid(field, "what makes sense as things are", &message)
-            }
+            MetaError::Invalid { field, message } => ServiceError::invalid_in_meta(field, &message),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The request router: carries commands and queries for any plugin to their shards' leaders, and
 //! the answers back. It owns the retries; it has no state of its own.
 
+mod admin_call;
 mod authorize;
 mod for_plugin;
 mod idempotency;
@@ -19,6 +20,7 @@ use raft_lite::MultiRaft;
 use super::{LocalNode, NodeInfo, admission::Admission, meta_watch::MetaWatch, routing::Routing};
 use crate::{machine::Machine, network::Network};
 
+pub(super) use admin_call::{AdminCall, Claim};
 pub(super) use idle_time::MovedOn;
 pub(super) use propose::backoff;
 pub use state_machine::{Request, RequestKind, RequestTerms, ShardRequests};

@@ -6,6 +6,7 @@ mod wire;
 use std::{sync::Arc, time::Duration};
 
 use axum::middleware::{self, Next};
+use prost::Message;
 use raft_kv_proto::v1::{
     self,
     admin_server::{Admin, AdminServer},
@@ -14,7 +15,7 @@ use tonic::{Request, Response, Status, metadata::MetadataMap, service::Routes};
 
 use super::{
     super::{
-        audit, log_level,
+        audit, idempotency, log_level,
         operation::{self, DEFAULT_WAIT, LONGEST_WAIT},
     },
     options,
@@ -25,7 +26,7 @@ use crate::{
     meta::{RebuildShardRequest, RollBackRequest},
     service::{
         AdminFront, BackupFront, Caller, MAX_MODULE_BYTES, NewJoinToken, OperationId,
-        OperationRequest, TimeChange, with_deadline,
+        OperationRequest, TimeChange, with_deadline, with_request_id,
     },
 };
 
@@ -38,6 +39,7 @@ pub(super) fn routes(admin: Arc<AdminFront>) -> Routes {
     let server = server.max_decoding_message_size(MESSAGE_BYTES);
     let router = Routes::new(server).into_axum_router();
     let router = router.route_layer(middleware::from_fn(name_limit));
+    let router = router.route_layer(middleware::from_fn(keep_request_id));
     Routes::from(router.route_layer(middleware::from_fn(keep_deadline)))
 }
 
@@ -59,6 +61,14 @@ async fn keep_deadline(request: axum::extract::Request, next: Next) -> axum::res
     until(deadline, call).await.unwrap_or_else(Status::into_http)
 }
 
+/// Gives a call the request id of its metadata. A `request_id` in its message takes precedence.
+async fn keep_request_id(request: axum::extract::Request, next: Next) -> axum::response::Response {
+    match idempotency::request_id(&request) {
+        Ok(id) => with_request_id(id, next.run(request)).await,
+        Err(error) => status_of(error).into_http(),
+    }
+}
+
 struct AdminApi {
     admin: Arc<AdminFront>,
 }
@@ -73,9 +83,8 @@ impl AdminApi {
         timeout_ms: u64,
         request_id: u64,
     ) -> Result<v1::ClusterOperation, Status> {
-        let operation =
-            operation::carry_out(&self.admin, request, request_id, wait(timeout_ms)).await;
-        operation.map(wire::operation).map_err(status_of)
+        let operation = operation::carry_out(&self.admin, request, request_id, wait(timeout_ms));
+        with_request_id(request_id, operation).await.map(wire::operation).map_err(status_of)
     }
 }
 
@@ -161,7 +170,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::LogLevelResponse> {
         let v1::SetLogLevelRequest { filter, duration_ms } = request.into_inner();
         let lasts = (duration_ms > 0).then(|| Duration::from_millis(duration_ms));
-        log_level::set(&self.admin, &filter, lasts).map(Response::new).map_err(status_of)
+        log_level::set(&self.admin, &filter, lasts).await.map(Response::new).map_err(status_of)
     }
 
     async fn rebuild_shard(
@@ -184,8 +193,10 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::AddNodeRequest>,
     ) -> Answer<v1::OperationResponse> {
-        let v1::AddNodeRequest { node_id, address, .. } = request.into_inner();
-        let operation = operation::add_node(&self.admin, node_id, address).await;
+        let own = own_ids(&request);
+        let v1::AddNodeRequest { node_id, address, request_id, .. } = request.into_inner();
+        let add = operation::add_node(&self.admin, node_id, address);
+        let operation = with_request_id(own(request_id), add).await;
         operation.map(wire::operation).map(answer).map_err(status_of)
     }
 
@@ -208,7 +219,8 @@ impl Admin for AdminApi {
         let own = own_ids(&request);
         let v1::UploadPluginRequest { module, timeout_ms, request_id } = request.into_inner();
         let upload = operation::upload(&self.admin, module, own(request_id), wait(timeout_ms));
-        let (operation, plugin) = upload.await.map_err(status_of)?;
+        let (operation, plugin) =
+            with_request_id(own(request_id), upload).await.map_err(status_of)?;
         let (operation, plugin) = (Some(wire::operation(operation)), Some(wire::plugin(plugin)));
         Ok(Response::new(v1::PluginResponse { operation, plugin, trials: Vec::new() }))
     }
@@ -285,9 +297,11 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ReplicaRequest>,
     ) -> Answer<v1::ReplicaResponse> {
-        let v1::ReplicaRequest { shard, node, .. } = request.into_inner();
+        let own = own_ids(&request);
+        let v1::ReplicaRequest { shard, node, request_id, .. } = request.into_inner();
         audit::describe(&format!("shard {shard} to {node}"));
-        let replica = self.admin.transfer_leader(&shard, &node).await.map_err(status_of)?;
+        let transfer = self.admin.transfer_leader(&shard, &node);
+        let replica = with_request_id(own(request_id), transfer).await.map_err(status_of)?;
         Ok(Response::new(v1::ReplicaResponse { replica, operation: None }))
     }
 
@@ -340,7 +354,11 @@ impl Admin for AdminApi {
         let request = request.into_inner();
         let (group, step) = (request.group, request.step().as_str_name());
         audit::describe(&format!("group {group}, backup {:016x}, {step}", request.backup));
-        BackupFront::of(&self.admin).restore_shard(request).await.map_err(status_of)?;
+        let (front, encoded) = (BackupFront::of(&self.admin), request.encode_to_vec());
+        self.admin
+            .once("restore shard", &[&encoded], front.restore_shard(request))
+            .await
+            .map_err(status_of)?;
         Ok(Response::new(v1::RestoreShardResponse {}))
     }
 
@@ -350,7 +368,13 @@ impl Admin for AdminApi {
     ) -> Answer<v1::RestoreRowsResponse> {
         let request = request.into_inner();
         audit::describe_block(request.backup, request.slot, request.rows.len());
-        BackupFront::of(&self.admin).restore_rows(request).await.map_err(status_of)?;
+        let (front, rows) = (BackupFront::of(&self.admin), request.rows.clone());
+        let arguments: [&[u8]; 3] =
+            [&request.backup.to_le_bytes(), &request.slot.to_le_bytes(), &rows];
+        self.admin
+            .once("restore rows", &arguments, front.restore_rows(request))
+            .await
+            .map_err(status_of)?;
         Ok(Response::new(v1::RestoreRowsResponse {}))
     }
 

@@ -174,12 +174,13 @@ async fn transfer_leader(
 ) -> Answer {
     crate::api::audit::describe(&format!("shard {shard} to {to}"));
     let (shard_id, leader) = (shard.clone(), to.clone());
+    let is_valid = admin.voter_on(&shard, &to).is_ok();
     let mut transfer = Box::pin(async move { admin.transfer_leader(&shard, &to).await });
-    // The transfer is polled before the time is checked, so wrong names are refused in any case.
+    // The transfer is polled before the time is checked, so it has this task's request id.
     let in_time = timeout(within.unwrap_or(DEFAULT_WAIT), &mut transfer).await;
     if let Ok(outcome) = in_time {
         outcome?;
-    } else if let Ok(place) = DETACHED_TRANSFERS.try_acquire() {
+    } else if is_valid && let Ok(place) = DETACHED_TRANSFERS.try_acquire() {
         tokio::spawn(async move {
             let _place = place;
             if let Err(error) = transfer.await {
@@ -302,7 +303,7 @@ async fn awaited(
     request: OperationRequest,
     Terms { within, token }: Terms,
 ) -> Result<(StatusCode, OperationView), ApiError> {
-    // A token that is used again for another request must not hide that request.
+    // Below feature level 3, meta knows a request by this id alone: a reused token must not hide it.
     let request_id = token.request_id(&request.encode());
     standing(operation::carry_out(admin, request, request_id, within).await?)
 }

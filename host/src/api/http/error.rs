@@ -107,6 +107,9 @@ impl From<ServiceError> for ApiError {
                 let status = StatusCode::UNPROCESSABLE_ENTITY;
                 return ApiError::new(status, "idempotency_key_reused", message);
             }
+            ServiceError::InvalidArgument { field, .. } if field == "request_id" => {
+                (StatusCode::UNPROCESSABLE_ENTITY, "idempotency_key_reused")
+            }
             ServiceError::NotOpen { .. } => {
                 let message = "the Idempotency-Key cannot be recorded, because the shard's time is \
                                far from this node's: if that lasts, check the clocks, and set the \

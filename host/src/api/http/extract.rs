@@ -14,13 +14,13 @@ use utoipa::openapi::{
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::error::ApiError;
-use crate::service::{CallOptions, Consistency, RequestRouter, WriteOptions};
+use crate::{
+    api::idempotency,
+    service::{CallOptions, Consistency, RequestRouter, WriteOptions},
+};
 
 /// Carries a percent-encoded key that a path cannot: one beyond a URL's 64 KiB, `.` or `..`.
 pub(super) const KEY_HEADER: HeaderName = HeaderName::from_static("raftkv-key");
-const IDEMPOTENCY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
-/// Longest `Idempotency-Key`.
-const MAX_TOKEN_BYTES: usize = 255;
 /// Characters of a client's text that an error repeats.
 const SHOWN_CHARACTERS: usize = 64;
 
@@ -168,11 +168,7 @@ impl<S: Sync> FromRequestParts<S> for IdempotencyKey {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        let token = single_header(&parts.headers, IDEMPOTENCY_HEADER)?;
-        if token.is_some_and(|token| !(1..=MAX_TOKEN_BYTES).contains(&token.len())) {
-            let message = format!("Idempotency-Key has to have 1 to {MAX_TOKEN_BYTES} characters");
-            return Err(ApiError::bad_request(message));
-        }
+        let token = idempotency::key_in(&parts.headers)?;
         Ok(IdempotencyKey(token.map(str::to_owned), call_of(&parts.extensions)))
     }
 }

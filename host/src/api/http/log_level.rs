@@ -70,5 +70,5 @@ async fn set_log_levels(State(admin): AtAdmin, Sent(request): Sent<SetLogLevels>
     if lasts.is_some_and(|lasts| lasts.is_zero()) {
         return Err(ApiError::bad_request("duration must be above 0; leave it out for no end"));
     }
-    answer(log_level::set(&admin, &request.filter, lasts)?)
+    answer(log_level::set(&admin, &request.filter, lasts).await?)
 }

@@ -7,7 +7,7 @@ use http::header;
 use serde_json::{Value, json};
 use utoipa::openapi::path::HttpMethod::Get;
 
-use super::{error::ErrorBody, routes::Routes};
+use super::{error::ErrorBody, extract::IdempotencyKey, routes::Routes};
 
 #[derive(utoipa::OpenApi)]
 #[openapi(
@@ -36,7 +36,15 @@ pub(super) async fn describe_api() -> Response {
 
 /// The generated description, and in it what all endpoints have in common.
 fn document() -> Value {
-    let mut document = json!(super::routes().description);
+    let mut description = super::routes().description;
+    let admin = description.paths.paths.iter_mut().filter(|(path, _)| path.starts_with("/admin/"));
+    for change in
+        admin.flat_map(|(_, item)| [&mut item.post, &mut item.put, &mut item.delete]).flatten()
+    {
+        let key = <IdempotencyKey as utoipa::IntoParams>::into_params(|| None);
+        change.parameters.get_or_insert_default().extend(key);
+    }
+    let mut document = json!(description);
     for operation in members(&mut document["paths"]).flat_map(members) {
         let responses = &mut operation["responses"];
         for (status, meaning) in [("200", "Done."), ("202", "Not done in time; it goes on.")] {

@@ -23,6 +23,7 @@ use super::{
     error::ApiError,
     extract::{query_pairs, shortened},
 };
+use crate::{api::idempotency, service::with_request_id};
 
 /// Endpoints and their description.
 pub(in crate::api) struct Routes {
@@ -81,13 +82,19 @@ impl Routes {
         let operation = self.description.paths.get_path_operation(path, method);
         let accepted = operation.map(|operation| Accepted::of(operation, is_read));
         let accepted = Arc::new(accepted.unwrap_or_default());
+        let is_admin_change = !is_read && path.starts_with("/admin/");
         let checked = move |State(fronts): State<Fronts>, request: Request| {
             // The bodies of probes pass the intake unwatched, so they must not be waited for.
             let request = if is_read { request } else { body::discarding_the_rest(request) };
-            let answer = accepted.check(&request).map(|()| handler.call(request, fronts));
+            let answer = accepted.check(&request).and_then(|()| {
+                let request_id =
+                    if is_admin_change { idempotency::request_id(&request)? } else { 0 };
+                Ok((request_id, handler.call(request, fronts)))
+            });
             async move {
                 let mut response = match answer {
-                    Ok(answer) => answer.await,
+                    Ok((0, answer)) => answer.await,
+                    Ok((request_id, answer)) => with_request_id(request_id, answer).await,
                     Err(error) => error.into_response(),
                 };
                 let no_store = HeaderValue::from_static("no-store");

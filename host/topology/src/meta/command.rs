@@ -11,6 +11,7 @@ use super::{
     level::RaiseLevel,
     operation::{Operation, OperationId, Origin},
     plugin::PluginDescription,
+    receipt::{Attempt, Receipt},
     stored::{StoredOperation, StoredOrigin, StoredRequest},
 };
 
@@ -48,7 +49,7 @@ impl From<LevelTooLow> for MetaError {
 #[derive(Clone, PartialEq, Message)]
 pub struct MetaCommand {
     /// What is to be done.
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40")]
     pub change: Option<Change>,
 }
 
@@ -98,6 +99,9 @@ pub enum Change {
     /// A [`Change::PutNode`] that spends a join token. Level 2.
     #[prost(message, tag = "21")]
     SpendJoinToken(SpendJoinToken),
+    /// An attempt of an admin request, which takes effect unless an earlier one did. Level 3.
+    #[prost(message, tag = "40")]
+    Attempt(Attempt),
 }
 
 /// See [`Change::PutPlugin`].
@@ -266,6 +270,9 @@ pub struct MetaReply {
     /// The feature level after the command; 0 for level 1.
     #[prost(uint32, tag = "20")]
     pub level: u32,
+    /// The receipt on record after an [`Attempt`].
+    #[prost(message, optional, tag = "40")]
+    pub receipt: Option<Receipt>,
 }
 
 impl Change {

@@ -17,6 +17,7 @@ use super::{
     node::NodeEntry,
     operation::{Operation, OperationId, Outcome},
     plugin::PluginEntry,
+    receipt::{self, Receipt},
     table::Table,
 };
 use crate::{
@@ -69,12 +70,17 @@ pub struct MetaState {
     pub join_tokens: BTreeMap<String, JoinToken>,
     /// The ids that were removed last and are no members now, each with the version before its removal. Level 2.
     pub removed_nodes: BTreeMap<String, u64>,
+    /// The outcomes of recent admin requests, by their ids. Level 3.
+    pub receipts: Table<u64, Receipt>,
 }
 
 impl MetaState {
     /// Carries out a command at replicated time `now_ms`. Gives the answer.
     pub fn apply(&mut self, command: &Bytes, now_ms: u64) -> MetaReply {
         let change = MetaCommand::decode(command.clone()).ok().and_then(|command| command.change);
+        if let Some(Change::Attempt(attempt)) = change {
+            return attempt.apply(self, now_ms);
+        }
         let node = match &change {
             Some(Change::PutNode(put)) => put.node.clone(),
             Some(Change::SpendJoinToken(spend)) => spend.put.node.clone(),
@@ -95,7 +101,7 @@ impl MetaState {
         }
     }
 
-    fn carry_out(&mut self, change: Change, now_ms: u64) -> Result<u64, MetaError> {
+    pub(super) fn carry_out(&mut self, change: Change, now_ms: u64) -> Result<u64, MetaError> {
         let mut operation = 0;
         let has_changed = match change {
             Change::Observe(Observe { records }) => {
@@ -120,6 +126,8 @@ impl MetaState {
                     }
                 }
             }
+            // Attempts do not nest.
+            Change::Attempt(_) => return Err(level::unknown_command()),
             Change::Step(step) => self.step(step, now_ms)?,
             Change::PutNode(node) => self.put_node(node)?,
             Change::PutJoinToken(token) => token.apply(self, now_ms)?,
@@ -145,6 +153,7 @@ impl MetaState {
         };
         if has_changed {
             remove_expired(self, now_ms);
+            receipt::remove_expired(self, now_ms);
         }
         self.version = self.version.saturating_add(u64::from(has_changed));
         Ok(operation)
@@ -301,7 +310,9 @@ impl MetaState {
             self.roll_back(&operation.kind);
         }
         self.operations.insert(after.id, operation);
-        forget_operations(&mut self.operations);
+        for forgotten in forget_operations(&mut self.operations) {
+            receipt::note_forgotten(self, &forgotten);
+        }
         Ok(true)
     }
 
@@ -423,8 +434,9 @@ impl MetaState {
     }
 }
 
-/// Forgets the operations that ended first, if there are many.
-fn forget_operations(operations: &mut Table<OperationId, Operation>) {
+/// Forgets the operations that ended first, if there are many, and returns them.
+fn forget_operations(operations: &mut Table<OperationId, Operation>) -> Vec<Operation> {
+    let mut forgotten = Vec::new();
     for of_rebuilds in [false, true] {
         let counts = |operation: &Operation| {
             let is_rebuild = matches!(operation.kind, OperationKind::Rebuild(_));
@@ -434,7 +446,9 @@ fn forget_operations(operations: &mut Table<OperationId, Operation>) {
         operations.retain(|_, operation| {
             let goes = surplus > ENDED_OPERATIONS_KEPT && counts(operation);
             surplus -= usize::from(goes);
+            forgotten.extend(goes.then(|| operation.clone()));
             !goes
         });
     }
+    forgotten
 }

@@ -15,6 +15,7 @@ use super::{
     node::{FolderId, NodeEntry},
     operation::OperationId,
     plugin::PluginEntry,
+    receipt::Receipt,
     state::MetaState,
     table::Table,
 };
@@ -59,6 +60,8 @@ struct StoredState {
     last_epoch: u64,
     #[prost(uint32, tag = "14")]
     level: u32,
+    #[prost(message, repeated, tag = "40")]
+    receipts: Vec<Receipt>,
 }
 
 /// [`NodeEntry`] as it is stored and sent.
@@ -123,6 +126,7 @@ impl MetaState {
             split_off: self.split_off.iter().map(|(child, of)| (child.0, of.0)).collect(),
             join_tokens: self.join_tokens.clone(),
             removed_nodes: self.removed_nodes.clone(),
+            receipts: self.receipts.values().cloned().collect(),
             ..StoredState::header_of(self)
         }
         .encode_to_vec()
@@ -158,6 +162,7 @@ impl MetaState {
             operations,
             join_tokens: stored.join_tokens,
             removed_nodes: stored.removed_nodes,
+            receipts: stored.receipts.into_iter().map(|receipt| (receipt.id, receipt)).collect(),
             plugins: stored.plugins.into_iter().map(|plugin| (plugin.id(), plugin)).collect(),
             split_off: stored
                 .split_off

@@ -3,6 +3,7 @@ mod levels;
 mod nodes;
 mod plugins;
 mod rebuilds;
+mod receipts;
 mod rows;
 mod storage;
 

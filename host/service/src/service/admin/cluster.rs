@@ -19,9 +19,10 @@ use super::{
 use crate::{
     meta::{
         Begin, Change, CreateRequest, META_GROUP, META_NAME, MetaState, Operation, OperationId,
-        Origin, PutNode, REPLICAS, RebuildShardRequest, Request, SplitRequest, check_node_id,
+        OperationSummary, Origin, PutNode, REPLICAS, RebuildShardRequest, Request, SplitRequest,
+        check_node_id,
     },
-    service::{ServiceError, agent::survey, caller, plugins::Plugin},
+    service::{ServiceError, agent::survey, caller, plugins::Plugin, router::AdminCall},
     storage::{ShardDescriptor, ShardRecord, node_number},
     wasm::ModuleHash,
 };
@@ -159,44 +160,11 @@ impl AdminFront {
     /// then.
     pub async fn begin(
         &self,
-        mut request: Request,
+        request: Request,
         request_id: u64,
     ) -> Result<OperationId, ServiceError> {
-        if request.shard() == Some(META_NAME) {
-            let message =
-                format!("{META_NAME} keeps the cluster itself, and is looked after by it");
-            return Err(ServiceError::invalid("shard_id", "a shard", &message));
-        }
-        let is_known = |operation: &Operation| operation.request_id == request_id;
-        let is_repeated = request_id != 0 && self.meta.copy().operations.values().any(is_known);
-        if !is_repeated {
-            self.check_target_disk(&request).await?;
-        }
-        match &mut request {
-            Request::Create(CreateRequest { nodes, .. }) if nodes.is_empty() => {
-                *nodes = self.nodes_of_new().await?;
-            }
-            Request::RebuildShard(RebuildShardRequest { shard, from, force }) if !is_repeated => {
-                self.try_rebuild(shard, from, *force).await?;
-            }
-            _ => {}
-        }
-        let begin = Begin::new(request, request_id, &Origin::Operator);
-        self.router.begin_in_meta(begin).await
-    }
-
-    /// The nodes that a new shard should be on, of those that answer now.
-    async fn nodes_of_new(&self) -> Result<Vec<String>, ServiceError> {
-        let now = Instant::now();
-        let mut observed = Observed::new(now);
-        observed.note_reports(&self.agent.reports().await, now);
-        let nodes = observed.nodes_of_new(&self.meta.copy(), REPLICAS, now);
-        match nodes.is_empty() {
-            true => Err(ServiceError::Conflict {
-                message: "no node has room for another shard: make room, or add a node".to_owned(),
-            }),
-            false => Ok(nodes),
-        }
+        let call = AdminCall::new(&self.router, "begin", &[&request.encode()]);
+        call.apply(check_begin(self, request, request_id).await).await
     }
 
     /// Registers a node that is to join. This is one step and leaves no record, so the view has no id.
@@ -205,19 +173,9 @@ impl AdminFront {
         node: String,
         address: String,
     ) -> Result<OperationView, ServiceError> {
-        check_node_id(&node).map_err(|message| {
-            ServiceError::invalid("node_id", "an id", &format!("node_id {message}"))
-        })?;
-        self.check_address(&node, &address)?;
-        let known = self.meta.copy().nodes.get(&node).cloned();
-        if known.is_some_and(|known| known.address != address || known.folder.is_some()) {
-            return Err(ServiceError::Conflict {
-                message: format!("there is a node {node} already"),
-            });
-        }
+        let call = AdminCall::new(&self.router, "add node", &[node.as_bytes(), address.as_bytes()]);
         let done = node_added(&node);
-        let put = PutNode { node, address, joins: true, ..PutNode::default() };
-        self.router.tell_meta(Change::PutNode(put)).await?;
+        call.apply(check_new_node(self, node, address)).await?;
         Ok(done)
     }
 
@@ -228,15 +186,20 @@ impl AdminFront {
         id: OperationId,
         within: Duration,
     ) -> Result<OperationView, ServiceError> {
-        self.wait_for_operation(id).await;
+        wait_for_operation(self, id).await;
         let mut copy = self.meta.subscribe();
         let is_over = |copy: &std::sync::Arc<MetaState>| {
-            copy.operations.get(&id).is_some_and(|operation| !operation.is_running())
+            copy.operations
+                .get(&id)
+                .map_or(id < copy.next_operation, |operation| !operation.is_running())
         };
         // When the time is up it is shown as it is.
         let _ = tokio::time::timeout(caller::in_time(within), copy.wait_for(is_over)).await;
         let copy = copy.borrow().clone();
-        copy.operations.get(&id).map(operation_view).ok_or_else(|| no_operation(id))
+        let kept =
+            || copy.receipts.values().find(|kept| kept.operation == Some(id.0))?.ended.clone();
+        let summary = copy.operations.get(&id).map(OperationSummary::from).or_else(kept);
+        summary.map(|summary| summary_view(id, summary)).ok_or_else(|| no_operation(id))
     }
 
     /// [`Self::await_operation`] for a number that a caller gave: an unknown one is not found as
@@ -246,31 +209,24 @@ impl AdminFront {
         id: OperationId,
         within: Duration,
     ) -> Result<OperationView, ServiceError> {
-        self.wait_for_operation(id).await;
+        wait_for_operation(self, id).await;
         if !self.meta.copy().operations.contains_key(&id) {
             return Err(no_operation(id));
         }
         self.await_operation(id, within).await
     }
 
-    /// Waits until this node's copy of the cluster's state is new enough to have an
-    /// operation, for a while: it may have been begun by way of another node.
-    async fn wait_for_operation(&self, id: OperationId) {
-        let mut copy = self.meta.subscribe();
-        let knows = copy.wait_for(|copy| id < copy.next_operation);
-        // It is not found then.
-        let _ = tokio::time::timeout(KNOWN_WITHIN, knows).await;
-    }
-
     /// Cancels an operation where that is safe: it rolls back.
     pub async fn cancel(&self, id: OperationId) -> Result<(), ServiceError> {
-        self.router.tell_meta(Change::Cancel(id.0)).await?;
+        let call = AdminCall::new(&self.router, "cancel", &[&id.0.to_le_bytes()]);
+        call.apply(Ok(Change::Cancel(id.0))).await?;
         Ok(())
     }
 
     /// Lets the balancer begin operations by itself, or not.
     pub async fn set_balancer(&self, on: bool) -> Result<(), ServiceError> {
-        self.router.tell_meta(Change::Balancer(on)).await?;
+        let call = AdminCall::new(&self.router, "balancer", &[&[u8::from(on)]]);
+        call.apply(Ok(Change::Balancer(on))).await?;
         Ok(())
     }
 
@@ -285,6 +241,30 @@ impl AdminFront {
     /// If the shard or the node does not exist, the node has no vote, or does not take over
     /// in time.
     pub async fn transfer_leader(&self, shard: &str, node: &str) -> Result<u64, ServiceError> {
+        let call = AdminCall::new(&self.router, "transfer", &[shard.as_bytes(), node.as_bytes()]);
+        call.perform(self.voter_on(shard, node), |replica| async move {
+            let table = self.routing.table();
+            let route = table.named(shard)?;
+            let order = TransferOrder { group: route.group.0, to: node.to_owned() };
+            let Err(error) = self.agent.call_leader(route.group, order, HAND_OVER_WITHIN).await
+            else {
+                return Ok(replica);
+            };
+            let copy = self.meta.copy().clone();
+            let survey = survey(&self.agent, &copy, route.group).await;
+            match survey.and_then(|survey| survey.why_lost()) {
+                Some(message) => Err(ServiceError::Conflict { message }),
+                None => Err(self.routing.request_error(error, route)),
+            }
+        })
+        .await
+    }
+
+    /// The number of a node's voting replica of a shard.
+    ///
+    /// # Errors
+    /// If the shard or the node does not exist, or the node has no vote.
+    pub fn voter_on(&self, shard: &str, node: &str) -> Result<u64, ServiceError> {
         let table = self.routing.table();
         let route = table.named(shard)?;
         let copy = self.meta.copy().clone();
@@ -296,18 +276,73 @@ impl AdminFront {
             let message = format!("node {node} has no voting replica of shard {shard}");
             return Err(ServiceError::Conflict { message });
         };
-        let order = TransferOrder { group: route.group.0, to: node.to_owned() };
-        match self.agent.call_leader(route.group, order, HAND_OVER_WITHIN).await {
-            Ok(()) => Ok(replica.0),
-            Err(error) => {
-                let survey = survey(&self.agent, &copy, route.group).await;
-                match survey.and_then(|survey| survey.why_lost()) {
-                    Some(message) => Err(ServiceError::Conflict { message }),
-                    None => Err(self.routing.request_error(error, route)),
-                }
-            }
-        }
+        Ok(replica.0)
     }
+}
+
+async fn check_begin(
+    admin: &AdminFront,
+    mut request: Request,
+    request_id: u64,
+) -> Result<Change, ServiceError> {
+    if request.shard() == Some(META_NAME) {
+        let message = format!("{META_NAME} keeps the cluster itself, and is looked after by it");
+        return Err(ServiceError::invalid("shard_id", "a shard", &message));
+    }
+    let is_known = |operation: &Operation| operation.request_id == request_id;
+    let is_repeated = request_id != 0 && admin.meta.copy().operations.values().any(is_known);
+    if !is_repeated {
+        admin.check_target_disk(&request).await?;
+    }
+    match &mut request {
+        Request::Create(CreateRequest { nodes, .. }) if nodes.is_empty() => {
+            *nodes = nodes_of_new(admin).await?;
+        }
+        Request::RebuildShard(RebuildShardRequest { shard, from, force }) if !is_repeated => {
+            admin.try_rebuild(shard, from, *force).await?;
+        }
+        _ => {}
+    }
+    Ok(Change::Begin(Begin::new(request, request_id, &Origin::Operator)))
+}
+
+/// The nodes that a new shard should be on, of those that answer now.
+async fn nodes_of_new(admin: &AdminFront) -> Result<Vec<String>, ServiceError> {
+    let now = Instant::now();
+    let mut observed = Observed::new(now);
+    observed.note_reports(&admin.agent.reports().await, now);
+    let nodes = observed.nodes_of_new(&admin.meta.copy(), REPLICAS, now);
+    match nodes.is_empty() {
+        true => Err(ServiceError::Conflict {
+            message: "no node has room for another shard: make room, or add a node".to_owned(),
+        }),
+        false => Ok(nodes),
+    }
+}
+
+fn check_new_node(
+    admin: &AdminFront,
+    node: String,
+    address: String,
+) -> Result<Change, ServiceError> {
+    check_node_id(&node).map_err(|message| {
+        ServiceError::invalid("node_id", "an id", &format!("node_id {message}"))
+    })?;
+    admin.check_address(&node, &address)?;
+    let known = admin.meta.copy().nodes.get(&node).cloned();
+    if known.is_some_and(|known| known.address != address || known.folder.is_some()) {
+        return Err(ServiceError::Conflict { message: format!("there is a node {node} already") });
+    }
+    Ok(Change::PutNode(PutNode { node, address, joins: true, ..PutNode::default() }))
+}
+
+/// Waits until this node's copy of the cluster's state is new enough to have an
+/// operation, for a while: it may have been begun by way of another node.
+async fn wait_for_operation(admin: &AdminFront, id: OperationId) {
+    let mut copy = admin.meta.subscribe();
+    let knows = copy.wait_for(|copy| id < copy.next_operation);
+    // It is not found then.
+    let _ = tokio::time::timeout(KNOWN_WITHIN, knows).await;
 }
 
 fn no_operation(id: OperationId) -> ServiceError {
@@ -333,16 +368,20 @@ pub fn split_request(shard: String, new_shards: &[String]) -> Result<Request, Se
 }
 
 fn operation_view(operation: &Operation) -> OperationView {
+    summary_view(operation.id, operation.into())
+}
+
+fn summary_view(id: OperationId, summary: OperationSummary) -> OperationView {
     OperationView {
-        id: operation.id.0,
-        kind: operation.kind.request().name().to_owned(),
-        description: operation.description(),
-        state: operation.outcome.name().to_owned(),
-        step: operation.kind.step_name().to_owned(),
-        message: operation.message.clone(),
-        reason: operation.origin.to_string(),
-        started_unix_ms: operation.started_ms,
-        ended_unix_ms: Some(operation.ended_ms).filter(|ended| *ended != 0),
+        id: id.0,
+        kind: summary.kind,
+        description: summary.description,
+        state: summary.state,
+        step: summary.step,
+        message: summary.message,
+        reason: summary.reason,
+        started_unix_ms: summary.started_ms,
+        ended_unix_ms: Some(summary.ended_ms).filter(|ended| *ended != 0),
     }
 }
 

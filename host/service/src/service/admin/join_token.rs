@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::AdminFront;
 use crate::{
     meta::{Change, FeatureLevel, META_NAME, PutJoinToken, PutNode, SpendJoinToken, check_node_id},
-    service::ServiceError,
+    service::{ServiceError, router::AdminCall},
 };
 
 const DEFAULT_VALIDITY: Duration = Duration::from_secs(3600);
@@ -49,6 +49,7 @@ impl AdminFront {
     ///
     /// # Errors
     /// If the id or the time is invalid, the cluster is below feature level 2, or it has too many tokens.
+    /// A retry leaves the first token valid, and gets [`ServiceError::AnswerNotKept`].
     pub async fn create_join_token(
         &self,
         node: String,
@@ -72,8 +73,17 @@ impl AdminFront {
         }
         let replaces_member = self.meta.copy().nodes.get(&node).is_some_and(|n| n.folder.is_some());
         let valid_for_ms = valid_for.as_millis() as u64;
-        let put = PutJoinToken { node, hash: hash_of(&token), valid_for_ms };
-        self.router.tell_meta(Change::PutJoinToken(put)).await?;
+        let call = AdminCall::new(
+            &self.router,
+            "join token",
+            &[node.as_bytes(), &valid_for_ms.to_le_bytes()],
+        );
+        let hash = hash_of(&token);
+        let put = Change::PutJoinToken(PutJoinToken { node, hash: hash.clone(), valid_for_ms });
+        let (_, first_hash) = call.commit(Ok((put, hash.clone()))).await?;
+        if first_hash != hash {
+            return Err(ServiceError::AnswerNotKept);
+        }
         Ok(NewJoinToken { token, valid_for_ms, replaces_member })
     }
 

@@ -1,14 +1,15 @@
 //! Setting a shard's time: the way back for one that is far ahead because clocks were wrong.
 
-use std::time::Duration;
+use std::{cmp::Ordering, time::Duration};
 
 use raft_kv_controller::ChangeOutcome;
+use raft_lite::{Epoch, GroupId};
 use serde::Serialize;
 
 use super::AdminFront;
 use crate::{
     machine::ShardChange,
-    service::{CallOptions, ServiceError},
+    service::{CallOptions, ServiceError, router::AdminCall},
 };
 
 /// How long the shard's leader is looked for.
@@ -20,12 +21,29 @@ pub(super) const LAST_UNIX_MS: u64 = 32_503_679_999_999;
 const MOST_BEHIND_MS: u64 = 3_600_000;
 
 /// What a shard's time is set to.
-#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, prost::Message, Serialize, utoipa::ToSchema)]
 pub struct TimeChange {
     /// The time of its last entry before, milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
     pub from_unix_ms: u64,
     /// The time that it goes on from.
+    #[prost(uint64, tag = "2")]
     pub to_unix_ms: u64,
+}
+
+/// A change of time that is valid at one epoch. It raises the epoch, so it applies at most once.
+#[derive(prost::Message)]
+struct Plan {
+    #[prost(message, required, tag = "1")]
+    change: TimeChange,
+    #[prost(uint64, tag = "2")]
+    group: u64,
+    #[prost(uint64, tag = "3")]
+    epoch: u64,
+}
+
+fn conflict(message: &str) -> ServiceError {
+    ServiceError::Conflict { message: message.to_owned() }
 }
 
 impl AdminFront {
@@ -41,45 +59,79 @@ impl AdminFront {
         to_unix_ms: Option<u64>,
         dry_run: bool,
     ) -> Result<TimeChange, ServiceError> {
-        let conflict = |message: &str| ServiceError::Conflict { message: message.to_owned() };
-        let to_unix_ms = match to_unix_ms {
-            Some(1..=LAST_UNIX_MS) | None => to_unix_ms,
-            Some(_) => {
-                let limit = "a time from 1970 to 2999";
-                let message = format!("to_unix_ms has to be {limit}, in milliseconds since 1970");
-                return Err(ServiceError::invalid("to_unix_ms", limit, &message));
-            }
-        };
-        let table = self.routing.table();
-        let route = table.named(shard)?;
-        let failed = |error| self.routing.request_error(error, route);
-        // The leader's count may be ahead of the last entry: only what is in the log can be set back.
-        self.router.move_time_on(route, CallOptions::default()).await?;
-        let look = self.agent.look(route.group, FIND_WITHIN).await.map_err(failed)?;
-        let to_unix_ms = match (to_unix_ms, self.routing.agreed_unix_ms()) {
-            (Some(named), Some(agreed)) if named.saturating_add(MOST_BEHIND_MS) < agreed => {
-                return Err(conflict(
-                    "that time is over by the nodes' clocks: name none to go by them",
-                ));
-            }
-            (Some(named), _) => named,
-            (None, Some(agreed)) => agreed,
-            (None, None) => {
-                let message = "the clocks of most nodes do not agree: set them, or name a time";
-                return Err(conflict(message));
-            }
-        };
-        let change = TimeChange { from_unix_ms: look.time_ms, to_unix_ms };
+        let plan = plan_time(self, shard, to_unix_ms).await;
         if dry_run {
-            return Ok(change);
+            return Ok(plan?.change);
         }
-        let set = ShardChange::SetTime { time_ms: to_unix_ms };
-        let outcome =
-            self.agent.change_shard(route.group, look.record.epoch, &set, FIND_WITHIN).await;
-        match outcome.map_err(failed)? {
-            ChangeOutcome::Applied(_) => Ok(change),
-            ChangeOutcome::Refused(_, reason) => Err(conflict(&reason)),
-            ChangeOutcome::StaleEpoch => Err(conflict("the shard is changing: try again")),
+        let to = to_unix_ms.unwrap_or(0).to_le_bytes();
+        let call = AdminCall::new(&self.router, "set time", &[shard.as_bytes(), &to]);
+        call.perform(plan, |plan| change_time(self, shard, plan, call.has_receipt())).await
+    }
+}
+
+async fn plan_time(
+    admin: &AdminFront,
+    shard: &str,
+    to_unix_ms: Option<u64>,
+) -> Result<Plan, ServiceError> {
+    let to_unix_ms = match to_unix_ms {
+        Some(1..=LAST_UNIX_MS) | None => to_unix_ms,
+        Some(_) => {
+            let limit = "a time from 1970 to 2999";
+            let message = format!("to_unix_ms has to be {limit}, in milliseconds since 1970");
+            return Err(ServiceError::invalid("to_unix_ms", limit, &message));
+        }
+    };
+    let table = admin.routing.table();
+    let route = table.named(shard)?;
+    let failed = |error| admin.routing.request_error(error, route);
+    // The leader's count may be ahead of the last entry: only what is in the log can be set back.
+    admin.router.move_time_on(route, CallOptions::default()).await?;
+    let look = admin.agent.look(route.group, FIND_WITHIN).await.map_err(failed)?;
+    let to_unix_ms = match (to_unix_ms, admin.routing.agreed_unix_ms()) {
+        (Some(named), Some(agreed)) if named.saturating_add(MOST_BEHIND_MS) < agreed => {
+            return Err(conflict(
+                "that time is over by the nodes' clocks: name none to go by them",
+            ));
+        }
+        (Some(named), _) => named,
+        (None, Some(agreed)) => agreed,
+        (None, None) => {
+            let message = "the clocks of most nodes do not agree: set them, or name a time";
+            return Err(conflict(message));
+        }
+    };
+    let change = TimeChange { from_unix_ms: look.time_ms, to_unix_ms };
+    Ok(Plan { change, group: route.group.0, epoch: look.record.epoch.0 })
+}
+
+/// Carries out a plan. If it `is_shared`, another attempt may have done so.
+async fn change_time(
+    admin: &AdminFront,
+    shard: &str,
+    plan: Plan,
+    is_shared: bool,
+) -> Result<TimeChange, ServiceError> {
+    let (group, epoch) = (GroupId(plan.group), Epoch(plan.epoch));
+    let failed = |error| match admin.routing.table().group(group) {
+        Some(route) => admin.routing.request_error(error, route),
+        None => ServiceError::of_request(error, shard, None),
+    };
+    let set = ShardChange::SetTime { time_ms: plan.change.to_unix_ms };
+    let changing = || conflict("the shard is changing: try again");
+    match admin.agent.change_shard(group, epoch, &set, FIND_WITHIN).await.map_err(failed)? {
+        ChangeOutcome::Applied(_) => Ok(plan.change),
+        ChangeOutcome::Refused(_, reason) => Err(conflict(&reason)),
+        ChangeOutcome::StaleEpoch if !is_shared => Err(changing()),
+        ChangeOutcome::StaleEpoch => {
+            let look = admin.agent.look(group, FIND_WITHIN).await.map_err(failed)?;
+            match look.record.timed_since.cmp(&epoch.after(1)) {
+                Ordering::Less => Err(changing()),
+                Ordering::Equal => Ok(plan.change),
+                Ordering::Greater => Err(ServiceError::OutcomeUnknown {
+                    reason: format!("a later request has set the time of shard {shard}"),
+                }),
+            }
         }
     }
 }

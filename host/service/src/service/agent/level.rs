@@ -23,7 +23,7 @@ use super::NodeAgent;
 use crate::{
     meta::{Change, META_GROUP, RaiseLevel},
     network::reply_to,
-    service::ServiceError,
+    service::{ServiceError, router::AdminCall},
     storage::node_number,
 };
 
@@ -33,15 +33,19 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const WRITTEN_WITHIN: Duration = Duration::from_secs(5);
 
 /// The cluster's feature level, and why it does not rise.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[derive(Clone, PartialEq, Eq, prost::Message, Serialize, utoipa::ToSchema)]
 pub struct LevelView {
     /// The cluster's level.
+    #[prost(uint32, tag = "1")]
     pub level: u32,
     /// The highest level that the answering node supports.
+    #[prost(uint32, tag = "2")]
     pub newest_level: u32,
     /// Whether a node holds the level, so that it does not rise by itself.
+    #[prost(bool, tag = "3")]
     pub held: bool,
     /// The reasons why it does not rise to `newest_level` by itself now, in sentences.
+    #[prost(string, repeated, tag = "4")]
     pub waiting_for: Vec<String>,
 }
 
@@ -145,6 +149,11 @@ impl<'a> LevelKeeper<'a> {
     /// # Errors
     /// If no node has stored it, or the level rose meanwhile.
     pub async fn hold(&self) -> Result<LevelView, ServiceError> {
+        let call = AdminCall::new(&self.agent.router, "hold level", &[]);
+        call.perform(Ok(()), |()| self.hold_now()).await
+    }
+
+    async fn hold_now(&self) -> Result<LevelView, ServiceError> {
         let level = self.agent.meta.level();
         let answers = self.ask_all(self.listed_nodes(), Action::Hold, level).await;
         let message = match answers.reports().find(|(_, r)| r.prepared_level > level.number()) {
@@ -164,6 +173,11 @@ impl<'a> LevelKeeper<'a> {
     /// # Errors
     /// If a node on record is down or runs an older release; nothing has changed then.
     pub async fn raise(&self) -> Result<LevelView, ServiceError> {
+        let call = AdminCall::new(&self.agent.router, "raise level", &[]);
+        call.perform(Ok(()), |()| self.raise_now()).await
+    }
+
+    async fn raise_now(&self) -> Result<LevelView, ServiceError> {
         let mut level = self.agent.meta.level();
         if level < FeatureLevel::NEWEST {
             let answers = self.ask_all(self.listed_nodes(), Action::Report, level).await;

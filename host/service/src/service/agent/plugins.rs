@@ -16,15 +16,15 @@ use crate::{
 };
 
 impl NodeAgent {
-    /// Has the cluster forget a plugin.
+    /// The command that has the cluster forget a plugin.
     ///
     /// # Errors
     /// If there is no such plugin, a shard runs it or ran it before, or a replica may still have to.
-    pub(in crate::service) async fn delete_plugin(
+    pub(in crate::service) async fn check_plugin_deletion(
         &self,
         name: &str,
         version: &str,
-    ) -> Result<(), ServiceError> {
+    ) -> Result<Change, ServiceError> {
         let copy = self.meta.copy().clone();
         let (id, _) = copy.plugin_named(name, version)?;
         let mut running = self.reports().await;
@@ -42,8 +42,7 @@ impl NodeAgent {
         if let Some(message) = why_needed(&id, &replicas) {
             return Err(ServiceError::Conflict { message });
         }
-        self.router.tell_meta(Change::DropPlugin(Bytes::copy_from_slice(&id))).await?;
-        Ok(())
+        Ok(Change::DropPlugin(Bytes::copy_from_slice(&id)))
     }
 
     /// Tries a switch at this node, which has to lead the shard.

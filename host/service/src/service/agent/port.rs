@@ -76,7 +76,9 @@ async fn perform_kind(agent: &NodeAgent, call: Call) -> Result<Answer, ControlEr
             Answer::Done
         }
         Call::DeletePlugin { name, version } => {
-            agent.delete_plugin(&name, &version).await.map_err(for_controller)?;
+            let change =
+                agent.check_plugin_deletion(&name, &version).await.map_err(for_controller)?;
+            agent.router.tell_meta(change).await.map_err(for_controller)?;
             Answer::Done
         }
         Call::Failpoint(name) => {

@@ -19,8 +19,12 @@ use super::{PluginKeeper, Refused, view::Plugin};
 use crate::{
     bounds::Bound,
     machine::PluginFileError,
-    meta::{AddPlugin, Begin, OperationId, Origin, Request},
-    service::{CallOptions, ServiceError, admission::timed},
+    meta::{AddPlugin, Begin, Change, OperationId, Origin, Request},
+    service::{
+        CallOptions, ServiceError,
+        admission::timed,
+        router::{AdminCall, Claim},
+    },
     storage::PluginId,
     wasm::{MAX_MODULE_BYTES, PluginModule},
 };
@@ -60,6 +64,20 @@ impl PluginKeeper {
         module: Bytes,
         request_id: u64,
     ) -> Result<(OperationId, Plugin), ServiceError> {
+        let call = AdminCall::new(&self.router, "upload", &[&module]);
+        // A retry must not bring back a module that was deleted since.
+        match call.claim(Ok(())).await? {
+            Claim::Done(operation, plugin) => Ok((operation, plugin)),
+            Claim::Pending(()) => call.commit(self.take_upload(module, request_id).await).await,
+        }
+    }
+
+    /// Makes a module known to the cluster, and returns the command that begins its operation.
+    async fn take_upload(
+        &self,
+        module: Bytes,
+        request_id: u64,
+    ) -> Result<(Change, Plugin), ServiceError> {
         if module.len() > MAX_MODULE_BYTES {
             let limit = format!("at most {MAX_MODULE_BYTES} bytes");
             let message =
@@ -94,8 +112,7 @@ impl PluginKeeper {
         let (name, version) = (plugin.name.clone(), plugin.version.clone());
         let request = Request::AddPlugin(AddPlugin { plugin: name, version });
         let begin = Begin::new(request, request_id, &Origin::Operator);
-        let operation = self.router.begin_in_meta(begin).await?;
-        Ok((operation, plugin))
+        Ok((Change::Begin(begin), plugin))
     }
 
     /// Checks, stores and compiles a module, as long as somebody waits for that.

@@ -87,13 +87,16 @@ pub(super) fn view_of(copy: &MetaState, id: &PluginId, entry: &PluginEntry) -> P
 }
 
 /// A plugin's name.
-#[derive(Clone, Debug, Default, Serialize, utoipa::ToSchema)]
+#[derive(Clone, prost::Message, Serialize, utoipa::ToSchema)]
 pub struct Plugin {
     /// What it calls itself.
+    #[prost(string, tag = "1")]
     pub name: String,
     /// Its version.
+    #[prost(string, tag = "2")]
     pub version: String,
     /// SHA-256 of the module, in hex.
+    #[prost(string, tag = "3")]
     pub sha256: String,
 }
 

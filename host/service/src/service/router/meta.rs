@@ -8,7 +8,7 @@ use tokio::time::timeout_at;
 
 use super::RequestRouter;
 use crate::{
-    meta::{Begin, Change, META_GROUP, MetaReply, OperationId},
+    meta::{Change, META_GROUP, MetaReply},
     service::{ServiceError, caller},
 };
 
@@ -39,26 +39,23 @@ impl RequestRouter {
         Ok(checked)
     }
 
-    /// Gives the operation's id. Meta recognises a repeated request by its id, unless that is 0.
-    pub(in crate::service) async fn begin_in_meta(
+    /// Repeats a command while its outcome is unknown. Meta must recognise it when it comes again.
+    pub(super) async fn tell_meta_persistently(
         &self,
-        begin: Begin,
-    ) -> Result<OperationId, ServiceError> {
-        let deadline = match begin.request_id {
-            0 => Instant::now(),
-            _ => self.admission.deadline(caller::options()),
-        };
-        let mut result = self.tell_meta(Change::Begin(begin.clone())).await;
+        change: Change,
+    ) -> Result<MetaReply, ServiceError> {
+        let deadline = self.admission.deadline(caller::options());
+        let mut result = self.tell_meta(change.clone()).await;
         let mut backoff = Backoff::constant(PAUSE);
         while is_worth_repeating(result.as_ref().err(), deadline) {
             backoff.wait().await;
-            match timeout_at(deadline.into(), self.tell_meta(Change::Begin(begin.clone()))).await {
+            match timeout_at(deadline.into(), self.tell_meta(change.clone())).await {
                 Ok(again @ (Ok(_) | Err(ServiceError::OutcomeUnknown { .. }))) => result = again,
                 // A refusal of this attempt does not settle the earlier one.
                 _ => break,
             }
         }
-        Ok(result?.begun())
+        result
     }
 }
 

@@ -158,9 +158,7 @@ impl<S: Sync> FromRequestParts<S> for Terms {
 
 impl utoipa::IntoParams for Terms {
     fn into_params(place: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
-        let mut all = <Wait as utoipa::IntoParams>::into_params(&place);
-        all.extend(<IdempotencyKey as utoipa::IntoParams>::into_params(place));
-        all
+        <Wait as utoipa::IntoParams>::into_params(place)
     }
 }
 

@@ -25,6 +25,7 @@ const PLUGIN: u8 = b'p';
 const SPLIT_OFF: u8 = b'c';
 const JOIN_TOKEN: u8 = b'j';
 const REMOVED_NODE: u8 = b'g';
+const RECEIPT: u8 = b'r';
 
 /// The rows in which a state differs from an earlier one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -112,6 +113,11 @@ impl MetaState {
                 stored.removed_nodes.insert(id.clone(), *version);
             });
         });
+        self.receipts.diff(&before.receipts, |id, receipt| {
+            rows.note((RECEIPT, &id.to_be_bytes()), receipt, |stored, receipt| {
+                stored.receipts.push(receipt.clone());
+            });
+        });
         rows
     }
 
@@ -142,6 +148,7 @@ impl MetaState {
             split_off,
             join_tokens,
             removed_nodes,
+            receipts,
             ..
         } = self.clone();
         let mut next = MetaState {
@@ -153,6 +160,7 @@ impl MetaState {
             split_off,
             join_tokens,
             removed_nodes,
+            receipts,
             ..put
         };
         for key in &delta.removed {
@@ -166,6 +174,7 @@ impl MetaState {
         next.split_off.extend(put.split_off);
         next.join_tokens.extend(put.join_tokens);
         next.removed_nodes.extend(put.removed_nodes);
+        next.receipts.insert_all(&put.receipts);
         Ok(next)
     }
 }
@@ -183,6 +192,7 @@ fn remove_row(state: &mut MetaState, key: &[u8]) -> Option<()> {
         SPLIT_OFF => _ = state.split_off.remove(&GroupId(number()?)),
         JOIN_TOKEN => _ = state.join_tokens.remove(str::from_utf8(id).ok()?),
         REMOVED_NODE => _ = state.removed_nodes.remove(str::from_utf8(id).ok()?),
+        RECEIPT => _ = state.receipts.remove(&number()?),
         _ => return None,
     }
     Some(())
