@@ -24,7 +24,7 @@ export PATH := $(CURDIR)/scripts/unity:/usr/lib/ccache:$(PATH)
 
 .DEFAULT_GOAL := help
 .PHONY: help run cluster build check lint sim balancer-scale hostile fuzz fmt bench compare profile plugins dist clean-data
-.PHONY: test test-unit test-integration test-doc test-sim test-long test-tools upgrade-test
+.PHONY: test test-unit test-integration test-doc test-sim test-long test-tools upgrade-test check-api lint-scripts
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
 
@@ -101,6 +101,13 @@ lint: ## Check format, sizes of types and crates, lints, documentation, and the 
 	$(CARGO) clippy --release -p raft-kv-sdk --features json,prost $(CARGO_FLAGS) -- -D missing_docs
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(RELEASE) --no-deps
 	@scripts/check-dependencies.sh
+
+LAST_RELEASE ?= 0d2f02e8
+check-api: ## Check the public API of the client, the backup library and the SDK against the commit LAST_RELEASE
+	CARGO='$(CARGO)' scripts/check-api.sh '$(LAST_RELEASE)'
+
+lint-scripts: ## Run ShellCheck, ruff and mypy on the scripts that were added after commit 0d2f02e8
+	scripts/lint-scripts.sh
 
 SIM_SEEDS ?= 2000
 SIM_FROM ?= 0

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs what building RaftKV needs and this machine lacks; nothing if nothing is missing.
 #
-# Usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|dist|tools]     (default build)
+# Usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|dist|tools|api|shell-lint|python-lint]     (default build)
 #
 #   build    what `make run` and `make test` need: a C++ compiler and make for RocksDB, libclang for
 #            the bindings to it, and ccache along with them, so that RocksDB is compiled once a machine;
@@ -13,6 +13,8 @@
 #   dist     what building needs, Python, git, and Debian's tools for packages
 #   tools    what `make test-tools` needs: Python, Node.js, curl, ip and systemd's programs; and, in the
 #            folder tools/ of cargo's target directory, Prometheus and the packages pinned in scripts/tools/
+#   api      what building needs, and cargo-semver-checks in that folder
+#   shell-lint, python-lint    ShellCheck; ruff and mypy in that folder
 #
 # It calls apt-get, with sudo unless run by root, `cargo install`, pip and npm. It never touches the Rust
 # toolchain. Exit codes: 0 all there, 2 bad usage, 3 something is missing that it cannot install.
@@ -21,6 +23,9 @@ set -eu
 cd "$(dirname "$0")/.."
 purpose=${1:-build}
 cargo_deny_version=0.20.2
+semver_checks_version=0.51.0
+ruff_version=0.17.8
+mypy_version=2.5.0
 tools=${CARGO_TARGET_DIR:-target}/tools
 
 say() { echo "install-deps: $*" >&2; }
@@ -233,6 +238,23 @@ install_node_packages() {
     cp $pinned "$tools/node_modules/.installed"
 }
 
+# Unoptimised: its own profile would take far longer to compile than it saves in a run.
+install_semver_checks() {
+    found=$("$tools/bin/cargo-semver-checks" --version 2>/dev/null) || true
+    if [ "${found##* }" = "$semver_checks_version" ]; then return; fi
+    say "installing cargo-semver-checks $semver_checks_version into $tools/bin, some minutes"
+    env -u CARGO_TARGET_DIR CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off \
+        CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
+        cargo install --quiet --locked --version "$semver_checks_version" --root "$tools" cargo-semver-checks >&2 ||
+        give_up "cargo could not install cargo-semver-checks $semver_checks_version"
+}
+
+install_python_linters() {
+    [ -x "$tools/linters/bin/pip" ] || python3 -m venv "$tools/linters"
+    "$tools/linters/bin/pip" install -q "ruff==$ruff_version" "mypy==$mypy_version" >&2 ||
+        give_up "pip could not install ruff and mypy"
+}
+
 install_tools() {
     mkdir -p "$tools"
     install_prometheus
@@ -241,16 +263,20 @@ install_tools() {
 }
 
 case $purpose in
-    build) check_cargo; check_build ;;
+    build | api) check_cargo; check_build ;;
     lint) check_cargo; check_build; check_lint ;;
     plugins) check_plugins ;;
     compare) check_cargo; check_build; check_compare ;;
     profile) check_cargo; check_build; check_profile ;;
     dist) check_cargo; check_build; check_dist ;;
     tools) check_tools ;;
-    *) echo "usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|dist|tools]" >&2; exit 2 ;;
+    shell-lint) has shellcheck || need "shell scripts are linted" shellcheck ;;
+    python-lint) python3 -c 'import ensurepip, venv' 2>/dev/null || need "pip installs ruff and mypy" python3-venv ;;
+    *) echo "usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|dist|tools|api|shell-lint|python-lint]" >&2; exit 2 ;;
 esac
 [ -z "$packages" ] || install_packages
 [ "$purpose" != lint ] || install_cargo_deny
 [ "$purpose" != profile ] || install_flamegraph
 [ "$purpose" != tools ] || install_tools
+[ "$purpose" != api ] || install_semver_checks
+[ "$purpose" != python-lint ] || install_python_linters
