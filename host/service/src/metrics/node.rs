@@ -233,6 +233,8 @@ impl NodeFigures {
         let help = "Raft messages to the node that were dropped: no connection, or a full queue";
         let dropped = page.counter("raftkv_peer_dropped_messages_total", help);
         each(dropped, |peer| peer.dropped_messages);
+        let help = "Older name of raftkv_peer_dropped_messages_total";
+        each(page.gauge("raftkv_peer_dropped_messages", help), |peer| peer.dropped_messages);
         let help = "Frames sent to the node";
         each(page.counter("raftkv_peer_sent_frames_total", help), |peer| peer.sent_frames);
         let help = "Bytes of the frames sent to the node";
