@@ -43,18 +43,7 @@ pub async fn create(
     };
     let owned = folder.to_owned();
     blocking(move || files::make_folder(&owned)).await?;
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let manifest = Manifest {
-        format: FORMAT,
-        id: Checksum::default(),
-        cluster_id: cluster.cluster_id,
-        feature_level: 0,
-        slots: cluster.slots,
-        created_unix_ms: now.as_millis() as u64,
-        totals: Totals::default(),
-        plugins: Vec::new(),
-        parts: Vec::new(),
-    };
+    let manifest = empty_manifest(cluster.cluster_id, cluster.slots);
     let (walk, folder) = (Walk::new(cluster.slots), folder.to_owned());
     let mut backup = Backup { admin, folder, base, options, walk, manifest };
     let mut patience = Patience::new(options);
@@ -66,6 +55,21 @@ pub async fn create(
     }
     let Backup { manifest, folder, .. } = backup;
     blocking(move || manifest.write(&folder)).await
+}
+
+pub(crate) fn empty_manifest(cluster_id: String, slots: u32) -> Manifest {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    Manifest {
+        format: FORMAT,
+        id: Checksum::default(),
+        cluster_id,
+        feature_level: 0,
+        slots,
+        created_unix_ms: now.as_millis() as u64,
+        totals: Totals::default(),
+        plugins: Vec::new(),
+        parts: Vec::new(),
+    }
 }
 
 /// An earlier backup of the same cluster.
@@ -216,7 +220,7 @@ fn adopt(base: &Path, folder: &Path, part: Part) -> Result<Option<Part>> {
     Ok(Some(Part { unchanged: true, ..part }))
 }
 
-fn part_of(
+pub(crate) fn part_of(
     shard: ShardPosition,
     plugin: PluginInfo,
     slots: Vec<[u32; 2]>,

@@ -34,6 +34,7 @@ mod patience;
 mod restore;
 mod verify;
 mod walk;
+mod writer;
 
 pub use create::create;
 pub use error::{Error, Result};
@@ -42,3 +43,4 @@ pub use manifest::{Checksum, FORMAT, FileSum, Manifest, Module, Part, SlotSum, T
 pub use options::{Options, Progress, Stage};
 pub use restore::{abort_restore, restore};
 pub use verify::{compare, verify};
+pub use writer::{PartWriter, Writer};

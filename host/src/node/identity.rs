@@ -18,6 +18,8 @@ use crate::{
 /// The formats of a data folder that this program reads.
 const OLDEST_FORMAT: u32 = FeatureLevel::OLDEST.stored_format();
 const NEWEST_FORMAT: u32 = FeatureLevel::NEWEST.stored_format();
+/// The format that `raft-kv migrate` converts.
+pub(super) const MIGRATED_FORMAT: u32 = 2;
 pub(super) const IDENTITY_FILE: &str = "identity.json";
 /// There until the folder belongs to a cluster.
 const UNBORN_FILE: &str = "unborn.json";
@@ -145,7 +147,7 @@ pub enum IdentityError {
     /// It was written by a program with another layout.
     #[error(
         "the data folder {folder} has format {found}, this program knows {OLDEST_FORMAT} to \
-         {NEWEST_FORMAT}: run the release that wrote it, or the one after that"
+         {NEWEST_FORMAT}: {}", advice_on(*.found)
     )]
     Format {
         /// The folder.
@@ -177,6 +179,15 @@ pub enum IdentityError {
         /// What the system said.
         source: io::Error,
     },
+}
+
+fn advice_on(format: u32) -> &'static str {
+    match format {
+        MIGRATED_FORMAT => {
+            "convert the folders of all nodes with `raft-kv migrate`; see its --help"
+        }
+        _ => "run the release that wrote it, or the one after that",
+    }
 }
 
 impl IdentityError {

@@ -1,9 +1,11 @@
 //! Tools for the data folder of a node that is stopped: [`check()`] verifies it, and [`recover()`]
-//! makes a new cluster of the folders that are left when a majority is lost.
+//! makes a new cluster of the folders that are left when a majority is lost. [`migrate()`] converts
+//! folders of format 2 into a backup.
 //!
-//! Both hold the folder's lock, and read its Raft log from a copy.
+//! All hold the folder's lock, and read its Raft log from a copy.
 
 mod check;
+mod migrate;
 mod plan;
 mod recover;
 mod replay;
@@ -22,6 +24,7 @@ use raft_lite::{
 
 pub use self::{
     check::{Finding, Inspection, ReplicaSummary, Severity, check},
+    migrate::{MigratedShard, Migration, migrate},
     recover::{Action, RecoverOptions, recover},
     report::{LostSlots, Outcome, RecoveredShard, Recovery},
 };

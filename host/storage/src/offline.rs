@@ -6,11 +6,30 @@ use std::{
     path::Path,
 };
 
-use raft_kv_topology::SlotRange;
+use raft_kv_topology::{Slot, SlotRange};
 
 use super::{Storage, StorageError, iterator::bounded, keys};
 
 impl Storage {
+    /// Calls `row` with each key and value that the plugin stored in a slot, in order, until it fails.
+    pub fn plugin_rows<E: From<StorageError>>(
+        &self,
+        slot: Slot,
+        mut row: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.spill()?;
+        let mut options = bounded([keys::data_prefix(slot), keys::data_end(slot)]);
+        options.set_verify_checksums(true);
+        options.fill_cache(false);
+        let mut rows = self.db.raw_iterator_opt(options);
+        rows.seek_to_first();
+        while let Some((key, value)) = rows.item() {
+            row(&key[keys::DATA_PREFIX_LEN..], value)?;
+            rows.next();
+        }
+        Ok(rows.status().map_err(StorageError::from)?)
+    }
+
     /// Reads all rows of these slots, which verifies the checksums of their blocks, and counts them.
     pub fn verify(&self, ranges: &[SlotRange]) -> Result<u64, StorageError> {
         self.spill()?;

@@ -1,15 +1,15 @@
-//! The commands for the data folder of a stopped node: `raft-kv check` and `raft-kv recover`.
+//! The commands for the data folder of a stopped node: `raft-kv check`, `recover` and `migrate`.
 
 use std::{fmt::Display, io::Write, path::PathBuf, process::ExitCode};
 
 use clap::{Args, Parser, ValueEnum};
-use raft_kv::node::offline::{Action, OfflineError, RecoverOptions, check, recover};
+use raft_kv::node::offline::{Action, OfflineError, RecoverOptions, check, migrate, recover};
 use serde::Serialize;
 
 use super::{FAILED, USAGE};
 
 /// The first arguments that name one of them.
-pub const COMMANDS: [&str; 2] = ["check", "recover"];
+pub const COMMANDS: [&str; 3] = ["check", "recover", "migrate"];
 
 const DAMAGED: u8 = 1;
 
@@ -22,6 +22,25 @@ enum Command {
     /// Makes a new cluster of the nodes that are left when a majority is lost for good
     #[command(after_help = "Without --confirm this is a dry run. See docs/operate/disaster.md.")]
     Recover(Recover),
+    /// Converts the data folders of a stopped cluster of format 2 into a backup, and leaves them unchanged
+    #[command(
+        after_help = "Stop the clients first, then the nodes with SIGTERM. `raft-kv-client restore` \
+                            loads the backup into a new cluster. See docs/operate/migrate.md."
+    )]
+    Migrate(Migrate),
+}
+
+#[derive(Debug, Args)]
+struct Migrate {
+    /// The data folders of all nodes
+    #[arg(long, value_name = "FOLDER", required = true, num_args = 1..)]
+    data_dir: Vec<PathBuf>,
+    /// A new or empty folder for the backup
+    #[arg(long, value_name = "FOLDER")]
+    to: PathBuf,
+    /// How the report is printed
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    output: Output,
 }
 
 #[derive(Debug, Args)]
@@ -71,6 +90,9 @@ pub fn run() -> ExitCode {
     let printed = match command {
         Command::Check(Common { data_dir, output }) => check(&data_dir)
             .map(|found| print(&found, output, if found.damaged { DAMAGED } else { 0 })),
+        Command::Migrate(Migrate { data_dir, to, output }) => {
+            migrate(&data_dir, &to).map(|report| print(&report, output, 0))
+        }
         Command::Recover(Recover { common, export, survivors, confirm, force }) => {
             let action = match export {
                 Some(file) => Action::Export(file),

@@ -52,7 +52,8 @@ const MOST_LONG_READS: usize = 384;
 const AFTER_HELP: &str = "Every option has an environment variable, such as RAFT_KV_NODE_ID for \
 --node-id. A flag wins over its variable, and the variable over the file.
 
-For the data folder of a stopped node: `raft-kv check --help`, `raft-kv recover --help`.";
+For the data folder of a stopped node: `raft-kv check --help`, `raft-kv recover --help`,
+`raft-kv migrate --help`.";
 
 /// A distributed key-value store whose state machine is a WebAssembly plugin.
 #[derive(Debug, Parser)]

@@ -22,7 +22,10 @@ use super::{
     request::{RequestKind, request_kinds},
 };
 
-pub use activate::{Activate, ActivateStep, Activation, Canary, Direction, RollBackRequest};
+pub use activate::{
+    Activate, ActivateStep, Activation, Canary, Direction, MAX_FUEL_PER_COMMAND,
+    MAX_INSTANCE_BYTES, RollBackRequest,
+};
 pub use add_plugin::AddPlugin;
 pub use create::{Create, CreateRequest, CreateStep};
 pub use delete::{Delete, DeleteRequest};

@@ -20,9 +20,9 @@ use crate::{
 };
 
 /// The most fuel that shards can give each command: forty times the default, a few seconds.
-const MAX_FUEL_PER_COMMAND: u64 = 4_000_000_000;
+pub const MAX_FUEL_PER_COMMAND: u64 = 4_000_000_000;
 /// The most memory that shards can give an instance: sixteen times the default.
-const MAX_INSTANCE_BYTES: u64 = 1 << 30;
+pub const MAX_INSTANCE_BYTES: u64 = 1 << 30;
 
 /// Switches shards to a plugin, on these terms.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
