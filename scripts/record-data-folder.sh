@@ -1,16 +1,17 @@
 #!/bin/sh
-# Records a small data folder of a release, which later builds have to open, replay and serve
-# (tests/tests/cluster/upgrade/recorded.rs).
+# Records small data folders, backups and a plugin of a release, which later builds have to replay,
+# restore and run (tests/tests/cluster/upgrade/last_release.rs).
 #
 # Usage: scripts/record-data-folder.sh PROGRAMS ARCHIVE [PORT]
 #
-# PROGRAMS is the folder with that release's raft-kv and raft-kv-client; ARCHIVE is
-# tests/fixtures/level-N.tar.gz. The node is killed at the end, so its last writes are only in the Raft log.
+# PROGRAMS is the folder with that release's raft-kv, raft-kv-client and queue.wasm, which its
+# `scripts/build-plugins.sh --out PROGRAMS queue` builds. ARCHIVE is tests/fixtures/level-N.tar.gz.
+# Nodes are killed at the end, so their last writes are only in the Raft log.
 # Compiled plugins are left out: they fit only one processor.
 set -eu
 
-if [ $# -lt 2 ] || [ $# -gt 3 ] || [ ! -x "$1/raft-kv" ]; then
-    echo "usage: scripts/record-data-folder.sh PROGRAMS ARCHIVE [PORT]; PROGRAMS has to hold raft-kv" >&2
+if [ $# -lt 2 ] || [ $# -gt 3 ] || [ ! -x "$1/raft-kv" ] || [ ! -f "$1/queue.wasm" ]; then
+    echo "usage: scripts/record-data-folder.sh PROGRAMS ARCHIVE [PORT]; PROGRAMS has to hold raft-kv and queue.wasm" >&2
     exit 2
 fi
 programs=$1 archive=$2 port=${3:-5001}
@@ -20,10 +21,12 @@ trap '[ -z "$node" ] || kill -KILL "$node"; rm -rf -- "$work"' EXIT
 
 client() { "$programs/raft-kv-client" --endpoints "http://127.0.0.1:$port" "$@"; }
 
-start() { # start FOLDER
-    "$programs/raft-kv" --data-dir "$work/$1" --port "$port" --shards 2 --log warn &
+start() { # start FOLDER [OPTION...]
+    folder=$work/$1
+    shift
+    "$programs/raft-kv" --data-dir "$folder" --port "$port" --shards 2 --log warn "$@" &
     node=$!
-    until client scan "" >/dev/null 2>&1; do
+    until curl -sf -o /dev/null "http://127.0.0.1:$port/readyz"; do
         kill -0 "$node"
         sleep 0.1
     done
@@ -43,7 +46,24 @@ write() { # write PREFIX
     client put "$1/3" refused --if-absent 2>&1 || true
     client atomic "put {$1}/a 1" "put {$1}/b 2"
     client increment counter --by 3
+    client put "$1/brief" "for an hour" --ttl 1h
+    curl -sSf -X POST -H "Idempotency-Key: $1" -o "$work/$1.json" "http://127.0.0.1:$port/kv/once/increment"
 } >/dev/null
+
+# Takes a backup, kills the node, and notes the state hashes that the release itself replays its folder to.
+finish() { # finish FOLDER
+    client backup create "$work/$1-backup" >/dev/null
+    crash
+    cp -R -- "$work/$1" "$work/copy"
+    start copy
+    client backup compare "$work/$1-backup" >/dev/null
+    client status --node --output json >"$work/$1-status.json"
+    crash
+    find "$work/$1/plugins" -type f ! -name '*.wasm' -delete
+    rm -rf -- "$work/copy" "$work/$1"/state/LOG*
+    # The archive then has each module once.
+    ln -f -- "$work/$1"/plugins/*.wasm "$work/$1-backup/"
+}
 
 start data
 write flushed
@@ -54,14 +74,13 @@ wait "$node"
 start data
 write replayed
 client scan "" --output json >"$work/pairs.json"
-crash
+finish data
 
-# The state hashes that the release itself comes to when it starts from the folder.
-cp -R -- "$work/data" "$work/copy"
-start copy
-client status --node --output json >"$work/status.json"
-crash
+start queue --plugin "$programs/queue.wasm"
+for body in first second; do client call mail "{\"op\": \"send\", \"body\": \"$body\"}" >/dev/null; done
+client call mail malformed >/dev/null 2>&1 || true
+finish queue
+ln -- "$work"/queue/plugins/*.wasm "$work/queue.wasm"
 
-find "$work/data/plugins" -type f ! -name '*.wasm' -delete
-rm -f -- "$work"/data/state/LOG*
-tar -C "$work" --sort=name --owner=0 --group=0 --numeric-owner -cf - data pairs.json status.json | gzip -9n >"$archive"
+date +%s >"$work/time"
+tar -C "$work" --sort=name --owner=0 --group=0 --numeric-owner -cf - . | gzip -9n >"$archive"

@@ -1,13 +1,18 @@
 //! Upgrades: the feature level, data folders of older releases, and stops that no client notices.
 
+mod format_2;
+mod last_release;
 mod levels;
 mod recorded;
 mod rolling;
 
-use std::{fs, time::Duration};
+use std::{fs, process::Command, time::Duration};
 
-use raft_kv_tests::{Cluster, Load, LoadOptions, Metrics, Node, NodeOptions, cli, wait_for};
+use raft_kv_tests::{
+    Cluster, Load, LoadOptions, Metrics, Node, NodeOptions, cli, wait_for, workspace,
+};
 use serde_json::Value;
+use tempfile::TempDir;
 
 /// Within this a cluster has done what it is about to do, on a busy machine.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -23,6 +28,15 @@ fn holding() -> NodeOptions {
 fn format_of(node: &Node) -> u64 {
     let identity = fs::read(node.data_dir().join("identity.json")).unwrap();
     serde_json::from_slice::<Value>(&identity).unwrap()["format"].as_u64().unwrap()
+}
+
+/// Unpacks an archive of `tests/fixtures`.
+fn unpack(name: &str) -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    let archive = workspace().join(format!("tests/fixtures/{name}.tar.gz"));
+    let unpacked = Command::new("tar").arg("-xzf").arg(archive).current_dir(folder.path()).status();
+    assert!(unpacked.unwrap().success());
+    folder
 }
 
 /// Runs `raft-kv-client cluster COMMAND`.

@@ -1,21 +1,21 @@
 //! The data folders that older releases wrote, as `scripts/record-data-folder.sh` recorded them.
 
-use std::{collections::BTreeSet, fs, process::Command};
+use std::{collections::BTreeSet, fs};
 
 use raft_kv_tests::{Node, NodeOptions, cli, wait_for, workspace};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{WITHIN, cluster_command, format_of, holding};
+use super::{WITHIN, cluster_command, format_of, holding, unpack};
 
 /// The name and state hash of each shard.
-fn hashes(status: &Value) -> Vec<[Value; 2]> {
+pub(super) fn hashes(status: &Value) -> Vec<[Value; 2]> {
     let shards = status["shards"].as_array().unwrap().iter();
     shards.map(|shard| [shard["name"].clone(), shard["state_hash"].clone()]).collect()
 }
 
 /// Each space ends an argument, so the scans below have an empty prefix.
-fn run(node: &Node, command: &str) -> String {
+pub(super) fn run(node: &Node, command: &str) -> String {
     let ran = cli::run(&node.endpoint(), command.split(' '));
     assert_eq!(ran.code, 0, "{command}: {ran:?}");
     ran.text()
@@ -23,10 +23,7 @@ fn run(node: &Node, command: &str) -> String {
 
 /// The record of level 1, and a node that runs on its data folder.
 fn start_level_1() -> (TempDir, Node) {
-    let folder = tempfile::tempdir().unwrap();
-    let archive = workspace().join("tests/fixtures/level-1.tar.gz");
-    let unpacked = Command::new("tar").arg("-xzf").arg(archive).current_dir(folder.path()).status();
-    assert!(unpacked.unwrap().success());
+    let folder = unpack("level-1");
     let node = holding().default_plugin().data_dir(folder.path().join("data")).start();
     (folder, node)
 }
