@@ -7,7 +7,8 @@
 //!
 //! The *median* of all wall clocks is the cluster's time if a majority of the nodes
 //! agrees with it. Otherwise nobody knows, and only boot time counts: replicated time
-//! that is late keeps a value too long, one that is early loses it.
+//! that is late keeps a value too long, one that is early loses it. A group that starts
+//! has no boot time to go by, and falls back on [`ClusterTime::unanimous`].
 //!
 //! Invariants:
 //! - a node's own wall clock counts as much as any other one, and alone only in a
@@ -55,6 +56,8 @@ pub(crate) struct ClusterTime {
     median_us: AtomicI64,
     /// The same if a majority agrees with it, else [`NONE`].
     agreed_us: AtomicI64,
+    /// The same if at least two clocks are heard and all agree with it, else [`NONE`].
+    unanimous_us: AtomicI64,
     /// How far this node's wall clock is ahead of the median.
     own_ahead_us: AtomicI64,
     /// Whether a majority agrees, and this node does not.
@@ -143,6 +146,7 @@ impl ClusterTime {
             peers: Mutex::default(),
             median_us: AtomicI64::new(own),
             agreed_us: AtomicI64::new(NONE),
+            unanimous_us: AtomicI64::new(NONE),
             own_ahead_us: AtomicI64::new(0),
             is_off: AtomicBool::new(false),
             is_slow: AtomicBool::new(false),
@@ -232,6 +236,10 @@ impl ClusterTime {
         self.median_us.store(median.offset_us, Ordering::Relaxed);
         let agreed = if has_majority { median.offset_us } else { NONE };
         self.agreed_us.store(agreed, Ordering::Relaxed);
+        let is_unanimous = readings.len() > 1
+            && readings.iter().all(|reading| reading.agrees_with(&median, self.tolerance_us));
+        let unanimous = if is_unanimous { median.offset_us } else { NONE };
+        self.unanimous_us.store(unanimous, Ordering::Relaxed);
         self.own_ahead_us.store(own.offset_us.saturating_sub(median.offset_us), Ordering::Relaxed);
         let is_off = has_majority && !own.agrees_with(&median, self.tolerance_us);
         if is_off != self.is_off.swap(is_off, Ordering::Relaxed) {
@@ -257,6 +265,13 @@ impl ClusterTime {
     /// The cluster's time, since 1970, if a majority agrees on it.
     pub(crate) fn agreed(&self, now: BootTime) -> Option<Duration> {
         let offset = self.agreed_us.load(Ordering::Relaxed);
+        (offset != NONE).then(|| unix_time(now, offset))
+    }
+
+    /// The time that all nodes which are heard agree on, if they are at least two. They may be a
+    /// minority of the cluster.
+    pub(crate) fn unanimous(&self, now: BootTime) -> Option<Duration> {
+        let offset = self.unanimous_us.load(Ordering::Relaxed);
         (offset != NONE).then(|| unix_time(now, offset))
     }
 

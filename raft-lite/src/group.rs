@@ -67,6 +67,7 @@ use retention::{Compaction, Retention};
 use standstill::Standstill;
 use stepping::{is_echo, is_leader_contact};
 use time::GroupTime;
+pub(crate) use time::time_behind;
 
 use crate::{
     clock::BootTime,

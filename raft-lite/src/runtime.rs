@@ -15,7 +15,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     thread::JoinHandle,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -420,6 +420,19 @@ impl MultiRaft {
     /// out of service.
     pub fn log_state(&self, group: GroupId) -> Option<LogState> {
         self.log.state(group).ok().flatten()
+    }
+
+    /// The store of all logs, to read that of a replica which is out of service.
+    pub fn log(&self) -> &dyn LogStore {
+        &*self.log
+    }
+
+    /// How far a group's replicated time is behind the cluster's; zero if that is not known. Being
+    /// idle does not count, because the next entry makes up for it.
+    pub fn time_behind(&self, group: GroupId) -> Duration {
+        let behind =
+            self.registry.with(group, |shared| crate::group::time_behind(shared, &self.time));
+        behind.flatten().unwrap_or_default()
     }
 
     /// Whether this node's replica of a group is out of service for good.

@@ -114,7 +114,7 @@ pub(crate) struct GroupShared {
     elections: ElectionCounts,
     commit: AtomicU64,
     applied: AtomicU64,
-    time: ReplicatedTime,
+    pub(crate) time: ReplicatedTime,
     /// What is known to be on the disk of what was applied.
     persisted: AtomicU64,
     /// Bytes of the log that was found when the replica started, once they are looked up.

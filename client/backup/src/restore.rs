@@ -101,8 +101,7 @@ impl Restore<'_> {
     }
 }
 
-/// Has the shards that were found in a restore take a step. The first one goes ahead alone: its log
-/// decides between a seal and an abort that come at the same time.
+/// Has the shards that were found in a restore take a step.
 async fn take_step(
     admin: &Admin,
     step: Step,
@@ -116,17 +115,18 @@ async fn take_step(
             requests.push(RestoreShardRequest { group, backup, step, ..Default::default() });
         }
     }
-    let (first, rest) = requests.split_at(requests.len().min(1));
-    send_steps(admin, first, options).await?;
-    send_steps(admin, rest, options).await
+    send_steps(admin, &requests, options).await
 }
 
+/// The first shard goes ahead alone. The others take their generation from it, and its log decides
+/// between a seal and an abort that come at the same time.
 async fn send_steps(
     admin: &Admin,
     requests: &[RestoreShardRequest],
     options: &Options,
 ) -> Result<()> {
-    for some in requests.chunks(SHARDS_AT_ONCE) {
+    let (first, rest) = requests.split_at(requests.len().min(1));
+    for some in [first].into_iter().chain(rest.chunks(SHARDS_AT_ONCE)) {
         let mut calls = Vec::new();
         for request in some {
             calls.push(persist(options, move || admin.restore_shard(request.clone())));

@@ -119,6 +119,8 @@ fn shard(shard: &ShardStatus) -> Value {
         "plugin": shard.plugin.as_ref().map(cluster::plugin),
         "state_hash": shard.state_hash,
         "time_ahead_ms": shard.time_ahead_ms,
+        "time_behind_ms": shard.time_behind_ms,
+        "generation": shard.generation,
     });
     with_text(object, "reason", &shard.reason)
 }

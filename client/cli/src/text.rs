@@ -133,6 +133,15 @@ pub fn status(status: &StatusResponse) -> String {
             shard.name
         );
     }
+    for shard in status.shards.iter().filter(|shard| shard.time_behind_ms > 0) {
+        let behind = time(shard.time_behind_ms.div_ceil(1000));
+        let _ = writeln!(
+            text,
+            "{0}'s time is {behind} behind and runs a tenth faster until it catches up; \
+             `shard set-time {0}` resets it, which shortens every TTL by that much",
+            shard.name
+        );
+    }
     text
 }
 

@@ -14,7 +14,7 @@ use crate::{
     call::Call,
     error::ControlError,
     exchange::Reply,
-    operations::{merge::is_over_after, refound::INDEXES_SKIPPED},
+    operations::merge::is_over_after,
     survey::{self, Survey},
 };
 
@@ -107,8 +107,7 @@ fn judge(at: &Attempt<'_>, inquiry: Inquiry, survey: &Survey) -> Plan {
     // A forced deletion may still take effect if the nodes come back. That must not cost data.
     let may_cost_data = matches!(operation.kind, OperationKind::Delete(Delete { force: true, .. }));
     if may_cost_data && !operation.cancelled && survey.is_lost(true) {
-        let ends = survey.found().map(|(_, replica)| replica.end_of_indexes());
-        let last_index = ends.max().unwrap_or(0) + INDEXES_SKIPPED;
+        let last_index = survey.last_known().next_index_base(at.cx.unix_ms);
         let end = EndShard { group: group.0, last_index, deletion: Some(operation.id.0) };
         let stage = Stage { inquiry, waiting: Waiting::End };
         return ask(Call::TellMeta(Change::EndShard(end))).plan(stage);

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::Instant};
 
 use raft_kv_formats::peer::{OrderResponse, ReplicaReport};
-use raft_kv_topology::{Phase, ShardDescriptor, ShardRecord, meta::MetaState, without};
+use raft_kv_topology::{LastKnown, Phase, ShardDescriptor, ShardRecord, meta::MetaState, without};
 use raft_lite::{GroupId, NodeId, ReplicaId};
 
 use crate::{
@@ -53,6 +53,8 @@ pub struct Replica {
     pub last: u64,
     /// Rolling hash over everything applied.
     pub state_hash: u64,
+    /// Its replicated time, in milliseconds since 1970.
+    pub time_ms: u64,
 }
 
 impl Replica {
@@ -65,11 +67,12 @@ impl Replica {
             commit: report.commit_index.max(report.applied_index),
             last: report.last_index,
             state_hash: newest.map_or(0, |checkpoint| checkpoint.state_hash),
+            time_ms: report.time_ms,
         })
     }
 
     /// Beyond every index that its plugin can have been shown.
-    pub(crate) fn end_of_indexes(&self) -> u64 {
+    fn end_of_indexes(&self) -> u64 {
         self.record.index_base + self.commit.max(self.last)
     }
 }
@@ -130,6 +133,16 @@ impl Survey {
             Found::Here(replica) => Some((node, &**replica)),
             _ => None,
         })
+    }
+
+    /// How far the shard is known to have got, also if no replica was found.
+    pub(crate) fn last_known(&self) -> LastKnown {
+        let replicas = || self.found().map(|(_, replica)| replica);
+        LastKnown {
+            index: replicas().map(Replica::end_of_indexes).fold(self.shard.index_base, Ord::max),
+            // Without a time, the clock does not widen the gap.
+            time_ms: replicas().map(|replica| replica.time_ms).max().unwrap_or(u64::MAX),
+        }
     }
 
     /// The nodes that did not answer.
@@ -238,8 +251,17 @@ impl Survey {
             true => format!("entry {last}"),
             false => format!("entries {first} to {last}"),
         };
-        if committed > source.applied {
-            let missing = entries(source.applied + 1, committed);
+        // The rebuild applies the source's log, but a halted replica may fail at its next entry again.
+        let kept =
+            if source.halted.is_empty() { source.last.max(source.applied) } else { source.applied };
+        if kept > source.applied {
+            lost.push(format!(
+                "{}: in the log of {from}, and kept up to the first split, merge or deletion, if any",
+                entries(source.applied + 1, kept)
+            ));
+        }
+        if committed > kept {
+            let missing = entries(kept + 1, committed);
             lost.push(format!(
                 "{missing}: committed, and not in the state of {from}; their writes may have been \
                  acknowledged"
@@ -249,8 +271,8 @@ impl Survey {
                 lost.push(format!("{from} went out of service before entry {next}: {why}"));
             }
         }
-        if last > committed {
-            let open = entries(committed + 1, last);
+        if last > committed.max(kept) {
+            let open = entries(committed.max(kept) + 1, last);
             lost.push(format!("{open}: in a log, and perhaps committed"));
         }
         for (node, found) in &self.replicas {
@@ -303,7 +325,15 @@ mod tests {
 
     fn replica(halted: &str, [applied, commit, last]: [u64; 3], state_hash: u64) -> Found {
         let (record, halted) = (shard(1, 8).into_record(ReplicaId(1)), halted.to_owned());
-        Found::Here(Box::new(Replica { record, halted, applied, commit, last, state_hash }))
+        Found::Here(Box::new(Replica {
+            record,
+            halted,
+            applied,
+            commit,
+            last,
+            state_hash,
+            time_ms: 0,
+        }))
     }
 
     fn survey(replicas: [Found; 3]) -> Survey {
@@ -354,6 +384,23 @@ mod tests {
         for advice in [survey.check("node2", false).unwrap_err(), survey.why()] {
             assert!(advice.contains("then shard create shard_0"), "{advice}");
         }
+    }
+
+    #[test]
+    fn a_shard_of_which_no_replica_is_found_is_known_up_to_its_index_base() {
+        let mut survey = survey([Found::Unreachable, Found::Unreachable, Found::Unreachable]);
+        survey.shard.index_base = 1 << 40;
+        assert_eq!(survey.last_known().index, 1 << 40);
+    }
+
+    #[test]
+    fn the_log_of_a_working_source_is_named_as_kept() {
+        let lost = Found::Missing { is_lost: true };
+        let named = survey([replica("", [5, 5, 7], 1), replica("a", [6, 6, 8], 2), lost])
+            .may_be_lost("node1");
+        assert_eq!(named.len(), 2, "{named:#?}");
+        assert!(named[0].starts_with("entries 6 to 7: in the log of node1, and kept"), "{named:?}");
+        assert!(named[1].starts_with("entry 8: in a log"), "{named:?}");
     }
 
     #[test]

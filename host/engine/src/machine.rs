@@ -37,6 +37,7 @@ mod fences;
 mod inline_readers;
 mod latest;
 mod latest_storage;
+mod log_tail;
 mod meter;
 mod outcomes;
 mod overlays;
@@ -82,6 +83,7 @@ use fences::Differed;
 pub use fences::Fences;
 use inline_readers::InlineReaders;
 pub use latest::{LatestRead, LatestReply};
+pub use log_tail::{apply_log_tail, read_log};
 pub use meter::{PluginCounts, PluginMeter};
 use overlays::Overlays;
 pub use plugin_storage::OverlayStorage;
@@ -233,7 +235,7 @@ pub struct Machine {
     changing: Mutex<()>,
     /// Shared by those who write what entries do, so that no slot comes to another group meanwhile;
     /// taken after `changing`.
-    writing: RwLock<()>,
+    writing: RwLock<log_tail::Writers>,
     /// The state of the cluster's own group, if this node has a replica of it.
     meta: watch::Sender<Option<Arc<MetaState>>>,
     /// Groups below this may have had replicas here that were lost.

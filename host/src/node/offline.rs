@@ -30,12 +30,9 @@ pub use self::{
 };
 use super::IdentityError;
 use crate::{
-    machine::OpenError,
+    machine::{OpenError, read_log},
     storage::{ShardRecord, SlotRange, StorageError},
 };
-
-/// Bytes of log entries that are read at once.
-const READ_BYTES: u64 = 4 << 20;
 
 /// Why a tool cannot do its work.
 #[derive(Debug, thiserror::Error)]
@@ -114,24 +111,13 @@ impl Logs {
     fn read(
         &self,
         group: GroupId,
-        (mut after, last): (Index, Index),
-        mut each: impl FnMut(Entry) -> Result<(), String>,
+        (after, last): (Index, Index),
+        each: impl FnMut(Entry) -> Result<(), String>,
     ) -> Result<(), String> {
-        while after < last {
-            let store = self.store()?;
-            let read = |bytes| store.entries(group, after.next(), last.next(), bytes);
-            // The entries before a damaged one are still read.
-            let entries = read(READ_BYTES).or_else(|_| read(1));
-            let unreadable = |index, error: &dyn std::error::Error| {
-                format!("log entry {index} cannot be read: {error}")
-            };
-            for entry in entries.map_err(|error| unreadable(after.next(), &error))? {
-                after = entry.index();
-                let decoded = Entry::decode(entry.position(), entry.payload().clone());
-                each(decoded.map_err(|error| unreadable(after, &error))?)?;
-            }
+        if after >= last {
+            return Ok(());
         }
-        Ok(())
+        read_log(self.store()?, group, (after, last), each)
     }
 }
 

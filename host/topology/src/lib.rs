@@ -8,6 +8,7 @@
 //! - [`unowned`], [`MetaState::shards_seen_with`](meta::MetaState::shards_seen_with): who owns a
 //!   slot.
 //! - [`RestoreStep`]: how an empty shard is filled from a backup.
+//! - [`LastKnown`], [`Generation`]: how numbers go on after writes may have been lost.
 //! - [`check_key`]: whether a command may run without its routing key.
 //! - [`check_caller`], [`check_protocol`]: whether it fits the plugin in other respects.
 //! - [`meta`]: what the cluster knows of itself.
@@ -19,6 +20,7 @@
 
 #![forbid(unsafe_code)]
 
+mod lineage;
 pub mod meta;
 mod ownership;
 mod plugin_fit;
@@ -29,6 +31,7 @@ mod routing_key;
 mod shard_change;
 mod slots;
 
+pub use lineage::{Generation, INDEXES_SKIPPED, LastKnown, Lineage, MAX_RESTORED_INDEX};
 pub use ownership::unowned;
 pub use plugin_fit::{KV_PLUGIN, KV_PROTOCOL, check_caller, check_protocol};
 pub use raft_kv_formats::rows;

@@ -14,6 +14,7 @@ use raft_lite::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
+    lineage::Lineage,
     meta::OperationId,
     restore::BackupId,
     slots::{Slot, SlotRange},
@@ -91,8 +92,8 @@ pub struct ShardDescriptor {
     pub session_ahead_ms: u64,
     /// The epoch since its time was last set: entries proposed before that do not move it.
     pub timed_since: Epoch,
-    /// The backup whose rows a sealed restore has put into all its slots. Clients may have changed them since.
-    pub restored_from: Option<BackupId>,
+    /// Where its data come from.
+    pub lineage: Lineage,
 }
 
 /// What one command may use, where the shard says so; 0 for what every shard has unless it does.

@@ -73,20 +73,39 @@ pub struct Refounded {
     pub old: ShardRecord,
 }
 
-/// Founds a group with the state of a replica here that is out of service for good. `None` if
-/// that does not own the slots.
+/// Founds a group with the state of a replica here that is out of service for good. Its time begins
+/// at `now_ms`, unless the replica's is later. `None` if the replica does not own the slots.
 pub fn refound(
     mut record: ShardRecord,
     old: &ShardRecord,
     state: &ApplyState,
+    now_ms: u64,
 ) -> Option<Refounded> {
     if !without(&record.slots, &old.slots).is_empty() {
         return None;
     }
-    record.shard.index_base = record.index_base.max(old.shown_index(state.applied.index));
+    let asked = record.shard;
+    // The replica may have applied more since the group was described, such as an activation.
+    record.shard = ShardDescriptor {
+        group: asked.group,
+        name: asked.name,
+        epoch: asked.epoch,
+        slots: asked.slots,
+        membership: asked.membership,
+        nodes: asked.nodes,
+        phase: asked.phase,
+        index_base: asked.index_base.max(old.shown_index(state.applied.index)),
+        absorbed: asked.absorbed,
+        rebuilt_from: asked.rebuilt_from,
+        lineage: asked.lineage,
+        // A recovery forgets a previous plugin whose module is lost.
+        previous: if asked.plugin == old.plugin { asked.previous } else { old.previous },
+        ..old.shard.clone()
+    };
+    let time_ms = state.time_ms.max(now_ms);
     let slots = without(&old.slots, &record.slots);
     Some(Refounded {
-        state: first_state(state, record.group),
+        state: ApplyState { time_ms, ..first_state(state, record.group) },
         old: old.with_shard(ShardDescriptor { slots, ..old.shard.clone() }),
         record,
     })

@@ -22,6 +22,7 @@ use bytes::Bytes;
 use raft_lite::{Command, Rejection};
 
 use crate::{
+    lineage::Generation,
     record::{ApplyState, Phase, PluginId, ShardDescriptor},
     shard_change::{Refusal, Surroundings},
     slots::Slot,
@@ -55,10 +56,12 @@ pub struct RestoreTerms {
     pub plugin: PluginId,
     /// Whether that plugin needs an instance of its own for each command.
     pub fresh_instances: bool,
-    /// The highest index that a plugin was shown.
+    /// Not below any index that a plugin was shown, before the backup or after it.
     pub shown_index: u64,
     /// The latest replicated time, in milliseconds since 1970.
     pub time_ms: u64,
+    /// The generation of the restored rows.
+    pub generation: Generation,
 }
 
 impl BackupId {
@@ -124,15 +127,16 @@ impl RestoreStep {
                     return Ok(Err(Refusal::OtherPlugin));
                 }
                 shard.index_base = shard.index_base.max(terms.shown_index);
+                shard.lineage.generation = shard.lineage.generation.max(terms.generation);
                 state.time_ms = state.time_ms.max(terms.time_ms);
                 shard.allowance.fresh_instances |= terms.fresh_instances;
                 // The plugin of the empty shard never ran on these rows: it is no target of a rollback.
                 (shard.previous, shard.previous_allowance) = Default::default();
-                shard.restored_from = None;
+                shard.lineage.restored_from = None;
                 restoring(false)
             }
             RestoreStep::Seal if shard.phase == restoring(false) => {
-                shard.restored_from = Some(backup);
+                shard.lineage.restored_from = Some(backup);
                 restoring(true)
             }
             RestoreStep::Open if shard.phase == restoring(true) => Phase::Serving,

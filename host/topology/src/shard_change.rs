@@ -438,7 +438,7 @@ fn child_of(
             false => parent.shown_index(state.applied.index),
         },
         session_ahead_ms: parent.session_ahead_ms,
-        restored_from: parent.restored_from,
+        lineage: parent.lineage,
         ..ShardDescriptor::default()
     };
     Ok(child.into_record(replica))
@@ -479,7 +479,7 @@ fn take_in(
     }
     target.last_group = target.last_group.max(source.last_group).max(source.group);
     target.allowance.fresh_instances |= source.allowance.fresh_instances;
-    target.restored_from = target.restored_from.filter(|id| source.restored_from == Some(*id));
+    target.lineage = target.lineage.merged_with(source.lineage);
     target.absorbed.push(source.group);
     let surplus = target.absorbed.len().saturating_sub(ABSORBED_KEPT);
     target.absorbed.drain(..surplus);

@@ -1,9 +1,10 @@
 //! The reply that belongs to each order. On the wire all replies share one message.
 
 use crate::peer::{
-    ChangeOrder, CommandOutcome, FenceOrder, FlushOrder, FoundOrder, LevelOrder, LevelReport,
-    LookOrder, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, QueryAnswer, QueryOrder,
-    ReplicaReport, ReportOrder, SwitchTrial, TransferOrder, TrySwitchOrder, order::Kind,
+    CatchUpOrder, ChangeOrder, CommandOutcome, FenceOrder, FlushOrder, FoundOrder, LevelOrder,
+    LevelReport, LookOrder, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, QueryAnswer,
+    QueryOrder, ReplicaReport, ReportOrder, SwitchTrial, TransferOrder, TrySwitchOrder,
+    order::Kind,
 };
 
 /// An order from one node to another, and the type of its reply.
@@ -86,5 +87,6 @@ call!(LookOrder, Look, replica: Option<ReplicaReport>);
 call!(FoundOrder, Found);
 call!(FlushOrder, Flush);
 call!(TransferOrder, Transfer);
+call!(CatchUpOrder, CatchUp);
 call!(FenceOrder, Fence);
 call!(LevelOrder, Level, required level: LevelReport);

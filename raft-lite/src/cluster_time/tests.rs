@@ -240,3 +240,14 @@ fn neither_slow_messages_nor_one_fast_clock_make_a_node_slow() {
     cluster.times[2].heard(NodeId(2), &started.sign(NodeId(3)));
     assert_eq!(cluster.slow(), []);
 }
+
+#[test]
+fn a_minority_is_unanimous_only_with_two_clocks_and_none_that_differs() {
+    for (heard, is_unanimous) in [(1, false), (2, true), (3, false)] {
+        let cluster = Cluster::new(&[0, 0, HOUR_MS, 0, 0, 0, 0]);
+        cluster.talk(heard, 2);
+        let (time, now) = (&cluster.times[0], cluster.clocks[0].now());
+        assert_eq!(time.agreed(now), None);
+        assert_eq!(time.unanimous(now), is_unanimous.then(|| time.estimate(now)), "{heard}");
+    }
+}

@@ -11,7 +11,7 @@
 //! - the time never goes back, unless an entry set it back: then it goes on from there;
 //! - it moves by at most a tenth more than the boot time that has passed. Only after a
 //!   start, when nobody knows for how long the group stood still, is the agreed time
-//!   taken as it is;
+//!   taken as it is, or else the time of all nodes that are up, if these agree;
 //! - if it is ahead of the agreed time, it moves half as fast.
 
 use std::time::Duration;
@@ -102,12 +102,15 @@ impl GroupTime {
         let applied = replica.shared.time();
         // A new group has no time to go on from.
         let first = || applied.time.is_zero().then(|| clocks.estimate(now));
-        let agreed = clocks.agreed(now).or_else(first);
+        // Without this a group that starts before most nodes do would lag by the whole outage.
+        let restarted = || clocks.unanimous(now).filter(|_| self.known.is_none());
+        let agreed = clocks.agreed(now).or_else(restarted).or_else(first);
         let time = if planted("wall clock of leader") {
             clocks.own()
         } else {
             self.advance(now, agreed, applied)
         };
+        replica.shared.time.set_counted(time, now);
         if let Some(agreed) = agreed {
             self.report_lag(replica, agreed.saturating_sub(time));
         }
@@ -147,7 +150,9 @@ impl GroupTime {
     /// The leader told the time; 0 if it has none.
     pub(super) fn hear(&mut self, time_ms: u64, shared: &GroupShared, now: BootTime) {
         if time_ms != 0 {
-            self.note(Duration::from_millis(time_ms), now, shared.time().set_back);
+            let time = Duration::from_millis(time_ms);
+            self.note(time, now, shared.time().set_back);
+            shared.time.set_counted(time, now);
         }
     }
 
@@ -158,6 +163,15 @@ impl GroupTime {
             self.note(time, now, set_back);
         }
     }
+}
+
+/// How far the time of an entry that is proposed now would be behind the agreed time; `None` if either
+/// is not known.
+pub(crate) fn time_behind(shared: &GroupShared, clocks: &ClusterTime) -> Option<Duration> {
+    let ((time, at), now) = (shared.time.counted()?, clocks.boot_time());
+    let agreed = clocks.agreed(now)?;
+    let time = drawn(time, now.saturating_sub(at), Some(agreed)).max(shared.time().time);
+    Some(agreed.saturating_sub(time))
 }
 
 /// `time` after so much boot time has passed, on its way to the agreed time.

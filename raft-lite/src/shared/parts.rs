@@ -127,13 +127,24 @@ impl ChangeQueue {
 
 /// Replicated time of what is applied. Each step back is counted.
 #[derive(Debug, Default)]
-pub(super) struct ReplicatedTime {
+pub(crate) struct ReplicatedTime {
     /// Since 1970.
     time_ms: AtomicU64,
     set_back: AtomicU64,
+    /// The time as the leader last counted it, and this node's boot time then. Only reports read it.
+    counted: Mutex<Option<(Duration, BootTime)>>,
 }
 
 impl ReplicatedTime {
+    pub(crate) fn counted(&self) -> Option<(Duration, BootTime)> {
+        *self.counted.lock()
+    }
+
+    #[inline]
+    pub(crate) fn set_counted(&self, time: Duration, at: BootTime) {
+        *self.counted.lock() = Some((time, at));
+    }
+
     #[inline]
     pub(super) fn get(&self) -> AppliedTime {
         // In this order: whoever sees that the time was set back sees where to.

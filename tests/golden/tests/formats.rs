@@ -73,7 +73,7 @@ fn record() -> ShardRecord {
         rebuilt_from: Some(GroupId(2)),
         session_ahead_ms: 16,
         timed_since: Epoch(2),
-        restored_from: None,
+        lineage: raft_kv_topology::Lineage::default(),
     };
     let local = ReplicaState { replica: ReplicaId(8), started: true, applied_by_snapshot: true };
     ShardRecord { shard, local }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use raft_kv_client::{Error, RaftKVClient};
 use raft_kv_proto::v1::{IncrementRequest, Once, RoutingRequest};
 use raft_kv_tests::{
-    Cluster, ClusterOptions, Node, NodeOptions, WallClock, cli, eventually, grpc, wait_for,
+    Cluster, ClusterOptions, Metrics, Node, NodeOptions, WallClock, cli, eventually, grpc, wait_for,
 };
 
 const SECOND_MS: i64 = 1000;
@@ -218,6 +218,20 @@ async fn a_shard_that_is_years_behind_takes_writes_and_is_reported() {
     wait_for("a warning", NOTICED_WITHIN, || {
         (0..3).find(|place| cluster.node(*place).stderr().contains("s behind the nodes' clocks"))
     });
+    for place in 0..3 {
+        let behind_ms = cluster.status(place).await.shards[0].time_behind_ms as i64;
+        assert!((behind_ms - 2 * YEAR_MS).abs() < HOUR_MS, "node {place}: {behind_ms} ms");
+        let seconds = Metrics::of(cluster.node(place)).sum("raftkv_shard_time_behind_seconds", &[]);
+        assert!((seconds as i64 * SECOND_MS - behind_ms).abs() < HOUR_MS, "{seconds} s");
+    }
+    let shown = || {
+        cli::run(&cluster.node(0).endpoint(), ["status", "--node"])
+            .text()
+            .contains("behind and runs")
+    };
+    assert!(shown());
+    client.admin().set_time("shard_0", None).await.unwrap();
+    wait_for("the lag to be gone", NOTICED_WITHIN, || (!shown()).then_some(()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

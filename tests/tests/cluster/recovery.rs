@@ -116,6 +116,7 @@ async fn one_survivor_of_three_keeps_its_whole_log_and_grows_into_a_cluster_agai
     assert_found(&client, &["last".to_owned()]).await;
     let next = client.put("last", "last").await.unwrap();
     assert!(next.0 > version.0 + (1 << 50), "{next:?} is near {version:?}");
+    assert_ne!(u64::from_str_radix(&cluster.status(0).await.shards[0].generation, 16), Ok(0));
     assert!(recover(&folder, &[]).stderr.contains("in use by a running node"));
 
     // The lost nodes are a majority of the old cluster, and stay in that one.
@@ -357,4 +358,21 @@ async fn a_recovery_is_undone_with_what_it_set_aside() {
     }
     assert_found(&start(&mut cluster, &[0, 1]).await, &keys("key")).await;
     assert_eq!(cluster.view().json()["cluster_id"], done["old_cluster_id"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_goes_on_above_a_recovery_that_came_after_its_backup() {
+    let mut cluster = ClusterOptions::new().nodes(2).node(NodeOptions::new().shards(1)).start();
+    let (folder, options) = (tempfile::tempdir().unwrap(), raft_kv_backup::Options::new());
+    let client = cluster.client().await;
+    client.put("key", "backed up").await.unwrap();
+    raft_kv_backup::create(&client, folder.path(), None, &options).await.unwrap();
+    kill_all(&mut cluster);
+    assert_eq!(report(cluster.node(0).data_dir(), &["--confirm"])["outcome"], "recovered");
+    let lost = start(&mut cluster, &[0]).await.put("key", "recovered").await.unwrap();
+
+    let new = NodeOptions::new().start();
+    let client = new.client().await;
+    raft_kv_backup::restore(&client, folder.path(), &options).await.unwrap();
+    assert!(client.put("key", "restored").await.unwrap().0 > lost.0);
 }

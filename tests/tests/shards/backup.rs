@@ -4,6 +4,7 @@ mod audit;
 mod files;
 mod lines;
 mod lost;
+mod numbers;
 mod stormy;
 mod unfinished;
 

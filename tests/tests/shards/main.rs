@@ -13,6 +13,7 @@ mod halted;
 mod healing;
 mod monitoring;
 mod nodes;
+mod outages;
 mod points;
 mod refusals;
 mod scan;

@@ -1,6 +1,6 @@
 //! Rebuilding a shard from one of its replicas, when too few of them work for a leader.
 //!
-//! A new group is founded on that replica's node, from its state as it is; the data stay where they
+//! A new group is founded on that replica's node, from its state and its log; the data stay where they
 //! are. The old group ends with that: its replicas are out of service for good before, and its number
 //! is never given again. They go one by one, as the new group comes to their nodes, so that there are
 //! always two copies if there were.
@@ -28,10 +28,6 @@ use crate::{
     },
     survey::{self, Replica, Survey},
 };
-
-/// By how much indexes go beyond those of all replicas that were asked, as plugins see them: others
-/// may have had more. At a million entries a second it takes an hour to write so many.
-pub(crate) const INDEXES_SKIPPED: u64 = 1 << 32;
 
 /// The message while the old group is the frozen source of a merge.
 const STILL_MERGING: &str = "its merge into another shard can not be cancelled yet";
@@ -230,7 +226,6 @@ fn founded_anew(at: &Attempt<'_>, rebuild: &RebuildShard, founding: &Founding) -
     let number = node_number(node);
     let known = copy.shards.values().map(|shard| shard.epoch);
     let epochs = known.chain(survey.found().map(|(_, replica)| replica.record.epoch));
-    let indexes = survey.found().map(|(_, replica)| replica.end_of_indexes());
     let old = source.record.group;
     ShardDescriptor {
         group,
@@ -239,7 +234,7 @@ fn founded_anew(at: &Attempt<'_>, rebuild: &RebuildShard, founding: &Founding) -
         membership: Membership::of_voters([(first_replica(group), number)].into()),
         nodes: [(number, node.clone())].into(),
         phase: Phase::Creating { creation: operation.merge() },
-        index_base: indexes.max().unwrap_or(0) + INDEXES_SKIPPED,
+        index_base: survey.last_known().next_index_base(at.cx.unix_ms),
         absorbed: source.record.absorbed.iter().copied().chain([old]).collect(),
         rebuilt_from: Some(old),
         ..source.record.shard.clone()

@@ -315,7 +315,7 @@ impl Cluster {
                     group.differed.extend(order.differed_at.map(|index| (replica, index)));
                 }
             }
-            Kind::Flush(_) => {}
+            Kind::Flush(_) | Kind::CatchUp(_) => {}
             Kind::Level(_) => panic!("the controller does not raise the level"),
             Kind::Query(_) => panic!("the controller reads no data"),
         }
@@ -334,7 +334,7 @@ impl Cluster {
                 let is_fenced = record.nodes.values().all(|node| !self.works(old, node));
                 assert!(is_fenced, "a shard is rebuilt from a replica that is in service");
                 let [record, from] = [record, old.record.clone()].map(of_any_replica);
-                let new = refound(record, &from, &old.state).expect("it owns the slots");
+                let new = refound(record, &from, &old.state, 0).expect("it owns the slots");
                 Group { has_data: old.has_data, ..Group::new(new.record.shard, new.state) }
             }
         };

@@ -16,7 +16,7 @@ use raft_lite::{
 
 use super::{
     Machine, OverlayStorage, Shard, ShardChange, ShardPlugin, admission::Batch,
-    applying::scheduling_fuel, counters, outcomes::Outcomes, restore::apply_rows,
+    applying::scheduling_fuel, counters, log_tail::Writer, outcomes::Outcomes, restore::apply_rows,
     sessions::BatchRows,
 };
 use crate::{
@@ -26,8 +26,14 @@ use crate::{
     wasm::{BatchOutcome, MAX_OUTPUT_BYTES, PluginResult},
 };
 
-impl StateMachine for Machine {
-    fn apply(&self, batch: &[GroupEntries], effects: &mut Effects) -> Result<(), ApplyError> {
+impl Machine {
+    /// [`StateMachine::apply`], for any writer.
+    pub(super) fn apply_as(
+        &self,
+        writer: Writer,
+        batch: &[GroupEntries],
+        effects: &mut Effects,
+    ) -> Result<(), ApplyError> {
         let _running = self.applying.begin();
         let _timer = counters::time_batch();
         failpoint::hit_here("apply");
@@ -65,14 +71,15 @@ impl StateMachine for Machine {
         let fail = |error: StorageError| host_failure(first, &error);
         let changes_records = progress.iter().any(|progress| progress.record.is_some());
         let turn = changes_records.then(|| self.changing.lock());
-        let _writing = self.writing.read();
+        let writers = self.writing.read();
+        progress.iter().try_for_each(|progress| writers.check(&progress.shard.record, writer))?;
         if let Some(progress) = progress.iter().find(|progress| self.has_lost_slots(progress)) {
             let message = "its slots were given to another group meanwhile".to_owned();
             return Err(ApplyError { group: progress.shard.record.group, message });
         }
         if turn.is_some() {
             // Its record would bring back a replica that went with another shard's change meanwhile.
-            progress.iter().try_for_each(|progress| self.check_is_here(&progress.shard))?;
+            progress.iter().try_for_each(|progress| check_is_here(self, &progress.shard))?;
         }
         for progress in progress.iter().filter(|progress| progress.plugin.is_some()) {
             progress.shard.switching.store(true, Ordering::Release);
@@ -87,6 +94,12 @@ impl StateMachine for Machine {
             self.publish(progress, effects).map_err(|error| host_failure(first, &*error))?;
         }
         Ok(())
+    }
+}
+
+impl StateMachine for Machine {
+    fn apply(&self, batch: &[GroupEntries], effects: &mut Effects) -> Result<(), ApplyError> {
+        self.apply_as(Writer::APPLIER, batch, effects)
     }
 
     fn admits_snapshot(&self, group: GroupId, replica: ReplicaId, snapshot: &SnapshotMeta) -> bool {
@@ -244,14 +257,6 @@ impl Machine {
         progress.shard.is_outdated() && self.shard(before.group).is_some_and(differs)
     }
 
-    fn check_is_here(&self, shard: &Shard) -> Result<(), ApplyError> {
-        let (group, replica) = (shard.record.group, shard.record.local.replica);
-        match self.shard(group).is_some_and(|here| here.record.local.replica == replica) {
-            true => Ok(()),
-            false => Err(ApplyError { group, message: "its replica here was removed".to_owned() }),
-        }
-    }
-
     /// Applies one group's entries over an overlay of its own and adds what they
     /// wrote to `writes`; only the first ones, if those come to much.
     fn apply_group(
@@ -320,6 +325,14 @@ impl Machine {
         let progress = Progress::new(shard, state);
         let progress = Progress { sessions, record, is_structural, checkpoints, ..progress };
         Ok(Part { progress, entries, bytes })
+    }
+}
+
+fn check_is_here(machine: &Machine, shard: &Shard) -> Result<(), ApplyError> {
+    let (group, replica) = (shard.record.group, shard.record.local.replica);
+    match machine.shard(group).is_some_and(|here| here.record.local.replica == replica) {
+        true => Ok(()),
+        false => Err(ApplyError { group, message: "its replica here was removed".to_owned() }),
     }
 }
 

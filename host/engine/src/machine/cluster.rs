@@ -262,6 +262,7 @@ impl Machine {
 
     /// Puts a shard on record that begins with the state of a replica here of another group, which
     /// has been taken out of service and is left without these slots. The data stay as they are.
+    /// Its time begins no earlier than `now_ms`.
     ///
     /// # Errors
     /// If there is no such replica, or it does not own the slots.
@@ -269,8 +270,9 @@ impl Machine {
         &self,
         record: ShardRecord,
         old: GroupId,
+        now_ms: u64,
     ) -> Result<raft_lite::GroupDescriptor, OpenError> {
-        self.hand_slots_over(&self.changing.lock(), record, old)
+        self.hand_slots_over(&self.changing.lock(), record, old, now_ms)
     }
 
     /// [`Machine::refound_shard`] for whoever has the turn to change records.
@@ -279,6 +281,7 @@ impl Machine {
         _turn: &MutexGuard<'_, ()>,
         record: ShardRecord,
         old: GroupId,
+        now_ms: u64,
     ) -> Result<raft_lite::GroupDescriptor, OpenError> {
         // The old group may be at an entry still.
         let _alone = self.writing.write();
@@ -288,7 +291,7 @@ impl Machine {
         };
         let source = self.shard(old).ok_or_else(|| damaged("it has no replica here"))?;
         let Refounded { record, state, old: left } =
-            refound(record, &source.record, &source.applied())
+            refound(record, &source.record, &source.applied(), now_ms)
                 .ok_or_else(|| damaged("its replica here does not own these slots"))?;
         let mut writes = WriteSet::new();
         writes.put_record(&left);

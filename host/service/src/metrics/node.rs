@@ -77,6 +77,8 @@ pub struct ReplicaFigures {
     pub status: GroupStatus,
     /// Whether it answers reads without asking the others.
     pub has_lease: bool,
+    /// How far the shard's time is behind the cluster's, in whole seconds.
+    pub time_behind_seconds: u64,
 }
 
 /// Another node.
@@ -154,6 +156,8 @@ impl NodeFigures {
         each(page.gauge("raftkv_raft_lease", help), |one| u64::from(one.has_lease));
         let help = "1 if the replica is quiesced because the shard is idle";
         each(page.gauge("raftkv_raft_asleep", help), |one| u64::from(one.status.asleep));
+        let help = "Whole seconds by which the shard's time is behind the cluster's";
+        each(page.gauge("raftkv_shard_time_behind_seconds", help), |one| one.time_behind_seconds);
     }
 
     fn write_raft(&self, page: &mut Page) {

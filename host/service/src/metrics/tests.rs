@@ -116,7 +116,7 @@ fn a_thousand_shards_with_every_series_take_under_30_000_lines() {
             halted: None,
             disputed: false,
         };
-        ReplicaFigures { shard: name.into(), status, has_lease: true }
+        ReplicaFigures { shard: name.into(), status, has_lease: true, time_behind_seconds: 0 }
     };
     let node = NodeFigures { replicas: (0..1000).map(replica).collect(), ..NodeFigures::default() };
     let lines = metrics.text(&node).lines().count();

@@ -3,8 +3,10 @@
 //! It carries out orders, sends orders to other nodes, keeps the node's replicas in line with the cluster's
 //! state, and runs the controller.
 
+mod catch_up;
 mod driver;
 mod follow;
+mod founding;
 mod level;
 mod moves;
 mod orders;
@@ -25,6 +27,7 @@ use super::{
 };
 use crate::{machine::Machine, metrics::Metrics, network::Network};
 
+pub(super) use catch_up::catch_up_everywhere;
 pub use follow::COPY_FILE;
 pub use level::{LevelKeeper, LevelView, keep_level};
 pub(super) use port::{reports_within, survey};
@@ -42,6 +45,8 @@ pub struct NodeAgent {
     admission: Arc<Admission>,
     router: Arc<RequestRouter>,
     balancer: BalancerConfig,
+    /// Held while a group is founded: an order may be repeated before its first run has ended.
+    founding: Arc<tokio::sync::Mutex<()>>,
     /// Whether the node was removed from the cluster.
     removed: watch::Sender<bool>,
 }
@@ -58,6 +63,7 @@ impl NodeAgent {
             meta: Arc::clone(&router.meta),
             routing: Arc::clone(&router.routing),
             admission: Arc::clone(&router.admission),
+            founding: Arc::default(),
             removed: watch::Sender::new(false),
             router,
             balancer,

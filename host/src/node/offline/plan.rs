@@ -15,6 +15,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use raft_kv_topology::{INDEXES_SKIPPED, LastKnown};
 use raft_lite::{Epoch, GroupId, Membership, ReplicaId};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -32,8 +33,6 @@ use crate::{
 
 /// The lost nodes may have made shards and begun operations that no survivor heard of.
 const IDS_SKIPPED: u64 = 1 << 20;
-/// The same for log indexes and versions of the cluster's state: an hour at a million a second.
-const INDEXES_SKIPPED: u64 = 1 << 32;
 
 /// The new cluster.
 pub(super) struct Plan<'a> {
@@ -74,11 +73,11 @@ impl<'a> Plan<'a> {
         let before = known.max_by_key(|meta| meta.0.version).map_or_else(unknown, |m| m.0.clone());
         let (pieces, deleted) = choose(survivors, &before);
         let mut plan = Plan { survivors, after: before.clone(), before, pieces, deleted };
-        plan.renumber();
-        plan.name_shards();
         // A survivor's copy of the cluster's state may be older than what its shards hold.
         let levels = survivors.iter().map(|survivor| FeatureLevel::from_wire(survivor.level));
         plan.after.level = levels.fold(plan.before.level, Ord::max);
+        plan.renumber();
+        plan.name_shards();
         // A token may have been spent on the lost nodes.
         plan.after.join_tokens.clear();
         plan.after.nodes = plan.nodes();
@@ -95,8 +94,14 @@ impl<'a> Plan<'a> {
         plan
     }
 
+    /// The earliest of the survivors' clocks: it is not ahead unless all of them are.
+    pub(super) fn now_ms(&self) -> u64 {
+        self.survivors.iter().map(|survivor| survivor.clock_ms).min().unwrap_or(0)
+    }
+
     /// Makes the groups, and moves every counter on.
     fn renumber(&mut self) {
+        let now_ms = self.now_ms();
         let Plan { survivors, before, after, pieces, .. } = self;
         let replicas = || survivors.iter().flat_map(|survivor| &survivor.replicas);
         let shards = || before.shards.values().chain(replicas().map(|found| &found.record.0.shard));
@@ -106,11 +111,19 @@ impl<'a> Plan<'a> {
         let epoch = epoch.after(EPOCHS_SKIPPED);
         let ends = replicas().map(|found| found.record.0.index_base + found.last.index);
         let indexes = ends.chain(shards().map(|shard| shard.index_base));
-        let index_base = indexes.fold(before.last_index, Ord::max) + INDEXES_SKIPPED;
+        let time_ms = survivors.iter().map(|survivor| survivor.time_ms).max().unwrap_or(0);
+        let known = LastKnown { index: indexes.fold(before.last_index, Ord::max), time_ms };
+        let index_base = known.index_base_of_new_cluster(now_ms);
+        let mut generation =
+            shards().map(|shard| shard.lineage.generation).max().unwrap_or_default();
+        if after.level >= FeatureLevel::PLATFORM {
+            generation = generation.next(now_ms, survivors[0].nonce);
+        }
         let merges = shards().map(|shard| shard.last_merge.operation());
         for (piece, group) in pieces.iter_mut().zip(first.0 + 1..) {
             let shard = &mut piece.shard;
             (shard.group, shard.epoch, shard.index_base) = (GroupId(group), epoch, index_base);
+            shard.lineage.generation = generation;
             // A part of a backup must not be served as if it were all.
             let phase = if shard.is_restoring() { shard.phase } else { Phase::Serving };
             (shard.phase, shard.absorbed, shard.rebuilt_from) = (phase, Vec::new(), None);

@@ -201,7 +201,7 @@ fn rewrite(storage: &Storage, plan: &Plan<'_>, node: &str) -> Result<(), Storage
     for piece in &plan.pieces {
         let Some(record) = own(&piece.shard) else { continue };
         let old = &piece.replica.record.0;
-        let founded = refound(record, old, &storage.apply_state(old.group)?);
+        let founded = refound(record, old, &storage.apply_state(old.group)?, plan.now_ms());
         let founded = founded.expect("a piece has only slots of its replica");
         writes.put_record(&founded.record);
         writes.put_apply_state(founded.record.group, &founded.state);

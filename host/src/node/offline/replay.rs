@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 
-use raft_lite::{Effects, GroupEntries, GroupId, Index, Startup, StateMachine};
+use raft_lite::{Clock, Effects, GroupEntries, GroupId, Index, Startup, StateMachine, SystemClock};
 
 use super::{
     Logs, OfflineError,
@@ -61,6 +61,8 @@ pub(super) fn replay(
         slots: identity.slots,
         level: format::level_of(path).map_err(OfflineError::at(path))?.to_wire(),
         nonce: rand::random(),
+        clock_ms: SystemClock.unix_millis(),
+        time_ms: machine.replicas().iter().map(|shard| shard.applied().time_ms).max().unwrap_or(0),
         meta: meta.map(Encoded),
         committed_meta: committed_meta.map(Encoded),
         plugins,

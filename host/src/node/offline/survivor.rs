@@ -28,6 +28,12 @@ pub(super) struct Survivor {
     pub(super) level: u32,
     /// Random, so that two recoveries from the same folders make different clusters.
     pub(super) nonce: u64,
+    /// The machine's clock when the inventory was made, in milliseconds since 1970.
+    #[serde(default)]
+    pub(super) clock_ms: u64,
+    /// The latest replicated time of its replicas.
+    #[serde(default)]
+    pub(super) time_ms: u64,
     /// The newest state of the cluster that the folder holds.
     pub(super) meta: Option<Encoded<MetaState>>,
     /// That state before the entries that are not known to be committed, if they changed it.
@@ -145,7 +151,8 @@ impl Survivor {
 
     /// Whether both describe the same folder with the same content.
     pub(super) fn is_same(&self, other: &Survivor) -> bool {
-        Survivor { nonce: other.nonce, ..self.clone() }.to_json() == other.to_json()
+        let Survivor { nonce, clock_ms, .. } = *other;
+        Survivor { nonce, clock_ms, ..self.clone() }.to_json() == other.to_json()
     }
 
     /// Its replica of a group.

@@ -10,6 +10,7 @@ use super::{
     Allowance, Frozen, MergeId, Phase, ReplicaState, ShardDescriptor, ShardRecord, node_number,
 };
 use crate::{
+    lineage::{Generation, Lineage},
     restore::BackupId,
     slots::{MAX_SLOTS, Slot, SlotRange, flattened},
 };
@@ -85,7 +86,8 @@ impl ShardDescriptor {
             rebuilt_from: self.rebuilt_from.map_or(0, |group| group.0),
             session_ahead_ms: self.session_ahead_ms,
             timed_since: self.timed_since.0,
-            restored_from: self.restored_from.map(|backup| backup.0),
+            restored_from: self.lineage.restored_from.map(|backup| backup.0),
+            generation: self.lineage.generation.0,
             started: local.started,
             applied_by_snapshot: local.applied_by_snapshot,
         }
@@ -143,7 +145,10 @@ impl ShardDescriptor {
             rebuilt_from: Some(stored.rebuilt_from).filter(|group| *group != 0).map(GroupId),
             session_ahead_ms: stored.session_ahead_ms,
             timed_since: Epoch(stored.timed_since),
-            restored_from: stored.restored_from.map(BackupId),
+            lineage: Lineage {
+                generation: Generation(stored.generation),
+                restored_from: stored.restored_from.map(BackupId),
+            },
         })
     }
 }

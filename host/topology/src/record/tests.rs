@@ -28,7 +28,7 @@ fn records_survive_storage() {
         rebuilt_from: Some(GroupId(2)),
         session_ahead_ms: 16,
         timed_since: Epoch(2),
-        restored_from: Some(BackupId(0)),
+        lineage: Lineage { generation: crate::Generation(12), restored_from: Some(BackupId(0)) },
     };
     let local = ReplicaState { replica: ReplicaId(8), started: true, applied_by_snapshot: false };
     let frozen = Frozen {

@@ -4,8 +4,13 @@ use super::*;
 use crate::{Allowance, MergeId, ShardChange, ShardRecord, SlotRange};
 
 const BACKUP: BackupId = BackupId(7);
-const TERMS: RestoreTerms =
-    RestoreTerms { plugin: [1; 32], fresh_instances: true, shown_index: 900, time_ms: 5_000 };
+const TERMS: RestoreTerms = RestoreTerms {
+    plugin: [1; 32],
+    fresh_instances: true,
+    shown_index: 900,
+    time_ms: 5_000,
+    generation: Generation(7),
+};
 
 /// A replica that applies changes as they come out of a log.
 struct Replica {
@@ -118,7 +123,7 @@ fn the_record_names_the_backup_from_the_seal_until_the_next_restore_begins() {
         (RestoreStep::Abort, None),
     ] {
         replica.step(step).unwrap();
-        assert_eq!(replica.record.restored_from, restored_from, "{step:?}");
+        assert_eq!(replica.record.lineage.restored_from, restored_from, "{step:?}");
     }
 }
 

@@ -9,6 +9,7 @@ use raft_lite::{GroupId, Index};
 
 use super::{Previous, ShardChange};
 use crate::{
+    lineage::Generation,
     record::{Allowance, MergeId},
     restore::{BackupId, RestoreStep, RestoreTerms},
     slots::{Slot, SlotRange, flattened, normalized},
@@ -108,6 +109,7 @@ impl ShardChange {
                 plugin: stored.plugin.try_into().map_err(|_| "a plugin's hash has 32 bytes")?,
                 fresh_instances: stored.fresh_instances,
                 shown_index: stored.index,
+                generation: Generation(stored.generation),
                 time_ms: stored.time_ms,
             })),
             Kind::RestoreSeal => restore(RestoreStep::Seal),
@@ -120,9 +122,11 @@ impl ShardChange {
 fn encode_restore(backup: BackupId, step: RestoreStep, stored: &mut stored::ShardChange) -> Kind {
     stored.merge = backup.0;
     match step {
-        RestoreStep::Begin(RestoreTerms { plugin, fresh_instances, shown_index, time_ms }) => {
+        RestoreStep::Begin(terms) => {
+            let RestoreTerms { plugin, fresh_instances, shown_index, time_ms, generation } = terms;
             (stored.plugin, stored.fresh_instances) = (plugin.to_vec(), fresh_instances);
-            (stored.index, stored.time_ms) = (shown_index, time_ms);
+            (stored.index, stored.time_ms, stored.generation) =
+                (shown_index, time_ms, generation.0);
             Kind::RestoreBegin
         }
         RestoreStep::Seal => Kind::RestoreSeal,

@@ -167,9 +167,9 @@ fn an_undo_restores_the_target_of_a_rollback_and_counts_as_a_switch() {
 #[test]
 fn both_parts_of_a_split_name_the_backup_that_filled_the_parent() {
     let mut node = Node::new();
-    node.replicas.get_mut(&PARENT).unwrap().0.shard.restored_from = Some(BackupId(3));
+    node.replicas.get_mut(&PARENT).unwrap().0.shard.lineage.restored_from = Some(BackupId(3));
     node.apply(PARENT, &split()).unwrap();
-    let named = [PARENT, CHILD].map(|group| node.replicas[&group].0.restored_from);
+    let named = [PARENT, CHILD].map(|group| node.replicas[&group].0.lineage.restored_from);
     assert_eq!(named, [Some(BackupId(3)); 2]);
 }
 
@@ -182,10 +182,28 @@ fn a_merged_shard_names_a_backup_only_if_it_filled_both_parts() {
         let mut node = Node::new();
         let frozen_at = node.freeze_child();
         for (group, backup) in [(PARENT, target), (CHILD, source)] {
-            node.replicas.get_mut(&group).unwrap().0.shard.restored_from = backup;
+            node.replicas.get_mut(&group).unwrap().0.shard.lineage.restored_from = backup;
         }
         let absorb = ShardChange::Absorb { merge: MERGE, source: CHILD, frozen_at };
         node.apply(PARENT, &absorb).unwrap();
-        assert_eq!(node.replicas[&PARENT].0.restored_from, merged, "{target:?} and {source:?}");
+        assert_eq!(
+            node.replicas[&PARENT].0.lineage.restored_from, merged,
+            "{target:?} and {source:?}"
+        );
+    }
+}
+
+#[test]
+fn a_split_passes_the_generation_on_and_a_merge_keeps_the_later_one() {
+    let (earlier, later) = (crate::Generation(3), crate::Generation(4));
+    for rebuilt in [PARENT, CHILD] {
+        let mut node = Node::new();
+        node.replicas.get_mut(&PARENT).unwrap().0.shard.lineage.generation = earlier;
+        let frozen_at = node.freeze_child();
+        assert_eq!(node.replicas[&CHILD].0.lineage.generation, earlier);
+        node.replicas.get_mut(&rebuilt).unwrap().0.shard.lineage.generation = later;
+        let absorb = ShardChange::Absorb { merge: MERGE, source: CHILD, frozen_at };
+        node.apply(PARENT, &absorb).unwrap();
+        assert_eq!(node.replicas[&PARENT].0.lineage.generation, later);
     }
 }

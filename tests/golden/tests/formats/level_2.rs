@@ -56,7 +56,13 @@ fn rows_of(state: &MetaState) -> Vec<u8> {
 }
 
 fn changes() -> [(&'static str, ShardChange); 4] {
-    let terms = RestoreTerms { plugin: [9; 32], fresh_instances: true, shown_index: 3, time_ms: 4 };
+    let terms = RestoreTerms {
+        plugin: [9; 32],
+        fresh_instances: true,
+        shown_index: 3,
+        time_ms: 4,
+        generation: raft_kv_topology::Generation(0),
+    };
     [
         ("change: begin a restore", RestoreStep::Begin(terms)),
         ("change: seal a restore", RestoreStep::Seal),
@@ -75,7 +81,7 @@ fn records() -> [(&'static str, ShardRecord); 3] {
     ]
     .map(|(name, phase, restored_from)| {
         let mut record = record();
-        (record.shard.phase, record.shard.restored_from) = (phase, restored_from);
+        (record.shard.phase, record.shard.lineage.restored_from) = (phase, restored_from);
         (name, record)
     })
 }

@@ -11,9 +11,10 @@ use std::{
 use raft_kv_backup::{Options, Stage, abort_restore};
 use raft_kv_client::{Change, Error, RaftKVClient};
 use raft_kv_proto::v1::{RestoreRowsRequest, RestoreShardRequest, restore_shard_request::Step};
-use raft_kv_tests::{Node, NodeOptions, cli};
+use raft_kv_tests::{ClusterOptions, Node, NodeOptions, cli};
 
 use super::{Small, Watched, backup, restore, seen};
+use crate::support::client_of;
 
 /// A node of three shards, whose restore was given up at this point as by a crash of its client.
 pub(super) async fn interrupted(old: &Small, stage: Stage, percent: u64) -> (Node, RaftKVClient) {
@@ -150,4 +151,52 @@ async fn a_cluster_at_feature_level_1_is_backed_up_and_takes_no_restore() {
     assert!(refused.to_string().contains("requires feature level 2"), "{refused}");
     restore(&to, folder.path()).await.unwrap();
     assert_eq!(to.get("key").await.unwrap().unwrap(), "value");
+}
+
+/// Takes a step of the restore of an empty backup into a cluster of one shard.
+async fn take(client: &RaftKVClient, step: Step) -> Result<(), Error> {
+    let admin = client.admin();
+    let plugin_sha256 = admin.plugins().await.unwrap().remove(0).sha256;
+    let (group, backup, step) = (1, 7, step.into());
+    admin
+        .restore_shard(RestoreShardRequest {
+            group,
+            backup,
+            step,
+            plugin_sha256,
+            ..Default::default()
+        })
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_a_restore_that_did_not_happen_is_refused_and_the_other_can_be_repeated() {
+    let node = NodeOptions::new().shards(1).start();
+    let client = node.client().await;
+    for (steps, late, words) in [
+        (&[Step::Begin, Step::Abort, Step::Abort][..], Step::Open, "was aborted"),
+        (&[Step::Begin, Step::Seal, Step::Open, Step::Open], Step::Abort, "its data stays"),
+    ] {
+        for step in steps {
+            take(&client, *step).await.unwrap();
+        }
+        let refused = take(&client, late).await.unwrap_err();
+        assert!(refused.to_string().contains(words), "{refused}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_serves_as_soon_as_a_restore_has_ended() {
+    let cluster = ClusterOptions::new().nodes(4).node(NodeOptions::new().shards(1)).start();
+    cluster.stop_balancer();
+    let client = client_of(&cluster, cluster.leader_of("shard_0").await).await;
+    for end in [&[Step::Abort][..], &[Step::Seal, Step::Open]].repeat(3) {
+        for step in [&[Step::Begin], end].concat() {
+            take(&client, step).await.unwrap();
+        }
+        for place in (0..4).rev() {
+            let answer = cluster.request(place, "GET", "/kv/key", "");
+            assert_eq!(answer.status, 404, "node {place} after {end:?}: {}", answer.text());
+        }
+    }
 }

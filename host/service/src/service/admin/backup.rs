@@ -209,6 +209,6 @@ fn position_of(rows: &ShardRows) -> Result<v1::ShardPosition, QueryError> {
         restoring,
         is_sealed,
         feature_level: 0,
-        restored_from: shard.restored_from.map(|backup| backup.0),
+        restored_from: shard.lineage.restored_from.map(|backup| backup.0),
     })
 }

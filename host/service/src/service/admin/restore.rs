@@ -9,7 +9,9 @@ use raft_kv_proto::{
     rows::{MAX_BLOCK_BYTES, rows_of},
     v1::{self, restore_shard_request::Step},
 };
-use raft_kv_topology::{BackupId, RestoreStep, RestoreTerms};
+use raft_kv_topology::{
+    BackupId, Generation, LastKnown, MAX_RESTORED_INDEX, RestoreStep, RestoreTerms,
+};
 use raft_lite::{CommandOutcome, GroupId, Rejection};
 
 use super::{BackupFront, set_time::LAST_UNIX_MS};
@@ -17,17 +19,16 @@ use crate::{
     machine::{ShardChange, plugin_id},
     meta::{Change, Delete, META_NAME, Observe, OperationKind},
     network::Forward,
-    service::{ServiceError, caller},
-    storage::{Phase, Slot},
+    service::{ServiceError, agent::catch_up_everywhere, caller},
+    storage::{Phase, ShardDescriptor, Slot},
 };
 
 /// How long the shard's leader is looked for.
 const FIND_WITHIN: Duration = Duration::from_secs(8);
-/// A version of the key-value store has 43 bits for the index. Half of them are left for the future.
-const MAX_SHOWN_INDEX: u64 = 1 << 42;
 
 impl BackupFront<'_> {
-    /// Takes a step of a shard's restore, unless the shard is already where the step leads.
+    /// Takes a step of a shard's restore, unless the shard is already where the step leads. It
+    /// waits for the other nodes, which admit clients by their own routing tables.
     ///
     /// # Errors
     /// [`ServiceError::Conflict`] if the shard refuses the step or is being deleted, or the feature level is
@@ -57,19 +58,54 @@ impl BackupFront<'_> {
             RestoreStep::Open | RestoreStep::Abort => Phase::Serving,
         };
         if shard.phase == goal {
+            check_ended_by(step, backup, &shard)?;
+            catch_up_everywhere(&self.admin.agent, &shard).await;
             return Ok(());
         }
+        let step = match step {
+            RestoreStep::Begin(terms) => RestoreStep::Begin(self.beyond(backup, terms, &shard)),
+            step => step,
+        };
         let change = ShardChange::Restore { backup, step };
         let outcome =
             self.admin.agent.change_shard(route.group, shard.epoch, &change, FIND_WITHIN).await;
         match outcome.map_err(failed)? {
-            ChangeOutcome::Applied(_) => Ok(()),
+            ChangeOutcome::Applied(after) => {
+                catch_up_everywhere(&self.admin.agent, &after).await;
+                Ok(())
+            }
             ChangeOutcome::Refused(_, reason) => Err(ServiceError::Conflict {
                 message: format!("shard {} refuses this step of the restore: {reason}", shard.name),
             }),
             ChangeOutcome::StaleEpoch => {
                 Err(ServiceError::of_rejection(Rejection::StaleEpoch, &shard.name))
             }
+        }
+    }
+
+    /// Moves a backup's terms beyond what its cluster may have written since.
+    fn beyond(
+        &self,
+        backup: BackupId,
+        terms: RestoreTerms,
+        shard: &ShardDescriptor,
+    ) -> RestoreTerms {
+        let now_ms = self.admin.routing.unix_ms();
+        let known = LastKnown { index: terms.shown_index, time_ms: terms.time_ms };
+        let terms = RestoreTerms { shown_index: known.index_base_of_new_cluster(now_ms), ..terms };
+        if self.admin.meta.level() < FeatureLevel::PLATFORM {
+            return terms;
+        }
+        // The shards of one restore share a generation, so that merging them does not change it.
+        let (own, replicas) = (shard.lineage.generation, self.admin.machine.replicas());
+        let all =
+            self.admin.meta.copy().shards_seen_with(replicas.iter().map(|here| here.record()));
+        let phase = Phase::Restoring { backup, is_sealed: false };
+        let begun = all.values().filter(|other| other.phase == phase);
+        let shared = begun.map(|other| other.lineage.generation).find(|other| *other > own);
+        RestoreTerms {
+            generation: shared.unwrap_or_else(|| own.next(now_ms, rand::random())),
+            ..terms
         }
     }
 
@@ -143,14 +179,28 @@ impl BackupFront<'_> {
     }
 }
 
+/// Both ends of a restore leave a shard serving. Refuses the one that did not happen.
+fn check_ended_by(
+    step: RestoreStep,
+    backup: BackupId,
+    shard: &ShardDescriptor,
+) -> Result<(), ServiceError> {
+    let reason = match (step, shard.lineage.restored_from == Some(backup)) {
+        (RestoreStep::Abort, true) => "is complete and cannot be aborted: its data stays",
+        (RestoreStep::Open, false) => "was aborted or never began: run the restore again",
+        _ => return Ok(()),
+    };
+    Err(ServiceError::Conflict { message: format!("the restore of shard {} {reason}", shard.name) })
+}
+
 fn step_of(request: &v1::RestoreShardRequest) -> Result<RestoreStep, ServiceError> {
     let invalid = |field: &str, limit: &str| {
         Err(ServiceError::invalid(field, limit, &format!("{field} has to be {limit}")))
     };
     match request.step() {
         Step::Unspecified => invalid("step", "begin, seal, open or abort"),
-        Step::Begin if request.shown_index > MAX_SHOWN_INDEX => {
-            invalid("shown_index", "at most 2^42")
+        Step::Begin if request.shown_index > MAX_RESTORED_INDEX => {
+            invalid("shown_index", "at most 7 * 2^40")
         }
         Step::Begin if request.time_unix_ms > LAST_UNIX_MS => {
             invalid("time_unix_ms", "a time from 1970 to 2999")
@@ -160,6 +210,7 @@ fn step_of(request: &v1::RestoreShardRequest) -> Result<RestoreStep, ServiceErro
             fresh_instances: request.fresh_instances,
             shown_index: request.shown_index,
             time_ms: request.time_unix_ms,
+            generation: Generation::default(),
         })),
         Step::Seal => Ok(RestoreStep::Seal),
         Step::Open => Ok(RestoreStep::Open),

@@ -21,7 +21,9 @@ impl AdminFront {
         let replicas = table.shards().iter().filter_map(|route| {
             let status = self.raft.status(route.group)?;
             let has_lease = self.raft.has_lease(route.group);
-            Some(ReplicaFigures { shard: Arc::clone(&route.name), status, has_lease })
+            let time_behind_seconds = self.raft.time_behind(route.group).as_secs();
+            let shard = Arc::clone(&route.name);
+            Some(ReplicaFigures { shard, status, has_lease, time_behind_seconds })
         });
         let peers = self.network.peers().into_iter().map(|peer| PeerFigures {
             node_id: peer.node_id,

@@ -93,6 +93,10 @@ pub struct ShardStatus {
     pub state_hash: String,
     /// How far its time is ahead of the cluster's, in milliseconds, if that is much.
     pub time_ahead_ms: u64,
+    /// How far its time is behind the cluster's, in milliseconds, if that is much.
+    pub time_behind_ms: u64,
+    /// Changes when its slots may have lost writes, as in a restore; in hex.
+    pub generation: String,
     /// Why it does not serve, if so.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
@@ -113,7 +117,7 @@ impl Slots {
     }
 }
 
-/// Shards whose time is ahead by no more are not worth a word.
+/// Shards whose time is ahead or behind by no more are not worth a word.
 const USUAL_LEAD_MS: u64 = 500;
 
 impl AdminFront {
@@ -169,6 +173,7 @@ impl AdminFront {
             Some(Role::Follower) | None => "follower",
         };
         let leader = raft.as_ref().and_then(|raft| raft.leader).filter(|_| reason.is_none());
+        let behind_ms = self.raft.time_behind(record.group).as_millis() as u64;
         ShardStatus {
             name: record.name.clone(),
             group: record.group.0,
@@ -184,6 +189,8 @@ impl AdminFront {
             plugin: shard.module().map(Plugin::of).unwrap_or_default(),
             state_hash: format!("{:016x}", applied.state_hash),
             time_ahead_ms: self.time_ahead_ms(shard),
+            time_behind_ms: if behind_ms > USUAL_LEAD_MS { behind_ms } else { 0 },
+            generation: format!("{:016x}", record.lineage.generation.0),
             reason,
         }
     }

@@ -10,9 +10,9 @@ use raft_kv_controller::{ChangeOutcome, Look, Move};
 use raft_kv_proto::{
     Backoff,
     v1::{
-        ChangeOrder, Checkpoint, FenceOrder, FlushOrder, FoundOrder, LevelOrder, LookOrder,
-        MemberReport, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, QueryOrder,
-        ReplicaReport, ReportOrder, TransferOrder, TrySwitchOrder, order::Kind,
+        CatchUpOrder, ChangeOrder, Checkpoint, FenceOrder, FlushOrder, FoundOrder, LevelOrder,
+        LookOrder, MemberReport, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse,
+        QueryOrder, ReplicaReport, ReportOrder, TransferOrder, TrySwitchOrder, order::Kind,
     },
 };
 use raft_lite::{
@@ -22,9 +22,7 @@ use tokio::{sync::oneshot, task};
 
 use super::NodeAgent;
 use crate::{
-    failpoint,
     machine::{Refusal, Shard, ShardChange},
-    meta::FolderId,
     network::{Call, outcome_from_wire, outcome_to_wire, reply_to},
     storage::{Fence, ShardDescriptor, folder_bytes},
 };
@@ -53,7 +51,9 @@ impl NodeAgent {
                 let moved = self.move_step(&route, &wanted, Epoch(epoch)).await?;
                 Ok(MoveOrder::respond(MoveAnswer { done: moved.done, message: moved.message }))
             }
-            Kind::Found(order) => self.found_here(order).await.map(FoundOrder::respond),
+            Kind::Found(order) => {
+                super::founding::found_here(self, order).await.map(FoundOrder::respond)
+            }
             Kind::Query(order) => self.router.answer_queries(order).await.map(QueryOrder::respond),
             Kind::Flush(_) => self.flush_here().await.map(FlushOrder::respond),
             Kind::Transfer(TransferOrder { group, to }) => {
@@ -77,6 +77,9 @@ impl NodeAgent {
             }
             Kind::Level(order) => {
                 super::level::level_here(self, order).await.map(LevelOrder::respond)
+            }
+            Kind::CatchUp(order) => {
+                super::catch_up::catch_up_here(self, order).await.map(CatchUpOrder::respond)
             }
             Kind::Fence(order) => self.fence_here(order).await.map(FenceOrder::respond),
         }
@@ -209,46 +212,6 @@ impl NodeAgent {
         Ok(outcomes.into_iter().next().unwrap_or(none))
     }
 
-    async fn found_here(&self, order: FoundOrder) -> Result<(), RequestError> {
-        let refused = |message: String| RequestError::Refused(message);
-        let record = ShardDescriptor::decode(&order.record).map_err(refused)?;
-        if FolderId(order.folder) != self.network.folder() {
-            return Err(refused("the node has another data folder by now".to_owned()));
-        }
-        let group = record.group;
-        let own = record.membership.replica_on(self.info.number);
-        let replica = own.ok_or_else(|| refused("it is meant for another node".to_owned()))?;
-        if self.machine.shard(group).is_some() || self.machine.was_removed(group, replica) {
-            return Ok(());
-        }
-        if record.rebuilt_from.is_some_and(|old| !self.raft.is_halted(old)) {
-            return Err(refused("the replica it is to begin with is in service".to_owned()));
-        }
-        // A rebuilt shard keeps the time of the replica that it begins with.
-        let time_ms = if record.rebuilt_from.is_some() { 0 } else { self.founding_ms(group)? };
-        let (machine, raft) = (Arc::clone(&self.machine), Arc::clone(&self.raft));
-        let record = record.into_record(replica);
-        // In one piece, since the caller may give up: a replica that is on record has to start.
-        off_thread(move || {
-            let founded = match record.rebuilt_from {
-                Some(old) => machine.refound_shard(record, old),
-                None => machine.found_shard(record, time_ms),
-            };
-            failpoint::hit_here("founded");
-            founded.map(|descriptor| raft.add_replica(descriptor))
-        })
-        .await
-    }
-
-    /// The time at which a new shard begins. This node's own clock may be wrong: without a majority
-    /// the time is that of the cluster's log.
-    fn founding_ms(&self, group: GroupId) -> Result<u64, RequestError> {
-        let asked_ms = self.meta.copy().operation_on(group).map(|operation| operation.started_ms);
-        let unknown =
-            || RequestError::Unavailable("the cluster's time is not known yet".to_owned());
-        self.routing.agreed_unix_ms().or(asked_ms).ok_or_else(unknown)
-    }
-
     /// Takes a replica out of service, for good: first at once, then on record.
     async fn fence_here(&self, order: FenceOrder) -> Result<(), RequestError> {
         let FenceOrder { group, replica, reason, differed_at } = order;
@@ -339,7 +302,7 @@ impl NodeAgent {
 
 /// Does work that waits for the disk on a blocking thread. It runs to its end even if the future is
 /// dropped.
-async fn off_thread<E: ToString>(
+pub(super) async fn off_thread<E: ToString>(
     work: impl FnOnce() -> Result<(), E> + Send + 'static,
 ) -> Result<(), RequestError> {
     let done = task::spawn_blocking(|| work().map_err(|error| error.to_string())).await;

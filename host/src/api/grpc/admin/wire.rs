@@ -51,6 +51,8 @@ fn shard_status(shard: ShardStatus) -> v1::ShardStatus {
         state_hash: shard.state_hash,
         reason: shard.reason.unwrap_or_default(),
         time_ahead_ms: shard.time_ahead_ms,
+        time_behind_ms: shard.time_behind_ms,
+        generation: shard.generation,
     }
 }
 

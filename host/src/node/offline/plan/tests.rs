@@ -195,3 +195,17 @@ fn a_shard_that_only_an_uncommitted_entry_of_meta_ends_keeps_its_data() {
     assert_eq!(chosen(&survivors), ["s1 0..8 node1"]);
     assert!(risk(&survivors).unwrap().contains("its deletion may have been committed"));
 }
+
+#[test]
+fn each_recovery_has_its_own_generation_from_level_3_on_and_a_later_one_has_higher_indexes() {
+    const TODAY_MS: u64 = 1_800_000_000_000;
+    let recovered = |level: FeatureLevel, clock_ms| {
+        let only = survivor(1, vec![(shard(1, 4, (0, 8)), (6, 20))]);
+        let survivors = [Survivor { level: level.to_wire(), clock_ms, time_ms: TODAY_MS, ..only }];
+        Plan::of(&survivors).pieces.remove(0).shard
+    };
+    assert_eq!(recovered(FeatureLevel::TRUST, TODAY_MS).lineage.generation.0, 0);
+    let [first, second] = [0, 1000].map(|ms| recovered(FeatureLevel::PLATFORM, TODAY_MS + ms));
+    assert!(first.lineage.generation < second.lineage.generation);
+    assert_eq!(second.index_base - first.index_base, 4000);
+}

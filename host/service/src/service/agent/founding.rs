@@ -1,0 +1,81 @@
+//! Founding the first replica of a group on this node: of unowned slots, or from the replica of a shard
+//! that is rebuilt.
+
+use std::{io, panic::resume_unwind, sync::Arc, thread, time::Instant};
+
+use raft_kv_proto::{FeatureLevel, v1::FoundOrder};
+use raft_lite::{GroupId, MultiRaft, RequestError};
+
+use super::{NodeAgent, orders::off_thread};
+use crate::{
+    failpoint,
+    machine::{Machine, apply_log_tail},
+    meta::FolderId,
+    storage::ShardDescriptor,
+};
+
+/// Plugins run on this stack, as on that of an applier.
+const STACK_BYTES: usize = 8 << 20;
+
+pub(super) async fn found_here(agent: &NodeAgent, order: FoundOrder) -> Result<(), RequestError> {
+    let refused = |message: String| RequestError::Refused(message);
+    let mut shard = ShardDescriptor::decode(&order.record).map_err(refused)?;
+    if FolderId(order.folder) != agent.network.folder() {
+        return Err(refused("the node has another data folder by now".to_owned()));
+    }
+    let group = shard.group;
+    let own = shard.membership.replica_on(agent.info.number);
+    let replica = own.ok_or_else(|| refused("it is meant for another node".to_owned()))?;
+    let turn = Arc::clone(&agent.founding).lock_owned().await;
+    if agent.machine.shard(group).is_some() || agent.machine.was_removed(group, replica) {
+        return Ok(());
+    }
+    if shard.rebuilt_from.is_some_and(|old| !agent.raft.is_halted(old)) {
+        return Err(refused("the replica it is to begin with is in service".to_owned()));
+    }
+    let time_ms = founding_ms(agent, group)?;
+    if agent.meta.level() >= FeatureLevel::PLATFORM {
+        shard.lineage.generation = shard.lineage.generation.next(time_ms, rand::random());
+    }
+    let (machine, raft) = (Arc::clone(&agent.machine), Arc::clone(&agent.raft));
+    let record = shard.into_record(replica);
+    // In one piece, since the caller may give up: a replica that is on record has to start.
+    off_thread(move || {
+        let _turn = turn;
+        let founded = match record.rebuilt_from {
+            Some(old) => {
+                let began = Instant::now();
+                finish_log(&machine, &raft, old).map_err(|error| error.to_string())?;
+                let taken_ms = began.elapsed().as_millis() as u64;
+                machine.refound_shard(record, old, time_ms + taken_ms)
+            }
+            None => machine.found_shard(record, time_ms),
+        };
+        failpoint::hit_here("founded");
+        founded.map(|descriptor| raft.add_replica(descriptor)).map_err(|error| error.to_string())
+    })
+    .await
+}
+
+/// The time at which a new group begins. This node's own clock may be wrong: without a majority
+/// the time is that of the cluster's log.
+fn founding_ms(agent: &NodeAgent, group: GroupId) -> Result<u64, RequestError> {
+    let asked_ms = agent.meta.copy().operation_on(group).map(|operation| operation.started_ms);
+    let unknown = || RequestError::Unavailable("the cluster's time is not known yet".to_owned());
+    agent.routing.agreed_unix_ms().or(asked_ms).ok_or_else(unknown)
+}
+
+/// An entry that cannot be applied is no error: it is often the reason for the rebuild.
+fn finish_log(machine: &Machine, raft: &MultiRaft, old: GroupId) -> io::Result<()> {
+    thread::scope(|scope| {
+        let worker = thread::Builder::new().stack_size(STACK_BYTES);
+        let worker = worker.spawn_scoped(scope, || apply_log_tail(machine, old, raft.log()))?;
+        if let Err(reason) = worker.join().unwrap_or_else(|panic| resume_unwind(panic)) {
+            tracing::warn!(
+                group = old.0,
+                "the shard is rebuilt without the rest of its log: {reason}"
+            );
+        }
+        Ok(())
+    })
+}

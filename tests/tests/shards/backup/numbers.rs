@@ -1,0 +1,60 @@
+//! Versions and generations after restores.
+
+use std::collections::BTreeSet;
+
+use raft_kv_client::{RaftKVClient, Version};
+use raft_kv_tests::{Node, NodeOptions};
+
+use super::{backup, restore};
+
+/// The versions of twenty puts of one key.
+async fn write(client: &RaftKVClient) -> Vec<Version> {
+    let mut versions = Vec::new();
+    for _ in 0..20 {
+        versions.push(client.put("key", "value").await.unwrap());
+    }
+    versions
+}
+
+/// The generation that all shards of a node have.
+fn generation(node: &Node) -> u64 {
+    let status = node.status();
+    let shards = status["shards"].as_array().unwrap();
+    assert!(shards.iter().all(|shard| shard["generation"] == shards[0]["generation"]), "{status}");
+    u64::from_str_radix(shards[0]["generation"].as_str().unwrap(), 16).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_restore_in_a_chain_has_higher_versions_and_its_own_generation() {
+    let (first, folders) = (Node::start(), tempfile::tempdir().unwrap());
+    let folder = |cluster: usize| folders.path().join(cluster.to_string());
+    let client = first.client().await;
+    client.put("key", "value").await.unwrap();
+    backup(&client, &folder(0), None).await;
+    let mut lost = write(&client).await;
+    let mut generations = BTreeSet::from([0]);
+    // The same backup twice, and then twice that of a restored cluster.
+    for (cluster, from) in (1..).zip([0, 0, 2, 2]) {
+        let node = NodeOptions::new().shards(3).start();
+        let client = node.client().await;
+        restore(&client, &folder(from)).await.unwrap();
+        backup(&client, &folder(cluster), None).await;
+        let versions = write(&client).await;
+        assert!(versions[0].0 > lost[19].0, "cluster {cluster}: {versions:?} after {lost:?}");
+        assert!(generations.insert(generation(&node)), "cluster {cluster}: {generations:?}");
+        lost = versions;
+    }
+    assert_eq!(generation(&first), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_at_feature_level_2_skips_versions_and_sets_no_generation() {
+    let held = || NodeOptions::new().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "2").start();
+    let (old, new, folder) = (held(), held(), tempfile::tempdir().unwrap());
+    let (from, to) = (old.client().await, new.client().await);
+    backup(&from, folder.path(), None).await;
+    let lost = write(&from).await;
+    restore(&to, folder.path()).await.unwrap();
+    assert!(write(&to).await[0].0 > lost[19].0);
+    assert_eq!(generation(&new), 0);
+}
