@@ -35,6 +35,7 @@ use raft_kv_sdk::{
 };
 
 use crate::protocol::{Command, Malformed, PageWriter, Put, Query, Scan, failure, version};
+use expiry::Expiry;
 use row::{MAX_HEADER_LEN, Row, Value};
 
 /// Bytes of what one page of a scan may leave out, because it is over or no value: so that the page
@@ -69,19 +70,31 @@ impl StateMachine for KeyValue {
 
 #[inline(never)]
 fn apply_any(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
-    match Command::decode(command).map_err(malformed)? {
-        Command::Atomic(atomic) => atomic::run(context, &atomic),
-        Command::Put(put @ Put { ttl_ms: Some(ttl_ms), .. }) => put_ending(context, &put, ttl_ms),
-        command => write(context, &command),
-    }
+    let mut expiry = Expiry::default();
+    let response = match Command::decode(command).map_err(malformed)? {
+        Command::Atomic(atomic) => atomic::run(context, &mut expiry, &atomic),
+        command => write(context, &mut expiry, &command),
+    }?;
+    expiry.finish(context)?;
+    Ok(response)
 }
 
 /// Carries out a command that writes one key.
 #[inline]
-fn write(context: &Context<'_>, command: &Command<'_>) -> Result<Response, Failure> {
+fn write(
+    context: &Context<'_>,
+    expiry: &mut Expiry,
+    command: &Command<'_>,
+) -> Result<Response, Failure> {
     match command {
-        Command::Put(put) => self::put(context, put),
-        Command::Delete { key, expected } => delete(context, key, *expected),
+        Command::Put(put) => {
+            let response = self::put(context, put)?;
+            if let Some(ends_ms) = deadline(context, put) {
+                expiry.note(context, put.key, ends_ms)?;
+            }
+            Ok(response)
+        }
+        Command::Delete { key, expected } => delete(context, expiry, key, *expected),
         Command::Increment { key, delta } => number::increment(context, key, *delta),
         Command::Atomic(_) => unreachable!("an atomic command is none of one key"),
     }
@@ -97,20 +110,13 @@ fn put(context: &Context<'_>, put: &Put<'_>) -> Result<Response, Failure> {
         check_version(context, put.key, expected)?;
     }
     let version = next_version(context)?;
-    let ends_ms = put.ttl_ms.map(|ttl_ms| context.time_ms().saturating_add(ttl_ms));
-    store(context, put.key, &Value { version, ends_ms, bytes: put.value });
-    if let Some(ends_ms) = ends_ms {
-        expiry::note(context, put.key, ends_ms)?;
-    }
+    store(context, put.key, &Value { version, ends_ms: deadline(context, put), bytes: put.value });
     Ok(version.to_le_bytes().into())
 }
 
-/// A put with a time to live, which removes a few values that are over.
-#[inline(never)]
-fn put_ending(context: &Context<'_>, put: &Put<'_>, ttl_ms: u64) -> Result<Response, Failure> {
-    let response = self::put(context, put)?;
-    expiry::remove_some(context, 1, ttl_ms)?;
-    Ok(response)
+#[inline(always)]
+fn deadline(context: &Context<'_>, put: &Put<'_>) -> Option<u64> {
+    put.ttl_ms.map(|ttl_ms| context.time_ms().saturating_add(ttl_ms))
 }
 
 /// The version of what this command writes.
@@ -170,23 +176,33 @@ fn live_value<'a>(
 }
 
 #[inline(never)]
-fn delete(context: &Context<'_>, key: &[u8], expected: Option<u64>) -> Result<Response, Failure> {
+fn delete(
+    context: &Context<'_>,
+    expiry: &mut Expiry,
+    key: &[u8],
+    expected: Option<u64>,
+) -> Result<Response, Failure> {
     check_key(key)?;
     if let Some(expected) = expected {
         check_version(context, key, expected)?;
     }
-    let Some(stored) = context.get(key) else { return Ok([u8::from(false)].into()) };
-    let Ok(row) = Row::parse(&stored) else {
-        // Whoever wrote it: it is to go.
-        context.delete(key);
-        return Ok([u8::from(true)].into());
+    let stored = context.get(key);
+    let row = stored.as_ref().and_then(|stored| Row::parse(stored).ok());
+    let value = row.and_then(|row| row.users_value());
+    expiry.forget(context, key, value.and_then(|value| value.ends_ms))?;
+    let existed = match (row, value) {
+        (Some(row), Some(value)) => {
+            remove(context, key, &row);
+            value.is_there(context)
+        }
+        (None, _) if stored.is_some() => {
+            // Whoever wrote it: it is to go.
+            context.delete(key);
+            true
+        }
+        _ => false,
     };
-    let Some(value) = row.value else { return Ok([u8::from(false)].into()) };
-    remove(context, key, &row);
-    if let Some(ends_ms) = value.ends_ms {
-        expiry::forget(context, key, ends_ms)?;
-    }
-    Ok([u8::from(value.is_there(context))].into())
+    Ok([u8::from(existed)].into())
 }
 
 #[inline(always)]

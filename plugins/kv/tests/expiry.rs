@@ -4,7 +4,9 @@ mod common;
 
 use std::collections::BTreeSet;
 
-use common::{ALL, Store, delete, get, keys, put, put_command, put_expecting, put_for, scan_page};
+use common::{
+    ALL, Store, delete, entry, get, keys, put, put_command, put_expecting, put_for, scan_page,
+};
 use raft_kv_plugin_kv::protocol::{
     Command, Put, Query, Scan, ScanPage, decode_expiring, decode_get, failure, version,
 };
@@ -20,11 +22,6 @@ fn ttl_of(store: &mut Store, key: &[u8]) -> Option<u64> {
 fn is_expiring(store: &mut Store, until_ms: u64) -> bool {
     let response = store.query(&Query::Expiring { until_ms }.encode()).expect("it succeeds");
     decode_expiring(&response).expect("it is well-formed")
-}
-
-/// The key of the index that notes when a value ends.
-fn entry(ends_ms: u64, key: &[u8]) -> Vec<u8> {
-    [&[0xff; 8], &ends_ms.to_be_bytes()[..], key].concat()
 }
 
 #[test]
@@ -90,26 +87,26 @@ fn puts_remove_what_is_over_a_few_at_a_time() {
     for number in 0..20_u8 {
         put_for(&mut store, &[b'k', number], b"v", SECOND + u64::from(number));
     }
-    assert_eq!(store.stored().len(), 40, "values and entries");
+    assert_eq!(store.stored().len(), 61, "values, entries, pointers and the head");
     store.advance_ms(2 * SECOND);
     put_for(&mut store, b"x", b"", SECOND);
-    assert_eq!(store.stored().len(), 40 - 4 + 3, "and how far the index was gone through");
+    assert_eq!(store.stored().len(), 61 - 6 + 3);
     assert!(!store.stored().contains_key(&b"k\x00"[..]), "the oldest goes first");
     put(&mut store, b"y", b"");
-    assert_eq!(store.stored().len(), 40 - 4 + 4, "who has no time to live does not pay");
+    assert_eq!(store.stored().len(), 61 - 6 + 4, "who has no time to live does not pay");
     for _ in 0..9 {
         put_for(&mut store, b"x", b"", SECOND);
     }
     let left: Vec<Vec<u8>> = store.stored().keys().cloned().collect();
     let now = 2 * SECOND;
-    let progress = entry(u64::MAX, b"");
-    assert_eq!(left, [b"x".to_vec(), b"y".to_vec(), entry(now + SECOND, b"x"), progress]);
+    let (head, pointer) = (entry(u64::MAX, b""), entry(u64::MAX, b"x"));
+    assert_eq!(left, [b"x".to_vec(), b"y".to_vec(), entry(now + SECOND, b"x"), head, pointer]);
 }
 
 /// Where the next put begins to look.
 fn progress(store: &mut Store) -> Option<u64> {
     let stored = store.stored().get(&entry(u64::MAX, b""))?;
-    Some(u64::from_le_bytes(*stored[8..].first_chunk().expect("a time")))
+    Some(u64::from_le_bytes(*stored[16..].first_chunk().expect("a time")))
 }
 
 #[test]
@@ -118,7 +115,7 @@ fn the_index_is_gone_through_from_where_the_last_put_ended() {
     for number in 0..20_u8 {
         put_for(&mut store, &[b'k', number], b"v", SECOND + u64::from(number));
     }
-    assert_eq!(progress(&mut store), None);
+    assert_eq!(progress(&mut store), Some(SECOND), "the first deadline");
     store.advance_ms(9 * SECOND);
     put_for(&mut store, b"x", b"", SECOND);
     assert_eq!(progress(&mut store), Some(SECOND + 2), "two are gone");
@@ -126,7 +123,8 @@ fn the_index_is_gone_through_from_where_the_last_put_ended() {
         put_for(&mut store, b"x", b"", SECOND);
     }
     assert_eq!(progress(&mut store), Some(9 * SECOND), "all are");
-    // Also where nothing is over, and all was deleted before its time.
+    // Also where nothing is over, and a key was deleted before its time.
+    put_for(&mut store, b"keeps the head", b"", 9 * SECOND);
     delete(&mut store, b"x");
     store.advance_ms(99);
     put_for(&mut store, b"x", b"", SECOND);
@@ -148,17 +146,17 @@ fn no_put_passes_what_those_before_it_removed_however_many_end_at_once() {
     for _ in 0..210 {
         let next = match store.stored().get(&entry(u64::MAX, b"")) {
             Some(stored) => {
-                let (time, key) = stored[8..].split_first_chunk().expect("a time");
-                entry(u64::from_le_bytes(*time), key)
+                let (time, key) = stored[16..].split_first_chunk().expect("a time");
+                entry(u64::from_le_bytes(*time), &key[16..])
             }
             None => entry(0, b""),
         };
-        passed += marks.range(next..).count();
+        passed += marks.range(next..entry(2 * SECOND + 1, b"")).count();
         let before: Vec<Vec<u8>> = store.stored().keys().cloned().collect();
         put_for(&mut store, b"x", b"", SECOND);
         marks.extend(before.into_iter().filter(|key| !store.stored().contains_key(key)));
     }
-    assert_eq!(store.stored().len(), 3, "all are gone");
+    assert_eq!(store.stored().len(), 4, "all are gone");
     assert_eq!(passed, 0);
 }
 
@@ -351,7 +349,7 @@ fn a_failed_put_leaves_nothing_in_the_index() {
     assert_eq!(refused.map_err(|failure| failure.code), Err(failure::MALFORMED));
     assert_eq!(store.stored().len(), 1);
     put_for(&mut store, &long[1..], b"w", SECOND);
-    assert_eq!(store.stored().len(), 3);
+    assert_eq!(store.stored().len(), 5);
 }
 
 #[test]

@@ -8,10 +8,12 @@ const ADVICE: &str = "run `make plugins` and commit plugins/dist/kv.wasm";
 
 /// The SHA-256 of each version's module. A cluster refuses a second module under a version that it has,
 /// so the line of a released version never changes.
-const MODULES: [(&str, &str); 2] = [
+const MODULES: [(&str, &str); 3] = [
     // Released with commit fc02a1d.
     ("0.3.0", "8accf5b66043e4abcd8bc7ee50109705958ff3372a5544e750f2b316b5476d2b"),
+    // Released with commit 0d2f02e8.
     ("0.3.1", "fd01d4719f4bab0e17e9771a55fcecef605fa3973c11f5d93a50e7a89a54f847"),
+    ("0.4.0", "f9ef32fdb640aebd6801ddbcdb614d77ca2d6ee36600aece5ba935ed61d5b3dd"),
 ];
 
 fn root() -> PathBuf {

@@ -1,6 +1,7 @@
 //! Backups and restores, exports and imports.
 
 mod audit;
+mod expired;
 mod files;
 mod lines;
 mod lost;

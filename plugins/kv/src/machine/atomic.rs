@@ -3,8 +3,9 @@
 
 use raft_kv_sdk::{Buffer, Context, Failure, Response};
 
+use super::Expiry;
 use crate::protocol::{
-    Atomic, AtomicOperation, AtomicOutcome, Command, Compare, Condition, Put, failure, version,
+    Atomic, AtomicOperation, AtomicOutcome, Compare, Condition, failure, version,
 };
 
 /// Most bytes of a response; the host takes little more.
@@ -12,7 +13,11 @@ const MAX_RESPONSE_LEN: usize = 16 << 20;
 
 /// Carries out all operations if all conditions hold.
 #[inline(never)]
-pub(super) fn run(context: &Context<'_>, atomic: &Atomic<'_>) -> Result<Response, Failure> {
+pub(super) fn run(
+    context: &Context<'_>,
+    expiry: &mut Expiry,
+    atomic: &Atomic<'_>,
+) -> Result<Response, Failure> {
     for (place, compare) in (0..).zip(atomic.compares()) {
         let Compare { key, condition } = compare;
         super::check_key(key)?;
@@ -27,13 +32,9 @@ pub(super) fn run(context: &Context<'_>, atomic: &Atomic<'_>) -> Result<Response
     }
     let mut response = Buffer::new();
     response.push(AtomicOutcome::HELD);
-    let (mut ending, mut least_ttl_ms) = (0, u64::MAX);
     for (place, operation) in atomic.operations().enumerate() {
-        if let AtomicOperation::Write(Command::Put(Put { ttl_ms: Some(ttl_ms), .. })) = operation {
-            (ending, least_ttl_ms) = (ending + 1, least_ttl_ms.min(ttl_ms));
-        }
         let answer = match operation {
-            AtomicOperation::Write(command) => super::write(context, &command),
+            AtomicOperation::Write(command) => super::write(context, expiry, &command),
             AtomicOperation::Get { key } => super::get(context, key),
         };
         let answer = answer.map_err(|Failure { code, message }| {
@@ -46,10 +47,6 @@ pub(super) fn run(context: &Context<'_>, atomic: &Atomic<'_>) -> Result<Response
         }
         response.extend_from_slice(&(answer.len() as u32).to_le_bytes());
         response.extend_from_slice(answer);
-    }
-    if ending > 0 {
-        // Once for all: a scan pays for a whole chunk of rows, however few of them are removed.
-        super::expiry::remove_some(context, ending, least_ttl_ms)?;
     }
     Ok(response.into())
 }

@@ -45,6 +45,11 @@ pub(super) struct Value<'a> {
 }
 
 impl<'a> Row<'a> {
+    /// The value, unless it is one that the index keeps for itself.
+    pub(super) fn users_value(&self) -> Option<Value<'a>> {
+        self.value.filter(|value| value.version != NOBODYS)
+    }
+
     /// Reads what is stored.
     pub(super) fn parse(stored: &'a [u8]) -> Result<Self, Failure> {
         match take_word(stored)? {

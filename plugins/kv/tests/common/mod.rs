@@ -59,3 +59,8 @@ pub fn put_for(store: &mut Store, key: &[u8], value: &[u8], ttl_ms: u64) -> u64 
 pub fn keys(store: &mut Store) -> Vec<Vec<u8>> {
     scan_page(store, ALL).0
 }
+
+/// The key of the index that notes when a value ends.
+pub fn entry(ends_ms: u64, key: &[u8]) -> Vec<u8> {
+    [&[0xff; 8], &ends_ms.to_be_bytes()[..], key].concat()
+}

@@ -80,11 +80,12 @@ fn a_shard_whose_commands_walk_many_tombstones_is_expensive() {
     overlay.drain_into(&mut writes);
     storage.write(writes).unwrap();
 
-    fixture.apply(vec![entry(6, 500_000, vec![put(1, "plain", "v")])]);
-    assert!(fixture.machine.expensive_groups().is_empty());
     let expiring = Put { key: b"k", value: b"v", expected: None, ttl_ms: Some(1_000) };
     let payload = KvCommand::Put(expiring).encode().into();
     let command = Command { slot: 1, payload, ..Command::default() };
+    // The first TTL of a slot scans nothing.
+    fixture.apply(vec![entry(6, 1, vec![put(1, "plain", "v"), command.clone()])]);
+    assert!(fixture.machine.expensive_groups().is_empty());
     fixture.apply(vec![entry(7, 500_000, vec![command])]);
     assert_eq!(fixture.machine.expensive_groups(), [GROUP]);
     assert!(fixture.machine.shard(GROUP).unwrap().usual_fuel() > 1_000_000);

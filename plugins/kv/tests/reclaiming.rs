@@ -1,0 +1,174 @@
+//! Rows grow with keys, not with writes, and none is left when the keys are gone.
+
+mod common;
+
+use std::collections::BTreeMap;
+
+use common::{Store, delete, entry, get, keys, put, put_for};
+use raft_kv_plugin_kv::protocol::{Atomic, AtomicOperation, Command, Put};
+
+const MONTH: u64 = 30 * 24 * 3_600_000;
+
+/// A value with a deadline, as it is stored.
+fn ending(version: u64, ends_ms: u64, bytes: &[u8]) -> Vec<u8> {
+    [&(version | 1 << 63).to_le_bytes()[..], &ends_ms.to_le_bytes(), bytes].concat()
+}
+
+/// A put with a TTL by an earlier version, which adds an entry and removes none.
+fn old_put(store: &mut Store, key: &[u8], ends_ms: u64) {
+    store.stored().insert(key.to_vec(), ending(9 << 20, ends_ms, b"1"));
+    store.stored().insert(entry(ends_ms, key), vec![0; 8]);
+}
+
+/// The row in which version 0.3 keeps its progress.
+fn old_progress(store: &mut Store) {
+    store.stored().insert(entry(u64::MAX, b""), ending(1, 0, b""));
+}
+
+fn delete_absent(store: &mut Store, times: usize) {
+    assert!((0..times).all(|_| !delete(store, b"absent")));
+}
+
+#[test]
+fn refreshes_add_no_rows_even_between_puts_without_a_ttl() {
+    let mut store = Store::new();
+    for round in 0..1000 {
+        store.advance_ms(100);
+        put_for(&mut store, b"k", b"v", MONTH);
+        if round % 3 == 0 {
+            put(&mut store, b"k", b"v");
+        }
+        assert_eq!(store.stored().len(), 4, "the value, its entry, its pointer and the head");
+    }
+    assert!(delete(&mut store, b"k"));
+    assert!(store.stored().is_empty());
+}
+
+#[test]
+fn a_delete_of_any_key_removes_32_expired_values() {
+    let mut store = Store::new();
+    for key in 0..64 {
+        put_for(&mut store, &[key], b"v", 10);
+    }
+    store.advance_ms(10);
+    delete_absent(&mut store, 1);
+    assert_eq!(store.stored().len(), 3 * 32 + 1);
+    delete_absent(&mut store, 1);
+    assert!(store.stored().is_empty());
+}
+
+#[test]
+fn the_surplus_entries_of_version_0_3_go_before_their_deadlines() {
+    let mut store = Store::new();
+    (0..320).for_each(|refresh| old_put(&mut store, b"k", MONTH + refresh));
+    old_progress(&mut store);
+    delete_absent(&mut store, 11);
+    assert_eq!(store.stored().len(), 4);
+    assert_eq!(get(&mut store, b"k"), Some((9 << 20, b"1".to_vec())));
+    assert!(delete(&mut store, b"k"));
+    assert!(store.stored().is_empty());
+}
+
+#[test]
+fn an_index_from_before_version_0_3_is_found_by_a_delete_or_a_minute_after_a_put() {
+    for is_deleted in [true, false] {
+        let mut store = Store::new();
+        (1..9).for_each(|ends_ms| old_put(&mut store, b"old", ends_ms));
+        put_for(&mut store, b"new", b"v", MONTH);
+        store.advance_ms(if is_deleted { 0 } else { 60_000 });
+        delete(&mut store, if is_deleted { b"old" } else { b"any" });
+        assert_eq!(store.stored().len(), 4);
+    }
+}
+
+#[test]
+fn what_version_0_3_leaves_after_a_rollback_is_reclaimed() {
+    let mut store = Store::new();
+    put_for(&mut store, b"deleted", b"v", MONTH);
+    put_for(&mut store, b"refreshed", b"v", MONTH);
+    store.stored().retain(|key, _| key != b"deleted" && *key != entry(MONTH, b"deleted"));
+    old_put(&mut store, b"refreshed", 2 * MONTH);
+    old_progress(&mut store);
+    assert!(delete(&mut store, b"refreshed"));
+    assert!(store.stored().is_empty());
+}
+
+/// Runs random writes of all kinds, alone and in atomic commands, against a model of the deadlines.
+/// Then deletes all keys.
+fn write_at_random(store: &mut Store, all: &[Vec<u8>], seed: u64, check: impl Fn(&mut Store)) {
+    let mut state = seed;
+    let mut below = |bound: usize| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) as usize % bound
+    };
+    let mut model: BTreeMap<Vec<u8>, u64> =
+        keys(store).into_iter().map(|key| (key, MONTH)).collect();
+    for now_ms in (0..400).map(|step| step * 200) {
+        store.set_time_ms(now_ms);
+        model.retain(|_, ends_ms| *ends_ms > now_ms);
+        let (mut operations, mut last, count) = (Vec::new(), Vec::new(), 1 + below(3));
+        for _ in 0..count {
+            let key = &all[below(all.len())];
+            let ttl_ms = [None, Some(200), Some(3000), Some(MONTH), Some(u64::MAX)][below(5)];
+            let command = match below(5) {
+                0 => {
+                    model.remove(key);
+                    Command::Delete { key, expected: None }
+                }
+                1 => {
+                    model.entry(key.clone()).or_insert(u64::MAX);
+                    Command::Increment { key, delta: 1 }
+                }
+                _ => {
+                    model.insert(key.clone(), now_ms.saturating_add(ttl_ms.unwrap_or(u64::MAX)));
+                    Command::Put(Put { key, value: b"1", expected: None, ttl_ms })
+                }
+            };
+            last = command.encode();
+            Atomic::push_operation(&mut operations, &AtomicOperation::Write(command));
+        }
+        let atomic = Command::Atomic(Atomic::new(&[], &operations).expect("it is well-formed"));
+        store.apply(&if count == 1 { last } else { atomic.encode() }).expect("it succeeds");
+        assert!(keys(store).iter().eq(model.keys()), "seed {seed} at {now_ms} ms");
+        check(store);
+    }
+    for key in all {
+        assert_eq!(delete(store, key), model.contains_key(key), "seed {seed}");
+    }
+}
+
+#[test]
+fn any_writes_keep_to_three_rows_a_key_and_leave_none() {
+    let all: Vec<Vec<u8>> = (0..5).map(|key| vec![key]).collect();
+    for seed in 0..20 {
+        let mut store = Store::new();
+        write_at_random(&mut store, &all, seed, |store| {
+            let values = all.iter().filter(|key| store.stored().contains_key(*key)).count();
+            assert!(store.stored().len() <= 3 * values + 1, "seed {seed}");
+        });
+        assert!(store.stored().is_empty(), "seed {seed}: {:?}", store.stored());
+    }
+}
+
+#[test]
+fn any_writes_during_a_census_leave_no_row() {
+    let all: Vec<Vec<u8>> = (0..60).map(|key| vec![key]).collect();
+    for seed in 0..10 {
+        let mut store = Store::new();
+        for (key, place) in all.iter().zip(0..) {
+            (0..10).for_each(|refresh| old_put(&mut store, key, MONTH + place * 10 + refresh));
+        }
+        old_progress(&mut store);
+        write_at_random(&mut store, &all, seed, |_| {});
+        assert!(store.stored().is_empty(), "seed {seed}: {:?}", store.stored());
+    }
+}
+
+#[test]
+fn users_may_have_the_keys_of_pointers_and_of_the_head() {
+    let pointer = entry(u64::MAX, b"k");
+    let all = [b"k".to_vec(), entry(u64::MAX, &pointer), pointer, entry(u64::MAX, b"")];
+    for seed in 0..20 {
+        write_at_random(&mut Store::new(), &all, seed, |_| {});
+    }
+}
