@@ -3,9 +3,9 @@
 
 use std::{env, fs, os::unix::fs::symlink, path::PathBuf, sync::LazyLock};
 
-use raft_kv_client::{Change, RaftKVClient};
+use raft_kv_client::{Change, Error, RaftKVClient};
 use raft_kv_tests::{
-    Cluster, ClusterOptions, Load, Metrics, NodeOptions, binary, wait_for, workspace,
+    Cluster, ClusterOptions, Load, Metrics, NodeOptions, binary, eventually, wait_for, workspace,
 };
 use tempfile::TempDir;
 
@@ -61,7 +61,14 @@ fn id(place: usize) -> String {
 async fn exercise(cluster: &Cluster, client: &RaftKVClient, place: usize) {
     let admin = client.admin();
     for shard in ["meta", "shard_0"] {
-        admin.transfer_leader(shard, &id(place)).await.unwrap();
+        // A restarted node is connected before its first sign of life arrives, and only this refusal shows that.
+        eventually("the leader to hear the node", WITHIN, async || {
+            match admin.transfer_leader(shard, &id(place)).await {
+                Err(Error::Conflict { message }) if message.ends_with("does not answer") => None,
+                transferred => Some(transferred.unwrap()),
+            }
+        })
+        .await;
     }
     let (shard, next) = (|| "shard_0".to_owned(), || id((place + 1) % 3));
     admin.change(Change::RemoveReplica { shard: shard(), node: next() }).await.unwrap();
