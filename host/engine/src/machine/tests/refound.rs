@@ -146,7 +146,7 @@ fn log_of(entries: &[Entry]) -> MemoryLogStore {
     let (log, mut write) = (MemoryLogStore::default(), LogWrite::new());
     write.push(GROUP, LogChange::Create { start: INITIAL_POSITION, hard_state });
     write.push(GROUP, LogChange::Append(entries.iter().map(stored).collect()));
-    log.write(&write, Durability::Synced).unwrap();
+    log.write(write, Durability::Synced).unwrap();
     log
 }
 
