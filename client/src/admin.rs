@@ -36,7 +36,7 @@ use crate::{
 pub use backup::ShardStream;
 pub use change::Change;
 pub use join_token::JoinToken;
-pub use plugin::Activation;
+pub use plugin::{Activation, ActivationPreview, PluginDetails};
 pub use view::{ClusterNode, ClusterShard, ClusterState, RebuildPreview, TimeChange};
 
 /// How long an operation is waited for unless said otherwise.

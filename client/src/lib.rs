@@ -79,8 +79,8 @@ mod ttl;
 mod value;
 
 pub use admin::{
-    Activation, Admin, Change, ClusterNode, ClusterShard, ClusterState, JoinToken, RebuildPreview,
-    ShardStream, TimeChange,
+    Activation, ActivationPreview, Admin, Change, ClusterNode, ClusterShard, ClusterState,
+    JoinToken, PluginDetails, RebuildPreview, ShardStream, TimeChange,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};
@@ -89,9 +89,9 @@ pub use endpoint::{Endpoint, IntoEndpoints};
 pub use error::{Error, Result};
 pub use operation::{Operation, Outcome, PutOptions};
 pub use raft_kv_proto::v1::{
-    ActiveShard, ClockStatus, FailedReplica, LevelStatus, LogLevelResponse, PluginInfo, PluginView,
-    ShardReplica, ShardStatus, ShardTrial, SlotRange, StatusResponse,
-    plugin_error::Kind as PluginErrorKind,
+    ActiveShard, ClockStatus, FailedReplica, LevelStatus, LogLevelResponse, PluginInfo,
+    PluginManifest, PluginView, RowSample, ShardReplica, ShardStatus, ShardTrial, SlotRange,
+    StatusResponse, plugin_error::Kind as PluginErrorKind,
 };
 pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanStream};

@@ -36,8 +36,8 @@ pub struct Activation {
     pub version: String,
     /// The shards; none for all.
     pub shards: Vec<String>,
-    /// The shard that runs it first, and alone for a while: commands that fail there by the
-    /// plugin's fault undo it.
+    /// The shard that runs it first, and alone for a while: commands or queries that fail there by the
+    /// plugin's fault undo it, and so does a time in which none succeeds.
     pub canary: Option<String>,
     /// For how long; 10 seconds if zero.
     pub canary_time: std::time::Duration,
@@ -100,6 +100,26 @@ impl Activation {
     }
 }
 
+/// The result of an activation's dry run.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct ActivationPreview {
+    /// The outcome on each shard.
+    pub trials: Vec<v1::ShardTrial>,
+    /// The first rows that would change, at most 3 of each shard.
+    pub samples: Vec<v1::RowSample>,
+}
+
+/// A plugin and the declarations of its module.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct PluginDetails {
+    /// The plugin, as the cluster knows it.
+    pub view: v1::PluginView,
+    /// `None` if the answering node has not loaded the module.
+    pub manifest: Option<v1::PluginManifest>,
+}
+
 impl Admin {
     /// Makes a plugin known to the cluster, and waits until every node has it, compiled. Gives its
     /// name, version and hash.
@@ -133,20 +153,35 @@ impl Admin {
 
     /// All plugins that the cluster knows, the nodes that have them, and the shards that run them.
     pub async fn plugins(&self) -> Result<Vec<v1::PluginView>> {
+        Ok(self.plugin_details().await?.into_iter().map(|details| details.view).collect())
+    }
+
+    /// The same, with the declarations of their modules.
+    pub async fn plugin_details(&self) -> Result<Vec<PluginDetails>> {
         let list = |channel: Connection, request| async move {
             admin(channel).list_plugins(request).await
         };
-        Ok(self.cluster.call(v1::ListPluginsRequest {}, list).await?.answer.plugins)
+        let v1::ListPluginsResponse { plugins, mut manifests } =
+            self.cluster.call(v1::ListPluginsRequest {}, list).await?.answer;
+        let details =
+            |view: v1::PluginView| PluginDetails { manifest: manifests.remove(&view.sha256), view };
+        Ok(plugins.into_iter().map(details).collect())
     }
 
     /// What an activation would do to each shard, tried on its present state; nothing changes.
     pub async fn try_activation(&self, activation: Activation) -> Result<Vec<v1::ShardTrial>> {
+        Ok(self.preview_activation(activation).await?.trials)
+    }
+
+    /// The same, with some of the rows that would change.
+    pub async fn preview_activation(&self, activation: Activation) -> Result<ActivationPreview> {
         let activate = |channel: Connection, request| async move {
             admin(channel).activate_plugin(request).await
         };
         let request = activation.request(true);
         let call = self.cluster.call_probing(Probe::Patient, self.timeout, request, activate);
-        Ok(call.await?.answer.trials)
+        let v1::PluginResponse { trials, samples, .. } = call.await?.answer;
+        Ok(ActivationPreview { trials, samples })
     }
 
     /// Makes the cluster forget a plugin.

@@ -147,7 +147,7 @@ impl Node {
 
 fn plugin(operation: v1::ClusterOperation) -> Response<v1::PluginResponse> {
     let plugin = Some(v1::PluginInfo::default());
-    Response::new(v1::PluginResponse { operation: Some(operation), plugin, trials: Vec::new() })
+    Response::new(v1::PluginResponse { operation: Some(operation), plugin, ..Default::default() })
 }
 
 #[tonic::async_trait]

@@ -177,7 +177,7 @@ pub enum ModuleError {
     Manifest(String),
     /// Built for another ABI.
     #[error(
-        "the module was built for plugin ABI {found:?}, this node speaks ABI 1: rebuild it with an \
+        "the module was built for plugin ABI {found:?}, this node speaks ABI 1 and 1.1: rebuild it with an \
          SDK for that"
     )]
     Abi {

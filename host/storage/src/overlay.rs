@@ -295,6 +295,14 @@ impl Overlay {
         })
     }
 
+    /// The keys of a slot that the sealed commands have written, in order, and their new values.
+    pub fn writes(&self, slot: Slot) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        let [start, end] = keys::slot_bounds(slot);
+        let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
+        let rows = self.sealed.batch().range::<[u8], _>(bounds);
+        rows.map(|(key, write)| (&key[DATA_PREFIX_LEN..], write.as_deref()))
+    }
+
     /// Adds the sealed commands' writes to `writes`.
     pub fn drain_into(&mut self, writes: &mut WriteSet) {
         self.sealed.drain(|key, write| match write {

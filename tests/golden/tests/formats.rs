@@ -271,8 +271,15 @@ fn order_response() -> peer::OrderResponse {
     };
     let failure = peer::CommandFailure { kind: 1, code: 2, message: "a".into() };
     let outcome = |outcome| Some(CommandOutcome { outcome: Some(outcome) });
-    let trial =
-        peer::SwitchTrial { refusal: "a".into(), slots: 1, rows: 2, bytes: 3, fuel: 4, micros: 5 };
+    let trial = peer::SwitchTrial {
+        refusal: "a".into(),
+        slots: 1,
+        rows: 2,
+        bytes: 3,
+        fuel: 4,
+        micros: 5,
+        samples: Vec::new(),
+    };
     peer::OrderResponse {
         error: Some(peer::ForwardError { kind: 1, message: "a".into(), node: 2 }),
         report: Some(report),

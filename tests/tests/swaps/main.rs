@@ -8,6 +8,7 @@ mod canary;
 mod crashes;
 mod guard;
 mod keys;
+mod layouts;
 mod life;
 mod log;
 mod lost;

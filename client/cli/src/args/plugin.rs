@@ -17,7 +17,7 @@ pub enum PluginCommand {
     },
     /// Switch shards to a plugin, one at a time; roll back if a shard refuses it.
     Activate(Activate),
-    /// Switch shards back to the plugin they ran before the last activation.
+    /// Switch shards back to the plugin they ran before the last activation; never to a newer version.
     Rollback {
         /// The name of the plugin that the shards run now.
         name: String,
@@ -54,7 +54,7 @@ pub struct Activate {
     /// Test the activation on each shard's current state without changing it.
     #[arg(long)]
     pub dry_run: bool,
-    /// Switch this shard first, and roll back if the plugin fails there within --canary-time.
+    /// Switch this shard first, and roll back if the plugin fails or serves nothing there within --canary-time.
     #[arg(long, value_name = "SHARD", conflicts_with = "dry_run")]
     pub canary: Option<String>,
     /// How long the --canary shard runs the plugin before the other shards switch.
@@ -73,7 +73,7 @@ pub struct Activate {
     /// The memory limit of a plugin instance, in bytes (default: the cluster's).
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     pub memory_bytes: u64,
-    /// Switch even if shards hold another plugin's data that this one does not migrate.
+    /// Switch even if shards hold data that the plugin does not take over, or may migrate twice.
     #[arg(long)]
     pub force: bool,
 }

@@ -2,7 +2,7 @@
 
 use std::{fs, io::Write, time::Duration};
 
-use raft_kv_client::{Activation, Change, ShardTrial};
+use raft_kv_client::{Activation, ActivationPreview, Change, ShardTrial};
 
 use super::{Session, cluster::now, payload, write_json};
 use crate::{
@@ -18,14 +18,14 @@ impl<W: Write> Session<'_, W> {
     pub(super) async fn plugin(self, command: PluginCommand) -> Result<(), Failure> {
         match command {
             PluginCommand::List => {
-                let plugins = self.admin().await?.plugins().await?;
+                let plugins = self.admin().await?.plugin_details().await?;
                 let text = text::plugin::list(&plugins, now());
                 self.print(&text, plugins.iter().map(json::plugin::view))
             }
             PluginCommand::Status { name } => {
-                let mut plugins = self.admin().await?.plugins().await?;
+                let mut plugins = self.admin().await?.plugin_details().await?;
                 if let Some(name) = name {
-                    plugins.retain(|plugin| plugin.name == name);
+                    plugins.retain(|plugin| plugin.view.name == name);
                     if plugins.is_empty() {
                         return Err(Failure::NoSuchPlugin(name));
                     }
@@ -81,10 +81,12 @@ impl<W: Write> Session<'_, W> {
     async fn try_activation(self, activation: Activation) -> Result<(), Failure> {
         let admin = self.admin().await?;
         self.progress.say("testing the activation on each shard".to_owned());
-        let trials = admin.try_activation(activation).await?;
+        let ActivationPreview { trials, samples, .. } =
+            admin.preview_activation(activation).await?;
         let refused: Vec<ShardTrial> =
             trials.iter().filter(|trial| !trial.refusal.is_empty()).cloned().collect();
-        self.print(&text::plugin::trials(&trials), trials.iter().map(json::plugin::trial))?;
+        let text = text::plugin::trials(&trials) + &text::plugin::samples(&samples);
+        self.print(&text, trials.iter().map(|trial| json::plugin::trial(trial, &samples)))?;
         match refused.first() {
             Some(trial) => Err(Failure::WouldBeRefused(trial.shard.clone(), trial.refusal.clone())),
             None => Ok(()),

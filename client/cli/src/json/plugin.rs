@@ -1,12 +1,12 @@
 //! Plugins and their answers, for programs.
 
-use raft_kv_client::{ClusterOperation, PluginInfo, PluginView, ShardTrial};
+use raft_kv_client::{ClusterOperation, PluginDetails, PluginInfo, RowSample, ShardTrial};
 use serde_json::{Value, json};
 
 use super::{cluster, with_bytes, with_text};
 
 /// A plugin, the nodes that have it, and the shards that run it.
-pub fn view(plugin: &PluginView) -> Value {
+pub fn view(PluginDetails { view: plugin, manifest, .. }: &PluginDetails) -> Value {
     let active = plugin.active.iter().map(|shard| {
         json!({
             "shard_id": shard.shard,
@@ -27,6 +27,13 @@ pub fn view(plugin: &PluginView) -> Value {
         "active": active.collect::<Vec<_>>(),
         "previous": plugin.previous,
     });
+    if let Some(manifest) = manifest {
+        object["manifest"] = json!({
+            "layout": manifest.layout,
+            "takes_over": manifest.takes_over,
+            "reuses_instances": manifest.reuses_instances,
+        });
+    }
     if !plugin.refusals.is_empty() {
         object["refusals"] = json!(plugin.refusals);
     }
@@ -44,7 +51,10 @@ pub fn deleted(name: &str, version: &str) -> Value {
 }
 
 /// What switching a shard would do.
-pub fn trial(trial: &ShardTrial) -> Value {
+pub fn trial(trial: &ShardTrial, samples: &[RowSample]) -> Value {
+    let samples = samples.iter().filter(|row| row.shard == trial.shard).map(
+        |row| json!({ "slot": row.slot, "key": row.key, "before": row.before, "after": row.after }),
+    );
     let object = json!({
         "shard_id": trial.shard,
         "slots": trial.slots,
@@ -52,6 +62,7 @@ pub fn trial(trial: &ShardTrial) -> Value {
         "bytes": trial.bytes,
         "fuel": trial.fuel,
         "micros": trial.micros,
+        "samples": samples.collect::<Vec<_>>(),
     });
     with_text(object, "refusal", &trial.refusal)
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
-use raft_kv_client::{PluginView, ShardTrial};
+use raft_kv_client::{PluginDetails, PluginManifest, PluginView, RowSample, ShardTrial};
 
 use super::{
     or_dash, size,
@@ -11,11 +11,21 @@ use super::{
 };
 
 /// A table of plugins.
-pub fn list(plugins: &[PluginView], now: Duration) -> String {
-    let columns =
-        ["PLUGIN", "VERSION", "SIZE", "MIGRATES", "NODES", "SHARDS", "UPLOADED", "SHA256"];
+pub fn list(plugins: &[PluginDetails], now: Duration) -> String {
+    let columns = [
+        "PLUGIN",
+        "VERSION",
+        "SIZE",
+        "MIGRATES",
+        "NODES",
+        "SHARDS",
+        "UPLOADED",
+        "SHA256",
+        "LAYOUT",
+        "INSTANCES",
+    ];
     let mut rows = vec![columns.map(str::to_owned)];
-    rows.extend(plugins.iter().map(|plugin| {
+    rows.extend(plugins.iter().map(|PluginDetails { view: plugin, manifest, .. }| {
         [
             plugin.name.clone(),
             plugin.version.clone(),
@@ -25,9 +35,19 @@ pub fn list(plugins: &[PluginView], now: Duration) -> String {
             plugin.active.len().to_string(),
             uploaded(plugin, now),
             plugin.sha256.chars().take(12).collect(),
+            manifest.as_ref().map_or_else(|| "?".to_owned(), layout),
+            manifest.as_ref().map_or("?", instances).to_owned(),
         ]
     }));
     table(&rows)
+}
+
+fn layout(manifest: &PluginManifest) -> String {
+    or_dash(manifest.layout.map(|number| number.to_string()).unwrap_or_default())
+}
+
+fn instances(manifest: &PluginManifest) -> &'static str {
+    if manifest.reuses_instances { "reuse" } else { "clean" }
 }
 
 fn uploaded(plugin: &PluginView, now: Duration) -> String {
@@ -38,10 +58,10 @@ fn uploaded(plugin: &PluginView, now: Duration) -> String {
 }
 
 /// Plugins, where they are, and which shards run them since when.
-pub fn status(plugins: &[PluginView], now: Duration) -> String {
+pub fn status(plugins: &[PluginDetails], now: Duration) -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.
-    for plugin in plugins {
+    for PluginDetails { view: plugin, manifest, .. } in plugins {
         let _ = writeln!(text, "{} {}", plugin.name, plugin.version);
         let active = plugin.active.iter();
         let active: Vec<String> = active
@@ -57,6 +77,11 @@ pub fn status(plugins: &[PluginView], now: Duration) -> String {
             ["  uploaded".to_owned(), uploaded(plugin, now)],
             ["  sha256".to_owned(), plugin.sha256.clone()],
         ];
+        if let Some(manifest) = manifest {
+            rows.push(["  layout".to_owned(), layout(manifest)]);
+            rows.push(["  takes over".to_owned(), or_dash(manifest.takes_over.join(", "))]);
+            rows.push(["  instances".to_owned(), instances(manifest).to_owned()]);
+        }
         rows.extend(limits(plugin));
         if !plugin.source_hash.is_empty() {
             rows.push(["  source hash".to_owned(), plugin.source_hash.clone()]);
@@ -99,4 +124,15 @@ pub fn trials(trials: &[ShardTrial]) -> String {
         ]
     }));
     table(&rows)
+}
+
+/// Rows before and after a migration.
+pub fn samples(samples: &[RowSample]) -> String {
+    let mut text = String::new();
+    for RowSample { shard, slot, key, before, after } in samples {
+        let [before, after] = [before, after].map(|value| value.as_deref().unwrap_or("(no row)"));
+        let _ = writeln!(text, "\n{shard}, slot {slot}, key {key}");
+        let _ = writeln!(text, "  before  {before}\n  after   {after}");
+    }
+    text
 }

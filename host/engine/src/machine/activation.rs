@@ -4,11 +4,14 @@
 //! directions. What it writes goes into the same write as the new record, or nothing does. How much it
 //! may do is fixed: while an entry is applied the shard takes no other, and all of it is in memory.
 
+mod plan;
+mod sample;
+mod trial;
+
 use std::{any::Any, ops::ControlFlow, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use raft_lite::{Entry, GroupId};
-use semver::Version;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
@@ -26,12 +29,18 @@ use crate::{
     },
 };
 
+use plan::{Migration, Plan};
+pub use sample::RowSample;
+pub use trial::Trial;
+
 /// Fuel that carrying over a shard may use: some seconds.
 const MAX_FUEL: u64 = 4_000_000_000;
 /// Rows that it may write.
 const MAX_ROWS: u64 = 500_000;
 /// Bytes of keys and values that it may write.
 const MAX_BYTES: u64 = 256 << 20;
+
+const NUMBER_IT: &str = "give the data layout a number, or check the versions in `migrate`";
 
 type AnyError = Box<dyn std::error::Error>;
 
@@ -64,6 +73,62 @@ pub enum NotCarriedOver {
         /// The plugin that is to be activated.
         to: String,
     },
+    /// Another plugin, whose manifest does not name the present one.
+    #[error(
+        "the shard has data of plugin {from}, and {to} does not declare that it takes that over: \
+         declare it (`takes-over`), activate it on an empty shard, or use force"
+    )]
+    Undeclared {
+        /// The plugin whose data it is.
+        from: String,
+        /// The plugin that is to be activated.
+        to: String,
+    },
+    /// The layouts differ, and nothing leads from one to the other.
+    #[error(
+        "the data has layout {from} and needs layout {to}, but the version with the higher layout \
+         exports no `migrate`: add it, or use force to leave the rows as they are"
+    )]
+    NoSteps {
+        /// The layout of the data.
+        from: u32,
+        /// The layout of the version that is to be activated.
+        to: u32,
+    },
+    /// A version without a layout number follows one that has changed the layout.
+    #[error(
+        "{older} has a layout number, and the newer {newer} has none: give it one, or use force to \
+         leave the rows as they are"
+    )]
+    NumberDropped {
+        /// The version with the number.
+        older: String,
+        /// The version without.
+        newer: String,
+    },
+    /// A version without a layout number may have run some of the steps already.
+    #[error(
+        "{plugin} migrates without a layout number, so a step might run twice: go through a version \
+         that stores the same data as layout 1, or use force to count its data as layout 1"
+    )]
+    UnknownLayout {
+        /// That version.
+        plugin: String,
+    },
+    /// A migration without layout numbers seems to run a second time.
+    #[error(
+        "`migrate` would change rows between {from} and {to}, and seems to repeat an earlier \
+         migration: {NUMBER_IT}; or use force if the rows are to change"
+    )]
+    Repeated {
+        /// The version that runs.
+        from: String,
+        /// The version that is to be activated.
+        to: String,
+    },
+    /// Such a migration failed in a patch release.
+    #[error("{0}; it also runs for a patch release: {NUMBER_IT}")]
+    FailedAgain(Box<NotCarriedOver>),
     /// It is of no use within the limits that were asked for.
     #[error("no instance of {plugin} can start within these limits: {failure}")]
     NeverStarts {
@@ -112,18 +177,6 @@ pub enum NotCarriedOver {
 pub(super) struct Switched {
     pub(super) plugin: ShardPlugin,
     pub(super) hash: u64,
-}
-
-/// Who carries the state over.
-enum Carrier {
-    Nobody,
-    /// This module, from the other version or to it.
-    Module {
-        module: PluginModule,
-        is_upgrade: bool,
-    },
-    /// Nobody can; fine if there is no state.
-    Missing,
 }
 
 impl Machine {
@@ -187,14 +240,14 @@ impl Machine {
     /// What switching a shard to a plugin would do, tried on the present state.
     ///
     /// # Errors
-    /// The outer error is this node's; the inner one is what the switch would end with.
+    /// If this node cannot try it.
     pub fn try_switch(
         &self,
         group: GroupId,
         plugin: &PluginId,
         allowance: Allowance,
         force: bool,
-    ) -> Result<Result<CarriedOver, NotCarriedOver>, AnyError> {
+    ) -> Result<Trial, AnyError> {
         let module = self.plugins.module(plugin)?;
         let snapshot = Arc::new(OwnedSnapshot::new(Arc::clone(&self.storage)));
         let gone = || format!("this node has no replica of group {group}");
@@ -206,14 +259,13 @@ impl Machine {
         let limits = limits_of(allowance);
         let started = self.long_readers.run(|executor| executor.try_start(&module, &limits))?;
         if let Err(failure) = started {
-            return Ok(Err(NotCarriedOver::NeverStarts { plugin: module.to_string(), failure }));
+            return Ok(NotCarriedOver::NeverStarts { plugin: module.to_string(), failure }.into());
         }
         let record = ShardDescriptor { allowance, ..shard.record.shard.clone() };
         let view = ReadView::Snapshot(snapshot);
         let (before, state) = (shard.record.allowance, shard.applied());
         let switch = Switch { record: &record, before, from, to: &module, state, force };
-        let mut overlay = Overlay::new(view.clone());
-        switch.carry_over(&self.long_readers, &view, &mut overlay)
+        switch.trial(&self.long_readers, &view)
     }
 }
 
@@ -239,49 +291,34 @@ impl Switch<'_> {
     ) -> Result<Result<CarriedOver, NotCarriedOver>, AnyError> {
         let started = Instant::now();
         let mut done = CarriedOver::default();
-        let (module, is_upgrade) = match self.carrier() {
-            Carrier::Module { module, is_upgrade } => (module, is_upgrade),
-            Carrier::Missing
-                if !self.force
-                    && slots_with_data(self.record, view).next().transpose()?.is_some() =>
-            {
-                let (from, to) = (self.from.to_string(), self.to.to_string());
-                return Ok(Err(NotCarriedOver::Foreign { from, to }));
-            }
-            Carrier::Nobody | Carrier::Missing => return Ok(Ok(done)),
-        };
-        // The limits of a switch are part of the numbered rules.
-        let Accounting::V1 = module.info().manifest.accounting;
-        let request = self.request(is_upgrade);
-        let mut allowed = limits_of(self.record.allowance);
-        if !is_upgrade {
-            // The version that goes runs `migrate`, and may need more than the one that comes.
-            allowed.memory_bytes = allowed.memory_bytes.max(limits_of(self.before).memory_bytes);
+        let Plan { migration, objection } = Plan::of(self.from, self.to);
+        if let Some(objection) = objection.filter(|_| !self.force)
+            && self.has_data(view)?
+        {
+            return Ok(Err(objection));
         }
+        let Some(migration) = migration else { return Ok(Ok(done)) };
+        // The limits of a switch are part of the numbered rules.
+        let Accounting::V1 = migration.module.info().manifest.accounting;
         for (position, slot) in slots_with_data(self.record, view).enumerate() {
             let slot = slot?;
-            let limits = Limits { fuel_per_command: MAX_FUEL.saturating_sub(done.fuel), ..allowed };
-            let call = self.call(slot, position, request.clone());
-            let taken = std::mem::replace(overlay, Overlay::new(view.clone()));
-            let storage = Box::new(OverlayStorage(taken));
-            let outcome =
-                executors.run(|executor| executor.migrate(&module, &limits, call, storage))?;
-            let BatchOutcome { mut results, storage, fuel, .. } = outcome;
-            let storage: Box<dyn Any> = storage;
-            let storage = storage.downcast::<OverlayStorage>();
-            *overlay = storage.expect("the executor gives back what it was given").0;
-            let by = module.to_string();
-            if let Some(Err(failure)) = results.pop() {
-                if failure.kind == FailureKind::OutOfFuel {
+            let call = self.call(slot, position, migration.request.clone());
+            let (by, left) = (migration.module.to_string(), MAX_FUEL.saturating_sub(done.fuel));
+            let fuel =
+                match self.migrate_slot(executors, &migration, (call, left), view, overlay)? {
+                    Ok(fuel) => fuel,
+                    Err(failure) if failure.kind != FailureKind::OutOfFuel => {
+                        return Ok(Err(NotCarriedOver::Failed { by, slot: slot.0, failure }));
+                    }
                     // A split would gain this slot only the fuel that the earlier ones used.
-                    if done.fuel < MAX_FUEL / 10 {
+                    Err(_) if done.fuel < MAX_FUEL / 10 => {
                         return Ok(Err(NotCarriedOver::Endless { by, slot: slot.0 }));
                     }
-                    let (does, limit) = ("uses more fuel", MAX_FUEL);
-                    return Ok(Err(NotCarriedOver::TooMuch { by, does, limit }));
-                }
-                return Ok(Err(NotCarriedOver::Failed { by, slot: slot.0, failure }));
-            }
+                    Err(_) => {
+                        let (does, limit) = ("uses more fuel", MAX_FUEL);
+                        return Ok(Err(NotCarriedOver::TooMuch { by, does, limit }));
+                    }
+                };
             let (rows, bytes) = overlay.written(slot);
             done.slots += 1;
             done.rows += rows;
@@ -295,31 +332,33 @@ impl Switch<'_> {
         Ok(Ok(done))
     }
 
-    /// The newer of two versions carries over, in both directions; of two plugins, the one that
-    /// comes.
-    fn carrier(&self) -> Carrier {
-        let (from, to) = (&self.from.info().manifest, &self.to.info().manifest);
-        if self.from.hash() == self.to.hash() {
-            return Carrier::Nobody;
+    /// Runs one call of `migrate` with so much fuel, and gives the fuel that it used.
+    fn migrate_slot(
+        &self,
+        executors: &ExecutorPool,
+        migration: &Migration<'_>,
+        (call, fuel_per_command): (Call, u64),
+        view: &ReadView,
+        overlay: &mut Overlay,
+    ) -> Result<Result<u64, PluginFailure>, AnyError> {
+        let module = migration.module;
+        let mut limits = Limits { fuel_per_command, ..limits_of(self.record.allowance) };
+        if module.hash() == self.from.hash() {
+            // The version that goes runs `migrate`, and may need more than the one that comes.
+            limits.memory_bytes = limits.memory_bytes.max(limits_of(self.before).memory_bytes);
         }
-        let is_upgrade = from.name != to.name || version(&to.version) >= version(&from.version);
-        let module = if is_upgrade { self.to } else { self.from };
-        match (module.info().has_migrate, from.name == to.name) {
-            (true, _) => Carrier::Module { module: module.clone(), is_upgrade },
-            (false, true) => Carrier::Nobody,
-            (false, false) => Carrier::Missing,
-        }
+        let taken = std::mem::replace(overlay, Overlay::new(view.clone()));
+        let storage = Box::new(OverlayStorage(taken));
+        let BatchOutcome { mut results, storage, fuel, .. } =
+            executors.run(|executor| executor.migrate(module, &limits, call, storage))?;
+        let storage: Box<dyn Any> = storage;
+        let storage = storage.downcast::<OverlayStorage>();
+        *overlay = storage.expect("the executor gives back what it was given").0;
+        Ok(results.pop().transpose().map(|_| fuel))
     }
 
-    /// What `migrate` is asked: see `docs/plugin-abi.md`.
-    fn request(&self, is_upgrade: bool) -> Bytes {
-        let (from, to) = (&self.from.info().manifest, &self.to.info().manifest);
-        let direction = if is_upgrade { "up" } else { "down" };
-        format!(
-            "direction={direction}\nfrom-name={}\nfrom-version={}\nto-name={}\nto-version={}\n",
-            from.name, from.version, to.name, to.version
-        )
-        .into()
+    fn has_data(&self, view: &ReadView) -> Result<bool, StorageError> {
+        Ok(slots_with_data(self.record, view).next().transpose()?.is_some())
     }
 
     fn call(&self, slot: Slot, position: usize, payload: Bytes) -> Call {
@@ -363,9 +402,4 @@ fn excess(done: &CarriedOver) -> Option<(&'static str, u64)> {
         () if done.bytes > MAX_BYTES => Some(("writes more bytes", MAX_BYTES)),
         () => None,
     }
-}
-
-/// A version that the checks let through.
-fn version(text: &str) -> Version {
-    Version::parse(text).unwrap_or_else(|_| Version::new(0, 0, 0))
 }

@@ -111,8 +111,8 @@ impl PluginKeeper {
     /// All plugins that the cluster knows, by name and age.
     pub fn plugin_views(&self) -> Vec<PluginView> {
         let copy = self.meta.copy().clone();
-        let mut views: Vec<PluginView> =
-            copy.plugins.iter().map(|(id, entry)| view_of(&copy, id, entry)).collect();
+        let view = |(id, entry)| view_of(&copy, id, entry, self.machine.plugins().loaded(id));
+        let mut views: Vec<PluginView> = copy.plugins.iter().map(view).collect();
         views.sort_by_key(|view| (view.name.clone(), view.uploaded_unix_ms));
         views
     }

@@ -222,16 +222,14 @@ impl Admin for AdminApi {
         let (operation, plugin) =
             with_request_id(own(request_id), upload).await.map_err(status_of)?;
         let (operation, plugin) = (Some(wire::operation(operation)), Some(wire::plugin(plugin)));
-        Ok(Response::new(v1::PluginResponse { operation, plugin, trials: Vec::new() }))
+        Ok(Response::new(v1::PluginResponse { operation, plugin, ..Default::default() }))
     }
 
     async fn list_plugins(
         &self,
         _request: Request<v1::ListPluginsRequest>,
     ) -> Answer<v1::ListPluginsResponse> {
-        let plugins =
-            self.admin.plugins().plugin_views().into_iter().map(wire::plugin_view).collect();
-        Ok(Response::new(v1::ListPluginsResponse { plugins }))
+        Ok(Response::new(wire::plugin_list(self.admin.plugins().plugin_views())))
     }
 
     async fn activate_plugin(
@@ -245,8 +243,7 @@ impl Admin for AdminApi {
         let activation = wire::activation(request);
         if dry_run {
             let trials = self.admin.try_activation(activation).await.map_err(status_of)?;
-            let trials = trials.into_iter().map(wire::trial).collect();
-            return Ok(Response::new(v1::PluginResponse { trials, ..Default::default() }));
+            return Ok(Response::new(wire::dry_run(trials)));
         }
         let request = OperationRequest::ActivatePlugin(activation);
         self.carry_out(request, timeout_ms, own(request_id)).await.map(answer)

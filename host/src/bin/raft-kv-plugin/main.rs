@@ -233,7 +233,7 @@ fn new(name: &str, dir: Option<PathBuf>, sdk: Option<PathBuf>) -> Result<(), Fai
 
 fn build(dir: &Path) -> Result<(), Failure> {
     let path = toolchain::build(dir)?;
-    if !check(&path)?.info().manifest.reuse_instances {
+    if !check(&path)?.reuses_instances() {
         return Ok(());
     }
     say("the module asks for instance reuse: testing its determinism with commands.txt")?;
@@ -268,7 +268,7 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
         ("ABI", manifest.abi().to_owned()),
         ("size", format!("{} bytes", bytes.len())),
         ("memory", format!("{needed} bytes at the start{advice}")),
-        ("instances", if manifest.reuse_instances { "reuse" } else { "clean" }.to_owned()),
+        ("instances", if module.reuses_instances() { "reuse" } else { "clean" }.to_owned()),
         ("layout", manifest.layout.map_or_else(|| "no number".to_owned(), |n| n.to_string())),
         ("takes over", takes_over),
         ("migrate", if info.has_migrate { "yes" } else { "no" }.to_owned()),

@@ -1,6 +1,6 @@
 //! Requests to activate a plugin, and their dry runs.
 
-use raft_kv_proto::v1::SwitchTrial;
+use raft_kv_proto::v1::{ChangedRow, SwitchTrial};
 use serde::Serialize;
 
 use super::AdminFront;
@@ -36,6 +36,21 @@ pub struct ShardTrial {
     pub fuel: u64,
     /// Microseconds it took.
     pub micros: u64,
+    /// The first rows that it changed, at most 3.
+    pub samples: Vec<RowSample>,
+}
+
+/// A row that a migration would change. Bytes outside printable ASCII are escaped, and `…` marks a cut.
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
+pub struct RowSample {
+    /// The row's slot.
+    pub slot: u32,
+    /// Its key.
+    pub key: String,
+    /// Its value before; null if the row is new.
+    pub before: Option<String>,
+    /// Its value afterwards; null if the row is removed.
+    pub after: Option<String>,
 }
 
 impl AdminFront {
@@ -57,9 +72,21 @@ impl AdminFront {
         let mut trials = Vec::new();
         for shard in copy.shards_of(&activation.shards) {
             let tried = self.agent.try_switch(shard, &plugin, allowance, force).await?;
-            let SwitchTrial { refusal, slots, rows, bytes, fuel, micros } = tried;
+            let SwitchTrial { refusal, slots, rows, bytes, fuel, micros, samples } = tried;
+            let row =
+                |ChangedRow { slot, key, before, after }| RowSample { slot, key, before, after };
+            let samples = samples.into_iter().map(row).collect();
             let shard_id = shard.name.clone();
-            trials.push(ShardTrial { shard_id, refusal, slots, rows, bytes, fuel, micros });
+            trials.push(ShardTrial {
+                shard_id,
+                refusal,
+                slots,
+                rows,
+                bytes,
+                fuel,
+                micros,
+                samples,
+            });
         }
         Ok(trials)
     }

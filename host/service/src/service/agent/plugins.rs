@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use raft_kv_proto::v1::{SwitchTrial, TrySwitchOrder};
+use raft_kv_proto::v1::{ChangedRow, SwitchTrial, TrySwitchOrder};
 use raft_lite::{GroupId, RequestError};
 
 use super::NodeAgent;
 use crate::{
     failpoint,
-    machine::{CarriedOver, NotCarriedOver},
+    machine::CarriedOver,
     meta::Change,
     service::ServiceError,
     storage::{Allowance, PluginId, ShardDescriptor, overlap},
@@ -72,7 +72,16 @@ impl NodeAgent {
             ServiceError::ResourceExhausted { .. } => RequestError::Overloaded,
             error => RequestError::Unavailable(error.to_string()),
         });
-        Ok(trial_of(tried?.map_err(RequestError::Unavailable)?))
+        let trial = tried?.map_err(RequestError::Unavailable)?;
+        let refusal = trial.outcome.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        let CarriedOver { slots, rows, bytes, fuel, micros } = trial.outcome.unwrap_or_default();
+        let samples = trial.samples.into_iter().map(|row| ChangedRow {
+            slot: row.slot,
+            key: row.key,
+            before: row.before,
+            after: row.after,
+        });
+        Ok(SwitchTrial { refusal, slots, rows, bytes, fuel, micros, samples: samples.collect() })
     }
 }
 
@@ -106,15 +115,6 @@ fn why_needed(plugin: &PluginId, replicas: &[(Option<&str>, ShardDescriptor)]) -
             None
         }
     })
-}
-
-fn trial_of(tried: Result<CarriedOver, NotCarriedOver>) -> SwitchTrial {
-    match tried {
-        Ok(CarriedOver { slots, rows, bytes, fuel, micros }) => {
-            SwitchTrial { refusal: String::new(), slots, rows, bytes, fuel, micros }
-        }
-        Err(refusal) => SwitchTrial { refusal: refusal.to_string(), ..SwitchTrial::default() },
-    }
 }
 
 #[cfg(test)]

@@ -38,6 +38,20 @@ pub struct PluginView {
     pub active: Vec<ActiveShard>,
     /// The shards that ran it before what they run now.
     pub previous: Vec<String>,
+    /// Its declarations, if the answering node has loaded the module.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub manifest: Option<PluginManifest>,
+}
+
+/// The declarations of a module.
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
+pub struct PluginManifest {
+    /// The number of its data layout, if it has one.
+    pub layout: Option<u32>,
+    /// The other plugins whose data it accepts.
+    pub takes_over: Vec<String>,
+    /// Whether a command may run on the memory that earlier ones left.
+    pub reuses_instances: bool,
 }
 
 /// A shard that runs a plugin.
@@ -66,7 +80,12 @@ fn active_shard(shard: &ShardDescriptor) -> ActiveShard {
     }
 }
 
-pub(super) fn view_of(copy: &MetaState, id: &PluginId, entry: &PluginEntry) -> PluginView {
+pub(super) fn view_of(
+    copy: &MetaState,
+    id: &PluginId,
+    entry: &PluginEntry,
+    module: Option<PluginModule>,
+) -> PluginView {
     let active = copy.user_shards().filter(|shard| shard.plugin == *id);
     let previous = copy.user_shards().filter(|shard| shard.previous == Some(*id));
     let PluginDescription { name, version, bytes, migrates, source_hash, .. } =
@@ -83,6 +102,11 @@ pub(super) fn view_of(copy: &MetaState, id: &PluginId, entry: &PluginEntry) -> P
         refusals: entry.refusals.clone(),
         active: active.map(active_shard).collect(),
         previous: previous.map(|shard| shard.name.clone()).collect(),
+        manifest: module.map(|module| PluginManifest {
+            layout: module.info().manifest.layout,
+            takes_over: module.info().manifest.takes_over.clone(),
+            reuses_instances: module.reuses_instances(),
+        }),
     }
 }
 

@@ -151,7 +151,21 @@ fn slots(slots: &[Slots]) -> Vec<v1::SlotRange> {
     slots.iter().map(range).collect()
 }
 
-pub(super) fn plugin_view(plugin: PluginView) -> v1::PluginView {
+pub(super) fn plugin_list(plugins: Vec<PluginView>) -> v1::ListPluginsResponse {
+    let manifest = |plugin: &PluginView| {
+        let known = plugin.manifest.clone()?;
+        let manifest = v1::PluginManifest {
+            layout: known.layout,
+            takes_over: known.takes_over,
+            reuses_instances: known.reuses_instances,
+        };
+        Some((plugin.sha256.clone(), manifest))
+    };
+    let manifests = plugins.iter().filter_map(manifest).collect();
+    v1::ListPluginsResponse { plugins: plugins.into_iter().map(plugin_view).collect(), manifests }
+}
+
+fn plugin_view(plugin: PluginView) -> v1::PluginView {
     let active = |shard: ActiveShard| v1::ActiveShard {
         shard: shard.shard_id,
         index: shard.index,
@@ -186,9 +200,21 @@ pub(super) fn activation(request: v1::ActivatePluginRequest) -> Activation {
     }
 }
 
-pub(super) fn trial(trial: ShardTrial) -> v1::ShardTrial {
-    let ShardTrial { shard_id, refusal, slots, rows, bytes, fuel, micros } = trial;
-    v1::ShardTrial { shard: shard_id, refusal, slots, rows, bytes, fuel, micros }
+pub(super) fn dry_run(trials: Vec<ShardTrial>) -> v1::PluginResponse {
+    let mut response = v1::PluginResponse::default();
+    for trial in trials {
+        let ShardTrial { shard_id: shard, refusal, slots, rows, bytes, fuel, micros, samples } =
+            trial;
+        response.samples.extend(samples.into_iter().map(|row| v1::RowSample {
+            shard: shard.clone(),
+            slot: row.slot,
+            key: row.key,
+            before: row.before,
+            after: row.after,
+        }));
+        response.trials.push(v1::ShardTrial { shard, refusal, slots, rows, bytes, fuel, micros });
+    }
+    response
 }
 
 pub(super) fn plugin(plugin: Plugin) -> v1::PluginInfo {

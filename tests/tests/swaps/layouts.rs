@@ -1,0 +1,174 @@
+//! Each migration runs once, and only on data that it is meant for.
+
+use raft_kv_tests::{Node, NodeOptions, cli};
+
+/// A plugin that stores a price in decimal digits. Its `migrate` checks nothing but the direction: up
+/// multiplies by 100, and down divides.
+fn prices(version: &str, lines: &str, migrates: bool) -> Vec<u8> {
+    let export = if migrates { r#"(export "migrate")"# } else { "" };
+    let text = format!(
+        r#"(module (@custom "raftkv" "name=prices\nversion={version}\n{lines}\n")
+    (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
+    (import "raftkv_v1" "get" (func $get (param i32 i32 i32 i32) (result i64)))
+    (import "raftkv_v1" "put" (func $put (param i32 i32 i32 i32)))
+    (import "raftkv_v1" "respond" (func $respond (param i32 i32)))
+    (memory (export "memory") 1)
+    (data (i32.const 0) "price")
+    (global $len (mut i32) (i32.const 0))
+    (func $pull (result i32)
+        (global.set $len (i32.wrap_i64 (call $next (i32.const 100) (i32.const 999))))
+        (i32.lt_s (global.get $len) (i32.const 0)))
+    (func $load (result i32)
+        (i32.wrap_i64 (call $get (i32.const 0) (i32.const 5) (i32.const 100) (i32.const 99))))
+    (func $store (param i32) (call $put (i32.const 0) (i32.const 5) (i32.const 100) (local.get 0)))
+    (func (export "apply") (loop (br_if 1 (call $pull)) (call $store (global.get $len)) (br 0)))
+    (func (export "query")
+        (loop (br_if 1 (call $pull)) (call $respond (i32.const 100) (call $load)) (br 0)))
+    (func {export} (local $more i32)
+        (loop (br_if 1 (call $pull))
+            (local.set $more (select (i32.const 2) (i32.const -2)
+                (i32.eq (i32.load8_u (i32.const 110)) (i32.const 117))))
+            (br_if 0 (i32.lt_s (call $load) (i32.const 0)))
+            (i32.store16 offset=100 (call $load) (i32.const 0x3030))
+            (call $store (i32.add (call $load) (local.get $more)))
+            (br 0))))"#
+    );
+    wat::parse_str(text).unwrap()
+}
+
+const UNNUMBERED: &str = "abi=1";
+const LAYOUT_1: &str = r"abi=1.1\nlayout=1";
+const LAYOUT_2: &str = r"abi=1.1\nlayout=2";
+
+struct Shop(Node);
+
+impl Shop {
+    /// A node with version 0.1.0 and a price of 25.
+    fn open() -> Self {
+        let shop = Shop(
+            NodeOptions::new().shards(1).plugin_module(prices("0.1.0", UNNUMBERED, false)).start(),
+        );
+        shop.run("call seat 25");
+        shop
+    }
+
+    #[track_caller]
+    fn upload(&self, version: &str, lines: &str, migrates: bool) {
+        let module = prices(version, lines, migrates);
+        let answer = self.0.http().request("POST", "/admin/plugin", &module).unwrap();
+        assert_eq!(answer.status, 200, "{}", answer.text());
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        let ran = cli::run(&self.0.endpoint(), line.split(' '));
+        assert_eq!(ran.code, 0, "{line}: {}", ran.stderr);
+        ran.text()
+    }
+
+    #[track_caller]
+    fn refuses(&self, line: &str, reason: &str) {
+        let ran = cli::run(&self.0.endpoint(), line.split(' '));
+        assert!(
+            ran.code != 0 && ran.stderr.contains(reason),
+            "{line}: {}{}",
+            ran.text(),
+            ran.stderr
+        );
+    }
+
+    #[track_caller]
+    fn price_after(&self, line: &str) -> u64 {
+        self.run(line);
+        self.run("call seat ? --query").trim().parse().unwrap()
+    }
+}
+
+#[test]
+fn a_step_runs_once_and_a_release_with_the_same_layout_changes_no_row() {
+    let shop = Shop::open();
+    for version in ["0.2.0", "0.2.1", "0.3.0"] {
+        shop.upload(version, LAYOUT_2, true);
+        assert_eq!(shop.price_after(&format!("plugin activate prices {version}")), 2_500);
+    }
+    assert_eq!(shop.price_after("plugin rollback prices"), 2_500);
+    assert_eq!(shop.price_after("plugin activate prices 0.1.0"), 25);
+}
+
+#[test]
+fn a_migration_without_a_layout_number_is_repeated_only_by_force() {
+    let shop = Shop::open();
+    shop.upload("0.2.0", UNNUMBERED, true);
+    assert_eq!(shop.price_after("plugin activate prices 0.2.0"), 2_500);
+    for version in ["0.2.1", "0.3.0"] {
+        shop.upload(version, UNNUMBERED, true);
+        shop.refuses(&format!("plugin activate prices {version} --dry-run"), "seems to repeat");
+        shop.refuses(&format!("plugin activate prices {version}"), "seems to repeat");
+    }
+    assert_eq!(shop.price_after("plugin activate prices 0.3.0 --force"), 250_000);
+    shop.refuses("plugin rollback prices", "seems to repeat");
+    assert_eq!(shop.price_after("plugin rollback prices --force"), 2_500);
+}
+
+#[test]
+fn a_switch_whose_steps_are_in_doubt_is_refused() {
+    let shop = Shop::open();
+    shop.upload("0.2.0", UNNUMBERED, true);
+    shop.upload("0.2.1", LAYOUT_1, true);
+    shop.upload("0.3.0", LAYOUT_2, true);
+    shop.upload("0.4.0", UNNUMBERED, true);
+    shop.upload("0.5.0", r"abi=1.1\nlayout=3", false);
+    shop.run("plugin activate prices 0.2.0");
+    shop.refuses("plugin activate prices 0.3.0", "a step might run twice");
+    assert_eq!(shop.price_after("plugin activate prices 0.2.1"), 2_500);
+    assert_eq!(shop.price_after("plugin activate prices 0.3.0"), 250_000);
+    shop.refuses("plugin activate prices 0.4.0", "the newer prices 0.4.0 has none");
+    shop.refuses("plugin activate prices 0.5.0", "has layout 2 and needs layout 3");
+    assert_eq!(shop.price_after("plugin activate prices 0.4.0 --force"), 250_000);
+}
+
+#[test]
+fn a_dry_run_shows_rows_before_and_after() {
+    let shop = Shop::open();
+    shop.upload("0.2.0", UNNUMBERED, true);
+    let line = "plugin activate prices 0.2.0 --dry-run";
+    let shown = shop.run(line);
+    assert!(shown.contains("key price\n  before  25\n  after   2500\n"), "{shown}");
+    let slot = raft_kv_proto::slot_of(b"seat", 256);
+    let rows = serde_json::json!([{"slot": slot, "key": "price", "before": "25", "after": "2500"}]);
+    let printed: serde_json::Value = shop.run(&format!("--output json {line}")).parse().unwrap();
+    assert_eq!(printed["samples"], rows);
+    let body = br#"{"version": "0.2.0", "dry_run": true}"#;
+    let answer = shop.0.http().request("POST", "/admin/plugin/prices/activate", body).unwrap();
+    assert_eq!(answer.json()["trials"][0]["samples"], rows);
+    assert_eq!(shop.price_after(line), 25);
+}
+
+#[test]
+fn the_data_of_another_plugin_is_taken_over_only_if_that_is_declared_or_forced() {
+    let shop = Shop(NodeOptions::new().shards(1).start());
+    shop.run("put a 1");
+    for (version, lines) in
+        [("0.2.0", UNNUMBERED), ("0.3.0", r"abi=1.1\nlayout=2\ntakes-over=lock")]
+    {
+        shop.upload(version, lines, true);
+        shop.refuses(&format!("plugin activate prices {version}"), "does not declare");
+        shop.run(&format!("plugin activate prices {version} --force"));
+        shop.run("plugin rollback prices --force");
+        shop.refuses("plugin rollback kv --force", "rolled back to it already");
+        assert_eq!(shop.run("get a"), "1\n");
+    }
+    shop.upload("0.4.0", r"abi=1.1\nlayout=2\ntakes-over=lock,kv\ninstances=reuse", true);
+    shop.run("plugin activate prices 0.4.0");
+    let status = shop.run("plugin status").split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(status.contains("layout 2 takes over lock, kv instances reuse"), "{status}");
+    assert!(status.contains("layout - takes over - instances clean"), "{status}");
+}
+
+#[test]
+fn a_layout_number_waits_for_its_feature_level() {
+    let node = NodeOptions::new().shards(1).config("[upgrade]\nhold-level = 2\n").start();
+    let answer = node.http().request("POST", "/admin/plugin", &prices("0.1.0", LAYOUT_1, false));
+    let text = answer.unwrap().text();
+    assert!(text.contains("a layout number requires feature level 3"), "{text}");
+}
