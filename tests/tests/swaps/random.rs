@@ -30,6 +30,7 @@ async fn random_switches_under_load_with_crashes_lose_and_mix_nothing() {
     let mut record = Record::default();
     record.note(active(&cluster, 0));
     let mut kills = 0;
+    let (mut runs, mut can_go_back) = (1, false);
     for swap in 0..swaps {
         let victim = random.random_range(0..3);
         let asked = (victim + 1) % 3;
@@ -40,7 +41,7 @@ async fn random_switches_under_load_with_crashes_lose_and_mix_nothing() {
             // A request that is forwarded to the dead node has an unknown outcome.
             cluster.wait_for_connections();
         }
-        let rolls_back = random.random_bool(0.25) && swap > 0;
+        let rolls_back = random.random_bool(0.25) && can_go_back;
         let version = &versions[random.random_range(0..versions.len())];
         let (target, body) = if rolls_back {
             ("rollback", json!({"shards": "all"}))
@@ -63,7 +64,13 @@ async fn random_switches_under_load_with_crashes_lose_and_mix_nothing() {
         let ended = cluster.request(asked, "GET", &target, "");
         assert_eq!(ended.json()["state"], "done", "swap {swap}: {}", ended.text());
         cluster.wait_until_ready();
-        record.note(active(&cluster, asked));
+        let now = active(&cluster, asked);
+        let (version, _) = now["shard_0"];
+        assert!(!rolls_back || version < runs, "swap {swap} went from {runs} to {version}");
+        if version != runs {
+            (runs, can_go_back) = (version, version > runs);
+        }
+        record.note(now);
     }
     let counted = callers.stop().await;
     record.check(&cluster, &counted);

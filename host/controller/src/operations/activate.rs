@@ -4,9 +4,10 @@
 //! A switch is on record before it is proposed, so any controller knows what is left to do and to undo.
 
 mod canary;
+mod rollback;
 
 use raft_kv_topology::{
-    Allowance, PluginId, Refusal, ShardChange, ShardDescriptor,
+    Allowance, PluginId, Previous, Refusal, ShardChange, ShardDescriptor,
     meta::{
         Activate, ActivateStep, CreateStep, Direction, MetaState, Operation, OperationKind, Switch,
     },
@@ -211,12 +212,10 @@ impl Switching<'_> {
 
     /// Puts a shard's switch on record.
     fn choose(&self, shard: &ShardDescriptor, named: PluginId) -> Next {
-        let to = match (self.activate.direction, shard.previous) {
+        let to = match (self.activate.direction, rollback::target(self.at.copy, shard)) {
             (Direction::Forward, _) => named,
-            (Direction::Back, Some(previous)) => previous,
-            (Direction::Back, None) => {
-                return self.give_up(format!("shard {} ran no other plugin before", shard.name));
-            }
+            (Direction::Back, Ok(previous)) => previous,
+            (Direction::Back, Err(reason)) => return self.give_up(reason),
         };
         let mut after = self.activate.clone();
         after.switched.insert(shard.group, Switch::of(shard, to));
@@ -250,7 +249,10 @@ impl Switching<'_> {
 
     fn propose(&self, shard: &ShardDescriptor) -> Next {
         let ((plugin, allowance), force) = (self.goal(shard.group), self.activate.terms.force);
-        let change = ShardChange::Activate { plugin, allowance, force, restores: None };
+        // The plugin that is rolled back must not become the target of the next rollback.
+        let no_target = Previous { plugin: None, allowance: Allowance::default() };
+        let restores = (self.activate.direction == Direction::Back).then_some(no_target);
+        let change = ShardChange::Activate { plugin, allowance, force, restores };
         ask(flush(shard))
             .then(Call::Failpoint("activate"))
             .then(Call::change(shard, change))
@@ -365,7 +367,17 @@ fn describe(shard: &str, switch: &Switch) -> String {
 /// The message of an activation that is done: the index of each shard's switch.
 fn summary(copy: &MetaState, activate: &Activate) -> String {
     let label = format!("{} {}", activate.terms.plugin, activate.terms.version);
-    let described = |(group, switch)| Some(describe(&copy.shards.get(group)?.name, switch));
+    let mut last_target = None;
+    let described = |(group, switch): (_, &Switch)| {
+        let shard = describe(&copy.shards.get(group)?.name, switch);
+        let is_other_target = last_target.replace(switch.to) != Some(switch.to);
+        Some(match activate.direction {
+            Direction::Back if is_other_target => {
+                format!("{label} to {} on {shard}", rollback::label(copy, &switch.to))
+            }
+            _ => shard,
+        })
+    };
     let shards: Vec<String> = activate.switched.iter().filter_map(described).collect();
     let warning = activate.switched.values().find_map(|switch| switch.warning.as_ref());
     let warning = warning.map_or_else(String::new, |warning| format!("; warning: {warning}"));

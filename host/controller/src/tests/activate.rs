@@ -99,6 +99,7 @@ fn a_rollback_switches_all_shards_back_or_none_whatever_fault_any_call_meets() {
             let switches = switches(cluster, shard);
             if is_done(operation) {
                 assert_eq!(switches, [NEW_PLUGIN, FIRST_PLUGIN]);
+                assert_eq!(cluster.named(shard).record.previous, None);
             } else {
                 let is_undone = switches == [NEW_PLUGIN, FIRST_PLUGIN, NEW_PLUGIN];
                 assert!(is_undone || switches == [NEW_PLUGIN], "{switches:?}");

@@ -307,8 +307,11 @@ fn version_to_roll_back(
         let run = state.plugins.get(&shard.plugin).map(|plugin| &plugin.description);
         let Some(run) = run.filter(|run| run.name == name) else { continue };
         if shard.previous.is_none() {
-            let name = &shard.name;
-            return conflict(format!("shard {name} ran no other plugin before: activate one"));
+            return conflict(format!(
+                "shard {} ran no other plugin before {name} {}, or was rolled back to it already: \
+                 activate the version that you want",
+                shard.name, run.version
+            ));
         }
         versions.insert(run.version.as_str());
     }
