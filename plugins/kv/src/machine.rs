@@ -275,5 +275,8 @@ fn entry_too_long() -> Failure {
 #[cold]
 #[inline(never)]
 fn malformed(what: Malformed) -> Failure {
-    Failure::new(failure::MALFORMED, what.to_string())
+    Failure::new(
+        failure::MALFORMED,
+        format!("not a request of the plugin kv, which this shard runs: {what}"),
+    )
 }
