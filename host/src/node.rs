@@ -186,7 +186,7 @@ impl Node {
         let opened = open_machine(&config, &identity, plugin.as_ref(), &storage, &folders)?;
         let (machine, default_plugin, copy) = opened;
         let usual = EngineOptions::for_logs_of(config.raft.node_log_bytes);
-        let options = EngineOptions { history: identity.history, ..usual };
+        let options = EngineOptions { history: identity.history, moved: identity.moved, ..usual };
         let log = EngineLogStore::open(&config.data_dir.join("raft"), options)?;
         let levels = format::levels(config.upgrade, &folder, copy.level)?;
         let (number, dialer) = (FolderId(folder.number()), tls::dialer(&config, &listener));
@@ -215,6 +215,7 @@ impl Node {
         let LocalNode { raft, network, .. } = local;
         let introduction = founding::introduction(&folder, &identity);
         let mut following = assembly::start_following(&parts);
+        following.spawn(origin::keep_renewing(config.data_dir.clone()));
         following.spawn(network.keep_memory());
         following.spawn(network.keep_searching());
         Ok(Node {

@@ -54,7 +54,10 @@ impl DataFolder {
             Some(doubted) => *doubted.before,
             None => identity,
         };
-        self.assume(Identity { history: rand::random(), ..identity });
+        // Not a count: an older folder that is trusted has to outrank the ones that came after it.
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let moved = u32::try_from(now).unwrap_or(0).max(identity.moved.saturating_add(1));
+        self.assume(Identity { moved, ..identity });
     }
 
     /// The cluster has taken note that the node begins anew with this folder.
@@ -175,9 +178,9 @@ mod tests {
         folder.note_begun().unwrap();
         drop(folder);
         let folder = DataFolder::open(path.path(), "node1").unwrap();
-        let history = folder.identity().unwrap().history;
-        assert_ne!(history, 0, "what others remember of the log counts no more");
-        let as_before = before.map(|before| Identity { history, has_begun: true, ..before });
+        let moved = folder.identity().unwrap().moved;
+        assert_ne!(moved, 0, "what others remember of the log counts no more");
+        let as_before = before.map(|before| Identity { moved, has_begun: true, ..before });
         assert_eq!(folder.identity().cloned(), as_before);
         assert!(path.path().join("state/file").exists());
     }

@@ -145,6 +145,7 @@ fn join(folder: &mut DataFolder, me: &Member, born: &Born) -> Result<(), NodeErr
         noted: (!came_back).then_some(FolderNoted::AT_BIRTH),
         has_begun: false,
         history: 0,
+        moved: 0,
         doubted: None,
         moving_to: None,
         arriving: None,

@@ -56,10 +56,12 @@ pub(super) struct Identity {
     /// Its shards were put on record, so that their state must be there.
     #[serde(default)]
     pub(super) has_begun: bool,
-    /// Changes when the folder is to be used although it is old: what other nodes remember
-    /// of its log counts no more.
+    /// A part of the log's identity. Releases without `moved` changed it for `--folder-moved`.
     #[serde(default)]
     pub(super) history: u64,
+    /// When `--folder-moved` was last given, in seconds since 1970; it grows each time.
+    #[serde(default)]
+    pub(super) moved: u32,
     /// What it was before it was found not to be what the node last wrote.
     #[serde(default)]
     pub(super) doubted: Option<Doubted>,
@@ -95,6 +97,7 @@ impl Identity {
             noted: Some(FolderNoted::AT_BIRTH),
             has_begun: false,
             history: 0,
+            moved: 0,
             doubted: None,
             moving_to: None,
             arriving: None,

@@ -136,6 +136,7 @@ fn identity(config: &NodeConfig, folder: u64, answer: JoinResponse) -> Result<Id
         noted: Some(FolderNoted { fresh_from: answer.fresh_from, since: answer.since }),
         has_begun: false,
         history: 0,
+        moved: 0,
         doubted: None,
         moving_to: None,
         arriving: None,

@@ -2,18 +2,22 @@
 //!
 //! A folder that is brought back from a backup has forgotten votes, and entries that the
 //! node acknowledged. A file in it says when it was made itself: a copy of that file, by
-//! whatever means, was made later. Each start makes it anew, so that a copy which is laid
-//! over a folder brings one along. Only the time counts, since not all file systems keep
-//! the number of a file; one that keeps no times either tells nothing.
+//! whatever means, was made later. The node makes it anew each second, so a copy that is
+//! written over the folder's files brings an earlier time along. Only the time of birth counts:
+//! not all file systems keep the number of a file, and `chown` changes its other times. A file
+//! system without times of birth tells nothing.
 //!
-//! What can not be seen here is an image of the whole disk that is brought back.
+//! An image of the whole disk, or an original that takes the place of its copy again, can not be
+//! seen here. Other nodes may remember more (`network/memory.rs`).
 
 use std::{
     fs::{self, File, Metadata},
     io::{self, Write},
-    path::Path,
-    time::UNIX_EPOCH,
+    path::{Path, PathBuf},
+    time::{Duration, UNIX_EPOCH},
 };
+
+use raft_kv_common::beat::next_beat;
 
 use super::{NodeConfig, NodeError, identity::DataFolder, stored_copy};
 use crate::{
@@ -22,6 +26,7 @@ use crate::{
 };
 
 const FILE: &str = "origin";
+const RENEW_EVERY: Duration = Duration::from_secs(1);
 
 /// Looks whether the folder may be used as it is. If not, its node comes back as one that
 /// has lost its data.
@@ -81,10 +86,14 @@ fn made_at(metadata: &Metadata) -> u64 {
 
 pub(super) fn is_copy(folder: &Path) -> bool {
     let file = folder.join(FILE);
-    let said = fs::read_to_string(&file).ok().and_then(|said| said.trim().parse().ok());
     let made = fs::metadata(&file).map_or(0, |metadata| made_at(&metadata));
     // Only later: a file system may round the time when it puts it on the disk.
-    said.is_some_and(|said: u64| said != 0 && made > said)
+    said_by(&file).is_some_and(|said| made > said)
+}
+
+/// The time in the file, if it has one.
+fn said_by(file: &Path) -> Option<u64> {
+    fs::read_to_string(file).ok()?.trim().parse().ok().filter(|said| *said != 0)
 }
 
 /// Puts a file into the folder that says when it was made: from now on it is the one that
@@ -96,7 +105,31 @@ pub(super) fn mark(folder: &Path) -> io::Result<()> {
     if made_at(&fs::metadata(&file)?) != made {
         write(&file, Some(0))?;
     }
-    Ok(())
+    File::open(folder)?.sync_all()
+}
+
+/// Renews the file for as long as the node runs.
+pub(super) async fn keep_renewing(folder: PathBuf) {
+    let mut has_failed = false;
+    loop {
+        next_beat(RENEW_EVERY).await;
+        let renewing = folder.clone();
+        let Ok(renewed) = tokio::task::spawn_blocking(move || renew(&renewing)).await else {
+            return;
+        };
+        if let (Err(error), false) = (&renewed, has_failed) {
+            tracing::warn!("cannot renew {}: {error}", folder.join(FILE).display());
+        }
+        has_failed = renewed.is_err();
+    }
+}
+
+/// Leaves the file alone if it tells nothing, or if a copy was written over it meanwhile.
+fn renew(folder: &Path) -> io::Result<()> {
+    match said_by(&folder.join(FILE)).is_some() && !is_copy(folder) {
+        true => write(&folder.join(FILE), None).map(drop),
+        false => Ok(()),
+    }
 }
 
 fn write(file: &Path, says: Option<u64>) -> io::Result<u64> {
@@ -110,7 +143,6 @@ fn write(file: &Path, says: Option<u64>) -> io::Result<u64> {
     writeln!(drafted, "{made}")?;
     drafted.sync_all()?;
     fs::rename(&draft, file)?;
-    File::open(file.parent().unwrap_or(Path::new(".")))?.sync_all()?;
     Ok(made)
 }
 
@@ -141,6 +173,7 @@ mod tests {
             let _ = fs::remove_file(&copied);
             fs::copy(&file, &copied).unwrap();
         }
+        renew(copy.path()).unwrap();
         assert!(is_copy(copy.path()));
         mark(copy.path()).unwrap();
         assert!(!is_copy(copy.path()));

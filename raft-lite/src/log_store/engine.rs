@@ -88,6 +88,8 @@ pub struct EngineOptions {
     /// Another number than before makes another log of it for those who remember how far
     /// it got ([`LogProgress`]).
     pub history: u64,
+    /// A higher number than before does the same, and outdates all copies of the log with a lower one.
+    pub moved: u32,
 }
 
 impl Default for EngineOptions {
@@ -97,6 +99,7 @@ impl Default for EngineOptions {
             target_file_bytes: 64 << 20,
             compression_threshold_bytes: 0,
             history: 0,
+            moved: 0,
         }
     }
 }
@@ -186,7 +189,7 @@ impl EngineLogStore {
             id: LAST_ID.fetch_add(1, Ordering::Relaxed) + 1,
             engine,
             nonce: witness.nonce(),
-            progress: Arc::new(LogProgress::new(witness.nonce(), options.history, last_write)),
+            progress: Arc::new(LogProgress::new(witness.nonce(), &options, last_write)),
             witness: Mutex::new(witness),
             slots: RwLock::new(recovered.slots),
             queue: CommitQueue::default(),

@@ -235,6 +235,72 @@ async fn put_a_copy_back_while_a_node_is_away(copy: impl FnOnce(&mut Cluster) ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_is_written_over_the_folder_loses_no_acknowledged_write() {
+    let mut cluster = impatient();
+    let client = cluster.client().await;
+    cluster.kill(2);
+    let copy = copy_of(cluster.node(1));
+    let origin = |folder: &Path| fs::read(folder.join("origin")).unwrap();
+    wait_for("the copy to be a second old", NOTICED_WITHIN, || {
+        (origin(&copy) != origin(cluster.node(1).data_dir())).then_some(())
+    });
+    put_all(&client).await;
+    cluster.kill(0);
+    cluster.kill(1);
+    copy_folder(&copy, cluster.node(1).data_dir());
+    cluster.restart(1);
+    cluster.restart(2);
+    wait_for_reason(cluster.node(1), &["data folder of node node2 is a copy"]);
+    assert_nothing_is_served(&cluster, &[2]);
+    cluster.restart(0);
+    cluster.wait_until_ready();
+    assert_all_found(&cluster);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_that_is_undone_loses_no_acknowledged_write() {
+    let mut cluster = impatient();
+    let (folder, original) =
+        (cluster.node(1).data_dir().to_owned(), cluster.node(1).folder().join("original"));
+    let memory = cluster.node(2).data_dir().join("peers.json");
+    let remembered_log = || {
+        let peers: serde_json::Value = serde_json::from_slice(&fs::read(&memory).ok()?).ok()?;
+        peers["node2"][0].as_u64()
+    };
+    let before = wait_for("node3 to remember node2", NOTICED_WITHIN, remembered_log);
+    cluster.node_mut(1).stop();
+    fs::rename(&folder, &original).unwrap();
+    copy_folder(&original, &folder);
+    cluster.node_mut(1).add_argument("--folder-moved");
+    cluster.restart(1);
+    cluster.node_mut(1).remove_last_arguments(1);
+    cluster.wait_until_ready();
+    wait_for("node3 to hear of the move", NOTICED_WITHIN, || {
+        remembered_log().filter(|log| *log != before)
+    });
+    cluster.kill(2);
+    put_all(&cluster.client().await).await;
+    cluster.kill(0);
+    cluster.kill(1);
+    fs::remove_dir_all(&folder).unwrap();
+    fs::rename(&original, &folder).unwrap();
+    cluster.restart(1);
+    cluster.restart(2);
+    let status = cluster.node_mut(1).wait_until_ended(NOTICED_WITHIN);
+    let stderr = cluster.node(1).stderr();
+    assert_eq!(status.code(), Some(3), "{stderr}");
+    assert!(
+        stderr.contains("a copy of it that ran with --folder-moved, says node node3"),
+        "{stderr}"
+    );
+    assert_nothing_is_served(&cluster, &[2]);
+    cluster.restart(0);
+    cluster.restart(1);
+    cluster.wait_until_ready();
+    assert_all_found(&cluster);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_folder_that_was_moved_on_purpose_is_used_as_it_is() {
     let mut cluster = Cluster::start();
     let client = cluster.client().await;

@@ -12,7 +12,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    fs, io, mem,
     path::PathBuf,
     sync::{
         Arc,
@@ -26,7 +26,10 @@ use raft_kv_common::files::write_durably;
 use raft_kv_proto::v1::{FolderList, Hello, LogMark, Member, PeerFrame, Remembered};
 use raft_kv_topology::meta::FolderId;
 use raft_lite::LogProgress;
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::{Notify, watch},
+    time::timeout,
+};
 
 use super::{Levels, NetworkConfig, folders::NewestFolders};
 
@@ -60,6 +63,8 @@ pub(super) struct Memory {
     is_superseded: AtomicBool,
     /// By the ids of the nodes: log, start, and the newest write that it told of.
     heard: Mutex<BTreeMap<String, (u64, u64, u64)>>,
+    /// A node has told of another log than before, which is saved at once.
+    new_log: Notify,
     /// What shows that this node's folder is old.
     outdated: watch::Sender<Option<String>>,
     /// Whether this node was removed from the cluster.
@@ -84,6 +89,7 @@ impl Memory {
             newest: NewestFolders::load(&config.data_folder),
             is_superseded: AtomicBool::new(false),
             heard: Mutex::new(heard.unwrap_or_default()),
+            new_log: Notify::new(),
             outdated: watch::Sender::default(),
             removed: watch::Sender::default(),
             levels: Arc::clone(&config.levels),
@@ -173,9 +179,12 @@ impl Memory {
     pub(super) fn note(&self, node: &str, mark: LogMark) {
         let heard = (mark.log, mark.start, mark.write);
         let mut known = self.heard.lock();
-        match known.get_mut(node) {
-            Some(known) => *known = heard,
-            None => drop(known.insert(node.to_owned(), heard)),
+        let before = match known.get_mut(node) {
+            Some(known) => Some(mem::replace(known, heard)),
+            None => known.insert(node.to_owned(), heard),
+        };
+        if before.is_none_or(|(log, ..)| log != mark.log) {
+            self.new_log.notify_one();
         }
     }
 
@@ -185,6 +194,8 @@ impl Memory {
         let lost = log.filter(|mark| self.log.has_lost(mark.log, mark.start, mark.write));
         let reason = if let Some(mark) = lost {
             format!("is older than node {node} remembers: its Raft log had write {}", mark.write)
+        } else if log.is_some_and(|mark| self.log.was_moved_to(mark.log)) {
+            format!("is older than a copy of it that ran with --folder-moved, says node {node}")
         } else if self.is_replaced(FolderId::from_wire(folder), version) {
             format!("is older than another one that the node had since, says node {node}")
         } else {
@@ -222,9 +233,9 @@ impl Memory {
 
     /// Puts what is remembered into the data folder, now and then.
     pub(super) async fn keep(self: Arc<Self>) {
-        let mut saved = self.heard.lock().clone();
+        let mut saved = BTreeMap::new();
         loop {
-            sleep(SAVE_EVERY).await;
+            let _ = timeout(SAVE_EVERY, self.new_log.notified()).await;
             let heard = self.heard.lock().clone();
             if heard == saved {
                 continue;

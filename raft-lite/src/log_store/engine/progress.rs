@@ -6,7 +6,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use super::witness::Nonce;
+use super::{EngineOptions, witness::Nonce};
 
 /// How far an [`EngineLogStore`](super::EngineLogStore) has got. The number of its newest
 /// write grows over all its starts, and each start writes.
@@ -19,14 +19,14 @@ pub struct LogProgress {
 }
 
 impl LogProgress {
-    /// Of a log in which the write `found` was the last when it was opened. `history` is
-    /// [`EngineOptions::history`](super::EngineOptions::history).
-    pub(super) fn new(nonce: Nonce, history: u64, found: u64) -> Self {
+    /// Of a log in which the write `found` was the last when it was opened.
+    pub(super) fn new(nonce: Nonce, options: &EngineOptions, found: u64) -> Self {
         // The nonce is the log's secret.
         let mut hasher = DefaultHasher::new();
-        (nonce, history).hash(&mut hasher);
+        (nonce, options.history).hash(&mut hasher);
         LogProgress {
-            log: hasher.finish(),
+            // Added, so that the numbers of two copies tell which was moved later.
+            log: hasher.finish().wrapping_add(options.moved.into()),
             start: rand::random(),
             found,
             newest: AtomicU64::new(found),
@@ -50,6 +50,12 @@ impl LogProgress {
     /// The number of the newest write that is on the disk.
     pub fn newest(&self) -> u64 {
         self.newest.load(Ordering::Acquire)
+    }
+
+    /// Whether `log` is a copy of this log that was [moved](EngineOptions::moved) later. One unrelated log
+    /// in four billion is taken for that.
+    pub fn was_moved_to(&self, log: u64) -> bool {
+        (1..=u32::MAX.into()).contains(&log.wrapping_sub(self.log))
     }
 
     /// Whether a write that was on the disk at some start is missing since this one.

@@ -25,6 +25,7 @@ const TINY: EngineOptions = EngineOptions {
     target_file_bytes: 4 << 10,
     compression_threshold_bytes: 0,
     history: 0,
+    moved: 0,
 };
 
 /// A raft-engine file header and then some: nothing before it is ever torn.
