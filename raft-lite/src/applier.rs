@@ -31,7 +31,7 @@ use crate::{
     config::GroupDescriptor,
     entry::Entry,
     log_store::LogEntry,
-    proposal::RequestError,
+    proposal::{PendingRead, RequestError},
     registry::Registry,
     shared::{AppliedChange, GroupShared, Role},
     snapshot::SnapshotMeta,
@@ -79,6 +79,38 @@ struct GroupWork {
     group: Arc<GroupShared>,
     replies: Vec<EntryReplies>,
     bytes: usize,
+}
+
+/// Tasks on their way through the state machine.
+#[derive(Default)]
+pub(crate) struct Batch {
+    /// Not published yet. `work` has the same groups in the same order.
+    entries: Vec<GroupEntries>,
+    work: Vec<GroupWork>,
+    /// Groups with an entry that cannot be applied.
+    failed: Vec<(GroupEntries, GroupWork)>,
+    reads: Vec<(Arc<GroupShared>, Vec<PendingRead>)>,
+    touched: BTreeMap<GroupId, Arc<GroupShared>>,
+}
+
+impl Batch {
+    pub(crate) fn of(tasks: Vec<ApplyTask>) -> Self {
+        let (mut batch, mut shares) = (Batch::default(), BTreeMap::new());
+        for task in tasks {
+            match task {
+                ApplyTask::Entries { group, entries, replies, bytes, .. } => {
+                    batch.touched.insert(group.group, Arc::clone(&group));
+                    add_entries(&mut shares, group, entries, replies, bytes);
+                }
+                ApplyTask::Reads { group, reads } => batch.reads.push((group, reads)),
+                ApplyTask::Install { .. } | ApplyTask::Destroy { .. } => {
+                    unreachable!("they are no part of a batch")
+                }
+            }
+        }
+        (batch.entries, batch.work) = shares.into_values().unzip();
+        batch
+    }
 }
 
 pub(crate) struct Applier {
@@ -252,68 +284,65 @@ impl Applier {
         if tasks.is_empty() {
             return;
         }
-        let mut batch: BTreeMap<GroupId, (GroupEntries, GroupWork)> = BTreeMap::new();
-        let mut reads = Vec::new();
-        let mut touched = BTreeMap::new();
-        for task in tasks {
-            match task {
-                ApplyTask::Entries { group, entries, replies, bytes, .. } => {
-                    touched.insert(group.group, Arc::clone(&group));
-                    add_entries(&mut batch, group, entries, replies, bytes);
-                }
-                ApplyTask::Reads { group, reads: waiting } => reads.push((group, waiting)),
-                ApplyTask::Install { .. } | ApplyTask::Destroy { .. } => {
-                    unreachable!("they are no part of a batch")
-                }
-            }
-        }
-        let (mut entries, mut work): (Vec<_>, Vec<_>) = batch.into_values().unzip();
-        let mut failed = Vec::new();
+        let mut batch = Batch::of(tasks);
+        let stored = self.store(&mut batch);
+        self.complete(batch, stored);
+    }
+
+    /// Has the state machine apply a batch, or its first part. Reads see that from here on, although it is
+    /// not published. None if no entries are left.
+    pub(crate) fn store(&self, batch: &mut Batch) -> Option<Effects> {
+        let Batch { entries, work, failed, .. } = batch;
         while !entries.is_empty() {
             let mut effects = Effects::default();
-            if let Err(error) = self.state_machine.apply(&entries, &mut effects) {
-                if effects.is_written {
-                    for work in work {
-                        let (group, message) = (work.group.group, error.message.clone());
-                        self.give_up(work, &ApplyError { group, message });
-                    }
-                    break;
-                }
-                // Nothing of the batch was stored. The others go on without this group.
-                let place = entries.iter().position(|entries| entries.group == error.group);
-                let place = place.expect("the group that failed is part of the batch");
-                match (entries.remove(place), work.remove(place)) {
-                    (alone, work) if alone.entries.len() == 1 => self.give_up(work, &error),
-                    several => failed.push(several),
-                }
-                continue;
-            }
-            let rest = match effects.stopped {
-                Some(stopped) => split_off(&mut entries, &mut work, stopped),
-                None => (Vec::new(), Vec::new()),
+            let Err(error) = self.state_machine.apply(entries, &mut effects) else {
+                return Some(effects);
             };
+            if effects.is_written {
+                entries.clear();
+                for work in work.drain(..) {
+                    let (group, message) = (work.group.group, error.message.clone());
+                    self.give_up(work, &ApplyError { group, message });
+                }
+                break;
+            }
+            // Nothing of the batch was stored. The others go on without this group.
+            let place = entries.iter().position(|entries| entries.group == error.group);
+            let place = place.expect("the group that failed is part of the batch");
+            match (entries.remove(place), work.remove(place)) {
+                (alone, work) if alone.entries.len() == 1 => self.give_up(work, &error),
+                several => failed.push(several),
+            }
+        }
+        None
+    }
+
+    /// Publishes the part of a batch that is stored, applies the rest, and answers the reads.
+    pub(crate) fn complete(&self, mut batch: Batch, mut stored: Option<Effects>) {
+        while let Some(mut effects) = stored {
+            let (mut entries, mut work) =
+                (mem::take(&mut batch.entries), mem::take(&mut batch.work));
+            if let Some(stopped) = effects.stopped {
+                (batch.entries, batch.work) = split_off(&mut entries, &mut work, stopped);
+            }
             // What was born is there for whoever is told of the split.
             self.announce(&entries, &work, &mut effects);
             for work in &work {
                 work.group.set_time_ms(self.state_machine.time_ms(work.group.group));
             }
             finish(entries, work, effects);
-            (entries, work) = rest;
+            stored = self.store(&mut batch);
         }
-        for (entries, work) in failed {
+        for (entries, work) in batch.failed {
             self.run_one_by_one(entries, work);
         }
-        for (group, waiting) in reads {
-            let applied = group.applied();
-            let result = match group.halted() {
-                None => Ok(applied),
-                Some(reason) => Err(RequestError::Unavailable(reason.to_owned())),
-            };
+        for (group, waiting) in batch.reads {
+            let result = group.read_result();
             for read in waiting {
                 read.send(result.clone());
             }
         }
-        self.wake(touched);
+        self.wake(batch.touched);
     }
 
     fn wake(&self, touched: BTreeMap<GroupId, Arc<GroupShared>>) {
@@ -355,7 +384,8 @@ fn split_off(
 
 /// Publishes what was applied and answers the commands.
 fn finish(entries: Vec<GroupEntries>, work: Vec<GroupWork>, effects: Effects) {
-    let Effects { outcomes, epochs, .. } = effects;
+    let Effects { outcomes, epochs, state_hashes, .. } = effects;
+    let mut state_hashes = state_hashes.into_iter();
     let mut outcomes = outcomes.into_iter();
     for (group_entries, work) in entries.into_iter().zip(work) {
         let mut answers = Vec::new();
@@ -377,8 +407,9 @@ fn finish(entries: Vec<GroupEntries>, work: Vec<GroupWork>, effects: Effects) {
             }
             of_entry.for_each(drop);
         }
+        let hashes = state_hashes.next().unwrap_or_default();
         if let Some(last) = group_entries.entries.last() {
-            work.group.set_applied(last.position.index);
+            work.group.state.advance(last.position.index, &hashes);
         }
         work.group.shrink_apply_backlog(work.bytes);
         for (reply, outcomes) in answers {

@@ -21,11 +21,13 @@
 //!   could serve what the leader still takes for its own.
 
 mod agreement;
+mod comparisons;
 mod elections;
 mod farewell;
 #[cfg(test)]
 mod fixtures;
 mod flow;
+mod follower_reads;
 mod followers;
 mod handover;
 mod heartbeats;
@@ -82,6 +84,7 @@ use crate::{
     round::Round,
     shared::{GroupShared, Role},
     snapshot::SnapshotMeta,
+    state_machine::StateMachine,
     types::{HardState, Index},
 };
 
@@ -212,6 +215,11 @@ impl Group {
 
     /// Accepts commands; they are proposed when the round is collected.
     pub(crate) fn propose(&mut self, proposal: Proposal) {
+        if self.replica.is_leader()
+            && let Some(reason) = self.replica.shared.state.suspension()
+        {
+            return proposal.reply.send(Err(RequestError::Unavailable(reason)));
+        }
         if !proposal.makes_room
             && self.replica.is_leader()
             && let Some(node) = self.replica.full_disk()
@@ -230,6 +238,9 @@ impl Group {
 
     /// Accepts a linearizable read.
     pub(crate) fn read(&mut self, read: PendingRead) {
+        if let Some(reason) = self.replica.shared.state.suspension() {
+            return read.send(Err(RequestError::Unavailable(reason)));
+        }
         self.quiescence.rouse(&mut self.replica);
         self.reads.accept(read);
     }
@@ -263,7 +274,11 @@ impl Group {
 
     /// Takes what there is to write and send, and adds it to the round. Returns whether there was a
     /// `Ready`: only then does [`Group::complete`] have to wait for the round's write.
-    pub(crate) fn collect(&mut self, round: &mut Round) -> Result<bool, GroupError> {
+    pub(crate) fn collect(
+        &mut self,
+        round: &mut Round,
+        state_machine: &dyn StateMachine,
+    ) -> Result<bool, GroupError> {
         self.sync_applied()?;
         if let Some(summons) =
             self.elections.take_summons(&self.replica, &self.handover, round.now)?
@@ -273,7 +288,7 @@ impl Group {
         }
         self.propose_waiting(round);
         self.reads.ask(&mut self.replica, round.now);
-        let answers = self.reads.take_answers();
+        let answers = self.followers.reads.take_due(&mut self.replica, state_machine);
         self.send(answers, round);
         self.farewell.send(round);
         let hard_state = self.replica.hard_state();
@@ -329,6 +344,7 @@ impl Group {
             self.after_step();
         }
         self.handover.hand_over_rest(&self.replica, &mut self.proposals, round)?;
+        self.followers.reads.ask_for_wake(&self.replica.shared);
         self.reads.hand_over(&self.replica.shared, &self.handover, round);
         if self.replica.is_leader() && !self.is_asleep() {
             self.lease.publish(&self.replica, self.may_read_by_lease());
@@ -362,6 +378,7 @@ impl Group {
     pub(crate) fn has_more(&self) -> bool {
         self.replica.node.has_ready()
             || self.reads.has_to_send(&self.replica)
+            || self.followers.reads.has_due(&self.replica.shared)
             || self.farewell.has_to_send()
             || self.replica.shared.has_changes()
     }

@@ -5,10 +5,13 @@
 //! copied, on the way in and out.
 
 mod absent;
+mod state_mark;
 
 use bytes::Bytes;
 use prost::Message;
 use raft::eraftpb;
+
+pub(crate) use state_mark::StateMark;
 
 use crate::{
     membership::{Membership, WireMembership},
@@ -86,6 +89,8 @@ pub struct RaftMessage {
     /// for dead.
     #[prost(uint64, repeated, tag = "24")]
     sleeps_without: Vec<u64>,
+    #[prost(message, optional, tag = "25")]
+    state: Option<StateMark>,
 }
 
 /// What a node tells the others now and then.
@@ -157,6 +162,7 @@ pub(crate) struct Envelope {
     pub(crate) is_lost: bool,
     pub(crate) is_overfed: bool,
     pub(crate) sleeps_without: Vec<u64>,
+    pub(crate) state: Option<StateMark>,
 }
 
 /// An entry within a [`RaftMessage`].
@@ -224,6 +230,7 @@ impl RaftMessage {
             is_lost: envelope.is_lost,
             is_overfed: envelope.is_overfed,
             sleeps_without: envelope.sleeps_without,
+            state: envelope.state,
         }
     }
 
@@ -420,6 +427,7 @@ impl RaftMessage {
             is_lost: self.is_lost,
             is_overfed: self.is_overfed,
             sleeps_without: self.sleeps_without.clone(),
+            state: self.state,
         }
     }
 }

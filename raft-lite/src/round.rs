@@ -10,6 +10,8 @@ use crate::{
 pub(crate) struct Round {
     /// When the round began.
     pub(crate) now: BootTime,
+    /// See [`Transport::carries_state_hashes`].
+    pub(crate) sends_state_hashes: bool,
     /// Everything to store, for all groups.
     pub(crate) write: LogWrite,
     /// Whether the write must be durable before the round goes on. Only a commit
@@ -27,6 +29,7 @@ impl Round {
     pub(crate) fn new(now: BootTime) -> Self {
         Round {
             now,
+            sends_state_hashes: false,
             write: LogWrite::new(),
             must_sync: false,
             appended_bytes: 0,

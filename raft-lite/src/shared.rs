@@ -1,5 +1,6 @@
 //! What a group's worker, its applier and everybody else know in common.
 
+mod applied;
 mod parts;
 mod standing;
 
@@ -14,6 +15,7 @@ use std::{
 
 use parking_lot::RwLock;
 
+use applied::AppliedState;
 use parts::{ChangeQueue, ElectionCounts, Halt, Lease, ReplicatedTime};
 pub(crate) use standing::Observer;
 use standing::Standing;
@@ -22,6 +24,7 @@ use crate::{
     clock::BootTime,
     membership::{Membership, MembershipChange},
     message::Halted,
+    proposal::RequestError,
     types::{Epoch, GroupId, Index, NodeId, ReplicaId, Term},
 };
 
@@ -65,6 +68,8 @@ pub struct GroupStatus {
     /// It does not work because its log and another replica's contradict each other. It may
     /// hold the only copy of acknowledged writes: nothing but a person may remove it.
     pub disputed: bool,
+    /// Why it refuses commands and reads for now, if its state differs from another replica's.
+    pub suspended: Option<String>,
 }
 
 /// Counts of elections, as replicas on this node saw them.
@@ -113,7 +118,7 @@ pub(crate) struct GroupShared {
     term: AtomicU64,
     elections: ElectionCounts,
     commit: AtomicU64,
-    applied: AtomicU64,
+    pub(crate) state: AppliedState,
     pub(crate) time: ReplicatedTime,
     /// What is known to be on the disk of what was applied.
     persisted: AtomicU64,
@@ -129,7 +134,7 @@ pub(crate) struct GroupShared {
     changes: ChangeQueue,
     /// Bytes of entries handed to the applier and not yet applied.
     apply_backlog: AtomicUsize,
-    /// The worker holds entries back until the backlog is smaller.
+    /// The worker holds entries or answers back until more is applied.
     pub(crate) wants_wake: AtomicBool,
     halt: Halt,
 }
@@ -150,7 +155,7 @@ impl GroupShared {
             term: AtomicU64::new(0),
             elections: ElectionCounts::default(),
             commit: AtomicU64::new(0),
-            applied: AtomicU64::new(applied.0),
+            state: AppliedState::new(applied),
             time: ReplicatedTime::default(),
             persisted: AtomicU64::new(0),
             found_bytes: AtomicU64::new(0),
@@ -279,11 +284,16 @@ impl GroupShared {
     }
 
     pub(crate) fn applied(&self) -> Index {
-        Index(self.applied.load(Ordering::Acquire))
+        self.state.index()
     }
 
-    pub(crate) fn set_applied(&self, index: Index) {
-        self.applied.store(index.0, Ordering::Release);
+    /// The answer to a read whose index is applied.
+    pub(crate) fn read_result(&self) -> Result<Index, RequestError> {
+        let applied = self.applied();
+        match self.halted().map(str::to_owned).or_else(|| self.state.suspension()) {
+            None => Ok(applied),
+            Some(reason) => Err(RequestError::Unavailable(reason)),
+        }
     }
 
     /// Replicated time of what is applied.
@@ -389,6 +399,7 @@ impl GroupShared {
             asleep: self.asleep.load(Ordering::Relaxed),
             halted: self.halted().map(str::to_owned),
             disputed: self.halt.is_disputed(),
+            suspended: self.state.suspension(),
         }
     }
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 pub use crate::planted::plant;
 use crate::{
-    applier::{Applier, ApplyTask, Birth, Notice},
+    applier::{Applier, ApplyTask, Batch, Birth, Notice},
     aside::Aside,
     clock::BootTime,
     cluster_time::ClusterTime,
@@ -31,6 +31,7 @@ use crate::{
     registry::Registry,
     runtime::{Parts, prepare_logs},
     shared::{GroupShared, GroupStatus},
+    state_machine::Effects,
     types::{Epoch, GroupId, NodeId, ReplicaId},
     upkeep::Upkeep,
     work::Work,
@@ -45,6 +46,8 @@ pub struct SteppedRaft {
     aside: Aside,
     /// What the worker handed over and the applier has not come to.
     queue: VecDeque<ApplyTask>,
+    /// The batch that the applier has stored and not published.
+    stored: Option<(Batch, Option<Effects>)>,
     upkeep: Arc<Upkeep>,
     /// What was sent to the worker by those who work for it.
     inputs: Receiver<Input>,
@@ -121,6 +124,7 @@ impl SteppedRaft {
             inputs,
             received,
             round: None,
+            stored: None,
             registry,
             budget,
             work,
@@ -165,8 +169,23 @@ impl SteppedRaft {
         self.queue.len()
     }
 
-    /// Has the applier do so many tasks as one batch, and put aside what takes long.
+    /// Has the applier store the next batch and stop before it publishes that, unless it stands there
+    /// already.
+    pub fn store(&mut self) {
+        let tasks = self.queue.iter().take_while(|task| !task.is_long()).count();
+        if self.stored.is_none() && tasks > 0 {
+            let mut batch = Batch::of(self.queue.drain(..tasks).collect());
+            let effects = self.applier.store(&mut batch);
+            self.stored = Some((batch, effects));
+        }
+    }
+
+    /// Has the applier complete the batch that it has stored, do so many tasks as one batch, and put
+    /// aside what takes long.
     pub fn apply(&mut self, tasks: usize) {
+        if let Some((batch, effects)) = self.stored.take() {
+            self.applier.complete(batch, effects);
+        }
         let tasks = self.queue.drain(..tasks).collect();
         self.applier.run(tasks, |task| self.aside.put(task));
     }

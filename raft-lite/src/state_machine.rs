@@ -116,6 +116,9 @@ pub struct Effects {
     /// Replicas that went with a change, because their group was absorbed; off the
     /// record, buried, on disk.
     pub gone: Vec<(GroupId, ReplicaId)>,
+    /// For each group in the order of the batch, its [state hash](StateMachine::state_hash) after each
+    /// entry that was applied; empty if it has none.
+    pub state_hashes: Vec<Vec<u64>>,
     /// Where it stopped, if not at the end of the batch.
     pub stopped: Option<Stopped>,
     /// The batch was written. An error after that, such as a failed flush, fails all its groups;
@@ -216,6 +219,19 @@ pub trait StateMachine: Send + Sync {
     /// structural entry may set it back: then entries that were proposed at an earlier
     /// epoch must not move it on again.
     fn time_ms(&self, group: GroupId) -> u64;
+
+    /// A rolling hash over all that a group has applied. Replicas whose hashes differ at an index stop
+    /// serving until a majority agrees. None if the group's states are not compared.
+    fn state_hash(&self, _group: GroupId) -> Option<u64> {
+        None
+    }
+
+    /// An index beyond which no read of a group here has seen anything: that of the last entry which is
+    /// stored or being stored. Reads at followers wait until the leader has applied it, or all that is
+    /// committed if that is less. Does not block.
+    fn visible_index(&self, _group: GroupId) -> Index {
+        Index(u64::MAX)
+    }
 
     /// Whether the node acts on a group's state without a read. Its followers then apply each entry at
     /// once, and not in batches of some milliseconds.

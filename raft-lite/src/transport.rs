@@ -32,6 +32,12 @@ pub trait Transport: Send + Sync {
     /// Fetches a snapshot's data from a node, all of it and verified, apart from
     /// messages. `data` is what that node's state machine calls it. Does not block.
     fn fetch_snapshot(&self, from: NodeId, group: GroupId, data: Bytes, reply: FetchReply);
+
+    /// Whether all nodes understand state hashes in messages. Leaders send none until then. Asked in
+    /// each round, so it must be quick.
+    fn carries_state_hashes(&self) -> bool {
+        true
+    }
 }
 
 /// For a cluster of one node: there is nobody to send to.

@@ -209,6 +209,7 @@ impl Worker {
         let new = || Group::new(descriptor, storage, config, shared, rng, now);
         let group = catch_unwind(AssertUnwindSafe(new)).unwrap_or(Err(GroupError::Panic))?;
         let shared = Arc::clone(group.shared());
+        shared.state.advance(shared.applied(), self.parts.state_machine.state_hash(id).as_slice());
         shared.set_time_ms(self.parts.state_machine.time_ms(id));
         self.groups.insert(id, Slot { group: Box::new(group), dirty: false, is_ticked: false });
         self.parts.registry.insert(Arc::clone(&shared));
@@ -403,11 +404,13 @@ impl Worker {
         let dirty = mem::take(&mut self.dirty);
         let mut round = Round::new(now);
         let outside = mem::take(&mut self.outside);
+        round.sends_state_hashes = self.parts.transport.carries_state_hashes();
         round.write = outside.write;
         round.must_sync = outside.must_sync;
         self.absent.collect(&mut round);
         let mut unfinished = Vec::with_capacity(dirty.len());
         round.work.turns = dirty.len() as u64;
+        let state_machine = Arc::clone(&self.parts.state_machine);
         visit_all(self, dirty, |worker, id| {
             if let Some(slot) = worker.groups.get_mut(&id) {
                 slot.dirty = false;
@@ -421,7 +424,7 @@ impl Worker {
             // it does not run again before it was checked at a new start.
             let is_finished = worker.guarded(id, |group| {
                 // A write that is no group's own may create this one's log.
-                if group.collect(&mut round)? || outside.must_sync {
+                if group.collect(&mut round, &*state_machine)? || outside.must_sync {
                     return Ok(false);
                 }
                 // Now the group is still in the processor's cache.

@@ -3,11 +3,12 @@
 //! They do nothing unless the environment names them when the node starts:
 //! `RAFTKV_FAILPOINTS="merge-absorb=abort;split=sleep(3000)"`. `abort` ends the process as a
 //! crash would; `sleep` makes whoever comes to the point wait so many milliseconds, and `panic`
-//! panic, the first time; `refuse(text)` fails whatever holds that text, each time. (The crate
+//! panic, the first time; `refuse(text)` fails whatever holds that text, each time; `hold(path)` blocks
+//! the thread while that file exists, each time. (The crate
 //! `fail` can not be used beside raft-engine, which does not compile once its failpoints are on
 //! anywhere.)
 
-use std::{collections::BTreeMap, sync::OnceLock, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::OnceLock, time::Duration};
 
 use parking_lot::Mutex;
 
@@ -18,6 +19,7 @@ const VARIABLE: &str = "RAFTKV_FAILPOINTS";
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Action {
     Abort,
+    Hold(PathBuf),
     Panic,
     Refuse(String),
     Sleep(Duration),
@@ -43,8 +45,8 @@ fn parse(text: &str) -> Result<BTreeMap<String, Action>, String> {
     let point = |point: &str| {
         let wrong = || {
             format!(
-                "{VARIABLE}: {point:?} is not name=abort, name=panic, name=sleep(milliseconds) or \
-                 name=refuse(text)"
+                "{VARIABLE}: {point:?} is not name=abort, name=panic, name=sleep(milliseconds), \
+                 name=hold(path) or name=refuse(text)"
             )
         };
         let (name, action) = point.split_once('=').ok_or_else(wrong)?;
@@ -52,6 +54,7 @@ fn parse(text: &str) -> Result<BTreeMap<String, Action>, String> {
             action.strip_suffix(')').and_then(|call| call.split_once('(')).unwrap_or((action, ""));
         let action = match kind {
             "abort" => Action::Abort,
+            "hold" if !argument.is_empty() => Action::Hold(argument.into()),
             "panic" => Action::Panic,
             "refuse" if !argument.is_empty() => Action::Refuse(argument.to_owned()),
             "sleep" => Action::Sleep(Duration::from_millis(argument.parse().map_err(|_| wrong())?)),
@@ -86,7 +89,12 @@ pub fn refuses<'a>(name: &str, mut all: impl Iterator<Item = &'a [u8]>) -> bool 
 
 /// Does what was set for a point; gives how long to wait there.
 fn act(name: &str) -> Option<Duration> {
-    let action = POINTS.get()?.lock().remove(name)?;
+    let mut points = POINTS.get()?.lock();
+    let action = match points.get(name)? {
+        hold @ Action::Hold(_) => hold.clone(),
+        _ => points.remove(name)?,
+    };
+    drop(points);
     match action {
         Action::Abort => {
             tracing::error!("stopped at the point {name}");
@@ -94,6 +102,12 @@ fn act(name: &str) -> Option<Duration> {
                 before_abort();
             }
             std::process::abort()
+        }
+        Action::Hold(file) => {
+            while file.exists() {
+                std::thread::sleep(Duration::from_millis(5));
+            }
+            None
         }
         Action::Panic => panic!("at the point {name}"),
         Action::Refuse(_) => None,

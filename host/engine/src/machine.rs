@@ -55,7 +55,7 @@ use std::{
     io,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -107,6 +107,8 @@ pub struct Shard {
     lacks_plugin: Option<String>,
     /// How far it got; changed only by the thread that applies its entries.
     applied: Arc<Mutex<ApplyState>>,
+    /// The last index that reads may see. It is raised before a batch is stored, and `applied` after that.
+    visible: Arc<AtomicU64>,
     /// What clients were answered lately; for the same thread. Begun anew whenever the slots change.
     sessions: Arc<Mutex<Sessions>>,
     /// What is stored is about to be another plugin's; set before it is written.
@@ -141,6 +143,7 @@ impl Shard {
             plugin,
             lacks_plugin: None,
             applied: Arc::new(Mutex::new(state)),
+            visible: Arc::new(AtomicU64::new(state.applied.index.0)),
             sessions: Arc::default(),
             switching: AtomicBool::new(false),
             outdated: AtomicBool::new(false),
@@ -196,6 +199,7 @@ impl Shard {
             lacks_plugin: self.lacks_plugin.clone(),
             // Shared: an applier may be at work with the shard as it was.
             applied: Arc::clone(&self.applied),
+            visible: Arc::clone(&self.visible),
             sessions: Arc::clone(&self.sessions),
             switching: AtomicBool::new(false),
             outdated: AtomicBool::new(false),
@@ -217,6 +221,11 @@ impl Shard {
     /// Whether what is stored may be another plugin's than the one that is known here.
     fn is_switching(&self) -> bool {
         self.switching.load(Ordering::Acquire)
+    }
+
+    /// Whether a read that began at this state may have seen a later one.
+    fn has_passed(&self, state: &ApplyState) -> bool {
+        self.visible.load(Ordering::Acquire) > state.applied.index.0
     }
 
     fn is_outdated(&self) -> bool {

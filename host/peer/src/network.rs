@@ -395,6 +395,10 @@ impl Network {
 }
 
 impl Transport for Network {
+    fn carries_state_hashes(&self) -> bool {
+        self.config.levels.cluster() >= FeatureLevel::PLATFORM
+    }
+
     fn send(&self, to: NodeId, messages: Vec<RaftMessage>) {
         // The lock is not held during the write.
         let peer = self.peers.read().get(&to).cloned();

@@ -42,6 +42,7 @@ pub const RAFT: &[Bug] = &[
     ("removed replica goes at once", "it is destroyed before a majority know of its removal"),
     ("log truncated ahead of state", "a log is truncated up to what is not on the disk"),
     ("follower read without lease", "a leader answers followers' reads without asking"),
+    ("read index below stored state", "a follower reads less than was read at its leader"),
     ("read overtakes change", "a read is answered before a change that it must see"),
     ("snapshot behind commit", "a snapshot from before what was committed is installed"),
     ("lost voter comes back", "a voter that lost its disk is made anew and votes again"),

@@ -26,6 +26,8 @@ pub(crate) struct Clients {
     /// Commands that were rejected for lack of their keys, and are sent again with them.
     keyless: Arc<Mutex<Vec<Write>>>,
     next_command: u64,
+    /// The slot of the last read.
+    last_read: Option<u32>,
 }
 
 impl Clients {
@@ -177,7 +179,11 @@ impl Sim {
 
     /// Asks for a linearizable read at some node.
     pub(crate) fn read(&mut self) {
-        let (slot, id) = (self.random_slot(), self.random_node());
+        // Only the next read of the same slot shows whether a read saw more than others can.
+        let again =
+            self.clients.last_read.filter(|_| self.climate.slow_publish > 0.0 && self.chance(0.9));
+        let (slot, id) = (again.unwrap_or_else(|| self.random_slot()), self.random_node());
+        self.clients.last_read = Some(slot);
         let group = self.believed_owner(slot);
         let node = &self.nodes[&id];
         if !node.is_at_work() {

@@ -85,6 +85,8 @@ pub(crate) struct Climate {
     pub(crate) rest_applier: f64,
     /// How likely a write to the log is to take as long as an election timeout.
     pub(crate) slow_writes: f64,
+    /// An applier stays between storing a batch and publishing it.
+    pub(crate) slow_publish: f64,
     /// After how many writes a node's state reaches the disk by itself.
     pub(crate) writes_per_flush: u64,
     /// Bytes of entries that a replica keeps in memory although they are not applied.
@@ -150,6 +152,7 @@ impl Climate {
             lease_reads: *pick(rng, &[true, true, true, true, true, true, true, false]),
             lying_clocks: *pick(rng, &[2, 5]),
             wipe: *pick(rng, &[0.0, 0.0, 0.0, 0.01]),
+            slow_publish: *pick(rng, &[0.0, 0.0, 0.5, 0.9]),
         }
     }
 }

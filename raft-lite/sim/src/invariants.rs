@@ -106,6 +106,7 @@ impl Invariants {
             assert_eq!(reason, BY_FAILURE, "node {id} halted a replica of group {group}");
             return false;
         }
+        assert_eq!(status.suspended, None, "node {id} suspended a replica of group {group}");
         self.committed.check(id, &status, &node.log);
         let is_new = self.elections.check(id, &status);
         if is_new {

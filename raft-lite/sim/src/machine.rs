@@ -275,6 +275,14 @@ impl SimMachine {
         }
     }
 
+    /// Gives a replica another state than its log leads to, on the disk too.
+    #[cfg(test)]
+    pub(crate) fn diverge(&self, group: GroupId) {
+        let state = &mut *self.state();
+        state.now.replicas.get_mut(&group).unwrap().state.state_hash ^= 1;
+        state.flush();
+    }
+
     /// After how many writes one reaches the disk by itself; 0 for never.
     pub(crate) fn set_writes_per_flush(&self, writes: u64) {
         self.state().writes_per_flush = writes;
@@ -324,8 +332,11 @@ impl StateMachine for SimMachine {
         let mut after = state.now.clone();
         let mut outcome = Outcome::default();
         'batch: for (place, group) in batch.iter().enumerate() {
+            outcome.effects.state_hashes.push(Vec::new());
             for (applied, entry) in (1..).zip(&group.entries) {
                 after.apply(group.group, entry, &mut outcome)?;
+                outcome.effects.state_hashes[place]
+                    .push(after.replicas[&group.group].state.state_hash);
                 if entry.position.index.0.is_multiple_of(STOPS_AFTER) {
                     outcome.effects.stopped = Some(Stopped { group: place, entries: applied });
                     break 'batch;
@@ -366,6 +377,14 @@ impl StateMachine for SimMachine {
 
     fn time_ms(&self, group: GroupId) -> u64 {
         self.applied(group).time_ms
+    }
+
+    fn state_hash(&self, group: GroupId) -> Option<u64> {
+        Some(self.applied(group).state_hash)
+    }
+
+    fn visible_index(&self, group: GroupId) -> Index {
+        self.applied(group).applied.index
     }
 
     fn make_snapshot(&self, group: GroupId, reply: SnapshotReply) {

@@ -43,6 +43,8 @@ pub(crate) struct SimNode {
     pub(crate) aside_speed: f64,
     /// How likely a write to the log is to take long.
     pub(crate) slow_writes: f64,
+    /// How likely the applier is to stay between storing a batch and publishing it.
+    pub(crate) slow_publish: f64,
     /// The applier stands still until this true time, and so does what was put aside.
     applier_rests_until: Duration,
     /// True time.
@@ -76,6 +78,7 @@ impl SimNode {
             speed: 0.95,
             aside_speed: 0.5,
             slow_writes: 0.0,
+            slow_publish: 0.0,
             applier_rests_until: Duration::ZERO,
             now: Duration::ZERO,
             starts: 0,
@@ -196,7 +199,11 @@ impl SimNode {
 
     fn run_applier(&mut self, rng: &mut SmallRng) {
         let Some(raft) = &mut self.raft else { return };
-        raft.apply(rng.random_range(0..=raft.unapplied_tasks()));
+        if self.slow_publish > 0.0 && rng.random_bool(self.slow_publish) {
+            raft.store();
+        } else {
+            raft.apply(rng.random_range(0..=raft.unapplied_tasks()));
+        }
         while rng.random_bool(self.aside_speed) && raft.has_long_tasks() {
             raft.do_long_task();
         }

@@ -42,6 +42,7 @@ impl Sim {
             node.speed = 0.95;
             node.aside_speed = 0.5;
             node.slow_writes = 0.0;
+            node.slow_publish = 0.0;
             node.machine.set_asks(1);
             if node.raft.is_none() && Some(id) != self.lost {
                 self.start(id);

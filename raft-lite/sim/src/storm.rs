@@ -145,6 +145,7 @@ impl Sim {
             node.speed = *pick(&mut self.rng, &[0.95, 0.95, 0.95, 0.3]);
             node.aside_speed = *pick(&mut self.rng, &[0.5, slowest_aside]);
             node.slow_writes = slow_writes;
+            node.slow_publish = self.climate.slow_publish;
             node.machine.set_asks(*pick(&mut self.rng, &[1, 3]));
         }
     }

@@ -1,6 +1,7 @@
 //! Storms from many seeds, and bugs that they must find.
 
 mod bugs;
+mod divergence;
 mod failover;
 mod leases;
 mod members;
@@ -68,6 +69,7 @@ const CALM: Climate = Climate {
     late: 0.0,
     rest_applier: 0.0,
     slow_writes: 0.0,
+    slow_publish: 0.0,
     writes_per_flush: 1,
     log_cache_bytes: 1 << 20,
     lose_node: false,

@@ -51,7 +51,7 @@ impl ApplyTask {
     }
 
     /// Whether it may take so long that it must not hold up other groups.
-    pub(super) fn is_long(&self) -> bool {
+    pub(crate) fn is_long(&self) -> bool {
         match self {
             ApplyTask::Entries { structural, .. } => *structural,
             ApplyTask::Reads { .. } => false,

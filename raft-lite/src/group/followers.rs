@@ -13,7 +13,9 @@ use std::{
 
 use raft::{ProgressState, SnapshotStatus};
 
-use super::{Replica, heartbeats::Heartbeats};
+use super::{
+    Replica, comparisons::Comparisons, follower_reads::FollowerReads, heartbeats::Heartbeats,
+};
 use crate::{
     clock::BootTime,
     config::Config,
@@ -54,6 +56,8 @@ pub(super) struct Followers {
     /// Followers that take in no entries for now.
     overfed: BTreeSet<ReplicaId>,
     pub(super) heartbeats: Heartbeats,
+    pub(super) reads: FollowerReads,
+    pub(super) comparisons: Comparisons,
 }
 
 impl Followers {
@@ -65,6 +69,8 @@ impl Followers {
             heard: BTreeMap::new(),
             overfed: BTreeSet::new(),
             heartbeats: Heartbeats::new(config),
+            reads: FollowerReads::default(),
+            comparisons: Comparisons::default(),
         }
     }
 
@@ -74,6 +80,8 @@ impl Followers {
         self.heard.clear();
         self.overfed.clear();
         self.heartbeats.reset();
+        self.reads = FollowerReads::default();
+        self.comparisons = Comparisons::default();
     }
 
     /// A follower answered in this term.

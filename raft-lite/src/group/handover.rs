@@ -266,7 +266,7 @@ mod tests {
         shared.shrink_apply_backlog(backlog);
         assert_eq!(rest(&mut handover), first, "the first is not applied");
         assert!(!handover.is_queued(first, shared), "it is applied out of order");
-        shared.set_applied(first);
+        shared.state.advance(first, &[]);
         shared.grow_apply_backlog(backlog);
         assert_eq!(rest(&mut handover), first, "there is no room");
         shared.shrink_apply_backlog(backlog);

@@ -26,6 +26,8 @@ impl Group {
         } else if leads && !self.was_leader {
             // The last entry is the one that a new leader appends.
             self.replica.shared.set_lead_start(Some(self.replica.last_index()));
+            self.replica.shared.state.expect_nothing();
+            self.followers.comparisons.review(&self.replica);
             self.time.wait_until(self.now + self.elections.timeout());
         }
         self.was_leader = leads;
@@ -110,6 +112,6 @@ impl Group {
     /// Whether reads may be answered by the lease, if there is one: this node's clock must be
     /// fit to measure it.
     pub(super) fn may_read_by_lease(&self) -> bool {
-        self.lease_reads && !self.clocks.is_slow()
+        self.lease_reads && !self.clocks.is_slow() && !self.replica.is_suspended()
     }
 }

@@ -8,7 +8,7 @@ use super::{Group, GroupError, MemberProgress, proposals::propose_change_of_memb
 use crate::{
     clock::BootTime,
     membership::{Membership, MembershipChange},
-    message::Removal,
+    message::{Removal, StateMark},
     proposal::RequestError,
     types::Epoch,
 };
@@ -19,13 +19,22 @@ impl Group {
     /// not applied.
     pub(super) fn sync_applied(&mut self) -> Result<(), GroupError> {
         // The index is published after the changes up to it.
-        let applied = self.replica.shared.applied();
+        let mut applied = self.replica.shared.applied();
+        if self.replica.is_leader() && self.replica.state.is_none_or(|it| it.index != applied.0) {
+            let hash;
+            (applied, hash) = self.replica.shared.state.position();
+            self.replica.state =
+                hash.map(|hash| StateMark { index: applied.0, hash, differs: false });
+        }
         if self.replica.shared.has_changes() {
             for applied in self.replica.shared.take_changes(applied) {
                 if let Some(before) = self.replica.take_up(&applied)? {
                     self.farewell.dismiss(&self.replica, &before);
                     self.farewell.reset_hand_over();
                     self.after_step();
+                    if self.replica.is_leader() {
+                        self.followers.comparisons.review(&self.replica);
+                    }
                 }
                 self.replica.advance_applied(applied.index);
                 // The others apply it as soon as they know that it is committed, and

@@ -3,18 +3,16 @@
 //! Invariants:
 //! - a read waits for the leader's confirmation under a context never used before, and is
 //!   asked again when no answer comes;
-//! - a read is answered only once the confirmed index is applied here;
-//! - a leader answers a follower's read by itself only within its lease.
+//! - a read is answered only once the confirmed index is applied here, and never while the replica is
+//!   suspended.
 
 use std::{collections::BTreeMap, mem, sync::Arc, time::Duration};
-
-use raft::eraftpb::{self, MessageType};
 
 use super::{Handover, Replica};
 use crate::{
     applier::ApplyTask,
     clock::BootTime,
-    planted::{forgotten_by, planted},
+    planted::forgotten_by,
     proposal::{PendingRead, RequestError},
     round::Round,
     shared::GroupShared,
@@ -29,8 +27,6 @@ struct UnconfirmedReads {
 
 pub(super) struct Reads {
     new_reads: Vec<PendingRead>,
-    /// Answers to followers' reads, for the next round.
-    answers: Vec<eraftpb::Message>,
     unconfirmed: BTreeMap<u64, UnconfirmedReads>,
     next_read_context: u64,
     /// Confirmed reads at an index that was not handed to the applier yet.
@@ -43,7 +39,6 @@ impl Reads {
     pub(super) fn new(first_context: u64) -> Self {
         Reads {
             new_reads: Vec::new(),
-            answers: Vec::new(),
             unconfirmed: BTreeMap::new(),
             next_read_context: first_context,
             confirmed: Vec::new(),
@@ -55,21 +50,17 @@ impl Reads {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.new_reads.is_empty()
-            && self.unconfirmed.is_empty()
-            && self.confirmed.is_empty()
-            && self.answers.is_empty()
+        self.new_reads.is_empty() && self.unconfirmed.is_empty() && self.confirmed.is_empty()
     }
 
     pub(super) fn has_confirmed(&self) -> bool {
         !self.confirmed.is_empty()
     }
 
-    /// Whether a question or an answer can be sent now.
+    /// Whether a question can be sent now.
     pub(super) fn has_to_send(&self, replica: &Replica) -> bool {
-        (!self.new_reads.is_empty()
-            && (!replica.is_leader() || replica.node.raft.commit_to_current_term()))
-            || !self.answers.is_empty()
+        !self.new_reads.is_empty()
+            && (!replica.is_leader() || replica.node.raft.commit_to_current_term())
     }
 
     /// Asks the leader's confirmation for the reads that wait.
@@ -94,43 +85,6 @@ impl Reads {
         let reads = mem::take(&mut self.new_reads);
         self.unconfirmed.insert(context, UnconfirmedReads { asked: now, reads });
         replica.node.read_index(context.to_be_bytes().to_vec());
-    }
-
-    /// Answers a follower's read within the lease, without asking the others.
-    /// Returns whether it did.
-    pub(super) fn answer_by_lease(
-        &mut self,
-        replica: &mut Replica,
-        question: &eraftpb::Message,
-        now: BootTime,
-    ) -> bool {
-        let raft = &replica.node.raft;
-        if !replica.is_leader() || !raft.commit_to_current_term() {
-            return false;
-        }
-        if !replica.shared.lease_holds(now) && !planted("follower read without lease") {
-            return false;
-        }
-        let mut answer = eraftpb::Message {
-            to: question.from,
-            from: raft.id,
-            term: raft.term,
-            index: raft.raft_log.committed,
-            entries: question.entries.clone(),
-            ..Default::default()
-        };
-        answer.set_msg_type(MessageType::MsgReadIndexResp);
-        self.answers.push(answer);
-        // The follower can answer once it knows that the index is committed.
-        let known = raft.prs().get(question.from).map(|progress| progress.committed_index);
-        if known.is_some_and(|known| known < replica.shown().0.min(raft.raft_log.committed)) {
-            replica.node.raft.send_append(question.from);
-        }
-        true
-    }
-
-    pub(super) fn take_answers(&mut self) -> Vec<eraftpb::Message> {
-        mem::take(&mut self.answers)
     }
 
     /// Takes back reads whose confirmation did not come in time: the message may
@@ -164,7 +118,7 @@ impl Reads {
         for (index, reads) in mem::take(&mut self.confirmed) {
             if index <= applied {
                 for read in reads {
-                    read.send(Ok(applied));
+                    read.send(shared.read_result());
                 }
             } else if handover.is_queued(index, shared) {
                 let group = Arc::clone(shared);
@@ -215,10 +169,10 @@ mod tests {
         reads.confirm(Index(9), &u64::MAX.to_be_bytes());
         assert!(!reads.has_confirmed(), "that question was taken back");
         reads.confirm(Index(10), &0u64.to_be_bytes());
-        replica.shared.set_applied(Index(9));
+        replica.shared.state.advance(Index(9), &[]);
         reads.hand_over(&replica.shared, &handover, &mut round);
         assert!(answer.try_recv().is_err());
-        replica.shared.set_applied(Index(10));
+        replica.shared.state.advance(Index(10), &[]);
         reads.hand_over(&replica.shared, &handover, &mut round);
         assert_eq!(answer.try_recv(), Ok(Ok(Index(10))));
         assert!(reads.is_empty());

@@ -21,6 +21,7 @@ use crate::{
     liveness::Liveness,
     logger::logger,
     membership::{Membership, MembershipChange},
+    message::StateMark,
     planted::planted,
     proposal::RequestError,
     shared::{AppliedChange, GroupShared},
@@ -37,6 +38,8 @@ pub(crate) struct Replica {
     /// What `membership` says of this replica: each tick asks.
     is_removed: bool,
     epoch: Epoch,
+    /// A leader's state hash at the index that `raft` knows to be applied.
+    pub(super) state: Option<StateMark>,
     /// The nodes of replicas that sent messages and are not known as members: this
     /// replica may lag behind.
     strangers: BTreeMap<ReplicaId, NodeId>,
@@ -75,6 +78,7 @@ impl Replica {
             is_removed: descriptor.membership.was_removed(descriptor.replica),
             membership: descriptor.membership,
             epoch: descriptor.epoch,
+            state: None,
             strangers: BTreeMap::new(),
         })
     }
@@ -97,6 +101,11 @@ impl Replica {
 
     pub(crate) fn is_leader(&self) -> bool {
         self.node.raft.state == StateRole::Leader
+    }
+
+    /// Whether its state differs from another replica's, and no majority has confirmed it.
+    pub(super) fn is_suspended(&self) -> bool {
+        self.shared.state.suspended_at().is_some()
     }
 
     /// The node that leads the group, as far as known.

@@ -3,7 +3,7 @@
 
 use raft::eraftpb::{self, MessageType};
 
-use super::{Group, is_echo, is_leader_contact};
+use super::{Group, is_echo, is_leader_contact, stepping::tells_state};
 use crate::{
     message::{Envelope, RaftMessage},
     round::Round,
@@ -59,6 +59,12 @@ impl Group {
                 time_ms,
                 is_lost: false,
                 is_overfed,
+                state: match message.get_msg_type() {
+                    kind if is_echo(kind) => self.replica.shared.state.compared(message.term),
+                    kind => {
+                        self.replica.state.filter(|_| round.sends_state_hashes && tells_state(kind))
+                    }
+                },
             };
             let message = RaftMessage::from_raft(self.replica.group(), message, envelope);
             round.send(node, message);
@@ -70,7 +76,12 @@ impl Group {
 /// committed and not yet applied: the follower would let it be read.
 fn hide_unapplied(message: &mut eraftpb::Message, Index(shown): Index) {
     match message.get_msg_type() {
-        MessageType::MsgReadIndexResp => message.index = message.index.min(shown),
+        // A candidate takes the commit index in a refusal, too.
+        MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse
+            if message.commit > shown =>
+        {
+            (message.commit, message.commit_term) = (0, 0);
+        }
         kind if is_leader_contact(kind) => message.commit = message.commit.min(shown),
         _ => {}
     }
@@ -78,4 +89,21 @@ fn hide_unapplied(message: &mut eraftpb::Message, Index(shown): Index) {
 
 fn is_heartbeat(kind: MessageType) -> bool {
     matches!(kind, MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_vote_tells_of_no_commit_that_the_leader_has_not_applied() {
+        let told = |commit| {
+            let msg_type = MessageType::MsgRequestPreVoteResponse;
+            let mut refusal =
+                eraftpb::Message { msg_type, commit, commit_term: 6, ..Default::default() };
+            hide_unapplied(&mut refusal, Index(9));
+            (refusal.commit, refusal.commit_term)
+        };
+        assert_eq!([told(9), told(10)], [(9, 6), (0, 0)]);
+    }
 }

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 
 use raft::eraftpb::{self, MessageType};
 
-use super::{Group, GroupError, agreement::check_agreement, quiescence::Heartbeat};
+use super::{
+    Group, GroupError, agreement::check_agreement, follower_reads::answer_by_lease,
+    quiescence::Heartbeat,
+};
 use crate::{
     clock::BootTime,
     message::{Envelope, Halted, RaftMessage},
@@ -52,9 +55,7 @@ impl Group {
         }
         let kind = message.get_msg_type();
         let Some(message) = self.screen(message, now)? else { return Ok(()) };
-        if kind == MessageType::MsgReadIndex
-            && self.reads.answer_by_lease(&mut self.replica, &message, now)
-        {
+        if kind == MessageType::MsgReadIndex && answer_by_lease(&mut self.replica, &message, now) {
             return Ok(());
         }
         let (term, from) = (message.term, message.from);
@@ -150,6 +151,15 @@ impl Group {
 
     /// Takes in the envelope of a message of the present term.
     fn hear(&mut self, kind: MessageType, from: ReplicaId, envelope: &Envelope, now: BootTime) {
+        match envelope.state {
+            Some(result) if is_echo(kind) && self.replica.is_leader() => {
+                self.followers.comparisons.hear(&self.replica, from, result);
+            }
+            Some(leaders) if tells_state(kind) => {
+                self.replica.shared.state.expect(self.replica.node.raft.term, leaders);
+            }
+            _ => {}
+        }
         if is_leader_contact(kind) {
             let term = self.replica.node.raft.term;
             // A message that was overtaken tells an old time.
@@ -251,4 +261,9 @@ pub(super) fn is_echo(kind: MessageType) -> bool {
 /// Whether a message of this kind comes from a leader and resets the vote gate.
 pub(super) fn is_leader_contact(kind: MessageType) -> bool {
     matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot)
+}
+
+/// Whether a message of this kind carries its leader's state hash.
+pub(super) fn tells_state(kind: MessageType) -> bool {
+    is_leader_contact(kind) || kind == MessageType::MsgReadIndexResp
 }

@@ -8,6 +8,7 @@ use crate::types::HardState;
 
 fn envelope() -> Envelope {
     Envelope {
+        state: None,
         replicated_by_all: 8,
         round: 9,
         installing: 3,
@@ -141,4 +142,11 @@ fn the_bytes_of_messages_stay_as_they_are() {
     };
     let samples = [("append", append.encode_to_vec()), ("other fields", others.encode_to_vec())];
     raft_kv_golden::check_sent("raft_messages", &samples.into());
+}
+
+#[test]
+fn the_bytes_of_a_state_mark_stay_as_they_are() {
+    let state = Some(StateMark { index: 7, hash: 8, differs: true });
+    let bytes = RaftMessage { state, ..Default::default() }.encode_to_vec();
+    assert_eq!(bytes, [0xca, 1, 13, 8, 7, 17, 8, 0, 0, 0, 0, 0, 0, 0, 24, 1]);
 }

@@ -20,6 +20,7 @@ mod members;
 mod once;
 mod partitions;
 mod pauses;
+mod reads;
 mod recovery;
 mod sleep;
 mod strangers;

@@ -81,11 +81,17 @@ impl Machine {
             // Its record would bring back a replica that went with another shard's change meanwhile.
             progress.iter().try_for_each(|progress| check_is_here(self, &progress.shard))?;
         }
-        for progress in progress.iter().filter(|progress| progress.plugin.is_some()) {
-            progress.shard.switching.store(true, Ordering::Release);
+        for Progress { shard, state, plugin, .. } in &progress {
+            shard.visible.store(state.applied.index.0, Ordering::Release);
+            if plugin.is_some() {
+                shard.switching.store(true, Ordering::Release);
+            }
         }
         self.storage.write(writes).map_err(fail)?;
         effects.is_written = true;
+        if batch.iter().any(|group| group.group != META_GROUP) {
+            failpoint::hit_here("stored");
+        }
         if progress.iter().any(|progress| progress.is_structural) {
             // What it changes may be relied on as soon as this returns.
             self.storage.flush().map_err(fail)?;
@@ -118,6 +124,15 @@ impl StateMachine for Machine {
 
     fn time_ms(&self, group: GroupId) -> u64 {
         self.shard(group).map_or(0, |shard| shard.applied().time_ms)
+    }
+
+    fn state_hash(&self, group: GroupId) -> Option<u64> {
+        // Meta's hash covers the encoding of its replies, which may differ between releases.
+        self.shard(group).filter(|_| group != META_GROUP).map(|shard| shard.applied().state_hash)
+    }
+
+    fn visible_index(&self, group: GroupId) -> Index {
+        Index(self.shard(group).map_or(u64::MAX, |shard| shard.visible.load(Ordering::Acquire)))
     }
 
     fn is_watched(&self, group: GroupId) -> bool {
@@ -225,8 +240,8 @@ pub(super) struct Progress {
     pub(super) lost: Vec<SlotRange>,
     /// The new state of the cluster's own group.
     pub(super) meta: Option<Box<MetaState>>,
-    /// Indexes, and the state hash after each, that are to be compared with other replicas'.
-    pub(super) checkpoints: Vec<(u64, u64)>,
+    /// The state hash after each entry, to be compared with other replicas'.
+    pub(super) hashes: Vec<u64>,
 }
 
 impl Progress {
@@ -242,7 +257,7 @@ impl Progress {
             absorbed: None,
             lost: Vec::new(),
             meta: None,
-            checkpoints: Vec::new(),
+            hashes: Vec::new(),
         }
     }
 }
@@ -314,7 +329,7 @@ impl Machine {
         let is_structural =
             changes.iter().any(|outcome| matches!(outcome, CommandOutcome::Applied(_)));
         let applied = Outcomes { entries: &group.entries[..entries], admissions, ran, changes };
-        let checkpoints = applied.fold_into(&mut state.state_hash, overlay.0.write_hashes());
+        let hashes = applied.fold_into(&mut state.state_hash, overlay.0.write_hashes());
         applied.append_to(outcomes);
         overlay.0.drain_into(writes);
         self.overlays.give_back(overlay);
@@ -323,7 +338,7 @@ impl Machine {
             writes.put_record(record);
         }
         let progress = Progress::new(shard, state);
-        let progress = Progress { sessions, record, is_structural, checkpoints, ..progress };
+        let progress = Progress { sessions, record, is_structural, hashes, ..progress };
         Ok(Part { progress, entries, bytes })
     }
 }

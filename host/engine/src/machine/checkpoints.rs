@@ -15,13 +15,15 @@ const KEPT: usize = 12;
 pub(super) struct Checkpoints([VecDeque<(u64, u64)>; 2]);
 
 impl Checkpoints {
-    /// Whether the hash after this entry is to be noted.
-    pub(super) fn is_one(index: Index) -> bool {
-        index.0.is_multiple_of(INTERVALS[0])
+    /// Takes the hashes after consecutive entries, of which `last` is the last.
+    pub(super) fn note_up_to(&mut self, last: Index, hashes: &[u64]) {
+        let all = (last.0 + 1 - hashes.len() as u64..).zip(hashes);
+        for (index, hash) in all.filter(|(index, _)| index.is_multiple_of(INTERVALS[0])) {
+            self.note(index, *hash);
+        }
     }
 
-    /// Notes the hash after an entry.
-    pub(super) fn note(&mut self, index: u64, state_hash: u64) {
+    fn note(&mut self, index: u64, state_hash: u64) {
         for (kept, interval) in self.0.iter_mut().zip(INTERVALS) {
             if index.is_multiple_of(interval) {
                 kept.push_back((index, state_hash));
@@ -48,9 +50,7 @@ mod tests {
     #[test]
     fn the_newest_and_some_far_back_are_kept() {
         let mut checkpoints = Checkpoints::default();
-        for index in (1..=100_000).filter(|index| Checkpoints::is_one(Index(*index))) {
-            checkpoints.note(index, index + 1);
-        }
+        checkpoints.note_up_to(Index(100_000), &Vec::from_iter(2..=100_001));
         let kept = checkpoints.to_vec();
         assert_eq!(kept.last(), Some(&(99_968, 99_969)));
         assert_eq!(kept.first(), Some(&(53_248, 53_249)));

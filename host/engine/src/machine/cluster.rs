@@ -20,7 +20,6 @@ use super::{
     activation::{Switched, slots_with_data},
     admission::membership_change,
     apply::{Progress, change_members, host_failure, in_service, is_membership},
-    checkpoints::Checkpoints,
     limits_of,
     restore::remove_rows,
 };
@@ -110,9 +109,7 @@ impl Machine {
         }
         let flag = [u8::from(progress.is_structural)];
         progress.state.state_hash = xxh3_64_with_seed(&flag, !progress.state.state_hash);
-        if Checkpoints::is_one(entry.position.index) {
-            progress.checkpoints.push((entry.position.index.0, progress.state.state_hash));
-        }
+        progress.hashes.push(progress.state.state_hash);
         writes.put_apply_state(group, &progress.state);
         if let Some(record) = &progress.record {
             writes.put_record(record);
@@ -196,9 +193,8 @@ impl Machine {
         let Progress {
             shard, state, sessions, record, child, plugin, absorbed, lost, meta, ..
         } = progress;
-        for (index, hash) in progress.checkpoints {
-            shard.checkpoints.lock().note(index, hash);
-        }
+        shard.checkpoints.lock().note_up_to(state.applied.index, &progress.hashes);
+        effects.state_hashes.push(progress.hashes);
         if !sessions.is_empty() {
             shard.sessions.lock().keep(sessions);
         }

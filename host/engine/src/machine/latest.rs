@@ -54,7 +54,6 @@ impl LatestRead {
         {
             return Ok(None);
         }
-        // Before the read, whose state is then at least as new as it says.
         let applied = shard.applied();
         let call = call_of(&shard, &applied, query);
         let started = Instant::now();
@@ -72,6 +71,8 @@ impl LatestRead {
             Ok((result, output_bytes, asked_context))
         });
         let reply = match outcome {
+            // Its rows may be newer than the time and the index that it was given.
+            Ok((_, _, true)) if shard.has_passed(&applied) => return Ok(None),
             Ok((result, output_bytes, asked_context)) => {
                 meter.count_queries(1, started.elapsed());
                 machine.applying.note_output(output_bytes);

@@ -8,7 +8,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     apply::is_membership,
-    checkpoints::Checkpoints,
     sessions::{Admission, answer_again},
 };
 
@@ -25,11 +24,11 @@ pub(super) struct Outcomes<'a> {
 
 impl Outcomes<'_> {
     /// Rolls the state hash on. `written` has the hash of the writes of each command that succeeded.
-    /// Returns the checkpoints among the entries: their indexes, and the state hash after each.
-    pub(super) fn fold_into(&self, state_hash: &mut u64, written: &[u64]) -> Vec<(u64, u64)> {
+    /// Returns the state hash after each entry.
+    pub(super) fn fold_into(&self, state_hash: &mut u64, written: &[u64]) -> Vec<u64> {
         let (mut admissions, mut ran) = (self.admissions.iter(), self.ran.iter());
         let (mut changes, mut written) = (self.changes.iter(), written.iter().copied());
-        let mut checkpoints = Vec::new();
+        let mut hashes = Vec::with_capacity(self.entries.len());
         let mut hash = *state_hash;
         for entry in self.entries {
             hash = xxh3_64_with_seed(&entry.position.index.0.to_le_bytes(), hash);
@@ -51,12 +50,10 @@ impl Outcomes<'_> {
                     Admission::Rejected(rejection) => fold_rejected(hash, *rejection),
                 };
             }
-            if Checkpoints::is_one(entry.position.index) {
-                checkpoints.push((entry.position.index.0, hash));
-            }
+            hashes.push(hash);
         }
         *state_hash = hash;
-        checkpoints
+        hashes
     }
 
     /// Appends one outcome for each command and each change of members, in the order of the log.

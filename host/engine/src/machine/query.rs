@@ -112,28 +112,25 @@ impl Machine {
         group: GroupId,
         freshness: Freshness,
     ) -> Result<ShardReader, QueryError> {
-        // Before the snapshot, which is then at least as new as it says.
-        let before = self.shard(group).ok_or(QueryError::NoShard(group))?;
-        let applied = before.applied();
-        let snapshot = Arc::new(OwnedSnapshot::new(Arc::clone(&self.storage)));
-        // Ownership is looked at after the snapshot was taken: a shard that owned
-        // a slot then still owned it in the snapshot.
-        let (shard, is_other_plugin) = if before.is_outdated() {
+        let (shard, applied, snapshot) = loop {
             let shard = self.shard(group).ok_or(QueryError::NoShard(group))?;
-            // The snapshot of a restore that has ended since may hold only a part of the rows.
-            let is_other_plugin =
-                before.record.plugin != shard.record.plugin || before.record.is_restoring();
-            (shard, is_other_plugin)
-        } else {
-            (before, false)
+            let applied = shard.applied();
+            let snapshot = Arc::new(OwnedSnapshot::new(Arc::clone(&self.storage)));
+            // The record has to hold before and after the snapshot. A repetition requires that it
+            // changed within these few lines.
+            if !shard.is_outdated() {
+                break (shard, applied, snapshot);
+            }
         };
+        let applied =
+            if shard.has_passed(&applied) { snapshot.apply_state(group)? } else { applied };
         // A restore reads its rows back; queries are refused when they are asked.
         let is_closed = shard.record.is_frozen() && !shard.record.is_restoring();
         if is_closed && freshness == Freshness::Latest {
             return Err(QueryError::Frozen);
         }
         // The plugin has to be the one whose state the snapshot is.
-        if shard.is_switching() || is_other_plugin {
+        if shard.is_switching() {
             return Err(QueryError::Switching);
         }
         let (machine, view) = (Arc::clone(self), ReadView::Snapshot(snapshot));
@@ -160,8 +157,7 @@ impl ShardReader {
     /// Hash and number of all that is stored in the shard's slots, and the index of
     /// the last entry applied to it.
     pub fn checksum(&self) -> Result<(Index, u64, u64), QueryError> {
-        let ReadView::Snapshot(snapshot) = &self.view else { unreachable!("readers hold one") };
-        let applied = snapshot.apply_state(self.shard.record.group)?.applied.index;
+        let applied = self.applied.applied.index;
         let (mut hash, mut keys) = (0, 0);
         for slot in self.shard.record.slots.iter().flat_map(|range| range.slots()) {
             self.view.scan(&ScanBounds::whole_slot(slot), &mut |key, value| {

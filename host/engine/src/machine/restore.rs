@@ -13,7 +13,6 @@ use super::{
     activation::slots_with_data,
     admission::membership_change,
     apply::{Part, Progress, change_members, in_service},
-    checkpoints::Checkpoints,
     cluster::advanced,
 };
 use crate::{
@@ -30,7 +29,7 @@ pub(super) fn apply_rows(
 ) -> Result<Part, ApplyError> {
     let (mut state, mut record) = (shard.applied(), in_service(&shard.record));
     let (mut entries, mut bytes, mut is_structural) = (0, 0, false);
-    let mut checkpoints = Vec::new();
+    let mut hashes = Vec::new();
     for entry in &group.entries {
         if bytes >= MAX_OUTPUT_BYTES {
             break;
@@ -54,16 +53,14 @@ pub(super) fn apply_rows(
                 Err(rejection) => CommandOutcome::Rejected(rejection),
             });
         }
-        if Checkpoints::is_one(entry.position.index) {
-            checkpoints.push((entry.position.index.0, state.state_hash));
-        }
+        hashes.push(state.state_hash);
         entries += 1;
     }
     writes.put_apply_state(group.group, &state);
     if let Some(record) = &record {
         writes.put_record(record);
     }
-    let progress = Progress { record, is_structural, checkpoints, ..Progress::new(shard, state) };
+    let progress = Progress { record, is_structural, hashes, ..Progress::new(shard, state) };
     Ok(Part { progress, entries, bytes })
 }
 

@@ -115,6 +115,7 @@ fn a_thousand_shards_with_every_series_take_under_30_000_lines() {
             asleep: false,
             halted: None,
             disputed: false,
+            suspended: None,
         };
         ReplicaFigures { shard: name.into(), status, has_lease: true, time_behind_seconds: 0 }
     };

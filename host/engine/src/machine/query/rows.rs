@@ -15,7 +15,6 @@ use crate::{
 pub struct ShardRows {
     reader: ShardReader,
     snapshot: Arc<OwnedSnapshot>,
-    state: ApplyState,
     /// The slots that are left, the next one last.
     slots: Vec<Slot>,
     /// The key at which the next block begins, and the digest of the slot's rows before it.
@@ -41,16 +40,15 @@ impl ShardRows {
     pub fn new(reader: ShardReader, wanted: impl Fn(Slot) -> bool) -> Result<Self, QueryError> {
         let ReadView::Snapshot(snapshot) = &reader.view else { unreachable!("readers hold one") };
         let (snapshot, record) = (Arc::clone(snapshot), &reader.shard.record);
-        // The reader's record is published after its entry is stored, and may be older or newer.
+        // The reader's record is published after its entry is stored, and may be older.
         if snapshot.record(record.group)?.is_none_or(|stored| stored.epoch != record.epoch) {
             return Err(QueryError::Switching);
         }
-        let state = snapshot.apply_state(record.group)?;
         let owned = record.slots.iter().flat_map(|range| range.slots());
         let mut slots: Vec<Slot> = owned.filter(|slot| wanted(*slot)).collect();
         slots.reverse();
         let (from, digest) = (Vec::new(), Digest::default());
-        Ok(ShardRows { reader, snapshot, state, slots, from, digest })
+        Ok(ShardRows { reader, snapshot, slots, from, digest })
     }
 
     /// The shard at this position.
@@ -60,7 +58,7 @@ impl ShardRows {
 
     /// The position.
     pub fn state(&self) -> ApplyState {
-        self.state
+        self.reader.applied
     }
 
     /// The plugin whose rows these are.

@@ -139,7 +139,7 @@ impl AdminFront {
         let Some(status) = self.raft.status(group) else {
             return Some((NOT_STARTED, "has not started".to_owned()));
         };
-        if let Some(reason) = status.halted {
+        if let Some(reason) = status.halted.or(status.suspended) {
             return Some((QUARANTINED, format!("is quarantined: {reason}")));
         }
         if status.leader.is_none() {

@@ -91,7 +91,7 @@ pub(super) fn has_time_for_retry(deadline: Instant) -> bool {
 
 /// Pauses, and tells whether there is still time for a retry: a pause can last much longer than it
 /// should.
-async fn pause_for_retry(pauses: &mut Backoff, deadline: Instant) -> bool {
+pub(super) async fn pause_for_retry(pauses: &mut Backoff, deadline: Instant) -> bool {
     if has_time_for_retry(deadline) {
         pauses.wait().await;
     }

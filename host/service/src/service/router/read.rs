@@ -16,7 +16,10 @@ use raft_kv_proto::v1::{QueryAnswer, QueryOrder, SlotQuery};
 use raft_lite::{Command, CommandFailure, CommandOutcome, GroupId, Rejection, RequestError};
 use tokio::{sync::oneshot, task, time::timeout_at};
 
-use super::{MovedOn, RequestRouter, propose::backoff};
+use super::{
+    MovedOn, RequestRouter,
+    propose::{backoff, pause_for_retry},
+};
 use crate::{
     bounds::Bound,
     machine::{
@@ -110,9 +113,17 @@ impl RequestRouter {
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
         let moved_on = MovedOn::load(route);
+        let is_fresh = consistency == Consistency::Linearizable;
+        let mut is_confirmed = false;
         let latest = match requests {
             [request] if !is_long => {
-                read_latest(self, route, request, consistency, options).await?
+                let is_by_lease = is_fresh && self.raft.could_read(route.group);
+                if is_fresh && !is_by_lease {
+                    Box::pin(traced("read index", route, self.read_barrier(route, options)))
+                        .await?;
+                    is_confirmed = true;
+                }
+                read_latest(self, route, request, consistency, is_by_lease)?
             }
             _ => None,
         };
@@ -121,13 +132,15 @@ impl RequestRouter {
         let (mut replies, time_ms) = match latest {
             Some(LatestReply { reply, time_ms }) if !is_long => (vec![reply], time_ms),
             _ => {
-                let reader = self.reader(route, consistency, options).await?;
+                let reader = match is_confirmed {
+                    true => open_reader(self, route, consistency)?,
+                    false => self.reader(route, consistency, options).await?,
+                };
                 let time_ms = reader.time_ms();
                 let answers = self.run_queries(route, reader, requests, is_long).await?;
                 (answers.replies, answers.depends_on_time.then_some(time_ms))
             }
         };
-        let is_fresh = consistency == Consistency::Linearizable;
         if is_fresh
             && let Some(time_ms) = time_ms
             && self.lags(time_ms, moved_on).await
@@ -186,10 +199,7 @@ impl RequestRouter {
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<ShardReader, ServiceError> {
-        let open = || {
-            let reader = self.machine.reader(route.group, freshness_of(consistency));
-            reader.map_err(|error| ServiceError::of_query(error, &route.name))
-        };
+        let open = || open_reader(self, route, consistency);
         if consistency == Consistency::Stale {
             return open();
         }
@@ -362,9 +372,11 @@ impl RequestRouter {
                 Err(RequestError::Unavailable(_)) if self.machine.shard(route.group).is_none() => {
                     return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
                 }
-                // It is going away: its group is gone already, what it stored is not.
-                Err(RequestError::Unavailable(_)) if !self.routing.is_halted(route) => {
-                    pauses.wait().await;
+                // It is suspended, or going away: its group is gone already, what it stored is not.
+                Err(error @ RequestError::Unavailable(_)) if !self.routing.is_halted(route) => {
+                    if !pause_for_retry(&mut pauses, deadline).await {
+                        return Err(self.routing.request_error(error, route));
+                    }
                 }
                 // Nothing of a read is left behind: it can be asked elsewhere.
                 Err(RequestError::Stopping) => {
@@ -383,20 +395,24 @@ impl RequestRouter {
     }
 }
 
+fn open_reader(
+    router: &RequestRouter,
+    route: &ShardRoute,
+    consistency: Consistency,
+) -> Result<ShardReader, ServiceError> {
+    let reader = router.machine.reader(route.group, freshness_of(consistency));
+    reader.map_err(|error| ServiceError::of_query(error, &route.name))
+}
+
 /// Answers a single query on this thread, from the latest state. None if it requires a
-/// [`ShardReader`]: the shard or the lease did not hold until its end.
-async fn read_latest(
+/// [`ShardReader`]: the shard, its time or the lease did not hold until its end.
+fn read_latest(
     router: &RequestRouter,
     route: &ShardRoute,
     request: &Command,
     consistency: Consistency,
-    options: CallOptions,
+    is_by_lease: bool,
 ) -> Result<Option<LatestReply>, ServiceError> {
-    let is_fresh = consistency == Consistency::Linearizable;
-    let is_by_lease = is_fresh && router.raft.could_read(route.group);
-    if is_fresh && !is_by_lease {
-        Box::pin(traced("read index", route, router.read_barrier(route, options))).await?;
-    }
     let read =
         LatestRead::run(&router.machine, route.group, freshness_of(consistency), query_of(request));
     let read = read.map_err(|error| ServiceError::of_query(error, &route.name))?;
