@@ -1,10 +1,11 @@
 //! The guard: it compares what the replicas of each shard say their state is. A replica that differs
 //! from the majority is taken out of service at once and rebuilt; without a majority none of them
-//! serves any more, and people are told.
+//! serves any more, and people are told. A replica that is down or halted is not waited for.
 //!
 //! It compares the rolling hash over everything applied (indexes, write sets, responses) at the
 //! same index. That finds commands whose outcome differs from replica to replica: a plugin that is not
-//! deterministic, or a defect of the host. It does not find a disk that changes what is stored.
+//! deterministic, logs that differ because a data folder went back in time, or a defect of the host. It does
+//! not find a disk that changes what is stored.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -37,6 +38,8 @@ const CHANGED_WITHIN: Duration = Duration::from_secs(5);
 struct Said {
     node: String,
     replica: ReplicaId,
+    /// A learner has a copy of its leader's state, which confirms nothing.
+    is_voter: bool,
     /// The hash by index.
     hashes: BTreeMap<u64, u64>,
 }
@@ -176,10 +179,6 @@ fn compare_replicas(seen: &Seen, cx: &Context) -> Vec<Duty> {
             }
         }
     }
-    let said_by = |&(node, replica): &(&String, &ReplicaSeen)| {
-        let hashes = replica.checkpoints.iter().map(|c| (c.index, c.state_hash)).collect();
-        Said { node: node.clone(), replica: replica.replica, hashes }
-    };
     let copy = &cx.newest.state;
     let duties = copy.user_shards().filter_map(|shard| {
         let replicas = working.get(&shard.group)?;
@@ -187,8 +186,17 @@ fn compare_replicas(seen: &Seen, cx: &Context) -> Vec<Duty> {
         if replicas.windows(2).all(|pair| pair[0].1.checkpoints == pair[1].1.checkpoints) {
             return None;
         }
+        let voters = &shard.membership.voters;
+        let said_by = |&(node, seen): &(&String, &ReplicaSeen)| Said {
+            node: node.clone(),
+            replica: seen.replica,
+            is_voter: voters.contains_key(&seen.replica),
+            hashes: seen.checkpoints.iter().map(|c| (c.index, c.state_hash)).collect(),
+        };
         let said: Vec<Said> = replicas.iter().map(said_by).collect();
-        let divergence = compare(&said, shard.membership.voters.len())?;
+        let is_late = |node: &&String| cx.is_reachable(node) && !seen.nodes.contains_key(*node);
+        let late = shard.node_ids(voters).iter().filter(is_late).count();
+        let divergence = compare(&said, voters.len(), late)?;
         Some(duties_of(copy, shard, divergence, cx.unix_ms))
     });
     duties.flatten().collect()
@@ -206,13 +214,20 @@ fn duties_of(
     if is_minority && !shard.allowance.fresh_instances && differed_lately(copy, name, now_ms) {
         duties.push(Duty::StopReusing { group, shard: name.clone(), plugin: plugin.clone() });
     }
+    let causes = format!(
+        "{plugin} may not be deterministic, a node may have run with an older copy of its data \
+         folder, or the host has a defect"
+    );
     for (node, replica) in differ {
         let reason = match is_minority {
-            true => format!("its state at index {index} is not that of the other replicas"),
+            true => format!(
+                "its state at index {index} is not that of the other replicas: {causes}. Its \
+                 answers may have been wrong, and writes that it acknowledged may be lost"
+            ),
             false => format!(
                 "the replicas' states at index {index} differ, and none is that of a majority: \
-                 {plugin} may not be deterministic. Find out which replica is right, and rebuild \
-                 the shard from it"
+                 {causes}. Answers may have been wrong. Start all nodes, compare the replicas with \
+                 `shard rebuild {name} --from {node} --dry-run`, and rebuild the shard from one"
             ),
         };
         // `repair` rebuilds it later if another operation is under way, or if it was rebuilt lately.
@@ -234,9 +249,12 @@ fn plugin_of(copy: &MetaState, shard: &ShardDescriptor) -> String {
     }
 }
 
-/// Whether replicas differ at some index, of `voters` that a majority is counted from.
-fn compare(said: &[Said], voters: usize) -> Option<Divergence> {
+/// Whether replicas differ at some index, of `voters` that a majority is counted from. `late` of them are
+/// on nodes that are up and have not reported.
+fn compare(said: &[Said], voters: usize, late: usize) -> Option<Divergence> {
     let majority = voters / 2 + 1;
+    let working = late + said.iter().filter(|one| one.is_voter).count();
+    let votes = |same: &Vec<&Said>| same.iter().filter(|one| one.is_voter).count();
     let indexes: BTreeSet<u64> = said.iter().flat_map(|one| one.hashes.keys().copied()).collect();
     for index in indexes.into_iter().rev() {
         let mut by_hash: BTreeMap<u64, Vec<&Said>> = BTreeMap::new();
@@ -248,12 +266,14 @@ fn compare(said: &[Said], voters: usize) -> Option<Divergence> {
         if by_hash.len() < 2 {
             continue;
         }
-        let agreed = by_hash.iter().find(|(_, same)| same.len() >= majority).map(|(hash, _)| *hash);
-        let reported: usize = by_hash.values().map(Vec::len).sum();
-        let largest = by_hash.values().map(Vec::len).max().unwrap_or(0);
-        // Those that have not reported might make one.
-        let may_agree = largest + voters.saturating_sub(reported) >= majority;
-        if agreed.is_none() && may_agree {
+        let agreed =
+            by_hash.iter().find(|(_, same)| votes(same) >= majority).map(|(hash, _)| *hash);
+        let reported: usize = by_hash.values().map(votes).sum();
+        let largest = by_hash.values().map(votes).max().unwrap_or(0);
+        // Those that are at another index might make one.
+        let may_agree = largest + (working - reported) >= majority;
+        // Voters that agree with each other are not stopped for a learner.
+        if agreed.is_none() && (may_agree || largest == reported) {
             continue;
         }
         let differ = by_hash.into_iter().filter(|(hash, _)| Some(*hash) != agreed);
@@ -273,11 +293,11 @@ mod tests {
 
     fn said(node: u64, hashes: &[(u64, u64)]) -> Said {
         let hashes = hashes.iter().copied().collect();
-        Said { node: format!("node{node}"), replica: ReplicaId(node), hashes }
+        Said { node: format!("node{node}"), replica: ReplicaId(node), is_voter: true, hashes }
     }
 
     fn differ(said: &[Said], voters: usize) -> Option<(u64, Vec<u64>, bool)> {
-        let found = compare(said, voters)?;
+        let found = compare(said, voters, voters - said.len())?;
         let nodes = found.differ.into_iter().map(|(_, replica)| replica.0).collect();
         Some((found.index, nodes, found.is_minority))
     }
@@ -298,12 +318,20 @@ mod tests {
     }
 
     #[test]
-    fn two_of_three_that_differ_wait_for_the_third() {
+    fn two_of_three_that_differ_wait_for_a_third_that_is_up() {
         let two = [said(1, &[(64, 5)]), said(2, &[(64, 6)])];
         assert_eq!(differ(&two, 3), None);
         let late =
             [said(1, &[(64, 5), (128, 1)]), said(2, &[(64, 6), (128, 2)]), said(3, &[(64, 6)])];
         assert_eq!(differ(&late, 3), Some((64, vec![1], true)));
+    }
+
+    #[test]
+    fn a_learner_neither_makes_a_majority_nor_stops_the_voters() {
+        let learner = || Said { is_voter: false, ..said(4, &[(64, 5)]) };
+        let found = compare(&[said(1, &[(64, 5)]), said(2, &[(64, 6)]), learner()], 3, 0).unwrap();
+        assert_eq!((found.differ.len(), found.is_minority), (3, false));
+        assert_eq!(compare(&[said(2, &[(64, 6)]), learner()], 3, 0), None);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft_kv_client::RaftKVClient;
-use raft_kv_tests::{Cluster, eventually};
+use raft_kv_tests::{Cluster, cli, eventually};
 use serde_json::Value;
 
 use crate::{
@@ -51,6 +51,9 @@ async fn a_replica_that_differs_from_the_others_is_made_anew() {
     .await;
     let reason = operation["reason"].as_str().unwrap();
     assert!(reason.starts_with("guard: its state at index "), "{operation}");
+    for words in ["vers 0.1.0", "older copy of its data folder", "answers may have been wrong"] {
+        assert!(reason.contains(words), "{reason}");
+    }
     let description = operation["description"].as_str().unwrap();
     assert_eq!(description, format!("rebuild the replica of shard_0 on node{}", other + 1));
     client.apply(key, "i").await.unwrap();
@@ -91,4 +94,40 @@ async fn a_canary_whose_replicas_differ_is_undone() {
     let ended = cluster.request(leader, "GET", &operation, "");
     assert!(ended.text().contains("states differed on the canary"), "{}", ended.text());
     active_as(&cluster, leader, 1);
+}
+
+#[tokio::test]
+async fn two_replicas_that_differ_stop_while_the_third_is_down() {
+    let mut cluster = three_nodes(&Version::new(1), 1);
+    let client = cluster.client().await;
+    client.apply("k", "s").await.unwrap();
+    cluster.assert_replicas_identical().await;
+    cluster.node_mut(1).stop();
+    cluster.restart(1);
+    cluster.wait_until_ready();
+    cluster.node_mut(2).stop();
+    client.apply("k", "s").await.unwrap();
+    let query = |place| cluster.request(place, "POST", "/query/k", "?");
+    assert_ne!([query(0).status, query(1).status], [200; 2]);
+    for place in [0, 1] {
+        eventually("the replica to be stopped for good", WITHIN, async || {
+            (cluster.node(place).status()["shards"][0]["role"] == "quarantined").then_some(())
+        })
+        .await;
+    }
+    let backup = cluster.node(0).folder().join("backup");
+    let arguments = ["--timeout", "1s", "backup", "create", backup.to_str().unwrap()];
+    let ran = cli::run(&cluster.node(0).endpoint(), arguments);
+    assert_eq!(ran.code, 3, "{}", ran.stderr);
+    for words in ["vers 0.1.0", "older copy of its data folder", "shard rebuild shard_0"] {
+        assert!(ran.stderr.contains(words), "{}", ran.stderr);
+    }
+    cluster.restart(2);
+    eventually("the shard to be rebuilt", WITHIN, async || {
+        let target = "/admin/shard/shard_0/rebuild?timeout=60";
+        (cluster.request(0, "POST", target, r#"{"from": "node1"}"#).status == 200).then_some(())
+    })
+    .await;
+    client.apply("k", "i").await.unwrap();
+    cluster.assert_replicas_identical().await;
 }

@@ -30,7 +30,10 @@ fn a_replica_that_differs_is_taken_out_of_service_and_rebuilt_once() {
         assert_eq!(shard.differed.get(&differing), Some(&1));
         let origin = &cluster.meta.operations.values().next().unwrap().origin;
         assert_eq!(origin.differed_at(), Some(Index(1)));
-        let shown = "guard: its state at index 1 is not that of the other replicas";
+        let shown = "guard: its state at index 1 is not that of the other replicas: kv 1 \
+                     may not be deterministic, a node may have run with an older copy of its data \
+                     folder, or the host has a defect. Its answers may have been wrong, and writes \
+                     that it acknowledged may be lost";
         assert_eq!(origin.to_string(), shown);
         assert!(cluster.has_kept_voters(2));
     }
@@ -44,5 +47,16 @@ fn replicas_that_all_differ_are_taken_out_of_service_and_none_is_removed() {
     harness.run_for(30);
     let cluster = harness.cluster();
     assert_eq!(cluster.named("shard_0").halted.len(), 3);
+    assert!(cluster.meta.operations.is_empty());
+}
+
+#[test]
+fn two_replicas_that_differ_are_taken_out_of_service_while_the_third_is_down() {
+    let mut harness = Harness::new(3, 1);
+    harness.cluster().dead.insert("node3".to_owned());
+    diverge(&mut harness, "node2", 7);
+    harness.run_for(30);
+    let cluster = harness.cluster();
+    assert_eq!(cluster.named("shard_0").halted.len(), 2);
     assert!(cluster.meta.operations.is_empty());
 }

@@ -6,22 +6,29 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use raft_kv_proto::{
     rows::{BLOCK_BYTES, Digest},
     v1,
 };
 use raft_lite::RequestError;
-use tokio::{sync::OwnedSemaphorePermit, task, time::sleep_until};
+use tokio::{
+    sync::OwnedSemaphorePermit,
+    task,
+    time::{sleep_until, timeout},
+};
 
 use super::AdminFront;
 use crate::{
     bounds::Bound,
     machine::{QueryError, RowBlock, ShardRows, plugin_id},
-    service::{Admission, Consistency, ServiceError, caller},
+    service::{Admission, Consistency, ServiceError, caller, routing::ShardRoute},
     storage::{Phase, Slot, SlotRange},
     wasm::ModuleHash,
 };
 
+/// A node without a replica searches this long for the leader.
+const LEADER_FOUND_WITHIN: Duration = Duration::from_secs(1);
 /// A throttled stream has about this many blocks a second, unless they would be smaller or larger than
 /// a block can be.
 const BLOCKS_A_SECOND: u64 = 16;
@@ -60,7 +67,7 @@ impl<'a> BackupFront<'a> {
     /// Takes a linearizable snapshot of the shard that owns a slot.
     ///
     /// # Errors
-    /// [`ServiceError::NotLeader`] if this node has no replica of it.
+    /// [`ServiceError::NotLeader`] if this node has no replica of it that works, and another node leads it.
     pub async fn read_shard(
         &self,
         request: v1::ReadShardRequest,
@@ -70,13 +77,7 @@ impl<'a> BackupFront<'a> {
         let table = self.admin.routing.table();
         let route = table.holder(Slot(slot))?;
         if self.admin.routing.is_elsewhere(route) {
-            let leader =
-                self.admin.routing.leader_of(route).filter(|node| *node != self.admin.info.number);
-            let leader = leader.or_else(|| self.admin.routing.anybody(route));
-            return Err(self
-                .admin
-                .routing
-                .request_error(RequestError::NotLeader { leader }, route));
+            return Err(self.refusal_without_replica(route).await);
         }
         let place = Arc::clone(&self.admin.admission.long_reads).try_acquire_owned();
         let place = place.map_err(|_| ServiceError::of_bound(Bound::LongReads))?;
@@ -107,6 +108,35 @@ impl<'a> BackupFront<'a> {
             admission: Arc::clone(&self.admin.admission),
             _place: place,
         })
+    }
+
+    /// Names the shard's leader, or says why there is none.
+    async fn refusal_without_replica(&self, route: &ShardRoute) -> ServiceError {
+        let AdminFront { network, raft, routing, info, .. } = self.admin;
+        let ask = |node| {
+            let look = network.call(node, v1::LookOrder { group: route.group.0, anywhere: true });
+            timeout(LEADER_FOUND_WITHIN, look).map(move |report| (node, report))
+        };
+        let mut reports = FuturesUnordered::new();
+        reports.extend(route.nodes.iter().copied().filter(|node| *node != info.number).map(ask));
+        let mut halted = raft.status(route.group).and_then(|status| status.halted);
+        while let Some((node, report)) = reports.next().await {
+            let Ok(Ok(Some(report))) = report else { continue };
+            if report.leads {
+                return routing
+                    .request_error(RequestError::NotLeader { leader: Some(node) }, route);
+            }
+            halted = halted.or(Some(report.halted).filter(|reason| !reason.is_empty()));
+        }
+        let reason = match halted {
+            Some(halted) => format!("it has no leader, and a replica is stopped: {halted}"),
+            None => format!(
+                "it has no leader{}; `raft-kv-client shard show {}` shows its replicas",
+                routing.missing_votes(route.group),
+                route.name
+            ),
+        };
+        ServiceError::ShardUnavailable { shard: route.name.to_string(), reason }
     }
 
     /// A module as it was uploaded.
