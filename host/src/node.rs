@@ -306,6 +306,7 @@ fn open_machine(
     let threads = Threads { appliers: config.raft.appliers, servers };
     let folder = config.data_dir.join("plugins");
     let plugins = PluginStore::open(folder, threads.executors(), config.compiler.clone())?;
+    let plugins = plugins.with_slots(identity.slots);
     let plugins = Arc::new(plugins.with_log_lines(config.limits.requests.plugin_log_lines));
     let (store, folders) = (Arc::clone(&plugins), Arc::clone(folders));
     // Nothing starts before the cluster has taken note of the folder.

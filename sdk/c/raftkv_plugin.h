@@ -185,6 +185,9 @@ RAFTKV_IMPORT(key) int64_t raftkv_key(void *buf, uint32_t cap);
  * callers in the log, and it requires a cluster at feature level 2. */
 RAFTKV_IMPORT(caller) int64_t raftkv_caller(void *buf, uint32_t cap);
 
+/* 1 if a routing key falls into the running command's slot, else 0. It requires feature level 3. */
+RAFTKV_IMPORT(in_slot) int32_t raftkv_in_slot(const void *key, uint32_t key_len);
+
 /* A line for the log of the node, no part of the result. */
 RAFTKV_IMPORT(log) void raftkv_log(uint32_t level, const char *message, uint32_t len);
 

@@ -93,11 +93,29 @@ impl<'h> QueryContext<'h> {
 
     /// Runs `work` as if the routing key were `key`: to migrate `per_key` collections, or to reach
     /// those of another key with the same `{tag}`. The slot stays the same, so `key` has to fall into it.
+    /// A plugin that calls this requires a cluster at feature level 3.
+    ///
+    /// # Panics
+    /// If `key` is outside the slot, where its own commands would never see the writes. A migration may
+    /// still visit every key of [`routing_keys`](crate::storage::routing_keys).
+    #[track_caller]
     pub fn with_key<R>(&self, key: &[u8], work: impl FnOnce() -> R) -> R {
+        assert!(
+            self.is_in_slot(key) || (self.key().is_empty() && crate::storage::has_rows(self, key)),
+            "with_key: the key \"{}\" is outside this command's slot; give both keys the same {{tag}}",
+            key.escape_ascii()
+        );
         let before = self.other_key.replace(Some(key.into()));
         let result = work();
         self.other_key.set(before);
         result
+    }
+
+    /// Whether a routing key falls into this command's slot, as all with the same `{tag}` do. Check a
+    /// client's key with this before [`with_key`](Self::with_key). It requires feature level 3 too.
+    #[must_use]
+    pub fn is_in_slot(&self, key: &[u8]) -> bool {
+        key.len() <= crate::MAX_KEY_LEN && self.backend.is_in_slot(key)
     }
 
     /// The name of the user who sent the command or query: 1 to 64 ASCII characters, the same on every

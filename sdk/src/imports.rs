@@ -37,6 +37,7 @@ mod raw {
         pub fn context(buf: *mut u8, cap: usize) -> i64;
         pub fn key(buf: *mut u8, cap: usize) -> i64;
         pub fn caller(buf: *mut u8, cap: usize) -> i64;
+        pub fn in_slot(key: *const u8, key_len: usize) -> u32;
         pub fn log(level: u32, ptr: *const u8, len: usize);
         pub fn abort(ptr: *const u8, len: usize) -> !;
     }
@@ -149,6 +150,11 @@ impl Backend<'_> {
             unsafe { raw::caller(buf, cap) }
         });
         String::from_utf8(name).ok().filter(|_| is_known)
+    }
+
+    pub fn is_in_slot(&self, key: &[u8]) -> bool {
+        // SAFETY: `key` is a slice.
+        unsafe { raw::in_slot(key.as_ptr(), key.len()) != 0 }
     }
 
     pub fn log(&self, level: Level, message: &str) {

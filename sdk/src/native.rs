@@ -28,6 +28,11 @@ pub trait Host {
         None
     }
 
+    /// Whether a routing key falls into the running command's slot. On a host with one slot, all do.
+    fn is_in_slot(&self, _key: &[u8]) -> bool {
+        true
+    }
+
     /// Appends the value of `key` to `value` and says whether there is one.
     fn get(&mut self, key: &[u8], value: &mut Vec<u8>) -> bool;
 
@@ -160,6 +165,10 @@ impl<'h> Backend<'h> {
 
     pub(crate) fn caller(&self) -> Option<String> {
         self.0.borrow().caller().map(str::to_owned)
+    }
+
+    pub(crate) fn is_in_slot(&self, key: &[u8]) -> bool {
+        self.0.borrow().is_in_slot(key)
     }
 
     pub(crate) fn log(&self, level: Level, message: &str) {

@@ -8,6 +8,7 @@
 //! module in the real sandbox: both must give the same results.
 
 mod record;
+mod slot;
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -103,7 +104,8 @@ impl<M: StateMachine> TestHost<M> {
     }
 
     /// Sets the routing key of the commands and queries that follow. The slot stays the same, as it
-    /// does for some keys on a cluster: a test finds a plugin that mixes up their data.
+    /// does for some keys on a cluster: a test finds a plugin that mixes up their data. `with_key`
+    /// still accepts only a key with the same `{tag}`, or one that the command has read from storage.
     ///
     /// # Panics
     /// If the key is empty: a node refuses that.
@@ -214,6 +216,7 @@ impl<M: StateMachine> TestHost<M> {
             caller,
             stored,
             undo: Vec::new(),
+            read: Vec::new(),
             scans: BTreeMap::new(),
             next_scan: 0,
             logs: &mut self.logs,
@@ -308,6 +311,8 @@ struct Command<'a> {
     stored: &'a mut KeySpace,
     /// Each key written and its value before, in the order of the writes.
     undo: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// The values and rows that it has read.
+    read: Vec<u8>,
     /// The rows still to come of each open scan.
     scans: BTreeMap<u32, IntoIter<OwnedRow>>,
     next_scan: u32,
@@ -346,10 +351,15 @@ impl Host for Command<'_> {
         self.caller
     }
 
+    fn is_in_slot(&self, key: &[u8]) -> bool {
+        slot::shares_slot(self.key, &self.read, key)
+    }
+
     fn get(&mut self, key: &[u8], value: &mut Vec<u8>) -> bool {
         check_key(key);
         let found = self.stored.get(key);
         value.extend_from_slice(found.map_or(&[], Vec::as_slice));
+        self.read.extend_from_slice(found.map_or(&[], Vec::as_slice));
         found.is_some()
     }
 
@@ -390,6 +400,7 @@ impl Host for Command<'_> {
                 return;
             }
             append_row(rows, key, value);
+            append_row(&mut self.read, key, value);
             scan.next();
         }
     }

@@ -4,7 +4,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use raft_kv_tests::{binary, workspace};
+use raft_kv_tests::{NodeOptions, binary, cli, workspace};
 
 /// Exit code, stdout and stderr of a run in `folder`.
 fn run(folder: &Path, arguments: &[&str]) -> (i32, String, String) {
@@ -46,6 +46,7 @@ fn a_new_project_builds_and_its_module_passes() {
     assert!(said.contains("a node would take it"), "{said}");
     assert!(said.contains("plugin       my-counter 0.1.0"), "{said}");
     assert!(!said.contains("not given"), "the module carries the hash of its sources: {said}");
+    assert!(!said.contains("warning"), "{said}");
     let module = "target/my-counter.wasm";
     let (code, said, error) = run(&project, &["test", module]);
     assert_eq!(code, 0, "{error}");
@@ -87,6 +88,46 @@ fn a_new_project_builds_and_its_module_passes() {
     let bytes = fs::read(project.join(module)).unwrap();
     let path = project.canonicalize().unwrap().display().to_string();
     assert!(!bytes.windows(path.len()).any(|window| window == path.as_bytes()), "{path}");
+    // In this project, because a new one may have to compile the standard library again.
+    common_mistakes_are_caught(&project);
+}
+
+fn common_mistakes_are_caught(project: &Path) {
+    let manifest = fs::read_to_string(project.join("Cargo.toml")).unwrap();
+    let manifest = manifest.replace("overflow-checks = true", "");
+    let build = |version: &str, options: &str| {
+        let source = include_str!("../fixtures/pitfalls.rs");
+        let source = format!("{source}raft_kv_sdk::plugin!(Bank, {options});");
+        fs::write(project.join("src/lib.rs"), source).unwrap();
+        fs::write(project.join("Cargo.toml"), manifest.replace("0.1.0", version)).unwrap();
+        run(project, &["build"])
+    };
+    let (code, said, error) = build("0.1.0", "");
+    assert_eq!(code, 0, "{error}");
+    assert!(said.contains("`SystemTime::now()`") && said.contains("`println!`"), "{said}");
+    let module = || fs::read(project.join("target/my-counter.wasm")).unwrap();
+    let node = NodeOptions::new().shards(1).plugin_module(module()).start();
+    let client = |line: &str, code, words: &str| {
+        let ran = cli::run(&node.endpoint(), line.split(' '));
+        let said = ran.text() + &ran.stderr;
+        assert!(ran.code == code && said.contains(words), "{line}: {} {said}", ran.code);
+    };
+    client("call alice withdraw", 4, "attempt to subtract with overflow");
+    client("call alice now", 4, "use context.time_ms()");
+    client("call alice bob", 4, "outside this command's slot");
+    client("call {bank}alice {bank}bob", 0, "");
+
+    let (code, _, error) = build("0.2.0", "layout: LAYOUT");
+    assert_eq!(code, 0, "{error}");
+    assert_eq!(node.http().request("POST", "/admin/plugin", &module()).unwrap().status, 200);
+    client("plugin activate my-counter 0.2.0", 0, "done");
+    client("call {bank}bob ? --query", 0, "2501\n");
+    client("plugin rollback my-counter", 0, "my-counter 0.2.0 to my-counter 0.1.0");
+    client("call {bank}bob ? --query", 0, "25\n");
+
+    fs::write(project.join("commands.txt"), "id\nid\n").unwrap();
+    let (code, said, error) = build("0.3.0", "instances: reuse");
+    assert!(code == 1 && said.contains("testing its determinism"), "{said}{error}");
 }
 
 #[test]

@@ -3,8 +3,8 @@
 //! Everything that decides what a plugin computes or when it traps is set here explicitly, defaults
 //! included, so that an upgrade of wasmtime cannot change it unnoticed.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use wasmparser::WasmFeatures;
 use wasmtime::{
@@ -54,12 +54,16 @@ const KEPT_RESIDENT_BYTES: usize = 64 << 10;
 /// Free places in the pool that may hold such bytes.
 const MAX_WARM_PLACES: u32 = 8;
 
+/// Gives the slot of a routing key, once it is set.
+pub(super) type SlotRule = Arc<OnceLock<Box<dyn Fn(&[u8]) -> u32 + Send + Sync>>>;
+
 /// Compiles and runs plugins. One per process; clones share it.
 #[derive(Clone)]
 pub struct PluginEngine {
     engine: Engine,
     linker: Linker<GuestState>,
     seats: Arc<Seats>,
+    slots: SlotRule,
     /// The limit on log lines for modules that are loaded from now on.
     pub log_lines_per_second: u32,
 }
@@ -89,9 +93,22 @@ impl PluginEngine {
     fn with(config: &Config, max_executors: usize) -> Result<PluginEngine, HostError> {
         let engine = Engine::new(config).map_err(HostError::Engine)?;
         let mut linker = Linker::new(&engine);
-        host_calls::link(&mut linker).map_err(HostError::Engine)?;
+        let slots = SlotRule::default();
+        host_calls::link(&mut linker, Arc::clone(&slots)).map_err(HostError::Engine)?;
         let seats = Arc::new(Seats { taken: AtomicUsize::new(0), max: max_executors });
-        Ok(PluginEngine { engine, linker, seats, log_lines_per_second: MAX_LOG_LINES_PER_SECOND })
+        Ok(PluginEngine {
+            engine,
+            linker,
+            seats,
+            slots,
+            log_lines_per_second: MAX_LOG_LINES_PER_SECOND,
+        })
+    }
+
+    /// Sets the cluster's mapping of routing keys to slots, before any command runs. Only the first
+    /// call counts. Without one, all keys share a slot.
+    pub fn set_slot_rule(&self, slot_of: impl Fn(&[u8]) -> u32 + Send + Sync + 'static) {
+        self.slots.get_or_init(|| Box::new(slot_of));
     }
 
     pub(super) fn engine(&self) -> &Engine {

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use wasmtime::{Caller, Linker};
 
 use super::abi;
+use super::engine::SlotRule;
 use super::error::{FailureKind, HostError, Stop};
 use super::fuel::{self, charge};
 use super::limits::{MAX_LOG_LINE_BYTES, MAX_MESSAGE_BYTES, MAX_RESPONSE_BYTES};
@@ -25,7 +26,7 @@ type Guest<'a> = Caller<'a, GuestState>;
 const MAX_KEPT_SCRATCH_BYTES: usize = 64 << 10;
 
 /// Puts all imports into `linker`.
-pub(super) fn link(linker: &mut Linker<GuestState>) -> wasmtime::Result<()> {
+pub(super) fn link(linker: &mut Linker<GuestState>, slots: SlotRule) -> wasmtime::Result<()> {
     let module = abi::IMPORT_MODULE;
     linker
         .func_wrap(module, "next_command", next_command)?
@@ -42,6 +43,9 @@ pub(super) fn link(linker: &mut Linker<GuestState>) -> wasmtime::Result<()> {
         .func_wrap(module, "context", context)?
         .func_wrap(module, abi::KEY, routing_key)?
         .func_wrap(module, abi::CALLER, caller)?
+        .func_wrap(module, abi::IN_SLOT, move |guest: Guest<'_>, key: u32, len: u32| {
+            in_slot(guest, &slots, key, len)
+        })?
         .func_wrap(module, "log", log)?
         .func_wrap(module, "abort", abort)?;
     Ok(())
@@ -445,6 +449,18 @@ fn routing_key(mut guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64
     let size = deliver(&mut memory[buffer], key);
     guest.set_fuel(left)?;
     Ok(size)
+}
+
+fn in_slot(mut guest: Guest<'_>, slots: &SlotRule, key: u32, len: u32) -> wasmtime::Result<u32> {
+    let fuel = guest.get_fuel()?;
+    let (memory, state) = parts(&mut guest)?;
+    state.running(abi::IN_SLOT)?;
+    let key = key_window(memory, key, len)?;
+    let left = fuel::pay(fuel, fuel::CALL + fuel::moved(key.len()), state)?;
+    let own = state.call().map(|call| call.slot);
+    let is_inside = slots.get().is_none_or(|slot_of| own == Some(slot_of(&memory[key])));
+    guest.set_fuel(left)?;
+    Ok(is_inside.into())
 }
 
 fn caller(mut guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64> {

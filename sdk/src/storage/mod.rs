@@ -82,5 +82,6 @@ pub use key::{Key, KeyBytes};
 pub use map::Map;
 pub use queue::Queue;
 pub use range::{Entries, Range};
+pub(crate) use space::has_rows;
 pub use space::routing_keys;
 pub use value::Value;

@@ -43,6 +43,13 @@ pub fn routing_keys(context: &QueryContext<'_>) -> Result<Vec<Vec<u8>>, Failure>
     Ok(keys)
 }
 
+/// Whether a routing key is among the [`routing_keys`].
+pub(crate) fn has_rows(context: &QueryContext<'_>, key: &[u8]) -> bool {
+    let mut prefix = vec![PER_KEY];
+    key.encode_key(&mut prefix);
+    context.scan().prefix(&prefix).rows().next_row().is_some()
+}
+
 /// The keys of one collection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {

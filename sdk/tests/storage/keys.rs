@@ -91,3 +91,43 @@ fn a_routing_key_that_makes_stored_keys_too_long_is_a_failure_and_no_bad_call() 
     assert_eq!(host.apply(b"word").unwrap_err().code, codes::TOO_LONG);
     assert_eq!(host.query(b"").unwrap_err().code, codes::TOO_LONG);
 }
+
+/// A command adds 10 under the key that it names. A query adds up all keys of the slot.
+struct Gifts;
+
+impl StateMachine for Gifts {
+    fn apply(context: &Context<'_>, key: &[u8]) -> Result<Response, Failure> {
+        Ok(context.with_key(key, || COUNT.add(context, 10))?.to_string().into())
+    }
+
+    fn query(context: &QueryContext<'_>, _: &[u8]) -> Result<Response, Failure> {
+        let count = |key: Vec<u8>| context.with_key(&key, || COUNT.get(context));
+        Ok(routing_keys(context)?
+            .into_iter()
+            .map(count)
+            .sum::<Result<u64, _>>()?
+            .to_string()
+            .into())
+    }
+}
+
+#[test]
+fn with_key_reaches_keys_with_the_same_tag_and_keys_found_in_the_slot() {
+    let mut host = TestHost::<Gifts>::new();
+    for (own, other) in [("{bank}alice", "bob{bank}"), ("bank", "{bank}"), ("a\0b", "a\0b")] {
+        host.set_key(own);
+        assert_eq!(host.apply(other.as_bytes()), Ok(b"10".to_vec()));
+    }
+    host.set_key("auditor");
+    assert_eq!(host.query(b""), Ok(b"30".to_vec()));
+}
+
+#[test]
+#[should_panic(expected = "is outside this command's slot")]
+fn with_key_panics_for_a_key_that_shares_the_slot_only_in_the_test() {
+    let mut host = TestHost::<Gifts>::new();
+    for own in ["bob", "alice"] {
+        host.set_key(own);
+        host.apply(b"bob").unwrap();
+    }
+}

@@ -133,6 +133,13 @@ impl PluginStore {
         self
     }
 
+    /// Sets the number of the cluster's slots, which decides the results of `in_slot`.
+    #[must_use]
+    pub fn with_slots(self, slots: u32) -> Self {
+        self.engine.set_slot_rule(move |key| raft_kv_topology::slot_of(key, slots).0);
+        self
+    }
+
     pub(super) fn engine(&self) -> &PluginEngine {
         &self.engine
     }

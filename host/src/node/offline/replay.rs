@@ -33,7 +33,7 @@ pub(super) fn replay(
     scratch: &Scratch,
 ) -> Result<(Survivor, Arc<Storage>), OfflineError> {
     let path = folder.path();
-    let machine = open_machine(path, scratch)?;
+    let machine = open_machine(path, identity.slots, scratch)?;
     // This loads the modules, so that no entry has to wait for one.
     let plugins = describe_plugins(machine.plugins());
     let logs = Logs::open(path, scratch.path())?;
@@ -78,7 +78,7 @@ fn newest_meta(machine: &Machine, folder: &Path) -> Option<MetaState> {
     own.into_iter().chain(stored_copy(folder)).max_by_key(|meta| meta.version)
 }
 
-fn open_machine(folder: &Path, scratch: &Scratch) -> Result<Machine, OfflineError> {
+fn open_machine(folder: &Path, slots: u32, scratch: &Scratch) -> Result<Machine, OfflineError> {
     let failed = OfflineError::at(scratch.path());
     copy_database(&folder.join("state"), &scratch.state()).map_err(&failed)?;
     let storage = Storage::open(&scratch.state(), StorageOptions::default())?;
@@ -86,7 +86,7 @@ fn open_machine(folder: &Path, scratch: &Scratch) -> Result<Machine, OfflineErro
     copy_files(&folder.join("plugins"), &modules).map_err(&failed)?;
     // The modules were compiled within a node's limits before.
     let plugins = PluginStore::open(modules, THREADS.executors(), Compiler::Here);
-    let plugins = Arc::new(plugins.map_err(OpenError::from)?);
+    let plugins = Arc::new(plugins.map_err(OpenError::from)?.with_slots(slots));
     let snapshots = SnapshotFolders::open(scratch.path().join("snapshots")).map_err(&failed)?;
     Ok(Machine::open(Arc::new(storage), plugins, Arc::new(snapshots), THREADS, GroupId(0))?)
 }
