@@ -68,10 +68,10 @@ pub struct Look {
     pub last_index: u64,
     /// Whether every member is heard of and has all but a few entries.
     pub all_caught_up: bool,
-    /// Commands that failed there by the plugin's fault since the last activation.
+    /// Commands and queries that failed there by the plugin's fault since the last activation.
     pub plugin_faults: u64,
-    /// All commands that ran there since the last activation.
-    pub plugin_commands: u64,
+    /// Those that succeeded.
+    pub plugin_successes: u64,
     /// The kind and message of the first fault.
     pub plugin_first_fault: String,
     /// Describes a failure code that is much more frequent than before; empty if none is.
@@ -93,7 +93,9 @@ impl Look {
             last_index,
             all_caught_up,
             plugin_faults: report.plugin_faults,
-            plugin_commands: report.plugin_commands,
+            plugin_successes: report
+                .plugin_commands
+                .saturating_sub(report.plugin_faults.saturating_add(report.plugin_refusals)),
             plugin_first_fault: report.plugin_first_fault,
             plugin_regression: report.plugin_regression,
             plugin_warning: report.plugin_warning,

@@ -73,7 +73,7 @@ use crate::{
     wasm::{Limits, PluginModule},
 };
 
-pub use activation::{CarriedOver, NotCarriedOver};
+pub use activation::{CarriedOver, NotCarriedOver, RowSample, Trial};
 use applying::Applying;
 pub use applying::HEAVY_BYTES;
 use checkpoints::Checkpoints;
@@ -96,6 +96,7 @@ use replicas::Replicas;
 use sessions::Sessions;
 pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after, session_cache_items};
 use snapshots::Snapshots;
+use tally::SharedTally;
 pub use tally::Tally;
 
 /// A shard's replica on this node.
@@ -126,7 +127,7 @@ struct ShardPlugin {
     limits: Limits,
     meter: Arc<PluginMeter>,
     /// Of this shard alone, whereas the meter is shared by all shards that run the module.
-    tally: Arc<Mutex<Tally>>,
+    tally: Arc<SharedTally>,
 }
 
 impl ShardPlugin {
@@ -182,7 +183,7 @@ impl Shard {
 
     /// The results of its commands here since the last activation.
     pub fn tally(&self) -> Tally {
-        self.plugin.as_ref().map(|plugin| plugin.tally.lock().clone()).unwrap_or_default()
+        self.plugin.as_ref().map(|plugin| plugin.tally.read()).unwrap_or_default()
     }
 
     /// The fuel that one of its commands has recently used here. Replicas differ in this.

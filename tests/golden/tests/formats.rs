@@ -249,6 +249,7 @@ fn order_response() -> peer::OrderResponse {
         checkpoints: vec![peer::Checkpoint { index: 1, state_hash: 2 }],
         plugin_faults: 6,
         plugin_commands: 10,
+        plugin_refusals: 0,
         plugin_first_fault: "fault".to_owned(),
         plugin_regression: "b".into(),
         plugin_warning: "c".into(),

@@ -47,7 +47,7 @@ async fn a_fault_on_a_shard_split_off_the_canary_undoes_the_activation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_canary_passes_with_a_warning_whatever_fails_on_other_shards() {
+async fn a_canary_passes_only_with_evidence_whatever_fails_on_other_shards() {
     let one = Version::new(1);
     let cluster = three_nodes(&one, 2);
     let (client, key) = (cluster.client().await, key_of(&cluster, "shard_0"));
@@ -57,11 +57,39 @@ async fn an_idle_canary_passes_with_a_warning_whatever_fails_on_other_shards() {
         }
     });
     let canary = json!({"fuel": 5_000_000, "canary": "shard_1", "canary_seconds": 2});
+    let idle = activate(&cluster, 0, &one, &canary);
+    assert_eq!(idle.status, 409, "{}", idle.text());
+    assert!(idle.text().contains("no command or query succeeded on the canary"), "{}", idle.text());
+    let (client, key) = (cluster.client().await, key_of(&cluster, "shard_1"));
+    let reading = tokio::spawn(async move {
+        loop {
+            client.query(&key, "").await.unwrap();
+        }
+    });
     let answer = activate(&cluster, 0, &one, &canary);
+    reading.abort();
     trapping.abort();
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert!(answer.text().contains("shard_0 (limits changed)"), "{}", answer.text());
-    assert!(answer.text().contains("shard shard_1, saw no commands"), "{}", answer.text());
+}
+
+#[tokio::test]
+async fn a_query_that_fails_on_any_replica_undoes_the_activation() {
+    let two = Version::new(2);
+    let cluster = three_nodes(&Version::new(1), 1);
+    upload(&cluster, 0, &two);
+    for place in 0..3 {
+        let operation = watched(&cluster, &two);
+        let query = |request| cluster.request(place, "POST", "/query/a?stale=true", request);
+        wait_for("the replica to switch", Duration::from_secs(20), || {
+            query("i").body.starts_with(b"2").then_some(())
+        });
+        assert!(query("t").text().contains("unreachable"));
+        let ended = cluster.request(0, "GET", &operation, "");
+        assert!(ended.text().contains("by the plugin's fault on the canary"), "{}", ended.text());
+        active_as(&cluster, 0, 1);
+        cluster.assert_replicas_identical().await;
+    }
 }
 
 #[tokio::test]
@@ -111,7 +139,6 @@ async fn upgrade_that_fails(code: u32, good: usize, canary: &Value) -> (Cluster,
     let calling = tokio::spawn(async move {
         let keys = keys(25);
         loop {
-            // Queries are not counted.
             if client.query("a", "").await.is_ok_and(|answer| Answer::read(&answer).version == 2) {
                 futures::future::join_all(keys.iter().map(|key| client.apply(key, "i"))).await;
             }
@@ -158,7 +185,9 @@ async fn a_shard_split_off_a_named_one_before_its_turn_is_switched_too() {
     let two = Version::new(2);
     let cluster = three_nodes(&Version::new(1), 2);
     upload(&cluster, 0, &two);
+    let (client, key) = (cluster.client().await, key_of(&cluster, "shard_0"));
     let operation = watched_for(&cluster, &two, &["shard_0", "shard_1"], 4);
+    client.apply(&key, "i").await.unwrap();
     split(&cluster, "shard_1", "shard_7");
     let ended = cluster.request(0, "GET", &operation, "");
     assert_eq!(ended.json()["state"], "done", "{}", ended.text());

@@ -2,7 +2,7 @@
 //! not carried over is found at once.
 //!
 //! `i` counts, and answers which version did it, at which index, and the count; so does every query,
-//! without counting. `t` traps. `s` stores and answers how many such commands this instance has seen, which
+//! without counting. `t` traps, also as a query. `s` stores and answers how many such commands this instance has seen, which
 //! is what a plugin must not do: replicas differ then.
 
 /// How a version misbehaves when state is carried over to it or from it.
@@ -124,6 +124,7 @@ impl Version {
     (func (export "query")
         (loop $again
             (if (i32.lt_s (call $pull) (i32.const 0)) (then (return)))
+            (if (i32.eq (i32.load8_u (i32.const 1024)) (i32.const {t})) (then (unreachable)))
             {check_key} (call $load)
             (call $answer)
             (br $again)))

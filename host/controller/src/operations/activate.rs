@@ -37,6 +37,8 @@ pub(crate) enum Stage {
     /// The look has failed: the shard may have lost its leader for good.
     Survey(GroupId, Purpose, ControlError),
     Trial(Box<ShardDescriptor>),
+    /// The reports of all replicas of a watched shard, whose leader has answered thus.
+    Replicas(Box<Watch>, Box<Look>),
     Switched {
         name: String,
     },
@@ -98,6 +100,7 @@ pub(crate) fn resume(at: &Attempt<'_>, activate: &Activate, stage: Stage, reply:
                 _ => switching.give_up(reason),
             }
         }
+        Stage::Replicas(watch, leader) => switching.judge(*watch, *leader, reply),
         Stage::Trial(shard) => match reply.response()?.trial.unwrap_or_default().refusal {
             refusal if refusal.is_empty() => switching.propose(&shard),
             refusal => switching.give_up(format!("shard {}: {refusal}", shard.name)),
@@ -141,7 +144,8 @@ impl Switching<'_> {
         match purpose {
             Purpose::Choose(named) => self.choose(&look.record, named),
             Purpose::Switch => self.try_switch(look.record),
-            Purpose::Watch(watch) => self.judge(*watch, &look),
+            Purpose::Watch(watch) => ask(survey::ask(&look.record, self.at.cx.now))
+                .resume(Stage::Replicas(watch, Box::new(look))),
             Purpose::Revert(after) => self.revert(after, &look.record),
         }
     }

@@ -18,6 +18,7 @@ const CANARY_MS: u64 = 200;
 fn begin(canary: &str) -> (Harness, OperationId) {
     let mut harness = Harness::new(3, 2);
     harness.cluster().add_plugin(NEW_PLUGIN, "2");
+    harness.cluster().named_mut("shard_1").figures.plugin_commands = 1;
     let canary = (!canary.is_empty()).then(|| Canary { shard: canary.into(), watch_ms: CANARY_MS });
     let terms =
         Activation { plugin: "kv".into(), version: "2".into(), canary, ..Activation::default() };
@@ -79,6 +80,14 @@ fn a_canary_that_fails_is_switched_back_and_spares_the_others_whatever_fault_any
         check(cluster, false);
         assert!(switches(cluster, "shard_0").is_empty());
     });
+}
+
+#[test]
+fn a_canary_that_has_only_refused_requests_is_switched_back() {
+    let (mut harness, id) = begin("shard_1");
+    harness.cluster().named_mut("shard_1").figures.plugin_refusals = 1;
+    harness.end_as(id, Outcome::RolledBack);
+    check(harness.cluster(), false);
 }
 
 #[test]

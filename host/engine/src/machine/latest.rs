@@ -43,7 +43,7 @@ impl LatestRead {
         query: Query,
     ) -> Result<Option<Self>, QueryError> {
         let Some(shard) = machine.shard(group) else { return Ok(None) };
-        let Some(ShardPlugin { module, limits, meter, .. }) = &shard.plugin else {
+        let Some(ShardPlugin { module, limits, meter, tally }) = &shard.plugin else {
             return Ok(None);
         };
         if shard.is_switching()
@@ -75,6 +75,7 @@ impl LatestRead {
             Ok((_, _, true)) if shard.has_passed(&applied) => return Ok(None),
             Ok((result, output_bytes, asked_context)) => {
                 meter.count_queries(1, started.elapsed());
+                tally.count_queries(std::slice::from_ref(&result));
                 machine.applying.note_output(output_bytes);
                 let time_ms = asked_context.then_some(applied.time_ms);
                 LatestReply { reply: reply_of(result), time_ms }

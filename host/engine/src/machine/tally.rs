@@ -1,10 +1,15 @@
-//! The results of one shard's commands since its plugin was activated, by which a canary is judged.
+//! The results of one shard's commands and queries since its plugin was activated, by which a canary is judged.
 //!
 //! Each replica counts in memory, and starts again when its node does.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicU64, Ordering},
+};
 
-use crate::wasm::{FailureKind, PluginResult};
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::wasm::{FailureKind, PluginFailure, PluginResult, QueryResult};
 
 /// The SDK's code for stored data that the plugin cannot read (`codes::UNREADABLE`).
 const UNREADABLE: u32 = 1_000_002;
@@ -12,55 +17,136 @@ const UNREADABLE: u32 = 1_000_002;
 const MAX_CODES: usize = 64;
 /// Characters of a fault that are quoted. Every report of the replica carries them.
 const QUOTED_CHARS: usize = 300;
-/// Shares of fewer commands are not compared.
-const MIN_COMMANDS: u64 = 20;
+/// Shares of fewer calls are not compared.
+const MIN_CALLS: u64 = 20;
 /// The rise of a code's share of all commands, in percentage points, that counts as a regression.
 const REGRESSION_POINTS: u64 = 50;
 
 #[derive(Clone, Debug, Default)]
 struct Counts {
-    commands: u64,
-    /// Commands that the plugin refused, by its code.
+    calls: u64,
+    /// Calls that the plugin refused, by its code.
     refused: BTreeMap<u32, u64>,
 }
 
 impl Counts {
-    /// The share of the commands that were refused with a code, if enough is known.
+    /// The share of the calls that were refused with a code, if enough is known.
     fn percent(&self, code: u32) -> Option<u64> {
         let unlisted = (self.refused.len() < MAX_CODES).then_some(0);
         let refused = self.refused.get(&code).copied().or(unlisted)?;
-        (self.commands >= MIN_COMMANDS).then(|| refused * 100 / self.commands)
+        (self.calls >= MIN_CALLS).then(|| refused * 100 / self.calls)
     }
 }
 
-/// The results of a shard's commands on this node since the last activation.
+/// The commands, or the queries, since the activation and before it.
+#[derive(Clone, Debug, Default)]
+struct Comparison {
+    now: Counts,
+    before: Counts,
+}
+
+impl Comparison {
+    fn successor(&self) -> Self {
+        Comparison { now: Counts::default(), before: self.now.clone() }
+    }
+
+    fn regression(&self, what: &str) -> Option<String> {
+        self.now.refused.keys().find_map(|code| {
+            let (now, before) = (self.now.percent(*code)?, self.before.percent(*code)?);
+            (now >= before + REGRESSION_POINTS).then(|| {
+                format!("{now} % of the {what} ({before} % before) failed with code {code}")
+            })
+        })
+    }
+
+    fn warning(&self, what: &str) -> Option<String> {
+        let (failed, calls) = (self.now.refused.values().sum::<u64>(), self.now.calls);
+        (failed > 0 && calls.min(self.before.calls) < MIN_CALLS).then(|| {
+            format!(
+                "{failed} of {calls} {what} failed, nothing to compare with (that needs \
+                 {MIN_CALLS} {what} before the switch and after it)"
+            )
+        })
+    }
+}
+
+/// A tally that the apply thread and all readers add to. A query that succeeds takes no lock.
+#[derive(Default)]
+pub(super) struct SharedTally {
+    tally: Mutex<Tally>,
+    successful_queries: AtomicU64,
+}
+
+impl SharedTally {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Tally> {
+        self.tally.lock()
+    }
+
+    /// Counts the queries that ran to their end.
+    #[inline]
+    pub(super) fn count_queries(&self, results: &[QueryResult]) {
+        let mut successes = 0;
+        for result in results {
+            match result {
+                QueryResult::Done(Ok(_)) => successes += 1,
+                QueryResult::Done(Err(failure)) => {
+                    let mut tally = self.lock();
+                    tally.queries.now.calls += 1;
+                    tally.count_failure(failure, |tally| &mut tally.queries);
+                }
+                QueryResult::OverBudget => {}
+            }
+        }
+        self.successful_queries.fetch_add(successes, Ordering::Relaxed);
+    }
+
+    pub(super) fn read(&self) -> Tally {
+        let mut tally = self.lock().clone();
+        tally.queries.now.calls += self.successful_queries.load(Ordering::Relaxed);
+        tally
+    }
+}
+
+/// The results of a shard's commands and queries on this node since the last activation.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     faults: u64,
     first_fault: String,
+    refusals: u64,
     usual_fuel: u64,
-    now: Counts,
-    before: Counts,
+    commands: Comparison,
+    queries: Comparison,
 }
 
 impl Tally {
     /// The tally that the next activation starts with.
     pub(super) fn successor(&self) -> Tally {
-        Tally { before: self.now.clone(), ..Tally::default() }
+        Tally {
+            commands: self.commands.successor(),
+            queries: self.queries.successor(),
+            ..Tally::default()
+        }
     }
 
     pub(super) fn count(&mut self, results: &[PluginResult]) {
-        self.now.commands += results.len() as u64;
-        let refused = &mut self.now.refused;
+        self.commands.now.calls += results.len() as u64;
         for failure in results.iter().filter_map(|result| result.as_ref().err()) {
-            if failure.kind != FailureKind::Failed || failure.code == UNREADABLE {
-                if self.faults == 0 {
-                    self.first_fault = failure.to_string().chars().take(QUOTED_CHARS).collect();
-                }
-                self.faults += 1;
-            } else if refused.len() < MAX_CODES || refused.contains_key(&failure.code) {
-                *refused.entry(failure.code).or_default() += 1;
+            self.count_failure(failure, |tally| &mut tally.commands);
+        }
+    }
+
+    fn count_failure(&mut self, failure: &PluginFailure, among: fn(&mut Self) -> &mut Comparison) {
+        if failure.kind != FailureKind::Failed || failure.code == UNREADABLE {
+            if self.faults == 0 {
+                self.first_fault = failure.to_string().chars().take(QUOTED_CHARS).collect();
             }
+            self.faults += 1;
+            return;
+        }
+        self.refusals += 1;
+        let refused = &mut among(self).now.refused;
+        if refused.len() < MAX_CODES || refused.contains_key(&failure.code) {
+            *refused.entry(failure.code).or_default() += 1;
         }
     }
 
@@ -77,10 +163,20 @@ impl Tally {
 
     /// Commands that ran.
     pub fn commands(&self) -> u64 {
-        self.now.commands
+        self.commands.now.calls
     }
 
-    /// Commands that trapped, exceeded a limit or could not read the stored data.
+    /// Queries that ran.
+    pub fn queries(&self) -> u64 {
+        self.queries.now.calls
+    }
+
+    /// Commands and queries that failed with one of the plugin's own codes.
+    pub fn refusals(&self) -> u64 {
+        self.refusals
+    }
+
+    /// Commands and queries that trapped, exceeded a limit or could not read the stored data.
     pub fn faults(&self) -> u64 {
         self.faults
     }
@@ -92,33 +188,39 @@ impl Tally {
 
     /// Describes a failure code that is much more frequent than before the activation, if any is.
     pub fn regression(&self) -> Option<String> {
-        self.now.refused.keys().find_map(|code| {
-            let (now, before) = (self.now.percent(*code)?, self.before.percent(*code)?);
-            (now >= before + REGRESSION_POINTS).then(|| {
-                format!("{now} % of the commands ({before} % before) failed with code {code}")
-            })
-        })
+        self.commands.regression("commands").or_else(|| self.queries.regression("queries"))
     }
 
-    /// Describes the failures, if there are some and too few commands ran to tell a regression.
+    /// Describes the failures, if there are some and too few calls ran to tell a regression.
     pub fn warning(&self) -> Option<String> {
-        let (failed, commands) = (self.now.refused.values().sum::<u64>(), self.now.commands);
-        (failed > 0 && commands.min(self.before.commands) < MIN_COMMANDS).then(|| {
-            format!(
-                "{failed} of {commands} commands failed, nothing to compare with (that needs \
-                 {MIN_COMMANDS} commands before the switch and after it)"
-            )
-        })
+        self.commands.warning("commands").or_else(|| self.queries.warning("queries"))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wasm::PluginFailure;
 
     fn refusals(code: u32, count: usize) -> Vec<PluginResult> {
         vec![Err(PluginFailure { kind: FailureKind::Failed, code, message: String::new() }); count]
+    }
+
+    #[test]
+    fn queries_are_judged_apart_from_commands() {
+        let shared = SharedTally::default();
+        let done = |results: Vec<_>| results.into_iter().map(QueryResult::Done).collect::<Vec<_>>();
+        shared.count_queries(&done(vec![Ok(bytes::Bytes::new()); 30]));
+        let next = SharedTally::default();
+        *next.lock() = shared.read().successor();
+        next.lock().count(&vec![Ok(bytes::Bytes::new()); 1000]);
+        next.count_queries(&done(refusals(7, 20)));
+        next.count_queries(&[QueryResult::OverBudget]);
+        let tally = next.read();
+        assert_eq!((tally.queries(), tally.refusals()), (20, 20));
+        assert_eq!(
+            tally.regression().unwrap(),
+            "100 % of the queries (0 % before) failed with code 7"
+        );
     }
 
     #[test]

@@ -8,10 +8,11 @@ use raft_kv_topology::{
 };
 use raft_lite::{GroupId, Index};
 
-use super::{Purpose, Switching, heirs, look};
+use super::{Purpose, Switching, heirs, look, runs};
 use crate::{
     attempt::{Attempt, Next, wait},
     call::Look,
+    exchange::Reply,
 };
 
 /// One round of looks at the canary and at the shards split off it.
@@ -22,7 +23,8 @@ pub(crate) struct Watch {
     /// Whether the canary's time was over when the round began.
     is_over: bool,
     left: BTreeSet<GroupId>,
-    commands: u64,
+    /// Whether a command or a query has succeeded.
+    has_evidence: bool,
     warnings: Vec<String>,
 }
 
@@ -45,7 +47,7 @@ impl Switching<'_> {
             switched: first,
             is_over: self.at.cx.unix_ms >= until_ms,
             left: heirs(copy, first, switch).into_iter().chain([shard.group]).collect(),
-            commands: 0,
+            has_evidence: false,
             warnings: Vec::new(),
         })
     }
@@ -58,10 +60,13 @@ impl Switching<'_> {
         if !watch.is_over {
             return wait(format!("the canary, shard {name}, is watched"));
         }
-        let warning = match watch.commands {
-            0 => format!("the canary, shard {name}, saw no commands"),
-            _ => watch.warnings.join("; "),
-        };
+        if !watch.has_evidence {
+            return self.give_up(format!(
+                "no command or query succeeded on the canary, shard {name}: send it requests, watch \
+                 it for longer, or activate without a canary"
+            ));
+        }
+        let warning = watch.warnings.join("; ");
         let mut after = self.activate.clone();
         if let Some(switch) = after.switched.get_mut(&watch.switched) {
             switch.warning = Some(warning).filter(|warning| !warning.is_empty());
@@ -69,28 +74,37 @@ impl Switching<'_> {
         self.go_on(after)
     }
 
-    /// Judges one of the watched shards.
-    pub(super) fn judge(&self, mut watch: Watch, look: &Look) -> Next {
+    /// Judges one of the watched shards. Followers answer queries too, so every replica counts.
+    pub(super) fn judge(&self, mut watch: Watch, leader: Look, replicas: Reply) -> Next {
+        let shard = leader.record.clone();
         let switch = &self.activate.switched[&watch.switched];
-        let place = format!("on the canary, shard {}", look.record.name);
+        let place = format!("on the canary, shard {}", shard.name);
         // A change of limits alone has the index of an older switch, and makes no replicas differ.
         let is_new = switch.from != switch.to;
-        if is_new && has_differed(self.at, &look.record, switch.index.unwrap_or(0)) {
+        if is_new && has_differed(self.at, &shard, switch.index.unwrap_or(0)) {
             return self.give_up(format!("the replicas' states differed {place}"));
         }
-        if look.plugin_faults > 0 {
-            return self.give_up(format!(
-                "{} commands failed by the plugin's fault {place} (the first: {})",
-                look.plugin_faults, look.plugin_first_fault
-            ));
+        // The counts of a replica that lags are those of an earlier activation.
+        let has_switched = |Look { record, .. }: &Look| {
+            record.activated_at == shard.activated_at
+                && runs(record, &shard.plugin, &shard.allowance)
+        };
+        let replicas = replicas.responses().filter_map(|answer| Look::of(answer.ok()?.replica?));
+        let mut warning = None;
+        for look in [leader].into_iter().chain(replicas.filter(has_switched)) {
+            if look.plugin_faults > 0 {
+                return self.give_up(format!(
+                    "{} commands or queries failed by the plugin's fault {place} (the first: {})",
+                    look.plugin_faults, look.plugin_first_fault
+                ));
+            }
+            if watch.is_over && !look.plugin_regression.is_empty() {
+                return self.give_up(format!("{} {place}", look.plugin_regression));
+            }
+            watch.has_evidence |= look.plugin_successes > 0;
+            warning = warning.or(Some(look.plugin_warning).filter(|text| !text.is_empty()));
         }
-        if watch.is_over && !look.plugin_regression.is_empty() {
-            return self.give_up(format!("{} {place}", look.plugin_regression));
-        }
-        watch.commands += look.plugin_commands;
-        if !look.plugin_warning.is_empty() {
-            watch.warnings.push(format!("{place}, {}", look.plugin_warning));
-        }
+        watch.warnings.extend(warning.map(|warning| format!("{place}, {warning}")));
         self.watch_next(watch)
     }
 
