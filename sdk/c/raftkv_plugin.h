@@ -101,7 +101,10 @@ typedef struct raftkv_context {
     uint64_t time_ms;   /* replicated time, milliseconds since 1970-01-01 UTC; only an operator sets it back */
     uint32_t slot;      /* whose keys the command sees */
     uint32_t position;  /* of the command in its entry, from 0 */
-    uint64_t reserved;  /* 0 */
+    union {
+        uint64_t generation; /* 0 at first; changes with a restore, a rebuild or a recovery */
+        uint64_t reserved;   /* its earlier name */
+    };
     uint8_t seed[32];   /* random; different for every command */
 } raftkv_context_t;
 
@@ -109,7 +112,7 @@ RAFTKV_STATIC_ASSERT(offsetof(raftkv_context_t, log_index) == 0, "as in the ABI"
 RAFTKV_STATIC_ASSERT(offsetof(raftkv_context_t, time_ms) == 8, "as in the ABI");
 RAFTKV_STATIC_ASSERT(offsetof(raftkv_context_t, slot) == 16, "as in the ABI");
 RAFTKV_STATIC_ASSERT(offsetof(raftkv_context_t, position) == 20, "as in the ABI");
-RAFTKV_STATIC_ASSERT(offsetof(raftkv_context_t, reserved) == 24, "as in the ABI");
+RAFTKV_STATIC_ASSERT(offsetof(raftkv_context_t, generation) == 24, "as in the ABI");
 RAFTKV_STATIC_ASSERT(offsetof(raftkv_context_t, seed) == 32, "as in the ABI");
 RAFTKV_STATIC_ASSERT(sizeof(raftkv_context_t) == 64, "as in the ABI");
 

@@ -192,6 +192,16 @@ impl<'h> QueryContext<'h> {
         self.place().position
     }
 
+    /// The generation of the shard's data: 0 in a new cluster, and another number after each restore,
+    /// rebuild or recovery. Acknowledged writes may be lost then, so put it into cursors and tokens that
+    /// must not outlive such a loss. A merge with a shard of a later generation changes it too.
+    ///
+    /// It stays 0 below feature level 3.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.backend.generation()
+    }
+
     /// Random bytes, the same on every replica and different for every command.
     #[must_use]
     pub fn seed(&self) -> [u8; 32] {

@@ -132,6 +132,10 @@ impl Backend<'_> {
         Place::read(&context())
     }
 
+    pub fn generation(&self) -> u64 {
+        u64::from_le_bytes(field(&context(), 24))
+    }
+
     pub fn seed(&self) -> [u8; 32] {
         field(&context(), 32)
     }

@@ -17,6 +17,11 @@ pub trait Host {
     /// Where the running command stands in the log.
     fn place(&self) -> Place;
 
+    /// The generation of the shard; 0 for a host that never loses writes.
+    fn generation(&self) -> u64 {
+        0
+    }
+
     /// Random bytes, different for every command.
     fn seed(&self) -> [u8; 32];
 
@@ -153,6 +158,10 @@ impl<'h> Backend<'h> {
 
     pub(crate) fn place(&self) -> Place {
         self.0.borrow().place()
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        self.0.borrow().generation()
     }
 
     pub(crate) fn seed(&self) -> [u8; 32] {

@@ -56,6 +56,7 @@ pub struct TestHost<M> {
     key: Vec<u8>,
     caller: Option<String>,
     log_index: u64,
+    generation: u64,
     time_ms: u64,
     logs: Vec<(Level, String)>,
     record: Option<Record>,
@@ -73,6 +74,7 @@ impl<M: StateMachine> TestHost<M> {
             key: b"key".to_vec(),
             caller: None,
             log_index: 0,
+            generation: 0,
             time_ms: 0,
             logs: Vec::new(),
             record: Record::begin(std::any::type_name::<M>()),
@@ -145,6 +147,13 @@ impl<M: StateMachine> TestHost<M> {
         self.time_ms
     }
 
+    /// Changes the generation and lets the log index skip ahead, as a restore does. To lose writes as well,
+    /// put older rows into [`stored`](Self::stored).
+    pub fn begin_generation(&mut self) {
+        self.generation += 1;
+        self.log_index += 1 << 32;
+    }
+
     /// Sets the index of the last entry, so that the next one follows it. It may go back, as when a
     /// slot moves to a shard with a shorter log.
     pub fn set_log_index(&mut self, log_index: u64) {
@@ -214,6 +223,7 @@ impl<M: StateMachine> TestHost<M> {
             place,
             key,
             caller,
+            generation: self.generation,
             stored,
             undo: Vec::new(),
             read: Vec::new(),
@@ -230,7 +240,15 @@ impl<M: StateMachine> TestHost<M> {
             written = command.undo.iter().map(|(key, _)| (key.clone(), value(key))).collect();
         }
         if let Some(record) = &mut self.record {
-            let ran = Ran { what, place, seed: seed(place), input, key, caller };
+            let ran = Ran {
+                what,
+                place,
+                generation: self.generation,
+                seed: seed(place),
+                input,
+                key,
+                caller,
+            };
             record.ran(&ran, &result, &written);
         }
         result
@@ -308,6 +326,7 @@ struct Command<'a> {
     place: Place,
     key: &'a [u8],
     caller: Option<&'a str>,
+    generation: u64,
     stored: &'a mut KeySpace,
     /// Each key written and its value before, in the order of the writes.
     undo: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -337,6 +356,10 @@ fn check_key(key: &[u8]) {
 impl Host for Command<'_> {
     fn place(&self) -> Place {
         self.place
+    }
+
+    fn generation(&self) -> u64 {
+        self.generation
     }
 
     fn seed(&self) -> [u8; 32] {

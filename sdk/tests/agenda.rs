@@ -12,6 +12,7 @@ enum Do {
     Insert(u64, String),
     Remove(u64, String),
     Due(usize),
+    Discard,
 }
 
 struct Diary;
@@ -29,6 +30,7 @@ impl TypedMachine for Diary {
         match command {
             Do::Insert(time_ms, item) => AGENDA.insert(context, time_ms, &item)?,
             Do::Remove(time_ms, item) => AGENDA.remove(context, time_ms, &item)?,
+            Do::Discard => _ = AGENDA.discard_if_empty(context)?,
             Do::Due(max) => return AGENDA.due(context, max),
         }
         Ok(Vec::new())
@@ -100,4 +102,17 @@ fn what_was_taken_is_behind_the_beginning_however_much_has_the_same_time() {
     assert_eq!(host.stored().get(&b"\x05a\x00\x01"[..]), Some(&third));
     run(&mut host, Do::Insert(10, "a".into()));
     assert_eq!(run(&mut host, Do::Due(9)), [(10, "a".to_owned()), (10, "c".to_owned())]);
+}
+
+#[test]
+fn an_agenda_that_is_discarded_leaves_no_row_once_it_is_empty() {
+    let mut host = Host::new();
+    host.set_time_ms(1000);
+    for command in [Do::Insert(10, "a".into()), Do::Due(1), Do::Discard] {
+        run(&mut host, command);
+    }
+    assert_eq!(beginning(&mut host), 10);
+    run(&mut host, Do::Remove(10, "a".into()));
+    run(&mut host, Do::Discard);
+    assert!(host.stored().is_empty());
 }

@@ -192,6 +192,7 @@ impl<'a> Bench<'a> {
             index: self.index,
             time_ms: START_MS + self.index,
             position: 0,
+            generation: 0,
             seed: Seed::At { group: 0, index: self.index, position: 0 },
             payload: command.payload.clone(),
             key: self.module.info().takes_key.then(|| command.key.clone()),

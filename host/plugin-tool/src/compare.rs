@@ -68,6 +68,7 @@ struct RecordedCall {
     index: u64,
     time_ms: u64,
     position: u32,
+    generation: u64,
     seed: [u8; 32],
     input: Vec<u8>,
     key: Vec<u8>,
@@ -165,7 +166,7 @@ struct Host<'a> {
 
 impl Host<'_> {
     fn run(&mut self, what: What, recorded: &RecordedCall) -> Result<Came, HostError> {
-        let RecordedCall { slot, index, time_ms, position, seed, input, key, caller } =
+        let RecordedCall { slot, index, time_ms, position, generation, seed, input, key, caller } =
             recorded.clone();
         let seed = Seed::Given(seed);
         let call = Call {
@@ -173,6 +174,7 @@ impl Host<'_> {
             index,
             time_ms,
             position,
+            generation,
             seed,
             payload: input.into(),
             key: Some(key.into()),
@@ -252,6 +254,7 @@ fn take(record: &mut Record, open: &mut Option<Open>, line: &str) -> Option<()> 
                 // An older SDK records none.
                 key: bytes(fields.next().unwrap_or("."))?,
                 caller: value(fields.next().unwrap_or("-"))?,
+                generation: fields.next().unwrap_or("0").parse().ok()?,
             };
             *open = Some(Open { what, call, result: None, writes: Writes::new() });
         }

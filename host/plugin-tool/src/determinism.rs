@@ -203,6 +203,7 @@ impl Tester<'_> {
             index,
             time_ms,
             position: 0,
+            generation: 0,
             seed: Seed::At { group: 0, index, position: 0 },
             payload,
             key: Some(key),

@@ -35,6 +35,8 @@ pub struct Call {
     pub time_ms: u64,
     /// Its position in its entry.
     pub position: u32,
+    /// The generation of its shard.
+    pub generation: u64,
     /// The random seed.
     pub seed: Seed,
     /// What the client sent.
@@ -51,6 +53,7 @@ impl Call {
     pub(super) fn context(&self) -> [u8; abi::CONTEXT_BYTES] {
         let mut out = [0; abi::CONTEXT_BYTES];
         out[..abi::PLACE_BYTES].copy_from_slice(&self.place());
+        out[24..32].copy_from_slice(&self.generation.to_le_bytes());
         out[32..].copy_from_slice(&self.seed.bytes());
         out
     }

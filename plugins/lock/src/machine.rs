@@ -75,7 +75,7 @@ fn acquire(
         return Err(Failure::new(failure::HELD, message));
     }
     clear_ended(context)?;
-    let lease = Lease { owner, token: LAST_TOKEN.add(context, 1)?, expires_ms };
+    let lease = Lease { owner, token: LAST_TOKEN.next_id(context)?, expires_ms };
     store(context, lock, &lease)?;
     Ok(lease)
 }

@@ -238,3 +238,29 @@ fn a_lock_never_has_two_holders_and_tokens_go_up() {
         }
     }
 }
+
+#[test]
+fn tokens_of_leases_that_a_restore_has_lost_do_not_come_again() {
+    let (mut host, mut highest) = (Host::new(), 0);
+    for _ in 0..3 {
+        for lock in ["a", "b"] {
+            let token = acquire(&mut host, lock, "ann", 10).expect("it is free").token;
+            assert!(token > highest, "{token} after {highest}");
+            highest = token;
+        }
+        host.stored().clear();
+        host.begin_generation();
+    }
+}
+
+#[test]
+fn renewals_add_no_rows() {
+    let mut host = Host::new();
+    let token = acquire(&mut host, "a", "ann", MAX_TTL_MS).expect("it is free").token;
+    let rows = host.stored().len();
+    for _ in 0..100 {
+        host.advance_ms(1000);
+        renew(&mut host, "a", token, MAX_TTL_MS).expect("it is held");
+    }
+    assert_eq!(host.stored().len(), rows);
+}

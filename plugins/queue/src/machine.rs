@@ -57,7 +57,7 @@ impl TypedMachine for Messages {
 fn send(context: &Context<'_>, body: String, delay_ms: u64) -> Result<Reply, Failure> {
     check("the length of a body", body.len() as u64, MAX_BODY_LEN as u64)?;
     let visible_ms = deadline(context, delay_ms)?;
-    let id = LAST_ID.add(context, 1)?;
+    let id = LAST_ID.next_id(context)?;
     MESSAGES.put(context, &id, &Json(Stored { deliveries: 0, body }))?;
     heap::set(context, (visible_ms, id))?;
     Ok(Reply::Done { id })

@@ -276,3 +276,27 @@ fn received(host: &mut Host, model: &mut BTreeMap<u64, Expected>, max: usize) {
         };
     }
 }
+
+#[test]
+fn the_ack_of_a_message_that_a_restore_has_lost_removes_no_other() {
+    let mut host = Host::new();
+    let lost = send(&mut host, "lost");
+    host.stored().clear();
+    host.begin_generation();
+    send(&mut host, "new");
+    receive(&mut host, 10, 1);
+    assert_eq!(ack(&mut host, lost, 1).map_err(|failure| failure.code), Err(failure::NO_MESSAGE));
+}
+
+#[test]
+fn deliveries_and_extensions_add_no_rows() {
+    let mut host = Host::new();
+    let id = send(&mut host, "a");
+    let rows = host.stored().len();
+    for delivery in 1..100 {
+        receive(&mut host, MAX_VISIBILITY_MS, 1);
+        host.send(&Command::Extend { id, delivery, visibility_ms: 10 }).expect("it is the latest");
+        host.advance_ms(10);
+    }
+    assert_eq!(host.stored().len(), rows);
+}

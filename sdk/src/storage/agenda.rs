@@ -16,6 +16,8 @@ const STEP_MS: u64 = 100;
 /// An [`Index`](super::Index) would do the same, and get slower and slower: what is taken from its
 /// beginning leaves marks in the store that each scan from there has to pass. An agenda remembers where it
 /// begins. Its layout and its failures are those of [`storage`](crate::storage).
+///
+/// To move an item, remove it from its old time: otherwise each move leaves a row until that time.
 #[derive(Debug)]
 pub struct Agenda<T> {
     space: Space,
@@ -85,6 +87,17 @@ impl<T: Key> Agenda<T> {
     /// The first item and its time, whether or not it has come.
     pub fn first(&self, context: &QueryContext<'_>) -> Result<Option<(u64, T)>, Failure> {
         self.scan_from(context, &self.beginning(context)?).keys().next().transpose()
+    }
+
+    /// Removes the row that remembers the beginning, if no item is left, and says whether none is. Call it
+    /// when a routing key is done with its agenda, not after each removal: this and the next look have to
+    /// pass the tombstones of earlier items.
+    pub fn discard_if_empty(&self, context: &Context<'_>) -> Result<bool, Failure> {
+        let is_empty = self.first(context)?.is_none();
+        if is_empty {
+            context.delete(&self.space.head(context)?);
+        }
+        Ok(is_empty)
     }
 
     /// The items whose stored keys are at or above `key`.

@@ -3,6 +3,9 @@
 use super::space::{Kind, Space};
 use crate::{Context, Failure, QueryContext, codes};
 
+/// Log indexes have 43 bits, so ids stay below 2^53, where JSON numbers are exact.
+const IDS_PER_INDEX: u64 = 1 << 10;
+
 /// A number that begins at 0. Its layout and its failures are those of [`storage`](crate::storage).
 #[derive(Debug)]
 pub struct Counter {
@@ -39,6 +42,21 @@ impl Counter {
     /// [`codes::OVERFLOW`] if the sum is no `u64`; the number stays as it is.
     pub fn add(&self, context: &Context<'_>, amount: u64) -> Result<u64, Failure> {
         self.change(context, |number| number.checked_add(amount))
+    }
+
+    /// Raises the number and gives it, for ids and fencing tokens. It counts 1, 2, 3 until the shard's
+    /// [generation](QueryContext::generation) first changes. From then on it follows the log index, so that
+    /// the ids of lost writes are not given out again. That requires an average of at most 1,024 ids for each
+    /// log entry.
+    ///
+    /// # Errors
+    /// [`codes::OVERFLOW`] if the number is `u64::MAX`.
+    pub fn next_id(&self, context: &Context<'_>) -> Result<u64, Failure> {
+        let least = match context.generation() {
+            0 => 0,
+            _ => context.log_index().saturating_mul(IDS_PER_INDEX),
+        };
+        self.change(context, |number| number.max(least).checked_add(1))
     }
 
     /// Takes `amount` away and gives the difference.

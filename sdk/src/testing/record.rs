@@ -6,7 +6,7 @@
 //! ```text
 //! machine NAME                          the type of the state machine
 //! row SLOT KEY VALUE|-                  the test itself changed what is stored
-//! apply|query|migrate SLOT INDEX TIME POSITION SEED INPUT ROUTING-KEY CALLER|-
+//! apply|query|migrate SLOT INDEX TIME POSITION SEED INPUT ROUTING-KEY CALLER|- GENERATION
 //! ok RESPONSE  or  failed CODE MESSAGE  what that came to
 //! wrote KEY VALUE|-                     each key that it wrote, in order
 //! done
@@ -38,6 +38,7 @@ pub(super) struct Record {
 pub(super) struct Ran<'a> {
     pub(super) what: &'static str,
     pub(super) place: Place,
+    pub(super) generation: u64,
     pub(super) seed: [u8; 32],
     pub(super) input: &'a [u8],
     pub(super) key: &'a [u8],
@@ -86,8 +87,8 @@ impl Record {
         let (seed, input, key) = (hex(&ran.seed), hex(ran.input), hex(ran.key));
         let caller = ran.caller.map_or_else(|| "-".to_owned(), |name| hex(name.as_bytes()));
         let mut lines = format!(
-            "{} {slot} {log_index} {time_ms} {position} {seed} {input} {key} {caller}\n",
-            ran.what
+            "{} {slot} {log_index} {time_ms} {position} {seed} {input} {key} {caller} {}\n",
+            ran.what, ran.generation
         );
         lines += &match result {
             Ok(response) => format!("ok {}\n", hex(response)),

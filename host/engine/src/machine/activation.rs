@@ -368,6 +368,7 @@ impl Switch<'_> {
             index: self.record.shown_index(index),
             time_ms: self.state.time_ms,
             position,
+            generation: self.record.lineage.generation.0,
             seed: Seed::At { group: self.record.group.0, index: index.0, position },
             payload,
             key: None,

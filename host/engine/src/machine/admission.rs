@@ -202,6 +202,7 @@ fn call(record: &ShardRecord, state: &ApplyState, position: usize, command: &Com
         index: record.shown_index(state.applied.index),
         time_ms: state.time_ms,
         position,
+        generation: record.lineage.generation.0,
         seed: Seed::At { group: record.group.0, index, position },
         payload: command.payload.clone(),
         key: command.key.clone(),

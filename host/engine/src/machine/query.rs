@@ -247,6 +247,7 @@ pub(super) fn call_of(shard: &Shard, applied: &ApplyState, query: Query) -> Call
         index: shard.record.shown_index(applied.applied.index),
         time_ms: applied.time_ms,
         position: 0,
+        generation: shard.record.lineage.generation.0,
         seed: Seed::Given([0; 32]),
         payload: query.request,
         key: query.key,

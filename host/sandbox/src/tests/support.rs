@@ -95,6 +95,7 @@ pub(super) fn call(payload: impl AsRef<[u8]>) -> Call {
         index: 9,
         time_ms: 1_700_000_000_000,
         position: 0,
+        generation: 0,
         seed: Seed::Given([5; 32]),
         payload,
         key: None,

@@ -58,3 +58,31 @@ async fn a_restore_at_feature_level_2_skips_versions_and_sets_no_generation() {
     assert!(write(&to).await[0].0 > lost[19].0);
     assert_eq!(generation(&new), 0);
 }
+
+/// Answers each command and query with the generation in its context.
+const GENERATION: &str = r#"(module (@custom "raftkv" "name=generation\nversion=1.0.0\nabi=1\n")
+    (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
+    (import "raftkv_v1" "context" (func $context (param i32 i32) (result i64)))
+    (import "raftkv_v1" "respond" (func $respond (param i32 i32)))
+    (memory (export "memory") 1)
+    (func (export "apply") (export "query")
+      (loop $pull
+        (if (i64.lt_s (call $next (i32.const 64) (i32.const 64)) (i64.const 0)) (then (return)))
+        (drop (call $context (i32.const 0) (i32.const 64)))
+        (call $respond (i32.const 24) (i32.const 8))
+        (br $pull))))"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plugin_reads_the_generation_which_outlasts_a_crash() {
+    let mut node = NodeOptions::new().plugin_module(wat::parse_str(GENERATION).unwrap()).start();
+    let (client, folder) = (node.client().await, tempfile::tempdir().unwrap());
+    assert_eq!(client.apply("key", "").await.unwrap(), [0; 8][..]);
+    backup(&client, folder.path(), None).await;
+    restore(&client, folder.path()).await.unwrap();
+    let read = client.apply("key", "").await.unwrap();
+    assert_ne!(read, [0; 8][..]);
+    assert_eq!(read, generation(&node).to_le_bytes()[..]);
+    node.kill();
+    node.restart();
+    assert_eq!(client.query("key", "").await.unwrap(), read);
+}
