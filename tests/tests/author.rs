@@ -112,9 +112,9 @@ fn common_mistakes_are_caught(project: &Path) {
         let said = ran.text() + &ran.stderr;
         assert!(ran.code == code && said.contains(words), "{line}: {} {said}", ran.code);
     };
-    client("call alice withdraw", 4, "attempt to subtract with overflow");
-    client("call alice now", 4, "use context.time_ms()");
-    client("call alice bob", 4, "outside this command's slot");
+    client("call alice withdraw", 3, "attempt to subtract with overflow");
+    client("call alice now", 3, "use context.time_ms()");
+    client("call alice bob", 3, "outside this command's slot");
     client("call {bank}alice {bank}bob", 0, "");
 
     let (code, _, error) = build("0.2.0", "layout: LAYOUT");
