@@ -204,7 +204,7 @@ impl ShardReader {
         };
         let storage = Box::new(QueryStorage::new(Overlay::new(view), scan_times));
         let no_plugin = QueryError::NoShard(self.shard.record.group);
-        let ShardPlugin { module, limits, meter, .. } =
+        let ShardPlugin { module, limits, meter, tally } =
             self.shard.plugin.as_ref().ok_or(no_plugin)?;
         let started = Instant::now();
         let fuel = inline.then_some(INLINE_FUEL);
@@ -222,6 +222,7 @@ impl ShardReader {
         }
         let outcome = outcome?;
         meter.count_queries(outcome.results.len(), started.elapsed());
+        tally.count_queries(&outcome.results);
         if inline {
             self.machine.applying.note_output(outcome.output_bytes);
         }
