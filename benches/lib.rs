@@ -43,7 +43,16 @@ pub struct Fixture {
 impl Fixture {
     /// One whose shard is empty, in a folder that goes with it.
     pub fn new() -> Self {
-        Fixture::with_shard(true)
+        Fixture::with_shard(true, DEFAULT_PLUGIN)
+    }
+
+    /// The same, with a module that does not ask for reuse: each call starts from its clean image.
+    pub fn with_clean_images() -> Self {
+        let (reuse, mut module) = (b"instances=reuse", DEFAULT_PLUGIN.to_vec());
+        let line = module.windows(reuse.len()).rposition(|text| text == reuse);
+        let line = line.expect("the embedded plugin asks for reuse");
+        module[line..][..reuse.len()].copy_from_slice(b"instances=clean");
+        Fixture::with_shard(true, &module)
     }
 
     /// The same, with the plugin's code compiled natively in place of its module.
@@ -56,7 +65,7 @@ impl Fixture {
 
     /// One without the shard.
     pub fn empty() -> Self {
-        Fixture::with_shard(false)
+        Fixture::with_shard(false, DEFAULT_PLUGIN)
     }
 
     /// Answers a query as the node does one that comes alone.
@@ -70,7 +79,7 @@ impl Fixture {
         }
     }
 
-    fn with_shard(has_shard: bool) -> Self {
+    fn with_shard(has_shard: bool, module: &[u8]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         let storage = open_storage(&folder.path().join("state"));
         let threads = Threads { appliers: 1, servers: 1 };
@@ -80,7 +89,7 @@ impl Fixture {
         let snapshots = SnapshotFolders::open(folder.path().join("snapshots"));
         let snapshots = Arc::new(snapshots.expect("the snapshot folder can be made"));
         let plugin = plugins
-            .add(DEFAULT_PLUGIN, Path::new("the embedded plugin"))
+            .add(module, Path::new("the embedded plugin"))
             .expect("the embedded plugin can be used");
         // Not by `Machine::create`, which flushes: every scan would then merge the memtable with a
         // table file, which the database of a `NativeMachine` does not have.

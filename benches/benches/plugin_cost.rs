@@ -2,8 +2,9 @@
 //! table. Both run in turn within one process, so that what else the machine does meets both; a row
 //! shows medians, and the median of the rounds' ratios.
 //!
-//! The last column is the ratio in a second comparison, in which the node's own path runs the native
+//! The fourth figure is the ratio in a second comparison, in which the node's own path runs the native
 //! code. Its distance from 1 is the node's cost; its distance from the plugin's ratio is WebAssembly's.
+//! The last one is the plugin's time in a third comparison, with each call starting from the clean image.
 //!
 //! An argument (`put`, `read` or `cluster`) chooses a part of the table. Without one and
 //! with `RAFTKV_TABLE=FILE` the table is also written into that file, between its two marks.
@@ -22,7 +23,7 @@ const VALUE_BYTES: usize = 256;
 const ROUNDS: usize = 101;
 /// Of what takes longer.
 const FEW_ROUNDS: usize = 15;
-const HEAD: &str = "| 256-byte values | plugin | native | ratio | ratio without WebAssembly |\n|---|---|---|---|---|\n";
+const HEAD: &str = "| 256-byte values | plugin | native | ratio | ratio without WebAssembly | plugin, from a clean image |\n|---|---|---|---|---|---|\n";
 const BEGIN: &str = "<!-- plugin cost: begin -->\n";
 const END: &str = "<!-- plugin cost: end -->";
 
@@ -169,15 +170,17 @@ fn measure(fixture: fn() -> Fixture, part: Option<&str>) -> Vec<Row> {
     rows
 }
 
-fn table(rows: &[Row], without_webassembly: &[Row]) -> String {
+fn table(rows: &[Row], without_webassembly: &[Row], clean: &[Row]) -> String {
     let mut text = HEAD.to_owned();
-    for (Row { what, plugin, native, ratio }, without) in rows.iter().zip(without_webassembly) {
+    let others = without_webassembly.iter().zip(clean);
+    for (Row { what, plugin, native, ratio }, (without, clean)) in rows.iter().zip(others) {
         let time = |nanos: f64| format!("{:.2} µs", nanos / 1e3);
         text.push_str(&format!(
-            "| {what} | {} | {} | {ratio:.2} | {:.2} |\n",
+            "| {what} | {} | {} | {ratio:.2} | {:.2} | {} |\n",
             time(*plugin),
             time(*native),
-            without.ratio
+            without.ratio,
+            time(clean.plugin)
         ));
     }
     text
@@ -197,8 +200,9 @@ fn main() {
         return;
     }
     let part = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
-    let rows = measure(Fixture::new, part.as_deref());
-    let table = table(&rows, &measure(Fixture::without_webassembly, part.as_deref()));
+    let fixtures = [Fixture::new, Fixture::without_webassembly, Fixture::with_clean_images];
+    let [rows, without, clean] = fixtures.map(|fixture| measure(fixture, part.as_deref()));
+    let table = table(&rows, &without, &clean);
     println!("{table}");
     if let Ok(file) = std::env::var("RAFTKV_TABLE")
         && part.is_none()
