@@ -1,7 +1,7 @@
 //! Byte buffers that are used again: a [`Buffer`] gives its memory back to a small pool when it is
 //! dropped, so that a batch of commands of ordinary size allocates nothing once it is under way.
 //!
-//! The pool is the one thing that outlives a command, and no result may depend on it. It holds no
+//! With `instances: reuse` the pool outlives a command, and no result may depend on it. It holds no
 //! content: a buffer leaves the pool empty. It does make a difference to the fuel used, because a
 //! value that does not fit is asked for twice. That difference is bounded by
 //! [`KEPT_BUFFERS`] buffers growing a few times each, some ten thousand units of fuel, far below the

@@ -57,6 +57,8 @@ pub struct QueryContext<'h> {
     place: OnceCell<Place>,
     /// Replaces the routing key within [`with_key`](Self::with_key).
     other_key: Cell<Option<Buffer>>,
+    /// How many generators [`random`](Self::random) has made.
+    generators: Cell<u32>,
 }
 
 impl<'h> QueryContext<'h> {
@@ -65,6 +67,7 @@ impl<'h> QueryContext<'h> {
             backend,
             place: place.map_or_else(OnceCell::new, OnceCell::from),
             other_key: Cell::new(None),
+            generators: Cell::new(0),
         }
     }
 
@@ -202,17 +205,19 @@ impl<'h> QueryContext<'h> {
         self.backend.generation()
     }
 
-    /// Random bytes, the same on every replica and different for every command.
+    /// Random bytes, the same on every replica and different for every command. From feature level 3
+    /// on a caller cannot predict them. A query gets no entropy: its seed is fixed.
     #[must_use]
     pub fn seed(&self) -> [u8; 32] {
         self.backend.seed()
     }
 
-    /// Random numbers from the [`seed`](Self::seed), the same on every replica. Each call begins anew:
-    /// a command makes one generator and hands it on.
+    /// Random numbers from the [`seed`](Self::seed), the same on every replica. Each call gives
+    /// a generator with other numbers.
     #[must_use]
     pub fn random(&self) -> Random {
-        Random::from_seed(self.seed())
+        let stream = self.generators.replace(self.generators.get().wrapping_add(1));
+        Random::from_seed(self.seed()).stream(stream)
     }
 
     /// A line for the log of the node. Each replica writes its own; it is no part of the result.

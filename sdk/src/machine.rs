@@ -8,8 +8,8 @@ use crate::{Buffer, Context, QueryContext};
 /// instance can be thrown away, and a shard moved, at any time.
 ///
 /// - **Deterministic.** The same stored data, context and command give the same writes and the same
-///   response on every replica. Within WebAssembly nothing else is in reach; take care only that the
-///   outcome does not hang on a `static` or `thread_local`, which may or may not survive a command.
+///   response on every replica. The host sees to that: each call starts from the module's clean image,
+///   so a `static` forgets what a command put into it.
 /// - **All or nothing.** The writes of a command that fails or panics are dropped; the failure is its
 ///   recorded result, and the log goes on.
 /// - **One slot.** A command sees the keys of its own slot only: those written by commands whose

@@ -29,6 +29,21 @@ impl Random {
         Self(if state == [0; 4] { [0x9E37_79B9_7F4A_7C15, 0, 0, 0] } else { state })
     }
 
+    /// One of many generators for the same seed; number 0 is this one.
+    pub(crate) fn stream(mut self, number: u32) -> Self {
+        if number > 0 {
+            // SplitMix64, so that neighbouring numbers give unrelated states.
+            let mut mixed = u64::from(number);
+            for word in &mut self.0 {
+                mixed = (mixed ^ *word).wrapping_add(0x9E37_79B9_7F4A_7C15);
+                mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+                mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+                *word = mixed ^ (mixed >> 31);
+            }
+        }
+        self
+    }
+
     /// The next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         let [a, b, c, d] = &mut self.0;

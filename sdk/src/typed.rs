@@ -3,8 +3,8 @@
 //! A [`TypedMachine`] says what a command means, its [`Format`](TypedMachine::Format) how it is written.
 //! [`Typed`] makes a [`StateMachine`] of the two.
 //!
-//! The types are read and written on every replica, so they must be deterministic: no `HashMap` in a
-//! reply, whose order is nobody's, but a `BTreeMap`.
+//! A `HashMap` in a reply has the same order on every replica, but another one in native tests: a
+//! `BTreeMap` is easier to test.
 
 use std::marker::PhantomData;
 

@@ -260,3 +260,23 @@ fn too_many_open_scans_are_a_bad_call() {
     }
     let _ = TestHost::<Greedy>::new().apply(b"");
 }
+
+#[test]
+fn each_generator_of_a_command_has_its_own_numbers() {
+    struct Dice;
+    impl StateMachine for Dice {
+        fn apply(context: &Context<'_>, _: &[u8]) -> Result<Response, Failure> {
+            assert_eq!(context.random(), raft_kv_sdk::Random::from_seed(context.seed()));
+            let draws: Vec<u8> =
+                (0..100).flat_map(|_| context.random().next_u64().to_le_bytes()).collect();
+            Ok(draws.into())
+        }
+
+        fn query(_: &QueryContext<'_>, _: &[u8]) -> Result<Response, Failure> {
+            Ok(Response::empty())
+        }
+    }
+    let draws = TestHost::<Dice>::new().apply(b"").unwrap();
+    assert_eq!(draws.chunks(8).collect::<std::collections::BTreeSet<_>>().len(), 100);
+    assert_eq!(TestHost::<Dice>::new().apply(b"").unwrap(), draws);
+}

@@ -189,7 +189,7 @@ impl Machine {
         &self,
         shard: &Shard,
         after: &ShardDescriptor,
-        state: ApplyState,
+        (state, entropy): (ApplyState, Option<[u8; 16]>),
         force: bool,
         writes: &mut WriteSet,
     ) -> Result<Result<Switched, NotCarriedOver>, AnyError> {
@@ -197,7 +197,7 @@ impl Machine {
         let from = shard.module().ok_or("it has no plugin")?;
         let view = ReadView::Latest(Arc::clone(&self.storage));
         let before = shard.record.allowance;
-        let switch = Switch { record: after, before, from, to: &module, state, force };
+        let switch = Switch { record: after, before, from, to: &module, state, entropy, force };
         let mut overlay = Overlay::new(view.clone());
         let carried = match switch.carry_over(&self.appliers, &view, &mut overlay)? {
             Ok(carried) => carried,
@@ -264,7 +264,8 @@ impl Machine {
         let record = ShardDescriptor { allowance, ..shard.record.shard.clone() };
         let view = ReadView::Snapshot(snapshot);
         let (before, state) = (shard.record.allowance, shard.applied());
-        let switch = Switch { record: &record, before, from, to: &module, state, force };
+        let switch =
+            Switch { record: &record, before, from, to: &module, state, entropy: None, force };
         switch.trial(&self.long_readers, &view)
     }
 }
@@ -278,6 +279,8 @@ struct Switch<'a> {
     to: &'a PluginModule,
     /// That of the entry which switches.
     state: ApplyState,
+    /// That of the activation's entry.
+    entropy: Option<[u8; 16]>,
     force: bool,
 }
 
@@ -369,7 +372,8 @@ impl Switch<'_> {
             time_ms: self.state.time_ms,
             position,
             generation: self.record.lineage.generation.0,
-            seed: Seed::At { group: self.record.group.0, index: index.0, position },
+            seed: Seed::At { group: self.record.group.0, index: index.0, position }
+                .with_entropy(self.entropy),
             payload,
             key: None,
             caller: None,

@@ -68,7 +68,7 @@ impl Machine {
             let mut applied = change.applied_to(before, state, self).map_err(fail)?;
             let mut reason = None;
             if let (Ok(changed), ShardChange::Activate { force, .. }) = (&applied, &change) {
-                match self.switch(&shard, &changed.record, state, *force, writes) {
+                match self.switch(&shard, &changed.record, (state, entry.entropy), *force, writes) {
                     Ok(Ok(carried)) => switch = Some(carried),
                     Ok(Err(refusal)) => {
                         reason = Some(refusal.to_string());
