@@ -222,7 +222,7 @@ fn a_plugin_that_cannot_be_run_is_refused_with_the_reason() {
         (module(&[newer, body]), "ABI"),
         (module(&[manifest, wasi, body]), "wasi"),
         (module(&[manifest, r#"(memory (export "memory") 1)"#]), "apply"),
-        (module(&[manifest, body, "(func $s) (start $s)"]), "start function"),
+        (module(&[manifest, body, "(func $s unreachable) (start $s)"]), "start function"),
         (module(&[manifest, body, "(memory 1)"]), "feature"),
         (module(&[manifest, body.replace(") 1)", ") 1025)").as_str()]), "--memory-bytes 67174400"),
     ];

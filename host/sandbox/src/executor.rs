@@ -11,7 +11,6 @@ use super::instance::{Ended, Instance, Visit};
 use super::limits::Limits;
 use super::memory::MemoryStorage;
 use super::module::{ModuleHash, PluginModule};
-use super::origin::Origin;
 use super::state::{Call, Entry, Job};
 use super::storage::PluginStorage;
 
@@ -214,20 +213,6 @@ impl Executor {
             Err(Ended::Plugin(failure)) => Ok(Err(failure)),
             Err(Ended::Host(error)) => Err(error),
         }
-    }
-
-    /// The failure of initialisers that the module runs without, if any.
-    ///
-    /// # Errors
-    /// If this node failed.
-    pub fn skipped_initialisers(
-        &mut self,
-        module: &PluginModule,
-    ) -> Result<Option<PluginFailure>, HostError> {
-        Ok(match module.origin()? {
-            Origin::Skipped(failure) => Some(failure.clone()),
-            _ => None,
-        })
     }
 
     /// The exports among `apply` and `query` that return without pulling `call`, each on a fresh

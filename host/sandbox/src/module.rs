@@ -9,7 +9,7 @@ use wasmtime::{InstancePre, Module};
 use super::accounting::Accounting;
 use super::check::{self, ModuleInfo};
 use super::engine::{FEATURES, PluginEngine};
-use super::error::{HostError, ModuleError};
+use super::error::{HostError, ModuleError, PluginFailure};
 use super::instrument::instrument;
 use super::log::PluginLog;
 use super::origin::Origin;
@@ -121,6 +121,23 @@ impl PluginModule {
             Some(origin) => Ok(origin),
             None => Origin::of(self).map(|origin| self.inner.origin.get_or_init(|| origin)),
         }
+    }
+
+    /// Runs the initialisers, unless they have run. Their failure is an error if it fails every call,
+    /// and `Some` if the module runs without them.
+    ///
+    /// # Errors
+    /// If this node failed, or `engine` has no room for another executor.
+    pub fn initialise(
+        &self,
+        engine: &PluginEngine,
+    ) -> Result<Result<Option<&PluginFailure>, &PluginFailure>, HostError> {
+        let _seat = engine.take_seat()?;
+        Ok(match self.origin()? {
+            Origin::Failed(failure) => Err(failure),
+            Origin::Skipped(failure) => Ok(Some(failure)),
+            _ => Ok(None),
+        })
     }
 
     /// Whether getting ready for a call may be more work than `fuel`.

@@ -20,7 +20,9 @@ use crate::{
     network::{Born, Dialer, Founding, Introduction, Member, Route, find_cluster},
     service::{describe_plugin, level_of_module},
     storage::{PluginId, ShardDescriptor, Slot, SlotRange, first_replica, node_number},
-    wasm::{Limits, ModuleHash, ModuleInfo, check_module},
+    wasm::{
+        Executor, Limits, ModuleHash, ModuleInfo, PluginEngine, PluginModule, Reuse, check_module,
+    },
 };
 
 /// Makes sure that the folder belongs to the cluster this node is started for: a
@@ -52,6 +54,7 @@ pub(super) async fn settle(
     }
     if let Some(plugin) = plugin {
         plugin.check_memory()?;
+        plugin.check_initialisers()?;
         plugin.check_level(config.upgrade.hold_level.unwrap_or(FeatureLevel::NEWEST))?;
     }
     let slots = config.initial.slots.unwrap_or(DEFAULT_SLOTS);
@@ -251,6 +254,23 @@ impl<'a> PluginFile<'a> {
              --memory-bytes {needed} or more",
             self.path.display()
         )))
+    }
+
+    /// No dry run precedes the first plugin, and a failing initialiser would fail every command.
+    fn check_initialisers(&self) -> Result<(), NodeError> {
+        if !self.info.startup.has_initialisers() {
+            return Ok(());
+        }
+        let start = || -> Result<(), Box<dyn std::error::Error>> {
+            let engine = PluginEngine::new(1)?;
+            let module = PluginModule::compile(&engine, &self.bytes)?;
+            let started =
+                Executor::new(&engine, Reuse::Never)?.try_start(&module, &Limits::default())?;
+            started.map_err(|failure| format!("no instance can start: {failure}").into())
+        };
+        start().map_err(|error| {
+            NodeError::Config(format!("--plugin {}: {error}", self.path.display()))
+        })
     }
 
     fn hash(&self) -> ModuleHash {

@@ -326,6 +326,7 @@ fn meta() -> MetaState {
         split_off: [(GroupId(8), GroupId(7))].into(),
         join_tokens: Default::default(),
         removed_nodes: Default::default(),
+        receipts: Default::default(),
     }
 }
 

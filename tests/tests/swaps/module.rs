@@ -75,7 +75,7 @@ impl Version {
             if self.needs_key { (IMPORT_KEY, CHECK_KEY) } else { ("", "") };
         let text = format!(
             r#"(module
-    (@custom "raftkv" "name={name}\nversion=0.{number}.0\nabi=1\n")
+    (@custom "raftkv" "name={name}\nversion=0.{number}.0\nabi=1\ninstances=reuse\n")
     (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
     (import "raftkv_v1" "get" (func $get (param i32 i32 i32 i32) (result i64)))
     (import "raftkv_v1" "put" (func $put (param i32 i32 i32 i32)))

@@ -10,6 +10,7 @@ mod openapi;
 mod packages;
 mod prometheus;
 mod readme;
+mod seats;
 mod terminal;
 mod unity;
 

@@ -215,7 +215,7 @@ fn an_initialiser_has_limits_and_neither_storage_nor_time() {
 fn a_module_whose_start_export_only_traps_keeps_working() {
     let module = initialised(r#"(func (export "_start") (call $digit (i32.const 1)) unreachable)"#);
     assert_always(&module, 0);
-    let skipped = executor().skipped_initialisers(&module).unwrap().unwrap();
+    let skipped = module.initialise(engine()).unwrap().unwrap().unwrap();
     assert!(skipped.message.contains("in _start"), "{skipped}");
 }
 

@@ -262,6 +262,13 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
         (FeatureLevel::BASE, _) => "any feature level".to_owned(),
         (level, feature) => format!("{feature} requires feature level {level}"),
     };
+    let skipped = module.initialise(&engine)?.map_err(|failure| {
+        Failure::Plugin(format!("{}: no instance can start: {failure}", path.display()))
+    })?;
+    let initialisers = match info.startup.has_initialisers() {
+        true => info.startup.names().collect::<Vec<_>>().join(", "),
+        false => "none".to_owned(),
+    };
     say(&format!("{}: a node would take it", path.display()))?;
     for (fact, value) in [
         ("plugin", module.to_string()),
@@ -269,6 +276,7 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
         ("size", format!("{} bytes", bytes.len())),
         ("memory", format!("{needed} bytes at the start{advice}")),
         ("instances", if module.reuses_instances() { "reuse" } else { "clean" }.to_owned()),
+        ("initialisers", initialisers),
         ("layout", manifest.layout.map_or_else(|| "no number".to_owned(), |n| n.to_string())),
         ("takes over", takes_over),
         ("migrate", if info.has_migrate { "yes" } else { "no" }.to_owned()),
@@ -279,6 +287,9 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
         ("module hash", module.hash().to_string()),
     ] {
         say(&format!("{fact:<13}{value}"))?;
+    }
+    if let Some(failure) = skipped {
+        say(&format!("warning: the module runs without its initialisers: {failure}"))?;
     }
     for warning in pitfalls::warnings(&bytes, info) {
         say(&format!("warning: {warning}"))?;
