@@ -20,6 +20,9 @@ const MAX_KEPT_INSTANCES: usize = 4;
 pub(super) const MAX_INSTANCES_PER_EXECUTOR: usize = MAX_KEPT_INSTANCES + 1;
 /// Linear memory that they may hold together between batches.
 const MAX_KEPT_MEMORY_BYTES: usize = 32 << 20;
+/// Work before the first pull recurs with each clean call. Beyond this it counts for scheduling, though
+/// never for a result.
+const FREE_SETUP_FUEL: u64 = 100_000;
 
 /// What a batch of commands came to.
 pub struct BatchOutcome {
@@ -284,6 +287,7 @@ impl Executor {
                 })?,
                 None => run_alone(module, budget, job)?,
             }
+            job.fuel += mem::take(&mut job.setup_fuel).saturating_sub(FREE_SETUP_FUEL);
         }
         Ok(())
     }

@@ -160,6 +160,8 @@ fn turn(mut guest: Guest<'_>, response: Option<(u32, u32)>, next: Next) -> wasmt
             Some(response) => state.end_with(Bytes::copy_from_slice(&memory[response])),
             None => state.end(),
         }
+    } else {
+        state.job.setup_fuel = limit.saturating_sub(left);
     }
     // Once between two commands: asking again and again does not fill the tank.
     let between = if ended { limit } else { left };

@@ -3,7 +3,7 @@
 //! That is all the state of a [restorable](super::startup::Startup::is_restorable) module. Memory cannot
 //! shrink, so an image fits only an instance whose memory is no larger than its own.
 
-use wasmtime::{Extern, Global, Instance, Memory, ModuleExport, Store, Val};
+use wasmtime::{Global, Instance, Memory, Store, Val};
 
 use super::abi;
 use super::state::GuestState;
@@ -22,7 +22,8 @@ static ZEROS: Block = Block([0; BLOCK_BYTES]);
 pub(super) struct Image {
     /// `None` stands for zeros: most of a stack and a heap.
     blocks: Vec<Option<Box<Block>>>,
-    globals: Vec<(ModuleExport, Val)>,
+    /// By name, since a kept instance may stem from an earlier loading of the same bytes.
+    globals: Vec<(String, Val)>,
 }
 
 impl Image {
@@ -34,8 +35,8 @@ impl Image {
         let module = instance.module(&*store).clone();
         let globals = (module.exports())
             .filter(|export| export.name().starts_with(abi::GLOBAL_PREFIX))
-            .filter_map(|export| module.get_export_index(export.name()))
-            .map(|export| (export, global(store, instance, &export).get(&mut *store)))
+            .map(|export| export.name())
+            .map(|name| (name.to_owned(), global(store, instance, name).get(&mut *store)))
             .collect();
         Image { blocks, globals }
     }
@@ -95,7 +96,7 @@ fn memory(store: &Store<GuestState>) -> Memory {
     store.data().memory.expect("a checked module exports its memory")
 }
 
-fn global(store: &mut Store<GuestState>, instance: Instance, export: &ModuleExport) -> Global {
-    let global = instance.get_module_export(store, export).and_then(Extern::into_global);
+fn global(store: &mut Store<GuestState>, instance: Instance, export: &str) -> Global {
+    let global = instance.get_global(store, export);
     global.expect("the host added this export to this module")
 }

@@ -95,6 +95,8 @@ pub(super) struct Job {
     pub(super) storage: Box<dyn PluginStorage>,
     /// Fuel that the calls with results have used, on the runs that count and on those that do not.
     pub(super) fuel: u64,
+    /// Fuel that the last visit used before it pulled its first call.
+    pub(super) setup_fuel: u64,
     /// Bytes that the calls have answered and written.
     pub(super) output_bytes: usize,
     /// Of these what is due to the log entry of the last one.
@@ -125,6 +127,7 @@ impl Job {
             asked_context: false,
             storage,
             fuel: 0,
+            setup_fuel: 0,
             output_bytes: 0,
             entry_bytes: 0,
             entry_cost: 0,

@@ -227,3 +227,22 @@ fn initialisers_do_not_run_within_an_inline_budget() {
     assert_eq!(ask(None), [QueryResult::Done(ok(&[3]))]);
     assert_eq!(ask(Some(10_000)), ask(None));
 }
+
+#[test]
+fn a_module_that_is_loaded_again_runs_on_the_instance_of_its_first_loading() {
+    let mut executor = executor();
+    for _ in 0..2 {
+        let (results, _) =
+            apply_to(&mut executor, &initialised(""), &[b""], TestStorage::default());
+        assert_eq!(results, [ok(&[0])]);
+    }
+}
+
+#[test]
+fn a_long_setup_before_each_call_counts_for_scheduling() {
+    let module =
+        preparing(&"(memory.fill (i32.const 99) (i32.const 0) (i32.const 60000))".repeat(10));
+    let storage = Box::new(TestStorage::default());
+    let outcome = executor().apply(&module, &limits(), vec![call(""); 2], storage).unwrap();
+    assert!(outcome.fuel > 1_000_000, "{}", outcome.fuel);
+}
