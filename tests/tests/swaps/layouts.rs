@@ -172,3 +172,13 @@ fn a_layout_number_waits_for_its_feature_level() {
     let text = answer.unwrap().text();
     assert!(text.contains("a layout number requires feature level 3"), "{text}");
 }
+
+#[test]
+fn a_failed_canary_does_not_hand_converted_rows_back_to_the_former_plugin() {
+    let shop = Shop(NodeOptions::new().shards(1).start());
+    shop.run("put a 1");
+    shop.upload("0.4.0", r"abi=1.1\nlayout=1\ntakes-over=kv", true);
+    let activation = "plugin activate prices 0.4.0 --canary shard_0 --canary-time 1s";
+    shop.refuses(activation, "shard shard_0 stays with it");
+    assert_eq!(shop.price_after("call seat 25"), 25);
+}

@@ -314,7 +314,12 @@ impl Switching<'_> {
         }
         let (plugin, allowance) = (switch.from, switch.allowance_before);
         let restores = Some(switch.previous_before);
-        let change = ShardChange::Activate { plugin, allowance, force: true, restores };
+        // Rows that a takeover has converted are of no use to the former plugin.
+        let [from, to] =
+            [plugin, to].map(|id| newest.plugins.get(&id).map(|entry| &entry.description));
+        let took_over = from.zip(to).is_some_and(|(from, to)| from.name != to.name && to.migrates);
+        let force = !took_over || self.activate.terms.force;
+        let change = ShardChange::Activate { plugin, allowance, force, restores };
         let stage = Stage::Reverted { after, name: shard.name.clone() };
         ask(flush(shard)).then(Call::change(shard, change)).resume(stage)
     }
