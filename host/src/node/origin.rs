@@ -99,13 +99,18 @@ fn said_by(file: &Path) -> Option<u64> {
 /// Puts a file into the folder that says when it was made: from now on it is the one that
 /// its node last wrote.
 pub(super) fn mark(folder: &Path) -> io::Result<()> {
+    stamp(folder)?;
+    File::open(folder)?.sync_all()
+}
+
+fn stamp(folder: &Path) -> io::Result<()> {
     let file = folder.join(FILE);
     let made = write(&file, None)?;
     // Some file systems take the time of the last change for it.
     if made_at(&fs::metadata(&file)?) != made {
         write(&file, Some(0))?;
     }
-    File::open(folder)?.sync_all()
+    Ok(())
 }
 
 /// Renews the file for as long as the node runs.
@@ -127,7 +132,7 @@ pub(super) async fn keep_renewing(folder: PathBuf) {
 /// Leaves the file alone if it tells nothing, or if a copy was written over it meanwhile.
 fn renew(folder: &Path) -> io::Result<()> {
     match said_by(&folder.join(FILE)).is_some() && !is_copy(folder) {
-        true => write(&folder.join(FILE), None).map(drop),
+        true => stamp(folder),
         false => Ok(()),
     }
 }
