@@ -187,7 +187,8 @@ impl Admin {
         let request = change::replica(shard, node);
         let transfer =
             |channel, request| async move { admin(channel).transfer_leader(request).await };
-        Ok(self.once(request, transfer).await?.replica)
+        // Without an id, so that it needs no majority of meta. A repetition changes nothing.
+        Ok(self.cluster.call(request, transfer).await?.answer.replica)
     }
 
     /// Has a shard's time go on from `to`, earlier or later, or from the cluster's time if it is
