@@ -107,7 +107,7 @@ impl<M: StateMachine> TestHost<M> {
 
     /// Sets the routing key of the commands and queries that follow. The slot stays the same, as it
     /// does for some keys on a cluster: a test finds a plugin that mixes up their data. `with_key`
-    /// still accepts only a key with the same `{tag}`, or one that the command has read from storage.
+    /// still accepts only a key with the same `{tag}`, or one that the command found in the key of a scanned row.
     ///
     /// # Panics
     /// If the key is empty: a node refuses that.
@@ -330,7 +330,7 @@ struct Command<'a> {
     stored: &'a mut KeySpace,
     /// Each key written and its value before, in the order of the writes.
     undo: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// The values and rows that it has read.
+    /// The keys of the rows that it has scanned.
     read: Vec<u8>,
     /// The rows still to come of each open scan.
     scans: BTreeMap<u32, IntoIter<OwnedRow>>,
@@ -382,7 +382,6 @@ impl Host for Command<'_> {
         check_key(key);
         let found = self.stored.get(key);
         value.extend_from_slice(found.map_or(&[], Vec::as_slice));
-        self.read.extend_from_slice(found.map_or(&[], Vec::as_slice));
         found.is_some()
     }
 
@@ -423,7 +422,7 @@ impl Host for Command<'_> {
                 return;
             }
             append_row(rows, key, value);
-            append_row(&mut self.read, key, value);
+            append_row(&mut self.read, key, &[]);
             scan.next();
         }
     }

@@ -1,7 +1,7 @@
 //! The routing keys that a test host counts as being in a command's slot.
 //!
 //! It stores all keys in one slot, but a cluster does not. So it accepts only a key with the command's
-//! tag, or one that the command has read from the slot's rows.
+//! tag, or one that the command found in the key of a scanned row. A value may name any key.
 
 pub(super) fn shares_slot(own_key: &[u8], read: &[u8], key: &[u8]) -> bool {
     let was_read = |part: &[u8]| part.is_empty() || read.windows(part.len()).any(|at| at == part);

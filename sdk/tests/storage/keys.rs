@@ -131,3 +131,21 @@ fn with_key_panics_for_a_key_that_shares_the_slot_only_in_the_test() {
         host.apply(b"bob").unwrap();
     }
 }
+
+#[test]
+fn a_key_that_a_value_names_is_outside_the_slot() {
+    struct Sale;
+    impl StateMachine for Sale {
+        fn apply(context: &Context<'_>, seller: &[u8]) -> Result<Response, Failure> {
+            context.put(b"seller", seller);
+            Self::query(context, b"")
+        }
+
+        fn query(context: &QueryContext<'_>, _: &[u8]) -> Result<Response, Failure> {
+            Ok(context.is_in_slot(&context.get(b"seller").unwrap_or_default()).to_string().into())
+        }
+    }
+    let mut host = TestHost::<Sale>::new();
+    host.set_key("alice");
+    assert_eq!(host.apply(b"bob"), Ok(b"false".to_vec()));
+}
