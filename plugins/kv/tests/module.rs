@@ -13,7 +13,7 @@ const MODULES: [(&str, &str); 3] = [
     ("0.3.0", "8accf5b66043e4abcd8bc7ee50109705958ff3372a5544e750f2b316b5476d2b"),
     // Released with commit 0d2f02e8.
     ("0.3.1", "fd01d4719f4bab0e17e9771a55fcecef605fa3973c11f5d93a50e7a89a54f847"),
-    ("0.4.0", "88a995c4d4c60fd0c8f4cd676cccaceb596a9ff51cd3b8d2c6e2c80b69360ca7"),
+    ("0.4.0", "28067f25a528cfc167bc58ba0570156b675b427cccc6b30713bba37bdd0c7acd"),
 ];
 
 fn root() -> PathBuf {
