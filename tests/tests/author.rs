@@ -128,6 +128,7 @@ fn common_mistakes_are_caught(project: &Path) {
     fs::write(project.join("commands.txt"), "id\nid\n").unwrap();
     let (code, said, error) = build("0.3.0", "instances: reuse");
     assert!(code == 1 && said.contains("testing its determinism"), "{said}{error}");
+    assert!(!project.join("target/my-counter.wasm").exists(), "{said}");
 }
 
 #[test]

@@ -237,7 +237,12 @@ fn build(dir: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     say("the module asks for instance reuse: testing its determinism with commands.txt")?;
-    test(&path, &dir.join("commands.txt"), Some(1))
+    let tested = test(&path, &dir.join("commands.txt"), Some(1));
+    let aside = path.with_extension("wasm.rejected");
+    if tested.is_err() && std::fs::rename(&path, &aside).is_ok() {
+        say(&format!("do not upload this module; it was moved to {}", aside.display()))?;
+    }
+    tested
 }
 
 fn check(path: &Path) -> Result<PluginModule, Failure> {
