@@ -11,7 +11,7 @@ use raft_kv_proto::v1::{
 use raft_kv_tests::{Node, grpc, wait_for};
 use tokio::{sync::mpsc, time::timeout};
 
-use crate::module::{failure, hostile_node, options};
+use crate::module::{failure, hostile_node, options, reusing_node};
 
 /// Commands that fail, how, and words that the message names the cause with.
 const FAILING: [(&str, Kind, &str); 21] = [
@@ -111,13 +111,15 @@ async fn a_command_may_use_nearly_all_of_its_fuel() {
 
 #[tokio::test]
 async fn commands_that_were_expensive_do_not_share_an_entry() {
-    let node = hostile_node(1);
-    let applied = || node.status()["shards"][0]["applied_index"].as_u64().unwrap();
-    node.client().await.apply("burn", "b").await.unwrap();
-    let before = applied();
-    let answers = pipeline(&node, &["b"; 3]).await;
-    assert!(answers.iter().all(|answer| matches!(answer, Answer::Apply(_))), "{answers:?}");
-    assert!(applied() >= before + 3);
+    // With reuse this command runs twice, and fills an entry. From a clean image two of them do.
+    for (node, commands) in [(reusing_node(), 3), (hostile_node(1), 5)] {
+        let applied = || node.status()["shards"][0]["applied_index"].as_u64().unwrap();
+        node.client().await.apply("burn", "b").await.unwrap();
+        let before = applied();
+        let answers = pipeline(&node, &vec!["b"; commands]).await;
+        assert!(answers.iter().all(|answer| matches!(answer, Answer::Apply(_))), "{answers:?}");
+        assert!(applied() >= before + 3);
+    }
 }
 
 /// Adds one to the counter of a key's slot.

@@ -59,7 +59,7 @@ const BEHAVIOURS: &[(char, &str)] = &[
 ];
 
 const HEAD: &str = r#"
-    (@custom "raftkv" "name=hostile\nversion=1.0.0\nabi=1\n")
+    (@custom "raftkv" "name=hostile\nversion=1.0.0\nabi=1\ninstances={instances}\n")
     (type $entry (func))
     (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
     (import "raftkv_v1" "get" (func $get (param i32 i32 i32 i32) (result i64)))
@@ -126,7 +126,7 @@ const TAIL: &str = r#"
 "#;
 
 /// The module.
-fn hostile() -> Vec<u8> {
+fn hostile(instances: &str) -> Vec<u8> {
     let cases = BEHAVIOURS.iter().map(|(first, body)| {
         let first = u32::from(*first);
         format!("(if (i32.eq (local.get $first) (i32.const {first})) (then {body} (return)))\n")
@@ -149,7 +149,12 @@ pub fn hostile_node(shards: u32) -> Node {
 
 /// How to start nodes with the plugin.
 pub fn options() -> NodeOptions {
-    NodeOptions::new().plugin_module(hostile())
+    NodeOptions::new().plugin_module(hostile("clean"))
+}
+
+/// A node with one shard, whose module asks for instance reuse.
+pub fn reusing_node() -> Node {
+    NodeOptions::new().plugin_module(hostile("reuse")).shards(1).start()
 }
 
 /// Kind, code and message of a command's failure.
