@@ -127,12 +127,13 @@ const TAIL: &str = r#"
 
 /// The module.
 fn hostile(instances: &str) -> Vec<u8> {
+    let head = HEAD.replace("{instances}", instances);
     let cases = BEHAVIOURS.iter().map(|(first, body)| {
         let first = u32::from(*first);
         format!("(if (i32.eq (local.get $first) (i32.const {first})) (then {body} (return)))\n")
     });
     let text = format!(
-        "(module {HEAD}
+        "(module {head}
             (func $carry_out (param $len i32) (local $first i32)
                 (local.set $first (i32.load8_u (i32.const 1024)))
                 {})

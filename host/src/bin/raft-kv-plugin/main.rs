@@ -239,7 +239,7 @@ fn build(dir: &Path) -> Result<(), Failure> {
     say("the module asks for instance reuse: testing its determinism with commands.txt")?;
     let tested = test(&path, &dir.join("commands.txt"), Some(1));
     let aside = path.with_extension("wasm.rejected");
-    if tested.is_err() && std::fs::rename(&path, &aside).is_ok() {
+    if tested.is_err() && fs::rename(&path, &aside).is_ok() {
         say(&format!("do not upload this module; it was moved to {}", aside.display()))?;
     }
     tested
