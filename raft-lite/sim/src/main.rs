@@ -94,8 +94,10 @@ impl Default for Options {
 /// If an invariant is broken, a history is not linearizable, or the cluster makes
 /// no progress once it is healed.
 fn run(seed: u64, options: Options) -> Summary {
-    let mut rng = SmallRng::seed_from_u64(seed);
-    let climate = Climate::draw(&mut rng);
+    run_in(Climate::draw(&mut SmallRng::seed_from_u64(seed)), seed, options)
+}
+
+fn run_in(climate: Climate, seed: u64, options: Options) -> Summary {
     let mut sim = Sim::new(seed, climate, options.nodes, options.groups);
     sim.storm(options.steps);
     sim.settle();

@@ -17,6 +17,7 @@ use rand::{SeedableRng, rngs::SmallRng};
 
 use super::{
     Climate, Options, Sim, Summary, history::History, name_of, node::SimNode, node_number, run,
+    run_in,
 };
 
 /// The number of `node1`, `node2` and so on.
@@ -75,12 +76,24 @@ const CALM: Climate = Climate {
     lose_node: false,
 };
 
+fn storms(seeds: u64, slow_publish: f64) -> Summary {
+    let mut sum = Summary::default();
+    for seed in 0..seeds {
+        let climate = Climate { slow_publish, ..Climate::draw(&mut SmallRng::seed_from_u64(seed)) };
+        sum += run_in(climate, seed, Options::default());
+    }
+    sum
+}
+
+#[test]
+fn storms_with_reads_between_storing_and_publishing_break_nothing() {
+    let sum = storms(300, 0.9);
+    assert!(sum.lease_reads > 1000 && sum.follower_reads > 500, "{sum:?}");
+}
+
 #[test]
 fn storms_break_nothing() {
-    let mut sum = Summary::default();
-    for seed in 0..700 {
-        sum += run(seed, Options::default());
-    }
+    let sum = storms(700, 0.0);
     // A storm in which nothing happened would prove nothing.
     println!("{sum:?}");
     assert!(sum.acknowledged > 5000, "{sum:?}");
