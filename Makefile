@@ -174,7 +174,7 @@ ifdef BASE
 	@scripts/install-deps.sh build
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
 	$(PROFILE_ENV) scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))' '$(PROFILE)'
-	scripts/compare-base.sh '$(MEASURED)' '$(TARGET_DIR)/base/bin'
+	benches/scripts/compare-base.sh '$(MEASURED)' '$(TARGET_DIR)/base/bin'
 else
 	@scripts/install-deps.sh compare
 	@$(if $(WITH_PGO),scripts/pgo.sh --check)
@@ -189,7 +189,7 @@ else
 	$(if $(WITH_PGO),$(BUILD_WITH_PGO))
 	scripts/build-plugins.sh --out '$(MEASURED)' ledger
 	COMPARE_PROFILE='$(PROFILE)$(if $(WITH_PGO), PGO=yes)' COMPARE_FIGURES='$(or $(FIGURES),all)' COMPARE_ONLY_FIGURES='$(FIGURES)' \
-		scripts/compare.sh '$(MEASURED)' $(if $(FIGURES),,docs/benchmarks.md)
+		benches/scripts/compare.sh '$(MEASURED)' $(if $(FIGURES),,docs/benchmarks.md)
 endif
 
 SHARDS ?= 4
@@ -202,7 +202,7 @@ profile: ## Profile three nodes under load into target/profile; takes SHARDS, OP
 	$(CARGO) build $(RELEASE) --bin raft-kv --bin raft-kv-benchmark
 	PATH="$$PATH":'$(TOOLS)/bin' PROFILE_SHARDS='$(SHARDS)' PROFILE_OP='$(OP)' PROFILE_VIA='$(VIA)' \
 		PROFILE_CALLERS='$(CALLERS)' PROFILE_SECONDS='$(SECONDS)' \
-		scripts/profile.sh '$(TARGET_DIR)/release' '$(TARGET_DIR)/profile'
+		benches/scripts/profile.sh '$(TARGET_DIR)/release' '$(TARGET_DIR)/profile'
 
 plugins: ## Build the default plugin's WebAssembly module, plugins/dist/kv.wasm
 	@scripts/install-deps.sh plugins

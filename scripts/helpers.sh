@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Helpers of the scripts that measure. To be sourced.
+# Helpers that several scripts share. To be sourced.
 
 quit() { # quit CODE MESSAGE: the message begins with the script's name
     echo "$(basename "$0" .sh): $2" >&2

@@ -91,7 +91,7 @@ check_compare() {
 }
 
 check_profile() {
-    # Only Debian has this package; elsewhere scripts/profile.sh says what to install.
+    # Only Debian has this package; elsewhere benches/scripts/profile.sh says what to install.
     has perf || ! grep -qsx ID=debian /etc/os-release || need "perf takes the samples" linux-perf
     has python3 || need "the report is made in Python" python3
     has inferno-flamegraph || perl -Mopen -e 1 2>/dev/null || need "flamegraph.pl draws the flame graphs" perl

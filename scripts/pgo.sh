@@ -80,7 +80,7 @@ exercise() { # exercise URL
 
 train() ( # train FOLDER: runs its node, which writes its counts when it stops
     work=$1
-    . "$scripts/clusters.sh"
+    . "$scripts/../benches/scripts/clusters.sh"
     trap stop_nodes EXIT
     trap 'exit 130' INT TERM
     cd "$work"

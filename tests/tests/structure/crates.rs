@@ -27,7 +27,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     ),
     (
         "raft-lite-sim",
-        "raft-lite/sim",
+        "tests/sim",
         &["raft-kv-controller", "raft-kv-formats", "raft-kv-topology", "raft-lite"],
     ),
     ("raft-kv-client", "client", &["raft-kv-formats", "raft-kv-proto", "raft-kv-tls"]),

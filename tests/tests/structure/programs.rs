@@ -27,7 +27,7 @@ fn only_the_simulator_is_left_out_of_what_cargo_builds_by_default() {
         folders.map(|folder| folder.as_str().unwrap().to_owned()).collect()
     };
     let (all, usual) = (folders("members"), folders("default-members"));
-    assert_eq!(all.difference(&usual).collect::<Vec<_>>(), ["raft-lite/sim"]);
+    assert_eq!(all.difference(&usual).collect::<Vec<_>>(), ["tests/sim"]);
 }
 
 /// However the program came to be that the other tests run.

@@ -1,4 +1,4 @@
-//! The load generator and `scripts/compare.sh` against real nodes. The ledger plugin needs a
+//! The load generator and `benches/scripts/compare.sh` against real nodes. The ledger plugin needs a
 //! compiler for wasm32, and the terminal needs Python.
 
 use std::{
@@ -61,7 +61,7 @@ fn the_comparison_writes_the_page_that_it_prints() {
     build_ledger(folder.path());
     let page = folder.path().join("page.md");
     let printed = stdout_of(
-        Command::new(workspace().join("scripts/compare.sh"))
+        Command::new(workspace().join("benches/scripts/compare.sh"))
             .arg(folder.path())
             .arg(&page)
             .envs([("COMPARE_ROUNDS", "1"), ("COMPARE_DURATION", "1s"), ("COMPARE_CALLERS", "4")])
@@ -82,7 +82,7 @@ fn the_table_has_medians_and_the_median_of_each_rounds_ratio() {
         format!("put 1 etcd {etcd} 1 2 3 80 0\nput 1 client {client} 1 2 - 20 1\n")
     });
     fs::write(&rows, rounds.concat()).unwrap();
-    let script = workspace().join("scripts/compare/table.awk");
+    let script = workspace().join("benches/scripts/compare/table.awk");
     let table = stdout_of(Command::new("awk").arg("-f").arg(script).arg(rows));
     let cells: Vec<&str> = table.lines().last().unwrap().split('|').map(str::trim).collect();
     assert_eq!(cells[4..12], ["900", "1.00", "2.00", "-", "20.0", "3", "3.00", "0.25"], "{table}");

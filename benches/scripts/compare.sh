@@ -3,7 +3,7 @@
 # systems run side by side and are measured in turn, round by round, so that a noisy machine disturbs all alike.
 # Prints a Markdown page with medians, ratios and server CPU per operation. Needs Linux.
 #
-# Usage: scripts/compare.sh FOLDER [PAGE]
+# Usage: benches/scripts/compare.sh FOLDER [PAGE]
 #
 #   FOLDER                    holds raft-kv and raft-kv-benchmark, ledger.wasm for transfers, and for NATS
 #                             raft-kv-benchmark-nats, the load generator built with the feature `nats`
@@ -28,11 +28,11 @@ set -euo pipefail
 export LC_ALL=C
 
 scripts=$(dirname "$0")
-. "$scripts/helpers.sh"
+. "$scripts/../../scripts/helpers.sh"
 
 programs=${1:-} page=${2:-}
 [[ -x $programs/raft-kv && -x $programs/raft-kv-benchmark ]] ||
-    quit 2 "usage: scripts/compare.sh FOLDER [PAGE], with the programs raft-kv and raft-kv-benchmark in FOLDER"
+    quit 2 "usage: benches/scripts/compare.sh FOLDER [PAGE], with the programs raft-kv and raft-kv-benchmark in FOLDER"
 [[ -r /proc/self/stat ]] || quit 2 "measuring CPU time requires Linux"
 programs=$(realpath "$programs")
 rounds=${COMPARE_ROUNDS:-5}

@@ -3,7 +3,7 @@
 # nodes run side by side, and are measured in turn, round by round, so that a noisy machine disturbs both
 # alike. Prints medians over the rounds, and the median of each round's ratio.
 #
-# Usage: scripts/compare-base.sh NOW BASE
+# Usage: benches/scripts/compare-base.sh NOW BASE
 #
 #   NOW, BASE           folders with the programs raft-kv and raft-kv-benchmark
 #   COMPARE_ROUNDS      rounds (default 5)
@@ -18,7 +18,7 @@ set -euo pipefail
 now=${1:-} base=${2:-}
 for folder in "$now" "$base"; do
     if [[ ! -x $folder/raft-kv || ! -x $folder/raft-kv-benchmark ]]; then
-        echo "usage: scripts/compare-base.sh NOW BASE, folders with the programs raft-kv and raft-kv-benchmark" >&2
+        echo "usage: benches/scripts/compare-base.sh NOW BASE, folders with the programs raft-kv and raft-kv-benchmark" >&2
         exit 2
     fi
 done

@@ -1,4 +1,4 @@
-"""Prints the measurements of scripts/compare.sh beside RaftKV's targets, as a Markdown table.
+"""Prints the measurements of benches/scripts/compare.sh beside RaftKV's targets, as a Markdown table.
 
 Usage: targets.py ROWS PROBES FIGURE...
 

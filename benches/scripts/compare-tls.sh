@@ -5,7 +5,7 @@
 # for as long as they live, so the whole is repeated with new clusters. Prints geometric means, and the 95 % confidence
 # interval of the ratio to plain text.
 #
-# Usage: scripts/compare-tls.sh PROGRAMS
+# Usage: benches/scripts/compare-tls.sh PROGRAMS
 #
 #   PROGRAMS            the folder with raft-kv, raft-kv-client and raft-kv-benchmark
 #   COMPARE_TRIALS      number of trials, each with new clusters (default 30, at least 10)
@@ -18,7 +18,7 @@ set -euo pipefail
 
 programs=${1:-}
 if [[ ! -x $programs/raft-kv || ! -x $programs/raft-kv-client || ! -x $programs/raft-kv-benchmark ]]; then
-    echo "usage: scripts/compare-tls.sh PROGRAMS, the folder with raft-kv, raft-kv-client and raft-kv-benchmark" >&2
+    echo "usage: benches/scripts/compare-tls.sh PROGRAMS, the folder with raft-kv, raft-kv-client and raft-kv-benchmark" >&2
     exit 2
 fi
 programs=$(realpath -- "$programs")

@@ -1,4 +1,4 @@
-# Turns the measurements of scripts/compare.sh into a Markdown table of medians and ratios.
+# Turns the measurements of benches/scripts/compare.sh into a Markdown table of medians and ratios.
 #
 # An input line is: workload, callers, system, operations a second, p50, p99 and p99.9 in ms, server CPU
 # in µs, errors; further fields are ignored.

@@ -2,7 +2,7 @@
 # Profiles three nodes under load with perf. Writes flame graphs, and prints where the server CPU time of an
 # operation goes, by thread and by part, and what the counters of /metrics add for an operation. Needs Linux.
 #
-# Usage: scripts/profile.sh PROGRAMS OUT
+# Usage: benches/scripts/profile.sh PROGRAMS OUT
 #
 #   PROGRAMS         a folder with raft-kv and raft-kv-benchmark
 #   OUT              the results go to a folder in it, named after the load; an earlier one is replaced
@@ -17,11 +17,11 @@ set -euo pipefail
 export LC_ALL=C
 
 scripts=$(dirname "$0")
-. "$scripts/helpers.sh"
+. "$scripts/../../scripts/helpers.sh"
 
 programs=${1:-} out=${2:-}
 [[ -x $programs/raft-kv && -x $programs/raft-kv-benchmark && -n $out ]] ||
-    quit 2 "usage: scripts/profile.sh PROGRAMS OUT, with the programs raft-kv and raft-kv-benchmark in PROGRAMS"
+    quit 2 "usage: benches/scripts/profile.sh PROGRAMS OUT, with the programs raft-kv and raft-kv-benchmark in PROGRAMS"
 shards=${PROFILE_SHARDS:-4} op=${PROFILE_OP:-put} via=${PROFILE_VIA:-client}
 callers=${PROFILE_CALLERS:-100} seconds=${PROFILE_SECONDS:-10}
 for number in "$shards" "$callers" "$seconds"; do

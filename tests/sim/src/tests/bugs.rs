@@ -104,7 +104,7 @@ fn planted_in(folder: &Path, found: &mut BTreeSet<String>) {
 fn every_bug_in_the_code_is_listed() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut found = BTreeSet::new();
-    for folder in ["src", "../src", "../../host/topology/src"] {
+    for folder in ["src", "../../raft-lite/src", "../../host/topology/src"] {
         planted_in(&here.join(folder), &mut found);
     }
     let listed = [RULES, RAFT, NODE].into_iter().flatten().map(|(name, _)| (*name).to_owned());

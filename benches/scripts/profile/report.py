@@ -1,4 +1,4 @@
-"""Prints the Markdown report of scripts/profile.sh, and writes the folded stacks that flame graphs are drawn from.
+"""Prints the Markdown report of benches/scripts/profile.sh, and writes the folded stacks that flame graphs are drawn from.
 
 Usage: report.py WORK FOLDED
 

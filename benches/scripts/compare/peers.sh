@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Starts and measures the peers of scripts/compare.sh, which sources this file. A peer that starts is added
+# Starts and measures the peers of benches/scripts/compare.sh, which sources this file. A peer that starts is added
 # to `stores` (puts and gets) or `ledgers` (transfers), and to `pids` and `notes`.
 
 left_out() { # left_out NAME REASON
