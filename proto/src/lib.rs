@@ -1,5 +1,5 @@
 //! RaftKV's gRPC services and messages (package `raftkv.v1`), how an error
-//! travels with its machine-readable detail, how retries are paced, and how keys find their
+//! travels with its machine-readable detail, how retries and rates are paced, and how keys find their
 //! slots. What nodes tell each other, and the slots, come from `raft-kv-formats`.
 //!
 //! # The table of operations
@@ -25,6 +25,7 @@ mod cluster;
 mod codec;
 mod detail;
 mod token;
+mod token_bucket;
 
 /// Generated from `proto/raftkv/v1/*.proto`; see there for what each means.
 #[allow(missing_docs, unused_qualifications, clippy::all, clippy::pedantic)]
@@ -46,6 +47,7 @@ pub use codec::{MAX_MESSAGE_ITEMS, decode_message, encode_message, has_too_many_
 pub use detail::{detail_of, never_connected, status_with_detail};
 pub use raft_kv_formats::{FeatureLevel, LevelTooLow, routing_key, rows, slot_of};
 pub use token::Token;
+pub use token_bucket::TokenBucket;
 
 /// Metadata of a call that is not to be forwarded to the shard's leader: a node
 /// that does not lead answers with `NotLeader`. The value is `1` or `true`; any other
