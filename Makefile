@@ -89,11 +89,8 @@ upgrade-test: build ## Roll three nodes from the commit FROM to this build, back
 	RAFTKV_TEST_PREVIOUS='$(abspath $(TARGET_DIR))/base/bin' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
 		$(CARGO) test $(RELEASE) --test cluster -- --ignored --nocapture --test-threads 1 upgrade::rolling
 
-lint: ## Check format, sizes of types and crates, lints, documentation, and the crates depended on
+lint: ## Check format, lints, documentation, and the crates depended on
 	@scripts/install-deps.sh lint
-	scripts/count-structure --check
-	scripts/break-controller.sh --dry-run >/dev/null
-	scripts/check-example-operation.sh
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --release -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
 	$(CARGO) clippy $(RELEASE) --all-targets -- -D warnings

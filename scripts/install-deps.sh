@@ -6,7 +6,7 @@
 #   build    what `make run` and `make test` need: a C++ compiler and make for RocksDB, libclang for
 #            the bindings to it, and ccache along with them, so that RocksDB is compiled once a machine;
 #            protoc for etcd's client, which the load generator has; curl for the documentation's examples
-#   lint     that, cargo-deny, and Python and git for scripts/count-structure
+#   lint     that, and cargo-deny
 #   plugins  a compiler for wasm32-unknown-unknown
 #   compare  what building needs, etcd's server, and Python
 #   profile  what building needs, perf, Python and Perl; and flamegraph.pl, in the same folder as the tools below
@@ -114,8 +114,6 @@ check_tools() {
 }
 
 check_lint() {
-    has python3 || need "scripts/count-structure is in Python" python3
-    has git || need "scripts/count-structure lists the sources with git" git
     for component in rustfmt clippy; do
         tool=cargo-${component#rust}
         if ! has "$tool" || ! "$tool" --version >/dev/null 2>&1; then

@@ -10,6 +10,10 @@
 //! actions.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(
+    test,
+    allow(clippy::disallowed_methods, reason = "tests need an instant to count from")
+)]
 
 mod attempt;
 mod balance;

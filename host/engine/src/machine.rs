@@ -34,6 +34,8 @@ mod compiler;
 mod counters;
 mod executors;
 mod fences;
+#[cfg(test)]
+mod frozen;
 mod inline_readers;
 mod latest;
 mod latest_storage;

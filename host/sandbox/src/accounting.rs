@@ -6,7 +6,7 @@
 //! changes only by an activation's entry, and every replica, snapshot and replay agrees on it.
 //!
 //! A released version never changes: `tests/costs.rs` and `tests/recursion.rs` pin its costs and depths, and
-//! the workspace's `tests/tests/structure/semantics.rs` its constants. Other rules need a new variant, whose
+//! `frozen.rs`, here and in the engine and topology, its constants. Other rules need a new variant, whose
 //! modules require a new feature level. The compiler then points to the places that choose rules: frames and
 //! their limits (`check`), guards and operator costs (`module`), the costs of host calls and the limit on
 //! recursion (`instance`), and the engine's `admission` and `activation`.

@@ -34,11 +34,11 @@ use super::outline::Outline;
 use super::validate::Halt;
 
 /// Return address, saved registers, and what the compiler needs for itself.
-const BARE_FRAME_BYTES: u64 = 128;
+pub(super) const BARE_FRAME_BYTES: u64 = 128;
 /// A register of integers or references, on the stack.
-const INTEGER_BYTES: u64 = 8;
+pub(super) const INTEGER_BYTES: u64 = 8;
 /// A register of floats or vectors.
-const VECTOR_BYTES: u64 = 16;
+pub(super) const VECTOR_BYTES: u64 = 16;
 /// More operands than this fit into no frame.
 pub(super) const MAX_OPERANDS: u64 = MAX_FRAME_BYTES / VECTOR_BYTES;
 

@@ -24,7 +24,7 @@ pub(super) const FREE_FRAME_BYTES: u64 = 4 << 10;
 /// a unit for so many of its bytes.
 pub(super) const FRAME_BYTES_PER_UNIT: u64 = 1 << 10;
 /// As many bytes are moved for one unit.
-const BYTES_PER_UNIT: u64 = 8;
+pub(super) const BYTES_PER_UNIT: u64 = 8;
 
 /// The cost of moving `bytes` between plugin and host, rounded down.
 pub(super) fn moved(bytes: usize) -> u64 {

@@ -69,6 +69,8 @@ mod engine;
 mod error;
 mod executor;
 mod frame;
+#[cfg(test)]
+mod frozen;
 mod fuel;
 mod host_calls;
 mod idle;

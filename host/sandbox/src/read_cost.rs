@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Shorter values are free, which keeps hashing and allocation out of small commands.
-const MIN_VALUE_BYTES: usize = 4 << 10;
+pub(super) const MIN_VALUE_BYTES: usize = 4 << 10;
 /// A command can receive each of its values this often without a change in its cost.
-const FREE_REPEATS: u64 = 8;
+pub(super) const FREE_REPEATS: u64 = 8;
 
 #[derive(Default)]
 pub(super) struct ReadCost {

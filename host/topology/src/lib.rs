@@ -20,6 +20,8 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(test)]
+mod frozen;
 mod lineage;
 pub mod meta;
 mod ownership;

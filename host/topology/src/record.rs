@@ -25,7 +25,7 @@ pub type PluginId = [u8; 32];
 
 /// What a command of a session came to is kept for no longer than this, in milliseconds: a year. Nodes
 /// refuse what is more than an hour off, but can judge that only while their clocks agree.
-const LONGEST_OPEN_MS: u64 = 366 * 24 * 3_600_000;
+pub(super) const LONGEST_OPEN_MS: u64 = 366 * 24 * 3_600_000;
 
 /// What a replica stores beside its data. It dereferences to the shard's descriptor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// Of how many shards that it took in a shard keeps the numbers.
-const ABSORBED_KEPT: usize = 256;
+pub(super) const ABSORBED_KEPT: usize = 256;
 
 /// A change of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]

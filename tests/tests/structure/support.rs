@@ -1,6 +1,6 @@
-//! What these tests share: manifests, the tree of dependencies, and code without its comments.
+//! What these tests share: manifests and the tree of dependencies.
 
-use std::{fs, path::Path};
+use std::fs;
 
 use raft_kv_tests::workspace;
 use toml::Table;
@@ -18,11 +18,4 @@ pub fn cargo_tree(arguments: &[&str]) -> String {
     let output = tree.args(arguments).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
-}
-
-/// A file without the lines that are comments.
-pub fn code_of(file: &Path) -> String {
-    let text = fs::read_to_string(file).unwrap();
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with("//"));
-    lines.collect::<Vec<_>>().join("\n")
 }

@@ -34,11 +34,11 @@ pub use sample::RowSample;
 pub use trial::Trial;
 
 /// Fuel that carrying over a shard may use: some seconds.
-const MAX_FUEL: u64 = 4_000_000_000;
+pub(super) const MAX_FUEL: u64 = 4_000_000_000;
 /// Rows that it may write.
-const MAX_ROWS: u64 = 500_000;
+pub(super) const MAX_ROWS: u64 = 500_000;
 /// Bytes of keys and values that it may write.
-const MAX_BYTES: u64 = 256 << 20;
+pub(super) const MAX_BYTES: u64 = 256 << 20;
 
 const NUMBER_IT: &str = "give the data layout a number, or check the versions in `migrate`";
 

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Of how many entries one sweeps a slot's sessions.
-const SWEEP_INTERVAL_ENTRIES: u64 = 256;
+pub(super) const SWEEP_INTERVAL_ENTRIES: u64 = 256;
 
 /// A group's entries on their way through the plugin.
 pub(super) struct Batch {

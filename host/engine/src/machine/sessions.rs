@@ -18,8 +18,8 @@
 //!   by themselves, and very long ones not at all. What the rows of one log entry
 //!   come to is bounded.
 
-mod row;
-mod sweep;
+pub(super) mod row;
+pub(super) mod sweep;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},

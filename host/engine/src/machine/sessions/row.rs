@@ -13,11 +13,11 @@ pub const MAX_OUTCOMES: usize = 1 << 17;
 pub const MAX_KEPT_BYTES: usize = 16 << 10;
 /// What an entry is charged for a command that was answered before: the most that its answer can
 /// be, since that one is not known yet if it is of the same batch.
-pub(super) const REPEATED_BYTES: usize = MAX_KEPT_BYTES;
+pub(crate) const REPEATED_BYTES: usize = MAX_KEPT_BYTES;
 /// Bytes of one that lies in the row; longer ones are stored by themselves.
-const MAX_IN_ROW_BYTES: usize = 64;
+pub(crate) const MAX_IN_ROW_BYTES: usize = 64;
 /// What one outcome adds to a row, at most.
-const OUTCOME_BYTES: usize = MAX_IN_ROW_BYTES + 32;
+pub(crate) const OUTCOME_BYTES: usize = MAX_IN_ROW_BYTES + 32;
 /// A row with fewer outcomes drops each as soon as the client has it; from a longer one they go
 /// together, since all behind them move up.
 const LONG_ROW: usize = 64;

@@ -17,13 +17,13 @@ use crate::storage::{Slot, Storage, StorageError};
 /// The session whose row is the slot's cursor.
 const CURSOR: u64 = 0;
 /// Rows that are visited for each row that is created.
-const ROWS_PER_CREATED: u64 = 4;
+pub(crate) const ROWS_PER_CREATED: u64 = 4;
 /// A sweep waits until this number of rows is due, because it costs an iterator.
-const MIN_ROWS_DUE: u64 = 256;
+pub(crate) const MIN_ROWS_DUE: u64 = 256;
 /// Rows plus outcomes that one entry visits for the rows it created; the rest stays due.
-const MAX_ENTRY_WEIGHT: usize = 1 << 18;
+pub(crate) const MAX_ENTRY_WEIGHT: usize = 1 << 18;
 /// Rows plus outcomes that a periodic sweep visits.
-const PERIODIC_WEIGHT: usize = 1 << 12;
+pub(crate) const PERIODIC_WEIGHT: usize = 1 << 12;
 
 /// How far a sweep may still go.
 #[derive(Clone, Copy)]
