@@ -1,17 +1,15 @@
 #!/usr/bin/env bash
-# Runs fuzz targets under libFuzzer, and minimises what they find into tests/fuzz/corpus.
+# Runs fuzz targets under libFuzzer.
 #
 # Usage: scripts/fuzz.sh BUILD-FOLDER TARGET|all SECONDS [FEATURES]
 #
-# BUILD-FOLDER is an absolute path. It also keeps the whole corpus between runs. A failing input is
+# BUILD-FOLDER is an absolute path. It also keeps the corpus between runs. A failing input is
 # minimised into tests/fuzz/regressions. Exit codes: 0 no target failed, 1 one did, others: it could not run.
 set -euo pipefail
 shopt -s nullglob
 cd "$(dirname "$0")/../tests/fuzz"
 
 build=$1 chosen=$2 seconds=$3 features=${4:-}
-# The most files of one target in the repository.
-kept_files=100
 limits=(-max_len=4096 -timeout=10 -malloc_limit_mb=256)
 machine=$(rustc -vV | sed -n 's/^host: //p')
 driver=$build/$machine/release/raft-kv-fuzz-driver
@@ -40,19 +38,6 @@ keep_failures() { # keep_failures TARGET FOLDER
     done
 }
 
-# Keeps the inputs that reach code which the seeds do not; how often they reach it does not count.
-keep_corpus() { # keep_corpus TARGET FOLDER
-    local name
-    cp -r "$2/seeds" "$2/merged"
-    "$driver" "${limits[@]}" -artifact_prefix="$2/failed/" -merge=1 -use_counters=0 \
-        "$2/merged" "$2/found" 2>"$2/merge.log"
-    rm -rf "$2"/merged/seed-* "corpus/$1"
-    mkdir -p "corpus/$1"
-    for name in $(ls -Sr "$2/merged" | sed -n "1,${kept_files}p"); do
-        cp "$2/merged/$name" "corpus/$1/"
-    done
-}
-
 build_driver
 unset RAFTKV_FUZZ_TARGET
 [[ $chosen != all ]] || chosen=$("$driver")
@@ -60,16 +45,13 @@ result=0
 for target in $chosen; do
     export RAFTKV_FUZZ_TARGET=$target
     work=$build/work/$target
-    rm -rf "$work"/{seeds,merged,failed}
+    rm -rf "$work"/{seeds,failed}
     mkdir -p "$work"/{seeds,found,failed}
     RAFTKV_FUZZ_SEEDS=$work/seeds "$driver"
     for input in "regressions/$target"/*; do cp "$input" "$work/seeds/seed-$(basename "$input")"; done
-    for input in "corpus/$target"/*; do cp "$input" "$work/found/"; done
     echo "== $target"
-    if "$driver" "${limits[@]}" -artifact_prefix="$work/failed/" -max_total_time="$seconds" \
+    if ! "$driver" "${limits[@]}" -artifact_prefix="$work/failed/" -max_total_time="$seconds" \
         -verbosity=0 -print_funcs=0 -print_final_stats=1 "$work/found" "$work/seeds"; then
-        keep_corpus "$target" "$work"
-    else
         keep_failures "$target" "$work"
         result=1
     fi

@@ -22,7 +22,7 @@ type Seeds = Vec<Vec<u8>>;
 /// One decoder, or a few that read the same bytes.
 #[derive(Clone, Copy)]
 pub struct Target {
-    /// Also the name of its folders in `corpus/` and `regressions/`.
+    /// Also the name of its folder in `regressions/`.
     pub name: &'static str,
     pub run: fn(&[u8]),
     pub seeds: fn() -> Seeds,

@@ -12,7 +12,6 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 /// For each target; all together take a few seconds at most.
 const MUTATIONS: usize = 3_000;
-const FOLDERS: [&str; 2] = ["corpus", "regressions"];
 /// `u64::MAX` as a Protobuf varint.
 const LARGEST_VARINT: [u8; 10] = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1];
 
@@ -25,7 +24,7 @@ fn entries(folder: &str) -> Vec<PathBuf> {
 }
 
 fn inputs(target: &Target) -> Vec<Vec<u8>> {
-    let files = FOLDERS.iter().flat_map(|folder| entries(&format!("{folder}/{}", target.name)));
+    let files = entries(&format!("regressions/{}", target.name)).into_iter();
     (target.seeds)().into_iter().chain(files.map(|file| fs::read(file).unwrap())).collect()
 }
 
@@ -60,14 +59,14 @@ fn mutation(inputs: &[Vec<u8>], rng: &mut SmallRng) -> Vec<u8> {
 }
 
 #[test]
-fn every_target_passes_its_seeds_and_its_corpus() {
+fn every_target_passes_its_seeds_and_regressions() {
     let replay = |target: &Target| first_failure(target, inputs(target).into_iter());
     let failures: Vec<String> = targets().iter().filter_map(replay).collect();
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]
-fn every_target_passes_mutations_of_its_corpus() {
+fn every_target_passes_mutations_of_its_inputs() {
     let mutate = |target: &Target| {
         let (inputs, mut rng) = (inputs(target), SmallRng::seed_from_u64(1));
         first_failure(target, (0..MUTATIONS).map(|_| mutation(&inputs, &mut rng)))
@@ -79,7 +78,7 @@ fn every_target_passes_mutations_of_its_corpus() {
 #[cfg(feature = "node")]
 #[test]
 fn every_folder_of_inputs_belongs_to_a_target() {
-    for folder in FOLDERS.into_iter().flat_map(entries) {
+    for folder in entries("regressions") {
         let is_used = targets().iter().any(|target| folder.ends_with(target.name));
         assert!(is_used, "no target replays {}", folder.display());
     }
