@@ -4,7 +4,7 @@
 //! with `--seeds 1 --from SEED`, it does so again.
 
 use std::{
-    env,
+    num::ParseIntError,
     process::ExitCode,
     sync::{
         Mutex,
@@ -14,57 +14,38 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{Options, Summary, bugs};
+use clap::Parser;
 
-const USAGE: &str = "usage: raft-lite-sim [--seeds N | --seconds N] [--from SEED] [--steps N] \
-                     [--nodes N] [--groups N] [--threads N] [--bug NAME]";
+use crate::{Options, Summary, bugs};
 
 /// So many seeds have some of everything: else the storms are not what they should be.
 const SEEDS_FOR_ALL: u64 = 2000;
 
+/// Runs simulated clusters under faults, one for each seed, and checks their invariants.
+#[derive(Parser)]
+#[command(args_override_self = true)]
 struct Arguments {
+    #[command(flatten)]
     options: Options,
-    seeds: u64,
-    /// No seed is begun after this.
+    /// Number of seeds [default: 100, or no limit with --seconds].
+    #[arg(long)]
+    seeds: Option<u64>,
+    /// Begin no seed after this many seconds.
+    #[arg(long = "seconds", value_name = "SECONDS", value_parser = seconds_from_now)]
     until: Option<Instant>,
+    /// The first seed.
+    #[arg(long, default_value_t = 0)]
     from: u64,
+    /// Seeds that run at once.
+    #[arg(long, default_value_t = thread::available_parallelism().map_or(1, usize::from))]
     threads: usize,
+    /// A bug to plant.
+    #[arg(long, value_parser = |name: &str| bugs::find(name).ok_or("tests/sim/src/bugs.rs lists the bugs"))]
     bug: Option<&'static str>,
 }
 
-fn parse() -> Option<Arguments> {
-    let threads = thread::available_parallelism().map_or(1, usize::from);
-    let mut parsed = Arguments {
-        options: Options::default(),
-        seeds: 100,
-        until: None,
-        from: 0,
-        threads,
-        bug: None,
-    };
-    let mut arguments = env::args().skip(1);
-    while let Some(name) = arguments.next() {
-        let value = arguments.next()?;
-        if name == "--bug" {
-            parsed.bug = Some(bugs::find(&value)?);
-            continue;
-        }
-        let number = value.parse::<u64>().ok()?;
-        match name.as_str() {
-            "--seeds" => parsed.seeds = number,
-            "--seconds" => {
-                parsed.seeds = u32::MAX.into();
-                parsed.until = Some(Instant::now().checked_add(Duration::from_secs(number))?);
-            }
-            "--from" => parsed.from = number,
-            "--steps" => parsed.options.steps = number,
-            "--nodes" => parsed.options.nodes = number.max(1),
-            "--groups" => parsed.options.groups = number.max(1),
-            "--threads" => parsed.threads = number.max(1) as usize,
-            _ => return None,
-        }
-    }
-    Some(parsed)
+fn seconds_from_now(text: &str) -> Result<Instant, ParseIntError> {
+    Ok(Instant::now() + Duration::from_secs(text.parse::<u32>()?.into()))
 }
 
 /// Runs one seed after the other until one fails, or none is left. Gives the one that failed.
@@ -93,16 +74,14 @@ fn work(next: &AtomicU64, end: u64, arguments: &Arguments, sum: &Mutex<Summary>)
 
 /// Does what the program was started for.
 pub(crate) fn run() -> ExitCode {
-    let Some(arguments) = parse() else {
-        eprintln!("{USAGE}");
-        return ExitCode::from(2);
-    };
+    let arguments = Arguments::parse();
+    let seeds = arguments.seeds.unwrap_or(arguments.until.map_or(100, |_| u32::MAX.into()));
     let started = Instant::now();
-    let (from, end) = (arguments.from, arguments.from + arguments.seeds);
+    let (from, end) = (arguments.from, arguments.from.saturating_add(seeds));
     let (next, sum) = (AtomicU64::new(from), Mutex::new(Summary::default()));
     let failed: Vec<u64> = thread::scope(|scope| {
         let spawn = |_| scope.spawn(|| work(&next, end, &arguments, &sum));
-        let workers: Vec<_> = (0..arguments.threads).map(spawn).collect();
+        let workers: Vec<_> = (0..arguments.threads.max(1)).map(spawn).collect();
         workers.into_iter().filter_map(|worker| worker.join().expect("it catches all")).collect()
     });
     let seconds = started.elapsed().as_secs_f64();

@@ -67,18 +67,24 @@ use node::SimNode;
 use orders::Orders;
 use summary::Summary;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     command_line::run()
 }
 
 /// How a storm goes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, clap::Args)]
 struct Options {
     /// Nodes, some of which have replicas at the beginning.
+    #[arg(long, default_value_t = Options::default().nodes, value_parser = clap::value_parser!(u64).range(1..))]
     nodes: u64,
     /// Raft groups.
+    #[arg(long, default_value_t = Options::default().groups, value_parser = clap::value_parser!(u64).range(1..))]
     groups: u64,
     /// Steps of the storm; peace follows.
+    #[arg(long, default_value_t = Options::default().steps)]
     steps: u64,
 }
 
