@@ -1,10 +1,10 @@
 # RaftKV's everyday commands; `make` alone lists them.
 #
 # Everything is built with the release profile and for the whole workspace at once, so that cargo
-# resolves the same features each time and RocksDB, which takes the longest by far, is built once.
+# resolves the same features each time and compiles each dependency once.
 # The simulator is built apart: cargo would give its features to the node as well. Chosen as a program
 # of the whole workspace it shares all that others wrote; only our own crates below it are compiled again.
-# `make dist`, `make bench` and `make compare` use the profile dist, which links the release build's RocksDB.
+# `make dist`, `make bench` and `make compare` use the profile dist, with RocksDB compiled from source.
 
 CARGO ?= cargo
 # More for cargo, for example --locked.
@@ -18,12 +18,11 @@ NODE_ID ?= node1
 DATA_DIR ?= ./data/$(NODE_ID)
 PORT ?= 5001
 
-# RocksDB is compiled as a unity build, and with ccache once a machine. Both get in by the PATH because
-# cargo would take another CXX for a reason to build anew. CXX=g++ leaves out the unity build.
-export PATH := $(CURDIR)/scripts/unity:/usr/lib/ccache:$(PATH)
+# Where RocksDB comes from: auto, prebuilt or source. The choice holds for later commands (scripts/rocksdb.sh).
+ROCKSDB ?= auto
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster build check lint sim balancer-scale hostile fuzz fmt bench compare profile plugins dist clean-data
+.PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench compare profile plugins dist clean-data
 .PHONY: test test-unit test-integration test-doc test-sim test-long test-tools upgrade-test check-api lint-scripts
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
@@ -31,33 +30,29 @@ export PATH := $(CURDIR)/scripts/unity:/usr/lib/ccache:$(PATH)
 help: ## List these commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-run: ## Build and start a cluster of one node on port 5001, its data in ./data/node1
+deps: ## Install what a build needs, and find, fetch or compile RocksDB; takes ROCKSDB=prebuilt or source
 	@scripts/install-deps.sh build
-	$(CARGO) build $(RELEASE) --bin raft-kv
+	@$(PROFILE_ENV) scripts/rocksdb.sh '$(ROCKSDB)'
+
+programs: deps
+	$(CARGO) build $(RELEASE) --bin raft-kv --bin raft-kv-client --bin raft-kv-plugin
+	@printf '\nTo use the command line, in another terminal:\n    export PATH="%s:$$PATH"\n\n' "$$(realpath '$(TARGET_DIR)/release')"
+
+run: programs ## Build the node and the command line, and start one node on port 5001, its data in ./data/node1
 	exec '$(TARGET_DIR)/release/raft-kv' --node-id '$(NODE_ID)' --data-dir '$(DATA_DIR)' --port '$(PORT)'
 
-cluster: ## Build and start three nodes on ports 5001 to 5003, their data in ./data/cluster
-	@scripts/install-deps.sh build
-	$(CARGO) build $(RELEASE) --bin raft-kv
+cluster: programs ## Build and start three nodes on ports 5001 to 5003, their data in ./data/cluster
 	exec scripts/run-cluster.sh '$(TARGET_DIR)/release/raft-kv'
 
-build: ## Build all libraries and programs
-	@scripts/install-deps.sh build
+build: deps ## Build all libraries and programs
 	$(CARGO) build $(RELEASE)
 
-# The crates that need no RocksDB. They get other features than in a whole build, and so other files in
-# the target folder. No program and no plugin's library is built with them: those have only one file each.
-WITH_ROCKSDB := raft-kv raft-kv-service raft-kv-storage raft-kv-engine raft-kv-plugin-tool raft-kv-tests raft-kv-benches raft-kv-fuzz
-LIGHT := $(RELEASE) $(addprefix --exclude ,$(WITH_ROCKSDB))
-check: ## Check quickly, without RocksDB: format, lints, unit tests, 100 seeds of the simulator
-	@scripts/install-deps.sh build
+check: deps ## Check without starting nodes: format, lints, unit tests, 100 seeds of the simulator
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy $(LIGHT) --all-targets -- -D warnings
-	$(CARGO) clippy --release -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
-	$(CARGO) test $(LIGHT) --lib --bins
+	$(CARGO) clippy $(RELEASE) --all-targets -- -D warnings
+	$(CARGO) test $(RELEASE) --lib --bins
 	@$(MAKE) --no-print-directory sim SIM_SEEDS=100
 
-# `.ci/run` has the same stages.
 test: ## Run the next four stages in turn, also after one has failed
 	@$(MAKE) --no-print-directory --keep-going test-unit test-integration test-doc test-sim
 
@@ -89,7 +84,7 @@ upgrade-test: build ## Roll three nodes from the commit FROM to this build, back
 	RAFTKV_TEST_PREVIOUS='$(abspath $(TARGET_DIR))/base/bin' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
 		$(CARGO) test $(RELEASE) --test cluster -- --ignored --nocapture --test-threads 1 upgrade::rolling
 
-lint: ## Check format, lints, documentation, and the crates depended on
+lint: deps ## Check format, lints, documentation, and the crates depended on
 	@scripts/install-deps.sh lint
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --release -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
@@ -97,7 +92,7 @@ lint: ## Check format, lints, documentation, and the crates depended on
 	@# Not an attribute in the SDK: the committed plugin carries the hash of the SDK's sources.
 	$(CARGO) clippy --release -p raft-kv-sdk --features json,prost $(CARGO_FLAGS) -- -D missing_docs
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(RELEASE) --no-deps
-	@scripts/check-dependencies.sh
+	@PATH="$$PATH":'$(TOOLS)/bin' scripts/check-dependencies.sh
 
 LAST_RELEASE ?= 0d2f02e8
 check-api: ## Check the public API of the client, the backup library and the SDK against the commit LAST_RELEASE
@@ -120,16 +115,14 @@ balancer-scale: ## Run the controller on SCALE_NODES simulated nodes with SCALE_
 		$(CARGO) test --release -p raft-kv-controller $(CARGO_FLAGS) --lib -- --ignored --nocapture tests::scale
 
 MINUTES ?= 30
-hostile: ## Run a hostile client beside honest ones on three nodes, for MINUTES minutes
-	@scripts/install-deps.sh build
+hostile: deps ## Run a hostile client beside honest ones on three nodes, for MINUTES minutes
 	RAFTKV_TEST_HOSTILE_SECONDS=$$(($(MINUTES) * 60)) \
 		$(CARGO) test $(RELEASE) --test hostile -- --nocapture
 
 TARGET ?= all
 SECONDS ?= 60
 FEATURES ?=
-fuzz: ## Fuzz the decoder TARGET, or all, for SECONDS seconds each; FEATURES=wasmtime or node adds targets
-	@scripts/install-deps.sh build
+fuzz: deps ## Fuzz the decoder TARGET, or all, for SECONDS seconds each; FEATURES=wasmtime or node adds targets
 	CARGO='$(CARGO)' scripts/fuzz.sh '$(abspath $(TARGET_DIR))/fuzz' '$(TARGET)' '$(SECONDS)' '$(FEATURES)'
 
 fmt: ## Format the code
@@ -158,17 +151,15 @@ STATIC_LINK := $(if $(filter yes,$(STATIC)),--config 'build.rustc-workspace-wrap
 dist: ## Build static programs, and pack them into ./dist: tarball, Debian package, SBOM; STATIC=no for shared libraries, PGO=yes for a faster node
 	@scripts/install-deps.sh dist
 	@$(if $(WITH_PGO),scripts/pgo.sh --check)
-	$(PROFILE_CARGO) build $(WORKSPACE) --bins $(STATIC_LINK)
+	ROCKSDB_FROM_SOURCE=yes $(PROFILE_CARGO) build $(WORKSPACE) --bins $(STATIC_LINK)
 	$(if $(WITH_PGO),$(BUILD_WITH_PGO) $(STATIC_LINK))
 	CARGO='$(CARGO)' scripts/package.sh $(if $(filter yes,$(STATIC)),--static) '$(MEASURED)' dist
 
-bench: ## Run the benchmarks; the table of what plugins cost goes into the README
-	@scripts/install-deps.sh build
-	RAFTKV_TABLE='$(CURDIR)/README.md' $(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
+bench: deps ## Run the benchmarks; the table of what plugins cost goes into docs/benchmarks.md
+	RAFTKV_TABLE='$(CURDIR)/docs/benchmarks.md' $(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
 
-compare: ## Measure a cluster of three nodes beside etcd, NATS, Redis and PostgreSQL into docs/benchmarks.md; with FIGURES=all only the targets; with BASE=COMMIT beside that commit's build
+compare: deps ## Measure a cluster of three nodes beside etcd, NATS, Redis and PostgreSQL into docs/benchmarks.md; with FIGURES=all only the targets; with BASE=COMMIT beside that commit's build
 ifdef BASE
-	@scripts/install-deps.sh build
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
 	$(PROFILE_ENV) scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))' '$(PROFILE)'
 	benches/scripts/compare-base.sh '$(MEASURED)' '$(TARGET_DIR)/base/bin'
@@ -176,7 +167,7 @@ else
 	@scripts/install-deps.sh compare
 	@$(if $(WITH_PGO),scripts/pgo.sh --check)
 	@scripts/install-deps.sh plugins
-# The load generator for NATS is built alone, or its features would rebuild RocksDB and wasmtime. It is copied
+# The load generator for NATS is built alone, or its features would rebuild wasmtime. It is copied
 # to its own name, and the next build puts the ordinary one back from cargo's cache.
 	if command -v nats-server >/dev/null; then \
 		$(PROFILE_CARGO) build -p raft-kv-load --no-default-features --features nats $(CARGO_FLAGS) && \
@@ -194,7 +185,7 @@ OP ?= put
 VIA ?= client
 CALLERS ?= 100
 profile: SECONDS = 10
-profile: ## Profile three nodes under load into target/profile; takes SHARDS, OP, VIA, CALLERS and SECONDS
+profile: deps ## Profile three nodes under load into target/profile; takes SHARDS, OP, VIA, CALLERS and SECONDS
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh profile
 	$(CARGO) build $(RELEASE) --bin raft-kv --bin raft-kv-benchmark
 	PATH="$$PATH":'$(TOOLS)/bin' PROFILE_SHARDS='$(SHARDS)' PROFILE_OP='$(OP)' PROFILE_VIA='$(VIA)' \

@@ -35,12 +35,12 @@ done
 git archive "$commit" | tar -x -m -C "$source"
 echo "$dist" >"$folder/base/dist.toml"
 
-# Today's static library fits only the same version of RocksDB with the same features.
+# Today's library fits only the same version of RocksDB with the same features.
 rocksdb_of() { grep -A 1 '^name = "librocksdb-sys"$' "$1/Cargo.lock"; grep '^rocksdb = ' "$1/Cargo.toml"; }
 if [ "$(rocksdb_of .)" = "$(rocksdb_of "$source")" ]; then
-    set -- "$PWD/scripts/cargo-profile.sh" "$profile" build
+    set -- "$PWD/scripts/cargo-profile.sh" "$profile" build --config "$PWD/.cargo/config.toml"
 else
-    set -- "${CARGO:-cargo}" build --profile "$profile"
+    set -- env ROCKSDB_COMPILE=1 "${CARGO:-cargo}" build --profile "$profile"
 fi
 (cd "$source" && CARGO_TARGET_DIR=$folder "$@" --config "$folder/base/dist.toml" --workspace --exclude raft-lite-sim \
     --locked --bin raft-kv --bin raft-kv-benchmark --target-dir "$target")

@@ -102,6 +102,8 @@ ADVICE
     # An integer overflow fails the command instead of storing a wrapped number.
     export CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS=true
     unset CARGO_ENCODED_RUSTFLAGS
+    # Cargo would hash the wrapper's path into the module's symbols.
+    export RUSTC_WORKSPACE_WRAPPER=
 
     # A small stack keeps the memory small; as the first thing in it, its overflow traps instead of
     # overwriting data. No path of this machine gets into the module.

@@ -4,7 +4,7 @@
 # Usage: scripts/install-deps.sh [build|lint|plugins|compare|profile|dist|tools|api|shell-lint|python-lint]     (default build)
 #
 #   build    what `make run` and `make test` need: a C++ compiler and make for RocksDB, libclang for
-#            the bindings to it, and ccache along with them, so that RocksDB is compiled once a machine;
+#            the bindings to it;
 #            protoc for etcd's client, which the load generator has; curl for the documentation's examples
 #   lint     that, and cargo-deny
 #   plugins  a compiler for wasm32-unknown-unknown
@@ -76,8 +76,7 @@ has_protoc() {
 }
 
 check_build() {
-    # Under make, `c++` is always found: it is scripts/unity/c++.
-    c++ --version >/dev/null 2>&1 && has cc && has make || need "RocksDB is C++" build-essential
+    has c++ && has cc && has make || need "RocksDB is C++" build-essential
     has_libclang || need "the bindings to RocksDB are made by bindgen, with libclang" clang libclang-dev
     # The compiler's own messages, which it finds beside itself, are in a package of their own.
     has_protoc || need "the load generator's client of etcd is made by protoc" \
@@ -153,8 +152,6 @@ install_packages() {
         say "    apt-get update && apt-get install -y$packages"
         exit 3
     fi
-    # Only along with others, as the build does without it.
-    case $packages in *build-essential* | *libclang*) has ccache || packages="$packages ccache" ;; esac
     say "installing$packages with apt-get, a minute or two"
     as_root apt-get update -qq || say "apt-get update failed; going on with the lists that are there"
     # shellcheck disable=SC2086 # the packages are words
@@ -165,17 +162,25 @@ install_packages() {
         [ "$purpose" != plugins ] || say "another way: rustup target add wasm32-unknown-unknown"
         exit 3
     }
-    # Its package looks for compilers before those that come with it are set up.
-    if [ -x /usr/sbin/update-ccache-symlinks ]; then as_root /usr/sbin/update-ccache-symlinks; fi
+}
+
+# Unoptimised: a tool's own profile would take far longer to compile than it saves in a run.
+install_crate() { # install_crate NAME VERSION
+    say "installing $1 $2 into $tools/bin, some minutes"
+    env -u CARGO_TARGET_DIR CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off \
+        CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_DEBUG=false \
+        cargo install --quiet --locked --version "$2" --root "$tools" "$1" >&2 || give_up "cargo could not install $1 $2"
 }
 
 install_cargo_deny() {
-    if cargo deny --version >/dev/null 2>&1; then return; fi
-    say "cargo-deny checks licences and sources of all crates: installing $cargo_deny_version, some minutes"
-    cargo install cargo-deny --locked --version "$cargo_deny_version" >&2 || {
-        say "cargo install cargo-deny --locked --version $cargo_deny_version failed"
-        exit 3
-    }
+    if PATH=$PATH:$tools/bin cargo deny --version >/dev/null 2>&1; then return; fi
+    mkdir -p "$tools/bin"
+    if has micromamba && micromamba create --yes --quiet --prefix "$(realpath "$tools")/deny" \
+        --override-channels --channel conda-forge 'cargo-deny>=0.19,<0.21' >&2; then
+        ln -sf ../deny/bin/cargo-deny "$tools/bin/"
+    else
+        install_crate cargo-deny "$cargo_deny_version"
+    fi
 }
 
 give_up() { say "$*"; exit 3; }
@@ -236,15 +241,10 @@ install_node_packages() {
     cp $pinned "$tools/node_modules/.installed"
 }
 
-# Unoptimised: its own profile would take far longer to compile than it saves in a run.
 install_semver_checks() {
     found=$("$tools/bin/cargo-semver-checks" --version 2>/dev/null) || true
     if [ "${found##* }" = "$semver_checks_version" ]; then return; fi
-    say "installing cargo-semver-checks $semver_checks_version into $tools/bin, some minutes"
-    env -u CARGO_TARGET_DIR CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off \
-        CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
-        cargo install --quiet --locked --version "$semver_checks_version" --root "$tools" cargo-semver-checks >&2 ||
-        give_up "cargo could not install cargo-semver-checks $semver_checks_version"
+    install_crate cargo-semver-checks "$semver_checks_version"
 }
 
 install_python_linters() {

@@ -4,4 +4,5 @@
 
 mod crates;
 mod programs;
+mod rocksdb;
 mod support;

@@ -1,6 +1,6 @@
 //! What goes into the programs, and which of them cargo builds and runs by default.
 
-use std::{collections::BTreeSet, fs};
+use std::{collections::BTreeSet, fs, hint::black_box};
 
 use raft_kv_tests::{binary, workspace};
 
@@ -67,4 +67,10 @@ fn cargo_run_finds_each_program_from_the_root() {
         let count = programs.iter().filter(|program| **program == name).count();
         assert_eq!(count, 1, "{name} among {programs:?}");
     }
+}
+
+#[test]
+#[should_panic(expected = "attempt to add with overflow")]
+fn test_executables_have_overflow_checks() {
+    black_box(black_box(u8::MAX) + 1);
 }

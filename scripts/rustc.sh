@@ -1,0 +1,23 @@
+#!/bin/sh
+# Wraps rustc for the workspace's own crates (.cargo/config.toml). RUSTFLAGS or a second profile could add
+# the same flags, but would compile every dependency again.
+#
+# Usage: scripts/rustc.sh RUSTC ARGUMENT...
+set -eu
+
+for argument; do
+    case $argument in
+        --test)
+            set -- "$@" -C overflow-checks=on -C debug-assertions=on
+            # Optimising a test executable takes longer than it saves, except for the simulator's.
+            # The libraries that it links and the programs that it starts are optimised.
+            [ "${CARGO_PKG_NAME:-}" = raft-lite-sim ] || set -- "$@" -C opt-level=0
+            ;;
+        'feature="simulation"' | raft_lite_sim) set -- "$@" -C overflow-checks=on -C debug-assertions=on ;;
+        # Cargo passes this search path only to the crates that depend on RocksDB.
+        "native=${ROCKSDB_LIB_DIR:-}")
+            [ -n "${ROCKSDB_STATIC+set}" ] || set -- "$@" -C "link-arg=-Wl,-rpath,$ROCKSDB_LIB_DIR"
+            ;;
+    esac
+done
+exec "$@"
