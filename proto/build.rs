@@ -19,10 +19,13 @@ fn main() -> Result<()> {
     let files = ["kv", "state_machine", "admin", "raft_service"]
         .map(|name| format!("raftkv/v1/{name}.proto"));
     println!("cargo:rerun-if-changed=proto");
-    println!("cargo:rerun-if-changed=formats/proto");
 
-    let descriptors = protox::compile(&files, ["proto", "formats/proto"])?;
+    // The imported file belongs to another crate, whose folder a packaged crate cannot reach.
     let out = PathBuf::from(env::var("OUT_DIR")?);
+    fs::create_dir_all(out.join("raftkv"))?;
+    fs::write(out.join("raftkv/peer.proto"), raft_kv_formats::PEER_PROTO)?;
+
+    let descriptors = protox::compile(&files, [&PathBuf::from("proto"), &out])?;
     fs::write(out.join("raftkv_descriptor.bin"), descriptors.encode_to_vec())?;
     let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
     fs::write(out.join("operation_calls.rs"), operation_calls(&pool)?)?;

@@ -21,6 +21,9 @@ pub const STORED_FORMAT: u32 = 9;
 /// Version of what nodes say to each other; only equals talk. Additions take a [`FeatureLevel`] instead.
 pub const PROTOCOL: u32 = 12;
 
+/// The text of `raftkv/peer.proto`, for build scripts whose definitions import it.
+pub const PEER_PROTO: &str = include_str!("../proto/raftkv/peer.proto");
+
 /// What nodes tell each other. Generated from `proto/raftkv/peer.proto`; see there.
 #[allow(unused_qualifications, clippy::all, clippy::pedantic)]
 pub mod peer {
