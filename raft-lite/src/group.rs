@@ -9,7 +9,7 @@
 //! which takes `raft`'s `Ready` and adds to the round's log write; then, once
 //! that write is durable, [`Group::complete`]. Without a `Ready` it need not wait for the write.
 //!
-//! Rules kept here (see `ARCHITECTURE.md`):
+//! Rules kept here (see `docs/architecture/`):
 //! - messages leave before the log is synced only if neither term nor vote
 //!   changed since they were last written;
 //! - the hard state is written whenever it differs from the last one written;
