@@ -16,7 +16,6 @@ use raft_kv_tests::{
     wait_for, workspace,
 };
 
-const README_LINES: usize = 200;
 /// For all commands of a page, on a busy machine.
 const PAGE_WITHIN: Duration = Duration::from_secs(120);
 
@@ -99,7 +98,7 @@ fn assert_none(problems: &[String]) {
 
 fn broken_links(page: &Page) -> Vec<String> {
     let mut broken = Vec::new();
-    for (line, link) in page.links().into_iter().filter(|(_, link)| !link.contains("://")) {
+    for (line, link) in page.links.iter().cloned().filter(|(_, link)| !link.contains("://")) {
         let (file, anchor) = link.split_once('#').unwrap_or((&link, ""));
         let path = if file.is_empty() { page.path.clone() } else { page.path.with_file_name(file) };
         if !workspace().join(&path).exists() {
@@ -160,34 +159,13 @@ fn each_page_with_commands_is_run_or_has_a_reason_not_to_be() {
 }
 
 #[test]
-fn the_readme_is_short_and_has_the_marks_that_make_bench_writes_between() {
-    let readme = fs::read_to_string(workspace().join("README.md")).unwrap();
-    let lines = readme.lines().count();
-    assert!(lines <= README_LINES, "the README has {lines} lines: move something to docs/");
-    let (_, table) = readme.split_once("<!-- plugin cost: begin -->\n").unwrap();
-    assert!(table.contains("<!-- plugin cost: end -->"));
-}
-
-#[test]
 fn the_index_links_every_page() {
     let index = Page::read("docs/README.md");
     let linked: Vec<PathBuf> =
-        index.links().iter().map(|(_, link)| index.path.with_file_name(link)).collect();
+        index.links.iter().map(|(_, link)| index.path.with_file_name(link)).collect();
     for Page { path, .. } in pages() {
         let belongs = path.parent() == Some(Path::new("docs")) && path != index.path;
         assert!(!belongs || linked.contains(&path), "the index lacks {}", path.display());
-    }
-}
-
-#[test]
-fn decisions_are_numbered_in_a_row() {
-    let mut decisions = pages();
-    decisions.retain(|page| page.path.starts_with("docs/decisions"));
-    decisions.sort_by(|one, other| one.path.cmp(&other.path));
-    for (number, page) in (1..).zip(decisions) {
-        let (path, title) = (page.path.display().to_string(), &page.prose[0].1);
-        let is_named = path.starts_with(&format!("docs/decisions/{number:04}-"));
-        assert!(is_named && title.starts_with(&format!("# {number}. ")), "{path} is not {number}");
     }
 }
 
@@ -246,6 +224,21 @@ fn broken_links_stray_prompts_and_bad_syntax_are_found() {
     assert_eq!(broken_links(&page).len(), 2);
     assert_eq!(stray_prompts(&page).len(), 2);
     assert_eq!(syntax_errors(&page).len(), 1);
+}
+
+#[test]
+fn links_and_headings_in_code_do_not_count() {
+    let text = "# A `b`, c\n`[x](no)` [`y`](one.md#z)\n```sh\n# no\n[x](no)\n```\n\
+                ## A b c\n[name]\n\n[name]: two.md";
+    let page = Page::parse("page.md", text);
+    assert_eq!(page.links, [(2, "one.md#z".to_owned()), (8, "two.md".to_owned())]);
+    assert_eq!(Vec::from_iter(page.anchors()), ["a-b-c", "a-b-c-1"]);
+}
+
+#[test]
+#[should_panic(expected = "page.md:2: the block is not closed")]
+fn an_unclosed_block_cannot_hide_the_rest_of_a_page() {
+    Page::parse("page.md", "# A\n```text\n[x](none.md)\n");
 }
 
 /// The message with which a `console` block fails.

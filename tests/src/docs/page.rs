@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
+
 use crate::workspace;
 
 /// A Markdown file. Lines are counted from 1.
@@ -17,6 +19,9 @@ pub struct Page {
     pub prose: Vec<(usize, String)>,
     /// The fenced blocks.
     pub blocks: Vec<Block>,
+    /// The targets of links and images, with their lines.
+    pub links: Vec<(usize, String)>,
+    headings: Vec<String>,
 }
 
 /// A fenced block.
@@ -61,30 +66,42 @@ impl Page {
     /// # Panics
     /// If a block is not closed.
     pub fn parse(path: impl Into<PathBuf>, text: &str) -> Self {
-        let mut page = Self { path: path.into(), prose: Vec::new(), blocks: Vec::new() };
-        let mut section = "";
-        let mut lines = (1..).zip(text.lines());
-        while let Some((number, line)) = lines.next() {
-            let Some(language) = line.trim().strip_prefix("```") else {
-                section = heading(line).unwrap_or(section);
-                page.prose.push((number, line.to_owned()));
-                continue;
-            };
-            let indent = &line[..line.len() - line.trim_start().len()];
-            let mut content = Vec::new();
-            loop {
-                match lines.next() {
-                    Some((_, line)) if line.trim() == "```" => break,
-                    Some((_, line)) => content.push(line.strip_prefix(indent).unwrap_or(line)),
-                    None => panic!("{}: the block is not closed", page.place(number)),
+        let mut page = Self {
+            path: path.into(),
+            prose: (1..).zip(text.lines().map(str::to_owned)).collect(),
+            blocks: Vec::new(),
+            links: Vec::new(),
+            headings: Vec::new(),
+        };
+        let line_at = |offset: usize| text[..offset].matches('\n').count() + 1;
+        let (mut content, mut fence) = (String::new(), None);
+        for (event, span) in Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter() {
+            match event {
+                Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
+                    page.links.push((line_at(span.start), dest_url.into_string()));
                 }
+                Event::Start(Tag::Heading { .. }) => content.clear(),
+                Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))) => {
+                    content.clear();
+                    fence = Some(language.into_string());
+                }
+                Event::Text(part) | Event::Code(part) => content.push_str(&part),
+                Event::End(TagEnd::Heading(_)) => page.headings.push(content.clone()),
+                Event::End(TagEnd::CodeBlock) => {
+                    let Some(language) = fence.take() else { continue };
+                    let lines: Vec<String> = content.lines().map(str::to_owned).collect();
+                    let (line, length) = (line_at(span.start), text[span].lines().count());
+                    assert!(
+                        length == lines.len() + 2,
+                        "{}: the block is not closed",
+                        page.place(line)
+                    );
+                    page.prose.retain(|(number, _)| !(line..line + length).contains(number));
+                    let section = page.headings.last().cloned().unwrap_or_default();
+                    page.blocks.push(Block { language, section, line, lines });
+                }
+                _ => {}
             }
-            page.blocks.push(Block {
-                language: language.to_owned(),
-                section: section.to_owned(),
-                line: number,
-                lines: content.into_iter().map(str::to_owned).collect(),
-            });
         }
         page
     }
@@ -98,7 +115,7 @@ impl Page {
     pub fn anchors(&self) -> BTreeSet<String> {
         let mut seen = BTreeMap::<String, usize>::new();
         let mut anchors = BTreeSet::new();
-        for title in self.prose.iter().filter_map(|(_, line)| heading(line)) {
+        for title in &self.headings {
             let mut name = title.to_lowercase().replace(' ', "-");
             name.retain(|letter| letter.is_alphanumeric() || "-_".contains(letter));
             let earlier = seen.entry(name.clone()).or_default();
@@ -106,26 +123,6 @@ impl Page {
             *earlier += 1;
         }
         anchors
-    }
-
-    /// The targets of links and of link definitions outside code, with their lines.
-    pub fn links(&self) -> Vec<(usize, String)> {
-        let mut links = Vec::new();
-        let mut is_code = false;
-        for (number, line) in &self.prose {
-            // A code span may cross lines, but not paragraphs.
-            is_code &= !line.is_empty();
-            let mut text = line.clone();
-            text.retain(|letter| {
-                is_code ^= letter == '`';
-                !is_code
-            });
-            let inline = text.split("](").skip(1).filter_map(|rest| rest.split([')', ' ']).next());
-            let defined = text.strip_prefix('[').and_then(|rest| rest.split_once(']'));
-            let defined = defined.and_then(|(_, rest)| rest.strip_prefix(": "));
-            links.extend(inline.chain(defined).map(|target| (*number, target.to_owned())));
-        }
-        links
     }
 
     /// The commands of the `console` blocks, and one for each block that names its file.
@@ -162,23 +159,5 @@ impl Page {
             }
         }
         steps
-    }
-}
-
-fn heading(line: &str) -> Option<&str> {
-    line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' ')
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn links_and_headings_in_code_do_not_count() {
-        let text = "# A `b`, c\n`[x](no)` [`y`](one.md#z)\n```sh\n# no\n[x](no)\n```\n\
-                    ## A b c\n[name]: two.md";
-        let page = Page::parse("page.md", text);
-        assert_eq!(page.links(), [(2, "one.md#z".to_owned()), (8, "two.md".to_owned())]);
-        assert_eq!(Vec::from_iter(page.anchors()), ["a-b-c", "a-b-c-1"]);
     }
 }
