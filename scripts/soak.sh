@@ -1,9 +1,9 @@
 #!/bin/sh
-# Runs a random test for long, and notes in docs/soak.md how it ended.
+# Runs a randomized test for a given time, and prints its seed and result. See docs/soak.md.
 #
 # Usage: scripts/soak.sh NAME SECONDS [SEED]
 #
-#   disasters  real nodes are killed, stand still and lose their disks (tests/tests/disasters.rs)
+#   disasters  real nodes are killed, stall and lose their disks (tests/tests/disasters.rs)
 #   chaos      shards split, merge and move while real nodes are killed (tests/tests/chaos.rs)
 #   sim        the simulator, one seed after the other, from SEED on
 #
@@ -22,9 +22,7 @@ case $seconds in '' | *[!0-9]*) usage ;; esac
 seed=${3:-$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')}
 case $seed in *[!0-9]*) usage ;; esac
 
-table=docs/soak.md
-commit=$(git rev-parse --short HEAD)
-git diff --quiet HEAD -- . ":!$table" || commit=$commit-dirty
+echo "soak: $name at $(git describe --always --dirty), seed $seed, $seconds s"
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 result=passed
@@ -45,8 +43,7 @@ case $name in
 esac
 
 counts=$(sed -n 's/^in all//p' "$log")
-echo "| $(date -u +%F) | $commit | $name | $seed | $seconds | $result$counts |" >>"$table"
-tail -n 1 "$table"
+echo "soak: $result$counts"
 case $result in
     failed) trap - EXIT; tail -n 100 "$log"; echo "soak: all of the output is in $log"; exit 1 ;;
 esac
