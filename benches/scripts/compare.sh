@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Measures three RaftKV nodes beside the peers on the PATH: etcd, nats-server, redis-server and PostgreSQL. All
 # systems run side by side and are measured in turn, round by round, so that a noisy machine disturbs all alike.
-# Prints a Markdown page with medians, ratios and server CPU per operation. Needs Linux.
+# Prints Markdown with medians, ratios and server CPU per operation. Needs Linux.
 #
 # Usage: benches/scripts/compare.sh FOLDER [PAGE]
 #
 #   FOLDER                    holds raft-kv and raft-kv-benchmark, ledger.wasm for transfers, and for NATS
 #                             raft-kv-benchmark-nats, the load generator built with the feature `nats`
-#   PAGE                      a file that the page is written to as well, if the run succeeds
+#   PAGE                      a page whose text between the comparison's two markers is replaced, if the run succeeds
 #   COMPARE_ROUNDS            rounds (default 5)
 #   COMPARE_DURATION          of each measurement, in whole seconds or minutes (default 5s)
 #   COMPARE_CALLERS           numbers of callers of puts and gets (default "1 10 100")
@@ -16,7 +16,7 @@
 #   COMPARE_TRANSFER_CALLERS  callers of transfers (default 64)
 #   COMPARE_ACCOUNTS          accounts to choose from (default 100000)
 #   COMPARE_DIR               an existing folder for the data (default FOLDER)
-#   COMPARE_FIGURES           names from compare/figures.sh, or "all": adds a table of them beside their targets
+#   COMPARE_FIGURES           names from compare/figures.sh, or "all": adds a table of them
 #   COMPARE_ONLY_FIGURES      if not empty, nothing else is measured
 #   COMPARE_IDLE_SECONDS      how long idle shards must keep their leaders, and are then measured (default 15)
 #   COMPARE_KILLS             leaders to kill (default 10)
@@ -33,6 +33,9 @@ scripts=$(dirname "$0")
 programs=${1:-} page=${2:-}
 [[ -x $programs/raft-kv && -x $programs/raft-kv-benchmark ]] ||
     quit 2 "usage: benches/scripts/compare.sh FOLDER [PAGE], with the programs raft-kv and raft-kv-benchmark in FOLDER"
+begin='<!-- comparison: begin -->' end='<!-- comparison: end -->'
+[[ -z $page || $(grep -sxF -e "$begin" -e "$end" -- "$page") == "$begin"$'\n'"$end" ]] ||
+    quit 2 "$page needs the lines '$begin' and '$end', once each and in this order"
 [[ -r /proc/self/stat ]] || quit 2 "measuring CPU time requires Linux"
 programs=$(realpath "$programs")
 rounds=${COMPARE_ROUNDS:-5}
@@ -163,14 +166,14 @@ round_of_page() {
 
 needed() { [[ -z $only_figures ]] || wanted "$@"; } # needed FIGURE...: whether a server that they use has to run
 
-write_page() {
+write_method() {
     local model system
     model=$(awk -F ': ' '/^model name/ { print $2; exit }' /proc/cpuinfo)
     system=$(sed -n 's/^PRETTY_NAME="\(.*\)"$/\1/p' /etc/os-release 2>/dev/null || true)
     cat <<PAGE
-# Benchmarks
+## Comparison with other systems
 
-\`make compare\` wrote this page on $(date -u +%F). [The load generator](load-tool.md#comparing-systems) explains how to repeat it.
+\`make compare\` measured this on $(date -u +%F). [The load generator](load-tool.md#comparing-systems) explains how to repeat it.
 
 Machine: $(nproc) cores of ${model:-$(uname -m)}, $(awk '/^MemTotal/ { printf "%.0f", $2 / 1048576 }' /proc/meminfo) GiB of memory, ${system:-Linux}, file system $(df --output=fstype "$work" | tail -n 1).
 The load programs and all servers share this machine and one disk.
@@ -181,16 +184,23 @@ The systems were measured in turn, in closed loops of $seconds s; rounds: $round
 rounds, and a ratio is the median of each round's ratio. CPU is the time of all server processes per operation.
 Latencies are in milliseconds.
 PAGE
-    if [[ -n $figures ]]; then
-        printf '\n## Targets\n\n%s\n\n' "[The load generator](load-tool.md#targets) describes each figure. \
-The targets are set against etcd 3.5, NATS 2.15 and PostgreSQL 15, on two cores."
-        # shellcheck disable=SC2086 # the figures are words
-        python3 "$scripts/compare/targets.py" "$work/rows" "$work/probes" $figures
-    fi
-    [[ -z $only_figures ]] || return 0
+}
+
+write_figures() {
+    local figure shown=()
+    for figure in $figures; do
+        # The tables of the full comparison hold these already.
+        [[ -z $only_figures && $figure =~ ^(unary-put|unary-get|client|nats|ledger)$ ]] || shown+=("$figure")
+    done
+    ((${#shown[@]})) || return 0
+    printf '\n### Single figures\n\n%s\n\n' "[The load generator](load-tool.md#single-figures) describes each measurement."
+    python3 "$scripts/compare/figures.py" "$work/rows" "$work/probes" "${shown[@]}"
+}
+
+write_tables() {
     cat <<PAGE
 
-## Puts and gets
+### Puts and gets
 
 $keys keys, chosen uniformly, and values of $value_size bytes.
 
@@ -199,7 +209,7 @@ PAGE
     [[ -n ${pids[ledger]:-} ]] || return 0
     cat <<PAGE
 
-## Transfers
+### Transfers
 
 Each transfer moves money between two of $accounts accounts, checks for an overdraft, and is recorded under its
 id. Accounts are chosen uniformly, or by Zipf's law with exponent 1.5. The sum of all balances was checked
@@ -232,6 +242,13 @@ for ((round = 1; round <= rounds; round++)); do
 done
 measure_other_figures
 
-write_page >"$work/page"
-cat "$work/page"
-[[ -z $page ]] || cp -- "$work/page" "$page"
+{
+    write_method
+    [[ -n $only_figures ]] || write_tables
+    write_figures
+} >"$work/report"
+cat "$work/report"
+if [[ -n $page ]]; then
+    { sed "/^$begin\$/q" <"$page"; cat "$work/report"; sed -n "/^$end\$/,\$p" <"$page"; } >"$work/page"
+    cp -- "$work/page" "$page"
+fi

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The measurements behind the table of targets, for benches/scripts/compare.sh, which sources this file. Rates go to
+# The measurements behind the table of single figures, for benches/scripts/compare.sh, which sources this file. Rates go to
 # $work/rows through `measure`; other figures go to $work/probes, as lines of name, value and errors.
 
 all_figures="unary-put unary-get client nats batches cpu ledger idle-shards many-shards failover idle-node"

@@ -53,13 +53,17 @@ fn a_terminal_shows_the_progress_of_a_phase() {
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
-fn the_comparison_writes_the_page_that_it_prints() {
+fn the_comparison_replaces_its_part_of_the_page_with_what_it_prints() {
     let folder = tempfile::tempdir().unwrap();
     for name in ["raft-kv", "raft-kv-benchmark"] {
         symlink(binary(name).canonicalize().unwrap(), folder.path().join(name)).unwrap();
     }
     build_ledger(folder.path());
     let page = folder.path().join("page.md");
+    let framed = |text: &str| {
+        format!("before\n<!-- comparison: begin -->\n{text}<!-- comparison: end -->\nafter\n")
+    };
+    fs::write(&page, framed("old\n")).unwrap();
     let printed = stdout_of(
         Command::new(workspace().join("benches/scripts/compare.sh"))
             .arg(folder.path())
@@ -67,7 +71,7 @@ fn the_comparison_writes_the_page_that_it_prints() {
             .envs([("COMPARE_ROUNDS", "1"), ("COMPARE_DURATION", "1s"), ("COMPARE_CALLERS", "4")])
             .envs([("COMPARE_KEYS", "100"), ("COMPARE_ACCOUNTS", "100")]),
     );
-    assert_eq!(fs::read_to_string(page).unwrap(), printed);
+    assert_eq!(fs::read_to_string(page).unwrap(), framed(&printed));
     // Two ways to put, three to get, and two distributions of transfers.
     assert_eq!(printed.matches("| RaftKV, ").count(), 7, "{printed}");
     assert!(printed.contains("\nMachine: "), "{printed}");

@@ -1,4 +1,4 @@
-//! The README's examples that need other tools: its plugin, and its Python and TypeScript.
+//! Examples that need other tools: the README's plugin, and the HTTP page's Python and TypeScript.
 
 use std::{fs, process::Command, time::Duration};
 
@@ -21,17 +21,17 @@ fn the_plugin_of_the_readme_is_built_activated_and_called_on_three_nodes() {
     run(&steps, cluster.node(0).address(), WITHIN);
 }
 
-/// The README's only block in a language, with the node's address in the place of the default one.
+/// The HTTP page's only block in a language, with the node's address in place of the default one.
 fn example(language: &str, node: &Node) -> String {
-    let mut blocks = Page::read("README.md").blocks;
+    let mut blocks = Page::read("docs/http.md").blocks;
     blocks.retain(|block| block.language == language);
-    assert_eq!(blocks.len(), 1, "the README has one block of {language}");
+    assert_eq!(blocks.len(), 1, "docs/http.md has one block of {language}");
     blocks[0].lines.join("\n").replace("127.0.0.1:5001", &node.address().to_string())
 }
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
-fn the_python_of_the_readme_reads_what_it_wrote() {
+fn the_python_of_the_http_page_reads_what_it_wrote() {
     let node = Node::start();
     let mut python = Command::new("python3");
     python.env("no_proxy", "127.0.0.1").arg("-c").arg(example("python", &node));
@@ -40,7 +40,7 @@ fn the_python_of_the_readme_reads_what_it_wrote() {
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
-fn the_typescript_of_the_readme_compiles_and_reads_what_it_wrote() {
+fn the_typescript_of_the_http_page_compiles_and_reads_what_it_wrote() {
     let node = Node::start();
     let folder = tempfile::tempdir().unwrap();
     // Only a module may use `await` at its top level.
