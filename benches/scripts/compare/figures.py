@@ -8,7 +8,7 @@ a value and the number of errors.
 
 import sys
 from collections import defaultdict, namedtuple
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from statistics import median
 
@@ -18,14 +18,15 @@ from markdown_table import table
 
 Round = namedtuple("Round", "rate cpu errors load_cores")
 Result = namedtuple("Result", "value errors detail load_cores", defaults=("", ""))
-rounds, probes = defaultdict(list), defaultdict(list)
+rounds: dict[str, list[Round]] = defaultdict(list)
+probes: dict[str, list[tuple[float, int]]] = defaultdict(list)
 
 
-def load_cores(*systems):
+def load_cores(*systems: list[Round]) -> str:
     return " / ".join(f"{median(one.load_cores for one in system):.2f}" for system in systems)
 
 
-def ratio(work, ours, peer, field="rate"):
+def ratio(work: str, ours: str, peer: str, field: str = "rate") -> Result | None:
     """The median of each round's ratio."""
     systems = rounds[f"{work} {ours}"], rounds[f"{work} {peer}"]
     if not all(systems):
@@ -36,13 +37,13 @@ def ratio(work, ours, peer, field="rate"):
     return Result(median(a / b for a, b in zip(*values)), errors, detail, load_cores(*systems))
 
 
-def rate(key):
+def rate(key: str) -> Result | None:
     if not rounds[key]:
         return None
     return Result(median(one.rate for one in rounds[key]), sum(one.errors for one in rounds[key]), "", load_cores(rounds[key]))
 
 
-def probed(name, summary=median):
+def probed(name: str, summary: Callable[[Iterable[float]], float] = median) -> Result | None:
     if not probes[name]:
         return None
     values, errors = zip(*probes[name])
@@ -78,7 +79,7 @@ def results() -> Iterator[tuple[str, str, Result | None]]:
     yield "idle-node", "ready after, s", probed("ready")
 
 
-def main(rows_file, probes_file, *figures):
+def main(rows_file: str, probes_file: str, *figures: str) -> None:
     for work, callers, system, per_second, *_, cpu, errors, cores in map(str.split, Path(rows_file).read_text().splitlines()):
         rounds[f"{work} {callers} {system}"].append(Round(float(per_second), float(cpu), int(errors), float(cores)))
     for name, value, errors in map(str.split, Path(probes_file).read_text().splitlines()):
