@@ -237,6 +237,52 @@ fn what_is_asked_wrongly_is_told_and_makes_nothing() {
 }
 
 #[test]
+fn a_project_uses_a_written_sdk_which_is_never_overwritten() {
+    let folder = tempfile::tempdir().unwrap();
+    for arguments in [&["sdk", "shared"][..], &["new", "fine", "--sdk", "shared"]] {
+        let (code, _, error) = run(folder.path(), arguments);
+        assert_eq!(code, 0, "{error}");
+    }
+    let project = folder.path().join("fine");
+    assert!(!project.join("sdk").exists());
+    let checked = Command::new("cargo")
+        .args(["check", "--offline", "--target-dir=target"])
+        .current_dir(project)
+        .output()
+        .unwrap();
+    assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
+
+    let edited = folder.path().join("shared/src/lib.rs");
+    fs::write(&edited, "// edited").unwrap();
+    let (code, _, error) = run(folder.path(), &["sdk", "shared"]);
+    assert!(code == 2 && error.contains("shared is there already"), "{error}");
+    assert_eq!(fs::read_to_string(edited).unwrap(), "// edited");
+}
+
+#[test]
+fn an_sdk_that_cannot_build_is_refused_with_the_reason() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir_all(folder.path().join("old/src")).unwrap();
+    let new = || run(folder.path(), &["new", "fine", "--sdk", "old"]);
+    let inheriting = "[package]\nname = \"raft-kv-sdk\"\nversion.workspace = true";
+    for (file, text, reason) in [
+        ("old/notes", "", "cannot read Cargo.toml"),
+        ("old/Cargo.toml", "[package", "Cargo.toml is invalid"),
+        ("old/Cargo.toml", "package.name = 'other'", "is not the SDK's"),
+        ("old/Cargo.toml", inheriting, "src/lib.rs is missing"),
+        ("old/src/lib.rs", "", "inherits from a workspace"),
+        ("Cargo.toml", "[workspace]", "inherits from a workspace"),
+    ] {
+        fs::write(folder.path().join(file), text).unwrap();
+        let (code, _, error) = new();
+        assert!(code == 2 && error.contains(reason), "{reason}: {code} {error}");
+        assert!(!folder.path().join("fine").exists());
+    }
+    fs::write(folder.path().join("Cargo.toml"), "workspace.package.version = '0.1.0'").unwrap();
+    assert_eq!(new().0, 0);
+}
+
+#[test]
 fn a_test_shows_log_lines_and_a_check_warns_of_an_export_that_takes_no_command() {
     let folder = tempfile::tempdir().unwrap();
     let logs_key = r#"(module (@custom "raftkv" "name=x\nversion=0.1.0\nabi=1\n")

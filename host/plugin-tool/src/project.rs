@@ -1,4 +1,4 @@
-//! A new project: a plugin that builds, with a test that passes.
+//! A new project: a plugin that builds, with a test that passes, and its copy of the SDK.
 
 use std::{
     fs, io,
@@ -17,6 +17,12 @@ const FILES: [(&str, &str); 6] = [
     (".gitignore", "/target\n"),
 ];
 
+/// The SDK's manifest, sources and C header.
+const SDK_FILES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/sdk_files.rs"));
+
+/// The folder of a project that holds its copy of the SDK.
+pub const SDK_FOLDER: &str = "sdk";
+
 /// Why no project was made.
 #[derive(Debug, thiserror::Error)]
 pub enum ProjectError {
@@ -27,11 +33,12 @@ pub enum ProjectError {
     )]
     Name(String),
     /// Something is there already.
-    #[error("{0} is there already: choose another name or folder")]
+    #[error("{0} is there already: remove it, or choose another name or folder")]
     Exists(String),
-    /// The SDK is not where it should be.
+    /// The folder holds no SDK that a project can use.
     #[error(
-        "there is no raft-kv-sdk in {0}: say where it is with --sdk DIR (RaftKV's folder `sdk`)"
+        "there is no usable raft-kv-sdk in {0}: say where it is with --sdk DIR, or leave --sdk out \
+         to give the project its own copy"
     )]
     Sdk(String),
     /// A file cannot be written.
@@ -44,7 +51,8 @@ pub enum ProjectError {
     },
 }
 
-/// Where the SDK lies that this program was built with.
+/// Where the SDK lies that this program was built with. The folder exists only on the build
+/// machine; [`make_standalone`] does not need it.
 pub fn own_sdk() -> PathBuf {
     let host = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in host/");
     host.with_file_name("sdk")
@@ -55,24 +63,81 @@ pub fn own_sdk() -> PathBuf {
 /// # Errors
 /// If the name is none, the folder exists, there is no SDK, or a file cannot be written.
 pub fn make(name: &str, folder: &Path, sdk: &Path) -> Result<(), ProjectError> {
-    // The name of a crate begins with a letter.
-    if !is_plugin_name(name) || !name.starts_with(|first: char| first.is_ascii_lowercase()) {
-        return Err(ProjectError::Name(name.to_owned()));
-    }
-    if folder.exists() {
-        return Err(ProjectError::Exists(folder.display().to_string()));
-    }
-    let no_sdk = || ProjectError::Sdk(sdk.display().to_string());
-    let sdk = sdk.canonicalize().map_err(|_| no_sdk())?;
-    let manifest = fs::read_to_string(sdk.join("Cargo.toml")).map_err(|_| no_sdk())?;
-    if !manifest.contains("name = \"raft-kv-sdk\"") {
-        return Err(no_sdk());
-    }
+    check_name(name)?;
+    check_absent(folder)?;
+    let sdk = usable_sdk(sdk)
+        .map_err(|reason| ProjectError::Sdk(format!("{} ({reason})", sdk.display())))?;
     let place = fs::create_dir_all(folder).and_then(|()| folder.canonicalize());
     let place = place
         .map_err(|source| ProjectError::Write { path: folder.display().to_string(), source })?;
-    let sdk =
-        path_from(&place, &sdk).display().to_string().replace('\\', "\\\\").replace('"', "\\\"");
+    write_template(name, folder, &path_from(&place, &sdk))
+}
+
+/// Makes a project in a new folder, with its own copy of the SDK in [`SDK_FOLDER`].
+///
+/// # Errors
+/// If the name is invalid, the folder exists, or a file cannot be written.
+pub fn make_standalone(name: &str, folder: &Path) -> Result<(), ProjectError> {
+    check_name(name)?;
+    check_absent(folder)?;
+    write_sdk(&folder.join(SDK_FOLDER))?;
+    write_template(name, folder, Path::new(SDK_FOLDER))
+}
+
+/// Writes the embedded SDK into a new folder: the Rust crate, and the C header in `c/`.
+///
+/// # Errors
+/// If the folder exists, or a file cannot be written.
+pub fn write_sdk(folder: &Path) -> Result<(), ProjectError> {
+    check_absent(folder)?;
+    write(&folder.join("LICENSE"), include_str!("../../../LICENSE"))?;
+    SDK_FILES.iter().try_for_each(|(path, text)| write(&folder.join(path), text))
+}
+
+fn check_name(name: &str) -> Result<(), ProjectError> {
+    // The name of a crate begins with a letter.
+    match is_plugin_name(name) && name.starts_with(|first: char| first.is_ascii_lowercase()) {
+        true => Ok(()),
+        false => Err(ProjectError::Name(name.to_owned())),
+    }
+}
+
+fn check_absent(folder: &Path) -> Result<(), ProjectError> {
+    match folder.exists() {
+        true => Err(ProjectError::Exists(folder.display().to_string())),
+        false => Ok(()),
+    }
+}
+
+/// The canonical path of an SDK's folder, or the reason why cargo could not build it.
+fn usable_sdk(folder: &Path) -> Result<PathBuf, String> {
+    let folder = folder.canonicalize().map_err(|error| error.to_string())?;
+    let manifest = manifest_in(&folder)?;
+    let field = |name: &str| manifest.get("package")?.get(name);
+    if field("name").and_then(toml::Value::as_str) != Some("raft-kv-sdk") {
+        return Err("its Cargo.toml is not the SDK's".to_owned());
+    }
+    if !folder.join("src/lib.rs").is_file() {
+        return Err("src/lib.rs is missing".to_owned());
+    }
+    // The SDK of an earlier release builds only inside its checkout.
+    let inherits = field("version").is_some_and(toml::Value::is_table);
+    let mut manifests = folder.ancestors().filter_map(|above| manifest_in(above).ok());
+    let workspace = manifests.find_map(|mut manifest| manifest.remove("workspace"));
+    if inherits && workspace.is_none_or(|workspace| workspace.get("package").is_none()) {
+        return Err("its Cargo.toml inherits from a workspace that is not there".to_owned());
+    }
+    Ok(folder)
+}
+
+fn manifest_in(folder: &Path) -> Result<toml::Table, String> {
+    let text = fs::read_to_string(folder.join("Cargo.toml"))
+        .map_err(|error| format!("cannot read Cargo.toml: {error}"))?;
+    toml::from_str(&text).map_err(|error| format!("Cargo.toml is invalid: {}", error.message()))
+}
+
+fn write_template(name: &str, folder: &Path, sdk: &Path) -> Result<(), ProjectError> {
+    let sdk = sdk.display().to_string().replace('\\', "\\\\").replace('"', "\\\"");
     let fill = |text: &str| {
         let library = name.replace('-', "_");
         text.replace("{name}", name).replace("{library}", &library).replace("{sdk}", &sdk)

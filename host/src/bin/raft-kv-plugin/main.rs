@@ -63,9 +63,16 @@ enum Action {
         /// The folder to make; the name unless given
         #[arg(long)]
         dir: Option<PathBuf>,
-        /// RaftKV's folder `sdk`; that of the sources this program was built from unless given
+        /// Use the SDK in this folder; by default the project gets its own copy
         #[arg(long)]
         sdk: Option<PathBuf>,
+    },
+    /// Write the SDK into a new folder: the Rust crate, and the C header in c/
+    #[command(after_help = "To update a project's copy: rm -r sdk && raft-kv-plugin sdk")]
+    Sdk {
+        /// The folder to make
+        #[arg(default_value = project::SDK_FOLDER)]
+        dir: PathBuf,
     },
     /// Build a project's module, target/NAME.wasm, and check it; test its determinism if it reuses instances
     Build {
@@ -209,6 +216,10 @@ fn main() -> ExitCode {
 fn run(action: Action) -> Result<(), Failure> {
     match action {
         Action::New { name, dir, sdk } => new(&name, dir, sdk),
+        Action::Sdk { dir } => {
+            project::write_sdk(&dir)?;
+            say(&format!("wrote the SDK to {}", dir.display()))
+        }
         Action::Build { dir } => build(&dir),
         Action::Check { module } => check(&module).map(drop),
         Action::Test(Try { module, compare: Some(dir), machine, .. }) => {
@@ -223,7 +234,10 @@ fn run(action: Action) -> Result<(), Failure> {
 
 fn new(name: &str, dir: Option<PathBuf>, sdk: Option<PathBuf>) -> Result<(), Failure> {
     let folder = dir.unwrap_or_else(|| name.into());
-    project::make(name, &folder, &sdk.unwrap_or_else(project::own_sdk))?;
+    match sdk {
+        Some(sdk) => project::make(name, &folder, &sdk)?,
+        None => project::make_standalone(name, &folder)?,
+    }
     say(&format!(
         "made {}; next:\n    cd {}\n    cargo test\n    raft-kv-plugin build",
         folder.display(),
