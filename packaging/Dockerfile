@@ -5,6 +5,11 @@ FROM debian:13-slim
 LABEL org.opencontainers.image.title="RaftKV" \
       org.opencontainers.image.licenses="MIT"
 
+# The roots that verify an https:// endpoint for traces.
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends ca-certificates \
+    && rm -rf /var/lib/apt/lists/*
+
 # A new volume takes the owner of the folder that it is mounted on.
 RUN useradd --uid 10001 --user-group --no-create-home --home-dir /var/lib/raft-kv raft-kv \
     && install -d -o raft-kv -g raft-kv -m 700 /var/lib/raft-kv /etc/raft-kv/tls

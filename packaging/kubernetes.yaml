@@ -79,7 +79,7 @@ spec:
       containers:
         - name: raft-kv
           # `make dist DIST_IMAGE=…` puts your registry's name into dist/kubernetes.yaml.
-          image: raft-kv
+          image: raft-kv:0.1.0
           ports:
             - {name: api, containerPort: 5001}
           env:
@@ -103,6 +103,10 @@ spec:
             - {name: RAFT_KV_PEERS_CERT, value: "/etc/raft-kv/tls/$(POD).crt"}
             - {name: RAFT_KV_PEERS_KEY, value: "/etc/raft-kv/tls/$(POD).key"}
             - {name: RAFT_KV_LOG_FORMAT, value: json}
+            # The plugin compiler shares the memory limit below, and exceeding that kills the node too.
+            - {name: RAFT_KV_PLUGINS_COMPILE_MEMORY_BYTES, value: "536870912"}
+            # Its threads, by default one for each CPU of the machine, count towards that setting.
+            - {name: RAYON_NUM_THREADS, value: "4"}
           # No limit on CPU: a throttled leader misses its heartbeats.
           resources:
             requests: {cpu: "2", memory: 4Gi}

@@ -9,8 +9,9 @@
 #   SOURCE_DATE_EPOCH   the time of every file; by default that of the last commit
 #   DIST_MAINTAINER     the Debian package's maintainer; by default "Local build <root@localhost>"
 #   DIST_HOMEPAGE       its home page; by default it has none
-#   DIST_IMAGE          the image's name in OUT/kubernetes.yaml; by default raft-kv
+#   DIST_IMAGE          the image's name in OUT/kubernetes.yaml; by default raft-kv:VERSION
 #   DIST_FAST           if set, the files are compressed quickly and are larger; for tests
+#   DIST_ALLOW_RPATH    if set, programs that load libraries from a private folder are packed, with a warning; for tests
 #
 # The same programs, sources and tools give the same bytes. Exit codes: 0 done, 2 bad usage, others failed.
 set -euo pipefail
@@ -28,12 +29,21 @@ name_and_address='^[^<>[:cntrl:]]+ <[^<>@[:space:]]+@[^<>@[:space:]]+>$'
 [[ $image =~ ^[[:alnum:]][[:alnum:]._/:@-]*$ ]] || quit 2 "DIST_IMAGE must have the form [REGISTRY/]NAME[:TAG]"
 programs=$(realpath "$1")
 names=(raft-kv raft-kv-client raft-kv-plugin raft-kv-benchmark)
-shared=()
+shared=() private=()
 for name in "${names[@]}"; do
     [[ -x $programs/$name ]] || quit 2 "$programs has no program $name"
     headers=$(LC_ALL=C readelf --file-header --program-headers --dynamic "$programs/$name")
     [[ $headers != *INTERP* && $headers != *NEEDED* && $headers == *'DYN ('* ]] || shared+=("$name")
+    rpath=$(sed -En 's/.*\((RPATH|RUNPATH)\).*\[(.+)\]$/\2/p' <<<"$headers")
+    [[ -z $rpath ]] || private+=("$name ($rpath)")
 done
+shlibdeps=(dpkg-shlibdeps -O)
+if ((${#private[@]} > 0)); then
+    problem="programs load libraries from a folder of this machine: ${private[*]}"
+    [[ -n ${DIST_ALLOW_RPATH:-} ]] || quit 3 "$problem; \`make dist\` builds programs that run elsewhere"
+    echo "package: warning: $problem; do not pass these packages on" >&2
+    shlibdeps+=(--ignore-missing-info)
+fi
 if $wants_static && ((${#shared[@]} > 0)); then
     quit 3 "not static PIEs: ${shared[*]}; \`make dist STATIC=no\` packs programs that use shared libraries"
 fi
@@ -49,6 +59,8 @@ export SOURCE_DATE_EPOCH
 tar_level=-9 deb_compression=(-Zxz)
 [[ -z ${DIST_FAST:-} ]] || tar_level=-1 deb_compression=(-Znone)
 version=$("$programs/raft-kv" --version | cut -d ' ' -f 2)
+# Kubernetes pulls an image without a tag at every start.
+[[ -n ${DIST_IMAGE:-} ]] || image+=:$version
 architecture=$(dpkg --print-architecture)
 release=raft-kv-$version-linux-$architecture
 tree=$work/$release
@@ -94,12 +106,12 @@ make_tree() {
 library_packages() (
     ((${#shared[@]} > 0)) || return 0
     mkdir "$work/debian" && touch "$work/debian/control" && cd "$work"
-    dpkg-shlibdeps -O "${shared[@]/#/$tree/bin/}" | sed 's/^shlibs:Depends=/, /'
+    "${shlibdeps[@]}" "${shared[@]/#/$tree/bin/}" | sed 's/^shlibs:Depends=/, /'
 )
 
 make_deb() { # make_deb FILE
     # With a tilde, a pre-release sorts before its release.
-    local deb=$work/deb deb_version=${version/-/\~} libraries bytes
+    local deb=$work/deb deb_version=${version/-/\~} bytes
     mkdir -p "$deb/DEBIAN"
     cp -a "$tree" "$deb/usr"
     rm -r "$deb/usr/share/doc/raft-kv/examples"
@@ -115,7 +127,6 @@ make_deb() { # make_deb FILE
         gzip -9n >"$deb/usr/share/doc/raft-kv/changelog.gz"
     echo /etc/raft-kv/raft-kv.toml >"$deb/DEBIAN/conffiles"
     (cd "$deb" && find usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
-    libraries=$(library_packages)
     # Not du, whose answer depends on the file system.
     bytes=$(find "$deb/usr" -type f -exec cat {} + | wc -c)
     sed "s/@VERSION@/$deb_version/; s/@ARCHITECTURE@/$architecture/; s/@KIB@/$((bytes / 1024))/
@@ -127,6 +138,8 @@ make_deb() { # make_deb FILE
 }
 
 make_tree
+# Before any package is written: this fails if a library belongs to no Debian package.
+libraries=$(library_packages)
 rm -f "$out"/raft-kv-*-linux-*.{tar.gz,cdx.json} "$out"/raft-kv_*_*.deb "$out/SHA256SUMS"
 files=("$release.tar.gz" "raft-kv_${version}_$architecture.deb" "$release.cdx.json")
 tar --create --sort=name --format=gnu --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner \
@@ -134,5 +147,5 @@ tar --create --sort=name --format=gnu --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --
 make_deb "$out/${files[1]}"
 cp "$tree/share/doc/raft-kv/sbom.cdx.json" "$out/${files[2]}"
 rm -rf "$out/image" && mv "$tree" "$out/image"
-sed "s|image: raft-kv\$|image: $image|" "$root/packaging/kubernetes.yaml" >"$out/kubernetes.yaml"
+sed "s|image: raft-kv:.*|image: $image|" "$root/packaging/kubernetes.yaml" >"$out/kubernetes.yaml"
 cd "$out" && sha256sum "${files[@]}" | tee SHA256SUMS

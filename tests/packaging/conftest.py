@@ -13,9 +13,15 @@ TIME = 1_700_000_000
 
 
 def pack(out, umask="022", **settings):
-    environment = os.environ | {"SOURCE_DATE_EPOCH": str(TIME), "DIST_FAST": "1"} | settings
+    environment = os.environ | {"SOURCE_DATE_EPOCH": str(TIME), "DIST_FAST": "1", "DIST_ALLOW_RPATH": "1"} | settings
     run("sh", "-c", f'umask {umask} && exec "$@"', "sh", ROOT / "scripts/package.sh", PROGRAMS, out, env=environment)
     return out
+
+
+def library_folders() -> list[str]:
+    """The node's rpath, by which `make build` links a prebuilt RocksDB. It is empty if RocksDB is compiled in."""
+    rpaths = re.findall(r"\(R(?:UN)?PATH\).*\[(.+)\]", run("readelf", "--dynamic", PROGRAMS / "raft-kv"))
+    return [folder for rpath in rpaths for folder in rpath.split(":") if os.path.isdir(folder)]
 
 
 def documented(comment):
@@ -36,6 +42,6 @@ def dist(tmp_path_factory):
 
 @pytest.fixture
 def network(tmp_path_factory):
-    network = Network(tmp_path_factory.mktemp("network"))
+    network = Network(tmp_path_factory.mktemp("network"), library_folders())
     yield network
     network.close()

@@ -27,9 +27,10 @@ def wait_for(what, condition):
 
 
 class Network:
-    """A bridge in a user namespace, and all processes that were started on it."""
+    """A bridge in a user namespace, and all processes that were started on it. Its containers get `libraries`."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, libraries: list[str]):
+        self.libraries = {f"/libraries/{number}": (path, False) for number, path in enumerate(libraries)}
         self.folder, self.processes, self.names = folder, [], {}
         self.numbers = itertools.count(1)
         self.hosts = folder / "hosts"
@@ -74,6 +75,9 @@ class Container:
 
     def __init__(self, network, mounts, environment, user):
         number = next(network.numbers)
+        if network.libraries:
+            mounts = mounts | network.libraries
+            environment = environment | {"LD_LIBRARY_PATH": ":".join(network.libraries)}
         self.network, self.environment, self.user = network, {"PATH": PATH} | environment, user
         self.address, self.root = f"10.0.0.{number}", network.folder / f"root{number}"
         holder = network.hold(*network.enter, "unshare", "--net", "--mount")

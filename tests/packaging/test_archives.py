@@ -1,4 +1,4 @@
-"""The tarball, the SBOM, and the script that links static programs."""
+"""The archives and their use without a checkout, the SBOM, and the script that links static programs."""
 
 import gzip
 import json
@@ -6,9 +6,10 @@ import os
 import re
 import subprocess
 import tarfile
+from pathlib import Path
 
-from conftest import ROOT, TIME, pack
-from containers import run
+from conftest import ROOT, TIME, documented, pack
+from containers import Container, Network, run, wait_for
 from cyclonedx.schema import SchemaVersion
 from cyclonedx.validation.json import JsonStrictValidator
 
@@ -46,6 +47,37 @@ def test_the_tarball_has_stripped_programs_with_their_pages(dist, tmp_path):
     assert (tmp_path / "share/raft-kv/kv.wasm").read_bytes() == (ROOT / "plugins/dist/kv.wasm").read_bytes()
 
 
+def without_checkout(prefix: Path, folder: Path, script: str) -> str:
+    """Runs a script with the programs below `prefix`, while an empty folder covers the checkout."""
+    environment = os.environ | {"PATH": f"{prefix}/bin:{os.environ['PATH']}"}
+    environment.pop("CARGO_TARGET_DIR", None)
+    shell = ["sh", "-ec", f'mount -t tmpfs none "$1"\n{script}', "sh", ROOT]
+    return run("unshare", "--map-root-user", "--mount", *shell, cwd=folder, env=environment)
+
+
+def test_a_plugin_is_made_and_served_without_the_checkout(dist: Path, network: Network, tmp_path: Path) -> None:
+    tarball, debian, project = tmp_path / "local", tmp_path / "debian/usr", tmp_path / "moved/project"
+    tarball.mkdir()
+    run("tar", "-xzf", *dist.glob("*.tar.gz"), "-C", tarball, "--strip-components=1")
+    run("dpkg-deb", "--extract", *dist.glob("*.deb"), debian.parent)
+    without_checkout(tarball, tmp_path, "raft-kv-plugin new visits; mkdir moved; mv visits moved/project")
+    without_checkout(debian, tmp_path, "raft-kv-plugin new visits")
+    run("diff", "--recursive", tmp_path / "visits", project)
+    run("diff", "--recursive", ROOT / "sdk/c", project / "sdk/c")
+
+    # Both use one project, because each project may have to compile the standard library.
+    for prefix in [tarball, debian]:
+        assert "2 passed" in without_checkout(prefix, project, "cargo test --offline")
+        without_checkout(prefix, project, "raft-kv-plugin build")
+        (prefix / "data").mkdir()
+        mounts = {"/usr": (prefix, False), "/project": (project, False), "/data": (prefix / "data", True)}
+        machine = Container(network, mounts, {}, user=1000)
+        machine.start("raft-kv", "--data-dir=/data", "--plugin=/project/target/visits.wasm")
+        wait_for("the node", lambda: machine.succeeds("raft-kv-client", "call", "home", "", "--query"))
+        assert machine.run("raft-kv-client", "call", "home", "add 2") == "2\n"
+        without_checkout(prefix, project, "rm target/visits.wasm\n" + documented("in the project's folder"))
+
+
 def test_the_tarballs_unit_starts_the_program_below_usr_local(dist):
     unit = (dist / "image/share/doc/raft-kv/examples/raft-kv.service").read_text()
     assert "\nExecStart=/usr/local/bin/raft-kv " in unit
@@ -71,6 +103,16 @@ def test_programs_with_shared_libraries_are_not_packed_as_static(tmp_path):
         (tmp_path / name).symlink_to("/bin/true")
     ran = subprocess.run([ROOT / "scripts/package.sh", "--static", tmp_path, tmp_path / "out"], capture_output=True)
     assert ran.returncode == 3 and b"STATIC=no" in ran.stderr
+
+
+def test_programs_that_load_libraries_from_a_private_folder_are_not_packed(tmp_path: Path) -> None:
+    for name in NAMES:
+        (tmp_path / name).symlink_to("program")
+    for tags in ["--enable-new-dtags", "--disable-new-dtags"]:
+        run("cc", "-xc", "-", f"-Wl,{tags},-rpath,{tmp_path}/lib", "-o", tmp_path / "program", input="int main() {}")
+        ran = subprocess.run([ROOT / "scripts/package.sh", tmp_path, tmp_path / "out"], capture_output=True, text=True)
+        assert ran.returncode == 3 and f"raft-kv ({tmp_path}/lib)" in ran.stderr and "make dist" in ran.stderr
+        assert not (tmp_path / "out").exists()
 
 
 # Links libstdc++ as RocksDB's bindings do, resolves a name, and prints the files that it has mapped.

@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+from pathlib import Path
 
 import pytest
 import yaml
@@ -71,6 +72,13 @@ def test_the_manifest_is_valid_and_its_selectors_match_its_pods():
     for found in objects:
         selector = found["spec"]["selector"]
         assert selector.get("matchLabels", selector) == objects[-1]["spec"]["template"]["metadata"]["labels"]
+
+
+def test_the_manifests_image_has_the_programs_version(dist: Path) -> None:
+    version = run(dist / "image/bin/raft-kv", "--version").split()[1]
+    for manifest in [MANIFEST, dist / "kubernetes.yaml"]:
+        [container] = list(yaml.safe_load_all(manifest.read_text()))[-1]["spec"]["template"]["spec"]["containers"]
+        assert container["image"] == f"raft-kv:{version}"
 
 
 class Pod:
