@@ -1,38 +1,20 @@
-//! The ways in: gRPC and HTTP on one port.
+//! The handlers of gRPC and HTTP. Requests reach them through [`ingress`](crate::ingress).
 //!
-//! Both translate to and from the [`Parts`] of the service and add nothing to what they do. Other
-//! nodes come in by the same port, or by one of their own; what they say goes to the [`Network`].
+//! Both translate to and from the [`Parts`] of the service and add nothing to what they do. The calls of
+//! other nodes go to the [`Network`].
 
-mod audit;
-mod bare_errors;
-mod connections;
-mod follow;
-mod gate;
 mod grpc;
 mod http;
 mod idempotency;
-mod intake;
-mod limits;
-mod listener;
 mod log_level;
 mod operation;
-mod paused;
-mod places;
-mod replay;
-mod same_cluster;
-mod same_site;
-mod screen;
-mod server;
-mod throttle;
-mod tls;
-mod traced;
-mod turns;
-mod untaken;
-mod watches;
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
+
+use tonic_health::pb::health_server::{Health, HealthServer};
 
 use crate::{
+    ingress::{Auth, Paused, ServerLimits, Throttle, audit},
     network::{Introduction, Network},
     service::{
         AdminFront, Admission, KvFront, MetaWatch, NodeAgent, PluginKeeper, RequestRouter, Routing,
@@ -40,24 +22,8 @@ use crate::{
 };
 
 pub use self::http::recode_scan_url;
-pub use gate::Auth;
-use gate::Gate;
-use intake::Intake;
-#[cfg(test)]
-pub(crate) use intake::MAX_HEALTH_CALLS;
-pub use limits::ServerLimits;
-pub use listener::Listener;
-use same_cluster::SameCluster;
-use same_site::SameSite;
-pub use server::{serve, serve_birth};
-use throttle::Throttled;
-pub use throttle::{CallerLimits, Quota, TRACKED_CALLERS, Throttle};
-#[cfg(test)]
-pub(crate) use tls::MAX_HANDSHAKES;
-pub use tls::{NodeTls, TlsMode};
-
-/// What each connection comes to.
-type Entrance = SameSite<SameCluster<Gate<Throttled<Intake<grpc::Shortcut>>>>>;
+pub(crate) use grpc::set_health;
+use grpc::{Closing, Shortcut};
 
 /// The parts of the service. The server gives each handler those that it needs.
 pub struct Parts {
@@ -86,4 +52,27 @@ pub struct Doors {
     pub limits: ServerLimits,
     /// The users, and the audit log.
     pub auth: Auth,
+}
+
+/// All handlers of a node that belongs to a cluster.
+pub(crate) fn handlers(
+    doors: Doors,
+    health: HealthServer<impl Health>,
+    paused: Arc<Paused>,
+) -> io::Result<Shortcut> {
+    let (parts, silence) = (Arc::clone(&doors.parts), doors.limits.silence);
+    let kv = Arc::clone(&parts.kv);
+    let router = grpc::router(doors, health, paused)?.merge(http::router(parts));
+    Ok(Shortcut::new(router.fallback(http::not_found), Some(kv), silence))
+}
+
+/// The handlers of a node that waits for its cluster.
+pub(crate) async fn birth_handlers(
+    introduction: Introduction,
+    closing: Closing,
+) -> io::Result<Shortcut> {
+    let router = grpc::birth_router(introduction.clone(), closing).await?;
+    let router = router.merge(http::birth_router(introduction.clone()));
+    let router = router.fallback(move |request| http::not_born(introduction, request));
+    Ok(Shortcut::new(router, None, ServerLimits::default().silence))
 }

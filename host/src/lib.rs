@@ -1,7 +1,8 @@
 //! RaftKV: a distributed key-value store whose state machine is a WebAssembly
 //! plugin.
 //!
-//! This crate is the node: `api` translates gRPC and HTTP for [`service`], and only
+//! This crate is the node: `ingress` admits connections and requests,
+//! `api` translates gRPC and HTTP for [`service`], and only
 //! `node` constructs. The service and the layers below it are crates, which have short
 //! names here. The consensus itself is the crate `raft-lite`. `ARCHITECTURE.md`
 //! follows a write through all of them.
@@ -12,6 +13,7 @@
 #![deny(unsafe_code)]
 
 mod api;
+mod ingress;
 pub mod logging;
 pub mod node;
 pub mod systemd;

@@ -15,6 +15,7 @@ mod joining;
 pub mod offline;
 mod origin;
 mod returning;
+mod server;
 mod tls;
 
 use std::{
@@ -30,6 +31,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::{
     api,
+    ingress::Listener,
     machine::{Compiler, Machine, PluginStore, Threads, plugin_id},
     meta::{FeatureLevel, FolderId, META_GROUP, MetaState, Table},
     metrics::Metrics,
@@ -41,7 +43,7 @@ use crate::{
 };
 
 pub use crate::{
-    api::{Auth, CallerLimits, Quota, ServerLimits, TRACKED_CALLERS, TlsMode},
+    ingress::{Auth, CallerLimits, Quota, ServerLimits, TRACKED_CALLERS, TlsMode},
     network::{Address, InvalidAddress, UpgradeConfig, host_and_port},
 };
 use disk::Disk;
@@ -153,7 +155,7 @@ pub struct Node {
     introduction: Introduction,
     disk_watch: AbortHandle,
     following: JoinSet<()>,
-    listener: api::Listener,
+    listener: Listener,
     address: SocketAddr,
     folder: DataFolder,
     limits: ServerLimits,
@@ -273,7 +275,7 @@ impl Node {
         let (peers, limits) = (Arc::clone(&network), self.limits);
         let doors = api::Doors { parts, network: peers, introduction, limits, auth: self.auth };
         tokio::select! {
-            served = api::serve(doors, listener, &self.allowed_hosts, stop) => {
+            served = server::serve(doors, listener, &self.allowed_hosts, stop) => {
                 served.map_err(|error| NodeError::Server(error.to_string()))?;
             }
             reason = network.outdated() => {

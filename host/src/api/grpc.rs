@@ -9,7 +9,6 @@ mod raft;
 mod shortcut;
 mod standard;
 mod state_machine;
-mod status;
 
 use std::{
     io,
@@ -41,24 +40,22 @@ use tonic_health::{
     server::HealthReporter,
 };
 
-use super::{Doors, paused::Paused};
+use super::Doors;
 use crate::{
     bounds::Bound,
+    ingress::{Paused, status},
     network::{Introduction, MAX_FRAME_BYTES},
     service::{Answers, CallOptions},
 };
-pub(super) use framing::{PREFIX_BYTES, message_length};
 pub(super) use shortcut::Shortcut;
-pub(super) use status::{node_unavailable, status_of, unknown_method};
+pub(super) use standard::Closing;
 
 /// The names that health is reported for; the empty one is the whole node.
 const HEALTH_NAMES: [&str; 4] = ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine", "raftkv.v1.Admin"];
 /// The stream that clients keep open for requests to come.
-pub(super) const PIPELINE: &str = "/raftkv.v1.StateMachine/Pipeline";
-/// One question about the node's health.
-pub(super) const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
+const PIPELINE: &str = "/raftkv.v1.StateMachine/Pipeline";
 /// The stream of changes of the node's health.
-pub(super) const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
+const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 
 /// All services, with reflection and health.
 pub(super) fn router(
@@ -145,7 +142,7 @@ impl HttpBody for Counted {
 /// What is served before the cluster is born.
 pub(super) async fn birth_router(
     introduction: Introduction,
-    closing: standard::Closing,
+    closing: Closing,
 ) -> io::Result<Router> {
     let (reporter, health) = tonic_health::server::health_reporter();
     set_health(&reporter, false).await;
@@ -206,7 +203,7 @@ fn timeout_of(text: &str) -> Option<Duration> {
     unit.checked_mul(number)
 }
 
-pub(super) async fn set_health(health: &HealthReporter, ready: bool) {
+pub(crate) async fn set_health(health: &HealthReporter, ready: bool) {
     let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
     for name in HEALTH_NAMES {
         health.set_service_status(name, status).await;

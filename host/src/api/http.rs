@@ -4,7 +4,6 @@ mod admin;
 mod atomic;
 mod body;
 mod condition;
-mod error;
 mod extract;
 mod kv;
 mod log_level;
@@ -22,11 +21,15 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{any, get},
 };
-use http::{HeaderMap, Method, StatusCode, header};
+use http::{Method, StatusCode, header};
 use utoipa::openapi::path::HttpMethod::Get;
 
 use super::Parts;
 use crate::{
+    ingress::{
+        error, is_grpc,
+        status::{node_unavailable, unknown_method},
+    },
     network::Introduction,
     service::{AdminFront, KvFront, NodeStatus, RequestRouter},
 };
@@ -111,7 +114,7 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
 /// For paths that are neither ours nor a gRPC service's.
 pub(super) async fn not_found(request: Request) -> Response {
     if is_grpc(request.headers()) {
-        return super::grpc::unknown_method().into_http();
+        return unknown_method().into_http();
     }
     let message = format!("there is nothing at {}", extract::shortened(request.uri().path()));
     ApiError::new(StatusCode::NOT_FOUND, "unknown_path", message).into_response()
@@ -120,15 +123,9 @@ pub(super) async fn not_found(request: Request) -> Response {
 /// For whatever is not served before the cluster is born.
 pub(super) async fn not_born(introduction: Introduction, request: Request) -> Response {
     match is_grpc(request.headers()) {
-        true => super::grpc::node_unavailable(introduction.waits_for()).into_http(),
+        true => node_unavailable(introduction.waits_for()).into_http(),
         false => not_found(request).await,
     }
-}
-
-/// Whether these are the headers of a gRPC call.
-pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
-    let content_type = headers.get(header::CONTENT_TYPE);
-    content_type.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
 async fn method_not_allowed(method: Method) -> ApiError {

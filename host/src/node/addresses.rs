@@ -6,7 +6,7 @@ use tokio::net::TcpListener;
 
 use super::{NodeConfig, NodeError, identity::DataFolder, stored_copy, tls};
 use crate::{
-    api::Listener,
+    ingress::Listener,
     network::{Address, host_and_port, is_loopback},
 };
 

@@ -6,7 +6,8 @@ use tokio::task::JoinSet;
 
 use super::NodeConfig;
 use crate::{
-    api::{Parts, Throttle},
+    api::Parts,
+    ingress::Throttle,
     meta::MetaState,
     service::{
         AdminFront, Admission, KvFront, LocalNode, MetaWatch, NodeAgent, PluginKeeper,

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use super::{Quota, ServerLimits, TRACKED_CALLERS};
 use crate::{
-    api::{MAX_HANDSHAKES, MAX_HEALTH_CALLS},
     bounds::{self, Bound},
+    ingress::{MAX_HANDSHAKES, MAX_HEALTH_CALLS},
     machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES},
     meta::{MAX_JOIN_TOKENS, MAX_RECEIPT_BYTES, MAX_REMOVED_NODES},
     metrics::{Metrics, NodeFigures},
@@ -89,7 +89,7 @@ fn the_table_of_bounds_is_that_of_the_code() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let page = fs::read_to_string(root.join("docs/bounds.md")).unwrap();
     let settings = fs::read_to_string(root.join("docs/settings.md")).unwrap();
-    crate::api::Throttle::new(&super::CallerLimits::default());
+    crate::ingress::Throttle::new(&super::CallerLimits::default());
     Bound::ALL.into_iter().for_each(Bound::reached);
     let shown = Metrics::default().text(&NodeFigures::default());
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));

@@ -8,10 +8,12 @@ use raft_lite::{Epoch, GroupId, Membership, NodeId, ReplicaId};
 use super::{
     DEFAULT_SHARDS, DEFAULT_SLOTS, NodeConfig, NodeError,
     identity::{DataFolder, Identity, MemberRecord},
-    joining, returning, tls,
+    joining, returning,
+    server::serve_birth,
+    tls,
 };
 use crate::{
-    api,
+    ingress::Listener,
     machine::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id},
     meta::{
         FeatureLevel, FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState,
@@ -31,7 +33,7 @@ pub(super) async fn settle(
     config: &NodeConfig,
     plugin: Option<&PluginFile<'_>>,
     folder: &mut DataFolder,
-    listener: &api::Listener,
+    listener: &Listener,
 ) -> Result<(), NodeError> {
     let shown = config.data_dir.display();
     if let Some(identity) = folder.identity() {
@@ -72,8 +74,7 @@ pub(super) async fn settle(
     // Others may meet this node as long as it looks for them.
     let searching = find_cluster(&introduction, &others, |born| join(folder, &me, born));
     let born =
-        api::serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, searching)
-            .await;
+        serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, searching).await;
     let born = born.map_err(|error| NodeError::Server(error.to_string()))?;
     let born = born?;
     if others.is_empty() {

@@ -12,10 +12,11 @@ use tonic::Code;
 use super::{
     NodeConfig, NodeError, founding,
     identity::{DataFolder, Identity, MemberRecord},
+    server::serve_birth,
     tls,
 };
 use crate::{
-    api,
+    ingress::Listener,
     meta::FolderNoted,
     network::{Introduction, PROTOCOL, Route, describe_status, is_loopback, join_cluster},
     storage::MAX_SLOTS,
@@ -57,14 +58,13 @@ pub(super) async fn join(
     config: &NodeConfig,
     at: &str,
     folder: &mut DataFolder,
-    listener: &api::Listener,
+    listener: &Listener,
 ) -> Result<(), NodeError> {
     let introduction = Introduction::joining(founding::me(config, folder.number()));
     let route = tls::dialer(config, listener).route(None, at);
     let asking = ask(config, at, &route, folder.number(), &introduction);
     let answer =
-        api::serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, asking)
-            .await;
+        serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, asking).await;
     let answer = answer.map_err(|error| NodeError::Server(error.to_string()))??;
     let identity = identity(config, folder.number(), answer)?;
     tracing::info!("node {} belongs to cluster {}", config.node_id, identity.cluster_id);

@@ -23,10 +23,12 @@ use tonic::Code;
 use super::{
     NodeConfig, NodeError, format, founding,
     identity::{DataFolder, Identity},
-    origin, stored_copy, tls,
+    origin,
+    server::serve_birth,
+    stored_copy, tls,
 };
 use crate::{
-    api,
+    ingress::Listener,
     meta::FolderNoted,
     network::{Dialer, Introduction, PROTOCOL, describe_status, join_cluster},
 };
@@ -41,7 +43,7 @@ pub(super) async fn come_back(
     config: &NodeConfig,
     identity: &Identity,
     folder: &mut DataFolder,
-    listener: &api::Listener,
+    listener: &Listener,
 ) -> Result<(), NodeError> {
     let introduction = founding::introduction(folder, identity);
     let what = identity.doubted.as_ref().map_or("is new", |doubted| &doubted.reason);
@@ -49,8 +51,7 @@ pub(super) async fn come_back(
     let dialer = tls::dialer(config, listener);
     let asking = ask(config, &dialer, identity, folder.number(), &introduction);
     let noted =
-        api::serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, asking)
-            .await;
+        serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, asking).await;
     let noted = noted.map_err(|error| NodeError::Server(error.to_string()))?;
     let (noted, level) = noted?;
     format::raise(folder.path(), level).map_err(|source| folder.error(source))?;

@@ -6,7 +6,7 @@ use raft_kv_tls::{Certificates, Files, TlsError};
 
 use super::{NodeConfig, NodeError};
 use crate::{
-    api::{Listener, NodeTls, TlsMode},
+    ingress::{Listener, NodeTls, TlsMode},
     network::{Address, Dialer},
 };
 

@@ -205,7 +205,7 @@ fn a_client_that_takes_no_answers_is_cut_off() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_goes_on_talking_and_takes_no_answers_is_cut_off_when_there_is_no_room() {
     let settings = "[server]\nsilence-ms = 1000\n[limits]\nanswer-bytes = 8388608\n";
-    let log = "info,raft_engine=error,raft_kv::api::connections=debug";
+    let log = "info,raft_engine=error,raft_kv::ingress::connection=debug";
     let node = NodeOptions::new().arg("--log").arg(log).config(settings).start();
     assert_eq!(put(&node).status, 200);
     let mut machine = grpc::state_machine(node.channel().await);

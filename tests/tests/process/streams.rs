@@ -127,7 +127,9 @@ fn bodies_that_arrive_after_their_answers_do_not_end_a_connection() {
     // The answers are not acknowledged one by one.
     connection.write_all(&frame(8, 0, 0, &(1_u32 << 30).to_be_bytes())).unwrap();
     for stream in (1..3_000).step_by(2) {
-        let headers = frame(HEADERS, 4, stream, b"\x02\x03PUT\x86\x04\x05/none\x01\x04node");
+        // Without `expect` the node would wait for the body, to drain it.
+        let headers = b"\x02\x03PUT\x86\x04\x05/none\x01\x04node\x00\x06expect\x0c100-continue";
+        let headers = frame(HEADERS, 4, stream, headers);
         connection.write_all(&headers).unwrap();
         // The node answers without the body, and then resets the stream.
         loop {

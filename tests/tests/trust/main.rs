@@ -4,5 +4,6 @@
 
 mod joining;
 mod limits;
+mod refusals;
 mod tls;
 mod users;

@@ -2,7 +2,7 @@
 
 mod backup;
 mod clients;
-mod cluster;
+pub(crate) mod cluster;
 mod files;
 mod strangers;
 
@@ -19,13 +19,13 @@ use raft_kv_tls::{Authority, Connector, Validity};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-const SOON: Duration = Duration::from_secs(60);
+pub(crate) const SOON: Duration = Duration::from_secs(60);
 
 /// A CA in a folder, with the certificates of node1 to node4 and of the client alice.
-struct Pki(TempDir);
+pub(crate) struct Pki(TempDir);
 
 impl Pki {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let pki = Pki(TempDir::new().unwrap());
         pki.certs(&["init"]);
         pki.certs(&["client", "alice"]);
@@ -80,7 +80,7 @@ impl Pki {
     }
 
     /// TLS for clients, which need certificates, and for peers.
-    fn secure(&self, node: &mut Node, name: &str) {
+    pub(crate) fn secure(&self, node: &mut Node, name: &str) {
         let (certificate, key) = self.pair(name);
         node.add_env("RAFT_KV_TLS_CLIENT_CA", self.file("ca.crt"));
         node.add_env("RAFT_KV_TLS_CERT", certificate);
@@ -98,7 +98,7 @@ impl Pki {
         self.client_with(self.pair("alice"))
     }
 
-    fn anonymous(&self) -> ClientTls {
+    pub(crate) fn anonymous(&self) -> ClientTls {
         ClientTls::from_files(Some(self.file("ca.crt").as_ref()), None).unwrap()
     }
 
@@ -111,7 +111,7 @@ impl Pki {
         node
     }
 
-    async fn wait_until_ready(&self, node: &Node) {
+    pub(crate) async fn wait_until_ready(&self, node: &Node) {
         let tls = self.anonymous();
         eventually("a node to be ready", SOON, async || {
             (try_get(&tls, node.address(), "/readyz").await?.0 == 200).then_some(())

@@ -18,13 +18,13 @@ use tempfile::TempDir;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A file of users, which has the administrator `root` from the start.
-struct Users {
+pub(crate) struct Users {
     folder: TempDir,
     root: String,
 }
 
 impl Users {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut users = Users { folder: tempfile::tempdir().unwrap(), root: String::new() };
         users.root = users.edit("add root --admin");
         users
@@ -42,7 +42,7 @@ impl Users {
     }
 
     /// The output of a command that has to succeed: the token, if it makes one.
-    fn edit(&self, words: &str) -> String {
+    pub(crate) fn edit(&self, words: &str) -> String {
         let ran = self.run(words);
         assert_eq!(ran.code, 0, "{words}: {}", ran.stderr);
         ran.text().trim().to_owned()
@@ -57,7 +57,7 @@ impl Users {
         output
     }
 
-    fn node(&self) -> NodeOptions {
+    pub(crate) fn node(&self) -> NodeOptions {
         NodeOptions::new().default_plugin().shards(1).arg("--auth-file").arg(self.file())
     }
 

@@ -26,18 +26,12 @@ use raft_kv_proto::{decode_message, encode_message};
 use tonic::Status;
 
 use super::status::{complete, oversized_message};
+use crate::ingress::{PREFIX_BYTES, message_length};
 
-/// A compression flag and a length, big endian, precede each message.
-pub(in crate::api) const PREFIX_BYTES: usize = 5;
 /// The factor by which the buffer of a message grows. A length that is only announced takes no memory.
 const GROWTH: usize = 8;
 /// A frame takes no further message once it has this length.
 const FRAME_BYTES: usize = 16 << 10;
-
-/// The length of the message that follows a prefix.
-pub(in crate::api) fn message_length([_, length @ ..]: [u8; PREFIX_BYTES]) -> usize {
-    u32::from_be_bytes(length) as usize
-}
 
 /// The decoded messages of a request's body. It must not be polled after an error.
 pub(super) struct Messages<U> {

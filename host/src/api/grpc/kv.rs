@@ -14,11 +14,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::{
-    super::throttle::Account,
     atomic, call_of,
     status::{operation_error, scan_interrupted, status_of},
     until,
 };
+use crate::ingress::Account;
 use crate::service::{
     CallOptions, Consistency, Expected, KvFront, Number, Once, Operation, OperationReply, Pair,
     PutTerms, ScanRequest, Scanner, ServiceError, Share, Versioned, WriteOptions,

@@ -34,7 +34,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, metadata::MetadataMap};
 
 use super::{
-    super::{paused::Paused, traced::parent_of},
     atomic,
     framing::{self, Messages},
     kv::{consistency, delete, expected, get, get_response, increment, increment_response, once},
@@ -44,6 +43,7 @@ use super::{
 };
 use crate::{
     bounds::Bound,
+    ingress::{Paused, parent_of},
     service::{
         self, AtomicReply, CallOptions, KvFront, KvKind, Operation, OperationReply, PutTerms,
         RequestKind, ServiceError, ShardRequests, propose_together,

@@ -10,7 +10,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::status::{node_unavailable, status_of};
 use crate::{
-    api::{Parts, places::Claim},
+    api::Parts,
+    ingress::Claim,
     meta::Watcher,
     network::{
         Chunks, Introduction, MetaCopies, Network, PROTOCOL, ScannedPages, check_certificate,

@@ -7,8 +7,7 @@
 //! Invariants:
 //! - this layer is behind the gate and the intake. The intake hands over the piece that completes a call's
 //!   message only if the body ends with it;
-//! - the handlers are the ones that tonic calls;
-//! - a node that traces takes no shortcut, because the router makes the spans.
+//! - the handlers are the ones that tonic calls.
 
 use std::{
     convert::Infallible,
@@ -30,13 +29,10 @@ use raft_kv_proto::{decode_message, v1::kv_server::Kv};
 use tonic::Status;
 use tower::Service;
 
-use super::{
-    framing::{self, PREFIX_BYTES, message_length},
-    kv::KvApi,
-};
+use super::{framing, kv::KvApi};
 use crate::{
+    ingress::{Handlers, PREFIX_BYTES, message_length},
     service::{Answers, KvFront},
-    trace,
 };
 
 /// The longest message that takes the shortcut: HTTP/2's default size of a frame.
@@ -49,7 +45,7 @@ type Handler<U, T> =
 
 /// See the module.
 #[derive(Clone)]
-pub(in crate::api) struct Shortcut {
+pub(crate) struct Shortcut {
     router: Router,
     /// None if all requests go to the router.
     api: Option<Arc<KvApi>>,
@@ -58,10 +54,12 @@ pub(in crate::api) struct Shortcut {
 impl Shortcut {
     /// `kv` is the store that `router` serves; none until the node serves.
     pub(in crate::api) fn new(router: Router, kv: Option<Arc<KvFront>>, silence: Duration) -> Self {
-        let api = kv.filter(|_| !trace::is_on()).map(|kv| Arc::new(KvApi { kv, silence }));
+        let api = kv.map(|kv| Arc::new(KvApi { kv, silence }));
         Shortcut { router, api }
     }
 }
+
+impl Handlers for Shortcut {}
 
 impl Service<Request<Body>> for Shortcut {
     type Response = Response;

@@ -1,23 +1,13 @@
 //! Bodies of requests, bounded in size.
 
-use std::{
-    mem,
-    pin::Pin,
-    task::{Context, Poll, ready},
-    time::Duration,
-};
-
 use axum::{
     BoxError,
     body::{Body, HttpBody},
-    extract::Request,
     response::{IntoResponse, Response},
 };
 use bytes::{Bytes, BytesMut};
-use http::{StatusCode, header};
-use http_body::{Frame, SizeHint};
+use http::StatusCode;
 use http_body_util::BodyExt;
-use tokio::{runtime::Handle, time::timeout};
 use tonic::{Code, Status};
 
 use super::error::ApiError;
@@ -25,11 +15,6 @@ use crate::bounds::Bound;
 
 /// The factor by which the buffer of a body grows. Pages that are not written take no memory.
 const GROWTH: usize = 8;
-/// Bytes of a refused body that are read all the same, so that the connection
-/// stays usable.
-const DISCARD_LIMIT: usize = 256 << 20;
-/// The rest of one that there is no room for is read for so long.
-const DISCARDED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Any bytes.
 #[derive(utoipa::ToSchema)]
@@ -74,94 +59,6 @@ pub(super) async fn read(
         kept.extend_from_slice(&data);
     }
     Ok(kept.freeze())
-}
-
-/// Lets a request be answered before its body is read. The rest is then read and dropped, because
-/// many clients listen only once they have sent it, and the connection stays usable.
-pub(super) fn discarding_the_rest(request: Request) -> Request {
-    if request.body().is_end_stream() {
-        return request;
-    }
-    let headers = request.headers();
-    let declared = headers.get(header::CONTENT_LENGTH);
-    let missing = declared.and_then(|length| length.to_str().ok()?.parse().ok()).unwrap_or(0);
-    let progress = match headers.contains_key(header::EXPECT) {
-        true => Progress::Withheld,
-        false => Progress::Coming,
-    };
-    request.map(|body| Body::new(Discarding { body, missing, progress }))
-}
-
-/// A body whose rest is read in the background when it is dropped.
-struct Discarding {
-    body: Body,
-    /// Bytes that were declared and have not come.
-    missing: u64,
-    progress: Progress,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Progress {
-    /// The client waits for `100 Continue`, which the first read sends.
-    Withheld,
-    Coming,
-    Failed,
-    Ended,
-}
-
-impl HttpBody for Discarding {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        self.progress = match &frame {
-            Some(Ok(frame)) => {
-                let length = frame.data_ref().map_or(0, Bytes::len);
-                self.missing = self.missing.saturating_sub(length as u64);
-                Progress::Coming
-            }
-            Some(Err(_)) => Progress::Failed,
-            None => Progress::Ended,
-        };
-        Poll::Ready(frame)
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        let mut hint = SizeHint::new();
-        hint.set_lower(self.missing);
-        hint
-    }
-}
-
-impl Drop for Discarding {
-    fn drop(&mut self) {
-        if matches!(self.progress, Progress::Coming | Progress::Failed)
-            && let Ok(runtime) = Handle::try_current()
-        {
-            // The body keeps its place among `max-requests`, which bounds these tasks.
-            runtime.spawn(discard(mem::take(&mut self.body), self.progress));
-        }
-    }
-}
-
-async fn discard(mut body: Body, mut progress: Progress) {
-    let mut length = 0;
-    while progress == Progress::Coming {
-        match body.frame().await {
-            Some(Ok(frame)) if length <= DISCARD_LIMIT => {
-                length += frame.data_ref().map_or(0, Bytes::len);
-            }
-            Some(Err(_)) => progress = Progress::Failed,
-            _ => return,
-        }
-    }
-    let rest = async { while let Some(Ok(_)) = body.frame().await {} };
-    // It may be long, or never come.
-    let _ = timeout(DISCARDED_WITHIN, rest).await;
 }
 
 /// Why a body did not come whole: the node may have had no room or no patience for it.

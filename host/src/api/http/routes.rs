@@ -19,7 +19,7 @@ use utoipa::openapi::{
 };
 
 use super::{
-    Fronts, body,
+    Fronts,
     error::ApiError,
     extract::{query_pairs, shortened},
 };
@@ -84,8 +84,6 @@ impl Routes {
         let accepted = Arc::new(accepted.unwrap_or_default());
         let is_admin_change = !is_read && path.starts_with("/admin/");
         let checked = move |State(fronts): State<Fronts>, request: Request| {
-            // The bodies of probes pass the intake unwatched, so they must not be waited for.
-            let request = if is_read { request } else { body::discarding_the_rest(request) };
             let answer = accepted.check(&request).and_then(|()| {
                 let request_id =
                     if is_admin_change { idempotency::request_id(&request)? } else { 0 };

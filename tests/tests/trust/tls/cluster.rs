@@ -96,7 +96,7 @@ async fn clients_may_use_tls_or_plain_text_during_the_change() {
 }
 
 /// Two ports in a row.
-pub(super) fn neighbouring_ports() -> [ReservedPort; 2] {
+pub(crate) fn neighbouring_ports() -> [ReservedPort; 2] {
     let pairs = std::iter::repeat_with(|| [ReservedPort::take(), ReservedPort::take()]);
     pairs.take(1000).find(|[low, high]| low.number() + 1 == high.number()).unwrap()
 }

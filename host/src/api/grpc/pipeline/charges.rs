@@ -8,7 +8,7 @@ use raft_kv_proto::v1::{PipelineRequest, PipelineResponse};
 use tokio::time::sleep_until;
 
 use crate::{
-    api::throttle::{Account, REFUSAL_DELAY},
+    ingress::{Account, REFUSAL_DELAY},
     service::{Request, ServiceError},
 };
 

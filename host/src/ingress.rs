@@ -1,0 +1,40 @@
+//! The entrance of a node: everything between a socket and a handler.
+//!
+//! [`connection`] accepts connections, and hands other nodes' links to the network. A request is classified
+//! once ([`class`]), passes the layers that [`stack`] lists, and reaches a handler or gets a [`refusal`].
+//!
+//! *Architecture invariant:* nothing here imports `api`. The handlers are passed in as one service.
+
+pub(crate) mod audit;
+mod auth;
+mod class;
+mod connection;
+mod follow;
+mod limits;
+mod refusal;
+mod same_cluster;
+mod same_site;
+mod screen;
+mod stack;
+mod tls;
+mod traced;
+
+pub use auth::Auth;
+pub(crate) use class::is_grpc;
+pub(crate) use connection::{Claim, Listener, accept};
+pub use limits::{
+    ServerLimits,
+    throttle::{CallerLimits, Quota, TRACKED_CALLERS},
+};
+pub(crate) use limits::{
+    intake::{PREFIX_BYTES, message_length},
+    throttle::{Account, REFUSAL_DELAY, Throttle},
+    turns::Paused,
+};
+pub(crate) use refusal::{error, status};
+pub(crate) use same_site::Hosts;
+pub(crate) use stack::{Entrance, Handlers, Member, Stage};
+pub use tls::{NodeTls, TlsMode};
+pub(crate) use traced::parent_of;
+#[cfg(test)]
+pub(crate) use {limits::intake::MAX_HEALTH_CALLS, tls::MAX_HANDSHAKES};

@@ -1,0 +1,101 @@
+//! The gate: each request is authenticated here, before its body is read, and checked against the role
+//! that its path needs ([`Need`]). The service then checks its keys.
+//!
+//! A request that passes has its [`Caller`] in its extensions. It has none if the node has no users, or
+//! if it is a health probe or comes from another node. Layers that need the caller go between the gate
+//! and the intake.
+//!
+//! A request can outlast its credentials, so its bodies check them again after each reload ([`pass`]).
+
+mod counters;
+mod pass;
+mod reload;
+mod users;
+
+use std::{path::PathBuf, sync::Arc};
+
+use http::Request;
+
+use super::{
+    audit::AuditLog,
+    class::{Class, Kind, Need},
+    refusal::Refusal,
+    stack::Answering,
+};
+use crate::service::{Caller, ServiceError};
+use pass::GuardedResponse;
+pub(super) use pass::{GuardedRequest, Pass};
+use users::{Credential, Users};
+
+/// A node's users and its audit log. The default has no users, and lets every request in.
+#[derive(Clone, Debug, Default)]
+pub struct Auth {
+    /// The file of users.
+    pub file: Option<PathBuf>,
+    /// A file that gets the audit log, besides the node's log.
+    pub audit_file: Option<PathBuf>,
+    users: Option<Arc<Users>>,
+    audit: Arc<AuditLog>,
+}
+
+impl Auth {
+    /// Names the files. The node opens them when it starts.
+    pub fn new(file: Option<PathBuf>, audit_file: Option<PathBuf>) -> Self {
+        Auth { file, audit_file, ..Auth::default() }
+    }
+
+    /// Opens the files, and follows the changes of the users until the last clone is dropped.
+    pub(crate) fn open(&mut self) -> Result<(), String> {
+        counters::register();
+        let users = self.file.as_deref().map(reload::follow).transpose();
+        self.users = users.map_err(|error| format!("--auth-file: {error}"))?;
+        let audit = AuditLog::open(self.audit_file.as_deref(), self.users.is_some());
+        self.audit = Arc::new(audit.map_err(|error| format!("--audit-file: {error}"))?);
+        Ok(())
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.file.is_some() == self.users.is_some()
+    }
+
+    pub(crate) fn audit(&self) -> &Arc<AuditLog> {
+        &self.audit
+    }
+
+    pub(super) fn check(
+        &self,
+        class: Class,
+        head: &mut Request<()>,
+    ) -> Result<Option<Pass>, Refusal> {
+        let Some(users) = &self.users else { return Ok(None) };
+        Ok(admit(users, class.need, head).inspect_err(counters::count_refusal)?)
+    }
+}
+
+/// Cuts an answer off when its pass is revoked.
+pub(super) fn guard(class: Class, pass: Option<Pass>, answer: Answering) -> Answering {
+    // A pipeline ends with its requests, once those under way are answered.
+    let Some(pass) = pass.filter(|_| class.kind != Kind::Pipeline) else { return answer };
+    Box::pin(async move { Ok(GuardedResponse::wrap(answer.await?, pass)) })
+}
+
+/// Checks a request and attaches its caller. There is no pass for a path that needs no user.
+fn admit(
+    users: &Arc<Users>,
+    need: Need,
+    request: &mut Request<()>,
+) -> Result<Option<Pass>, ServiceError> {
+    let role = match need {
+        Need::Nothing => return Ok(None),
+        Need::User => None,
+        Need::Role(role) => Some(role),
+    };
+    let credential = Credential::of(request.headers(), request.extensions())?;
+    // Read first, so that a reload during the checks is noticed later.
+    let generation = users.generation();
+    let caller: Caller = users.authenticate(&credential)?;
+    // The audit log also names a user who lacks the role.
+    request.extensions_mut().insert(caller);
+    role.map_or(Ok(()), |role| caller.check_role(role))?;
+    Ok(Some(Pass { users: Arc::clone(users), credential, caller, role, generation }))
+}

@@ -1,0 +1,231 @@
+//! The classification of a request. No other part of the entrance decides by a path.
+//!
+//! A route that is not listed here needs the role `admin` and is subject to all limits. An unlisted admin
+//! call is audited as a change.
+
+use http::{HeaderMap, Method, Request, header};
+use raft_kv_users::Role;
+
+/// The properties of a request that the layers decide by.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Class {
+    /// Whether the caller expects gRPC's errors. Only this depends on the content type.
+    pub(super) is_grpc: bool,
+    pub(super) is_head: bool,
+    pub(super) need: Need,
+    pub(super) kind: Kind,
+    pub(super) framing: Framing,
+    pub(super) audit: Option<Audit>,
+    pub(super) trace: Option<Trace>,
+}
+
+/// What the gate demands of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    /// Health probes, and the peer protocol, which knows nodes by their certificates.
+    Nothing,
+    /// Any user.
+    User,
+    /// A user with this role. `Read` stands for the paths whose keys the service checks.
+    Role(Role),
+}
+
+/// Selects the limits that apply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Ordinary,
+    /// The stream that clients keep open for requests to come.
+    Pipeline,
+    /// A request for the routing table.
+    Routing,
+    /// Orchestrators ask for these without a certificate.
+    Probe,
+    Metrics,
+    HealthCheck,
+    HealthWatch,
+    /// The protocol between nodes.
+    Node,
+}
+
+/// The structure of a body. The path decides it, whatever the content type says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Framing {
+    Bytes,
+    OneMessage,
+    /// A gRPC stream, whose client may wait for an answer before it ends the body.
+    Messages,
+}
+
+/// The kinds of admin calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Audit {
+    /// Logged only on a node with users.
+    Read,
+    Change,
+    /// Its outcome is known only at the end of its answer.
+    Stream,
+}
+
+/// The source of a span's name.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Trace {
+    GrpcMethod,
+    Route(&'static str),
+}
+
+impl Class {
+    pub(super) fn of<B>(request: &Request<B>) -> Self {
+        let method = request.method();
+        let unlisted = Class {
+            is_grpc: is_grpc(request.headers()),
+            is_head: method == Method::HEAD,
+            need: Need::Role(Role::Admin),
+            kind: Kind::Ordinary,
+            framing: Framing::Bytes,
+            audit: None,
+            trace: None,
+        };
+        let Some((first, rest)) = segments(request.uri().path()) else { return unlisted };
+        if first.starts_with("raftkv.v1.") {
+            Class { framing: Framing::OneMessage, ..unlisted }.grpc(first, rest)
+        } else if first.starts_with("grpc.") {
+            Class { framing: Framing::Messages, ..unlisted }.grpc(first, rest)
+        } else {
+            unlisted.http(method, first, rest)
+        }
+    }
+
+    /// Whether this has to be answered whatever clients do: a busy node must not be taken for a broken one.
+    pub(super) fn is_of_operator(self) -> bool {
+        matches!(self.kind, Kind::Probe | Kind::Metrics)
+    }
+
+    fn http(self, method: &Method, first: &str, rest: Option<&str>) -> Self {
+        let is_read = matches!(*method, Method::GET | Method::HEAD);
+        let is_known = is_read || matches!(*method, Method::PUT | Method::POST | Method::DELETE);
+        let traced = |route| Class { trace: is_known.then_some(Trace::Route(route)), ..self };
+        match (first, rest) {
+            ("kv", Some(_)) => traced("/kv/{key}").role(Role::Read),
+            ("kv", None) => traced("/kv").role(Role::Read),
+            ("kv-atomic", None) => traced("/kv-atomic").role(Role::Read),
+            ("apply", Some(_)) => traced("/apply/{key}").role(Role::Read),
+            ("query", Some(_)) => traced("/query/{key}").role(Role::Read),
+            ("healthz" | "readyz", None) => {
+                Class { kind: Kind::Probe, need: Need::Nothing, ..self }
+            }
+            ("metrics", None) => Class { kind: Kind::Metrics, ..self }.role(Role::Monitor),
+            ("status", None) => self.role(Role::Monitor),
+            ("openapi.json", None) => Class { need: Need::User, ..self },
+            ("admin", Some(call)) => traced("/admin/{call}")
+                .role(if is_read && is_view(call) { Role::Monitor } else { Role::Admin })
+                .audited(if is_read { Audit::Read } else { Audit::Change }),
+            _ => self,
+        }
+    }
+
+    fn grpc(self, service: &str, method: Option<&str>) -> Self {
+        let Some(method) = method else { return self };
+        let traced = Class { trace: Some(Trace::GrpcMethod), ..self };
+        let open = |kind| Class { kind, need: Need::Nothing, framing: Framing::OneMessage, ..self };
+        match (service, method) {
+            (
+                "raftkv.v1.Kv",
+                "Put" | "Get" | "Delete" | "Increment" | "Atomic" | "Scan" | "Batch",
+            )
+            | ("raftkv.v1.StateMachine", "Apply" | "Query") => traced.role(Role::Read),
+            ("raftkv.v1.StateMachine", "Pipeline") => {
+                Class { kind: Kind::Pipeline, framing: Framing::Messages, ..self }.role(Role::Read)
+            }
+            ("raftkv.v1.StateMachine", "Routing") => {
+                Class { kind: Kind::Routing, need: Need::User, ..traced }
+            }
+            ("raftkv.v1.Kv" | "raftkv.v1.StateMachine", _) => traced,
+            ("raftkv.v1.Admin", "Status" | "Cluster" | "ListPlugins" | "Operation") => {
+                traced.role(Role::Monitor).audited(Audit::Read)
+            }
+            ("raftkv.v1.Admin", "LogLevel" | "Checksum") => traced.audited(Audit::Read),
+            ("raftkv.v1.Admin", "ReadShard") => traced.audited(Audit::Stream),
+            ("raftkv.v1.Admin", _) => traced.audited(Audit::Change),
+            ("raftkv.v1.Raft", _) => open(Kind::Node),
+            ("grpc.health.v1.Health", "Check") => open(Kind::HealthCheck),
+            ("grpc.health.v1.Health", "Watch") => open(Kind::HealthWatch),
+            (
+                "grpc.reflection.v1.ServerReflection" | "grpc.reflection.v1alpha.ServerReflection",
+                "ServerReflectionInfo",
+            ) => Class { need: Need::User, ..self },
+            _ => self,
+        }
+    }
+
+    fn role(self, role: Role) -> Self {
+        Class { need: Need::Role(role), ..self }
+    }
+
+    fn audited(self, audit: Audit) -> Self {
+        Class { audit: Some(audit), ..self }
+    }
+}
+
+/// Whether these are the headers of a gRPC call.
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+    let content_type = headers.get(header::CONTENT_TYPE);
+    content_type.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// A path's first segment, and the rest if there is a slash behind it.
+fn segments(path: &str) -> Option<(&str, Option<&str>)> {
+    let path = path.strip_prefix('/')?;
+    Some(path.split_once('/').map_or((path, None), |(first, rest)| (first, Some(rest))))
+}
+
+/// Whether a path below `/admin/` is a list of the cluster's state, or one item of it.
+fn is_view(path: &str) -> bool {
+    match path.split_once('/') {
+        None => matches!(
+            path,
+            "cluster" | "balancer" | "level" | "shard" | "node" | "operation" | "plugin"
+        ),
+        Some(("shard" | "node" | "operation" | "plugin", item)) => !item.contains('/'),
+        Some(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(path: &str) -> Class {
+        // Only a target that is an authority has an empty path.
+        let target = if path.is_empty() { "localhost:1" } else { path };
+        Class::of(&Request::get(target).body(()).unwrap())
+    }
+
+    #[test]
+    fn nodes_are_known_by_what_they_ask_for() {
+        assert_eq!(of("/raftkv.v1.Raft/Order").kind, Kind::Node);
+        for path in ["/raftkv.v1.Kv/Get", "/kv/raftkv.v1.Raft/", "/raftkv.v1.Raft", "/", ""] {
+            assert_ne!(of(path).kind, Kind::Node, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_path_that_is_not_listed_needs_the_admin_role() {
+        for path in [
+            "",
+            "*",
+            "/",
+            "/new",
+            "//healthz",
+            "/healthz/../metrics",
+            "/%68ealthz",
+            "/admin/backup",
+            "/admin/shard/a/data",
+            "/raftkv.v1.Admin/Backup",
+            "/raftkv.v1.Kv/Watch",
+            "/raftkv.v1.Raft",
+            "/raftkv.v1.Rafts/Join",
+        ] {
+            assert_eq!(of(path).need, Need::Role(Role::Admin), "{path}");
+        }
+    }
+}

@@ -1,0 +1,406 @@
+//! Taking connections, no more than there are file handles for.
+//!
+//! The database and the log need file handles too, and a node that can not open a file of its
+//! log has to end. So connections get a share of them. One that says nothing, or stops in the
+//! first bytes from which HTTP/1, HTTP/2 and a node's link are told apart, is closed soon. So is one
+//! whose client takes nothing, once others need the room that its answers have.
+
+mod bare_errors;
+mod listener;
+mod places;
+mod replay;
+mod untaken;
+
+use std::{
+    pin::pin,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures::TryFutureExt;
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo, TokioTimer},
+    server::conn::auto,
+    service::TowerToHyperService,
+};
+use parking_lot::Mutex;
+use rustix::process::{Resource, getrlimit};
+use socket2::{SockRef, TcpKeepalive};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite},
+    net::TcpStream,
+    sync::watch,
+    time::{sleep, timeout},
+};
+use tower::service_fn;
+
+use super::{
+    NodeTls,
+    limits::{OpenConnection, ServerLimits},
+    screen::Arrival,
+    stack::{Entrance, Handlers, Stage, Visitor},
+    status::node_unavailable,
+};
+use crate::{
+    bounds::Bound,
+    network::{ByteStream, Coalesced, LINK_PREFACE, refuse_link},
+};
+use bare_errors::{Explained, Unanswered};
+pub(crate) use listener::{Listener, Port};
+use places::Places;
+pub(crate) use places::{Claim, Guest};
+use replay::Replayed;
+use untaken::Untaken;
+
+/// Bytes a client may send ahead on one HTTP/2 stream, and on one connection.
+const STREAM_WINDOW_BYTES: u32 = 2 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// Bytes that the kernel takes beyond those it can send. A client that reads nothing would cost megabytes otherwise.
+const UNSENT_BYTES: u32 = 128 << 10;
+/// The kernel probes a connection that is idle for this long, and then at this interval. It closes the
+/// connection once the client's machine has not answered for the time `silence`.
+const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// Bytes of a request's headers: room for the longest key, percent-encoded.
+const MAX_HEADER_BYTES: u32 = 256 << 10;
+/// One connection can have one in so many of the places for requests,
+const SHARE_OF_REQUESTS: usize = 64;
+/// but these in any case: clients begin with a hundred before they are told.
+const LEAST_STREAMS: usize = 128;
+/// Requests on one connection that were given up before the node has looked at them. While it stands
+/// still, callers whose time is over make room for others time and again.
+const MAX_GIVEN_UP_STREAMS: usize = 16 << 10;
+/// Resets by the node over the life of a connection. One is due when the body of a request arrives after its
+/// refusal, so honest callers cause them too; without a limit they would pile up for a client that reads nothing.
+const MAX_LOCAL_RESETS: usize = 16 << 10;
+/// How an HTTP/2 connection begins.
+const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Within this a client has done its TLS handshake and said so much, or something else.
+const PREFACE_WITHIN: Duration = Duration::from_secs(5);
+/// The pause after a connection could not be accepted.
+const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// Connections get one in so many of the process's file handles.
+const SHARE: u64 = 2;
+/// The same trouble is told again after so long.
+const TELL_EVERY: Duration = Duration::from_secs(10);
+
+/// A client's stream, with its first bytes and its unsent ones.
+type Buffered<T> = Coalesced<Replayed<T>>;
+
+/// What all connections have in common.
+struct Server {
+    builder: auto::Builder<TokioExecutor>,
+    /// None once the node stops.
+    connections: Mutex<Option<Connections>>,
+    tls: Arc<NodeTls>,
+    entrance: Arc<Entrance>,
+}
+
+/// The open connections. Each holds a receiver until it ends.
+pub(crate) struct Connections(watch::Sender<()>);
+
+impl Connections {
+    /// Has each connection close once its requests are answered, and waits for all of them.
+    pub(crate) async fn shutdown(self) {
+        self.0.send_replace(());
+        self.0.closed().await;
+    }
+}
+
+/// What a connection begins with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Speech {
+    Http,
+    Link,
+}
+
+/// Takes connections until `stop` resolves. Returns those there are then.
+pub(crate) async fn accept(
+    entrance: Entrance,
+    handlers: impl Handlers,
+    listener: &Listener,
+    stop: impl Future<Output = ()>,
+) -> Connections {
+    let mut places = Places::new(entrance.limits.connections.min(half_of_file_handles()))
+        .with_strangers(listener.tls.is_on() || entrance.auth.audit().has_users);
+    let server = Arc::new(Server {
+        builder: connection_builder(&entrance.limits),
+        connections: Mutex::new(Some(Connections(watch::Sender::new(())))),
+        tls: Arc::clone(&listener.tls),
+        entrance: Arc::new(entrance),
+    });
+    let mut told = None;
+    tokio::pin!(stop);
+    loop {
+        let accepted = tokio::select! {
+            () = &mut stop => break,
+            accepted = listener.accept() => accepted,
+        };
+        let trouble = match accepted {
+            Ok((stream, port)) => {
+                let (server, handlers) = (Arc::clone(&server), handlers.clone());
+                if places.give(|guest| server.serve(stream, port, guest, handlers)) {
+                    continue;
+                }
+                "clients have all the connections that they can have (max-connections)".to_owned()
+            }
+            Err(error) => {
+                // Out of file handles, most likely: the next one may go better.
+                sleep(ACCEPT_AGAIN_AFTER).await;
+                format!("cannot accept a connection: {error}")
+            }
+        };
+        if told.is_none_or(|told: Instant| told.elapsed() >= TELL_EVERY) {
+            tracing::warn!("{trouble}; raise the limit of open files (ulimit -n) for more");
+            told = Some(Instant::now());
+        }
+    }
+    server.connections.lock().take().expect("it is taken once")
+}
+
+impl Server {
+    /// Serves one connection until it ends.
+    async fn serve(
+        self: Arc<Self>,
+        stream: TcpStream,
+        port: Port,
+        guest: Guest,
+        mut handlers: impl Handlers,
+    ) {
+        let _open = OpenConnection::count();
+        let Ok(caller) = stream.peer_addr() else { return };
+        let (entrance, tls) = (Arc::clone(&self.entrance), Arc::clone(&self.tls));
+        let (silence, member) = (entrance.limits.silence, self.entrance.stage.member());
+        prepare(&stream, silence);
+        let opening = async {
+            let (mut stream, presented) = tls.open(stream, caller.ip()).await?;
+            let (speech, first) = speech_of(&mut stream).await?;
+            Some((stream, presented, speech, first))
+        };
+        // Boxed, so that the state of a handshake is not kept for as long as the connection.
+        let opened = timeout(PREFACE_WITHIN, Box::pin(opening)).await;
+        let Ok(Some((stream, presented, speech, first))) = opened else { return };
+        let arrival = Arrival { tls, port, from: caller.ip(), presented };
+        let stopping = self.connections.lock().as_ref().map(|open| open.0.subscribe());
+        // A node that stops waits for the connections that hold one.
+        let Some(mut stopping) = stopping else { return };
+        let claim = guest.claim();
+        if speech == Speech::Link {
+            let stream = ByteStream::new(stream, first, arrival.node());
+            // The guest keeps the connection's place until the link ends.
+            return self.serve_link(stream, &arrival, claim).await;
+        }
+        let throttle = member.map(|member| member.throttle.watch(caller.ip())).unwrap_or_default();
+        let visitor = Arc::new(Visitor { entrance, address: caller, arrival, guest, throttle });
+        let untaken = Arc::new(Untaken::default());
+        let (stream, unanswered) = http_stream(first, stream, Arc::clone(&untaken));
+        let (serving, counted) = (Arc::clone(&visitor), Arc::clone(&untaken));
+        let service = service_fn(move |request| {
+            let counted = Arc::clone(&counted);
+            serving.serve(request, &mut handlers).map_ok(move |answer| counted.count(answer))
+        });
+        let (builder, service) = (&self.builder, TowerToHyperService::new(service));
+        let served = async move {
+            let mut connection = pin!(builder.serve_connection(stream, service));
+            tokio::select! {
+                biased;
+                _ = stopping.changed() => {}
+                () = claim.refused() => {}
+                ended = connection.as_mut() => return ended,
+            }
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        };
+        let room_is_short = || member.is_some_and(|member| member.admission.answers().are_many());
+        tokio::select! {
+            ended = served => if let Err(error) = ended {
+                tracing::debug!("a connection ended: {error}");
+                unanswered.explain(error).await;
+            },
+            () = visitor.throttle.is_surplus() => tracing::debug!("{caller} has too many connections"),
+            () = untaken.stalls(silence, room_is_short) => {
+                Bound::Silence.reached();
+                tracing::debug!("a client that takes no answers was cut off");
+            }
+        }
+    }
+
+    async fn serve_link(&self, stream: ByteStream, arrival: &Arrival, claim: Claim) {
+        if let Err(refusal) = arrival.admit_node() {
+            return refuse_link(stream, refusal).await;
+        }
+        match &self.entrance.stage {
+            Stage::Member(member) => {
+                Arc::clone(&member.network).accept(stream, move || claim.confirm()).await;
+            }
+            Stage::Waiting(introduction) => {
+                refuse_link(stream, node_unavailable(introduction.hindrance())).await;
+            }
+        }
+    }
+}
+
+/// How many connections leave enough for the node's own files.
+fn half_of_file_handles() -> usize {
+    let handles = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    usize::try_from(handles / SHARE).unwrap_or(usize::MAX)
+}
+
+/// What the client speaks, and the bytes that were read to find that out. Hyper would wait without a limit to
+/// know which HTTP it is.
+async fn speech_of(stream: &mut (impl AsyncRead + Unpin)) -> Option<(Speech, Vec<u8>)> {
+    let (mut first, mut length) = ([0; PREFACE.len()], 0);
+    loop {
+        length += stream.read(&mut first[length..]).await.ok().filter(|read| *read > 0)?;
+        let said = &first[..length];
+        if said.starts_with(LINK_PREFACE) {
+            return Some((Speech::Link, said.to_vec()));
+        }
+        let may_be_http2 = length < PREFACE.len() && PREFACE.starts_with(said);
+        if !may_be_http2 && !LINK_PREFACE.starts_with(said) {
+            return Some((Speech::Http, said.to_vec()));
+        }
+    }
+}
+
+/// The stream that hyper is given, of a connection that began with `first`.
+fn http_stream<T: AsyncWrite + Unpin>(
+    first: Vec<u8>,
+    stream: T,
+    untaken: Arc<Untaken>,
+) -> (TokioIo<Explained<Buffered<T>>>, Unanswered<Buffered<T>>) {
+    let is_http1 = !first.starts_with(PREFACE);
+    let (stream, unanswered) =
+        Explained::new(Coalesced::new(Replayed::new(first, stream)), is_http1, untaken);
+    (TokioIo::new(stream), unanswered)
+}
+
+fn prepare(stream: &TcpStream, silence: Duration) {
+    let keep_alive =
+        TcpKeepalive::new().with_time(KEEP_ALIVE_AFTER).with_interval(KEEP_ALIVE_INTERVAL);
+    // Without the first small answers wait for the client's acknowledgement; without the second large
+    // ones wait for ever for a client that takes nothing.
+    let prepared = stream
+        .set_nodelay(true)
+        .and_then(|()| SockRef::from(stream).set_tcp_user_timeout(Some(silence)))
+        .and_then(|()| SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES))
+        .and_then(|()| SockRef::from(stream).set_tcp_keepalive(&keep_alive));
+    if let Err(error) = prepared {
+        tracing::debug!("cannot set a connection up: {error}");
+    }
+}
+
+fn connection_builder(limits: &ServerLimits) -> auto::Builder<TokioExecutor> {
+    let streams = (limits.requests / SHARE_OF_REQUESTS).max(LEAST_STREAMS);
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(Duration::from_secs(30));
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_concurrent_streams(u32::try_from(streams).unwrap_or(u32::MAX))
+        .max_pending_accept_reset_streams(MAX_GIVEN_UP_STREAMS)
+        .max_local_error_reset_streams(MAX_LOCAL_RESETS)
+        .max_header_list_size(MAX_HEADER_BYTES)
+        .keep_alive_interval(Duration::from_secs(20))
+        .keep_alive_timeout(Duration::from_secs(10));
+    builder
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io,
+        pin::Pin,
+        task::{Context, Poll},
+    };
+
+    use axum::Router;
+    use tokio::{
+        io::{AsyncWriteExt, duplex, join},
+        net::TcpListener,
+        sync::mpsc,
+    };
+
+    use super::*;
+
+    /// Takes every write whole, and reports each one.
+    struct Writes(mpsc::UnboundedSender<Vec<u8>>);
+
+    impl AsyncWrite for Writes {
+        fn poll_write(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            Poll::Ready(self.0.send(bytes.to_vec()).map(|()| bytes.len()).map_err(io::Error::other))
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    /// The writes that it takes to answer requests which arrive together over HTTP/2.
+    async fn writes_for(requests: u8, answer_bytes: usize) -> usize {
+        const FILLING: u8 = 0xf7;
+        let (mut client, incoming) = duplex(4096);
+        // Empty SETTINGS; then HEADERS that end their streams, with `GET http /` from HPACK's static table.
+        client.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
+        for stream in (0..requests).map(|request| 2 * request + 1) {
+            client.write_all(&[0, 0, 3, 1, 5, 0, 0, 0, stream, 0x82, 0x86, 0x84]).await.unwrap();
+        }
+        let (sender, mut written) = mpsc::unbounded_channel();
+        let (stream, _) =
+            http_stream(PREFACE.to_vec(), join(incoming, Writes(sender)), Arc::default());
+        let router =
+            Router::<()>::new().fallback(move || async move { vec![FILLING; answer_bytes] });
+        let builder = connection_builder(&ServerLimits::default());
+        tokio::spawn(
+            builder.serve_connection(stream, TowerToHyperService::new(router)).into_owned(),
+        );
+        let (mut writes, mut answered_bytes) = (0, 0);
+        while answered_bytes < usize::from(requests) * answer_bytes {
+            let write = timeout(Duration::from_secs(60), written.recv()).await.unwrap().unwrap();
+            answered_bytes += write.iter().filter(|byte| **byte == FILLING).count();
+            writes += 1;
+        }
+        writes
+    }
+
+    #[tokio::test]
+    async fn short_answers_over_http2_share_their_writes() {
+        for answer_bytes in [100, 300, 1000] {
+            let writes = writes_for(60, answer_bytes).await;
+            assert!(writes <= 12, "{writes} writes for answers of {answer_bytes} bytes");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_preface_is_recognised_in_pieces_and_no_byte_is_lost() {
+        let texts: [(&[u8], _); 3] =
+            [(LINK_PREFACE, Speech::Link), (PREFACE, Speech::Http), (b"PUT /", Speech::Http)];
+        for (text, expected) in texts {
+            let mut stream = text[..1].chain(&text[1..3]).chain(&text[3..]).chain(&b"rest"[..]);
+            let (speech, first) = speech_of(&mut stream).await.unwrap();
+            let mut all = Vec::new();
+            Replayed::new(first, stream).read_to_end(&mut all).await.unwrap();
+            assert_eq!((speech, all), (expected, [text, b"rest"].concat()));
+        }
+        assert_eq!(speech_of(&mut &PREFACE[..9]).await, None);
+    }
+
+    #[tokio::test]
+    async fn an_accepted_connection_has_tcp_keep_alive() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        prepare(&stream, ServerLimits::default().silence);
+        assert!(SockRef::from(&stream).keepalive().unwrap());
+    }
+}

@@ -1,0 +1,59 @@
+//! What strangers may take up before a node knows what they want.
+
+pub(super) mod intake;
+pub(super) mod throttle;
+pub(super) mod turns;
+pub(super) mod watches;
+
+use std::{sync::LazyLock, time::Duration};
+
+use prometheus::{IntGauge, register_int_gauge};
+
+/// Settings of the server.
+#[derive(Clone, Copy, Debug)]
+pub struct ServerLimits {
+    /// Connections at once. Whatever it is, they get no more than half of the process's file handles.
+    pub connections: usize,
+    /// Requests at once, those of other nodes not counted.
+    pub requests: usize,
+    /// Bytes of requests that have not come whole.
+    pub incoming_bytes: usize,
+    /// Pipelines that are not read for now. Each can hold the bytes of an HTTP/2 stream's window.
+    pub paused_pipelines: usize,
+    /// A request of which nothing comes for so long is given up, and so is a connection whose client
+    /// takes nothing of what it asked for.
+    pub silence: Duration,
+}
+
+impl Default for ServerLimits {
+    fn default() -> Self {
+        ServerLimits {
+            connections: 16_384,
+            requests: 16_384,
+            incoming_bytes: 256 << 20,
+            paused_pipelines: 256,
+            silence: Duration::from_secs(30),
+        }
+    }
+}
+
+static CONNECTIONS: LazyLock<IntGauge> = LazyLock::new(|| {
+    let help = "Open connections of clients and other nodes, bounded by max-connections";
+    register_int_gauge!("raftkv_server_connections", help).expect("the name is valid and used once")
+});
+
+/// Counts a connection for as long as it is open.
+pub(super) struct OpenConnection(());
+
+impl OpenConnection {
+    pub(super) fn count() -> Self {
+        CONNECTIONS.inc();
+        OpenConnection(())
+    }
+}
+
+impl Drop for OpenConnection {
+    fn drop(&mut self) {
+        CONNECTIONS.dec();
+    }
+}

@@ -1,0 +1,467 @@
+//! Requests on their way in.
+//!
+//! A request takes up room from its first byte on, long before it is known what it asks for. So there
+//! are only so many at once, and so many bytes of those that have not come whole; and one that stops on
+//! its way, or comes too slowly, is given up. Operators are let in whatever clients do, and so are short
+//! requests of other nodes. Any client can pose as a node, so those have no more time than others.
+//! Calls of the health service need no credentials, so they take none of the clients' places.
+
+mod unread;
+
+use std::{
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use axum::{
+    BoxError,
+    body::{Body, BodyDataStream, HttpBody},
+};
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, stream};
+use http::{Method, Request, Version, header};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{sleep, timeout},
+};
+use tonic::Status;
+
+use super::{
+    ServerLimits,
+    turns::{Paused, Turns},
+    watches::{Source, Watch, Watches},
+};
+use crate::{
+    bounds::Bound,
+    ingress::{
+        class::{Class, Framing, Kind},
+        refusal::{Refusal, drain, status::status_of},
+        stack::{Answer, Answering},
+    },
+    service::{Pacer, ServiceError},
+};
+use unread::{Declared, Progress, Unread};
+
+/// More of a body that is one message is read only to be dropped.
+const LARGEST_BODY: usize = 48 << 20;
+/// Bytes of a long request that have to come in a second, at least.
+const LEAST_PACE: usize = 256 << 10;
+/// Between two looks at whether there is room again.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Pipelines for each connection that there may be: the client library opens no more.
+const PIPELINES: usize = 2;
+/// Bytes that need no room: enough for a node's hello or order, and for the longest health request.
+const FREE_BYTES: usize = 16 << 10;
+/// Health checks at once, and as many watches.
+pub(crate) const MAX_HEALTH_CALLS: usize = 1024;
+
+/// Lets requests in, as far as there is room.
+#[derive(Debug)]
+pub(crate) struct Room {
+    requests: Arc<Semaphore>,
+    pipelines: Arc<Semaphore>,
+    checks: Turns,
+    watches: Arc<Watches>,
+    bytes: Semaphore,
+    /// Held by the stream that goes on without room.
+    turn: Arc<Semaphore>,
+    pub(crate) paused: Arc<Paused>,
+    silence: Duration,
+    /// None until the node serves.
+    pacer: Option<Arc<Pacer>>,
+}
+
+/// The room that an admitted request has.
+pub(crate) enum Ticket {
+    /// It takes none of the clients' places.
+    Free,
+    Place(OwnedSemaphorePermit),
+    Watch(Watch),
+}
+
+impl Room {
+    pub(crate) fn new(limits: ServerLimits, pacer: Option<Arc<Pacer>>) -> Arc<Self> {
+        let semaphore = |most: usize| Semaphore::new(most.min(Semaphore::MAX_PERMITS));
+        let pipelines = limits.connections.saturating_mul(PIPELINES);
+        let watches = match pipelines < MAX_HEALTH_CALLS {
+            true => Watches::new(pipelines, Bound::MaxConnections),
+            false => Watches::new(MAX_HEALTH_CALLS, Bound::HealthCalls),
+        };
+        Arc::new(Room {
+            requests: Arc::new(semaphore(limits.requests)),
+            pipelines: Arc::new(semaphore(pipelines)),
+            checks: Turns::new(MAX_HEALTH_CALLS),
+            watches,
+            bytes: semaphore(limits.incoming_bytes),
+            turn: Arc::new(semaphore(1)),
+            paused: Arc::new(Paused::new(limits.paused_pipelines)),
+            silence: limits.silence,
+            pacer,
+        })
+    }
+
+    pub(in crate::ingress) fn check(&self, class: Class, from: IpAddr) -> Result<Ticket, Refusal> {
+        let (places, bound) = match class.kind {
+            Kind::Probe | Kind::Metrics | Kind::HealthCheck | Kind::Node => {
+                return Ok(Ticket::Free);
+            }
+            Kind::HealthWatch => {
+                let watch = self.watches.begin(Source::of(from));
+                return Ok(Ticket::Watch(watch.ok_or(self.watches.bound)?));
+            }
+            Kind::Pipeline => (&self.pipelines, Bound::MaxConnections),
+            Kind::Ordinary | Kind::Routing => (&self.requests, Bound::MaxRequests),
+        };
+        Arc::clone(places).try_acquire_owned().map(Ticket::Place).map_err(|_| bound.into())
+    }
+
+    /// Gives `next` the request, with a body that is bounded in bytes and time.
+    pub(in crate::ingress) fn serve<F>(
+        self: &Arc<Self>,
+        class: Class,
+        ticket: Ticket,
+        mut request: Request<Body>,
+        next: impl FnOnce(Request<Body>) -> F,
+    ) -> Answering
+    where
+        F: Future<Output = Answer> + Send + 'static,
+    {
+        if class.is_of_operator() {
+            if class.is_head || request.method() == Method::GET {
+                return Box::pin(next(request));
+            }
+            // The router refuses the method, and the body has no place in which to be drained later.
+            let (draining, answer) = (drain(class, &mut request), next(request));
+            return Box::pin(draining.then(|()| answer));
+        }
+        let (place, watch) = match ticket {
+            Ticket::Free => (None, None),
+            Ticket::Place(place) => (Some(Arc::new(place)), None),
+            Ticket::Watch(watch) => (None, Some(watch)),
+        };
+        let is_withheld = request.headers().contains_key(header::EXPECT);
+        let arriving = Arriving {
+            paced_since: (request.version() < Version::HTTP_2).then(Instant::now),
+            place: place.clone(),
+            room: Arc::clone(self),
+            messages: (class.framing != Framing::Bytes).then(Messages::default),
+            sequel: if class.framing == Framing::OneMessage {
+                Sequel::End
+            } else {
+                Sequel::Watched
+            },
+            has_message: false,
+            free_bytes: if place.is_some() { 0 } else { FREE_BYTES },
+            is_stream: class.kind == Kind::Pipeline,
+            held: 0,
+            turn: None,
+            come: 0,
+            waited: Duration::ZERO,
+            progress: if is_withheld { Progress::Withheld } else { Progress::Coming },
+        };
+        let answer = next(request.map(|body| arriving.watch(body)));
+        if class.kind == Kind::HealthCheck {
+            return Box::pin(check_health(Arc::clone(self), answer, class));
+        }
+        if let Some(watch) = watch {
+            return Box::pin(watch_health(watch, self.watches.bound, answer, class));
+        }
+        Box::pin(async move {
+            let _place = place;
+            answer.await
+        })
+    }
+}
+
+/// Answers a health check, unless it becomes the oldest of too many.
+async fn check_health(
+    room: Arc<Room>,
+    answer: impl Future<Output = Answer>,
+    class: Class,
+) -> Answer {
+    let mut turn = room.checks.begin();
+    tokio::select! {
+        biased;
+        answered = answer => answered,
+        () = turn.lost() => Ok(Refusal::from(Bound::HealthCalls).into_response(class)),
+    }
+}
+
+/// Answers a watch of health, until it is displaced.
+async fn watch_health(
+    mut watch: Watch,
+    bound: Bound,
+    answer: impl Future<Output = Answer>,
+    class: Class,
+) -> Answer {
+    let answer = tokio::select! {
+        biased;
+        answered = answer => answered?,
+        () = watch.lost() => return Ok(Refusal::from(bound).into_response(class)),
+    };
+    Ok(answer.map(|body| watch.guard(body)))
+}
+
+/// The part of a body behind its first message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sequel {
+    /// More messages, under the same bounds.
+    Watched,
+    /// Nothing.
+    End,
+}
+
+/// A request whose body is on its way.
+struct Arriving {
+    /// None over HTTP/2, where a body that is not read uses up the window of other requests.
+    paced_since: Option<Instant>,
+    place: Option<Arc<OwnedSemaphorePermit>>,
+    room: Arc<Room>,
+    /// None if the body is one message.
+    messages: Option<Messages>,
+    sequel: Sequel,
+    /// Whether the first message has come whole.
+    has_message: bool,
+    /// Bytes of a message that need no room.
+    free_bytes: usize,
+    /// Whether there may be any time between two messages.
+    is_stream: bool,
+    /// What it has taken of the room for bytes.
+    held: usize,
+    /// It goes on without more of that, until the message is whole that is on its way.
+    turn: Option<OwnedSemaphorePermit>,
+    /// How many bytes have come, and for how long they were waited for; of a stream's current message.
+    come: usize,
+    waited: Duration,
+    progress: Progress,
+}
+
+impl Arriving {
+    /// The body, for as long as it goes on and there is room.
+    fn watch(self, body: Body) -> Body {
+        if body.is_end_stream() {
+            return Body::empty();
+        }
+        let declared = self.messages.is_none().then(|| body.size_hint().lower());
+        let pieces =
+            stream::unfold(Unread(Some((self, body.into_data_stream()))), |mut rest| async {
+                let (this, body) = rest.0.as_mut()?;
+                Some((this.next(body).await?, rest))
+            });
+        // It may be asked again after its end.
+        let body = Body::from_stream(pieces.fuse());
+        match declared {
+            Some(missing) => Body::new(Declared { body, missing }),
+            None => body,
+        }
+    }
+
+    /// The next piece of the body.
+    async fn next(&mut self, body: &mut BodyDataStream) -> Option<Result<Bytes, BoxError>> {
+        if self.is_at(Sequel::End) {
+            return None;
+        }
+        let piece = self.receive(body).await?;
+        if self.is_at(Sequel::End) {
+            // The last piece is held back: tonic would wait for the end with the decoded message.
+            while let Some(more) = self.receive(body).await {
+                match more {
+                    Ok(more) if more.is_empty() => {}
+                    Ok(_) => {
+                        let status = Status::invalid_argument("the call takes only one message");
+                        return Some(Err(status.into()));
+                    }
+                    Err(error) => return Some(Err(error)),
+                }
+            }
+        }
+        Some(piece)
+    }
+
+    /// Whether the first message is whole, and this follows it.
+    fn is_at(&self, sequel: Sequel) -> bool {
+        self.has_message && self.sequel == sequel
+    }
+
+    /// The next piece, if it comes in time and finds room.
+    async fn receive(&mut self, body: &mut BodyDataStream) -> Option<Result<Bytes, BoxError>> {
+        if self.progress == Progress::Withheld {
+            self.progress = Progress::Coming;
+        }
+        let piece = if self.rests() {
+            body.next().await
+        } else if let Some(piece) = body.next().now_or_never() {
+            // Most bodies arrive with their heads, and need neither a clock nor a timer.
+            piece
+        } else {
+            let asked = Instant::now();
+            let Ok(piece) = timeout(self.patience(), body.next()).await else {
+                self.refuse();
+                let reason = "the request did not come in time: it stopped, or was too slow";
+                return Some(Err(Status::deadline_exceeded(Bound::Silence.refusal(reason)).into()));
+            };
+            self.waited += asked.elapsed();
+            piece
+        };
+        let data = match piece {
+            Some(Ok(data)) => data,
+            end => {
+                self.progress = Progress::Ended;
+                return end.map(|failed| failed.map_err(axum::Error::into_inner));
+            }
+        };
+        if self.progress == Progress::Refused {
+            return Some(Ok(Bytes::new()));
+        }
+        if let Err(status) = self.take(&data).await {
+            self.refuse();
+            return Some(Err(status.into()));
+        }
+        if let (Some(began), Some(pacer)) = (self.paced_since, &self.room.pacer) {
+            let to_come = usize::try_from(HttpBody::size_hint(body).lower()).unwrap_or(usize::MAX);
+            pacer.receive(data.len(), self.come, self.come.saturating_add(to_come), began).await;
+        }
+        Some(Ok(data))
+    }
+
+    /// Whether there may be nothing to come for now.
+    fn rests(&self) -> bool {
+        self.is_stream && self.messages.as_ref().is_some_and(Messages::is_between)
+    }
+
+    /// How long the next piece of something that has begun may take.
+    fn patience(&self) -> Duration {
+        let silence = self.room.silence;
+        let at_least_pace = Duration::from_secs((self.come / LEAST_PACE) as u64);
+        (silence + at_least_pace).saturating_sub(self.waited).min(silence)
+    }
+
+    /// Some more has come.
+    async fn take(&mut self, data: &[u8]) -> Result<(), Status> {
+        self.come += data.len();
+        let held = match &mut self.messages {
+            _ if self.progress == Progress::Draining => 0,
+            Some(messages) => {
+                let has_ended = messages.pass(data);
+                self.has_message |= has_ended;
+                if has_ended && self.is_stream {
+                    (self.come, self.waited) = (messages.held, Duration::ZERO);
+                    self.turn = None;
+                }
+                match self.sequel {
+                    Sequel::End if self.has_message => self.held,
+                    _ => messages.held.saturating_sub(self.free_bytes),
+                }
+            }
+            None => LARGEST_BODY.min(self.come),
+        };
+        if held <= self.held {
+            self.room.bytes.add_permits(self.held - held);
+            self.held = held;
+        } else if self.turn.is_none() {
+            let more = u32::try_from(held - self.held).unwrap_or(u32::MAX);
+            self.turn = Box::pin(self.find_room(more)).await?;
+            if self.turn.is_none() {
+                self.held = held;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes room for so many bytes more. A stream waits for it: its end would leave many callers in doubt.
+    /// So that streams do not wait for each other, one of them has its turn instead.
+    async fn find_room(&self, more: u32) -> Result<Option<OwnedSemaphorePermit>, Status> {
+        let Room { bytes, turn, paused, silence, .. } = &*self.room;
+        let looking = async {
+            loop {
+                if let Ok(room) = bytes.try_acquire_many(more) {
+                    room.forget();
+                    return Some(None);
+                }
+                if !self.is_stream {
+                    return None;
+                }
+                if let Ok(turn) = Arc::clone(turn).try_acquire_owned() {
+                    return Some(Some(turn));
+                }
+                sleep(LOOK_EVERY).await;
+            }
+        };
+        let found = tokio::select! {
+            biased;
+            found = timeout(*silence, looking) => found.ok().flatten(),
+            evicted = paused.eviction() => return Err(evicted),
+        };
+        found.ok_or_else(|| status_of(ServiceError::of_bound(Bound::MaxIncomingBytes)))
+    }
+
+    fn refuse(&mut self) {
+        (self.progress, self.turn) = (Progress::Refused, None);
+        self.release();
+    }
+
+    fn release(&mut self) {
+        self.room.bytes.add_permits(std::mem::take(&mut self.held));
+    }
+}
+
+impl Drop for Arriving {
+    fn drop(&mut self) {
+        self.room.bytes.add_permits(self.held);
+    }
+}
+
+/// A compression flag and a length, big endian, precede each message.
+pub(crate) const PREFIX_BYTES: usize = 5;
+
+/// The length of the message that follows a prefix.
+pub(crate) fn message_length([_, length @ ..]: [u8; PREFIX_BYTES]) -> usize {
+    u32::from_be_bytes(length) as usize
+}
+
+/// Finds where gRPC's messages end, without keeping them.
+#[derive(Default)]
+struct Messages {
+    prefix: [u8; PREFIX_BYTES],
+    /// Bytes of the prefix that are here.
+    filled: usize,
+    /// Bytes of the message that are not.
+    missing: usize,
+    /// Bytes of it that are.
+    held: usize,
+}
+
+impl Messages {
+    /// Whether no message is on its way.
+    fn is_between(&self) -> bool {
+        self.filled == 0
+    }
+
+    /// Takes note of more bytes. Tells whether a message ended with them.
+    fn pass(&mut self, mut data: &[u8]) -> bool {
+        let mut has_ended = false;
+        while !data.is_empty() {
+            if self.filled < self.prefix.len() {
+                let (taken, rest) = data.split_at(data.len().min(self.prefix.len() - self.filled));
+                self.prefix[self.filled..][..taken.len()].copy_from_slice(taken);
+                self.filled += taken.len();
+                data = rest;
+                self.missing = message_length(self.prefix);
+            } else {
+                let (taken, rest) = data.split_at(data.len().min(self.missing));
+                self.missing -= taken.len();
+                self.held += taken.len();
+                data = rest;
+            }
+            if self.filled == self.prefix.len() && self.missing == 0 {
+                (self.filled, self.held) = (0, 0);
+                has_ended = true;
+            }
+        }
+        has_ended
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,231 @@
+//! The service's errors as gRPC statuses: the one place where they are mapped.
+
+use http::HeaderMap;
+use raft_kv_proto::{
+    status_with_detail,
+    v1::{self, ErrorDetail, OperationError, error_detail::Detail, plugin_error::Kind},
+};
+use tonic::{Code, Status};
+
+use crate::{
+    bounds::Bound,
+    service::{FailureKind, MAX_MODULE_BYTES, ServiceError},
+};
+
+/// The status of a failed call.
+pub(crate) fn status_of(error: ServiceError) -> Status {
+    let message = error.to_string();
+    let (code, detail) = code_and_detail(error);
+    status_with_detail(code, message, detail)
+}
+
+/// The failure of one operation among many.
+pub(crate) fn operation_error(error: ServiceError) -> OperationError {
+    let message = error.to_string();
+    let (code, detail) = code_and_detail(error);
+    let detail = Some(ErrorDetail { detail: Some(detail) });
+    OperationError { code: code as i32, message, detail }
+}
+
+/// The status of a message that is too long to be decoded.
+pub(crate) fn oversized_message(limit: usize) -> Status {
+    let (field, limit) = ("request", format!("at most {limit} bytes"));
+    let message = format!("the message is too long: {limit} are allowed");
+    status_of(ServiceError::invalid(field, &limit, &Bound::RequestBytes.refusal(&message)))
+}
+
+/// The status of an upload that is too long to be decoded.
+pub(crate) fn oversized_module() -> Status {
+    let limit = format!("at most {MAX_MODULE_BYTES} bytes");
+    let message = format!("the module is too long: {limit} are allowed");
+    status_of(ServiceError::invalid("module", &limit, &Bound::ModuleBytes.refusal(&message)))
+}
+
+/// The status of a node that does not serve now, and has not begun the request.
+pub(crate) fn node_unavailable(reason: String) -> Status {
+    let detail = Detail::NodeUnavailable(v1::NodeUnavailable { reason: reason.clone() });
+    status_with_detail(Code::Unavailable, reason, detail)
+}
+
+/// The status of a scan whose client has stopped reading.
+pub(crate) fn scan_interrupted() -> Status {
+    let message = "the scan was not read in time: continue from the cursor of the last page";
+    let detail = Detail::ScanInterrupted(v1::ScanInterrupted {});
+    status_with_detail(Code::Aborted, Bound::Silence.refusal(message), detail)
+}
+
+/// The status of a call to a method that does not exist.
+pub(crate) fn unknown_method() -> Status {
+    let message = "the node does not have this method: reflection lists the ones it has";
+    status_with_detail(Code::Unimplemented, message, Detail::Unsupported(v1::Unsupported {}))
+}
+
+/// Adds a detail to an error in these headers or trailers that has none, as tonic's own errors do.
+pub(crate) fn complete(headers: &mut HeaderMap) {
+    let has_failed = headers.get("grpc-status").is_some_and(|code| code != "0");
+    if has_failed
+        && !headers.contains_key("grpc-status-details-bin")
+        && let Some(status) = Status::from_header_map(headers)
+    {
+        overwrite(headers, &with_detail_of_code(&status));
+    }
+}
+
+/// Replaces the status of a message above the decoder's limit. That is an invalid argument to our
+/// users; tonic calls it out of range, which no handler here ever answers.
+pub(crate) fn name_oversized(headers: &mut HeaderMap, named: impl FnOnce() -> Status) {
+    let code = headers.get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
+    if code == Some(Code::OutOfRange) {
+        overwrite(headers, &named());
+    }
+}
+
+fn overwrite(headers: &mut HeaderMap, status: &Status) {
+    // The code is added first, and cannot fail.
+    if let Err(error) = status.add_header(headers) {
+        tracing::debug!("cannot describe an error: {error}");
+    }
+}
+
+/// The same status with the detail that its code implies.
+fn with_detail_of_code(status: &Status) -> Status {
+    let text = || status.message().to_owned();
+    let detail = match status.code() {
+        Code::Unimplemented if status.message().is_empty() => return unknown_method(),
+        Code::Unimplemented => Detail::Unsupported(v1::Unsupported {}),
+        Code::InvalidArgument => {
+            let field = "request".to_owned();
+            Detail::InvalidArgument(v1::InvalidArgument { field, limit: text(), unix_ms: 0 })
+        }
+        Code::Unauthenticated => Detail::Unauthenticated(v1::Unauthenticated {}),
+        Code::NotFound => Detail::NotFound(v1::NotFound::default()),
+        Code::FailedPrecondition => Detail::Conflict(v1::Conflict { message: text() }),
+        Code::ResourceExhausted => {
+            Detail::ResourceExhausted(v1::ResourceExhausted { resource: text(), retry_after_ms: 0 })
+        }
+        // Nothing says how far the call had come.
+        Code::DeadlineExceeded | Code::Unavailable | Code::Cancelled => {
+            Detail::OutcomeUnknown(v1::OutcomeUnknown { reason: text() })
+        }
+        _ => Detail::InternalError(v1::InternalError {}),
+    };
+    status_with_detail(status.code(), text(), detail)
+}
+
+fn code_and_detail(error: ServiceError) -> (Code, Detail) {
+    match error {
+        ServiceError::InvalidArgument { field, limit, .. } => {
+            let detail = v1::InvalidArgument { field, limit, unix_ms: 0 };
+            (Code::InvalidArgument, Detail::InvalidArgument(detail))
+        }
+        ServiceError::NotOpen { unix_ms, is_over } => {
+            let limit = match is_over {
+                true => "a time not yet passed",
+                false => "a time within the next hour",
+            };
+            let (field, limit) = ("not_after_ms".to_owned(), limit.to_owned());
+            let detail = v1::InvalidArgument { field, limit, unix_ms };
+            (Code::InvalidArgument, Detail::InvalidArgument(detail))
+        }
+        ServiceError::NotLeader { shard, leader } => {
+            let (leader, address) = leader.unwrap_or_default();
+            let detail = v1::NotLeader { shard, leader, address };
+            (Code::Unavailable, Detail::NotLeader(detail))
+        }
+        ServiceError::ShardUnavailable { shard, reason } => {
+            let detail = v1::ShardUnavailable { shard, reason };
+            (Code::Unavailable, Detail::ShardUnavailable(detail))
+        }
+        ServiceError::StaleRouting { version, owner, leader, .. } => {
+            let (leader, address) = leader.unwrap_or_default();
+            let detail = v1::StaleRouting { version, shard: owner, leader, address };
+            (Code::Unavailable, Detail::StaleRouting(detail))
+        }
+        ServiceError::Frozen { shard } => {
+            let detail = v1::ShardUnavailable { shard, reason: "it is frozen".to_owned() };
+            (Code::Unavailable, Detail::ShardUnavailable(detail))
+        }
+        ServiceError::Unauthenticated { .. } => {
+            (Code::Unauthenticated, Detail::Unauthenticated(v1::Unauthenticated {}))
+        }
+        ServiceError::PermissionDenied { user, role, .. } => {
+            let detail = v1::PermissionDenied { user: user.to_owned(), role: role.to_string() };
+            (Code::PermissionDenied, Detail::PermissionDenied(detail))
+        }
+        ServiceError::NotFound { what, name } => {
+            (Code::NotFound, Detail::NotFound(v1::NotFound { what, name }))
+        }
+        ServiceError::Conflict { message } => {
+            (Code::FailedPrecondition, Detail::Conflict(v1::Conflict { message }))
+        }
+        ServiceError::Plugin { kind, code, message } => {
+            let status = match kind {
+                // Not `Aborted`, which generic clients retry.
+                FailureKind::Failed => Code::FailedPrecondition,
+                _ => Code::Internal,
+            };
+            let detail = v1::PluginError { kind: plugin_kind(kind) as i32, code, message };
+            (status, Detail::PluginError(detail))
+        }
+        ServiceError::ResourceExhausted { resource } => exhausted(resource, 0),
+        ServiceError::CallerLimit { limit, retry_after_ms } => exhausted(limit, retry_after_ms),
+        ServiceError::DiskFull { node, .. } => exhausted(format!("disk of node {node}"), 0),
+        ServiceError::OtherPlugin { shard, plugin } => {
+            (Code::FailedPrecondition, Detail::OtherPlugin(v1::OtherPlugin { shard, plugin }))
+        }
+        ServiceError::AnswerNotKept => {
+            (Code::DataLoss, Detail::AnswerNotKept(v1::AnswerNotKept {}))
+        }
+        ServiceError::OutcomeUnknown { reason } => {
+            (Code::DeadlineExceeded, Detail::OutcomeUnknown(v1::OutcomeUnknown { reason }))
+        }
+        ServiceError::Internal(_) => (Code::Internal, Detail::InternalError(v1::InternalError {})),
+    }
+}
+
+fn exhausted(resource: String, retry_after_ms: u64) -> (Code, Detail) {
+    let detail = v1::ResourceExhausted { resource, retry_after_ms };
+    (Code::ResourceExhausted, Detail::ResourceExhausted(detail))
+}
+
+fn plugin_kind(kind: FailureKind) -> Kind {
+    match kind {
+        FailureKind::Failed => Kind::Failed,
+        FailureKind::Panic => Kind::Panic,
+        FailureKind::Trap => Kind::Trap,
+        FailureKind::OutOfFuel => Kind::OutOfFuel,
+        FailureKind::MemoryLimit => Kind::MemoryLimit,
+        FailureKind::CallDepth => Kind::CallDepth,
+        FailureKind::BadCall => Kind::BadCall,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_without_a_detail_gets_one_and_keeps_its_code_and_message() {
+        for code in (0..=16).map(Code::from_i32) {
+            let mut headers = HeaderMap::new();
+            Status::new(code, "why").add_header(&mut headers).unwrap();
+            complete(&mut headers);
+            let status = Status::from_header_map(&headers).unwrap();
+            assert_eq!((status.code(), status.message()), (code, "why"));
+            assert_eq!(raft_kv_proto::detail_of(&status).is_some(), code != Code::Ok, "{code:?}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_for_lack_of_room_is_retryable_and_names_its_bound() {
+        for (bound, name) in
+            [(Bound::ProposalBytes, "(proposal-bytes)"), (Bound::LongReads, "(long-reads)")]
+        {
+            let status = status_of(ServiceError::of_bound(bound));
+            assert_eq!(status.code(), Code::ResourceExhausted);
+            assert!(status.message().contains(name), "{status:?}");
+            let detail = raft_kv_proto::detail_of(&status);
+            assert!(matches!(detail, Some(Detail::ResourceExhausted(_))), "{detail:?}");
+        }
+    }
+}

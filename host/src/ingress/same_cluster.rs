@@ -1,0 +1,30 @@
+//! Refuses what is meant for another cluster.
+//!
+//! Clients go by the addresses in a routing table, and where addresses are translated these can
+//! lead to a node of another cluster. A request that names its cluster is served by that one's
+//! nodes only; one that names none is served as ever.
+
+use http::{Request, StatusCode};
+use raft_kv_proto::{
+    CLUSTER_METADATA, status_with_detail,
+    v1::{OtherCluster, error_detail::Detail},
+};
+use tonic::Code;
+
+use super::refusal::{Reason, Refusal, error::ApiError};
+use crate::service::Routing;
+
+pub(super) fn check(routing: &Routing, head: &Request<()>) -> Result<(), Refusal> {
+    let (cluster_id, node_id) = (routing.cluster().0, routing.node_id());
+    let wanted = head.headers().get(CLUSTER_METADATA);
+    let Some(wanted) = wanted.filter(|wanted| *wanted != cluster_id) else { return Ok(()) };
+    // What was sent may be of any length, and this goes into a header.
+    let wanted: String = String::from_utf8_lossy(wanted.as_bytes()).chars().take(64).collect();
+    let message = format!(
+        "the request is meant for cluster {wanted:?}, and {node_id} belongs to {cluster_id}"
+    );
+    let json = ApiError::new(StatusCode::MISDIRECTED_REQUEST, "other_cluster", &message);
+    let detail = OtherCluster { cluster_id: cluster_id.to_owned(), node: node_id.to_owned() };
+    let grpc = status_with_detail(Code::FailedPrecondition, message, Detail::OtherCluster(detail));
+    Err(Refusal::new(Reason::Either(json, grpc)))
+}

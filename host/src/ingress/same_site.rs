@@ -1,0 +1,112 @@
+//! Refuses requests that a web page of another site makes through a browser.
+//!
+//! A browser sends a `POST` of plain text without asking first, to gRPC's paths too, so the check
+//! comes before all routing. With DNS rebinding a page even counts as the same site; its `Host`
+//! then gives it away.
+//!
+//! Beyond loopback, programs reach a node under names that it cannot know. There `Host` is checked
+//! only if the request has an `Origin`, as every write of a page has, or if the operator has listed
+//! the names. A page's `GET` cannot be told from a program's, so only the list stops reads.
+
+use std::net::IpAddr;
+
+use http::{HeaderName, HeaderValue, Request, StatusCode, Version, header};
+
+use super::{
+    class::Class,
+    refusal::{Reason, Refusal, error::ApiError},
+};
+
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
+/// The names under which a node is served, beside IP addresses and `localhost`.
+#[derive(Debug)]
+pub(crate) struct Hosts {
+    names: Vec<String>,
+    /// Whether requests without an `Origin` are checked too.
+    checks_all: bool,
+}
+
+impl Hosts {
+    pub(crate) fn new(published_address: &str, allowed: &[String], is_on_loopback: bool) -> Self {
+        let mut names = allowed.to_vec();
+        names.push(name_of(published_address).to_owned());
+        Hosts { names, checks_all: is_on_loopback || !allowed.is_empty() }
+    }
+
+    /// Admits programs, and pages that come from this node.
+    pub(super) fn check(&self, class: Class, head: &Request<()>) -> Result<(), Refusal> {
+        // Browsers speak HTTP/2 only with TLS, and ask before they send this type to another site.
+        if head.version() == Version::HTTP_2 && class.is_grpc {
+            return Ok(());
+        }
+        let Some(message) = objection(head, self) else { return Ok(()) };
+        Err(Refusal::new(Reason::Json(ApiError::new(StatusCode::FORBIDDEN, "cross_site", message))))
+    }
+
+    /// Whether no stranger's name server can have led a browser here under this name.
+    fn includes(&self, name: &str) -> bool {
+        let last_label = name.rsplit_once('.').map_or(name, |(_, label)| label);
+        self.names.iter().any(|own| name.eq_ignore_ascii_case(own))
+            || last_label.eq_ignore_ascii_case("localhost")
+            || name.parse::<IpAddr>().is_ok()
+    }
+}
+
+/// Why a request is refused, if it is.
+fn objection(request: &Request<()>, hosts: &Hosts) -> Option<&'static str> {
+    let headers = request.headers();
+    let host = match headers.get(header::HOST) {
+        Some(host) => Some(text(host)),
+        None => request.uri().authority().map(|authority| authority.as_str()),
+    };
+    let origin = headers.get(header::ORIGIN);
+    let is_foreign_origin = origin.is_some_and(|origin| {
+        let origin = text(origin).split_once("://").map(|(_, authority)| authority);
+        !origin.zip(host).is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host))
+    });
+    let is_foreign_site =
+        headers.get(FETCH_SITE).is_some_and(|site| !matches!(text(site), "same-origin" | "none"));
+    if is_foreign_origin || is_foreign_site {
+        return Some("requests from web pages of other sites are refused (Origin, Sec-Fetch-Site)");
+    }
+    let is_checked = hosts.checks_all || origin.is_some();
+    (is_checked && !hosts.includes(name_of(host?))).then_some(
+        "the header Host has to be an IP address, localhost, or a name in --advertise or \
+         --allowed-hosts",
+    )
+}
+
+fn text(value: &HeaderValue) -> &str {
+    value.to_str().unwrap_or_default()
+}
+
+/// An address without its port and brackets.
+fn name_of(address: &str) -> &str {
+    match address.strip_prefix('[') {
+        Some(rest) => rest.split_once(']').map_or(rest, |(name, _)| name),
+        None => address.split_once(':').map_or(address, |(name, _)| name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_served(host: &str, hosts: &Hosts) -> bool {
+        let request = Request::get("/status").header(header::HOST, host).body(()).unwrap();
+        objection(&request, hosts).is_none()
+    }
+
+    #[test]
+    fn on_loopback_only_names_that_cannot_be_rebound_are_served() {
+        let [on_loopback, beyond] = [true, false].map(|is| Hosts::new("db.example:5001", &[], is));
+        for host in ["127.0.0.1:6001", "[::1]:5001", "LOCALHOST", "a.localhost:1", "db.example"] {
+            assert!(is_served(host, &on_loopback), "{host}");
+        }
+        for host in ["evil.example:5001", "localhost.evil.example", "127.0.0.1.evil.example", ""] {
+            assert!(!is_served(host, &on_loopback), "{host}");
+            assert!(is_served(host, &beyond), "{host}");
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The layers that a request passes, in their order: the checks in [`Visitor::check`], and the wrappers of
+//! an admitted request in [`Visitor::serve`].
+//!
+//! Invariants:
+//! - a check sees only the head, and never waits;
+//! - a layer that is not configured allocates nothing.
+
+use std::{convert::Infallible, net::SocketAddr, sync::Arc};
+
+use axum::{
+    BoxError,
+    body::{Body, HttpBody},
+    response::Response,
+};
+use bytes::Bytes;
+use futures::{FutureExt, future::BoxFuture};
+use http::Request;
+use tower::Service;
+
+use super::{
+    audit::Line,
+    auth::{self, Auth, GuardedRequest, Pass},
+    class::Class,
+    connection::Guest,
+    limits::{
+        ServerLimits,
+        intake::{Room, Ticket},
+        throttle::{Charge, Throttle, Watched},
+        turns::Paused,
+    },
+    refusal::Refusal,
+    same_cluster,
+    same_site::Hosts,
+    screen::Arrival,
+    traced,
+};
+use crate::{
+    network::{Introduction, Network},
+    service::{Admission, Routing},
+};
+
+pub(super) type Answer = Result<Response, Infallible>;
+pub(super) type Answering = BoxFuture<'static, Answer>;
+
+/// The service behind the entrance. It has to be ready at all times.
+pub(crate) trait Handlers:
+    Service<Request<Body>, Response = Response, Error = Infallible, Future: Send + 'static>
+    + Clone
+    + Send
+    + 'static
+{
+}
+
+/// The state of the layers that all connections share.
+pub(crate) struct Entrance {
+    pub(super) stage: Stage,
+    pub(super) limits: ServerLimits,
+    pub(super) auth: Auth,
+    hosts: Hosts,
+    room: Arc<Room>,
+}
+
+pub(crate) enum Stage {
+    /// The node takes no part in a cluster yet, and says why.
+    Waiting(Introduction),
+    Member(Member),
+}
+
+/// The parts that a node has once it belongs to a cluster.
+pub(crate) struct Member {
+    pub(crate) network: Arc<Network>,
+    pub(crate) routing: Arc<Routing>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) throttle: Throttle,
+}
+
+impl Stage {
+    pub(super) fn member(&self) -> Option<&Member> {
+        let Stage::Member(member) = self else { return None };
+        Some(member)
+    }
+}
+
+impl Entrance {
+    pub(crate) fn new(stage: Stage, limits: ServerLimits, auth: Auth, hosts: Hosts) -> Self {
+        assert!(auth.is_open(), "the file of users is open");
+        let room = Room::new(limits, stage.member().map(|member| member.admission.pacer()));
+        Entrance { stage, limits, auth, hosts, room }
+    }
+
+    /// The queue that the handler of pipelines shares with the intake.
+    pub(crate) fn paused(&self) -> Arc<Paused> {
+        Arc::clone(&self.room.paused)
+    }
+}
+
+/// The state of the layers for one connection.
+pub(super) struct Visitor {
+    pub(super) entrance: Arc<Entrance>,
+    pub(super) address: SocketAddr,
+    pub(super) arrival: Arrival,
+    pub(super) guest: Guest,
+    pub(super) throttle: Watched,
+}
+
+impl Visitor {
+    pub(super) fn serve<B>(&self, request: Request<B>, handlers: &mut impl Handlers) -> Answering
+    where
+        B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin + Send + 'static,
+    {
+        let (head, body) = request.into_parts();
+        let mut head = Request::from_parts(head, ());
+        let class = Class::of(&head);
+        let mut line = Line::begin(self.entrance.auth.audit(), class, &head, self.address);
+        let checked = self.check(class, &mut head, &mut line);
+        if let Some(line) = &mut line {
+            line.identify(head.extensions());
+        }
+        let answer = match checked {
+            Err(refusal) => refusal.answer(class, head.map(|()| Body::new(body))).map(Ok).boxed(),
+            Ok((pass, charge, ticket)) => {
+                let request = head.map(|()| Body::new(GuardedRequest::new(body, pass.clone())));
+                let handle =
+                    |request| traced::serve(class, request, |request| handlers.call(request));
+                let receive = |request| self.entrance.room.serve(class, ticket, request, handle);
+                auth::guard(class, pass, charge.serve(request, receive))
+            }
+        };
+        match line {
+            Some(line) => line.around(answer),
+            None => answer,
+        }
+    }
+
+    fn check(
+        &self,
+        class: Class,
+        head: &mut Request<()>,
+        line: &mut Option<Line>,
+    ) -> Result<(Option<Pass>, Charge, Ticket), Refusal> {
+        let Entrance { stage, auth, hosts, room, .. } = &*self.entrance;
+        let mut note = |_: &Refusal| line.iter_mut().for_each(Line::note_refusal);
+        self.arrival.check(class, head).inspect_err(&mut note)?;
+        self.guest.check(class, head)?;
+        hosts.check(class, head)?;
+        stage.member().map_or(Ok(()), |member| same_cluster::check(&member.routing, head))?;
+        let pass = auth.check(class, head).inspect_err(&mut note)?;
+        self.guest.note_admitted(class);
+        let charge = self.throttle.check(class, head).inspect_err(&mut note)?;
+        let ticket = room.check(class, self.address.ip())?;
+        Ok((pass, charge, ticket))
+    }
+}

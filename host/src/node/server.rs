@@ -1,0 +1,124 @@
+//! Puts the entrance in front of the handlers, and serves until the node stops.
+
+use std::{
+    io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures::FutureExt;
+use raft_kv_client::duration;
+use raft_kv_common::beat::next_beat;
+use tokio::{sync::oneshot, time::timeout};
+use tonic_health::server::HealthReporter;
+
+use crate::{
+    api::{self, Doors},
+    ingress::{Auth, Entrance, Hosts, Listener, Member, ServerLimits, Stage, accept},
+    network::Introduction,
+    service::AdminFront,
+    supervisor::supervise,
+    systemd,
+};
+
+/// Time that requests under way are given when the node stops.
+const DRAIN_TIME: Duration = Duration::from_secs(3);
+/// Time that those who look for their cluster are given then.
+const BIRTH_DRAIN_TIME: Duration = Duration::from_millis(200);
+/// How often the health service learns whether a node that is not ready can serve.
+const HEALTH_INTERVAL: Duration = Duration::from_millis(200);
+/// The same for one that is ready, on the beat of the links. A stop is reported at once.
+const READY_INTERVAL: Duration = Duration::from_millis(500);
+/// How often systemd learns a new reason why the node is not ready. Some reasons contain a running time.
+const REASON_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Serves on `listener` until `stop` resolves; then lets requests under way end.
+pub(super) async fn serve(
+    doors: Doors,
+    listener: Listener,
+    allowed_hosts: &[String],
+    stop: impl Future<Output = ()>,
+) -> io::Result<()> {
+    let (parts, limits) = (Arc::clone(&doors.parts), doors.limits);
+    let auth = doors.auth.clone();
+    let (health, health_service) = tonic_health::server::health_reporter();
+    // The names must be known before anybody can ask for them.
+    let ready = parts.admin.readiness().is_ok();
+    api::set_health(&health, ready).await;
+    let (reported, reporter) = (Arc::clone(&parts.admin), health.clone());
+    let report = move || report_health(Arc::clone(&reported), reporter.clone());
+    let health_task = tokio::spawn(supervise("health", report));
+    let member = Member {
+        network: Arc::clone(&doors.network),
+        routing: Arc::clone(&parts.routing),
+        admission: Arc::clone(&parts.admission),
+        throttle: parts.throttle.clone(),
+    };
+    let hosts =
+        Hosts::new(parts.routing.published_address(), allowed_hosts, is_on_loopback(&listener)?);
+    let entrance = Entrance::new(Stage::Member(member), limits, auth.clone(), hosts);
+    let handlers = api::handlers(doors, health_service, entrance.paused())?;
+    let connections = accept(entrance, handlers, &listener, stop).await;
+    drop(listener);
+    health_task.abort();
+    api::set_health(&health, false).await;
+    if timeout(DRAIN_TIME, connections.shutdown()).await.is_err() {
+        tracing::info!("stopped with requests under way after {}", duration::format(DRAIN_TIME));
+    }
+    auth.audit().write_sums();
+    Ok(())
+}
+
+/// Waits for what the node cannot serve without. Meanwhile those who ask are told why it is not ready, and
+/// those who look for their cluster what the node knows of it.
+pub(super) async fn serve_birth<T>(
+    introduction: &Introduction,
+    listener: &Listener,
+    allowed_hosts: &[String],
+    auth: &Auth,
+    waiting: impl Future<Output = T>,
+) -> io::Result<T> {
+    let (found, finding) = oneshot::channel::<()>();
+    // Whether it is sent or dropped, there is nothing more to wait for.
+    let closing = finding.map(drop).boxed().shared();
+    let handlers = api::birth_handlers(introduction.clone(), closing.clone()).await?;
+    let hosts =
+        Hosts::new(&introduction.published_address(), allowed_hosts, is_on_loopback(listener)?);
+    let stage = Stage::Waiting(introduction.clone());
+    let entrance = Entrance::new(stage, ServerLimits::default(), auth.clone(), hosts);
+    let serving = accept(entrance, handlers, listener, closing);
+    let waiting = async {
+        let outcome = systemd::waiting(|| introduction.waits_for(), waiting).await;
+        let _ = found.send(());
+        outcome
+    };
+    let (outcome, connections) = tokio::join!(waiting, serving);
+    // Whoever is cut off asks again.
+    let _ = timeout(BIRTH_DRAIN_TIME, connections.shutdown()).await;
+    Ok(outcome)
+}
+
+fn is_on_loopback(listener: &Listener) -> io::Result<bool> {
+    Ok(listener.clients.local_addr()?.ip().to_canonical().is_loopback())
+}
+
+/// Keeps `grpc.health.v1` and systemd's status at what `/readyz` says.
+async fn report_health(admin: Arc<AdminFront>, health: HealthReporter) {
+    let (mut was_ready, mut reported) = (None, Instant::now());
+    loop {
+        let readiness = admin.readiness();
+        let ready = readiness.is_ok();
+        if was_ready != Some(ready) || reported.elapsed() >= REASON_INTERVAL {
+            systemd::started(&readiness);
+            reported = Instant::now();
+        }
+        if was_ready != Some(ready) {
+            api::set_health(&health, ready).await;
+            was_ready = Some(ready);
+        }
+        tokio::select! {
+            () = next_beat(if ready { READY_INTERVAL } else { HEALTH_INTERVAL }) => {}
+            () = admin.stopped(), if ready => {}
+        }
+    }
+}
