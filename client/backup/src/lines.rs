@@ -2,19 +2,20 @@
 //!
 //! Bytes that are not UTF-8 go into `key_base64` or `value_base64`, as in the HTTP API.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use raft_kv_client::{
     Error as ClientError, Operation, Outcome, PutOptions, RaftKVClient, ScanStream, Versioned,
 };
+use raft_kv_proto::TokenBucket;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
 use crate::{
     error::{Error, Result},
-    options::{Options, Pace, Stage},
+    options::{Options, Stage, wait_until},
     patience::{Patience, persist},
 };
 
@@ -91,7 +92,7 @@ pub struct Export {
     client: RaftKVClient,
     prefix: Bytes,
     options: Options,
-    pace: Pace,
+    pace: TokenBucket,
     scan: ScanStream,
     /// The last key that the scan gave.
     after: Bytes,
@@ -107,7 +108,7 @@ impl Export {
             client: client.clone(),
             prefix,
             options: options.clone(),
-            pace: Pace::new(options),
+            pace: options.pace(),
             after: Bytes::new(),
             is_scanned: false,
             bytes: 0,
@@ -123,7 +124,7 @@ impl Export {
         if keys.is_empty() {
             return Ok(None);
         }
-        self.pace.wait(bytes).await;
+        wait_until(self.pace.reserve(bytes, Instant::now())).await;
         // A scan has no TTLs. A get has the TTL together with the value that it belongs to.
         let (client, gets) = (&self.client, keys.iter().map(Operation::get).collect::<Vec<_>>());
         let outcomes = persist(&self.options, || all_of(client, gets.clone())).await?;
@@ -206,7 +207,7 @@ pub async fn import(
 struct Import<'a> {
     client: &'a RaftKVClient,
     options: &'a Options,
-    pace: Pace,
+    pace: TokenBucket,
     puts: Vec<Operation>,
     lines: Vec<u64>,
     bytes: usize,
@@ -216,7 +217,7 @@ struct Import<'a> {
 
 impl<'a> Import<'a> {
     fn new(client: &'a RaftKVClient, options: &'a Options) -> Self {
-        let (pace, puts, lines) = (Pace::new(options), Vec::new(), Vec::new());
+        let (pace, puts, lines) = (options.pace(), Vec::new(), Vec::new());
         Import { client, options, pace, puts, lines, bytes: 0, sent_keys: 0, sent_bytes: 0 }
     }
 
@@ -234,7 +235,7 @@ impl<'a> Import<'a> {
         if self.puts.is_empty() {
             return Ok(());
         }
-        self.pace.wait(self.bytes).await;
+        wait_until(self.pace.reserve(self.bytes, Instant::now())).await;
         let mut patience = Patience::new(self.options);
         // The whole batch is sent again, so that the last line of a key still wins.
         while let Err(error) = self.attempt().await {

@@ -6,6 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raft_kv_proto::TokenBucket;
+
 const DEFAULT_PATIENCE: Duration = Duration::from_secs(60);
 
 type Observer = Arc<dyn Fn(Progress) + Send + Sync>;
@@ -84,6 +86,11 @@ impl Options {
             });
         }
     }
+
+    /// Spreads bytes over time at the rate. Unused time is not saved up for a burst.
+    pub(crate) fn pace(&self) -> TokenBucket {
+        TokenBucket::full(self.bytes_per_second, Duration::ZERO, Instant::now())
+    }
 }
 
 impl Default for Options {
@@ -113,33 +120,6 @@ impl fmt::Display for Stage {
     }
 }
 
-/// Spreads bytes over time at the rate of some [`Options`].
-#[derive(Debug)]
-pub(crate) struct Pace {
-    bytes_per_second: u64,
-    due: Instant,
-}
-
-impl Pace {
-    pub(crate) fn new(options: &Options) -> Self {
-        Pace { bytes_per_second: options.bytes_per_second, due: Instant::now() }
-    }
-
-    /// Reserves time for `bytes`, and returns when they may be sent. Unused time is not saved up for a burst.
-    pub(crate) fn reserve(&mut self, bytes: usize) -> Instant {
-        let start = self.due.max(Instant::now());
-        if self.bytes_per_second > 0 {
-            self.due = start + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
-        }
-        start
-    }
-
-    /// Waits until the rate allows `bytes` to be sent.
-    pub(crate) async fn wait(&mut self, bytes: usize) {
-        wait_until(self.reserve(bytes)).await;
-    }
-}
-
 /// Waits unless the time has come: a timer would round up to the next millisecond.
 pub(crate) async fn wait_until(time: Instant) {
     if time > Instant::now() {
@@ -153,11 +133,11 @@ mod tests {
 
     #[test]
     fn each_reservation_begins_when_the_bytes_before_it_have_had_their_time() {
-        let mut pace = Pace::new(&Options::new().rate(1));
-        let first = pace.reserve(3600);
-        assert_eq!(pace.reserve(1) - first, Duration::from_secs(3600));
-        let mut unlimited = Pace::new(&Options::new());
-        unlimited.reserve(usize::MAX);
-        assert!(unlimited.reserve(1) <= Instant::now());
+        let mut pace = Options::new().rate(1).pace();
+        let first = pace.reserve(3600, Instant::now());
+        assert_eq!(pace.reserve(1, Instant::now()) - first, Duration::from_secs(3600));
+        let mut unlimited = Options::new().pace();
+        unlimited.reserve(usize::MAX, Instant::now());
+        assert!(unlimited.reserve(1, Instant::now()) <= Instant::now());
     }
 }

@@ -52,7 +52,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use raft_kv_common::{folders::SnapshotFolders, trace::Span};
-use raft_kv_proto::{FeatureLevel, v1};
+use raft_kv_proto::{FeatureLevel, TokenBucket, v1};
 use raft_kv_topology::{meta::FolderId, node_number};
 use raft_lite::{
     Command, CommandOutcome, FetchReply, GroupId, LogProgress, MultiRaft, NodeId, RaftMessage,
@@ -73,7 +73,6 @@ pub use coalesce::Coalesced;
 pub use dial::describe as describe_status;
 use directory::Directory;
 pub use fetch::Chunks;
-use fetch::Pace;
 pub use hello::{RefusalLog, check_certificate};
 pub use levels::{FolderFormat, Levels, UpgradeConfig};
 pub use link::{ByteStream, LINK_PREFACE, refuse_link};
@@ -175,7 +174,7 @@ pub struct Network {
     memory: Arc<Memory>,
     /// Where snapshots are, and how fast they are sent.
     snapshots: Arc<SnapshotFolders>,
-    pace: Pace,
+    snapshot_rate: Mutex<TokenBucket>,
     runtime: Handle,
 }
 
@@ -240,7 +239,11 @@ impl Network {
             hung_up: watch::Sender::new(false),
             members: watch::Sender::new(()),
             snapshots,
-            pace: Pace::new(snapshot_rate),
+            snapshot_rate: Mutex::new(TokenBucket::full(
+                snapshot_rate.max(1),
+                Duration::ZERO,
+                Instant::now(),
+            )),
             runtime: Handle::current(),
         })
     }

@@ -15,7 +15,7 @@ use crate::{
     error::Result,
     files::{RowReader, blocking},
     manifest::FileSum,
-    options::{Pace, Stage, wait_until},
+    options::{Stage, wait_until},
     patience::persist,
 };
 
@@ -45,12 +45,12 @@ impl Restore<'_> {
     }
 
     async fn send_all(&self, mut blocks: mpsc::Receiver<Block>, total: u64) -> Result<()> {
-        let (mut sending, mut pace) = (FuturesUnordered::new(), Pace::new(self.options));
+        let (mut sending, mut pace) = (FuturesUnordered::new(), self.options.pace());
         let (mut bytes, mut has_more) = (0, true);
         loop {
             tokio::select! {
                 block = blocks.recv(), if has_more && sending.len() < BLOCKS_AT_ONCE => match block {
-                    Some(block) => sending.push(self.send(pace.reserve(block.1.len()), block)),
+                    Some(block) => sending.push(self.send(pace.reserve(block.1.len(), Instant::now()), block)),
                     None => has_more = false,
                 },
                 Some(sent) = sending.next() => {

@@ -6,7 +6,6 @@ use std::{io::SeekFrom, path::Path, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{Stream, stream};
-use parking_lot::Mutex;
 use prost::Message;
 use raft_kv_common::{
     failpoint,
@@ -41,32 +40,13 @@ const MAX_MODULE_BYTES: usize = 64 << 20;
 /// Chunks of a file.
 pub type Chunks = Pin<Box<dyn Stream<Item = Result<SnapshotChunk, Status>> + Send>>;
 
-/// Keeps what is sent to a rate.
-pub(super) struct Pace {
-    bytes_per_second: f64,
-    free_at: Mutex<Instant>,
-}
-
-impl Pace {
-    /// Bytes a second, in all.
-    pub(super) fn new(bytes_per_second: u64) -> Self {
-        let bytes_per_second = bytes_per_second.max(1) as f64;
-        Pace { bytes_per_second, free_at: Mutex::new(Instant::now()) }
-    }
-
-    /// Waits until so many bytes may be sent.
-    async fn wait(&self, bytes: usize) {
-        let at = {
-            let mut free_at = self.free_at.lock();
-            let at = (*free_at).max(Instant::now());
-            *free_at = at + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
-            at
-        };
-        sleep_until(at).await;
-    }
-}
-
 impl Network {
+    /// Waits until the snapshot rate allows `bytes` to be sent.
+    async fn pace(&self, bytes: usize) {
+        let start = self.snapshot_rate.lock().reserve(bytes, Instant::now().into_std());
+        sleep_until(start.into()).await;
+    }
+
     /// Sends a file of a snapshot to another node.
     pub async fn send_snapshot(
         self: Arc<Self>,
@@ -94,7 +74,7 @@ impl Network {
             if data.is_empty() {
                 return None;
             }
-            network.pace.wait(filled).await;
+            network.pace(filled).await;
             let checksum = xxh3_64(&data);
             Some((Ok(SnapshotChunk { data: data.into(), checksum }), (network, file)))
         });
@@ -110,7 +90,7 @@ impl Network {
                 return None;
             }
             let data = module.split_to(module.len().min(CHUNK_BYTES));
-            network.pace.wait(data.len()).await;
+            network.pace(data.len()).await;
             let checksum = xxh3_64(&data);
             Some((Ok(SnapshotChunk { data, checksum }), (network, module)))
         });

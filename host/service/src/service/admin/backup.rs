@@ -8,6 +8,7 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use raft_kv_proto::{
+    TokenBucket,
     rows::{BLOCK_BYTES, Digest},
     v1,
 };
@@ -47,8 +48,8 @@ pub struct ShardStream {
     with_rows: bool,
     /// 0 for no limit.
     bytes_per_second: u64,
-    /// The rate allows the next block from then on.
-    due: Instant,
+    /// Unused time is not saved up for a burst.
+    pace: TokenBucket,
     admission: Arc<Admission>,
     _place: OwnedSemaphorePermit,
 }
@@ -104,7 +105,7 @@ impl<'a> BackupFront<'a> {
             rows: Some(rows),
             with_rows: content == v1::ShardContent::Rows,
             bytes_per_second,
-            due: Instant::now(),
+            pace: TokenBucket::full(bytes_per_second, Duration::ZERO, Instant::now()),
             admission: Arc::clone(&self.admin.admission),
             _place: place,
         })
@@ -172,9 +173,9 @@ impl ShardStream {
             return Err(ServiceError::ShardUnavailable { shard: self.shard.clone(), reason });
         }
         let now = Instant::now();
-        if self.due > now {
-            sleep_until(self.due.min(now + LONGEST_PAUSE).into()).await;
-            if self.due > now + LONGEST_PAUSE {
+        if let Some(wait) = self.pace.wait_for(0, now) {
+            sleep_until((now + wait.min(LONGEST_PAUSE)).into()).await;
+            if wait > LONGEST_PAUSE {
                 return Ok(Some(v1::ReadShardResponse::default()));
             }
         }
@@ -187,11 +188,7 @@ impl ShardStream {
         let (rest, block) = off_thread(&self.shard, read).await?;
         let Some(RowBlock { slot, rows, digest }) = block else { return Ok(None) };
         self.rows = Some(rest);
-        if self.bytes_per_second > 0 {
-            // Time that was not used is not saved up for a burst.
-            let cost = Duration::from_secs_f64(rows.len() as f64 / self.bytes_per_second as f64);
-            self.due = self.due.max(now) + cost;
-        }
+        self.pace.take(rows.len(), now);
         Ok(Some(v1::ReadShardResponse {
             position: None,
             slot: slot.0,

@@ -12,6 +12,7 @@ use std::{
 
 use parking_lot::Mutex;
 use raft_kv_common::clock::thread_cpu_time;
+use raft_kv_proto::TokenBucket;
 use tokio::time::sleep;
 
 use crate::{bounds::Bound, machine::HEAVY_BYTES, service::ServiceError};
@@ -46,7 +47,7 @@ pub(in crate::service) fn default_percent() -> u32 {
 
 /// A node's allowance for heavy work.
 pub struct Pacer {
-    bucket: Mutex<Bucket>,
+    allowance: Mutex<Allowance>,
     /// Counts the batches of light requests that the node has served.
     light: Box<dyn Fn() -> u64 + Send + Sync>,
 }
@@ -57,21 +58,20 @@ impl fmt::Debug for Pacer {
     }
 }
 
-struct Bucket {
-    /// Cores that heavy work may use.
-    cores: f64,
-    /// Seconds of processor time left; below 0 in debt.
-    balance: f64,
-    filled: Instant,
+/// A bucket that is charged only while light requests are served.
+struct Allowance {
+    /// A token is a nanosecond of processor time.
+    cpu: TokenBucket,
     /// When light requests were last counted, and their count then.
     window: (Instant, u64),
     paced_until: Instant,
 }
 
-impl Bucket {
+impl Allowance {
     fn new(percent: u32, now: Instant) -> Self {
-        let cores = f64::from(percent) / 100.0;
-        Bucket { cores, balance: 0.0, filled: now, window: (now, 0), paced_until: now }
+        let nanos_per_second = u64::from(percent) * 10_000_000;
+        let cpu = TokenBucket::empty(nanos_per_second, DEPTH, now).with_longest_debt(DEPTH);
+        Allowance { cpu, window: (now, 0), paced_until: now }
     }
 
     /// Takes `cost` out, and returns the time until the debt is paid.
@@ -85,15 +85,11 @@ impl Bucket {
                 self.paced_until = now + LINGER;
             }
         }
-        let is_contended = now < self.paced_until;
-        let full = self.cores * DEPTH.as_secs_f64();
-        let refilled = full.min(self.balance + self.cores * (now - self.filled).as_secs_f64());
-        let charged = if is_contended { cost.as_secs_f64() } else { 0.0 };
-        (self.balance, self.filled) = ((refilled - charged).max(-full), now);
-        match is_contended && self.balance < 0.0 {
-            true => Duration::from_secs_f64(-self.balance / self.cores),
-            false => Duration::ZERO,
+        if now >= self.paced_until {
+            return Duration::ZERO;
         }
+        self.cpu.take(usize::try_from(cost.as_nanos()).unwrap_or(usize::MAX), now);
+        self.cpu.wait_for(0, now).unwrap_or_default()
     }
 }
 
@@ -103,12 +99,15 @@ impl Pacer {
         percent: u32,
         light: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Self {
-        Pacer { bucket: Mutex::new(Bucket::new(percent, Instant::now())), light: Box::new(light) }
+        Pacer {
+            allowance: Mutex::new(Allowance::new(percent, Instant::now())),
+            light: Box::new(light),
+        }
     }
 
     fn take(&self, cost: Duration) -> Duration {
-        let mut bucket = self.bucket.lock();
-        bucket.take(cost, Instant::now(), (self.light)())
+        let mut allowance = self.allowance.lock();
+        allowance.take(cost, Instant::now(), (self.light)())
     }
 
     /// Charges answers of this length that were computed `times`, if they are heavy. Tells whether they are.
@@ -203,9 +202,9 @@ mod tests {
     #[test]
     fn heavy_work_waits_only_beyond_its_share_and_beside_light_requests() {
         let start = Instant::now();
-        let mut bucket = Bucket::new(50, start);
+        let mut allowance = Allowance::new(50, start);
         let mut wait = |at: u32, cost: u32, light| {
-            bucket.take(cost * SECOND, start + at * SECOND, light).as_secs()
+            allowance.take(cost * SECOND, start + at * SECOND, light).as_secs()
         };
         assert_eq!(wait(10, 100, 0), 0, "there are no light requests");
         assert_eq!(wait(11, 2, 100), 0, "a burst");
