@@ -63,6 +63,8 @@ mod call;
 mod channel;
 mod client;
 mod cluster_operation;
+#[cfg(feature = "clap")]
+mod credentials;
 pub mod duration;
 mod endpoint;
 mod error;
@@ -85,6 +87,8 @@ pub use admin::{
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};
 pub use cluster_operation::{ClusterOperation, OperationState};
+#[cfg(feature = "clap")]
+pub use credentials::{CredentialError, CredentialFlags, Credentials};
 pub use endpoint::{Endpoint, IntoEndpoints};
 pub use error::{Error, Result};
 pub use operation::{Operation, Outcome, PutOptions};

@@ -4,10 +4,8 @@ mod backup;
 mod begin;
 mod certs;
 mod cluster;
-mod credentials;
 mod log_level;
 mod plugin;
-mod tls;
 mod user;
 
 use std::{
@@ -18,7 +16,7 @@ use std::{
 };
 
 use clap::{Parser, Subcommand, ValueEnum};
-use raft_kv_client::duration;
+use raft_kv_client::{CredentialFlags, duration};
 
 use crate::{Failure, text};
 
@@ -105,11 +103,8 @@ pub struct Args {
     #[arg(long, global = true, help_heading = "Global options")]
     pub no_direct: bool,
 
-    #[command(flatten)]
-    pub credentials: credentials::Credentials,
-
-    #[command(flatten)]
-    pub tls: tls::Tls,
+    #[command(flatten, next_help_heading = "Global options")]
+    pub credentials: CredentialFlags,
 
     #[command(subcommand)]
     pub command: Command,

@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use raft_kv_client::{PutOptions, RaftKVClient};
+use raft_kv_client::{CredentialError, Credentials, PutOptions, RaftKVClient};
 use serde_json::Value;
 
 use crate::{
@@ -43,15 +43,18 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         args.command,
         Command::Certs(_) | Command::User(_) | Command::Completions { .. } | Command::Man(_)
     );
-    let tls = if is_offline { None } else { args.tls.load(&args.endpoints)? };
-    let builder = RaftKVClient::builder()
+    let unusable = |error: CredentialError| Failure::BadUsage(error.to_string());
+    // A malformed endpoint is reported when the client connects.
+    let endpoints: Vec<_> = args.endpoints.split(',').filter_map(|at| at.parse().ok()).collect();
+    let credentials = match is_offline {
+        true => Credentials::default(),
+        false => args.credentials.load(&endpoints).map_err(unusable)?,
+    };
+    let builder = credentials
+        .add_to(RaftKVClient::builder())
         .request_timeout(timeout)
         .connect_timeout(timeout.min(DEFAULT_TIMEOUT))
         .direct(!args.no_direct);
-    let mut builder = args.credentials.add_to(builder)?;
-    if let Some(tls) = &tls {
-        builder = builder.tls(tls.clone());
-    }
     let (without_endpoints, builder) = (builder.clone(), builder.endpoints(&args.endpoints));
     let session = Session { builder, timeout: args.timeout, output: args.output, progress, out };
     match args.command {
@@ -73,7 +76,8 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         Command::Status { node: true } => session.node_status().await,
         Command::Status { node: false } => session.cluster_status().await,
         Command::Top(top) => {
-            session.top(top, &args.endpoints, !args.no_direct, args.credentials.token()?, tls).await
+            let token = credentials.token().map_err(unusable)?;
+            session.top(top, &args.endpoints, !args.no_direct, token, credentials.tls()).await
         }
         Command::LogLevel(asked) => {
             session.log_level(asked, without_endpoints, &args.endpoints).await

@@ -1,12 +1,9 @@
 //! What can be asked for on the command line.
 
-mod credentials;
-mod tls;
-
 use std::time::Duration;
 
-use clap::{Parser, ValueEnum};
-use raft_kv_client::{Endpoint, duration::parse_or_seconds};
+use clap::{ArgMatches, Parser, ValueEnum, parser::ValueSource};
+use raft_kv_client::{CredentialFlags, Credentials, Endpoint, duration::parse_or_seconds};
 
 use crate::{
     cluster::MAX_TXN_OPERATIONS,
@@ -50,7 +47,11 @@ pub struct Args {
     pub endpoints: Vec<Endpoint>,
 
     #[command(flatten)]
-    pub credentials: credentials::Credentials,
+    credential_flags: CredentialFlags,
+
+    /// Set by `load_credentials`.
+    #[arg(skip)]
+    pub credentials: Credentials,
 
     /// Callers, each with one call in flight.
     #[arg(long, value_name = "N", default_value = "100", value_parser = count)]
@@ -160,7 +161,6 @@ struct Skew {
 impl Args {
     /// Why these arguments make no sense together, if so.
     pub fn check(&self) -> Result<(), String> {
-        self.credentials.token()?;
         if self.target == Target::Nats {
             self.check_nats()?;
         }
@@ -190,11 +190,17 @@ impl Args {
         }
     }
 
-    /// Reads the certificates, if the options or the endpoints ask for TLS.
-    pub fn load_tls(&mut self) -> Result<(), String> {
-        let is_on =
-            self.credentials.tls.load(&self.endpoints).map_err(|error| error.to_string())?;
-        if is_on && self.target != Target::Raftkv {
+    /// Reads the token and the certificates. `matches` are what these arguments were parsed from.
+    pub fn load_credentials(&mut self, matches: &ArgMatches) -> Result<(), String> {
+        let flags = &mut self.credential_flags;
+        // A script may export a token file for raft-kv-client, and give this program another token.
+        let has_token = flags.token.as_ref().is_some_and(|token| !token.is_empty());
+        if has_token && matches.value_source("token_file") == Some(ValueSource::EnvVariable) {
+            flags.token_file = None;
+        }
+        self.credentials = flags.load(&self.endpoints).map_err(|error| error.to_string())?;
+        self.credentials.token().map_err(|error| error.to_string())?;
+        if self.credentials.tls().is_some() && self.target != Target::Raftkv {
             return Err(
                 "TLS is supported only for RaftKV: leave it out for etcd and NATS".to_owned()
             );

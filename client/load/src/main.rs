@@ -26,7 +26,7 @@ use std::{
     process::ExitCode,
 };
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 use tokio::runtime::Builder;
 
 use args::{Args, Output};
@@ -75,10 +75,11 @@ impl Failure {
 }
 
 fn main() -> ExitCode {
-    let mut args = Args::parse();
+    let matches = Args::command().get_matches();
+    let mut args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let checked = args
         .check()
-        .and_then(|()| args.load_tls())
+        .and_then(|()| args.load_credentials(&matches))
         .and_then(|()| cpu::time_of(&args.report.server_pids).map_err(|error| error.to_string()));
     if let Err(reason) = checked {
         say(&format!("error: {reason}"));

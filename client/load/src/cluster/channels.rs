@@ -43,7 +43,7 @@ impl Channels {
     /// # Errors
     /// If none answers within the timeout of a call.
     pub async fn connect(args: &Args) -> Result<Self, Unreachable> {
-        let connector = args.credentials.tls.connector(args.timeout);
+        let connector = Connector::new(args.credentials.tls(), args.timeout);
         let first = args.endpoints.iter().map(|endpoint| connect(endpoint, &connector));
         let mut channels = Vec::new();
         let mut answering = Vec::new();

@@ -48,7 +48,7 @@ impl Leaders {
             channel: channels[0].clone(),
             heading: Heading::new(args),
             timeout: args.timeout,
-            connector: args.credentials.tls.connector(args.timeout),
+            connector: Connector::new(args.credentials.tls(), args.timeout),
             connections_each: args.connections,
             nodes: BTreeMap::new(),
             of_slots: Arc::default(),

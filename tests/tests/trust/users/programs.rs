@@ -34,13 +34,27 @@ fn the_programs_send_their_token_and_report_a_refusal() {
         let options = format!("--ops put --duration 200ms --concurrency 2 --keys 10 {way}");
         let mut program = Command::new(binary("raft-kv-benchmark"));
         program.env("RAFT_KV_TOKEN", token).env("RAFT_KV_ENDPOINTS", node.endpoint());
+        program.env("RAFT_KV_TOKEN_FILE", &token_file);
         program.args(options.split_whitespace()).output().unwrap()
     };
     for way in ["", "--route leader", "--via client"] {
         let ran = benchmark(&users.root, way);
         assert!(ran.status.success(), "{way}: {ran:?}");
+        let ran = benchmark(&alice, &format!("{way} --token-file {}", token_file.display()));
+        assert!(ran.status.success(), "{way}: {ran:?}");
     }
+    // The variable's file counts only where no token is given.
     assert_eq!(benchmark(&alice, "").status.code(), Some(3));
+    assert_eq!(benchmark("", "").status.code(), Some(0));
+    for (way, said) in [
+        ("--token-file /no/such/file", "--token-file /no/such/file"),
+        ("--token é", "invalid token"),
+        ("--cert alice.crt", "--key"),
+    ] {
+        let ran = benchmark("", way);
+        let stderr = String::from_utf8_lossy(&ran.stderr);
+        assert!(ran.status.code() == Some(2) && stderr.contains(said), "{way}: {ran:?}");
+    }
 }
 
 #[test]
