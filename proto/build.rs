@@ -14,6 +14,35 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const IRREGULAR_CALLS: [&str; 3] = ["UploadPlugin", "ActivatePlugin", "TransferLeader"];
 /// Fields that say how a call is made, not what its operation does.
 const CALL_FIELDS: [&str; 3] = ["timeout_ms", "request_id", "dry_run"];
+/// Messages that the feature `serde` makes serializable.
+const VIEWS: &[&str] = &[
+    "ActiveShard",
+    "ClockStatus",
+    "FailedReplica",
+    "LevelStatus",
+    "NodeInfo",
+    "PluginInfo",
+    "PluginManifest",
+    "PluginView",
+    "RowSample",
+    "ShardReplica",
+    "ShardStatus",
+    "ShardTrial",
+    "SlotRange",
+    "StatusResponse",
+];
+/// Their fields that need a `serde` attribute to appear as they do over HTTP.
+const VIEW_FIELDS: &[(&str, &str)] = &[
+    ("ActiveShard.shard", r#"rename = "shard_id""#),
+    ("PluginView.refusals", r#"skip_serializing_if = "std::collections::HashMap::is_empty""#),
+    ("PluginView.source_hash", UNLESS_EMPTY),
+    ("RowSample.shard", "skip"),
+    ("ShardReplica.reason", UNLESS_EMPTY),
+    ("ShardStatus.reason", UNLESS_EMPTY),
+    ("ShardTrial.refusal", UNLESS_EMPTY),
+    ("ShardTrial.shard", r#"rename = "shard_id""#),
+];
+const UNLESS_EMPTY: &str = r#"skip_serializing_if = "String::is_empty""#;
 
 fn main() -> Result<()> {
     let files = ["kv", "state_machine", "admin", "raft_service"]
@@ -29,7 +58,17 @@ fn main() -> Result<()> {
     fs::write(out.join("raftkv_descriptor.bin"), descriptors.encode_to_vec())?;
     let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
     fs::write(out.join("operation_calls.rs"), operation_calls(&pool)?)?;
-    tonic_prost_build::configure()
+    let mut builder = tonic_prost_build::configure();
+    if cfg!(feature = "serde") {
+        let path = |name| format!(".raftkv.v1.{name}");
+        for view in VIEWS {
+            builder = builder.message_attribute(path(view), "#[derive(serde::Serialize)]");
+        }
+        for (field, attribute) in VIEW_FIELDS {
+            builder = builder.field_attribute(path(field), format!("#[serde({attribute})]"));
+        }
+    }
+    builder
         .bytes(".")
         .codec_path("crate::codec::BoundedCodec")
         .extern_path(".raftkv.peer", "::raft_kv_formats::peer")

@@ -28,16 +28,16 @@ use crate::{
     attempts::LONGEST_TIMEOUT,
     call::Cluster,
     client::RaftKVClient,
-    cluster_operation::{ClusterOperation, OperationState},
     error::{Error, Result},
     rpc::{Connection, admin},
+    views::{ClusterOperation, OperationState},
 };
 
 pub use backup::ShardStream;
 pub use change::Change;
 pub use join_token::JoinToken;
 pub use plugin::{Activation, ActivationPreview, PluginDetails};
-pub use view::{ClusterNode, ClusterShard, ClusterState, RebuildPreview, TimeChange};
+pub use view::{ClusterState, RebuildPreview, TimeChange};
 
 /// How long an operation is waited for unless said otherwise.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);

@@ -13,7 +13,7 @@ use raft_kv_proto::{
 use raft_kv_tls::TlsError;
 use tonic::{Code, Status};
 
-use crate::{cluster_operation::ClusterOperation, duration};
+use crate::{duration, views::ClusterOperation};
 
 /// The key-value plugin's own code for a put or delete that found another version
 /// (`PutRequest` in `kv.proto`).

@@ -62,7 +62,6 @@ mod batch;
 mod call;
 mod channel;
 mod client;
-mod cluster_operation;
 #[cfg(feature = "clap")]
 mod credentials;
 pub mod duration;
@@ -79,14 +78,14 @@ mod scan;
 mod session;
 mod ttl;
 mod value;
+mod views;
 
 pub use admin::{
-    Activation, ActivationPreview, Admin, Change, ClusterNode, ClusterShard, ClusterState,
-    JoinToken, PluginDetails, RebuildPreview, ShardStream, TimeChange,
+    Activation, ActivationPreview, Admin, Change, ClusterState, JoinToken, PluginDetails,
+    RebuildPreview, ShardStream, TimeChange,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};
-pub use cluster_operation::{ClusterOperation, OperationState};
 #[cfg(feature = "clap")]
 pub use credentials::{CredentialError, CredentialFlags, Credentials};
 pub use endpoint::{Endpoint, IntoEndpoints};
@@ -101,6 +100,7 @@ pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanStream};
 pub use ttl::{InvalidTtl, parse_ttl};
 pub use value::{IntoBytes, KeyValue, Version, Versioned};
+pub use views::{ClusterNode, ClusterOperation, ClusterShard, OperationState};
 
 /// Compiles the code in the guide.
 #[cfg(doctest)]

@@ -26,6 +26,7 @@ mod codec;
 mod detail;
 mod token;
 mod token_bucket;
+mod views;
 
 /// Generated from `proto/raftkv/v1/*.proto`; see there for what each means.
 #[allow(missing_docs, unused_qualifications, clippy::all, clippy::pedantic)]

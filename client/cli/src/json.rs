@@ -7,7 +7,8 @@ pub mod top;
 
 use std::time::Duration;
 
-use raft_kv_client::{AtomicOutcome, Outcome, ShardStatus, StatusResponse, Version, Versioned};
+use raft_kv_client::{AtomicOutcome, Outcome, StatusResponse, Version, Versioned};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 /// A key and its new version.
@@ -78,51 +79,15 @@ pub fn leader(shard: &str, node: &str, replica: u64) -> Value {
 
 /// All that a node knows.
 pub fn status(status: &StatusResponse) -> Value {
-    let nodes = status.nodes.iter().map(|node| {
-        json!({ "node_id": node.node_id, "address": node.address, "connected": node.connected })
-    });
-    json!({
-        "node_id": status.node_id,
-        "cluster_id": status.cluster_id,
-        "address": status.address,
-        "version": status.version,
-        "feature_level": status.feature_level.max(1),
-        "uptime_seconds": status.uptime_seconds,
-        "slots": status.slots,
-        "disk_usage_bytes": status.disk_usage_bytes,
-        "clock": status.clock.map(|clock| {
-            json!({
-                "ahead_ms": clock.ahead_ms,
-                "has_majority": clock.has_majority,
-                "is_off": clock.is_off,
-                "is_slow": clock.is_slow,
-            })
-        }),
-        "shards": status.shards.iter().map(shard).collect::<Vec<_>>(),
-        "nodes": nodes.collect::<Vec<_>>(),
-    })
+    let mut object = json!(status);
+    // A release without levels sends 0.
+    object["feature_level"] = status.feature_level.max(1).into();
+    object
 }
 
-fn shard(shard: &ShardStatus) -> Value {
-    let object = json!({
-        "name": shard.name,
-        "group": shard.group,
-        "slots": cluster::slots(&shard.slots),
-        "leader": shard.leader,
-        "role": shard.role,
-        "term": shard.term,
-        "commit_index": shard.commit_index,
-        "applied_index": shard.applied_index,
-        "epoch": shard.epoch,
-        "replicas": shard.replicas,
-        "learners": shard.learners,
-        "plugin": shard.plugin.as_ref().map(cluster::plugin),
-        "state_hash": shard.state_hash,
-        "time_ahead_ms": shard.time_ahead_ms,
-        "time_behind_ms": shard.time_behind_ms,
-        "generation": shard.generation,
-    });
-    with_text(object, "reason", &shard.reason)
+/// An admin view as it is.
+pub fn of(view: &impl Serialize) -> Value {
+    json!(view)
 }
 
 /// Adds the field `name` to an object, or `name_base64` if the bytes are not UTF-8.
@@ -130,14 +95,6 @@ fn with_bytes(mut object: Value, name: &str, bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => object[name] = text.into(),
         Err(_) => object[format!("{name}_base64")] = base64(bytes).into(),
-    }
-    object
-}
-
-/// Adds the field `name` to an object, unless the text is empty.
-fn with_text(mut object: Value, name: &str, text: &str) -> Value {
-    if !text.is_empty() {
-        object[name] = text.into();
     }
     object
 }

@@ -5,10 +5,10 @@ use raft_kv_proto::v1;
 use super::{Admin, operation_in, poll_ms};
 use crate::{
     call::Probe,
-    cluster_operation::ClusterOperation,
     error::{Error, Result},
     rpc::{Connection, admin},
     value::IntoBytes,
+    views::ClusterOperation,
 };
 
 /// What shards are to run, and how they come to it.

@@ -25,6 +25,7 @@ mod meta_watch;
 mod plugins;
 mod router;
 mod routing;
+mod view;
 
 use std::{path::PathBuf, sync::Arc, time::Instant};
 

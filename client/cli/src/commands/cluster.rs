@@ -42,7 +42,7 @@ impl<W: Write> Session<'_, W> {
         match command {
             NodeCommand::List => {
                 let ClusterState { nodes, .. } = self.cluster().await?;
-                self.print(&text::cluster::nodes(&nodes), nodes.iter().map(json::cluster::node))
+                self.print(&text::cluster::nodes(&nodes), nodes.iter().map(json::of))
             }
             NodeCommand::Add { node, address } => {
                 self.change(Change::AddNode { node, address }).await
@@ -58,12 +58,12 @@ impl<W: Write> Session<'_, W> {
                 let ClusterState { mut operations, .. } = self.cluster().await?;
                 operations.sort_by_key(|operation| Reverse(operation.id));
                 let text = text::cluster::operations(&operations, now());
-                self.print(&text, operations.iter().map(json::cluster::operation))
+                self.print(&text, operations.iter().map(json::of))
             }
             OperationCommand::Show { id } => {
                 let operation = self.admin().await?.operation(id).await?;
                 let text = text::cluster::operation(&operation, now());
-                self.print(&text, [json::cluster::operation(&operation)])
+                self.print(&text, [json::of(&operation)])
             }
             OperationCommand::Begin(begin) => self.change(begin.into()).await,
             OperationCommand::Cancel { id } => {
@@ -102,13 +102,13 @@ impl<W: Write> Session<'_, W> {
 
     async fn list_shards(self) -> Result<(), Failure> {
         let ClusterState { shards, .. } = self.cluster().await?;
-        self.print(&text::cluster::shards(&shards), shards.iter().map(json::cluster::shard))
+        self.print(&text::cluster::shards(&shards), shards.iter().map(json::of))
     }
 
     async fn show_shard(self, name: String) -> Result<(), Failure> {
         let ClusterState { shards, .. } = self.cluster().await?;
         match shards.iter().find(|shard| shard.shard_id == name) {
-            Some(shard) => self.print(&text::cluster::shard(shard), [json::cluster::shard(shard)]),
+            Some(shard) => self.print(&text::cluster::shard(shard), [json::of(shard)]),
             None => Err(Failure::NoSuchShard(name)),
         }
     }
@@ -151,7 +151,7 @@ impl<W: Write> Session<'_, W> {
         let (operation, failure) = match ended {
             Ok(operation) => {
                 let text = format!("{}\n", text::cluster::end(&operation));
-                return self.print(&text, [json::cluster::operation(&operation)]);
+                return self.print(&text, [json::of(&operation)]);
             }
             Err(Error::StillRunning { operation }) => {
                 (operation.clone(), Failure::StillRunning(operation))
@@ -162,7 +162,7 @@ impl<W: Write> Session<'_, W> {
             Err(error) => return Err(error.into()),
         };
         // JSON output has the whole operation; text output has only the error message.
-        self.print("", [json::cluster::operation(&operation)])?;
+        self.print("", [json::of(&operation)])?;
         Err(failure)
     }
 

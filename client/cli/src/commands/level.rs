@@ -17,6 +17,6 @@ impl<W: Write> Session<'_, W> {
             ClusterCommand::HoldLevel => admin.hold_level().await?,
             ClusterCommand::RaiseLevel => admin.raise_level().await?,
         };
-        self.print(&text::cluster::level(&status), [json::cluster::level(&status)])
+        self.print(&text::cluster::level(&status), [json::of(&status)])
     }
 }

@@ -3,46 +3,20 @@
 use raft_kv_client::{ClusterOperation, PluginDetails, PluginInfo, RowSample, ShardTrial};
 use serde_json::{Value, json};
 
-use super::{cluster, with_bytes, with_text};
+use super::{of, with_bytes};
 
 /// A plugin, the nodes that have it, and the shards that run it.
 pub fn view(PluginDetails { view: plugin, manifest, .. }: &PluginDetails) -> Value {
-    let active = plugin.active.iter().map(|shard| {
-        json!({
-            "shard_id": shard.shard,
-            "index": shard.index,
-            "fuel": shard.fuel,
-            "memory_bytes": shard.memory_bytes,
-            "fresh_instances": shard.fresh_instances,
-        })
-    });
-    let mut object = json!({
-        "name": plugin.name,
-        "version": plugin.version,
-        "sha256": plugin.sha256,
-        "bytes": plugin.bytes,
-        "migrates": plugin.migrates,
-        "uploaded_unix_ms": plugin.uploaded_unix_ms,
-        "nodes": plugin.nodes,
-        "active": active.collect::<Vec<_>>(),
-        "previous": plugin.previous,
-    });
+    let mut object = json!(plugin);
     if let Some(manifest) = manifest {
-        object["manifest"] = json!({
-            "layout": manifest.layout,
-            "takes_over": manifest.takes_over,
-            "reuses_instances": manifest.reuses_instances,
-        });
+        object["manifest"] = json!(manifest);
     }
-    if !plugin.refusals.is_empty() {
-        object["refusals"] = json!(plugin.refusals);
-    }
-    with_text(object, "source_hash", &plugin.source_hash)
+    object
 }
 
 /// A plugin that was uploaded, and the operation that brought it to all nodes.
 pub fn uploaded(plugin: &PluginInfo, operation: &ClusterOperation) -> Value {
-    json!({ "plugin": cluster::plugin(plugin), "operation": cluster::operation(operation) })
+    json!({ "plugin": plugin, "operation": operation })
 }
 
 /// A plugin that was deleted.
@@ -52,19 +26,9 @@ pub fn deleted(name: &str, version: &str) -> Value {
 
 /// What switching a shard would do.
 pub fn trial(trial: &ShardTrial, samples: &[RowSample]) -> Value {
-    let samples = samples.iter().filter(|row| row.shard == trial.shard).map(
-        |row| json!({ "slot": row.slot, "key": row.key, "before": row.before, "after": row.after }),
-    );
-    let object = json!({
-        "shard_id": trial.shard,
-        "slots": trial.slots,
-        "rows": trial.rows,
-        "bytes": trial.bytes,
-        "fuel": trial.fuel,
-        "micros": trial.micros,
-        "samples": samples.collect::<Vec<_>>(),
-    });
-    with_text(object, "refusal", &trial.refusal)
+    let mut object = json!(trial);
+    object["samples"] = samples.iter().filter(|row| row.shard == trial.shard).map(of).collect();
+    object
 }
 
 /// A plugin's response; also parsed, if it is a JSON object or array.

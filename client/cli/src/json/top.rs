@@ -2,17 +2,19 @@
 
 use serde_json::{Value, json};
 
-use super::cluster;
+use super::of;
 use crate::top::{Frame, Load};
 
 /// The cluster's load, by node, by kind of operation and for the `limit` busiest shards.
 pub fn frame(frame: &Frame<'_>, limit: usize) -> Value {
     let nodes = frame.cluster.nodes.iter();
-    let nodes = nodes.map(|node| with_load(cluster::node(node), frame.nodes.get(&node.node_id)));
+    let nodes = nodes.map(|node| with_load(of(node), frame.nodes.get(&node.node_id)));
     let kinds = frame.kinds.iter().map(|(kind, load)| with_load(json!({ "op": kind }), Some(load)));
-    let shards = frame.shards.iter().take(limit).map(|(shard, load)| {
-        with_rates(cluster::shard(shard), frame.total.is_some().then_some(load))
-    });
+    let shards = frame
+        .shards
+        .iter()
+        .take(limit)
+        .map(|(shard, load)| with_rates(of(shard), frame.total.is_some().then_some(load)));
     json!({
         "cluster_id": frame.cluster.cluster_id,
         "total": with_load(json!({}), frame.total.as_ref()),

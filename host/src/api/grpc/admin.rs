@@ -84,7 +84,7 @@ impl AdminApi {
         request_id: u64,
     ) -> Result<v1::ClusterOperation, Status> {
         let operation = operation::carry_out(&self.admin, request, request_id, wait(timeout_ms));
-        with_request_id(request_id, operation).await.map(wire::operation).map_err(status_of)
+        with_request_id(request_id, operation).await.map(Into::into).map_err(status_of)
     }
 }
 
@@ -140,7 +140,7 @@ impl Admin for AdminApi {
         let admin = Arc::clone(&self.admin);
         let status = tokio::task::spawn_blocking(move || admin.status()).await;
         let status = status.map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(wire::status(status)))
+        Ok(Response::new(status.into()))
     }
 
     async fn checksum(
@@ -157,7 +157,7 @@ impl Admin for AdminApi {
 
     async fn cluster(&self, _request: Request<v1::ClusterRequest>) -> Answer<v1::ClusterResponse> {
         let view = self.admin.cluster_view().await.map_err(status_of)?;
-        Ok(Response::new(wire::cluster(view)))
+        Ok(Response::new(view.into()))
     }
 
     async fn log_level(&self, _: Request<v1::LogLevelRequest>) -> Answer<v1::LogLevelResponse> {
@@ -197,7 +197,7 @@ impl Admin for AdminApi {
         let v1::AddNodeRequest { node_id, address, request_id, .. } = request.into_inner();
         let add = operation::add_node(&self.admin, node_id, address);
         let operation = with_request_id(own(request_id), add).await;
-        operation.map(wire::operation).map(answer).map_err(status_of)
+        operation.map(Into::into).map(answer).map_err(status_of)
     }
 
     async fn create_join_token(
@@ -221,7 +221,7 @@ impl Admin for AdminApi {
         let upload = operation::upload(&self.admin, module, own(request_id), wait(timeout_ms));
         let (operation, plugin) =
             with_request_id(own(request_id), upload).await.map_err(status_of)?;
-        let (operation, plugin) = (Some(wire::operation(operation)), Some(wire::plugin(plugin)));
+        let (operation, plugin) = (Some(operation.into()), Some(plugin.into()));
         Ok(Response::new(v1::PluginResponse { operation, plugin, ..Default::default() }))
     }
 
@@ -278,7 +278,7 @@ impl Admin for AdminApi {
         let v1::OperationRequest { id, timeout_ms } = request.into_inner();
         let within = Duration::from_millis(timeout_ms).min(LONGEST_WAIT);
         let operation = self.admin.find_operation(OperationId(id), within).await;
-        operation.map(wire::operation).map(answer).map_err(status_of)
+        operation.map(Into::into).map(answer).map_err(status_of)
     }
 
     async fn cancel_operation(
@@ -287,7 +287,7 @@ impl Admin for AdminApi {
     ) -> Answer<v1::OperationResponse> {
         let v1::OperationRequest { id, timeout_ms } = request.into_inner();
         let operation = operation::cancel(&self.admin, OperationId(id), wait(timeout_ms)).await;
-        operation.map(wire::operation).map(answer).map_err(status_of)
+        operation.map(Into::into).map(answer).map_err(status_of)
     }
 
     async fn transfer_leader(
@@ -316,12 +316,12 @@ impl Admin for AdminApi {
 
     async fn hold_level(&self, _: Request<v1::HoldLevelRequest>) -> Answer<v1::LevelResponse> {
         let level = self.admin.level().hold().await.map_err(status_of)?;
-        Ok(Response::new(v1::LevelResponse { status: Some(wire::level(level)) }))
+        Ok(Response::new(v1::LevelResponse { status: Some(level.into()) }))
     }
 
     async fn raise_level(&self, _: Request<v1::RaiseLevelRequest>) -> Answer<v1::LevelResponse> {
         let level = self.admin.level().raise().await.map_err(status_of)?;
-        Ok(Response::new(v1::LevelResponse { status: Some(wire::level(level)) }))
+        Ok(Response::new(v1::LevelResponse { status: Some(level.into()) }))
     }
 
     type ReadShardStream = backup::Responses;

@@ -1,114 +1,115 @@
 //! What the node knows of itself and its shards.
 
 use raft_lite::{ClockStatus, Role};
-use serde::Serialize;
 
 use super::AdminFront;
 use crate::{
     machine::Shard,
-    service::{NodeInfo, plugins::Plugin},
+    service::{NodeInfo, plugins::Plugin, view::views},
     storage::{SlotRange, folder_bytes},
 };
 
-/// A node's state.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
-pub struct NodeStatus {
-    /// The node's id.
-    pub node_id: String,
-    /// The cluster's id.
-    pub cluster_id: String,
-    /// Where it listens.
-    pub address: String,
-    /// Version of the program.
-    pub version: &'static str,
-    /// The cluster's feature level, as far as this node knows.
-    pub feature_level: u32,
-    /// Seconds since it started.
-    pub uptime_seconds: u64,
-    /// Number of slots the key space is cut into.
-    pub slots: u32,
-    /// Bytes its data takes up on disk.
-    pub disk_usage_bytes: u64,
-    /// Its shards, in the order of their groups.
-    pub shards: Vec<ShardStatus>,
-    /// All nodes of the cluster.
-    pub nodes: Vec<MemberStatus>,
-    /// How its wall clock compares with the others'.
-    pub clock: Clock,
-}
+views! {
+    /// A node's state.
+    #[derive(Clone, Debug)]
+    pub struct NodeStatus as StatusResponse {
+        /// The node's id.
+        pub node_id: String,
+        /// The cluster's id.
+        pub cluster_id: String,
+        /// Where it listens.
+        pub address: String,
+        /// Version of the program.
+        pub version: &'static str,
+        /// The cluster's feature level, as far as this node knows.
+        pub feature_level: u32,
+        /// Seconds since it started.
+        pub uptime_seconds: u64,
+        /// Number of slots the key space is cut into.
+        pub slots: u32,
+        /// Bytes its data takes up on disk.
+        pub disk_usage_bytes: u64,
+        /// Its shards, in the order of their groups.
+        pub shards: Vec<ShardStatus>,
+        /// All nodes of the cluster.
+        pub nodes: Vec<MemberStatus>,
+        /// How its wall clock compares with the others'.
+        pub clock: Clock,
+    }
 
-/// A node's wall clock, compared with what most nodes' clocks show.
-#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
-pub struct Clock {
-    /// How far it is ahead, in milliseconds.
-    pub ahead_ms: i64,
-    /// Whether more than half of the nodes agree on the time.
-    pub has_majority: bool,
-    /// Whether it is further off than is tolerated, so that it does not count.
-    pub is_off: bool,
-    /// Whether the node's time since boot fell behind the others' lately, so that each read is
-    /// confirmed by a quorum.
-    pub is_slow: bool,
-}
+    /// A node's wall clock, compared with what most nodes' clocks show.
+    #[derive(Clone, Copy, Debug)]
+    pub struct Clock as ClockStatus {
+        /// How far it is ahead, in milliseconds.
+        pub ahead_ms: i64,
+        /// Whether more than half of the nodes agree on the time.
+        pub has_majority: bool,
+        /// Whether it is further off than is tolerated, so that it does not count.
+        pub is_off: bool,
+        /// Whether the node's time since boot fell behind the others' lately, so that each read is
+        /// confirmed by a quorum.
+        pub is_slow: bool,
+    }
 
-/// A node of the cluster, as this one sees it.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
-pub struct MemberStatus {
-    /// Its id.
-    pub node_id: String,
-    /// `host:port` that it is reached at.
-    pub address: String,
-    /// Whether this node has a connection to it; true for itself.
-    pub connected: bool,
-}
+    /// A node of the cluster, as this one sees it.
+    #[derive(Clone, Debug)]
+    pub struct MemberStatus as NodeInfo {
+        /// Its id.
+        pub node_id: String,
+        /// `host:port` that it is reached at.
+        pub address: String,
+        /// Whether this node has a connection to it; true for itself.
+        pub connected: bool,
+    }
 
-/// The state of a shard's replica on this node.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
-pub struct ShardStatus {
-    /// The shard's name.
-    pub name: String,
-    /// Its Raft group.
-    pub group: u64,
-    /// Its slots.
-    pub slots: Vec<Slots>,
-    /// The node that leads; empty if none is known.
-    pub leader: String,
-    /// `leader`, `follower`, `candidate` or `quarantined`.
-    pub role: &'static str,
-    /// The term.
-    pub term: u64,
-    /// The highest index known to be committed.
-    pub commit_index: u64,
-    /// The highest index applied.
-    pub applied_index: u64,
-    /// Version of the shard's slots and replicas.
-    pub epoch: u64,
-    /// The nodes with a voting replica.
-    pub replicas: Vec<String>,
-    /// The nodes with a replica that is catching up and has no vote yet.
-    pub learners: Vec<String>,
-    /// The plugin it runs.
-    pub plugin: Plugin,
-    /// Rolling hash over everything applied, in hex.
-    pub state_hash: String,
-    /// How far its time is ahead of the cluster's, in milliseconds, if that is much.
-    pub time_ahead_ms: u64,
-    /// How far its time is behind the cluster's, in milliseconds, if that is much.
-    pub time_behind_ms: u64,
-    /// Changes when its slots may have lost writes, as in a restore; in hex.
-    pub generation: String,
-    /// Why it does not serve, if so.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-}
+    /// The state of a shard's replica on this node.
+    #[derive(Clone, Debug)]
+    pub struct ShardStatus as ShardStatus {
+        /// The shard's name.
+        pub name: String,
+        /// Its Raft group.
+        pub group: u64,
+        /// Its slots.
+        pub slots: Vec<Slots>,
+        /// The node that leads; empty if none is known.
+        pub leader: String,
+        /// `leader`, `follower`, `candidate` or `quarantined`.
+        pub role: &'static str,
+        /// The term.
+        pub term: u64,
+        /// The highest index known to be committed.
+        pub commit_index: u64,
+        /// The highest index applied.
+        pub applied_index: u64,
+        /// Version of the shard's slots and replicas.
+        pub epoch: u64,
+        /// The nodes with a voting replica.
+        pub replicas: Vec<String>,
+        /// The nodes with a replica that is catching up and has no vote yet.
+        pub learners: Vec<String>,
+        /// The plugin it runs.
+        pub plugin: Plugin,
+        /// Rolling hash over everything applied, in hex.
+        pub state_hash: String,
+        /// How far its time is ahead of the cluster's, in milliseconds, if that is much.
+        pub time_ahead_ms: u64,
+        /// How far its time is behind the cluster's, in milliseconds, if that is much.
+        pub time_behind_ms: u64,
+        /// Changes when its slots may have lost writes, as in a restore; in hex.
+        pub generation: String,
+        /// Why it does not serve, if so.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub reason: Option<String>,
+    }
 
-/// Slots `start <= slot < end`.
-#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
-pub struct Slots {
-    /// First slot.
-    pub start: u32,
-    /// Slot after the last.
-    pub end: u32,
+    /// Slots `start <= slot < end`.
+    #[derive(Clone, Copy, Debug)]
+    pub struct Slots as SlotRange {
+        /// First slot.
+        pub start: u32,
+        /// Slot after the last.
+        pub end: u32,
+    }
 }
 
 impl Slots {

@@ -4,7 +4,7 @@ use raft_kv_controller::{Found, Replica, Survey};
 use serde::Serialize;
 
 use super::AdminFront;
-use crate::service::{ServiceError, agent::survey};
+use crate::service::{ServiceError, agent::survey, view::views};
 
 /// What rebuilding a shard from one of its replicas would start from, and what would be lost.
 #[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
@@ -19,24 +19,26 @@ pub struct RebuildPreview {
     pub may_be_lost: Vec<String>,
 }
 
-/// A replica of a shard, as its node describes it.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
-pub struct ReplicaView {
-    /// Its node.
-    pub node_id: String,
-    /// `working`, `halted`, `missing` or `unreachable`.
-    pub state: &'static str,
-    /// Why it is halted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// The last entry in its state.
-    pub applied_index: u64,
-    /// The last entry that it knows to be committed.
-    pub commit_index: u64,
-    /// The last entry in its log.
-    pub last_index: u64,
-    /// Rolling hash over everything applied, in hex.
-    pub state_hash: String,
+views! {
+    /// A replica of a shard, as its node describes it.
+    #[derive(Clone, Debug)]
+    pub struct ReplicaView as ShardReplica {
+        /// Its node.
+        pub node_id: String,
+        /// `working`, `halted`, `missing` or `unreachable`.
+        pub state: &'static str,
+        /// Why it is halted.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub reason: Option<String>,
+        /// The last entry in its state.
+        pub applied_index: u64,
+        /// The last entry that it knows to be committed.
+        pub commit_index: u64,
+        /// The last entry in its log.
+        pub last_index: u64,
+        /// Rolling hash over everything applied, in hex.
+        pub state_hash: String,
+    }
 }
 
 impl AdminFront {

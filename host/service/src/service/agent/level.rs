@@ -13,7 +13,6 @@ use raft_kv_proto::{
     v1::{LevelOrder, LevelReport, Order, level_order::Action, order::Kind},
 };
 use raft_lite::RequestError;
-use serde::Serialize;
 use tokio::{
     task::spawn_blocking,
     time::{sleep, timeout},
@@ -23,7 +22,7 @@ use super::NodeAgent;
 use crate::{
     meta::{Change, META_GROUP, RaiseLevel},
     network::reply_to,
-    service::{ServiceError, router::AdminCall},
+    service::{ServiceError, router::AdminCall, view::views},
     storage::node_number,
 };
 
@@ -32,21 +31,23 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Time for an order that writes to the disk.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(5);
 
-/// The cluster's feature level, and why it does not rise.
-#[derive(Clone, PartialEq, Eq, prost::Message, Serialize, utoipa::ToSchema)]
-pub struct LevelView {
-    /// The cluster's level.
-    #[prost(uint32, tag = "1")]
-    pub level: u32,
-    /// The highest level that the answering node supports.
-    #[prost(uint32, tag = "2")]
-    pub newest_level: u32,
-    /// Whether a node holds the level, so that it does not rise by itself.
-    #[prost(bool, tag = "3")]
-    pub held: bool,
-    /// The reasons why it does not rise to `newest_level` by itself now, in sentences.
-    #[prost(string, repeated, tag = "4")]
-    pub waiting_for: Vec<String>,
+views! {
+    /// The cluster's feature level, and why it does not rise.
+    #[derive(Clone, PartialEq, Eq, prost::Message)]
+    pub struct LevelView as LevelStatus {
+        /// The cluster's level.
+        #[prost(uint32, tag = "1")]
+        pub level: u32,
+        /// The highest level that the answering node supports.
+        #[prost(uint32, tag = "2")]
+        pub newest_level: u32,
+        /// Whether a node holds the level, so that it does not rise by itself.
+        #[prost(bool, tag = "3")]
+        pub held: bool,
+        /// The reasons why it does not rise to `newest_level` by itself now, in sentences.
+        #[prost(string, repeated, tag = "4")]
+        pub waiting_for: Vec<String>,
+    }
 }
 
 /// Each node's id, and its answer to one order. The error is a sentence without its subject.

@@ -2,56 +2,62 @@
 
 use std::collections::BTreeMap;
 
+use raft_kv_proto::v1;
 use serde::Serialize;
 
 use crate::{
     machine::limits_of,
     meta::{MetaState, PluginDescription, PluginEntry},
+    service::view::{IntoField, views},
     storage::{PluginId, ShardDescriptor},
     wasm::{ModuleHash, PluginModule},
 };
 
-/// A plugin, as the cluster knows it.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
-pub struct PluginView {
-    /// What it calls itself.
-    pub name: String,
-    /// Its version.
-    pub version: String,
-    /// SHA-256 of the module, in hex.
-    pub sha256: String,
-    /// SHA-256 of its sources, in hex, if it says so.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub source_hash: String,
-    /// Bytes of the module.
-    pub bytes: u64,
-    /// Whether it carries over the state of other versions.
-    pub migrates: bool,
-    /// When it was made known, milliseconds since 1970.
-    pub uploaded_unix_ms: u64,
-    /// The nodes that have it compiled.
-    pub nodes: Vec<String>,
-    /// The nodes that can not run it, and why.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub refusals: BTreeMap<String, String>,
-    /// The shards that run it.
-    pub active: Vec<ActiveShard>,
-    /// The shards that ran it before what they run now.
-    pub previous: Vec<String>,
-    /// Its declarations, if the answering node has loaded the module.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub manifest: Option<PluginManifest>,
-}
+views! {
+    /// A plugin, as the cluster knows it.
+    #[derive(Clone, Debug)]
+    pub struct PluginView as PluginView {
+        /// What it calls itself.
+        pub name: String,
+        /// Its version.
+        pub version: String,
+        /// SHA-256 of the module, in hex.
+        pub sha256: String,
+        /// SHA-256 of its sources, in hex, if it says so.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        pub source_hash: String,
+        /// Bytes of the module.
+        pub bytes: u64,
+        /// Whether it carries over the state of other versions.
+        pub migrates: bool,
+        /// When it was made known, milliseconds since 1970.
+        pub uploaded_unix_ms: u64,
+        /// The nodes that have it compiled.
+        pub nodes: Vec<String>,
+        /// The nodes that can not run it, and why.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        pub refusals: BTreeMap<String, String>,
+        /// The shards that run it.
+        pub active: Vec<ActiveShard>,
+        /// The shards that ran it before what they run now.
+        pub previous: Vec<String>,
+        not_in_message {
+            /// Its declarations, if the answering node has loaded the module.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub manifest: Option<PluginManifest>,
+        }
+    }
 
-/// The declarations of a module.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
-pub struct PluginManifest {
-    /// The number of its data layout, if it has one.
-    pub layout: Option<u32>,
-    /// The other plugins whose data it accepts.
-    pub takes_over: Vec<String>,
-    /// Whether a command may run on the memory that earlier ones left.
-    pub reuses_instances: bool,
+    /// The declarations of a module.
+    #[derive(Clone, Debug)]
+    pub struct PluginManifest as PluginManifest {
+        /// The number of its data layout, if it has one.
+        pub layout: Option<u32>,
+        /// The other plugins whose data it accepts.
+        pub takes_over: Vec<String>,
+        /// Whether a command may run on the memory that earlier ones left.
+        pub reuses_instances: bool,
+    }
 }
 
 /// A shard that runs a plugin.
@@ -67,6 +73,13 @@ pub struct ActiveShard {
     pub memory_bytes: u64,
     /// Whether each command runs on an instance of its own.
     pub fresh_instances: bool,
+}
+
+impl IntoField<v1::ActiveShard> for ActiveShard {
+    fn into_field(self) -> v1::ActiveShard {
+        let ActiveShard { shard_id: shard, index, fuel, memory_bytes, fresh_instances } = self;
+        v1::ActiveShard { shard, index, fuel, memory_bytes, fresh_instances }
+    }
 }
 
 fn active_shard(shard: &ShardDescriptor) -> ActiveShard {
@@ -110,18 +123,20 @@ pub(super) fn view_of(
     }
 }
 
-/// A plugin's name.
-#[derive(Clone, prost::Message, Serialize, utoipa::ToSchema)]
-pub struct Plugin {
-    /// What it calls itself.
-    #[prost(string, tag = "1")]
-    pub name: String,
-    /// Its version.
-    #[prost(string, tag = "2")]
-    pub version: String,
-    /// SHA-256 of the module, in hex.
-    #[prost(string, tag = "3")]
-    pub sha256: String,
+views! {
+    /// A plugin's name.
+    #[derive(Clone, prost::Message)]
+    pub struct Plugin as PluginInfo {
+        /// What it calls itself.
+        #[prost(string, tag = "1")]
+        pub name: String,
+        /// Its version.
+        #[prost(string, tag = "2")]
+        pub version: String,
+        /// SHA-256 of the module, in hex.
+        #[prost(string, tag = "3")]
+        pub sha256: String,
+    }
 }
 
 impl Plugin {

@@ -1,0 +1,107 @@
+//! The one definition of how nodes, shards and operations are shown.
+//!
+//! The node derives its structs from it, with their JSON, OpenAPI schema and gRPC message. The client
+//! derives its structs, with the command line's JSON. A new field is added here and in `admin.proto`,
+//! and filled in by the node; the build fails if one of the three is missing.
+
+/// Passes the views to a macro.
+///
+/// A struct has its name in the node, and after `as` that of its message and of the client's struct.
+/// A field has the client's type after `as` where it differs. Types are resolved by the reader.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! cluster_views {
+    ($reader:ident) => {
+        $reader! {
+            /// A node of the cluster.
+            #[derive(Clone, Debug)]
+            pub struct NodeView as ClusterNode {
+                /// Its id.
+                pub node_id: String,
+                /// `host:port` that it is reached at.
+                pub address: String,
+                /// `up` or `down`.
+                pub state: &'static str as String,
+                /// Whether it is being removed.
+                pub draining: bool,
+                /// Whether it is up, and one of its replicas, that of the cluster's own state included, is
+                /// missing, out of service or not a voter yet.
+                pub catching_up: bool,
+                /// Whether it replicates the cluster's own group.
+                pub meta: bool,
+                /// Replicas of shards on it.
+                pub replicas: u32,
+                /// Shards that it leads.
+                pub leaders: u32,
+                /// Bytes of its data folder.
+                pub disk_usage_bytes: u64,
+                /// Bytes free on its disk.
+                pub disk_free_bytes: u64,
+                /// Version of its program.
+                pub version: String,
+            }
+
+            /// A shard.
+            #[derive(Clone, Debug)]
+            pub struct ShardView as ClusterShard {
+                /// Its name.
+                pub shard_id: String,
+                /// Its Raft group.
+                pub group: u64,
+                /// Its slots.
+                pub slots: Vec<Slots> as Vec<SlotRange>,
+                /// Version of its slots and replicas.
+                pub epoch: u64,
+                /// The node that leads, if one is known.
+                pub leader: Option<String>,
+                /// The nodes with a voting replica.
+                pub replicas: Vec<String>,
+                /// The nodes with a replica that is catching up and has no vote yet.
+                pub learners: Vec<String>,
+                /// `serving`, `frozen` or `no_leader`.
+                pub state: &'static str as String,
+                /// Why it cannot serve, if so.
+                #[serde(skip_serializing_if = "Option::is_none")]
+                pub reason: Option<String>,
+                /// Bytes that a replica takes up on disk, roughly.
+                pub bytes: u64,
+                /// The highest index applied.
+                pub applied_index: u64,
+                /// The plugin it runs.
+                pub plugin: Plugin as Option<PluginInfo>,
+                /// The operation under way that it takes part in.
+                #[serde(skip_serializing_if = "Option::is_none")]
+                pub operation: Option<u64>,
+                /// The replicas that do not work.
+                #[serde(skip_serializing_if = "Vec::is_empty")]
+                pub failed: Vec<FailedReplica>,
+            }
+
+            /// An operation, under way or ended.
+            #[derive(Clone, Debug)]
+            pub struct OperationView as ClusterOperation {
+                /// Its number. Adding a node leaves no record, and has none.
+                #[serde(skip_serializing_if = "is_zero")]
+                pub id: u64,
+                /// `create`, `split`, `migrate`, `merge`, `delete`, `add_replica`, `remove_replica`,
+                /// `remove_node`, `add_node`, `add_plugin`, `activate_plugin`, `roll_back_plugin`, `rebuild` (a
+                /// replica) or `rebuild_shard`.
+                pub kind: String,
+                /// What it does, in a few words.
+                pub description: String,
+                /// `running`, `done` or `rolled_back`.
+                pub state: String as OperationState,
+                /// The step that is taken next.
+                pub step: String,
+                /// What it waits for, or how it ended.
+                pub message: String,
+                /// Who asked for it, and why.
+                pub reason: String,
+                /// When it began, milliseconds since 1970.
+                pub started_unix_ms: u64,
+                /// When it ended, milliseconds since 1970.
+                pub ended_unix_ms: Option<u64>,
+            }
+        }
+    };
+}
