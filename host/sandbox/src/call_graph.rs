@@ -10,6 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use petgraph::{algo::kosaraju_scc, graph::DiGraph};
+
 use super::frame::Code;
 use super::fuel;
 use super::outline::Outline;
@@ -118,82 +120,18 @@ fn edges(code: &Code, outline: &Outline<'_>, imported: usize) -> Vec<Vec<u32>> {
     successors
 }
 
-/// The strongly connected components of a graph, each after those that it leads to: Tarjan's
-/// algorithm, with a stack of its own, for graphs as deep as an author cares to make them.
+/// The strongly connected components of a graph, each after those that it leads to.
 fn components(successors: &[Vec<u32>]) -> Vec<Vec<u32>> {
-    let mut search = Search {
-        order: vec![UNSEEN; successors.len()],
-        lowest: vec![0; successors.len()],
-        done: vec![false; successors.len()],
-        open: Vec::new(),
-        seen: 0,
-        found: Vec::new(),
-    };
-    for root in 0..successors.len() as u32 {
-        if search.order[root as usize] == UNSEEN {
-            search.from(root, successors);
-        }
+    let mut graph = DiGraph::<(), ()>::new();
+    for _ in successors {
+        graph.add_node(());
     }
-    search.found
-}
-
-const UNSEEN: u32 = u32::MAX;
-
-struct Search {
-    /// When each node was first seen.
-    order: Vec<u32>,
-    /// The earliest node that is still open and that each can come back to.
-    lowest: Vec<u32>,
-    /// Whether each node's component is known.
-    done: Vec<bool>,
-    /// Nodes whose component is not known yet.
-    open: Vec<u32>,
-    seen: u32,
-    found: Vec<Vec<u32>>,
-}
-
-impl Search {
-    fn from(&mut self, root: u32, successors: &[Vec<u32>]) {
-        let mut path = vec![(self.enter(root), 0)];
-        while let Some((node, tried)) = path.last_mut() {
-            let at = *node as usize;
-            let Some(next) = successors[at].get(*tried).map(|next| *next as usize) else {
-                self.leave(at as u32);
-                path.pop();
-                if let Some((parent, _)) = path.last() {
-                    let parent = *parent as usize;
-                    self.lowest[parent] = self.lowest[parent].min(self.lowest[at]);
-                }
-                continue;
-            };
-            *tried += 1;
-            if self.order[next] == UNSEEN {
-                path.push((self.enter(next as u32), 0));
-            } else if !self.done[next] {
-                self.lowest[at] = self.lowest[at].min(self.order[next]);
-            }
-        }
+    for (node, next) in (0_u32..).zip(successors) {
+        graph.extend_with_edges(next.iter().map(|next| (node, *next)));
     }
-
-    fn enter(&mut self, node: u32) -> u32 {
-        self.order[node as usize] = self.seen;
-        self.lowest[node as usize] = self.seen;
-        self.seen += 1;
-        self.open.push(node);
-        node
-    }
-
-    /// All that `node` leads to is seen. If it cannot come back to an earlier node, then it and all
-    /// that were opened since are a component.
-    fn leave(&mut self, node: u32) {
-        if self.lowest[node as usize] != self.order[node as usize] {
-            return;
-        }
-        let start = self.open.iter().rposition(|open| *open == node).unwrap_or(0);
-        let component = self.open.split_off(start);
-        component.iter().for_each(|node| self.done[*node as usize] = true);
-        self.found.push(component);
-    }
+    // `tarjan_scc` recurses, and a graph is as deep as an author cares to make it.
+    let found = kosaraju_scc(&graph);
+    found.iter().map(|nodes| nodes.iter().map(|node| node.index() as u32).collect()).collect()
 }
 
 #[cfg(test)]
@@ -211,7 +149,7 @@ mod tests {
     fn components_come_after_those_they_lead_to() {
         assert_eq!(sorted(&[&[1], &[2], &[]]), [[2], [1], [0]]);
         // Two circles, one leading to the other, and a way around both.
-        assert_eq!(sorted(&[&[1, 4], &[0, 2], &[3], &[2], &[]]), [vec![2, 3], vec![4], vec![0, 1]]);
+        assert_eq!(sorted(&[&[1, 4], &[0, 2], &[3], &[2], &[]]), [vec![4], vec![2, 3], vec![0, 1]]);
         assert_eq!(sorted(&[&[0]]), [[0]]);
         assert_eq!(sorted(&[]), Vec::<Vec<u32>>::new());
     }
