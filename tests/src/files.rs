@@ -43,8 +43,7 @@ pub fn fingerprint(folder: &Path) -> BTreeMap<PathBuf, String> {
 
 /// The SHA-256 of bytes, in hex.
 pub fn sha256(bytes: &[u8]) -> String {
-    let hash = Sha256::digest(bytes);
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(bytes))
 }
 
 /// Copies a folder with all that is in it.

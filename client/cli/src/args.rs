@@ -18,7 +18,7 @@ use std::{
 use clap::{Parser, Subcommand, ValueEnum};
 use raft_kv_client::{CredentialFlags, duration};
 
-use crate::{Failure, text};
+use crate::Failure;
 
 pub use backup::{BackupCommand, Export, Import, Rate, Restore};
 pub use certs::{Certs, CertsCommand, Lifetime};
@@ -313,7 +313,7 @@ fn decode(argument: OsString, hex: bool) -> Result<Vec<u8>, Failure> {
     if !hex {
         return Ok(argument.into_vec());
     }
-    text::from_hex(argument.as_bytes()).ok_or_else(|| {
+    hex::decode(argument.as_bytes()).map_err(|_| {
         let shown = argument.to_string_lossy();
         Failure::BadUsage(format!(
             "{shown:?} is not hexadecimal: give two digits for each byte, without spaces"

@@ -196,7 +196,7 @@ impl<W: Write> Session<'_, W> {
                 continue;
             }
             let key = match keys_in_hex {
-                true => text::to_hex(&pair.key),
+                true => hex::encode(&pair.key),
                 false => text::escape(&pair.key),
             };
             writeln!(self.out, "{key}\t{}", text::escape(&pair.value))?;

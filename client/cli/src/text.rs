@@ -54,7 +54,7 @@ pub fn unescape(text: &str) -> Option<Vec<u8>> {
             [b'r', rest @ ..] => push(&mut bytes, b'\r', rest),
             [b'n', rest @ ..] => push(&mut bytes, b'\n', rest),
             [b'x', high, low, rest @ ..] => {
-                bytes.extend(from_hex(&[*high, *low])?);
+                bytes.extend(hex::decode([*high, *low]).ok()?);
                 rest
             }
             _ => return None,
@@ -71,29 +71,9 @@ fn push<'a>(bytes: &mut Vec<u8>, byte: u8, rest: &'a [u8]) -> &'a [u8] {
 
 fn escape_byte(text: &mut String, byte: u8) {
     text.push_str("\\x");
-    push_hex(text, byte);
-}
-
-fn push_hex(text: &mut String, byte: u8) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     text.push(DIGITS[usize::from(byte >> 4)].into());
     text.push(DIGITS[usize::from(byte & 15)].into());
-}
-
-/// Two hexadecimal digits for each byte.
-pub fn to_hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    bytes.iter().for_each(|byte| push_hex(&mut text, *byte));
-    text
-}
-
-/// Reads [`to_hex`], in either case; `None` if it is not hexadecimal.
-pub fn from_hex(text: &[u8]) -> Option<Vec<u8>> {
-    let digit = |digit: u8| char::from(digit).to_digit(16);
-    let (pairs, []) = text.as_chunks::<2>() else {
-        return None;
-    };
-    pairs.iter().map(|[high, low]| u8::try_from(digit(*high)? << 4 | digit(*low)?).ok()).collect()
 }
 
 /// What a node knows, as a few lines and a table of its shards.
@@ -253,16 +233,6 @@ mod tests {
         assert_eq!(unescape("a\\x20b\\x5C").as_deref(), Some(&b"a b\\"[..]));
         for text in ["\\", "a\\", "\\a", "\\x", "\\x4", "\\xg0", "\\\\\\"] {
             assert_eq!(unescape(text), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn hexadecimal_goes_both_ways() {
-        assert_eq!(to_hex(&[0, 0xab, 0xff]), "00abff");
-        assert_eq!(from_hex(b"00ABff"), Some(vec![0, 0xab, 0xff]));
-        assert_eq!(from_hex(b""), Some(vec![]));
-        for text in ["0", "0g", "0x00", "00 1", "+1"] {
-            assert_eq!(from_hex(text.as_bytes()), None, "{text}");
         }
     }
 

@@ -116,17 +116,9 @@ fn text_or_hex(text: &str) -> Result<Bytes, &'static str> {
     let Some(digits) = text.strip_prefix("hex:") else {
         return Ok(Bytes::copy_from_slice(text.as_bytes()));
     };
-    let bytes = bytes_of(digits.trim()).ok_or("after hex: come pairs of the digits 0-9 and a-f")?;
+    let bytes = hex::decode(digits.trim())
+        .map_err(|_| "after hex: come pairs of the digits 0-9 and a-f")?;
     Ok(bytes.into())
-}
-
-pub(super) fn bytes_of(digits: &str) -> Option<Vec<u8>> {
-    let digit = |digit: &u8| char::from(*digit).to_digit(16);
-    let pair = |pair: &[u8]| match pair {
-        [high, low] => u8::try_from(digit(high)? << 4 | digit(low)?).ok(),
-        _ => None,
-    };
-    digits.as_bytes().chunks(2).map(pair).collect()
 }
 
 #[cfg(test)]

@@ -290,7 +290,7 @@ fn value(field: &str) -> Option<Option<Vec<u8>>> {
 }
 
 fn bytes(field: &str) -> Option<Vec<u8>> {
-    if field == "." { Some(Vec::new()) } else { super::commands::bytes_of(field) }
+    if field == "." { Some(Vec::new()) } else { hex::decode(field).ok() }
 }
 
 #[cfg(test)]

@@ -188,16 +188,8 @@ fn parse_instances(value: Option<&str>) -> Result<bool, ModuleError> {
     }
 }
 
-fn parse_hash(hex: &str) -> Result<[u8; 32], ModuleError> {
-    let malformed = || wrong("`source-hash` is not 64 hexadecimal digits");
-    if hex.len() != 64 || !hex.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return Err(malformed());
-    }
-    let mut hash = [0; 32];
-    for (byte, at) in hash.iter_mut().zip((0..64).step_by(2)) {
-        *byte = u8::from_str_radix(&hex[at..at + 2], 16).map_err(|_| malformed())?;
-    }
-    Ok(hash)
+fn parse_hash(digits: &str) -> Result<[u8; 32], ModuleError> {
+    hex::FromHex::from_hex(digits).map_err(|_| wrong("`source-hash` is not 64 hexadecimal digits"))
 }
 
 #[cfg(test)]

@@ -4,11 +4,11 @@
 //! slow hash would have to defeat.
 
 use std::{
-    fmt::Write,
     hash::{Hash, Hasher},
     hint::black_box,
 };
 
+use hex::FromHex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -20,7 +20,7 @@ const HASH_MARK: &str = "sha256:";
 /// A new token: `rkv_` and 64 hexadecimal digits.
 pub fn generate_token() -> String {
     // This generator is cryptographically secure, and seeded by the operating system.
-    hexadecimal(TOKEN_MARK, &rand::random())
+    format!("{TOKEN_MARK}{}", hex::encode(rand::random::<[u8; 32]>()))
 }
 
 /// The SHA-256 of a token's text. Hashes are compared in constant time.
@@ -52,7 +52,7 @@ impl Hash for TokenHash {
 
 impl From<TokenHash> for String {
     fn from(hash: TokenHash) -> Self {
-        hexadecimal(HASH_MARK, &hash.0)
+        format!("{HASH_MARK}{}", hex::encode(hash.0))
     }
 }
 
@@ -62,21 +62,9 @@ impl TryFrom<String> for TokenHash {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let wrong = "a token is stored as its hash, \"sha256:\" and 64 hexadecimal digits: make \
                      one with `raft-kv-client user rotate`";
-        let digits = text.strip_prefix(HASH_MARK).filter(|digits| digits.len() == 64);
-        let mut bytes = [0; 32];
-        for (place, digit) in digits.ok_or(wrong)?.chars().enumerate() {
-            bytes[place / 2] = bytes[place / 2] << 4 | digit.to_digit(16).ok_or(wrong)? as u8;
-        }
-        Ok(TokenHash(bytes))
+        let digits = text.strip_prefix(HASH_MARK).ok_or(wrong)?;
+        FromHex::from_hex(digits).map(TokenHash).map_err(|_| wrong)
     }
-}
-
-fn hexadecimal(mark: &str, bytes: &[u8; 32]) -> String {
-    let mut text = mark.to_owned();
-    for byte in bytes {
-        write!(text, "{byte:02x}").expect("a string takes any text");
-    }
-    text
 }
 
 /// A message without the tokens that it quotes from a file in which they do not belong.

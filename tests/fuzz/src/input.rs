@@ -16,8 +16,7 @@ pub(crate) fn golden(file: &str, prefix: &str) -> Seeds {
     let text = fs::read_to_string(path).expect("the golden file exists");
     let sample = |line: &str| {
         let (_, hex) = line.rsplit_once(' ').expect("a sample has a name");
-        let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("a sample is hex");
-        (0..hex.len()).step_by(2).map(byte).collect::<Vec<u8>>()
+        hex::decode(hex).expect("a sample is hex")
     };
     let samples: Seeds =
         text.lines().skip(1).filter(|line| line.starts_with(prefix)).map(sample).collect();

@@ -32,8 +32,7 @@ fn inputs(target: &Target) -> Vec<Vec<u8>> {
 fn first_failure(target: &Target, mut inputs: impl Iterator<Item = Vec<u8>>) -> Option<String> {
     let run = target.run;
     let input = inputs.find(|input| panic::catch_unwind(|| run(input)).is_err())?;
-    let hex: Vec<String> = input.iter().map(|byte| format!("{byte:02x}")).collect();
-    Some(format!("{}: {}", target.name, hex.concat()))
+    Some(format!("{}: {}", target.name, hex::encode(input)))
 }
 
 fn mutation(inputs: &[Vec<u8>], rng: &mut SmallRng) -> Vec<u8> {

@@ -38,8 +38,7 @@ pub fn check_sent(name: &str, samples: &Samples) {
 #[track_caller]
 fn check_bytes(name: &str, number: u32, samples: &Samples) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("formats").join(name);
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let line = |(name, bytes): (&&str, &Vec<u8>)| format!("{name} {}\n", hex(bytes));
+    let line = |(name, bytes): (&&str, &Vec<u8>)| format!("{name} {}\n", hex::encode(bytes));
     let now = format!("format {number}\n{}", samples.iter().map(line).collect::<String>());
     let before = fs::read_to_string(&path).unwrap_or_default();
     if before.lines().next() == now.lines().next() {

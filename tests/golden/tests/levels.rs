@@ -28,8 +28,7 @@ fn recorded(kind: &str) -> Vec<(u32, String, Vec<u8>)> {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("levels/{level}/{kind}"));
         for line in fs::read_to_string(path).unwrap().lines().skip(1) {
             let (name, hex) = line.rsplit_once(' ').unwrap();
-            let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-            samples.push((level, name.to_owned(), (0..hex.len()).step_by(2).map(byte).collect()));
+            samples.push((level, name.to_owned(), hex::decode(hex).unwrap()));
         }
     }
     assert!(!samples.is_empty());

@@ -52,7 +52,7 @@ impl Door {
                 assert_eq!(answer.status, 200, "{}", answer.text());
             }
             Self::CommandLine(endpoint) => {
-                let arguments = ["put", "--hex", &hex(key), "-"];
+                let arguments = ["put", "--hex", &hex::encode(key), "-"];
                 let ran = cli::run_with_stdin(endpoint, arguments, value);
                 assert_eq!(ran.code, 0, "{ran:?}");
             }
@@ -81,7 +81,7 @@ impl Door {
                 }
             }
             Self::CommandLine(endpoint) => {
-                let mut ran = cli::run(endpoint, ["get", "--hex", &hex(key)]);
+                let mut ran = cli::run(endpoint, ["get", "--hex", &hex::encode(key)]);
                 match ran.code {
                     0 => {
                         assert_eq!(ran.stdout.pop(), Some(b'\n'));
@@ -111,15 +111,10 @@ impl Door {
                 answer.json()["existed"].as_bool().unwrap()
             }
             Self::CommandLine(endpoint) => {
-                let ran = cli::run(endpoint, ["delete", "--hex", &hex(key)]);
+                let ran = cli::run(endpoint, ["delete", "--hex", &hex::encode(key)]);
                 assert!(ran.code < 2, "{ran:?}");
                 ran.code == 0
             }
         }
     }
-}
-
-/// Two digits for each byte.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_kv_client::{Operation, Outcome};
 use raft_kv_tests::{eventually, http, shared_node};
 
-use crate::doors::{Door, hex};
+use crate::doors::Door;
 
 /// Keys that something on the way might take for something else.
 const AWKWARD_KEYS: [&[u8]; 22] = [
@@ -60,7 +60,7 @@ async fn keys_are_any_bytes() {
     let node = shared_node();
     let [mut library, _, mut http, _] = Door::all(&node).await;
     for key in AWKWARD_KEYS {
-        let value = hex(key).into_bytes();
+        let value = hex::encode(key).into_bytes();
         http.put(key, &value).await;
         assert_eq!(library.get(key).await.as_ref(), Some(&value), "{value:?}");
         assert!(library.delete(key).await, "{value:?}");

@@ -48,8 +48,7 @@ fn token_of(user: &str) -> String {
 /// admin calls.
 fn restart_with_users(node: &mut Node) {
     let user = |name: &str| {
-        let hash: String =
-            Sha256::digest(token_of(name)).iter().map(|b| format!("{b:02x}")).collect();
+        let hash = hex::encode(Sha256::digest(token_of(name)));
         format!("[users.{name}]\ntokens = [\"sha256:{hash}\"]\nwrite = [\"\"]\n")
     };
     let file = node.folder().join("users.toml");

@@ -1,14 +1,15 @@
 //! `certs`: a CA and its certificates, as files in one folder. No node is asked.
 
 use std::{
-    fs::{self, DirBuilder, OpenOptions},
+    fs::{DirBuilder, Permissions},
     io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
 use raft_kv_tls::{Authority, Issued, TlsError, Validity};
 use serde_json::json;
+use tempfile::{Builder, NamedTempFile};
 
 use super::{Session, write_json};
 use crate::{
@@ -55,7 +56,7 @@ impl<W: Write> Session<'_, W> {
     fn revoke(self, folder: &Path, file: &Path) -> Result<(), Failure> {
         let ca = Pair::new(folder, CA).certificate;
         let text = open(folder)?.revoke(&ca, file).map_err(unusable)?;
-        let replaced = draft(&ca, &text, 0o644).and_then(|draft| fs::rename(draft, &ca));
+        let replaced = draft(&ca, &text, 0o644).and_then(|draft| Ok(draft.persist(&ca)?));
         replaced.map_err(|error| unwritable(&ca, &error))?;
         let (file, ca) = (file.display().to_string(), ca.display().to_string());
         match self.output {
@@ -123,19 +124,19 @@ impl Pair {
             drafts.push((draft(file, text, mode).map_err(|error| unwritable(file, &error))?, file));
         }
         for (draft, file) in drafts {
-            fs::rename(draft, file).map_err(|error| unwritable(file, &error))?;
+            draft.persist(file).map_err(|failed| unwritable(file, &failed.error))?;
         }
         Ok(())
     }
 }
 
-/// Writes a new file beside `file`, and returns its path.
-fn draft(file: &Path, text: &str, mode: u32) -> io::Result<PathBuf> {
-    let path = file.with_added_extension(format!("{:08x}", rand::random::<u32>()));
-    let mut draft = OpenOptions::new().write(true).create_new(true).mode(mode).open(&path)?;
+/// Writes a new file beside `file`. It is removed again unless it is persisted.
+fn draft(file: &Path, text: &str, mode: u32) -> io::Result<NamedTempFile> {
+    let folder = file.parent().expect("the file was named in a folder");
+    let mut draft = Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(folder)?;
     draft.write_all(text.as_bytes())?;
-    draft.sync_all()?;
-    Ok(path)
+    draft.as_file().sync_all()?;
+    Ok(draft)
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> Failure {

@@ -1,6 +1,6 @@
 //! Join tokens: making one, and the proof that a joining node has to show.
 
-use std::{fmt::Write, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rand::RngCore;
@@ -67,10 +67,7 @@ impl AdminFront {
         let mut secret = [0; 32];
         // The thread's generator is cryptographic, and seeded by the system.
         rand::rng().fill_bytes(&mut secret);
-        let mut token = PREFIX.to_owned();
-        for byte in secret {
-            write!(token, "{byte:02x}").expect("a string takes any text");
-        }
+        let token = format!("{PREFIX}{}", hex::encode(secret));
         let replaces_member = self.meta.copy().nodes.get(&node).is_some_and(|n| n.folder.is_some());
         let valid_for_ms = valid_for.as_millis() as u64;
         let call = AdminCall::new(
