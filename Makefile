@@ -23,7 +23,7 @@ ROCKSDB ?= auto
 
 .DEFAULT_GOAL := help
 .PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench compare profile plugins dist clean-data
-.PHONY: test test-unit test-integration test-doc test-sim test-long test-tools upgrade-test check-api lint-scripts
+.PHONY: test test-unit test-integration test-doc test-sim test-long test-tools upgrade-test check-api check-packages lint-scripts
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
 
@@ -97,6 +97,9 @@ lint: deps ## Check format, lints, documentation, and the crates depended on
 LAST_RELEASE ?= 0d2f02e8
 check-api: ## Check the public API of the client, the backup library and the SDK against the commit LAST_RELEASE
 	CARGO='$(CARGO)' scripts/check-api.sh '$(LAST_RELEASE)'
+
+check-packages: ## Check that the SDK and the client pass `cargo package`
+	CARGO='$(CARGO)' scripts/check-packages.sh
 
 lint-scripts: ## Run ShellCheck, ruff and mypy on the scripts that were added after commit 0d2f02e8
 	scripts/lint-scripts.sh
