@@ -113,9 +113,11 @@ impl Line {
         };
     }
 
-    /// Notes that the call is not served. No limit per caller holds such calls back, so their lines are bounded.
-    pub(super) fn note_refusal(&mut self) {
+    /// Writes the line of a call that is not served, before its caller can leave. No limit per caller holds
+    /// such calls back, so their lines are bounded.
+    pub(super) fn refused(mut self, response: Response) -> Response {
         self.is_refused = true;
+        self.follow(response)
     }
 
     /// Lets the handler describe the call, and notes its outcome.

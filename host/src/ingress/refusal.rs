@@ -73,21 +73,24 @@ impl Refusal {
         Refusal { delay: Some(delay), ..self }
     }
 
-    /// Drains the request's body, and then answers.
-    pub(super) async fn answer(self, class: Class, mut request: Request<Body>) -> Response {
-        let closes = self.closes && request.version() < Version::HTTP_2;
-        let draining = drain(class, &mut request);
-        // A head can be long.
-        drop(request);
-        draining.await;
-        if let Some(delay) = self.delay {
-            sleep(delay).await;
-        }
+    /// The answer, and the drain of the request's body, which has to end before the answer is sent.
+    pub(super) fn answer(
+        self,
+        class: Class,
+        mut request: Request<Body>,
+    ) -> (Response, impl Future<Output = ()>) {
+        let (closes, delay) = (self.closes && request.version() < Version::HTTP_2, self.delay);
         let mut response = self.into_response(class);
         if closes {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        response
+        let draining = drain(class, &mut request);
+        (response, async move {
+            draining.await;
+            if let Some(delay) = delay {
+                sleep(delay).await;
+            }
+        })
     }
 
     /// The answer alone, for a request whose body a handler has.

@@ -112,20 +112,25 @@ impl Visitor {
         let mut head = Request::from_parts(head, ());
         let class = Class::of(&head);
         let mut line = Line::begin(self.entrance.auth.audit(), class, &head, self.address);
-        let checked = self.check(class, &mut head, &mut line);
+        let checked = self.check(class, &mut head);
         if let Some(line) = &mut line {
             line.identify(head.extensions());
         }
-        let answer = match checked {
-            Err(refusal) => refusal.answer(class, head.map(|()| Body::new(body))).map(Ok).boxed(),
-            Ok((pass, charge, ticket)) => {
-                let request = head.map(|()| Body::new(GuardedRequest::new(body, pass.clone())));
-                let handle =
-                    |request| traced::serve(class, request, |request| handlers.call(request));
-                let receive = |request| self.entrance.room.serve(class, ticket, request, handle);
-                auth::guard(class, pass, charge.serve(request, receive))
+        let (pass, charge, ticket) = match checked {
+            Ok(admitted) => admitted,
+            Err(refusal) => {
+                let (mut response, draining) =
+                    refusal.answer(class, head.map(|()| Body::new(body)));
+                if let Some(line) = line {
+                    response = line.refused(response);
+                }
+                return draining.map(|()| Ok(response)).boxed();
             }
         };
+        let request = head.map(|()| Body::new(GuardedRequest::new(body, pass.clone())));
+        let handle = |request| traced::serve(class, request, |request| handlers.call(request));
+        let receive = |request| self.entrance.room.serve(class, ticket, request, handle);
+        let answer = auth::guard(class, pass, charge.serve(request, receive));
         match line {
             Some(line) => line.around(answer),
             None => answer,
@@ -136,17 +141,15 @@ impl Visitor {
         &self,
         class: Class,
         head: &mut Request<()>,
-        line: &mut Option<Line>,
     ) -> Result<(Option<Pass>, Charge, Ticket), Refusal> {
         let Entrance { stage, auth, hosts, room, .. } = &*self.entrance;
-        let mut note = |_: &Refusal| line.iter_mut().for_each(Line::note_refusal);
-        self.arrival.check(class, head).inspect_err(&mut note)?;
+        self.arrival.check(class, head)?;
         self.guest.check(class, head)?;
         hosts.check(class, head)?;
         stage.member().map_or(Ok(()), |member| same_cluster::check(&member.routing, head))?;
-        let pass = auth.check(class, head).inspect_err(&mut note)?;
+        let pass = auth.check(class, head)?;
         self.guest.note_admitted(class);
-        let charge = self.throttle.check(class, head).inspect_err(&mut note)?;
+        let charge = self.throttle.check(class, head)?;
         let ticket = room.check(class, self.address.ip())?;
         Ok((pass, charge, ticket))
     }

@@ -197,6 +197,24 @@ async fn a_caller_beyond_its_rate_gets_its_refusals() {
 }
 
 #[tokio::test]
+async fn a_body_that_is_drained_after_its_answer_counts_among_its_callers_streams() {
+    let node =
+        options().config("[caller-limits]\nstreams = 1\n[server]\nsilence-ms = 600000\n").start();
+    let mut unfinished = wait_for("a stream", SOON, || {
+        let mut connection = node.raw_http();
+        connection
+            .send(b"PUT /new HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\r\n")
+            .unwrap();
+        (connection.receive().unwrap().status == 404).then_some(connection)
+    });
+    assert_refused(node.address(), &[Row::exhausted("(caller-streams)")]).await;
+    unfinished.send(b"x").unwrap();
+    wait_for("the stream to end", SOON, || {
+        (node.http().get("/kv/key").ok()?.status == 404).then_some(())
+    });
+}
+
+#[tokio::test]
 async fn callers_of_a_full_node_get_their_refusals() {
     // Of eight connections, two are kept for nodes.
     for (bound, limit, taken) in [("max-requests", 2, 2), ("max-connections", 8, 6)] {

@@ -133,7 +133,7 @@ impl Room {
             }
             // The router refuses the method, and the body has no place in which to be drained later.
             let (draining, answer) = (drain(class, &mut request), next(request));
-            return Box::pin(draining.then(|()| answer));
+            return Box::pin(answer.then(|answer| draining.map(|()| answer)));
         }
         let (place, watch) = match ticket {
             Ticket::Free => (None, None),

@@ -23,7 +23,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use http::Request;
 
 use crate::{
@@ -128,15 +128,17 @@ impl Charge {
         let (stream, charged) = match self {
             Charge::Free => return next(request),
             Charge::Node(connection) => return Box::pin(connection.serve_node(next(request))),
-            Charge::Caller(stream, charged) => (stream, charged),
+            Charge::Caller(stream, charged) => (Arc::new(stream), charged),
         };
-        if let Some(account) = &charged {
-            request = request.map(|body| Metered::request(body, Arc::clone(account)));
+        if !request.body().is_end_stream() {
+            request = request.map(|body| {
+                Body::new(Metered::request(body, charged.clone(), Arc::clone(&stream)))
+            });
         }
         let answer = next(request);
-        Box::pin(
-            async move { Ok(answer.await?.map(|body| Metered::answer(body, charged, stream))) },
-        )
+        Box::pin(async move {
+            Ok(answer.await?.map(|body| Body::new(Metered::answer(body, charged, stream))))
+        })
     }
 }
 

@@ -65,3 +65,17 @@ fn a_user_without_roles_cannot_flood_the_audit_log() {
     let last = lines(&file, 301 - dropped).pop();
     assert_eq!(last, Some(json!(["root", "GET /admin/balancer", "200"])));
 }
+
+#[test]
+fn calls_from_another_site_cannot_flood_the_audit_log() {
+    let users = Users::new();
+    let node = users.node().start();
+    let mut connection = node.raw_http();
+    for _ in 0..300 {
+        let head = "DELETE /admin/shard/a HTTP/1.1\r\nhost: localhost\r\norigin: http://other.example\r\n\r\n";
+        connection.send(head.as_bytes()).unwrap();
+        assert_eq!(connection.receive().unwrap().status, 403);
+    }
+    let dropped = users.metric(&node, "raftkv_audit_dropped_lines_total") as usize;
+    assert!((1..=200).contains(&dropped), "{dropped} lines were left out");
+}

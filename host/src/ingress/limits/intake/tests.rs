@@ -175,7 +175,10 @@ fn intake(connections: usize) -> impl Fn(Request<Body>) -> Answering {
         let class = Class::of(&request);
         match room.check(class, [127, 0, 0, 1].into()) {
             Ok(ticket) => room.serve(class, ticket, request, |it| router.clone().oneshot(it)),
-            Err(refusal) => refusal.answer(class, request).map(Ok).boxed(),
+            Err(refusal) => {
+                let (response, draining) = refusal.answer(class, request);
+                draining.map(|()| Ok(response)).boxed()
+            }
         }
     }
 }

@@ -21,20 +21,27 @@ pub(super) struct Metered {
     body: Body,
     /// None if its bytes are not counted.
     account: Option<Arc<Account>>,
-    /// An answer keeps its request's place among the caller's streams.
-    stream: Option<Place>,
+    /// The request keeps its place among the caller's streams until both its body and its answer have ended.
+    _stream: Arc<Place>,
+    is_answer: bool,
     has_begun: bool,
     delayed: Option<(Pin<Box<Sleep>>, Frame<Bytes>)>,
 }
 
 impl Metered {
-    pub(super) fn request(body: Body, account: Arc<Account>) -> Body {
-        let account = Some(account);
-        Body::new(Metered { body, account, stream: None, has_begun: false, delayed: None })
+    pub(super) fn request(body: Body, account: Option<Arc<Account>>, stream: Arc<Place>) -> Self {
+        Metered {
+            body,
+            account,
+            _stream: stream,
+            is_answer: false,
+            has_begun: false,
+            delayed: None,
+        }
     }
 
-    pub(super) fn answer(body: Body, account: Option<Arc<Account>>, stream: Place) -> Body {
-        Body::new(Metered { body, account, stream: Some(stream), has_begun: false, delayed: None })
+    pub(super) fn answer(body: Body, account: Option<Arc<Account>>, stream: Arc<Place>) -> Self {
+        Metered { is_answer: true, ..Metered::request(body, account, stream) }
     }
 }
 
@@ -60,7 +67,7 @@ impl HttpBody for Metered {
                 return Poll::Ready(Some(Ok(frame)));
             };
             let debt = account.charge(data.len(), Instant::now());
-            let may_wait = mem::replace(&mut this.has_begun, true) && this.stream.is_some();
+            let may_wait = mem::replace(&mut this.has_begun, true) && this.is_answer;
             match debt.filter(|_| may_wait) {
                 Some(debt) => this.delayed = Some((Box::pin(sleep(debt)), frame)),
                 None => return Poll::Ready(Some(Ok(frame))),
