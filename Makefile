@@ -50,6 +50,7 @@ build: deps ## Build all libraries and programs
 check: deps ## Check without starting nodes: format, lints, unit tests, 100 seeds of the simulator
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy $(RELEASE) --all-targets -- -D warnings
+	$(CARGO) clippy --release -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
 	$(CARGO) test $(RELEASE) --lib --bins
 	@$(MAKE) --no-print-directory sim SIM_SEEDS=100
 
@@ -151,10 +152,11 @@ BUILD_WITH_PGO := $(PROFILE_ENV) scripts/pgo.sh '$(TARGET_DIR)'
 
 STATIC ?= yes
 STATIC_LINK := $(if $(filter yes,$(STATIC)),--config 'build.rustc-workspace-wrapper="$(CURDIR)/scripts/link-static.sh"')
+dist: export ROCKSDB_FROM_SOURCE = yes
 dist: ## Build static programs, and pack them into ./dist: tarball, Debian package, SBOM; STATIC=no for shared libraries, PGO=yes for a faster node
 	@scripts/install-deps.sh dist
 	@$(if $(WITH_PGO),scripts/pgo.sh --check)
-	ROCKSDB_FROM_SOURCE=yes $(PROFILE_CARGO) build $(WORKSPACE) --bins $(STATIC_LINK)
+	$(PROFILE_CARGO) build $(WORKSPACE) --bins $(STATIC_LINK)
 	$(if $(WITH_PGO),$(BUILD_WITH_PGO) $(STATIC_LINK))
 	CARGO='$(CARGO)' scripts/package.sh $(if $(filter yes,$(STATIC)),--static) '$(MEASURED)' dist
 

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Runs cargo with the build profile `release` or `dist`. `dist` links RocksDB statically and compiled from source,
-# whichever library `release` uses; with ROCKSDB_FROM_SOURCE=yes both do.
+# unless ROCKSDB_LIB_DIR is set. With ROCKSDB_FROM_SOURCE=yes both profiles always do.
 #
 # Usage: scripts/cargo-profile.sh PROFILE COMMAND [ARGUMENT...]
 set -eu
@@ -17,7 +17,7 @@ fi
 profile=$1 command=$2 cargo=${CARGO:-cargo}
 shift 2
 
-if [ "$profile" = dist ] || [ "${ROCKSDB_FROM_SOURCE:-}" = yes ]; then
+if [ "$profile:${ROCKSDB_LIB_DIR:-}" = dist: ] || [ "${ROCKSDB_FROM_SOURCE:-}" = yes ]; then
     ROCKSDB_LIB_DIR=$("$(dirname "$0")/rocksdb.sh" archive)
     export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
 fi

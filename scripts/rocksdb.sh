@@ -14,7 +14,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/helpers.sh
 
-readonly RECORD=.cargo/rocksdb.toml FETCH_SECONDS=600
+readonly RECORD=.cargo/rocksdb.toml FETCH_SECONDS=600 UNCHECKED='# Named by the user, and not checked.'
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/raftkv
 bindings=$(sed -n '/^name = "librocksdb-sys"/{n;s/.*"\(.*\)".*/\1/p;}' Cargo.lock)
 version=${bindings#*+}
@@ -35,7 +35,13 @@ is_recorded() {
     [[ -f $RECORD && $(head -n 1 "$RECORD") == "$heading" ]] || return 1
     local folder
     folder=$(sed -n "s/^ROCKSDB_LIB_DIR = '''\(.*\)'''$/\1/p" "$RECORD")
-    if grep -q '^ROCKSDB_STATIC' "$RECORD"; then [[ -f $folder/librocksdb.a ]]; else has_version "$folder"; fi
+    if grep -q '^ROCKSDB_STATIC' "$RECORD"; then
+        [[ -f $folder/librocksdb.a ]]
+    elif grep -qxF "$UNCHECKED" "$RECORD"; then
+        [[ -f $folder/librocksdb.so ]]
+    else
+        has_version "$folder"
+    fi
 }
 
 # Whether the shared library in a folder has our version, loads on this machine, and has LZ4, which stored data needs.
@@ -58,6 +64,11 @@ use_prebuilt() {
             return
         fi
     done
+    # Programs of other clones may load it, and the probe can fail for reasons of its own.
+    if has_version "$prefix/lib"; then
+        say "to fetch it again, delete $prefix"
+        return 1
+    fi
     for tool in micromamba mamba conda; do
         has "$tool" || continue
         say "fetching RocksDB $version from conda-forge with $tool"
@@ -94,7 +105,9 @@ if [[ $mode != archive && -n ${ROCKSDB_LIB_DIR:-} ]]; then
     [[ $mode == auto ]] || quit 2 "ROCKSDB=$mode and ROCKSDB_LIB_DIR exclude each other; unset one"
     [[ $ROCKSDB_LIB_DIR == /* && (-f $ROCKSDB_LIB_DIR/librocksdb.so || -f $ROCKSDB_LIB_DIR/librocksdb.a) ]] ||
         quit 2 "ROCKSDB_LIB_DIR is '$ROCKSDB_LIB_DIR'; it has to be the absolute path of a folder with librocksdb.so or .a"
+    [[ -f $ROCKSDB_LIB_DIR/librocksdb.so ]] || ROCKSDB_STATIC=1
     record "$ROCKSDB_LIB_DIR" "${ROCKSDB_STATIC+static}"
+    echo "$UNCHECKED" >>"$RECORD"
     exit
 fi
 if [[ $mode == auto ]] && is_recorded; then exit; fi

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Wraps rustc for the workspace's own crates (.cargo/config.toml). RUSTFLAGS or a second profile could add
-# the same flags, but would compile every dependency again.
+# the same flags, but would compile every dependency again. Cargo does not rebuild after an edit of this file.
 #
 # Usage: scripts/rustc.sh RUSTC ARGUMENT...
 set -eu

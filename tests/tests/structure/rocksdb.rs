@@ -93,6 +93,16 @@ fn without_a_working_library_it_compiles_and_says_so() {
 }
 
 #[test]
+fn a_failed_probe_leaves_the_library_that_built_programs_load() {
+    let checkout = Checkout::new(INSTALL);
+    checkout.choose("auto", 0);
+    let tools = checkout.0.path().join("bin");
+    fs::copy(tools.join("conda"), tools.join("cc")).unwrap();
+    assert!(checkout.choose("prebuilt", 3).contains("to fetch it again, delete"));
+    assert!(!checkout.is_static());
+}
+
+#[test]
 fn a_choice_holds_until_another_is_made() {
     let checkout = Checkout::new(INSTALL);
     for (mode, code, is_static) in [
