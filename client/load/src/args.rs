@@ -193,9 +193,11 @@ impl Args {
     /// Reads the token and the certificates. `matches` are what these arguments were parsed from.
     pub fn load_credentials(&mut self, matches: &ArgMatches) -> Result<(), String> {
         let flags = &mut self.credential_flags;
-        // A script may export a token file for raft-kv-client, and give this program another token.
+        // A script may export a token file for raft-kv-client, and give this program another token or target.
         let has_token = flags.token.as_ref().is_some_and(|token| !token.is_empty());
-        if has_token && matches.value_source("token_file") == Some(ValueSource::EnvVariable) {
+        if (has_token || self.target != Target::Raftkv)
+            && matches.value_source("token_file") == Some(ValueSource::EnvVariable)
+        {
             flags.token_file = None;
         }
         self.credentials = flags.load(&self.endpoints).map_err(|error| error.to_string())?;
