@@ -98,7 +98,7 @@ fn assert_none(problems: &[String]) {
 
 fn broken_links(page: &Page) -> Vec<String> {
     let mut broken = Vec::new();
-    for (line, link) in page.links.iter().cloned().filter(|(_, link)| !link.contains("://")) {
+    for (line, link) in page.links.iter().filter(|(_, link)| !link.contains("://")).cloned() {
         let (file, anchor) = link.split_once('#').unwrap_or((&link, ""));
         let path = if file.is_empty() { page.path.clone() } else { page.path.with_file_name(file) };
         if !workspace().join(&path).exists() {
