@@ -15,7 +15,7 @@ cd "$(dirname "$0")/.."
 . scripts/helpers.sh
 
 readonly RECORD=.cargo/rocksdb.toml FETCH_SECONDS=600 UNCHECKED='# Named by the user, and not checked.'
-cache=${XDG_CACHE_HOME:-$HOME/.cache}/raftkv
+cache=$(realpath -ms -- "${XDG_CACHE_HOME:-$HOME/.cache}/raftkv")
 bindings=$(sed -n '/^name = "librocksdb-sys"/{n;s/.*"\(.*\)".*/\1/p;}' Cargo.lock)
 version=${bindings#*+}
 # Other features of the crate need another library.
