@@ -1,6 +1,8 @@
-#!/bin/sh
+#!/usr/bin/env bash
 # Wraps rustc for the workspace's own crates (.cargo/config.toml). RUSTFLAGS or a second profile could add
 # the same flags, but would compile every dependency again. Cargo does not rebuild after an edit of this file.
+#
+# It needs bash: dash drops variables with a hyphen in their names, such as CARGO_BIN_EXE_raft-kv.
 #
 # Usage: scripts/rustc.sh RUSTC ARGUMENT...
 set -eu
