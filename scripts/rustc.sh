@@ -11,9 +11,12 @@ for argument; do
     case $argument in
         --test)
             set -- "$@" -C overflow-checks=on -C debug-assertions=on
-            # Optimising a test executable takes longer than it saves, except for the simulator's.
+            # Optimising a test executable takes longer than it saves, except for those that simulate or measure.
             # The libraries that it links and the programs that it starts are optimised.
-            [ "${CARGO_PKG_NAME:-}" = raft-lite-sim ] || set -- "$@" -C opt-level=0
+            case ${CARGO_PKG_NAME:-}/${CARGO_CRATE_NAME:-} in
+                raft-lite-sim/* | raft-kv-controller/* | */hostile) ;;
+                *) set -- "$@" -C opt-level=0 ;;
+            esac
             ;;
         'feature="simulation"' | raft_lite_sim) set -- "$@" -C overflow-checks=on -C debug-assertions=on ;;
         # Cargo passes this search path only to the crates that depend on RocksDB.
