@@ -4,7 +4,12 @@ mod client;
 
 use std::net::SocketAddr;
 
-use raft_kv_tests::{NodeOptions, ReservedPort, grpc, http::Response, wait_for};
+use raft_kv_client::Operation;
+use raft_kv_tests::{
+    Node, NodeOptions, ReservedPort, grpc,
+    http::{RawConnection, Response},
+    wait_for,
+};
 use tonic::{Code, Status};
 
 use crate::{
@@ -34,7 +39,8 @@ struct Row<'a> {
 impl<'a> Row<'a> {
     /// A put whose refusal says this.
     fn put(says: &'a str) -> Self {
-        let call = Call { path: "/kv/key", rpc: "/raftkv.v1.Kv/Put", header: None, tls: None };
+        let (path, rpc) = ("/kv/key", "/raftkv.v1.Kv/Put");
+        let call = Call { path, rpc, header: None, tls: None, stalls: false };
         Row { call, says, json: None, grpc: None, refuses_head: true }
     }
 
@@ -124,6 +130,17 @@ fn options() -> NodeOptions {
     NodeOptions::new().default_plugin().shards(1)
 }
 
+/// A put that is admitted, and whose body the node waits for.
+fn begin_put(node: &Node, bytes: usize) -> Option<RawConnection> {
+    let mut connection = node.raw_http();
+    let head = format!(
+        "PUT /kv/key HTTP/1.1\r\nhost: localhost\r\ncontent-length: {bytes}\r\n\
+         expect: 100-continue\r\n\r\n"
+    );
+    connection.send(head.as_bytes()).unwrap();
+    (connection.receive().unwrap().status == 100).then_some(connection)
+}
+
 #[tokio::test]
 async fn misdirected_and_oversized_requests_get_their_refusals() {
     let node = options().config("[limits]\nvalue-bytes = 1024\nrequest-bytes = 262144\n").start();
@@ -182,7 +199,11 @@ async fn callers_without_tls_or_on_the_wrong_port_get_their_refusals() {
     let (anonymous, mut uncertified) = (pki.anonymous(), Row::unauthenticated("certificate"));
     uncertified.call.tls = Some(&anonymous);
     let plain = Row::unauthenticated("requires TLS").json(400, "tls_required");
-    assert_refused(clients.address(), &[plain, uncertified, of_node("only clients")]).await;
+    pki.issue_expired("old", None);
+    let (old, mut expired) = (pki.client_with(pki.pair("old")), Row::unauthenticated("expired"));
+    expired.call.tls = Some(&old);
+    let rows = [plain, uncertified, expired, of_node("only clients")];
+    assert_refused(clients.address(), &rows).await;
     let of_client = Row::put("only other nodes").json(404, "unknown_path");
     let rows = [of_client.grpc(Code::Unimplemented, "Unsupported"), of_node("requires TLS")];
     assert_refused(peers.address(), &rows).await;
@@ -194,6 +215,41 @@ async fn a_caller_beyond_its_rate_gets_its_refusals() {
     // The debt lasts for an hour.
     assert_eq!(node.http().request("PUT", "/kv/key", &vec![0; 1 << 20]).unwrap().status, 200);
     assert_refused(node.address(), &[Row::exhausted("(caller-bytes)")]).await;
+
+    let node = options().config("[caller-limits]\nrequests-per-second = 1\n").start();
+    node.client().await.batch(vec![Operation::get("key"); 1_000]).await.unwrap();
+    assert_refused(node.address(), &[Row::exhausted("(caller-requests)")]).await;
+}
+
+#[tokio::test]
+async fn a_caller_with_too_many_connections_gets_its_refusals() {
+    let node =
+        options().config("[caller-limits]\nconnections = 1\n[server]\nsilence-ms = 600000\n");
+    let node = node.start();
+    let _first = wait_for("a connection", SOON, || begin_put(&node, 1));
+    assert_refused(node.address(), &[Row::exhausted("(caller-connections)")]).await;
+}
+
+#[tokio::test]
+async fn a_body_that_stalls_gets_its_refusals() {
+    let node = options().config("[server]\nsilence-ms = 1000\n").start();
+    let mut row = Row::put("(silence-ms)").json(408, "request_timeout").but_not_head();
+    row.call.stalls = true;
+    assert_refused(node.address(), &[row.grpc(Code::DeadlineExceeded, "OutcomeUnknown")]).await;
+}
+
+#[tokio::test]
+async fn a_body_that_finds_no_room_gets_its_refusals() {
+    let node = options().config("[server]\nmax-incoming-bytes = 134217728\nsilence-ms = 600000\n");
+    let node = node.start();
+    let mut begun: Vec<_> = (0..16).map(|_| begin_put(&node, 8 << 20).unwrap()).collect();
+    for connection in &mut begun {
+        connection.send(&vec![0; (8 << 20) - 1]).unwrap();
+    }
+    wait_for("the room to fill", SOON, || {
+        (node.http().request("PUT", "/kv/key", &[0; 17]).unwrap().status == 429).then_some(())
+    });
+    assert_refused(node.address(), &[Row::exhausted("(max-incoming-bytes)").but_not_head()]).await;
 }
 
 #[tokio::test]
@@ -220,14 +276,8 @@ async fn callers_of_a_full_node_get_their_refusals() {
     for (bound, limit, taken) in [("max-requests", 2, 2), ("max-connections", 8, 6)] {
         let node = options().config(&format!("[server]\n{bound} = {limit}\nsilence-ms = 600000\n"));
         let node = node.start();
-        let begin_put = || {
-            let mut connection = node.raw_http();
-            let head = "PUT /kv/key HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\
-                        expect: 100-continue\r\n\r\n";
-            connection.send(head.as_bytes()).unwrap();
-            (connection.receive().unwrap().status == 100).then_some(connection)
-        };
-        let _begun: Vec<_> = (0..taken).map(|_| wait_for("a slot", SOON, begin_put)).collect();
+        let _begun: Vec<_> =
+            (0..taken).map(|_| wait_for("a slot", SOON, || begin_put(&node, 1))).collect();
         assert_refused(node.address(), &[Row::exhausted(bound)]).await;
     }
 }

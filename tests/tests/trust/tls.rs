@@ -50,7 +50,7 @@ impl Pki {
     }
 
     /// The files of a certificate and its key.
-    fn pair(&self, name: &str) -> (String, String) {
+    pub(crate) fn pair(&self, name: &str) -> (String, String) {
         (self.file(&format!("{name}.crt")), self.file(&format!("{name}.key")))
     }
 
@@ -68,7 +68,7 @@ impl Pki {
         fs::write(key, issued.key).unwrap();
     }
 
-    fn issue_expired(&self, name: &str, node: Option<&str>) {
+    pub(crate) fn issue_expired(&self, name: &str, node: Option<&str>) {
         self.issue_until(name, node, SystemTime::now() - Duration::from_secs(600));
     }
 
@@ -89,7 +89,7 @@ impl Pki {
     }
 
     /// A client that trusts this CA, and has this certificate.
-    fn client_with(&self, (certificate, key): (String, String)) -> ClientTls {
+    pub(crate) fn client_with(&self, (certificate, key): (String, String)) -> ClientTls {
         let own = Some((Path::new(&certificate), Path::new(&key)));
         ClientTls::from_files(Some(self.file("ca.crt").as_ref()), own).unwrap()
     }

@@ -32,6 +32,8 @@ pub(super) struct Call<'a> {
     pub(super) rpc: &'a str,
     pub(super) header: Option<(&'a str, &'a str)>,
     pub(super) tls: Option<&'a ClientTls>,
+    /// The body's last byte is never sent.
+    pub(super) stalls: bool,
 }
 
 impl Call<'_> {
@@ -64,9 +66,10 @@ impl Call<'_> {
             head = head.header("content-length", bytes);
         }
         let head = head.uri(format!("http://{host}{path}")).body(())?;
+        body.truncate(body.len() - usize::from(self.stalls));
         match protocol {
             Protocol::Http1 => timeout(SOON, over_http1(stream, head, body)).await?,
-            _ => timeout(SOON, over_http2(stream, head, body.into())).await?,
+            _ => timeout(SOON, over_http2(stream, head, body.into(), !self.stalls)).await?,
         }
     }
 }
@@ -90,7 +93,7 @@ async fn over_http1(mut stream: Stream, head: Request<()>, body: Vec<u8>) -> Ans
     Ok(Response { status, headers: Vec::new(), body: body.into() })
 }
 
-async fn over_http2(stream: Stream, head: Request<()>, mut body: Bytes) -> Answer {
+async fn over_http2(stream: Stream, head: Request<()>, mut body: Bytes, ends: bool) -> Answer {
     let (client, connection) = h2::client::handshake(stream).await?;
     tokio::spawn(connection);
     let mut client = client.ready().await?;
@@ -99,7 +102,7 @@ async fn over_http2(stream: Stream, head: Request<()>, mut body: Bytes) -> Answe
     while !body.is_empty() {
         let window = poll_fn(|context| upload.poll_capacity(context)).await;
         let piece = body.split_to(window.ok_or("the stream was reset")??.min(body.len()));
-        upload.send_data(piece, body.is_empty())?;
+        upload.send_data(piece, ends && body.is_empty())?;
     }
     let (head, mut pieces) = answer.await?.into_parts();
     let mut body = Vec::new();
