@@ -163,7 +163,7 @@ dist: ## Build static programs, and pack them into ./dist: tarball, Debian packa
 bench: deps ## Run the benchmarks; the table of what plugins cost goes into docs/benchmarks.md
 	RAFTKV_TABLE='$(CURDIR)/docs/benchmarks.md' $(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
 
-compare: deps ## Measure a cluster of three nodes beside etcd, NATS, Redis and PostgreSQL into docs/benchmarks.md; with FIGURES=all only the targets; with BASE=COMMIT beside that commit's build
+compare: deps ## Measure a cluster of three nodes beside etcd, NATS, Redis and PostgreSQL into docs/benchmarks.md; with FIGURES=all only the single figures; with BASE=COMMIT beside that commit's build
 ifdef BASE
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
 	$(PROFILE_ENV) scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))' '$(PROFILE)'

@@ -86,7 +86,7 @@ check_build() {
 
 check_compare() {
     has etcd || need "the comparison is with etcd" etcd-server
-    has python3 || need "the table of targets is made in Python" python3
+    has python3 || need "the table of figures is made in Python" python3
 }
 
 check_profile() {
