@@ -221,6 +221,8 @@ fn what_is_asked_wrongly_is_told_and_makes_nothing() {
     let elsewhere = ["new", "fine", "--sdk", "/nowhere"];
     for (arguments, reason) in [
         (&["new", "Not/a/name"][..], "cannot be the name of a plugin"),
+        (&["new", "match"][..], "neither a Rust keyword"),
+        (&["new", "raft-kv-sdk"][..], "neither a Rust keyword"),
         (&elsewhere[..], "say where it is with --sdk"),
         (&["build"][..], "holds no Cargo.toml"),
         (&["test", "x.wasm"][..], "cannot read the module"),

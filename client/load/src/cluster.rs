@@ -45,7 +45,7 @@ use unary::Unary;
 
 /// The keys to be read could not be written.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot load the keys: {0}; --no-load leaves that out")]
+#[error("cannot load the keys: {0} (--no-load skips this step)")]
 pub struct CannotLoad(pub String);
 
 /// The nodes that answer, and connections to them.

@@ -14,8 +14,14 @@ const FILES: [(&str, &str); 6] = [
     ("tests/counter.rs", include_str!("template/test.rs.txt")),
     ("commands.txt", include_str!("template/commands.txt")),
     ("README.md", include_str!("template/README.md")),
-    (".gitignore", "/target\n"),
+    (".gitignore", "/target\n/data\n"),
 ];
+
+/// Rust's keywords, and the crates that a project uses: its tests could not import a library of such a name.
+const RESERVED: &str = "abstract alloc as async await become box break const continue core crate do dyn else \
+    enum extern false final fn for gen if impl in let loop macro match mod move mut override priv pub \
+    raft_kv_sdk ref return self static std struct super trait true try type typeof unsafe unsized use \
+    virtual where while yield";
 
 /// The SDK's manifest, sources and C header.
 const SDK_FILES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/sdk_files.rs"));
@@ -28,8 +34,8 @@ pub const SDK_FOLDER: &str = "sdk";
 pub enum ProjectError {
     /// The name cannot be a plugin's.
     #[error(
-        "{0:?} cannot be the name of a plugin: it has 1 to 64 characters of a-z, 0-9, - and _, and \
-         begins with a letter"
+        "{0:?} cannot be the name of a plugin: it has 1 to 64 characters of a-z, 0-9, - and _, \
+         begins with a letter, and is neither a Rust keyword nor std, core, alloc or the SDK's name"
     )]
     Name(String),
     /// Something is there already.
@@ -95,8 +101,10 @@ pub fn write_sdk(folder: &Path) -> Result<(), ProjectError> {
 }
 
 fn check_name(name: &str) -> Result<(), ProjectError> {
+    let is_reserved = RESERVED.split(' ').any(|word| word == name.replace('-', "_"));
     // The name of a crate begins with a letter.
-    match is_plugin_name(name) && name.starts_with(|first: char| first.is_ascii_lowercase()) {
+    let has_letter = name.starts_with(|first: char| first.is_ascii_lowercase());
+    match is_plugin_name(name) && has_letter && !is_reserved {
         true => Ok(()),
         false => Err(ProjectError::Name(name.to_owned())),
     }

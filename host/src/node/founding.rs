@@ -41,7 +41,7 @@ pub(super) async fn settle(
         if let Some(named) = plugin.filter(|plugin| plugin.hash().to_string() != identity.plugin) {
             return Err(NodeError::Config(format!(
                 "--plugin {}: the cluster in {shown} was born with another plugin; leave the \
-                 option out",
+                 option out to start that cluster, or give a new --data-dir for a new one",
                 named.path.display()
             )));
         }
