@@ -398,7 +398,8 @@ mod tests {
         let put = Request::put("/kv/key").body(Body::from_stream(stream::once(piece))).unwrap();
         let class = Class::of(&put);
         let refusal = last.unwrap().check(class, &mut Request::new(())).unwrap_err();
-        let (refusal, _) = refusal.answer(class, put);
+        let (refusal, draining) = refusal.answer(class, put);
+        draining.await;
         assert_eq!(refusal.status(), 429);
         was_read.await.expect("the body was dropped unread");
     }
