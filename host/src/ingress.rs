@@ -8,6 +8,7 @@
 pub(crate) mod audit;
 mod auth;
 mod class;
+mod conform;
 mod connection;
 mod follow;
 mod limits;

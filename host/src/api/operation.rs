@@ -25,6 +25,8 @@ pub(super) async fn carry_out(
     request_id: u64,
     within: Duration,
 ) -> Result<OperationView, ServiceError> {
+    // For a request that is refused, and so gets no operation.
+    audit::describe(&request.to_string());
     let id = admin.begin(request, known_by(request_id)).await?;
     ended(admin, id, within).await
 }

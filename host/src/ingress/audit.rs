@@ -6,6 +6,7 @@
 
 mod blocks;
 mod log;
+mod target;
 
 use std::{net::SocketAddr, sync::Arc, time::Instant};
 
@@ -24,6 +25,7 @@ use crate::service::Caller;
 use blocks::Series;
 pub(super) use log::AuditLog;
 use log::Record;
+use target::Target;
 
 /// Callers and proxies name their requests in this header, or gRPC metadata.
 const REQUEST_ID: &str = "x-request-id";
@@ -70,6 +72,8 @@ pub(super) struct Line {
     is_grpc: bool,
     is_stream: bool,
     detail: Arc<Mutex<Detail>>,
+    /// Stands in for the detail of a refused call.
+    target: Option<Target>,
     /// None if the call is part of a sum, and gets no line of its own.
     status: Option<String>,
     started: Instant,
@@ -100,6 +104,7 @@ impl Line {
             is_grpc,
             is_stream: audit == Audit::Stream,
             detail: Arc::default(),
+            target: None,
             status: Some("cancelled".to_owned()),
             started: Instant::now(),
         })
@@ -113,11 +118,24 @@ impl Line {
         };
     }
 
-    /// Writes the line of a call that is not served, before its caller can leave. No limit per caller holds
-    /// such calls back, so their lines are bounded.
-    pub(super) fn refused(mut self, response: Response) -> Response {
+    /// Reads the target of a refused call from its body, as that is drained. Nothing is kept for an
+    /// unknown caller.
+    pub(super) fn watch(&mut self, body: Body) -> Body {
+        self.target = self.user.as_ref().and_then(|_| Target::of(&self.call));
+        match &self.target {
+            Some(target) => target.watch(body),
+            None => body,
+        }
+    }
+
+    /// Writes the line of a call that is not served, or returns it if it waits for the drain. No limit per
+    /// caller holds such calls back, so their lines are bounded.
+    pub(super) fn refused(mut self, response: &Response) -> Option<Self> {
         self.is_refused = true;
-        self.follow(response)
+        if !self.note_code(response.headers()) {
+            self.status = Some(response.status().as_u16().to_string());
+        }
+        self.target.is_some().then_some(self)
     }
 
     /// Lets the handler describe the call, and notes its outcome.
@@ -167,12 +185,13 @@ impl Line {
 
     fn write(&self, status: &str) {
         let detail = self.detail.lock();
+        let target = self.target.as_ref().and_then(Target::describe).map(|text| cut(&text));
         let record = Record {
             user: self.user.as_deref(),
             caller: self.caller,
             call: &self.call,
             request_id: self.request_id.as_deref(),
-            detail: &detail.text,
+            detail: target.as_deref().unwrap_or(&detail.text),
             status,
             duration_ms: self.started.elapsed().as_millis() as u64,
         };

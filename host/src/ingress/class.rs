@@ -6,6 +6,8 @@
 use http::{HeaderMap, Method, Request, header};
 use raft_kv_users::Role;
 
+const GRPC_TYPE: &[u8] = b"application/grpc";
+
 /// The properties of a request that the layers decide by.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Class {
@@ -166,10 +168,16 @@ impl Class {
     }
 }
 
-/// Whether these are the headers of a gRPC call.
+/// Whether these are the headers of a gRPC call whose messages can be protobuf. Clients name their
+/// protobuf codecs freely, so any subtype but `+json` counts. gRPC-Web is another protocol.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     let content_type = headers.get(header::CONTENT_TYPE);
-    content_type.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+    let parts = content_type.and_then(|kind| kind.as_bytes().split_at_checked(GRPC_TYPE.len()));
+    let Some((kind, rest)) = parts else { return false };
+    let subtype = rest.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii_end();
+    kind.eq_ignore_ascii_case(GRPC_TYPE)
+        && matches!(subtype, [] | [b'+', ..])
+        && !subtype.eq_ignore_ascii_case(b"+json")
 }
 
 /// A path's first segment, and the rest if there is a slash behind it.

@@ -35,13 +35,14 @@ pub(super) struct Refusal {
     reason: Box<Reason>,
     closes: bool,
     delay: Option<Duration>,
+    header: Option<(&'static str, &'static str)>,
 }
 
 pub(super) enum Reason {
     Service(ServiceError),
     /// An error that the service does not know, in both protocols.
     Either(ApiError, Status),
-    /// For browsers, whatever their content type.
+    /// For browsers and for malformed gRPC calls, whatever their content type.
     Json(ApiError),
     /// For nodes, whatever their content type.
     Grpc(Status),
@@ -61,7 +62,7 @@ impl From<Bound> for Refusal {
 
 impl Refusal {
     pub(super) fn new(reason: Reason) -> Self {
-        Refusal { reason: Box::new(reason), closes: false, delay: None }
+        Refusal { reason: Box::new(reason), closes: false, delay: None, header: None }
     }
 
     /// Closes an HTTP/1 connection after the answer.
@@ -71,6 +72,11 @@ impl Refusal {
 
     pub(super) fn delayed(self, delay: Duration) -> Self {
         Refusal { delay: Some(delay), ..self }
+    }
+
+    /// Adds a header to the answer. The name is in lower case.
+    pub(super) fn with_header(self, name: &'static str, value: &'static str) -> Self {
+        Refusal { header: Some((name, value)), ..self }
     }
 
     /// The answer, and the drain of the request's body, which has to end before the answer is sent.
@@ -102,6 +108,9 @@ impl Refusal {
             (Reason::Either(error, _), false) | (Reason::Json(error), _) => error.into_response(),
         };
         status::complete(response.headers_mut());
+        if let Some((name, value)) = self.header {
+            response.headers_mut().insert(name, HeaderValue::from_static(value));
+        }
         if class.is_head {
             // Over HTTP/2 hyper would send the body, which is a protocol error.
             let length = std::mem::take(response.body_mut()).size_hint().lower();

@@ -21,6 +21,7 @@ use super::{
     audit::Line,
     auth::{self, Auth, GuardedRequest, Pass},
     class::Class,
+    conform,
     connection::Guest,
     limits::{
         ServerLimits,
@@ -119,12 +120,17 @@ impl Visitor {
         let (pass, charge, ticket) = match checked {
             Ok(admitted) => admitted,
             Err(refusal) => {
-                let (mut response, draining) =
-                    refusal.answer(class, head.map(|()| Body::new(body)));
-                if let Some(line) = line {
-                    response = line.refused(response);
+                let mut body = Body::new(body);
+                if let Some(line) = &mut line {
+                    body = line.watch(body);
                 }
-                return draining.map(|()| Ok(response)).boxed();
+                let (response, draining) = refusal.answer(class, head.map(|()| body));
+                let line = line.and_then(|line| line.refused(&response));
+                let answer = move |()| {
+                    drop(line);
+                    Ok(response)
+                };
+                return draining.map(answer).boxed();
             }
         };
         let request = head.map(|()| Body::new(GuardedRequest::new(body, pass.clone())));
@@ -150,6 +156,7 @@ impl Visitor {
         let pass = auth.check(class, head)?;
         self.guest.note_admitted(class);
         let charge = self.throttle.check(class, head)?;
+        conform::check(class, head)?;
         let ticket = room.check(class, self.address.ip())?;
         Ok((pass, charge, ticket))
     }

@@ -1,6 +1,7 @@
 //! Users and roles.
 
 mod audit;
+mod audit_targets;
 mod keys;
 mod limits;
 mod programs;

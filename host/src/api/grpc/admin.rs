@@ -181,6 +181,7 @@ impl Admin for AdminApi {
         let v1::RebuildShardRequest { shard, from, force, dry_run, timeout_ms, request_id } =
             request.into_inner();
         if dry_run {
+            audit::describe(&format!("dry run: rebuild {shard} from {from}"));
             let preview = self.admin.try_rebuild(&shard, &from, force).await;
             return Ok(Response::new(wire::preview(preview.map_err(status_of)?)));
         }
@@ -242,6 +243,7 @@ impl Admin for AdminApi {
         let dry_run = std::mem::take(&mut request.dry_run);
         let activation = wire::activation(request);
         if dry_run {
+            audit::describe(&format!("dry run: {activation}"));
             let trials = self.admin.try_activation(activation).await.map_err(status_of)?;
             return Ok(Response::new(wire::dry_run(trials)));
         }
@@ -340,6 +342,7 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::DownloadPluginRequest>,
     ) -> Answer<v1::DownloadPluginResponse> {
+        audit::describe(&format!("plugin {}", request.get_ref().sha256));
         let module = BackupFront::of(&self.admin).download_plugin(&request.get_ref().sha256).await;
         Ok(Response::new(v1::DownloadPluginResponse { module: module.map_err(status_of)? }))
     }

@@ -1,0 +1,84 @@
+//! The shard, node, plugin or operation of a gRPC admin call that no handler sees.
+//!
+//! HTTP has it in the path; gRPC has it in the message. The first bytes of that are copied while a
+//! refused call is drained, and only if its user is known.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http_body::Frame;
+use http_body_util::BodyExt;
+use parking_lot::Mutex;
+use prost::Message;
+use raft_kv_proto::v1;
+
+use crate::ingress::PREFIX_BYTES;
+
+/// A longer message is not read.
+const KEPT_BYTES: usize = 1 << 10;
+
+/// Any request whose first field has names.
+#[derive(Clone, PartialEq, Message)]
+struct Named {
+    #[prost(string, repeated, tag = "1")]
+    names: Vec<String>,
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Named(&'static str),
+    Operation,
+}
+
+/// The target of one call, as far as its message has arrived.
+#[derive(Clone)]
+pub(super) struct Target {
+    kind: Kind,
+    kept: Arc<Mutex<Vec<u8>>>,
+}
+
+impl Target {
+    /// None if the call names none.
+    pub(super) fn of(call: &str) -> Option<Self> {
+        let kind = match call.strip_prefix("raftkv.v1.Admin/")? {
+            "CreateShard" | "DeleteShard" | "MigrateShard" | "SplitShard" | "RebuildShard"
+            | "MergeShards" | "AddReplica" | "RemoveReplica" | "TransferLeader"
+            | "SetShardTime" | "Checksum" => Kind::Named("shard"),
+            "AddNode" | "RemoveNode" | "CreateJoinToken" => Kind::Named("node"),
+            "ActivatePlugin" | "RollBackPlugin" | "DeletePlugin" | "DownloadPlugin" => {
+                Kind::Named("plugin")
+            }
+            "Operation" | "CancelOperation" => Kind::Operation,
+            _ => return None,
+        };
+        Some(Target { kind, kept: Arc::default() })
+    }
+
+    /// The same body, which leaves its beginning here as it is read.
+    pub(super) fn watch(&self, body: Body) -> Body {
+        let kept = Arc::clone(&self.kept);
+        Body::new(body.map_frame(move |frame: Frame<Bytes>| {
+            if let Some(data) = frame.data_ref() {
+                let mut kept = kept.lock();
+                let room = KEPT_BYTES - kept.len();
+                kept.extend_from_slice(&data[..data.len().min(room)]);
+            }
+            frame
+        }))
+    }
+
+    /// None unless a whole message has arrived.
+    pub(super) fn describe(&self) -> Option<String> {
+        let kept = self.kept.lock();
+        let message = kept.get(PREFIX_BYTES..).filter(|message| !message.is_empty())?;
+        Some(match self.kind {
+            Kind::Named(noun) => {
+                format!("{noun} {}", Named::decode(message).ok()?.names.join(", "))
+            }
+            Kind::Operation => {
+                format!("operation {}", v1::OperationRequest::decode(message).ok()?.id)
+            }
+        })
+    }
+}
