@@ -356,7 +356,8 @@ fn verb(kind: Kind) -> &'static str {
 /// The message of [`Error::NotLeader`].
 fn not_leader(leader: &str, address: &str) -> impl fmt::Display {
     if address.is_empty() {
-        "the shard has no leader that the node asked knows of: try again once one is elected"
+        "the shard has no leader that the node asked knows of: it is electing one, or has lost its \
+         majority; try again, and `raft-kv-client status` names the nodes that are missing"
             .to_owned()
     } else {
         format!("the node asked does not lead the shard: ask {leader} at {address}")

@@ -8,7 +8,6 @@ mod format;
 mod levels;
 
 use std::{
-    borrow::Cow,
     io::{self, ErrorKind, Write},
     panic::PanicHookInfo,
     sync::LazyLock,
@@ -21,7 +20,7 @@ use prometheus::{IntCounter, register_int_counter};
 use tracing::Level;
 
 use format::unfiltered_line;
-pub use format::{LogFormat, subscribe};
+pub use format::{EscapedFields, LogFormat, subscribe};
 pub use levels::{InvalidFilter, Levels, levels, override_levels};
 
 /// Bytes of lines that may wait.
@@ -95,7 +94,7 @@ pub struct LogWriter;
 
 impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if !QUEUE.push(&as_one(line)) {
+        if !QUEUE.push(line) {
             DROPPED.inc();
         }
         Ok(line.len())
@@ -104,27 +103,6 @@ impl Write for LogWriter {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// A line that can not be taken for several: what clients and plugins say may have any characters.
-/// What follows a line feed is indented.
-fn as_one(line: &[u8]) -> Cow<'_, [u8]> {
-    let text = line.strip_suffix(b"\n").unwrap_or(line);
-    let is_plain = |byte: &u8| !matches!(byte, b'\n' | b'\r' | 0);
-    if text.iter().all(is_plain) {
-        return Cow::Borrowed(line);
-    }
-    let mut out = Vec::with_capacity(line.len() + 64);
-    for byte in text {
-        match byte {
-            b'\n' => out.extend_from_slice(b"\n    "),
-            b'\r' => out.extend_from_slice(b"\\r"),
-            0 => out.extend_from_slice(b"\\0"),
-            other => out.push(*other),
-        }
-    }
-    out.extend_from_slice(&line[text.len()..]);
-    Cow::Owned(out)
 }
 
 /// Lines between those who log and the thread that writes.
@@ -228,13 +206,6 @@ mod tests {
     };
 
     use super::*;
-
-    #[test]
-    fn no_line_can_pretend_to_be_another() {
-        assert_eq!(*as_one(b"plain\n"), *b"plain\n");
-        let forged = as_one(b"INFO plugin: x\n2026-11-28T00:00:00Z ERROR raft_kv: y\r\0\n");
-        assert_eq!(*forged, *b"INFO plugin: x\n    2026-11-28T00:00:00Z ERROR raft_kv: y\\r\\0\n");
-    }
 
     /// Takes a write when it is let, and hands on what it was.
     struct Gate {

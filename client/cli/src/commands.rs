@@ -4,6 +4,7 @@ mod atomic;
 mod backup;
 mod certs;
 mod cluster;
+mod endpoints;
 mod level;
 mod log_level;
 mod manual;
@@ -19,6 +20,7 @@ use std::{
 };
 
 use raft_kv_client::{CredentialError, Credentials, PutOptions, RaftKVClient};
+use raft_kv_text::{Escaping, escape_bytes, escape_json};
 use serde_json::Value;
 
 use crate::{
@@ -56,7 +58,13 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         .connect_timeout(timeout.min(DEFAULT_TIMEOUT))
         .direct(!args.no_direct);
     let (without_endpoints, builder) = (builder.clone(), builder.endpoints(&args.endpoints));
-    let session = Session { builder, timeout: args.timeout, output: args.output, progress, out };
+    let mut escaping = Escaping(out);
+    let mut out: &mut dyn Write = match is_verbatim(&args.command) {
+        true => &mut escaping.0,
+        false => &mut escaping,
+    };
+    let session =
+        Session { builder, timeout: args.timeout, output: args.output, progress, out: &mut out };
     match args.command {
         Command::Put { key, value, literal, ttl, if_version, if_absent } => {
             let mut options = PutOptions::new();
@@ -74,7 +82,9 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         Command::Atomic { lines } => session.atomic(lines).await,
         Command::Scan { prefix, limit, stale } => session.scan(prefix, limit, stale).await,
         Command::Status { node: true } => session.node_status().await,
-        Command::Status { node: false } => session.cluster_status().await,
+        Command::Status { node: false } => {
+            session.cluster_status(without_endpoints, &args.endpoints).await
+        }
         Command::Top(top) => {
             let token = credentials.token().map_err(unusable)?;
             session.top(top, &args.endpoints, !args.no_direct, token, credentials.tls()).await
@@ -100,6 +110,20 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
     }
 }
 
+/// Whether a command writes raw data, or lays out and escapes its output itself.
+fn is_verbatim(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Get { .. }
+            | Command::Call(_)
+            | Command::Scan { .. }
+            | Command::Export(_)
+            | Command::Top(_)
+            | Command::Completions { .. }
+            | Command::Man(_)
+    )
+}
+
 /// One run of the program, once its arguments are known.
 struct Session<'a, W> {
     builder: raft_kv_client::ClientBuilder,
@@ -111,6 +135,13 @@ struct Session<'a, W> {
 }
 
 impl<W: Write> Session<'_, W> {
+    /// Warns people. With JSON output, stderr has nothing but the error.
+    fn warn(&self, message: &str) {
+        if self.output == Output::Text {
+            self.progress.warn(message);
+        }
+    }
+
     async fn put(self, key: Vec<u8>, value: Vec<u8>, options: PutOptions) -> Result<(), Failure> {
         let client = self.builder.connect().await?;
         let version = client.put_with(&key, value, options).await?;
@@ -197,9 +228,9 @@ impl<W: Write> Session<'_, W> {
             }
             let key = match keys_in_hex {
                 true => hex::encode(&pair.key),
-                false => text::escape(&pair.key),
+                false => escape_bytes(&pair.key),
             };
-            writeln!(self.out, "{key}\t{}", text::escape(&pair.value))?;
+            writeln!(self.out, "{key}\t{}", escape_bytes(&pair.value))?;
         }
         Ok(())
     }
@@ -217,7 +248,7 @@ impl<W: Write> Session<'_, W> {
 
 /// Writes a value on a line of its own.
 fn write_json(out: &mut impl Write, value: &Value) -> io::Result<()> {
-    writeln!(out, "{value}")
+    writeln!(out, "{}", escape_json(&value.to_string()))
 }
 
 /// The bytes of a value or command: the argument itself, or stdin for `-`.
@@ -237,5 +268,5 @@ fn read_stdin() -> Result<Vec<u8>, Failure> {
 }
 
 fn no_such(key: &[u8]) -> Failure {
-    Failure::NoSuchKey(text::escape(key))
+    Failure::NoSuchKey(escape_bytes(key))
 }

@@ -3,6 +3,7 @@
 use std::{error::Error as _, io, path::PathBuf};
 
 use raft_kv_client::{ClusterOperation, Error, PluginErrorKind};
+use raft_kv_text::escape;
 use serde_json::{Value, json};
 
 use crate::text;
@@ -87,6 +88,14 @@ impl Failure {
         match cause {
             Some(cause) => format!("{self} ({cause})"),
             None => self.to_string(),
+        }
+    }
+
+    /// The failure for people. It is one line, unless it is about an input, which it may quote.
+    pub fn text(&self) -> String {
+        match self {
+            Self::BadUsage(_) => format!("error: {}", self.message().replace('\n', "\n  ")),
+            _ => format!("error: {}", escape(&self.message())),
         }
     }
 

@@ -15,14 +15,15 @@ mod top;
 use std::{
     env,
     ffi::OsString,
-    io::{self, BufWriter, Write},
+    io::{BufWriter, Write},
     process::ExitCode,
 };
 
 use clap::Parser;
+use raft_kv_text::{escape_json, to_stderr};
 
 use args::{Args, Output};
-use failure::Failure;
+use failure::{Exit, Failure};
 use progress::Progress;
 
 #[tokio::main(flavor = "current_thread")]
@@ -34,6 +35,10 @@ async fn main() -> ExitCode {
             let text = error.to_string();
             let message = text.strip_prefix("error: ").unwrap_or(&text).trim_end();
             return report(&Failure::BadUsage(message.to_owned()), Output::Json);
+        }
+        Err(error) if error.use_stderr() => {
+            to_stderr(&error);
+            return ExitCode::from(Exit::BadUsage as u8);
         }
         Err(error) => error.exit(),
     };
@@ -56,11 +61,9 @@ async fn main() -> ExitCode {
 }
 
 fn report(failure: &Failure, output: Output) -> ExitCode {
-    let line = match output {
-        Output::Text => format!("error: {}", failure.message()),
-        Output::Json => failure.json().to_string(),
-    };
-    // A closed stderr cannot be reported anywhere.
-    let _ = writeln!(io::stderr(), "{line}");
+    match output {
+        Output::Text => to_stderr(&failure.text()),
+        Output::Json => to_stderr(&escape_json(&failure.json().to_string())),
+    }
     ExitCode::from(failure.exit() as u8)
 }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use raft_kv_text::{escape, to_stderr};
 use tokio::time::sleep;
 
 /// Commands that finish sooner show nothing.
@@ -47,8 +48,13 @@ impl Progress {
     /// Says what the command is doing.
     pub fn say(&self, message: String) {
         if !self.0.is_finished() {
-            self.0.set_message(message);
+            self.0.set_message(escape(&message).into_owned());
         }
+    }
+
+    /// Writes a warning to stderr, on a line of its own.
+    pub fn warn(&self, message: &str) {
+        self.0.suspend(|| to_stderr(&format_args!("warning: {}", escape(message))));
     }
 
     /// Removes the spinner for good.

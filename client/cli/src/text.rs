@@ -8,6 +8,7 @@ pub mod top;
 use std::fmt::Write;
 
 use raft_kv_client::{ClockStatus, ShardStatus, SlotRange, StatusResponse};
+use raft_kv_text::escape;
 
 pub use table::Layout;
 use table::{fields, table};
@@ -16,30 +17,7 @@ use table::{fields, table};
 const COLUMNS: [&str; 8] =
     ["SHARD", "SLOTS", "LEADER", "ROLE", "TERM", "COMMIT", "APPLIED", "PLUGIN"];
 
-/// Bytes as text that is on one line, free of control characters, and different
-/// for different bytes: a backslash begins an escape, as in Rust.
-pub fn escape(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            match character {
-                '\\' | '\t' | '\r' | '\n' => text.extend(character.escape_default()),
-                _ if character.is_control() => {
-                    let mut buffer = [0; 4];
-                    let bytes = character.encode_utf8(&mut buffer).bytes();
-                    bytes.for_each(|byte| escape_byte(&mut text, byte));
-                }
-                _ => text.push(character),
-            }
-        }
-        for byte in chunk.invalid() {
-            escape_byte(&mut text, *byte);
-        }
-    }
-    text
-}
-
-/// Reads [`escape`]; `None` if a backslash begins no escape.
+/// Reads [`escape_bytes`](raft_kv_text::escape_bytes); `None` if a backslash begins no escape.
 pub fn unescape(text: &str) -> Option<Vec<u8>> {
     let mut parts = text.split('\\');
     let mut bytes = parts.next()?.as_bytes().to_vec();
@@ -69,13 +47,6 @@ fn push<'a>(bytes: &mut Vec<u8>, byte: u8, rest: &'a [u8]) -> &'a [u8] {
     rest
 }
 
-fn escape_byte(text: &mut String, byte: u8) {
-    text.push_str("\\x");
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    text.push(DIGITS[usize::from(byte >> 4)].into());
-    text.push(DIGITS[usize::from(byte & 15)].into());
-}
-
 /// What a node knows, as a few lines and a table of its shards.
 pub fn status(status: &StatusResponse) -> String {
     // A release without levels sends 0.
@@ -102,7 +73,7 @@ pub fn status(status: &StatusResponse) -> String {
 
     for shard in status.shards.iter().filter(|shard| !shard.reason.is_empty()) {
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "{} is not serving: {}", shard.name, shard.reason);
+        let _ = writeln!(text, "{} is not serving: {}", shard.name, escape(&shard.reason));
     }
     for shard in status.shards.iter().filter(|shard| shard.time_ahead_ms > 0) {
         let ahead = time(shard.time_ahead_ms.div_ceil(1000));
@@ -216,19 +187,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escaped_text_is_printable_and_unambiguous() {
-        assert_eq!(escape("plain ü 😀".as_bytes()), "plain ü 😀");
-        assert_eq!(escape(b"a\tb\nc\\x00"), "a\\tb\\nc\\\\x00");
-        assert_eq!(escape(b"\0\x7f\xff\xc3"), "\\x00\\x7f\\xff\\xc3");
-        assert_eq!(escape("\u{85}".as_bytes()), "\\xc2\\x85");
-    }
-
-    #[test]
     fn what_was_escaped_reads_back_and_other_escapes_do_not() {
         let all: Vec<u8> = (0..=u8::MAX).collect();
         for bytes in [&b""[..], b"\\", b"\\\\x41", b"a\tb\nc\\x00", "\u{85}\u{fc}".as_bytes(), &all]
         {
-            assert_eq!(unescape(&escape(bytes)).as_deref(), Some(bytes));
+            assert_eq!(unescape(&raft_kv_text::escape_bytes(bytes)).as_deref(), Some(bytes));
         }
         assert_eq!(unescape("a\\x20b\\x5C").as_deref(), Some(&b"a b\\"[..]));
         for text in ["\\", "a\\", "\\a", "\\x", "\\x4", "\\xg0", "\\\\\\"] {

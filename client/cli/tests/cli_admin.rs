@@ -219,6 +219,8 @@ SHARD    SLOTS     LEADER  REPLICAS            SIZE     STATE
 shard_0  0-99,150  node1   node1,node2,+node3  1.0 MiB  serving, operation 7
 shard_1  151-199   -       node3               0 B      no leader
 
+node3 is down
+
 ID  OPERATION         STATE  TOOK  ENDED";
     let status = run(&at, ["status"]).await.text();
     assert!(status.starts_with(expected), "{status}");

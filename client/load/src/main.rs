@@ -27,6 +27,7 @@ use std::{
 };
 
 use clap::{CommandFactory, FromArgMatches};
+use raft_kv_text::{Escaping, escape, escape_json, to_stderr};
 use tokio::runtime::Builder;
 
 use args::{Args, Output};
@@ -75,7 +76,14 @@ impl Failure {
 }
 
 fn main() -> ExitCode {
-    let matches = Args::command().get_matches();
+    let matches = match Args::command().try_get_matches() {
+        Ok(matches) => matches,
+        Err(error) if error.use_stderr() => {
+            to_stderr(&error);
+            return ExitCode::from(BAD_USAGE);
+        }
+        Err(error) => error.exit(),
+    };
     let mut args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let checked = args
         .check()
@@ -104,7 +112,7 @@ fn start(args: &Args) -> Result<(), Failure> {
         runtime.worker_threads(threads);
     }
     let runtime = runtime.enable_all().build().map_err(Failure::Runtime)?;
-    runtime.block_on(run(args, &mut BufWriter::new(io::stdout())))
+    runtime.block_on(run(args, &mut Escaping(BufWriter::new(io::stdout()))))
 }
 
 /// Runs the phases one after the other and writes their figures to `out`.
@@ -151,7 +159,9 @@ async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     // The figures are printed even if the audit could not be made.
     let audit = audited.as_ref().ok().copied().flatten();
     match (args.report.output, audit) {
-        (Output::Json, _) => writeln!(out, "{}", report::json(&setup, &all, audit))?,
+        (Output::Json, _) => {
+            writeln!(out, "{}", escape_json(&report::json(&setup, &all, audit).to_string()))?;
+        }
         (Output::Text, Some(audit)) => out.write_all(report::audit_line(audit).as_bytes())?,
         (Output::Text, None) => {}
     }
@@ -172,6 +182,5 @@ fn verdict(all: &[Figures], audit: Option<Audit>) -> Result<(), Failure> {
 
 /// Tells the person who runs this.
 fn say(message: &str) {
-    // Nobody can be told that stderr is gone.
-    let _ = writeln!(io::stderr(), "{message}");
+    to_stderr(&escape(message));
 }

@@ -4,6 +4,7 @@ use std::{fmt::Write, time::Duration};
 
 use hdrhistogram::Histogram;
 use raft_kv_client::{Endpoint, duration};
+use raft_kv_text::escape;
 use serde_json::{Map, Value, json};
 
 use crate::{
@@ -197,7 +198,7 @@ pub fn row(figures: &Figures) -> String {
     }
     // Writing to a string cannot fail.
     for (kind, errors) in &tally.errors {
-        let _ = writeln!(text, "  {} x {kind}: {}", errors.operations, errors.message);
+        let _ = writeln!(text, "  {} x {kind}: {}", errors.operations, escape(&errors.message));
     }
     if tally.missing > 0 {
         let _ = writeln!(text, "  {} gets found no key", tally.missing);

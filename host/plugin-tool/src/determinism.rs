@@ -224,7 +224,7 @@ fn difference(run: &str, alone: &[Came], again: &[Came]) -> Option<Difference> {
 }
 
 fn shown_result(result: &PluginResult) -> String {
-    match result {
+    let text = match result {
         Ok(response) => format!("answers {}", shown_bytes(response)),
         Err(PluginFailure { kind: FailureKind::Failed, code, message }) => {
             format!("fails (code {code}): {message}")
@@ -233,7 +233,8 @@ fn shown_result(result: &PluginResult) -> String {
             format!("fails ({kind}): {message}; a plugin has no clock: use context.time_ms()")
         }
         Err(PluginFailure { kind, message, .. }) => format!("fails ({kind}): {message}"),
-    }
+    };
+    raft_kv_text::escape(&text).into_owned()
 }
 
 fn shown_writes(writes: &Writes) -> String {

@@ -218,6 +218,27 @@ impl Executor {
         }
     }
 
+    /// The failure of an `apply` that cannot even ask for a command within these limits, for lack of
+    /// fuel or of a valid buffer. Every command would fail in that way. None is run here.
+    ///
+    /// # Errors
+    /// If this node failed.
+    pub fn try_first_call(
+        &mut self,
+        module: &PluginModule,
+        limits: &Limits,
+    ) -> Result<Option<PluginFailure>, HostError> {
+        let mut job = Job::new(Entry::Apply, Vec::new(), Box::new(MemoryStorage::default()));
+        let visit = match Instance::alone(module, *limits) {
+            Ok(mut instance) => instance.visit(&mut job)?,
+            // That is for `try_start` to report.
+            Err(Ended::Plugin(_)) => return Ok(None),
+            Err(Ended::Host(error)) => return Err(error),
+        };
+        let Visit::Trapped(failure) = visit else { return Ok(None) };
+        Ok(matches!(failure.kind, FailureKind::OutOfFuel | FailureKind::BadCall).then_some(failure))
+    }
+
     /// The exports among `apply` and `query` that return without pulling `call`, each on a fresh
     /// instance over empty storage.
     ///

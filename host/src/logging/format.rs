@@ -7,6 +7,7 @@ use std::{
 };
 
 use clap::ValueEnum;
+use raft_kv_text::{escape_json, escape_lines};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::{
@@ -15,9 +16,10 @@ use tracing::{
 };
 use tracing_subscriber::{
     EnvFilter,
+    field::RecordFields,
     fmt::{
         FmtContext, FormatEvent, FormatFields,
-        format::Writer,
+        format::{DefaultFields, Writer},
         time::{FormatTime, SystemTime},
     },
     layer::SubscriberExt,
@@ -51,7 +53,10 @@ pub fn subscribe(filter: &str, format: LogFormat) {
     let filtered = tracing_subscriber::registry().with(layer);
     let lines = tracing_subscriber::fmt::layer().with_writer(|| LogWriter);
     match format {
-        LogFormat::Text => filtered.with(lines.with_ansi(io::stderr().is_terminal())).init(),
+        LogFormat::Text => {
+            let lines = lines.fmt_fields(EscapedFields).with_ansi(io::stderr().is_terminal());
+            filtered.with(lines).init();
+        }
         LogFormat::Json => filtered.with(lines.event_format(JsonEvents)).init(),
     }
     levels::install(filter, move |filter| {
@@ -62,11 +67,32 @@ pub fn subscribe(filter: &str, format: LogFormat) {
 /// A whole line, in the chosen format, for a message that no filter may suppress.
 pub(super) fn unfiltered_line(level: Level, message: &str) -> String {
     if !IS_JSON.load(Relaxed) {
-        return format!("{message}\n");
+        return format!("{}\n", as_one_entry(message));
     }
     let mut line = JsonLine::new(level, "raft_kv");
     message.clone_into(&mut line.message);
     line.encode()
+}
+
+/// Writes an event's message and fields as text. Those of clients and plugins may have any characters.
+#[derive(Debug)]
+pub struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(
+        &self,
+        mut writer: Writer<'writer>,
+        fields: R,
+    ) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&as_one_entry(&text))
+    }
+}
+
+/// Escapes a text, and indents its further lines so that they cannot pass for entries of their own.
+fn as_one_entry(text: &str) -> String {
+    escape_lines(text).replace('\n', "\n    ")
 }
 
 struct JsonEvents;
@@ -120,7 +146,8 @@ impl JsonLine {
     }
 
     fn encode(&self) -> String {
-        serde_json::to_string(self).expect("all keys are strings") + "\n"
+        let json = serde_json::to_string(self).expect("all keys are strings");
+        format!("{}\n", escape_json(&json))
     }
 }
 

@@ -103,7 +103,7 @@ async fn ask(
             async move { (node, address, join_cluster(&dial, request).await) }
         });
         let mut asked: FuturesUnordered<_> = asked.collect();
-        let mut missing = Vec::new();
+        let (mut missing, mut refusals) = (Vec::new(), BTreeSet::new());
         while let Some((node, address, answer)) = asked.next().await {
             let status = match answer {
                 Ok(v1::JoinResponse { fresh_from, since, level, .. }) => {
@@ -118,9 +118,13 @@ async fn ask(
                     identity.node_id
                 )));
             }
+            if status.code() == Code::FailedPrecondition {
+                refusals.insert(status.message().to_owned());
+            }
             missing.push(format!("{node} at {address} ({})", describe_status(&status)));
         }
         missing.sort();
+        introduction.set_refusal(refusals.pop_first());
         introduction.set_missing(missing);
         backoff.wait().await;
     }

@@ -1,9 +1,11 @@
-//! The one reader of the text that people give to RaftKV's programs.
+//! The one reader of the text that people give to RaftKV's programs, and the escapes of the text that they show.
 //!
-//! It knows encodings and line ends, and no format. Keys and values are bytes, and never pass through it.
+//! The reader knows encodings and line ends, and no format. Keys and values are bytes, and never pass through it.
 
 #![forbid(unsafe_code)]
 
 mod input;
+mod output;
 
 pub use input::{MAX_FILE_BYTES, Reader, decode, read};
+pub use output::{Escaping, escape, escape_bytes, escape_json, escape_lines, to_stderr};

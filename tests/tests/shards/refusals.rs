@@ -169,8 +169,8 @@ async fn one_operation_at_a_time_changes_a_shard() {
     raft_kv_tests::eventually("a learner", crate::support::OVER_WITHIN, async || {
         let view = cluster.view();
         // The message is recorded a second later, which changes the cluster's state.
-        let is_noted =
-            view.running().iter().any(|o| o["message"] == "the replica on absent is catching up");
+        let message = "node absent is down or out of reach: start it, or cancel the operation";
+        let is_noted = view.running().iter().any(|o| o["message"] == message);
         (is_noted && view.learners("shard_0")? == ["absent"]).then_some(())
     })
     .await;

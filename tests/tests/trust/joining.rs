@@ -106,7 +106,8 @@ fn the_id_of_a_node_that_is_down_is_taken_over_only_with_a_token() {
     cluster.launch(2);
     wait_for("the node to say what it lacks", PATIENCE, || {
         let mut http = raft_kv_tests::http::Connection::open(cluster.node(2).address()).ok()?;
-        http.get("/readyz").ok()?.text().contains("requires a join token").then_some(())
+        let first = "node3 is new, and is refused: node node3 requires a join token";
+        http.get("/readyz").ok()?.text().contains(first).then_some(())
     });
     cluster.kill(2);
 

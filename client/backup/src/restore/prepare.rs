@@ -156,7 +156,8 @@ impl Restore<'_> {
             let module = self.manifest.plugins.iter().find(|module| module.sha256 == sha256);
             let module = module.expect("a manifest has the plugins of its parts");
             let activation = Activation::new(&module.name, &module.version);
-            let activation = activation.shards(names).limits(fuel, memory_bytes);
+            // The shards are empty, and get their limits back even if no command fits into those.
+            let activation = activation.shards(names).limits(fuel, memory_bytes).force(true);
             self.admin.change(Change::ActivatePlugin(activation)).await?;
         }
         Ok(())

@@ -82,7 +82,7 @@ fn add(request: Atomic, line: Line) -> Atomic {
 fn in_words(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Put(version) => format!("version {version}"),
-        Outcome::Get(Some(found)) => format!("value {}", text::escape(&found.value)),
+        Outcome::Get(Some(found)) => format!("value {}", raft_kv_text::escape_bytes(&found.value)),
         Outcome::Get(None) | Outcome::Delete(false) => "absent".to_owned(),
         Outcome::Delete(true) => "deleted".to_owned(),
         Outcome::Increment(number, _) => format!("number {number}"),

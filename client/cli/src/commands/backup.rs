@@ -61,7 +61,8 @@ impl<W: Write> Session<'_, W> {
         let prefix = export.prefix.unwrap_or_default().into_vec();
         let mut export = backup::Export::new(&client, prefix.into(), &options);
         while let Some(lines) = export.next_lines().await? {
-            self.out.write_all(&lines)?;
+            let lines = String::from_utf8_lossy(&lines);
+            self.out.write_all(raft_kv_text::escape_json(&lines).as_bytes())?;
         }
         Ok(())
     }

@@ -2,14 +2,14 @@
 
 use std::{
     cmp::Reverse,
-    io::{self, Write},
+    io::Write,
     time::{Duration, SystemTime},
 };
 
-use raft_kv_client::{Admin, Change, ClusterOperation, ClusterState, Error};
+use raft_kv_client::{Admin, Change, ClientBuilder, ClusterOperation, ClusterState, Error};
 use serde_json::Value;
 
-use super::{Session, write_json};
+use super::{Session, endpoints::disagreement, write_json};
 use crate::{
     Failure,
     args::{
@@ -19,8 +19,16 @@ use crate::{
 };
 
 impl<W: Write> Session<'_, W> {
-    pub(super) async fn cluster_status(self) -> Result<(), Failure> {
+    /// `builder` has no endpoints yet.
+    pub(super) async fn cluster_status(
+        self,
+        builder: ClientBuilder,
+        endpoints: &str,
+    ) -> Result<(), Failure> {
         let cluster = self.cluster().await?;
+        if let Some(warning) = disagreement(builder, endpoints, self.timeout).await {
+            self.warn(&warning);
+        }
         let text = text::cluster::overview(&cluster, now());
         self.print(&text, [json::cluster::state(&cluster)])
     }
@@ -89,13 +97,11 @@ impl<W: Write> Session<'_, W> {
     /// Text output is the token alone, for `$(...)`.
     async fn join_token(self, node: &str, valid_for: Duration) -> Result<(), Failure> {
         let token = self.admin().await?.create_join_token(node, valid_for).await?;
-        if token.replaces_member && self.output == Output::Text {
-            // A closed stderr cannot be reported anywhere.
-            let _ = writeln!(
-                io::stderr(),
-                "warning: {node} is a member: a node that joins with this token takes its place, and \
-                 its replicas are rebuilt"
-            );
+        if token.replaces_member {
+            self.warn(&format!(
+                "{node} is a member: a node that joins with this token takes its place, and its \
+                 replicas are rebuilt"
+            ));
         }
         self.print(&format!("{}\n", token.secret), [json::cluster::join_token(node, &token)])
     }

@@ -13,6 +13,8 @@ use crate::{
 
 /// How long an activation is waited for beyond its canary time, by default.
 const WAIT_AFTER_CANARY: Duration = Duration::from_secs(600);
+/// Less fuel than this is probably a mistake: it is the cost of some 25 writes alone.
+const LITTLE_FUEL: u64 = 10_000;
 
 impl<W: Write> Session<'_, W> {
     pub(super) async fn plugin(self, command: PluginCommand) -> Result<(), Failure> {
@@ -64,6 +66,13 @@ impl<W: Write> Session<'_, W> {
     }
 
     async fn activate(mut self, activate: Activate) -> Result<(), Failure> {
+        if (1..LITTLE_FUEL).contains(&activate.fuel) {
+            self.warn(&format!(
+                "--fuel {} is very little, and each command that needs more fails; \
+                 `raft-kv-plugin bench` shows how much yours need",
+                activate.fuel
+            ));
+        }
         let mut activation = Activation::new(activate.name, activate.version)
             .shards(activate.shards)
             .limits(activate.fuel, activate.memory_bytes)

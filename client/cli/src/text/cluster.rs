@@ -10,6 +10,7 @@ use raft_kv_client::{
     ClusterNode, ClusterOperation, ClusterShard, ClusterState, FailedReplica, LevelStatus,
     OperationState, RebuildPreview, TimeChange,
 };
+use raft_kv_text::escape;
 
 use super::{
     on_or_off, or_dash, size, slots,
@@ -19,6 +20,8 @@ use super::{
 
 /// Operations that have ended, in the overview.
 const ENDED_SHOWN: usize = 5;
+/// Shards whose reason for not serving is in the overview.
+const REASONS_SHOWN: usize = 10;
 
 /// The cluster in a line, its nodes, its shards, and what is or was done to it.
 pub fn overview(cluster: &ClusterState, now: Duration) -> String {
@@ -35,6 +38,10 @@ pub fn overview(cluster: &ClusterState, now: Duration) -> String {
         text += &level(status);
     }
     let _ = write!(text, "\n{}\n{}", nodes(&cluster.nodes), shards(&cluster.shards));
+    for (place, line) in troubles(cluster).iter().enumerate() {
+        let gap = if place == 0 { "\n" } else { "" };
+        let _ = writeln!(text, "{gap}{}", escape(line));
+    }
     let mut shown: Vec<ClusterOperation> = cluster.operations.clone();
     shown.sort_by_key(|operation| Reverse(operation.id));
     let mut ended = 0;
@@ -48,6 +55,30 @@ pub fn overview(cluster: &ClusterState, now: Duration) -> String {
     text
 }
 
+/// Whether the cluster's majority is lost, and why shards do not serve; a line each.
+fn troubles(cluster: &ClusterState) -> Vec<String> {
+    let mut lines = Vec::new();
+    let meta = || cluster.nodes.iter().filter(|node| node.meta);
+    let down = meta().filter(|node| node.state != "up").map(|node| node.node_id.as_str());
+    let down: Vec<&str> = down.collect();
+    if !down.is_empty() && 2 * down.len() >= meta().count() {
+        lines.push(format!(
+            "the cluster's majority is lost: {} of the {} nodes of the meta group are down ({}); \
+             start them, or see docs/operate/disaster.md if their data is gone",
+            down.len(),
+            meta().count(),
+            down.join(", ")
+        ));
+    }
+    let mut reasons = cluster.shards.iter().filter_map(|shard| shard.reason.as_ref());
+    lines.extend(reasons.by_ref().take(REASONS_SHOWN).cloned());
+    let more = reasons.count();
+    if more > 0 {
+        lines.push(format!("shards that do not serve besides these: {more}; see `shard show`"));
+    }
+    lines
+}
+
 /// The feature level in a line, and a line for each reason why it does not rise.
 pub fn level(status: &LevelStatus) -> String {
     let mut text = format!("feature level {}", status.level);
@@ -57,7 +88,7 @@ pub fn level(status: &LevelStatus) -> String {
     }
     text += if status.held { ", held\n" } else { "\n" };
     for reason in &status.waiting_for {
-        let _ = writeln!(text, "  {reason}");
+        let _ = writeln!(text, "  {}", escape(reason));
     }
     text
 }
@@ -134,7 +165,8 @@ pub fn rebuild_preview(preview: &RebuildPreview) -> String {
             or_dash(replica.reason.clone()),
         ]
     }));
-    let lost: String = preview.may_be_lost.iter().map(|lost| format!("  {lost}\n")).collect();
+    let lost: String =
+        preview.may_be_lost.iter().map(|lost| format!("  {}\n", escape(lost))).collect();
     let lost = match lost.is_empty() {
         true => "the nodes know of no writes that would be lost\n".to_owned(),
         false => format!("may be lost:\n{lost}"),
@@ -232,7 +264,7 @@ pub fn end(operation: &ClusterOperation) -> String {
         let _ = write!(text, " (operation {id})");
     }
     if !message.is_empty() {
-        let _ = write!(text, ": {message}");
+        let _ = write!(text, ": {}", escape(message));
     }
     text
 }

@@ -4,6 +4,7 @@
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, TableComponent, presets};
 use console::Term;
+use raft_kv_text::escape;
 
 /// Where a table is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +26,7 @@ impl Layout {
     pub fn table<const N: usize>(self, rows: &[[String; N]]) -> String {
         let Some((header, rows)) = rows.split_first() else { return String::new() };
         let mut table = Table::new();
-        table.load_preset(presets::NOTHING).set_header(header).add_rows(rows);
+        table.load_preset(presets::NOTHING).set_header(header).add_rows(rows.iter().map(cells));
         if self != Self::Piped {
             table.set_style(TableComponent::HeaderLines, '─');
             for (place, column) in table.column_iter_mut().enumerate() {
@@ -57,13 +58,18 @@ pub fn table<const N: usize>(rows: &[[String; N]]) -> String {
 /// Names and values for stdout, one pair per row.
 pub fn fields(rows: &[[String; 2]]) -> String {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).add_rows(rows);
+    table.load_preset(presets::NOTHING).add_rows(rows.iter().map(cells));
     Layout::of_stdout().render(table)
 }
 
+/// The cells of a row, each on one line.
+fn cells<const N: usize>(row: &[String; N]) -> [String; N] {
+    row.each_ref().map(|cell| escape(cell).into_owned())
+}
+
 /// Whether a column holds numbers, with or without a unit, and otherwise only dashes.
-fn is_numeric<'a>(cells: impl Iterator<Item = &'a str>) -> bool {
-    let mut cells = cells.filter(|cell| *cell != "-").peekable();
+fn is_numeric<'a>(column: impl Iterator<Item = &'a str>) -> bool {
+    let mut cells = column.filter(|cell| *cell != "-").peekable();
     cells.peek().is_some()
         && cells.all(|cell| cell.split(' ').next().is_some_and(|word| word.parse::<f64>().is_ok()))
 }

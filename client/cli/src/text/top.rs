@@ -1,5 +1,7 @@
 //! A frame of `top` as text.
 
+use raft_kv_text::escape;
+
 use super::{
     Layout,
     cluster::{is_running, node_state, progress, shard_state},
@@ -13,6 +15,7 @@ pub fn frame(frame: &Frame<'_>, limit: usize, layout: Layout) -> String {
     lines.extend(frame.warnings.iter().map(|warning| format!("warning: {warning}")));
     let running = frame.cluster.operations.iter().filter(|operation| is_running(operation));
     lines.extend(running.map(progress));
+    let lines: Vec<_> = lines.iter().map(|line| escape(line)).collect();
 
     let mut parts = vec![lines.join("\n") + "\n", layout.table(&nodes(frame))];
     if !frame.kinds.is_empty() {

@@ -137,6 +137,14 @@ pub enum NotCarriedOver {
         /// Why not.
         failure: PluginFailure,
     },
+    /// It fails before it gets a command.
+    #[error("every command of {plugin} would fail within these limits: {failure}")]
+    TakesNoCommand {
+        /// Name and version of the plugin.
+        plugin: String,
+        /// How.
+        failure: PluginFailure,
+    },
     /// `migrate` failed.
     #[error("`migrate` of {by} failed in slot {slot}: {failure}")]
     Failed {
@@ -260,6 +268,13 @@ impl Machine {
         let started = self.long_readers.run(|executor| executor.try_start(&module, &limits))?;
         if let Err(failure) = started {
             return Ok(NotCarriedOver::NeverStarts { plugin: module.to_string(), failure }.into());
+        }
+        if !force
+            && let Some(failure) =
+                self.long_readers.run(|executor| executor.try_first_call(&module, &limits))?
+        {
+            let plugin = module.to_string();
+            return Ok(NotCarriedOver::TakesNoCommand { plugin, failure }.into());
         }
         let record = ShardDescriptor { allowance, ..shard.record.shard.clone() };
         let view = ReadView::Snapshot(snapshot);

@@ -172,6 +172,8 @@ struct State {
     hindrance: String,
     /// Whom it waits for, and why.
     missing: Vec<String>,
+    /// Why a member that answers does not let this node back in.
+    refusal: Option<String>,
 }
 
 impl Introduction {
@@ -179,7 +181,15 @@ impl Introduction {
     pub fn unborn(me: Member, founding: Founding) -> Self {
         let hindrance = "the cluster is not born yet".to_owned();
         let level = FeatureLevel::NEWEST;
-        let state = State { me, founding, cluster_id: None, level, hindrance, missing: Vec::new() };
+        let state = State {
+            me,
+            founding,
+            cluster_id: None,
+            level,
+            hindrance,
+            missing: Vec::new(),
+            refusal: None,
+        };
         Introduction { state: Arc::new(Mutex::new(state)) }
     }
 
@@ -258,6 +268,9 @@ impl Introduction {
         let hindrance = self.hindrance();
         let state = self.state.lock();
         let missing = state.missing.join(", ");
+        if let Some(refusal) = &state.refusal {
+            return format!("{hindrance}, and is refused: {refusal}; waiting for {missing}");
+        }
         match &state.cluster_id {
             _ if missing.is_empty() => hindrance,
             None => format!("{hindrance}: waiting for {missing}"),
@@ -279,6 +292,11 @@ impl Introduction {
             from: Some(state.me.to_wire()),
             founding: Some(state.founding.to_wire()),
         }
+    }
+
+    /// Notes that a member refuses this node, which more members would not change.
+    pub fn set_refusal(&self, refusal: Option<String>) {
+        self.state.lock().refusal = refusal;
     }
 
     /// Notes whom this node waits for, and says so when that changes.

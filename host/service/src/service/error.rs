@@ -31,12 +31,14 @@ pub enum ServiceError {
         is_over: bool,
     },
     /// Another node leads the shard, or none does. Nothing happened.
-    #[error("this node does not lead shard {shard}{}", at_leader(.leader))]
+    #[error("this node does not lead shard {shard}{}{lost_majority}", at_leader(.leader))]
     NotLeader {
         /// The shard.
         shard: String,
         /// The leader's id and address, if known.
         leader: Option<(String, String)>,
+        /// A clause that names the missing voters, if they leave no majority; otherwise empty.
+        lost_majority: String,
     },
     /// The shard can not serve the request now. Nothing happened.
     #[error("{} is unavailable: {reason}", named(.shard))]
@@ -60,7 +62,7 @@ pub enum ServiceError {
     },
     /// The shard is about to be merged into another, or deleted, or gets another plugin. Nothing
     /// happened.
-    #[error("shard {shard} is frozen: it is merged into another, deleted, or gets another plugin")]
+    #[error("shard {shard} is frozen for a merge, a deletion, a restore or a change of its plugin")]
     Frozen {
         /// The shard.
         shard: String,
@@ -279,7 +281,9 @@ impl ServiceError {
     ) -> Self {
         let shard = shard.to_owned();
         match error {
-            RequestError::NotLeader { .. } => ServiceError::NotLeader { shard, leader: node },
+            RequestError::NotLeader { .. } => {
+                ServiceError::NotLeader { shard, leader: node, lost_majority: String::new() }
+            }
             RequestError::DiskFull { node: number } => {
                 let node = node.map_or_else(|| number.to_string(), |(id, _)| id);
                 ServiceError::DiskFull { shard, node }

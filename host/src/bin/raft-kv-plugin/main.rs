@@ -22,12 +22,15 @@ use raft_kv::{
         toolchain::{self, BuildError},
     },
     client::duration::parse_or_seconds,
+    logging::EscapedFields,
     meta::FeatureLevel,
     service::level_of_module,
     wasm::{
-        HostError, Limits, ModuleError, ModuleHash, PluginEngine, PluginModule, interface_faults,
+        Executor, HostError, Limits, ModuleError, ModuleHash, PluginEngine, PluginModule, Reuse,
+        interface_faults,
     },
 };
+use raft_kv_text::{escape, escape_lines, to_stderr};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -194,7 +197,14 @@ impl From<BuildError> for Failure {
 const STACK_BYTES: usize = 8 << 20;
 
 fn main() -> ExitCode {
-    let command = Arguments::parse().command;
+    let command = match Arguments::try_parse() {
+        Ok(arguments) => arguments.command,
+        Err(error) if error.use_stderr() => {
+            to_stderr(&error);
+            return ExitCode::from(2);
+        }
+        Err(error) => error.exit(),
+    };
     // A process's first thread has the stack that the shell allows it.
     let worker = thread::Builder::new().stack_size(STACK_BYTES).spawn(|| run(command));
     let done = match worker.map(thread::JoinHandle::join) {
@@ -209,7 +219,7 @@ fn main() -> ExitCode {
         Err(Failure::Usage(message)) => (message, 2),
         Err(Failure::Here(message)) => (message, 3),
     };
-    eprintln!("raft-kv-plugin: {message}");
+    to_stderr(&format_args!("raft-kv-plugin: {message}"));
     ExitCode::from(code)
 }
 
@@ -282,7 +292,8 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
         (level, feature) => format!("{feature} requires feature level {level}"),
     };
     let skipped = module.initialise(&engine)?.map_err(|failure| {
-        Failure::Plugin(format!("{}: no instance can start: {failure}", path.display()))
+        let message = format!("{}: no instance can start: {failure}", path.display());
+        Failure::Plugin(escape(&message).into_owned())
     })?;
     let initialisers = match info.startup.has_initialisers() {
         true => info.startup.names().collect::<Vec<_>>().join(", "),
@@ -308,7 +319,15 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
         say(&format!("{fact:<13}{value}"))?;
     }
     if let Some(failure) = skipped {
-        say(&format!("warning: the module runs without its initialisers: {failure}"))?;
+        say(&escape(&format!("warning: the module runs without its initialisers: {failure}")))?;
+    }
+    let first =
+        Executor::new(&engine, Reuse::Never)?.try_first_call(&module, &Limits::default())?;
+    if let Some(failure) = first {
+        say(&format!(
+            "warning: `apply` fails before it gets a command, so an activation with the default \
+             limits is refused: {failure}"
+        ))?;
     }
     for warning in pitfalls::warnings(&bytes, info) {
         say(&format!("warning: {warning}"))?;
@@ -361,7 +380,7 @@ fn test(path: &Path, commands: &Path, seed: Option<u64>) -> Result<(), Failure> 
 /// Writes the plugin's log lines to stderr, each before the result of its command.
 fn show_plugin_log() {
     let lines = tracing_subscriber::fmt().with_env_filter("plugin=debug").with_writer(io::stderr);
-    lines.with_ansi(false).without_time().with_target(false).init();
+    lines.fmt_fields(EscapedFields).with_ansi(false).without_time().with_target(false).init();
 }
 
 fn counted(count: usize, one: &str, many: &str) -> String {
@@ -444,7 +463,7 @@ fn load(path: &Path, engine: &PluginEngine) -> Result<(Vec<u8>, PluginModule), F
 
 /// Writes lines to stdout. Who stops reading has seen enough.
 fn say(text: &str) -> Result<(), Failure> {
-    match writeln!(io::stdout(), "{text}") {
+    match writeln!(io::stdout(), "{}", escape_lines(text)) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             Err(Failure::Here(format!("cannot write to stdout: {error}")))
         }

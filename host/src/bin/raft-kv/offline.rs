@@ -4,6 +4,7 @@ use std::{fmt::Display, io::Write, path::PathBuf, process::ExitCode};
 
 use clap::{Args, Parser, ValueEnum};
 use raft_kv::node::offline::{Action, OfflineError, RecoverOptions, check, migrate, recover};
+use raft_kv_text::{escape, escape_json, escape_lines, to_stderr};
 use serde::Serialize;
 
 use super::{FAILED, USAGE};
@@ -79,7 +80,14 @@ enum Output {
 
 /// Runs the command that the program's arguments name.
 pub fn run() -> ExitCode {
-    let command = Command::parse();
+    let command = match Command::try_parse() {
+        Ok(command) => command,
+        Err(error) if error.use_stderr() => {
+            to_stderr(&error);
+            return ExitCode::from(USAGE);
+        }
+        Err(error) => error.exit(),
+    };
     if let Err(error) = raft_kv::failpoint::set_up(|| ()) {
         return complain(&error, USAGE);
     }
@@ -110,8 +118,10 @@ pub fn run() -> ExitCode {
 
 fn print(report: &(impl Display + Serialize), output: Output, code: u8) -> ExitCode {
     let text = match output {
-        Output::Text => Ok(report.to_string()),
-        Output::Json => serde_json::to_string(report).map(|json| json + "\n"),
+        Output::Text => Ok(escape_lines(&report.to_string()).into_owned()),
+        Output::Json => {
+            serde_json::to_string(report).map(|json| format!("{}\n", escape_json(&json)))
+        }
     };
     let printed =
         text.map_err(Into::into).and_then(|text| std::io::stdout().write_all(text.as_bytes()));
@@ -122,6 +132,6 @@ fn print(report: &(impl Display + Serialize), output: Output, code: u8) -> ExitC
 }
 
 fn complain(message: &dyn Display, code: u8) -> ExitCode {
-    eprintln!("raft-kv: {message}");
+    to_stderr(&escape(&format!("raft-kv: {message}")));
     ExitCode::from(code)
 }

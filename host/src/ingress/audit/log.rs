@@ -96,7 +96,8 @@ impl AuditLog {
         if let Some((lines, _)) = &self.file {
             let timestamp = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
             let line = serde_json::to_string(&Dated { timestamp, record });
-            if lines.try_send(line.expect("strings and numbers always serialize") + "\n").is_err() {
+            let line = line.expect("strings and numbers always serialize");
+            if lines.try_send(format!("{}\n", raft_kv_text::escape_json(&line))).is_err() {
                 DROPPED.inc();
             }
         }

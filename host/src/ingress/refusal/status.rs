@@ -127,7 +127,7 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
             let detail = v1::InvalidArgument { field, limit, unix_ms };
             (Code::InvalidArgument, Detail::InvalidArgument(detail))
         }
-        ServiceError::NotLeader { shard, leader } => {
+        ServiceError::NotLeader { shard, leader, .. } => {
             let (leader, address) = leader.unwrap_or_default();
             let detail = v1::NotLeader { shard, leader, address };
             (Code::Unavailable, Detail::NotLeader(detail))

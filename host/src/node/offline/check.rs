@@ -63,7 +63,7 @@ pub struct ReplicaSummary {
     pub committed: Option<u64>,
     /// The end of its log, likewise.
     pub last: Option<u64>,
-    /// The rows stored in its slots, sessions included; none if they cannot be read.
+    /// The rows stored in its slots as of `applied`, sessions included; none if they cannot be read.
     pub rows: Option<u64>,
 }
 
@@ -320,15 +320,20 @@ impl Display for Inspection {
         }
         let known = |number: Option<u64>| number.map_or("-".to_owned(), |known| known.to_string());
         for ReplicaSummary { shard, slots, applied, committed, last, rows } in &self.replicas {
+            let unapplied = match last.map_or(0, |last| last.saturating_sub(*applied)) {
+                0 => String::new(),
+                entries => format!(" (log entries not in them yet: {entries})"),
+            };
             let (committed, last, rows) = (known(*committed), known(*last), known(*rows));
             let indexes = format!("applied {applied}, committed {committed}, last {last}");
             match slots.is_empty() {
                 true => writeln!(f, "{shard}: {indexes}")?,
-                false => writeln!(f, "{shard} (slots {slots}): {indexes}, rows {rows}")?,
+                false => writeln!(f, "{shard} (slots {slots}): {indexes}, rows {rows}{unapplied}")?,
             }
         }
         for Finding { severity, part, message, advice } in &self.findings {
             let severity = if *severity == Severity::Damage { "damage" } else { "warning" };
+            let message = raft_kv_text::escape(message);
             writeln!(f, "{severity} ({part}): {message}\n  What to do: {advice}.")?;
         }
         writeln!(f, "{}", if self.damaged { "The folder is damaged." } else { "No damage found." })

@@ -158,7 +158,10 @@ impl Recovery {
         }
         for LostSlots { shard, slots } in &self.lost_slots {
             let shard = shard.as_deref().unwrap_or("unknown shards");
-            writeln!(f, "{shard} (slots {slots}): no surviving replica; all its keys are lost")?;
+            writeln!(
+                f,
+                "{shard} (slots {slots}): no surviving replica; its keys are lost, unless another node survives"
+            )?;
         }
         if !self.unowned_slots.is_empty() {
             writeln!(f, "slots {} had no shard, or it was being deleted", self.unowned_slots)?;
@@ -210,6 +213,11 @@ impl Display for Recovery {
             Outcome::AlreadyRecovered => writeln!(f, "{node} is already recovered. Start it."),
             Outcome::DryRun => {
                 self.write_plan(f)?;
+                writeln!(
+                    f,
+                    "If another node's folder survives, --export each folder and name all with \
+                     --survivors: that may keep more."
+                )?;
                 let force = if self.needs_force { " --force" } else { "" };
                 writeln!(f, "Dry run: nothing was changed. Add --confirm{force} to recover.")
             }

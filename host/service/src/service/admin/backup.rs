@@ -143,8 +143,13 @@ impl<'a> BackupFront<'a> {
     /// A module as it was uploaded.
     ///
     /// # Errors
-    /// [`ServiceError::ShardUnavailable`] if this node does not have it; another one may.
+    /// If the hash is malformed; [`ServiceError::ShardUnavailable`] if this node does not have the
+    /// module, which another one may.
     pub async fn download_plugin(&self, sha256: &str) -> Result<Bytes, ServiceError> {
+        if sha256.len() != 64 || !sha256.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            let message = "sha256 has to be the 64 hexadecimal digits that ListPlugins gives";
+            return Err(ServiceError::invalid("sha256", "64 hexadecimal digits", message));
+        }
         let (id, plugins) = (plugin_id(sha256), Arc::clone(self.admin.machine.plugins()));
         let module = self.admin.admission.run_long(move || plugins.bytes(&id)).await?;
         module.map(Bytes::from).map_err(|error| ServiceError::ShardUnavailable {

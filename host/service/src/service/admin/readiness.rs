@@ -69,7 +69,10 @@ pub(super) fn why_unavailable(
     let missing: Vec<String> = missing.collect();
     Some(match 2 * missing.len() < voters.len() {
         true => format!("shard {name} has no leader: a majority is up and is electing one"),
-        false => format!("shard {name} has no leader: missing are {}", missing.join(", ")),
+        false => format!(
+            "shard {name} has no leader, and its majority is lost: missing are {}",
+            missing.join(", ")
+        ),
     })
 }
 
@@ -79,7 +82,10 @@ fn why_frozen(record: &ShardDescriptor) -> Option<&'static str> {
         Phase::Creating { .. } => Some("is frozen: it is being created"),
         Phase::Frozen(_) => Some("is frozen: it is being merged into another shard"),
         Phase::Retired => Some("is frozen: it is being deleted"),
-        Phase::Restoring { .. } => Some("is frozen: a backup is being restored into it"),
+        Phase::Restoring { .. } => Some(
+            "is frozen: a backup is being restored into it; if that was interrupted, run `restore` \
+             again, or `restore --abort`",
+        ),
         Phase::Serving | Phase::Prepared { .. } => None,
     }
 }

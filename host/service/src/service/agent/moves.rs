@@ -46,7 +46,14 @@ impl NodeAgent {
         let leader = Leader { replica, epoch: status.epoch, members, progress: &progress };
         let message = match next_move(leader, wanted, epoch) {
             NextMove::Done => return Ok(Moved { done: true, message: String::new() }),
-            NextMove::Wait(reason) => reason,
+            NextMove::Wait(reason) => match &wanted.to {
+                Some(node) if !self.routing.is_reachable(node) => {
+                    format!(
+                        "node {node} is down or out of reach: start it, or cancel the operation"
+                    )
+                }
+                _ => reason,
+            },
             NextMove::HandOver(to) => {
                 self.hand_over(route, to).await?;
                 "another replica is taking over the leadership".to_owned()

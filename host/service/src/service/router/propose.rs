@@ -237,8 +237,9 @@ impl RequestRouter {
             let asking = self.ask(target, route, &forward, options);
             let Ok(result) = timeout_at(deadline.into(), asking).await else {
                 Bound::RequestTimeout.reached();
+                let (shard, lost) = (&route.name, self.routing.lost_majority(route.group));
                 let reason =
-                    format!("no answer from shard {} in time (request-timeout-ms)", route.name);
+                    format!("no answer from shard {shard} in time (request-timeout-ms){lost}");
                 return Err(ServiceError::OutcomeUnknown { reason });
             };
             let error = match result {

@@ -256,7 +256,7 @@ impl RequestRouter {
                 _ => unable.clear(),
             }
             if self.routing.is_lost(route, &unable) || Instant::now() >= deadline {
-                let reason = error.to_string();
+                let reason = format!("{error}{}", self.routing.lost_majority(route.group));
                 return Err(ServiceError::ShardUnavailable {
                     shard: route.name.to_string(),
                     reason,
@@ -360,7 +360,10 @@ impl RequestRouter {
                 Err(_) => {
                     return Err(ServiceError::ShardUnavailable {
                         shard: route.name.to_string(),
-                        reason: "its leader could not confirm in time that it leads".to_owned(),
+                        reason: format!(
+                            "its leader could not confirm in time that it leads{}",
+                            self.routing.lost_majority(route.group)
+                        ),
                     });
                 }
             };

@@ -83,7 +83,19 @@ impl Routing {
             }
             _ => None,
         };
-        ServiceError::of_request(error, &route.name, node)
+        let mut error = ServiceError::of_request(error, &route.name, node);
+        if let ServiceError::NotLeader { leader: None, lost_majority, .. } = &mut error {
+            *lost_majority = self.lost_majority(route.group);
+        }
+        error
+    }
+
+    /// The end of an error's message if most voters of a group are out of reach; otherwise empty.
+    pub(in crate::service) fn lost_majority(&self, group: GroupId) -> String {
+        match self.missing_votes(group) {
+            missing if missing.is_empty() => missing,
+            missing => format!("; the shard's majority is lost{missing}"),
+        }
     }
 
     /// Id and address of a node.
