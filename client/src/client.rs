@@ -46,6 +46,7 @@ pub struct ClientBuilder {
     endpoints: Vec<String>,
     request_timeout: Duration,
     connect_timeout: Duration,
+    lookup_timeout: Option<Duration>,
     direct: bool,
     token: Result<Token, &'static str>,
     tls: Option<ClientTls>,
@@ -65,7 +66,14 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets how long making a connection may take; 3 s unless set.
+    /// Sets how long the DNS lookup of a name may take; 25 s unless set. A name that was resolved
+    /// before keeps its addresses while DNS is slow or down.
+    pub fn lookup_timeout(mut self, timeout: Duration) -> Self {
+        self.lookup_timeout = Some(timeout.min(LONGEST_TIMEOUT));
+        self
+    }
+
+    /// Sets how long making a connection may take, after the lookup; 3 s unless set.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout.min(LONGEST_TIMEOUT);
         self
@@ -118,7 +126,10 @@ impl ClientBuilder {
             }
             tls => tls,
         };
-        let connector = Connector::new(tls, self.connect_timeout);
+        let mut connector = Connector::new(tls, self.connect_timeout);
+        if let Some(timeout) = self.lookup_timeout {
+            connector = connector.lookup_timeout(timeout);
+        }
         let endpoints = endpoints.into_iter().map(Endpoint::without_scheme).collect();
         let pool = Pool::connect(endpoints, connector, self.direct, token).await?;
         let cluster = Cluster::new(pool, self.request_timeout).await;
@@ -141,6 +152,7 @@ impl RaftKVClient {
             endpoints: Vec::new(),
             request_timeout: DEFAULT_REQUEST_TIMEOUT,
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
+            lookup_timeout: None,
             direct: true,
             token: Ok(Token::default()),
             tls: None,

@@ -4,8 +4,8 @@
 //! can be killed, stopped and started again on the same folder, and never
 //! outlives the test. [`http`], [`grpc`] and [`cli`] are the doors besides the
 //! client library. [`Cluster`] is several nodes, perhaps with a [`Proxy`] in each
-//! link between two of them. A [`WallClock`] makes a node's time wrong. [`Load`] writes without
-//! pause and knows afterwards what must be there; [`History`] knows whether what clients saw is
+//! link between two of them. A [`WallClock`] makes a node's time wrong, and a [`Resolver`] its DNS
+//! slow. [`Load`] writes without pause and knows afterwards what must be there; [`History`] knows whether what clients saw is
 //! linearizable, and [`Registers`] are clients that see much. [`docs`] runs the examples of the
 //! documentation.
 //!
@@ -33,8 +33,10 @@ mod load;
 mod metrics;
 mod node;
 mod port;
+mod preload;
 mod proxy;
 mod registers;
+mod resolver;
 mod shared;
 mod view;
 mod wait;
@@ -49,6 +51,7 @@ pub use node::{Node, NodeOptions};
 pub use port::ReservedPort;
 pub use proxy::Proxy;
 pub use registers::Registers;
+pub use resolver::Resolver;
 pub use rustix::process::Signal;
 pub use shared::{SharedNode, shared_node};
 pub use view::ClusterView;

@@ -1,15 +1,14 @@
 //! Nodes whose wall clocks are wrong.
 
 use std::{
-    env, fs,
+    fs,
     path::{Path, PathBuf},
-    process::Command,
     sync::OnceLock,
 };
 
 use tempfile::TempDir;
 
-use crate::{node::Node, workspace};
+use crate::{node::Node, preload};
 
 /// The wall clock of one node, which a test sets. It is right at first.
 #[derive(Debug)]
@@ -48,13 +47,7 @@ fn library() -> &'static Path {
     static LIBRARY: OnceLock<(TempDir, PathBuf)> = OnceLock::new();
     let (_, library) = LIBRARY.get_or_init(|| {
         let folder = TempDir::with_prefix("raft-kv-test-").expect("a temporary folder can be made");
-        let library = folder.path().join("wall_clock.so");
-        let compiler = env::var_os("CC").unwrap_or_else(|| "cc".into());
-        let mut command = Command::new(compiler);
-        command.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library);
-        command.arg(workspace().join("tests/fixtures/wall_clock.c"));
-        let status = command.status().expect("there is a C compiler");
-        assert!(status.success(), "the library does not compile");
+        let library = preload::compile("wall_clock", folder.path());
         (folder, library)
     });
     library

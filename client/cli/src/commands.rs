@@ -57,6 +57,10 @@ pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Resul
         .request_timeout(timeout)
         .connect_timeout(timeout.min(DEFAULT_TIMEOUT))
         .direct(!args.no_direct);
+    let builder = match args.timeout {
+        Some(timeout) => builder.lookup_timeout(timeout),
+        None => builder,
+    };
     let (without_endpoints, builder) = (builder.clone(), builder.endpoints(&args.endpoints));
     let mut escaping = Escaping(out);
     let mut out: &mut dyn Write = match is_verbatim(&args.command) {

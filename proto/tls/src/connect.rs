@@ -2,6 +2,7 @@
 
 use std::{
     env, fmt, io,
+    net::SocketAddr,
     path::{Path, PathBuf},
     pin::Pin,
     sync::Arc,
@@ -20,7 +21,9 @@ use crate::{
     accept::PEER_PROTOCOL,
     certificate::Certificate,
     certificates::Certificates,
+    dial::dial,
     error::TlsError,
+    lookup::{Found, look_up},
     pem::Pem,
     stream::{Stream, buffered},
     trust::Trust,
@@ -111,12 +114,22 @@ fn system_bundle() -> Result<Pem, TlsError> {
     }
 }
 
+/// The default time for a lookup: with a dead name server, glibc takes 5 s for each of Kubernetes' three search
+/// domains and for the name itself.
+const LOOKUP_WITHIN: Duration = Duration::from_secs(25);
+
 /// Makes connections, with or without TLS.
+///
+/// A name is looked up for each connection. While DNS is slow or down, its last known addresses are used.
 #[derive(Clone, Debug)]
 pub struct Connector {
     security: Security,
     /// For the connection and its handshake together.
     within: Duration,
+    /// For the lookup before them.
+    lookup_within: Duration,
+    /// The only address to dial, whatever the name resolves to.
+    pinned: Option<SocketAddr>,
 }
 
 #[derive(Clone, Debug)]
@@ -129,24 +142,55 @@ enum Security {
 impl Connector {
     /// For a client. With TLS, the server's certificate must name the host that is dialled.
     pub fn new(tls: Option<ClientTls>, within: Duration) -> Self {
-        Connector { security: tls.map_or(Security::Plain, Security::Client), within }
+        Self::with(tls.map_or(Security::Plain, Security::Client), within)
     }
 
     /// For a node. The other side must have the certificate of the node `callee`, or without one of any node.
     pub fn to_node(own: Arc<Certificates>, callee: Option<&str>, within: Duration) -> Self {
-        Connector { security: Security::Peer { own, callee: callee.map(Arc::from) }, within }
+        Self::with(Security::Peer { own, callee: callee.map(Arc::from) }, within)
+    }
+
+    fn with(security: Security, within: Duration) -> Self {
+        Connector { security, within, lookup_within: LOOKUP_WITHIN, pinned: None }
+    }
+
+    /// Sets how long the lookup of a name may take, besides the time for the connection; 25 s unless set.
+    #[must_use]
+    pub fn lookup_timeout(self, lookup_within: Duration) -> Self {
+        Connector { lookup_within, ..self }
+    }
+
+    /// Each address of `host:port`, with a connector that dials only that address.
+    ///
+    /// # Errors
+    /// If the lookup fails.
+    pub async fn each_address(&self, address: &str) -> Result<Vec<(SocketAddr, Self)>, TlsError> {
+        let found = look_up(address, self.lookup_within).await?;
+        let pin = |at| (at, Connector { pinned: Some(at), ..self.clone() });
+        Ok(found.addresses.into_iter().map(pin).collect())
     }
 
     /// Connects to `host:port`.
     ///
     /// # Errors
-    /// If the connection or its handshake fails, or they take too long. Nothing was sent then.
+    /// If the lookup, the connection or its handshake fails, or takes too long. Nothing was sent then.
     pub async fn stream(&self, address: &str) -> Result<Stream, TlsError> {
-        timeout(self.within, self.open(address)).await.map_err(io::Error::from)?
+        let found = match self.pinned {
+            Some(pinned) => Found { addresses: vec![pinned], is_old: false },
+            None => look_up(address, self.lookup_within).await?,
+        };
+        let opened = timeout(self.within, self.open(address, &found.addresses)).await;
+        match opened.unwrap_or_else(|late| Err(io::Error::from(late).into())) {
+            Err(TlsError::Io(error)) if found.is_old => {
+                let message = format!("{error}, at the last known address: DNS is slow or down");
+                Err(io::Error::new(error.kind(), message).into())
+            }
+            opened => opened,
+        }
     }
 
-    async fn open(&self, address: &str) -> Result<Stream, TlsError> {
-        let stream = TcpStream::connect(address).await?;
+    async fn open(&self, address: &str, found: &[SocketAddr]) -> Result<Stream, TlsError> {
+        let stream = dial(found).await?;
         stream.set_nodelay(true)?;
         let handshake = |config: Arc<ClientConfig>, stream: TcpStream| {
             host_of(address).map(|host| TlsConnector::from(config).connect(host, buffered(stream)))
@@ -177,17 +221,18 @@ impl Connector {
     /// # Errors
     /// As [`Connector::stream`]; see [`TlsError::handshake_behind`].
     pub async fn channel(&self, endpoint: Endpoint) -> Result<Channel, transport::Error> {
-        match self.security {
-            Security::Plain => endpoint.connect_timeout(self.within).connect().await,
-            _ => as_https(endpoint).connect_with_connector(self.clone()).await,
-        }
+        self.with_scheme(endpoint).connect_with_connector(self.clone()).await
     }
 
     /// Like [`Connector::channel`], but connects when the channel is used.
     pub fn lazy_channel(&self, endpoint: Endpoint) -> Channel {
+        self.with_scheme(endpoint).connect_with_connector_lazy(self.clone())
+    }
+
+    fn with_scheme(&self, endpoint: Endpoint) -> Endpoint {
         match self.security {
-            Security::Plain => endpoint.connect_timeout(self.within).connect_lazy(),
-            _ => as_https(endpoint).connect_with_connector_lazy(self.clone()),
+            Security::Plain => endpoint,
+            _ => as_https(endpoint),
         }
     }
 }

@@ -23,6 +23,14 @@ pub enum TlsError {
     /// The other side was reached, but one side does not accept the other.
     #[error("the TLS handshake failed: {0}")]
     Handshake(String),
+    /// A name has no address, or no name server answers.
+    #[error("the DNS lookup of {host} failed: {reason}")]
+    Lookup {
+        /// The name.
+        host: String,
+        /// The resolver's error.
+        reason: String,
+    },
     /// The connection could not be made, or broke.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -38,6 +46,13 @@ impl TlsError {
             Some(inner) => TlsError::Handshake(explain(inner)),
             None => TlsError::Io(error),
         }
+    }
+
+    /// The failed lookup among the causes of an error, if there is one.
+    pub fn lookup_behind<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a TlsError> {
+        let causes = std::iter::successors(Some(error), |cause| (*cause).source());
+        let mut ours = causes.filter_map(|cause| cause.downcast_ref::<TlsError>());
+        ours.find(|error| matches!(error, TlsError::Lookup { .. }))
     }
 
     /// The failed handshake among the causes of an error, if there is one.

@@ -20,8 +20,10 @@ mod authority;
 mod certificate;
 mod certificates;
 mod connect;
+mod dial;
 mod error;
 mod halves;
+mod lookup;
 mod pem;
 mod stream;
 #[cfg(test)]

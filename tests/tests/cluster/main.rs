@@ -17,6 +17,7 @@ mod folders;
 mod kills;
 mod leases;
 mod members;
+mod names;
 mod once;
 mod partitions;
 mod pauses;

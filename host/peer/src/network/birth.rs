@@ -405,16 +405,14 @@ fn check(
 
 /// Asks a member how things are; the error says why it does not answer.
 async fn ask(member: &Member, route: &Route, request: MeetRequest) -> Result<MeetResponse, String> {
-    let asking = async {
-        let channel = dial::channel(route).await.map_err(|error| {
-            let handshake = TlsError::handshake_behind(&error);
-            handshake.map_or_else(|| "not reachable".to_owned(), TlsError::to_string)
-        })?;
-        let answer = dial::client(channel).meet(request).await;
-        answer.map(tonic::Response::into_inner).map_err(|status| dial::describe(&status))
-    };
-    match timeout(ANSWER_WITHIN, asking).await {
-        Ok(answer) => answer,
+    let channel = dial::channel(route).await.map_err(|error| {
+        let cause = TlsError::handshake_behind(&error).or(TlsError::lookup_behind(&error));
+        cause.map_or_else(|| "not reachable".to_owned(), TlsError::to_string)
+    })?;
+    let mut client = dial::client(channel);
+    match timeout(ANSWER_WITHIN, client.meet(request)).await {
+        Ok(Ok(answer)) => Ok(answer.into_inner()),
+        Ok(Err(status)) => Err(dial::describe(&status)),
         Err(_) => Err(format!("no answer from {}", member.node_id)),
     }
 }

@@ -23,7 +23,7 @@ use crate::supervisor::supervise;
 
 /// Between two rounds of trying hints.
 const SEARCH_EVERY: Duration = Duration::from_millis(500);
-/// Time to connect to a hint and get its hello.
+/// Time to look a hint up, and again to connect to it and get its hello.
 const PROBE_WITHIN: Duration = Duration::from_secs(3);
 /// Time in which a removed node can still learn how its removal ended.
 const FAREWELL: Duration = Duration::from_secs(2);
@@ -142,12 +142,16 @@ impl Network {
     /// Exchanges hellos with a node, if it is at this address. Both then know where the other is.
     async fn probe(&self, node: String, address: String) {
         let route = self.config.dialer.route(Some(&node), &address);
-        let greeting = dial::greet(&route, self.hello_with_address(&node));
-        if let Ok(Some(theirs)) = timeout(PROBE_WITHIN, greeting).await
-            && theirs.from == node
-            && self.check_hello(&theirs).is_ok()
-        {
-            self.follow(&theirs);
+        // A late answer is kept for the next round.
+        let Ok(Ok(routes)) = timeout(PROBE_WITHIN, route.each_address()).await else { return };
+        for (_, route) in routes {
+            let greeting = dial::greet(&route, self.hello_with_address(&node));
+            if let Ok(Some(theirs)) = timeout(PROBE_WITHIN, greeting).await
+                && theirs.from == node
+                && self.check_hello(&theirs).is_ok()
+            {
+                return self.follow(&theirs);
+            }
         }
     }
 }

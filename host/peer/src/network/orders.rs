@@ -2,6 +2,7 @@
 //! carries Raft messages.
 
 use std::{
+    collections::BTreeMap,
     pin::Pin,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -135,14 +136,40 @@ pub fn reply_to<C: Call>(response: OrderResponse) -> Result<C::Reply, RequestErr
         .ok_or_else(|| RequestError::OutcomeUnknown("its answer is missing".into()))
 }
 
-/// Asks a node of a cluster to be made one of it.
+/// Asks a node of a cluster to be made one of it. A name may list several nodes, this one among them, so
+/// its addresses are asked in turn until one decides.
 pub async fn join_cluster(route: &Route, request: JoinRequest) -> Result<JoinResponse, Status> {
+    let routes = route.each_address().await;
+    let routes = routes.map_err(|error| Status::unavailable(error.to_string()))?;
+    if let [(_, only)] = &routes[..] {
+        return join_at(only, request).await;
+    }
+    let mut undecided = BTreeMap::new();
+    for (address, route) in routes {
+        match join_at(&route, request.clone()).await {
+            Err(status) if !is_refusal(&status) => {
+                undecided.insert(address, format!("{address}: {}", dial::describe(&status)));
+            }
+            decided => return decided,
+        }
+    }
+    Err(Status::unavailable(undecided.into_values().collect::<Vec<_>>().join("; ")))
+}
+
+async fn join_at(route: &Route, request: JoinRequest) -> Result<JoinResponse, Status> {
     let unreachable = |error: tonic::transport::Error| Status::from_error(error.into());
     let channel = dial::channel(route).await;
     let mut client = dial::client(channel.map_err(unreachable)?);
     let answer = timeout(ANSWER_WITHIN, client.join(request)).await;
     let late = |_| Status::deadline_exceeded("no answer in time");
     Ok(answer.map_err(late)??.into_inner())
+}
+
+fn is_refusal(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::FailedPrecondition | Code::Unimplemented | Code::InvalidArgument | Code::NotFound
+    )
 }
 
 /// What a call that failed says of the order: only if the node was never reached, or
@@ -153,11 +180,7 @@ fn failed(node: &str, status: &Status) -> RequestError {
         return RequestError::Overloaded;
     }
     let reason = format!("node {node}: {}", dial::describe(status));
-    let was_refused = matches!(
-        status.code(),
-        Code::FailedPrecondition | Code::Unimplemented | Code::InvalidArgument | Code::NotFound
-    );
-    match was_refused || raft_kv_proto::never_connected(status) {
+    match is_refusal(status) || raft_kv_proto::never_connected(status) {
         true => RequestError::Unavailable(reason),
         false => RequestError::OutcomeUnknown(reason),
     }

@@ -18,7 +18,7 @@ impl Peer {
             sent: TrafficCounter::default(),
             connected: AtomicBool::new(false),
             advertised: Mutex::default(),
-            trouble: Mutex::default(),
+            trouble: Mutex::new("the first DNS lookup or connection is under way".to_owned()),
             next_request: AtomicU64::new(0),
             dialer: OnceLock::new(),
             channel: OnceLock::new(),

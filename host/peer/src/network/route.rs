@@ -1,12 +1,12 @@
 //! How this node reaches another: at which address, and whether with TLS.
 
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc, time::Duration};
 
-use raft_kv_tls::{Certificates, Connector};
+use raft_kv_tls::{Certificates, Connector, TlsError};
 
 use super::{Address, host_and_port};
 
-/// Making a connection, with its handshake, takes at most so long.
+/// Making a connection, with its handshake, takes at most so long. The lookup of a name has its own limit.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 
 /// Makes the [`Route`] of every call to another node.
@@ -46,6 +46,15 @@ impl Dialer {
             }
             _ => address.to_owned(),
         }
+    }
+}
+
+impl Route {
+    /// A route to each address of this one's name, which may stand for several nodes.
+    pub(super) async fn each_address(&self) -> Result<Vec<(SocketAddr, Route)>, TlsError> {
+        let pinned = self.connector.each_address(&self.address).await?;
+        let route = |(at, connector)| (at, Route { address: self.address.clone(), connector });
+        Ok(pinned.into_iter().map(route).collect())
     }
 }
 

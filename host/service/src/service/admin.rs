@@ -17,7 +17,7 @@ mod status;
 mod survey;
 mod target_disk;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicBool};
 
 use raft_lite::MultiRaft;
 
@@ -55,6 +55,8 @@ pub struct AdminFront {
     router: Arc<RequestRouter>,
     plugins: Arc<PluginKeeper>,
     agent: Arc<NodeAgent>,
+    /// Whether this node has reached another since its start, or needed none.
+    has_had_contact: AtomicBool,
 }
 
 impl AdminFront {
@@ -77,6 +79,7 @@ impl AdminFront {
             router,
             plugins,
             agent,
+            has_had_contact: AtomicBool::new(false),
         }
     }
 

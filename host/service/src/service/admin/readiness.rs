@@ -3,6 +3,8 @@
 //! The two are kept apart. Most shards are on all nodes of a small cluster, so if one leaderless shard
 //! made its nodes unready, a load balancer would cut clients off from all healthy shards.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use raft_kv_proto::v1::ReplicaReport;
 use raft_lite::{GroupId, NodeId, Role};
 use serde::Serialize;
@@ -114,6 +116,19 @@ impl AdminFront {
         }
         if !self.meta.copy().nodes.contains_key(&self.info.node_id) {
             return Err("the node is not on the cluster's list of members".to_owned());
+        }
+        self.first_contact()
+    }
+
+    /// Fails until another node was reached once. A later loss of contact may be the others' fault.
+    fn first_contact(&self) -> Result<(), String> {
+        if !self.has_had_contact.load(Relaxed) {
+            // The only voter needs nobody, and a node that is to join may find only ready ones.
+            let missing = self.routing.missing_votes(META_GROUP);
+            if !missing.is_empty() && self.network.any_peer().is_none() {
+                return Err(format!("the node has reached no other since its start{missing}"));
+            }
+            self.has_had_contact.store(true, Relaxed);
         }
         Ok(())
     }

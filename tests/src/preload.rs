@@ -1,0 +1,21 @@
+//! Libraries that stand in for parts of libc in a program under test.
+
+use std::{
+    env,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use crate::workspace;
+
+/// Compiles `tests/fixtures/NAME.c` into this folder, for `LD_PRELOAD`.
+pub(crate) fn compile(name: &str, folder: &Path) -> PathBuf {
+    let library = folder.join(format!("{name}.so"));
+    let compiler = env::var_os("CC").unwrap_or_else(|| "cc".into());
+    let mut command = Command::new(compiler);
+    command.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library);
+    command.arg(workspace().join(format!("tests/fixtures/{name}.c"))).arg("-ldl");
+    let status = command.status().expect("there is a C compiler");
+    assert!(status.success(), "the library does not compile");
+    library
+}
