@@ -38,7 +38,9 @@ pub(crate) fn is_plain_name(name: &str) -> bool {
 /// Makes the folder of a new backup, for its owner alone. An empty one may be there already.
 pub(crate) fn make_folder(folder: &Path) -> Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(Error::at(folder))?;
-    if fs::read_dir(folder).map_err(Error::at(folder))?.next().is_some() {
+    // A new volume has this folder at its root.
+    let mut entries = fs::read_dir(folder).map_err(Error::at(folder))?;
+    if !entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")) {
         return Err(Error::FolderNotEmpty(folder.to_owned()));
     }
     sync_folder(&folder.join(".."))

@@ -6,6 +6,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
+/// The folder that a new ext4 volume has at its root. It belongs to root, and others cannot read it.
+pub const LOST_AND_FOUND: &str = "lost+found";
+
+/// The paths in a folder, without [`LOST_AND_FOUND`].
+pub fn entries_of(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path()));
+    let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| !path.ends_with(LOST_AND_FOUND));
+    Ok(paths)
+}
+
 /// Writes a file so that after a crash it is there whole or not at all.
 pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let draft = draft_of(path);

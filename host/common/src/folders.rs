@@ -47,11 +47,15 @@ struct Staged {
 impl SnapshotFolders {
     /// Below `path`, which is emptied.
     pub fn open(path: PathBuf) -> io::Result<Self> {
-        match fs::remove_dir_all(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
+        if path.is_symlink() {
+            // Its target may hold other people's files.
+            fs::remove_file(&path)?;
         }
+        // The folder itself stays: a volume may be mounted there.
         fs::create_dir_all(&path)?;
+        for left in crate::files::entries_of(&path)? {
+            if left.is_dir() { fs::remove_dir_all(left)? } else { fs::remove_file(left)? }
+        }
         // Others may still ask for those that were made before the node started.
         let next = Mutex::new(rand::random_range(1..u64::MAX / 2));
         let (arriving, received) = (Mutex::default(), AtomicU64::new(0));

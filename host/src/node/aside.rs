@@ -13,6 +13,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use raft_kv_common::files::LOST_AND_FOUND;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -129,7 +130,7 @@ fn relocate_within(folder: &Path, aside: &str) -> io::Result<()> {
     fs::create_dir_all(&aside)?;
     // The file system's own folder stays, and so does what was set aside before.
     let stays =
-        |name: &OsString| name == "lost+found" || name.to_string_lossy().starts_with(PREFIX);
+        |name: &OsString| name == LOST_AND_FOUND || name.to_string_lossy().starts_with(PREFIX);
     for name in names.into_iter().filter(|name| !stays(name)) {
         fs::rename(folder.join(&name), aside.join(&name))?;
     }

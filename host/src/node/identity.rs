@@ -7,6 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use raft_kv_common::files::entries_of;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{aside::Doubted, format};
@@ -175,13 +176,20 @@ pub enum IdentityError {
         folder: PathBuf,
     },
     /// The system refuses it.
-    #[error("cannot use the data folder {folder}: {source}")]
+    #[error("cannot use the data folder {folder}: {source}{}", advice_on_access(source))]
     Io {
         /// The folder.
         folder: PathBuf,
         /// What the system said.
         source: io::Error,
     },
+}
+
+fn advice_on_access(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => "; give it to the user that runs the node (chown)",
+        _ => "",
+    }
 }
 
 fn advice_on(format: u32) -> &'static str {
@@ -386,8 +394,13 @@ fn refuse_foreign(folder: &Path) -> Result<(), IdentityError> {
     let io = |source| IdentityError::Io { folder: folder.to_owned(), source };
     // A start that was interrupted leaves the lock and a file's draft.
     let left_over = [folder.join(LOCK_FILE), draft_of(&folder.join(UNBORN_FILE))];
-    for entry in fs::read_dir(folder).map_err(io)? {
-        if !left_over.contains(&entry.map_err(io)?.path()) {
+    // These may be volumes of their own, or links to such.
+    let is_empty_volume = |path: &Path| {
+        ["state", "raft", "snapshots", "plugins"].iter().any(|name| path.ends_with(name))
+            && entries_of(path).is_ok_and(|entries| entries.is_empty())
+    };
+    for path in entries_of(folder).map_err(io)? {
+        if !left_over.contains(&path) && !is_empty_volume(&path) {
             return Err(IdentityError::NotANode { folder: folder.to_owned() });
         }
     }

@@ -11,6 +11,7 @@ use std::{
     path::Path,
 };
 
+use raft_kv_common::files::entries_of;
 use raft_lite::{LogPosition, LogState, LogStore, Startup};
 use serde::Serialize;
 
@@ -100,7 +101,7 @@ pub fn check(folder: &Path) -> Result<Inspection, OfflineError> {
     let mut found = Inspection::default();
     let identity = match identity::peek(folder) {
         Ok(Some(identity)) => Some(identity),
-        Ok(None) if folder.join("state").is_dir() => {
+        Ok(None) if entries_of(&folder.join("state")).is_ok_and(|files| !files.is_empty()) => {
             found.damage("identity", format!("{IDENTITY_FILE} is missing"), REPLACE);
             None
         }
