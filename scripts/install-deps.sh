@@ -12,7 +12,8 @@
 #   profile  what building needs, perf, Python and Perl; and flamegraph.pl, in the same folder as the tools below
 #   dist     what building needs, Python, git, and Debian's tools for packages
 #   tools    what `make test-tools` needs: Python, Node.js, curl, ip and systemd's programs; and, in the
-#            folder tools/ of cargo's target directory, Prometheus and the packages pinned in scripts/tools/
+#            folder tools/ of cargo's target directory, Prometheus, nginx, HAProxy and the packages pinned in
+#            scripts/tools/
 #   api      what building needs, and cargo-semver-checks in that folder
 #   shell-lint, python-lint    ShellCheck; ruff and mypy in that folder
 #
@@ -37,6 +38,12 @@ need() { # need REASON PACKAGE...
     say "$1: needs $(shift; echo "$*")"
     shift
     packages="$packages $*"
+}
+
+check_linux() {
+    system=$(uname -s)
+    [ "$system" = Linux ] ||
+        give_up "RaftKV's node requires Linux, and this is $system: use a container or a virtual machine"
 }
 
 check_cargo() {
@@ -196,6 +203,25 @@ install_prometheus() {
     done
 }
 
+# These would start services too. HAProxy's libraries start none, and are installed.
+install_proxies() {
+    for program in nginx haproxy; do
+        if has "$program" || [ -x "/usr/sbin/$program" ] || [ -x "$tools/bin/$program" ]; then continue; fi
+        has apt-get || give_up "this system has no apt-get: put nginx and haproxy on the PATH"
+        say "unpacking $program into $tools/bin"
+        unpack "$program" "usr/sbin/$program" 2>/dev/null || unpack "$program" "usr/sbin/$program" update ||
+            give_up "apt-get could not download $program"
+    done
+    if [ ! -x "$tools/bin/haproxy" ] || "$tools/bin/haproxy" -v >/dev/null 2>&1; then return; fi
+    packages=
+    for library in $(apt-cache depends haproxy | sed -n 's/^ *Depends: \(lib.*\)/\1/p'); do
+        # Naming one that is installed would upgrade it.
+        dpkg -s "$library" 2>/dev/null | grep -q '^Status: .* installed' || need "HAProxy links it" "$library"
+    done
+    [ -n "$packages" ] || give_up "$tools/bin/haproxy lacks libraries: run apt-get update, and this again"
+    install_packages
+}
+
 # Debian has flamegraph.pl only as a part of a profiler for Perl.
 install_flamegraph() {
     if has inferno-flamegraph || has flamegraph.pl || [ -x "$tools/bin/flamegraph.pl" ]; then return; fi
@@ -256,10 +282,12 @@ install_python_linters() {
 install_tools() {
     mkdir -p "$tools"
     install_prometheus
+    install_proxies
     install_python_packages
     install_node_packages
 }
 
+case $purpose in plugins | *-lint) ;; *) check_linux ;; esac
 case $purpose in
     build | api) check_cargo; check_build ;;
     lint) check_cargo; check_build; check_lint ;;

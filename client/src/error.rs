@@ -13,7 +13,7 @@ use raft_kv_proto::{
 use raft_kv_tls::TlsError;
 use tonic::{Code, Status};
 
-use crate::{duration, views::ClusterOperation};
+use crate::{duration, proxy, views::ClusterOperation};
 
 /// The key-value plugin's own code for a put or delete that found another version
 /// (`PutRequest` in `kv.proto`).
@@ -244,6 +244,7 @@ impl Error {
             return Self::Unavailable { message };
         }
         // What a status that a node sent means.
+        let status = proxy::explain(status);
         match detail_of(&status) {
             Some(Detail::OtherCluster(_)) => Self::OtherCluster {
                 endpoint: endpoint.to_string(),

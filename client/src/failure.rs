@@ -8,7 +8,7 @@ use raft_kv_proto::{
 };
 use tonic::{Code, Status};
 
-use crate::{endpoint::Endpoint, error::Error};
+use crate::{endpoint::Endpoint, error::Error, proxy};
 
 /// A failed attempt.
 #[derive(Debug)]
@@ -45,6 +45,7 @@ pub(crate) enum Kind {
 impl Failure {
     /// What the status of a call to `endpoint` means.
     pub fn from_call(status: Status, endpoint: &Endpoint) -> Self {
+        let status = proxy::explain(status);
         let code = status.code();
         let detail = detail_of(&status);
         let from_node = status.source().is_none();

@@ -71,6 +71,7 @@ mod failure;
 mod health;
 mod operation;
 mod pipeline;
+mod proxy;
 mod request;
 mod routing;
 mod rpc;

@@ -7,6 +7,9 @@
 //! Beyond loopback, programs reach a node under names that it cannot know. There `Host` is checked
 //! only if the request has an `Origin`, as every write of a page has, or if the operator has listed
 //! the names. A page's `GET` cannot be told from a program's, so only the list stops reads.
+//!
+//! A proxy may replace `Host` or drop its port. A page then counts as the node's own if the browser says so
+//! in `Sec-Fetch-Site`, which no page can set, and its `Origin` has one of the node's names.
 
 use std::net::IpAddr;
 
@@ -44,10 +47,14 @@ impl Hosts {
         Err(Refusal::new(Reason::Json(ApiError::new(StatusCode::FORBIDDEN, "cross_site", message))))
     }
 
+    fn lists(&self, name: &str) -> bool {
+        self.names.iter().any(|own| name.eq_ignore_ascii_case(own))
+    }
+
     /// Whether no stranger's name server can have led a browser here under this name.
     fn includes(&self, name: &str) -> bool {
         let last_label = name.rsplit_once('.').map_or(name, |(_, label)| label);
-        self.names.iter().any(|own| name.eq_ignore_ascii_case(own))
+        self.lists(name)
             || last_label.eq_ignore_ascii_case("localhost")
             || name.parse::<IpAddr>().is_ok()
     }
@@ -60,20 +67,22 @@ fn objection(request: &Request<()>, hosts: &Hosts) -> Option<&'static str> {
         Some(host) => Some(text(host)),
         None => request.uri().authority().map(|authority| authority.as_str()),
     };
-    let origin = headers.get(header::ORIGIN);
+    let (origin, site) = (headers.get(header::ORIGIN), headers.get(FETCH_SITE).map(text));
     let is_foreign_origin = origin.is_some_and(|origin| {
         let origin = text(origin).split_once("://").map(|(_, authority)| authority);
-        !origin.zip(host).is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host))
+        !origin.is_some_and(|origin| {
+            host.is_some_and(|host| origin.eq_ignore_ascii_case(host))
+                || (site == Some("same-origin") && hosts.lists(name_of(origin)))
+        })
     });
-    let is_foreign_site =
-        headers.get(FETCH_SITE).is_some_and(|site| !matches!(text(site), "same-origin" | "none"));
+    let is_foreign_site = site.is_some_and(|site| !matches!(site, "same-origin" | "none"));
     if is_foreign_origin || is_foreign_site {
         return Some("requests from web pages of other sites are refused (Origin, Sec-Fetch-Site)");
     }
     let is_checked = hosts.checks_all || origin.is_some();
     (is_checked && !hosts.includes(name_of(host?))).then_some(
         "the header Host has to be an IP address, localhost, or a name in --advertise or \
-         --allowed-hosts",
+         --allowed-hosts; behind a proxy, add the name that the proxy sends to --allowed-hosts",
     )
 }
 

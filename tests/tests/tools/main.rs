@@ -9,10 +9,12 @@ mod machines;
 mod openapi;
 mod packages;
 mod prometheus;
+mod proxies;
 mod readme;
 mod seats;
 mod terminal;
 mod unity;
+mod volumes;
 
 use std::process::Command;
 
