@@ -45,7 +45,8 @@ spec:
   replicas: 3
   # No node of a new cluster is ready before all have started.
   podManagementPolicy: Parallel
-  # In a rolling update, a restarted node catches up before the next one stops.
+  # In a rolling update, a restarted node gets time to catch up before the next one stops.
+  # This requires Kubernetes 1.34; docs/health.md has a substitute for older versions.
   minReadySeconds: 30
   selector:
     matchLabels: {app.kubernetes.io/name: raft-kv}
@@ -105,8 +106,6 @@ spec:
             - {name: RAFT_KV_LOG_FORMAT, value: json}
             # The plugin compiler shares the memory limit below, and exceeding that kills the node too.
             - {name: RAFT_KV_PLUGINS_COMPILE_MEMORY_BYTES, value: "536870912"}
-            # Its threads, by default one for each CPU of the machine, count towards that setting.
-            - {name: RAYON_NUM_THREADS, value: "4"}
           # No limit on CPU: a throttled leader misses its heartbeats.
           resources:
             requests: {cpu: "2", memory: 4Gi}

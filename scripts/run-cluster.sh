@@ -31,11 +31,11 @@ stop() {
     # One that has ended already needs no signal.
     ((${#nodes[@]} == 0)) || kill -TERM "${nodes[@]}" 2>/dev/null || true
 }
-trap stop INT TERM
+trap stop HUP INT TERM
 
 # Copies its input to stderr, with a node's name before each line.
 label() {
-    trap '' INT TERM
+    trap '' HUP INT TERM
     while IFS= read -r line || [[ -n $line ]]; do printf '%s | %s\n' "$1" "$line" >&2; done
 }
 
@@ -44,8 +44,7 @@ all_run() {
     for node in "${nodes[@]}"; do kill -0 "$node" 2>/dev/null || return 1; done
 }
 
-# Only bash 3.2 and POSIX tools from here on: macOS has no more. Job control gives each node a
-# process group of its own, so that Ctrl-C reaches it once, through this script.
+# Job control gives each node a process group of its own, so that Ctrl-C reaches it once, through this script.
 set -m
 for node in 1 2 3; do
     "$program" --node-id "node$node" --data-dir "$folder/node$node" --cluster "$cluster" \

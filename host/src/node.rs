@@ -27,7 +27,10 @@ use std::{
 };
 
 use raft_lite::{EngineLogStore, EngineOptions, Entropy, GroupId, MultiRaft, Parts, SystemClock};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::{
+    runtime::Handle,
+    task::{AbortHandle, JoinSet},
+};
 
 use crate::{
     api,
@@ -304,7 +307,10 @@ fn open_machine(
     storage: &Arc<Storage>,
     folders: &Arc<SnapshotFolders>,
 ) -> Result<(Arc<Machine>, PluginId, MetaState), NodeError> {
-    let servers = std::thread::available_parallelism().map_or(1, usize::from);
+    // Each costs address space. Long queries may also use the cores of Raft's threads.
+    let threads = Handle::current().metrics().num_workers() + config.raft.workers;
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let servers = cores.min(threads + config.raft.appliers);
     let threads = Threads { appliers: config.raft.appliers, servers };
     let folder = config.data_dir.join("plugins");
     let plugins = PluginStore::open(folder, threads.executors(), config.compiler.clone())?;

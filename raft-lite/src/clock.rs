@@ -4,6 +4,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
+#[cfg(not(target_os = "linux"))]
+compile_error!("RaftKV's node requires Linux: elsewhere, use a container or a virtual machine");
+
 /// A moment on a clock that never stops or jumps: time since the machine
 /// started, suspends included.
 pub type BootTime = Duration;

@@ -14,7 +14,6 @@ use wasmtime::{
 
 use super::check::MAX_TABLES;
 use super::error::HostError;
-use super::executor::MAX_INSTANCES_PER_EXECUTOR;
 use super::limits::{
     MAX_FRAME_BYTES, MAX_LOG_LINES_PER_SECOND, MAX_RECURSION_BYTES, MAX_STRAIGHT_STACK_BYTES,
     MAX_TABLE_ELEMENTS,
@@ -48,6 +47,14 @@ const MEMORY_RESERVATION_BYTES: u64 = 4 << 30;
 /// Address space behind it that faults. Covers the constant offsets of loads and stores.
 const MEMORY_GUARD_BYTES: u64 = 32 << 20;
 
+/// Instances that one executor keeps, of as many modules, if there is address space for them.
+const MAX_KEPT_INSTANCES: usize = 4;
+/// The pool leaves the rest of the process at least the address space of so many instances.
+const SPARE_INSTANCES: usize = 2;
+/// Bytes of an instance's own records: twice what a module at all limits of the checks needs, mostly 32 bytes
+/// for each function in a table. An instance allocates only what it uses.
+const MAX_INSTANCE_BYTES: usize = 8 << 20;
+
 /// Bytes at the start of a memory that are wiped by hand between two uses instead of being returned
 /// to the kernel: a fresh instance of a small plugin then takes no page fault.
 const KEPT_RESIDENT_BYTES: usize = 64 << 10;
@@ -70,14 +77,36 @@ pub struct PluginEngine {
 
 impl PluginEngine {
     /// Sets up the engine, with room for the instances of `max_executors` executors at a time.
-    /// Costs address space (some 20 GiB each), but no memory.
+    /// Each costs 20 GiB of address space, but no memory. Where that is not to be had, executors keep
+    /// fewer instances, down to none at 4 GiB each.
     ///
     /// # Errors
-    /// If wasmtime refuses the settings on this machine.
+    /// If wasmtime refuses the settings on this machine, or there is too little address space.
     pub fn new(max_executors: usize) -> Result<PluginEngine, HostError> {
-        let mut config = config().map_err(HostError::Engine)?;
-        config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool(max_executors)));
-        PluginEngine::with(&config, max_executors)
+        let config = config().map_err(HostError::Engine)?;
+        let pooled = |instances: usize| {
+            let mut config = config.clone();
+            config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool(instances)));
+            config
+        };
+        // An executor has those that it keeps, and the one in use.
+        let instances = |kept: usize| max_executors.saturating_mul(kept + 1);
+        let with_spare = |kept: usize| instances(kept).saturating_add(SPARE_INSTANCES);
+        let fits = |kept: &usize| Engine::new(&pooled(with_spare(*kept))).is_ok();
+        let Some(kept) = (0..=MAX_KEPT_INSTANCES).rev().find(fits) else {
+            // Any failure without a pool has another cause.
+            PluginEngine::for_compiling()?;
+            return Err(HostError::AddressSpace { bytes: address_space(with_spare(0)) });
+        };
+        if kept < MAX_KEPT_INSTANCES {
+            tracing::warn!(
+                "address space is short, so each thread keeps {kept} plugin instances instead of \
+                 {MAX_KEPT_INSTANCES}, which can slow calls: allow {} GiB (ulimit -v), or lower \
+                 server.threads",
+                address_space(with_spare(MAX_KEPT_INSTANCES)).div_ceil(1 << 30)
+            );
+        }
+        PluginEngine::with(&pooled(instances(kept)), Seats::new(max_executors, kept))
     }
 
     /// Sets up an engine that compiles and runs nothing: it takes up no address space.
@@ -87,19 +116,18 @@ impl PluginEngine {
     pub fn for_compiling() -> Result<PluginEngine, HostError> {
         let mut config = config().map_err(HostError::Engine)?;
         config.allocation_strategy(InstanceAllocationStrategy::OnDemand);
-        PluginEngine::with(&config, 0)
+        PluginEngine::with(&config, Seats::new(0, 0))
     }
 
-    fn with(config: &Config, max_executors: usize) -> Result<PluginEngine, HostError> {
+    fn with(config: &Config, seats: Seats) -> Result<PluginEngine, HostError> {
         let engine = Engine::new(config).map_err(HostError::Engine)?;
         let mut linker = Linker::new(&engine);
         let slots = SlotRule::default();
         host_calls::link(&mut linker, Arc::clone(&slots)).map_err(HostError::Engine)?;
-        let seats = Arc::new(Seats { taken: AtomicUsize::new(0), max: max_executors });
         Ok(PluginEngine {
             engine,
             linker,
-            seats,
+            seats: Arc::new(seats),
             slots,
             log_lines_per_second: MAX_LOG_LINES_PER_SECOND,
         })
@@ -135,10 +163,24 @@ impl PluginEngine {
 struct Seats {
     taken: AtomicUsize,
     max: usize,
+    /// Instances that the holder of a seat may keep between calls.
+    kept_instances: usize,
+}
+
+impl Seats {
+    fn new(max: usize, kept_instances: usize) -> Self {
+        Seats { taken: AtomicUsize::new(0), max, kept_instances }
+    }
 }
 
 /// Held by an executor as long as it lives.
 pub(super) struct Seat(Arc<Seats>);
+
+impl Seat {
+    pub(super) fn kept_instances(&self) -> usize {
+        self.0.kept_instances
+    }
+}
 
 impl Drop for Seat {
     fn drop(&mut self) {
@@ -222,16 +264,22 @@ fn memory(config: &mut Config) {
     config.table_lazy_init(true);
 }
 
+/// The bytes that a pool of so many instances reserves.
+fn address_space(instances: usize) -> u64 {
+    let tables = MAX_TABLES * (MAX_TABLE_ELEMENTS * size_of::<usize>()) as u64;
+    (instances as u64).saturating_mul(MEMORY_RESERVATION_BYTES + MEMORY_GUARD_BYTES + tables)
+}
+
 /// Where instances live. Taking a place in a pool instead of mapping and unmapping 4 GiB makes a
 /// fresh instance in 3 to 4 µs rather than 25, and threads do not wait for each other in the kernel.
-fn pool(max_executors: usize) -> PoolingAllocationConfig {
-    let instances = max_executors.saturating_mul(MAX_INSTANCES_PER_EXECUTOR);
+fn pool(instances: usize) -> PoolingAllocationConfig {
     let instances = u32::try_from(instances).unwrap_or(u32::MAX).max(1);
     let tables_per_module = MAX_TABLES as u32;
     let mut pool = PoolingAllocationConfig::new();
     pool.total_core_instances(instances)
         .total_memories(instances)
         .total_tables(instances.saturating_mul(tables_per_module))
+        .max_core_instance_size(MAX_INSTANCE_BYTES)
         .max_memories_per_module(1)
         .max_tables_per_module(tables_per_module)
         // The limiter knows the shard's limit; the pool only has to have room.

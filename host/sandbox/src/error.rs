@@ -101,6 +101,16 @@ pub enum HostError {
     /// The engine could not be set up.
     #[error("the WebAssembly engine could not be set up: {0}")]
     Engine(#[source] wasmtime::Error),
+    /// The process may not have enough address space for the instances.
+    #[error(
+        "cannot reserve {} GiB of address space for plugins, which would take no memory: raise the \
+         limit (ulimit -v, or LimitAS= in systemd), or lower server.threads and raft.appliers",
+        bytes.div_ceil(1 << 30)
+    )]
+    AddressSpace {
+        /// The least that would do.
+        bytes: u64,
+    },
     /// More executors than the engine was made for.
     #[error("the WebAssembly engine was set up for {max} executors, and all exist already")]
     TooManyExecutors {

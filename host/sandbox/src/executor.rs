@@ -14,11 +14,7 @@ use super::module::{ModuleHash, PluginModule};
 use super::state::{Call, Entry, Job};
 use super::storage::PluginStorage;
 
-/// Instances that one executor keeps, of as many modules.
-const MAX_KEPT_INSTANCES: usize = 4;
-/// Instances that exist at once because of one executor: those kept, and the one in use.
-pub(super) const MAX_INSTANCES_PER_EXECUTOR: usize = MAX_KEPT_INSTANCES + 1;
-/// Linear memory that they may hold together between batches.
+/// Linear memory that kept instances may hold together between batches.
 const MAX_KEPT_MEMORY_BYTES: usize = 32 << 20;
 /// Work before the first pull recurs with each clean call. Beyond this it counts for scheduling, though
 /// never for a result.
@@ -87,7 +83,7 @@ pub enum Reuse {
 
 /// Runs plugins on one thread, which needs at least 4 MiB of stack.
 pub struct Executor {
-    _seat: Seat,
+    seat: Seat,
     reuse: Reuse,
     /// Least recently used first. No instance in here ever trapped.
     kept: Vec<(ModuleHash, Instance)>,
@@ -102,7 +98,7 @@ impl Executor {
     /// If there are already as many as `engine` was made for.
     pub fn new(engine: &PluginEngine, reuse: Reuse) -> Result<Executor, HostError> {
         let spare = (Vec::new(), Vec::new());
-        Ok(Executor { _seat: engine.take_seat()?, reuse, kept: Vec::new(), spare })
+        Ok(Executor { seat: engine.take_seat()?, reuse, kept: Vec::new(), spare })
     }
 
     /// Runs commands in order. Each sees the writes of those before it. Which commands of a log entry
@@ -382,7 +378,7 @@ impl Executor {
 
     /// Drops the least recently used instances until the rest are within their bounds.
     fn trim(&mut self) {
-        while self.kept.len() > MAX_KEPT_INSTANCES
+        while self.kept.len() > self.seat.kept_instances()
             || self.kept_memory_bytes() > MAX_KEPT_MEMORY_BYTES
         {
             self.kept.remove(0);

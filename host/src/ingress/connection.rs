@@ -293,7 +293,8 @@ fn prepare(stream: &TcpStream, silence: Duration) {
 fn connection_builder(limits: &ServerLimits) -> auto::Builder<TokioExecutor> {
     let streams = (limits.requests / SHARE_OF_REQUESTS).max(LEAST_STREAMS);
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(Duration::from_secs(30));
+    // Without `half_close`: the end of a client's stream is the only sign that it has given a request up.
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(limits.idle_timeout);
     builder
         .http2()
         .timer(TokioTimer::new())

@@ -23,6 +23,8 @@ pub struct ServerLimits {
     /// A request of which nothing comes for so long is given up, and so is a connection whose client
     /// takes nothing of what it asked for.
     pub silence: Duration,
+    /// An HTTP/1 connection is closed if the head of its next request has not come in this time.
+    pub idle_timeout: Duration,
 }
 
 impl Default for ServerLimits {
@@ -33,6 +35,8 @@ impl Default for ServerLimits {
             incoming_bytes: 256 << 20,
             paused_pipelines: 256,
             silence: Duration::from_secs(30),
+            // Above the 60 s for which proxies usually keep a connection, so that they close it first.
+            idle_timeout: Duration::from_secs(75),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{io::ErrorKind, net::SocketAddr};
 
+use socket2::SockRef;
 use tokio::net::TcpListener;
 
 use super::{NodeConfig, NodeError, identity::DataFolder, stored_copy, tls};
@@ -13,6 +14,10 @@ use crate::{
 /// How to get an address that other machines can reach.
 const BEYOND_LOOPBACK: &str =
     "start it with --host and an address of this machine, or with --host 0.0.0.0 and --advertise";
+
+/// Connections that may wait to be accepted, as when all clients reconnect at once. The kernel lowers this to
+/// `net.core.somaxconn`.
+const BACKLOG: i32 = 16_384;
 
 impl NodeConfig {
     /// The address that peers and clients are told. [`listen`] settles it.
@@ -39,6 +44,7 @@ async fn bind(
         source,
     };
     let listener = TcpListener::bind((host, port)).await.map_err(failed)?;
+    SockRef::from(&listener).listen(BACKLOG).map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
     Ok((listener, bound))
 }

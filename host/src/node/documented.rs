@@ -50,6 +50,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("removed-nodes", count(MAX_REMOVED_NODES as u64)),
         ("max-incoming-bytes", bytes(server.incoming_bytes as u64)),
         ("max-paused-pipelines", count(server.paused_pipelines as u64)),
+        ("idle-timeout", format!("{} s", server.idle_timeout.as_secs())),
         ("silence-ms", count(server.silence.as_millis() as u64)),
         ("key-bytes", bytes(limits.key_bytes as u64)),
         ("value-bytes", bytes(limits.value_bytes as u64)),

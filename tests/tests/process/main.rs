@@ -8,6 +8,7 @@ mod elsewhere;
 mod endings;
 mod full_disk;
 mod handles;
+mod machines;
 mod program;
 mod settings;
 mod stderr;

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::process::{Resource, Rlimit, Signal, setrlimit};
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
 use crate::{
     bounds::Bound,
@@ -31,6 +31,8 @@ const FAILED: u8 = 3;
 
 /// Address space of the program itself, its threads' stacks and what their allocators reserve.
 const OWN_BYTES: u64 = 3 << 29;
+/// Threads that compile. Each reserves about 66 MiB of [`OWN_BYTES`], so there cannot be one for each CPU.
+const MAX_THREADS: usize = 4;
 /// Between two looks at whether the process has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// The process may wait for the processor so long, besides the time it computes.
@@ -84,7 +86,7 @@ pub enum CompileError {
         limits.cpu_seconds, limits.memory_bytes >> 20
     )]
     TooMuch {
-        /// How the process ended.
+        /// How the process ended, and its last words.
         how: String,
         /// What it might have taken.
         limits: CompileLimits,
@@ -137,8 +139,8 @@ impl Compiler {
                     .stdout(Stdio::null())
                     .stderr(Stdio::piped())
                     .spawn();
-                let child =
-                    child.map_err(|error| failed(&program.display().to_string(), &error))?;
+                let what = format!("cannot run the node's program {}", program.display());
+                let child = child.map_err(|error| failed(&what, &error))?;
                 wait(child, *limits, is_wanted)
             }
         }
@@ -178,26 +180,31 @@ fn wait(
             Err(error) => return Err(CompileError::Process(error.to_string())),
         }
     };
-    let mut said = String::new();
+    let mut said = Vec::new();
     if let Some(errors) = child.stderr.take() {
         // What can not be read is not said.
-        let _ = errors.take(MAX_COMPLAINT_BYTES).read_to_string(&mut said);
+        let _ = errors.take(MAX_COMPLAINT_BYTES).read_to_end(&mut said);
     }
+    let said = String::from_utf8_lossy(&said);
     let said = said.trim();
+    let how = match said.split_whitespace().collect::<Vec<_>>().join(" ") {
+        words if words.is_empty() => status.to_string(),
+        words => format!("{status}: {words}"),
+    };
     match status.code() {
         Some(0) => Ok(()),
         Some(code) if code == i32::from(REFUSED) => Err(CompileError::Complaint(said.to_owned())),
         Some(code) if code == i32::from(FAILED) => Err(CompileError::Process(said.to_owned())),
         // The system takes memory back from processes like that, and people stop them.
         _ if status.signal().is_some_and(is_from_outside) => {
-            Err(CompileError::Process(format!("it was killed: {status}")))
+            Err(CompileError::Process(format!("it was killed: {how}")))
         }
         _ => {
             match status.signal() == Some(Signal::XCPU.as_raw()) {
                 true => Bound::CompileCpuSeconds.reached(),
                 false => Bound::CompileMemoryBytes.reached(),
             }
-            Err(CompileError::TooMuch { how: status.to_string(), limits })
+            Err(CompileError::TooMuch { how, limits })
         }
     }
 }
@@ -215,6 +222,7 @@ pub fn compile_in_this_process(arguments: &[String]) -> ExitCode {
     };
     let work = || -> Result<Result<(), ModuleError>, Box<dyn std::error::Error>> {
         confine(memory_bytes.parse()?, cpu_seconds.parse()?)?;
+        start_threads()?;
         let bytes = fs::read(module)?;
         let engine = PluginEngine::for_compiling()?;
         let compiled = PluginModule::compile(&engine, &bytes).and_then(|module| module.artifact());
@@ -239,6 +247,15 @@ pub fn compile_in_this_process(arguments: &[String]) -> ExitCode {
     }
 }
 
+/// Starts the pool that wasmtime compiles on. Left to itself, it would panic if it got no threads.
+fn start_threads() -> Result<(), String> {
+    let threads = thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
+    let started = rayon_core::ThreadPoolBuilder::new().num_threads(threads).build_global();
+    started.map_err(|error| {
+        format!("cannot start {threads} threads: {error}; check the limit of processes (ulimit -u)")
+    })
+}
+
 /// Writes an artifact while its folder is locked. The compiler of a node that was killed runs on,
 /// and would share its draft with the compiler of the node's next start.
 fn write_in_turn(artifact: &Path, code: &[u8]) -> io::Result<()> {
@@ -250,12 +267,33 @@ fn write_in_turn(artifact: &Path, code: &[u8]) -> io::Result<()> {
 
 /// Limits what this process may take, and lets others go first.
 fn confine(memory_bytes: u64, cpu_seconds: u64) -> Result<(), rustix::io::Errno> {
-    let limit = |most: u64| Rlimit { current: Some(most), maximum: Some(most) };
-    setrlimit(Resource::As, limit(OWN_BYTES.saturating_add(memory_bytes)))?;
+    // The node's own limits cannot be raised.
+    let limit = |resource: Resource, first: u64, second: u64| {
+        let inherited = getrlimit(resource).maximum.unwrap_or(u64::MAX);
+        let [current, maximum] = [first, second].map(|most| Some(most.min(inherited)));
+        setrlimit(resource, Rlimit { current, maximum })
+    };
+    let bytes = OWN_BYTES.saturating_add(memory_bytes);
+    limit(Resource::As, bytes, bytes)?;
     // At the second limit the process is killed like any other: the first has to be what ends it.
-    let cpu = Rlimit { current: Some(cpu_seconds), maximum: Some(cpu_seconds.saturating_add(5)) };
-    setrlimit(Resource::Cpu, cpu)?;
-    setrlimit(Resource::Core, limit(0))?;
+    limit(Resource::Cpu, cpu_seconds, cpu_seconds.saturating_add(5))?;
+    limit(Resource::Core, 0, 0)?;
     rustix::process::nice(10)?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_has_the_last_words_of_the_process() {
+        for (ending, is_refusal) in [("exit 101", true), ("exit 3", false), ("kill $$", false)] {
+            let script = format!("printf 'out of luck\\n\\377' >&2; {ending}");
+            let child = Command::new("sh").args(["-c", &script]).stderr(Stdio::piped()).spawn();
+            let error = wait(child.unwrap(), CompileLimits::default(), &|| true).unwrap_err();
+            assert!(error.to_string().contains("out of luck"), "{ending}: {error}");
+            assert_eq!(error.is_refusal(), is_refusal, "{ending}");
+        }
+    }
 }

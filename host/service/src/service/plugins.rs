@@ -39,6 +39,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const LEFT_BEHIND_AFTER: Duration = Duration::from_secs(10);
 /// A module that this node can not run is tried again after so long, or when it is uploaded again.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(600);
+/// A node that fails to store or compile a module for this long tells the cluster why, and keeps trying.
+const REPORT_FAULT_AFTER: Duration = Duration::from_secs(5);
 
 /// The keeper of a node's modules. See the module.
 pub struct PluginKeeper {
@@ -142,13 +144,13 @@ impl PluginKeeper {
     /// those which shards here run, and that those it has forgotten go.
     pub async fn keep_plugins(self: Arc<Self>) {
         let mut copies = self.meta.subscribe();
-        let (mut known, mut refused) = (BTreeSet::new(), BTreeMap::new());
+        let (mut known, mut failures) = (BTreeSet::new(), Failures::default());
         let mut left_behind = None;
         loop {
             let copy = copies.borrow_and_update().clone();
             if copy.version > 0 && copy.nodes.contains_key(&self.info.node_id) {
                 self.make_known(&copy).await;
-                self.get_missing(&copy, &mut refused).await;
+                self.get_missing(&copy, &mut failures).await;
                 self.remove_unconfirmed().await;
                 let is_time = self.info.started.elapsed() >= LEFT_BEHIND_AFTER;
                 if left_behind.is_none() && is_time && self.meta.has_heard_of_changes() {
@@ -186,10 +188,10 @@ impl PluginKeeper {
         }
     }
 
-    /// Gets the plugins that are missing here. `refused` says when this node last found that it can not
-    /// run one: finding out may take a minute of processor time.
-    async fn get_missing(&self, copy: &MetaState, refused: &mut BTreeMap<PluginId, Instant>) {
-        let node = &self.info.node_id;
+    /// Gets the plugins that are missing here.
+    async fn get_missing(&self, copy: &MetaState, failures: &mut Failures) {
+        let (node, Failures { refused, faulty_since }) = (&self.info.node_id, failures);
+        faulty_since.retain(|id, _| copy.plugins.contains_key(id));
         refused.retain(|id, at| copy.plugins.contains_key(id) && at.elapsed() < TRY_AGAIN_AFTER);
         for (id, entry) in &copy.plugins {
             let is_refused = entry.refusals.contains_key(node) && refused.contains_key(id);
@@ -200,14 +202,27 @@ impl PluginKeeper {
             if is_refused || (copy.has_plugin(node, id) && is_here()) {
                 continue;
             }
+            let PluginDescription { name, version, .. } = &entry.description;
             let refusal = match self.get_plugin(copy, id).await {
-                Ok(_) => String::new(),
-                Err(Refused::Module(reason)) => {
+                Ok(Ok(_)) => {
+                    faulty_since.remove(id);
+                    String::new()
+                }
+                Ok(Err(Refused::Module(reason))) => {
                     refused.insert(*id, Instant::now());
                     reason
                 }
-                Err(Refused::Node(reason)) => {
-                    let PluginDescription { name, version, .. } = &entry.description;
+                Ok(Err(Refused::Node(reason))) => {
+                    tracing::warn!("cannot get plugin {name} {version}: {reason}");
+                    let since = faulty_since.entry(*id).or_insert_with(Instant::now);
+                    if since.elapsed() < REPORT_FAULT_AFTER || entry.refusals.contains_key(node) {
+                        continue;
+                    }
+                    // A new upload gets the whole time again.
+                    faulty_since.remove(id);
+                    reason
+                }
+                Err(reason) => {
                     tracing::warn!("cannot get plugin {name} {version}: {reason}");
                     continue;
                 }
@@ -221,25 +236,37 @@ impl PluginKeeper {
         }
     }
 
-    /// A plugin, compiled, from its file or from another node.
-    async fn get_plugin(&self, copy: &MetaState, id: &PluginId) -> Result<PluginModule, Refused> {
+    /// A plugin, compiled, from its file or from another node. The outer error says why no module arrived.
+    async fn get_plugin(
+        &self,
+        copy: &MetaState,
+        id: &PluginId,
+    ) -> Result<Result<PluginModule, Refused>, String> {
         let (plugins, wanted) = (Arc::clone(self.machine.plugins()), *id);
         let own = task::spawn_blocking(move || plugins.module_with_file(&wanted)).await;
-        let own = own.map_err(|error| Refused::Node(error.to_string()))?;
-        match own.map_err(Refused::from) {
+        match own.map_err(|error| error.to_string())?.map_err(Refused::from) {
             // It is not there, or damaged.
             Err(Refused::Node(_)) => {}
-            known => return known,
+            known => return Ok(known),
         }
         let holders = copy.holders_of(id).into_iter().map(|node| node_number(&node));
         let holder = self.network.any_of(holders);
-        let holder = holder.ok_or_else(|| Refused::Node("no node that has it is up".to_owned()))?;
-        let bytes = self.network.fetch_plugin(holder, id).await.map_err(Refused::Node)?;
+        let holder = holder.ok_or("no node that has it is up")?;
+        let bytes = self.network.fetch_plugin(holder, id).await?;
         if ModuleHash::of(&bytes).0 != *id {
-            return Err(Refused::Node("what came is another module".to_owned()));
+            return Err("what came is another module".to_owned());
         }
-        self.add_module(bytes.into()).await
+        Ok(self.add_module(bytes.into()).await)
     }
+}
+
+/// The modules that this node has failed to get.
+#[derive(Default)]
+struct Failures {
+    /// When it last found that it can not run one: finding out may take a minute of processor time.
+    refused: BTreeMap<PluginId, Instant>,
+    /// Since when it has failed to store or compile one, by a fault of its own.
+    faulty_since: BTreeMap<PluginId, Instant>,
 }
 
 /// Why a module is not here.

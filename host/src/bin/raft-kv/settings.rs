@@ -247,6 +247,7 @@ fn server(sources: &mut Sources) -> Result<ServerLimits, String> {
         paused_pipelines: sources
             .positive("server.max-paused-pipelines", default.paused_pipelines)?,
         silence: sources.positive("server.silence", default.silence)?,
+        idle_timeout: sources.positive("server.idle-timeout", default.idle_timeout)?,
     };
     // The largest request has to come in.
     let least = RequestLimits::default().message_bytes();

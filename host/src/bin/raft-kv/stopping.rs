@@ -3,9 +3,12 @@
 //! A thread of its own waits for signals, so that no stuck thread and no full runtime can keep
 //! it from hearing them. The node is asked to stop in an orderly way; if that takes too long,
 //! the process ends all the same. Nothing acknowledged is lost by that: the log is on the disk.
+//!
+//! Hooks for log rotation and certificate renewal send SIGHUP, and systemd does not restart a process that
+//! dies of it. So it stops only a node whose terminal was closed.
 
 use std::{
-    io,
+    io::{self, IsTerminal},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -16,7 +19,7 @@ use std::{
 
 use raft_kv::{logging, systemd};
 use signal_hook::{
-    consts::{SIGINT, SIGTERM},
+    consts::{SIGHUP, SIGINT, SIGTERM},
     iterator::Signals,
     low_level,
 };
@@ -41,15 +44,18 @@ pub struct Stop {
 }
 
 impl Stop {
-    /// Begins to listen to SIGINT and SIGTERM.
+    /// Begins to listen to SIGHUP, SIGINT and SIGTERM.
     pub fn listen() -> io::Result<Self> {
-        let signals = Signals::new([SIGINT, SIGTERM])?;
+        let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM])?;
+        let had_terminal = io::stderr().is_terminal();
         let (ask, asked) = watch::channel(false);
         let serving = Arc::new(AtomicBool::new(false));
         let stop = Stop { asked, serving: Arc::clone(&serving) };
-        thread::Builder::new()
-            .name("signals".to_owned())
-            .spawn(move || end_when_asked(signals, &ask, &serving))?;
+        thread::Builder::new().name("signals".to_owned()).spawn(move || {
+            if signals.forever().any(|signal| asks_to_stop(signal, had_terminal)) {
+                end(signals, &ask, &serving);
+            }
+        })?;
         Ok(stop)
     }
 
@@ -67,10 +73,18 @@ impl Stop {
     }
 }
 
-fn end_when_asked(mut signals: Signals, ask: &watch::Sender<bool>, serving: &AtomicBool) {
-    if signals.forever().next().is_none() {
-        return;
+fn asks_to_stop(signal: i32, had_terminal: bool) -> bool {
+    // A terminal that was closed no longer answers as one.
+    if signal != SIGHUP || (had_terminal && !io::stderr().is_terminal()) {
+        return true;
     }
+    tracing::info!(
+        "SIGHUP is ignored: certificates and users are reloaded when their files change"
+    );
+    false
+}
+
+fn end(mut signals: Signals, ask: &watch::Sender<bool>, serving: &AtomicBool) {
     let asked = Instant::now();
     tracing::info!("stopping");
     ask.send_replace(true);
