@@ -1,36 +1,41 @@
 //! The flags and variables by which a program gets its token and its TLS settings.
 
-use std::{fmt, fs, io, path::PathBuf};
+use std::{
+    fmt, io,
+    path::{Path, PathBuf},
+};
 
+use clap::{ArgMatches, parser::ValueSource};
 use raft_kv_proto::Token;
 use raft_kv_tls::{ClientTls, TlsError};
 
-use crate::{client::ClientBuilder, endpoint::Endpoint};
+use crate::{client::ClientBuilder, endpoint::Endpoint, variables::unless_empty};
 
-/// The token and TLS flags of RaftKV's programs, for `#[command(flatten)]`.
+/// The token and TLS flags of RaftKV's programs, for `#[command(flatten)]`. Call
+/// [`prefer_flags`](Self::prefer_flags) after parsing them.
 #[derive(clap::Args)]
 #[group(skip)]
 #[non_exhaustive]
 pub struct CredentialFlags {
     /// The user's token, if the cluster has users.
-    #[arg(long, global = true, env = "RAFT_KV_TOKEN", hide_env_values = true)]
+    #[arg(long, global = true, env = unless_empty("RAFT_KV_TOKEN"), hide_env_values = true)]
     pub token: Option<String>,
 
-    /// Read the token from this file; it wins over --token.
-    #[arg(long, global = true, value_name = "FILE", env = "RAFT_KV_TOKEN_FILE")]
+    /// Read the token from this file; it wins over --token, but its variable does not.
+    #[arg(long, global = true, value_name = "FILE", env = unless_empty("RAFT_KV_TOKEN_FILE"))]
     pub token_file: Option<PathBuf>,
 
     /// Use TLS, and trust the CAs in this PEM file (default for https: the system's).
-    #[arg(long, global = true, value_name = "FILE", env = "RAFT_KV_CACERT")]
+    #[arg(long, global = true, value_name = "FILE", env = unless_empty("RAFT_KV_CACERT"))]
     pub cacert: Option<PathBuf>,
 
     /// Use TLS, and present this client certificate (PEM).
-    #[arg(long, global = true, value_name = "FILE", env = "RAFT_KV_CERT")]
+    #[arg(long, global = true, value_name = "FILE", env = unless_empty("RAFT_KV_CERT"))]
     pub cert: Option<PathBuf>,
 
     /// The private key of --cert (PEM).
     // The id `key` belongs to the argument of `get` and `put`.
-    #[arg(long = "key", global = true, value_name = "FILE", env = "RAFT_KV_KEY")]
+    #[arg(long = "key", global = true, value_name = "FILE", env = unless_empty("RAFT_KV_KEY"))]
     pub private_key: Option<PathBuf>,
 }
 
@@ -51,7 +56,7 @@ pub enum CredentialError {
     /// A certificate or key cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The token's file cannot be read.
+    /// The token's file cannot be read, or holds no token.
     #[error("--token-file {0}: {1}")]
     TokenFile(PathBuf, #[source] io::Error),
     /// The token is malformed.
@@ -60,6 +65,15 @@ pub enum CredentialError {
 }
 
 impl CredentialFlags {
+    /// Lets `--token` win over `RAFT_KV_TOKEN_FILE`. `matches` are what the flags were parsed from.
+    pub fn prefer_flags(&mut self, matches: &ArgMatches) {
+        if matches.value_source("token") == Some(ValueSource::CommandLine)
+            && matches.value_source("token_file") == Some(ValueSource::EnvVariable)
+        {
+            self.token_file = None;
+        }
+    }
+
     /// Reads the files. TLS is on if a flag or one of the endpoints asks for it.
     ///
     /// # Errors
@@ -75,13 +89,23 @@ impl CredentialFlags {
         let token = match &self.token_file {
             Some(path) => {
                 let unreadable = |error| CredentialError::TokenFile(path.clone(), error);
-                Some(fs::read_to_string(path).map_err(unreadable)?)
+                Some(read_token(path).map_err(unreadable)?)
             }
-            // An empty variable counts as not set.
+            // `--token ''` sends none.
             None => self.token.clone().filter(|token| !token.is_empty()),
         };
         Ok(Credentials { token, tls })
     }
+}
+
+fn read_token(path: &Path) -> io::Result<String> {
+    let text = raft_kv_text::read(path)?;
+    let fault = match Token::new(&text) {
+        Ok(_) => return Ok(text),
+        Err(_) if text.trim().is_empty() => "the file is empty".to_owned(),
+        Err(reason) => format!("the file must hold only the token, and {reason}"),
+    };
+    Err(io::Error::new(io::ErrorKind::InvalidData, fault))
 }
 
 impl Credentials {

@@ -77,8 +77,11 @@ mod routing;
 mod rpc;
 mod scan;
 mod session;
+pub mod size;
 mod ttl;
 mod value;
+#[cfg(feature = "clap")]
+pub mod variables;
 mod views;
 
 pub use admin::{

@@ -15,8 +15,8 @@ use std::{
     time::Duration,
 };
 
-use clap::{Parser, Subcommand, ValueEnum};
-use raft_kv_client::{CredentialFlags, duration};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, error::ErrorKind};
+use raft_kv_client::{CredentialFlags, duration, variables};
 
 use crate::Failure;
 
@@ -41,7 +41,8 @@ Keys and values are arbitrary bytes. `get` prints the raw value and a newline; `
 escapes unprintable bytes. With --output json, each result, list item and error is one
 JSON object on one line. Errors go to stderr.
 
-A DURATION is a whole number with ms, s, m, h or d, such as 30s.
+A DURATION is a whole number with ms, s, m, h or d, such as 30s. BYTES is a whole
+number, alone or with a unit, such as 64MiB.
 
 Commands that change shards, nodes or plugins start an operation and wait for it. After
 --timeout the operation keeps running; check it with `operation show ID`.
@@ -80,7 +81,7 @@ pub struct Args {
         global = true,
         help_heading = "Global options",
         value_name = "URL,URL",
-        env = "RAFT_KV_ENDPOINTS",
+        env = variables::unless_empty("RAFT_KV_ENDPOINTS"),
         default_value = "http://127.0.0.1:5001"
     )]
     pub endpoints: String,
@@ -108,6 +109,27 @@ pub struct Args {
 
     #[command(subcommand)]
     pub command: Command,
+}
+
+impl Args {
+    /// Reads the arguments and the environment.
+    pub fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
+        let matches = Self::command().try_get_matches_from(arguments)?;
+        let mut args = Self::from_arg_matches(&matches)?;
+        args.credentials.prefer_flags(&matches);
+        if !args.command.is_offline() {
+            let misspelt = |error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n"));
+            variables::check_client(&matches).map_err(misspelt)?;
+        }
+        Ok(args)
+    }
+}
+
+impl Command {
+    /// Whether it uses neither endpoints nor credentials.
+    pub fn is_offline(&self) -> bool {
+        matches!(self, Self::Certs(_) | Self::User(_) | Self::Completions { .. } | Self::Man(_))
+    }
 }
 
 /// Text for people, or JSON for programs.

@@ -41,10 +41,7 @@ const PAIRS_PER_REPORT: u64 = 100;
 pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Result<(), Failure> {
     let timeout = args.timeout.unwrap_or(DEFAULT_TIMEOUT);
     // `certs` makes the files that the environment may name already.
-    let is_offline = matches!(
-        args.command,
-        Command::Certs(_) | Command::User(_) | Command::Completions { .. } | Command::Man(_)
-    );
+    let is_offline = args.command.is_offline();
     let unusable = |error: CredentialError| Failure::BadUsage(error.to_string());
     // A malformed endpoint is reported when the client connects.
     let endpoints: Vec<_> = args.endpoints.split(',').filter_map(|at| at.parse().ok()).collect();

@@ -19,7 +19,6 @@ use std::{
     process::ExitCode,
 };
 
-use clap::Parser;
 use raft_kv_text::{escape_json, to_stderr};
 
 use args::{Args, Output};
@@ -29,7 +28,7 @@ use progress::Progress;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let arguments: Vec<OsString> = env::args_os().collect();
-    let args = match Args::try_parse_from(&arguments) {
+    let args = match Args::read(&arguments) {
         Ok(args) => args,
         Err(error) if error.use_stderr() && args::asks_for_json(&arguments) => {
             let text = error.to_string();

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use clap::{ArgMatches, Parser, ValueEnum, parser::ValueSource};
-use raft_kv_client::{CredentialFlags, Credentials, Endpoint, duration::parse_or_seconds};
+use raft_kv_client::{
+    CredentialFlags, Credentials, Endpoint, duration::parse_or_seconds, size, variables,
+};
 
 use crate::{
     cluster::MAX_TXN_OPERATIONS,
@@ -29,6 +31,13 @@ const MAX_VALUE_BYTES: usize = 8 << 20;
 /// The default size of a value, and that of a YCSB record: ten fields of 100 bytes.
 const VALUE_BYTES: usize = 256;
 const RECORD_BYTES: usize = 1000;
+/// Bounds on what this program holds in memory: callers and operations of a call, each; then the
+/// bytes of all calls in flight.
+const MAX_AT_ONCE: usize = 1_000_000;
+const MAX_BYTES_IN_FLIGHT: u128 = 64 << 30;
+/// The memory of an operation in flight, without its value.
+const OPERATION_BYTES: usize = 128;
+const MAX_THREADS: usize = 4096;
 /// The longest warm-up.
 const WARM_UP: Duration = Duration::from_secs(1);
 
@@ -41,7 +50,7 @@ pub struct Args {
         long,
         value_name = "URL,URL",
         value_delimiter = ',',
-        env = "RAFT_KV_ENDPOINTS",
+        env = variables::unless_empty("RAFT_KV_ENDPOINTS"),
         default_value = "http://127.0.0.1:5001"
     )]
     pub endpoints: Vec<Endpoint>,
@@ -54,7 +63,7 @@ pub struct Args {
     pub credentials: Credentials,
 
     /// Callers, each with one call in flight.
-    #[arg(long, value_name = "N", default_value = "100", value_parser = count)]
+    #[arg(long, value_name = "N", default_value = "100", value_parser = at_once)]
     pub concurrency: usize,
 
     /// Operations a second, of all callers together (an open loop); without it, as many as the
@@ -80,7 +89,7 @@ pub struct Args {
     #[arg(long, value_name = "SHARE", default_value = "0.5", value_parser = share)]
     pub read_ratio: f64,
 
-    /// Bytes in a value, which are random; without it 256, or 1000 for YCSB.
+    /// Bytes in a value, which are random, such as 100 or 64KiB; without it 256, or 1000 for YCSB.
     #[arg(long, value_name = "BYTES", value_parser = value_size)]
     value_size: Option<usize>,
 
@@ -92,7 +101,7 @@ pub struct Args {
     skew: Skew,
 
     /// Send so many operations in each call; without it, calls are Put and Get.
-    #[arg(long, value_name = "N", value_parser = count)]
+    #[arg(long, value_name = "N", value_parser = at_once)]
     pub batch: Option<usize>,
 
     /// Connections to each endpoint, never more than callers. Fewer cost less
@@ -101,7 +110,7 @@ pub struct Args {
     pub connections: usize,
 
     /// Threads of this program; without it, as many as there are cores.
-    #[arg(long, value_name = "N", value_parser = count)]
+    #[arg(long, value_name = "N", value_parser = threads)]
     pub threads: Option<usize>,
 
     /// How long a call may take before it counts as failed.
@@ -193,12 +202,17 @@ impl Args {
     /// Reads the token and the certificates. `matches` are what these arguments were parsed from.
     pub fn load_credentials(&mut self, matches: &ArgMatches) -> Result<(), String> {
         let flags = &mut self.credential_flags;
-        // A script may export a token file for raft-kv-client, and give this program another token or target.
-        let has_token = flags.token.as_ref().is_some_and(|token| !token.is_empty());
-        if (has_token || self.target != Target::Raftkv)
-            && matches.value_source("token_file") == Some(ValueSource::EnvVariable)
-        {
-            flags.token_file = None;
+        // A script may export credentials for raft-kv-client, and give this program another token or target.
+        let is_other_target = self.target != Target::Raftkv;
+        for (id, file, is_overridden) in [
+            ("token_file", &mut flags.token_file, is_other_target || flags.token.is_some()),
+            ("cacert", &mut flags.cacert, is_other_target),
+            ("cert", &mut flags.cert, is_other_target),
+            ("private_key", &mut flags.private_key, is_other_target),
+        ] {
+            if is_overridden && matches.value_source(id) == Some(ValueSource::EnvVariable) {
+                *file = None;
+            }
         }
         self.credentials = flags.load(&self.endpoints).map_err(|error| error.to_string())?;
         self.credentials.token().map_err(|error| error.to_string())?;
@@ -231,6 +245,9 @@ impl Args {
         let (etcd, transfers) = (self.target == Target::Etcd, data_set == DataSet::Accounts);
         let skewed = self.skew.distribution.is_some_and(|chosen| chosen != Distribution::Uniform);
         let calls = self.calls_per_second().map(|rate| rate * self.duration.as_secs_f64());
+        let factors =
+            [self.concurrency, self.batch.unwrap_or(1), OPERATION_BYTES + self.value_size()];
+        let bytes_in_flight: u128 = factors.into_iter().map(|factor| factor as u128).product();
         let reason = if self.ops.iter().any(|phase| phase.data_set() != data_set) {
             "put, get and mixed, the YCSB workloads, and transfer use different data: run them separately"
         } else if self.batch.is_some() && data_set != DataSet::Keys {
@@ -243,6 +260,8 @@ impl Args {
             "the transfer workload requires --keys 2 or more"
         } else if calls.is_some_and(|calls| calls < 1.0) {
             "--rate has to allow at least one call within --duration"
+        } else if bytes_in_flight > MAX_BYTES_IN_FLIGHT {
+            "the calls in flight would take more than 64 GiB: lower --concurrency, --batch or --value-size"
         } else {
             return Ok(());
         };
@@ -361,8 +380,17 @@ fn count(text: &str) -> Result<usize, String> {
     at_most(text, 1, 1_000_000_000)
 }
 
+fn at_once(text: &str) -> Result<usize, String> {
+    at_most(text, 1, MAX_AT_ONCE)
+}
+
+fn threads(text: &str) -> Result<usize, String> {
+    at_most(text, 1, MAX_THREADS)
+}
+
 fn value_size(text: &str) -> Result<usize, String> {
-    at_most(text, 0, MAX_VALUE_BYTES)
+    let bytes = size::parse(text).map_err(|error| error.to_string())?;
+    at_most(&bytes.to_string(), 0, MAX_VALUE_BYTES)
 }
 
 fn at_most(text: &str, least: usize, most: usize) -> Result<usize, String> {

@@ -87,6 +87,7 @@ fn main() -> ExitCode {
     let mut args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let checked = args
         .check()
+        .and_then(|()| raft_kv_client::variables::check_client(&matches))
         .and_then(|()| args.load_credentials(&matches))
         .and_then(|()| cpu::time_of(&args.report.server_pids).map_err(|error| error.to_string()));
     if let Err(reason) = checked {

@@ -66,12 +66,10 @@ pub struct Rate {
 }
 
 fn bytes(text: &str) -> Result<u64, String> {
-    let units = [("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("", 1)];
-    let with_unit = |(unit, factor): (&str, u64)| {
-        text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(factor)
-    };
-    let bytes = units.into_iter().find_map(with_unit).filter(|bytes| *bytes > 0);
-    bytes.ok_or_else(|| "write a whole number above 0, alone or with KiB, MiB or GiB".to_owned())
+    match raft_kv_client::size::parse(text).map_err(|error| error.to_string())? {
+        0 => Err("the rate must be above 0; for no limit, leave the option out".to_owned()),
+        bytes => Ok(bytes),
+    }
 }
 
 #[cfg(test)]
@@ -79,9 +77,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_is_a_number_of_bytes_with_a_binary_unit_or_none() {
-        assert_eq!(["7", "2KiB", "50MiB"].map(bytes), [Ok(7), Ok(2048), Ok(50 << 20)]);
-        for wrong in ["", "0", "MiB", "1.5MiB", "5MB", "-1", "99999999999999GiB"] {
+    fn a_rate_is_a_number_of_bytes_with_a_unit_or_none() {
+        assert_eq!(["7", "2kB", "50MiB"].map(bytes), [Ok(7), Ok(2000), Ok(50 << 20)]);
+        for wrong in ["", "0", "MiB", "1.5MiB", "5M", "-1", "99999999999999GiB"] {
             assert!(bytes(wrong).is_err(), "{wrong}");
         }
     }

@@ -70,8 +70,8 @@ pub struct Activate {
     /// The fuel limit of each command (default: the cluster's).
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     pub fuel: u64,
-    /// The memory limit of a plugin instance, in bytes (default: the cluster's).
-    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    /// The memory limit of a plugin instance, such as 128MiB (default: the cluster's).
+    #[arg(long, value_name = "BYTES", value_parser = raft_kv_client::size::parse, default_value_t = 0, hide_default_value = true)]
     pub memory_bytes: u64,
     /// Switch even if shards hold data that the plugin does not take over, or may migrate twice.
     #[arg(long)]

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use raft_kv_client::variables::unless_empty;
 
 #[derive(Debug, clap::Args)]
 pub struct Users {
     /// The file of users.
-    #[arg(long, global = true, value_name = "FILE", env = "RAFT_KV_AUTH_FILE")]
+    #[arg(long, global = true, value_name = "FILE", env = unless_empty("RAFT_KV_AUTH_FILE"))]
     pub auth_file: Option<PathBuf>,
     #[command(subcommand)]
     pub command: UserCommand,

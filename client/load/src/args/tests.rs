@@ -66,6 +66,10 @@ fn bad_usage_is_refused_with_the_reason() {
         ("--keys=0", "from 1 to"),
         ("--batch=0", "from 1 to"),
         ("--value-size=8388609", "from 0 to 8388608"),
+        ("--value-size=9MiB", "from 0 to 8388608"),
+        ("--concurrency=1000001", "from 1 to 1000000"),
+        ("--batch=1000001", "from 1 to 1000000"),
+        ("--threads=4097", "from 1 to 4096"),
         ("--read-ratio=1.5", "from 0 to 1"),
         ("--rate=0", "from 1 to"),
         ("--zipf-exponent=nan", "from 0 to 10"),
@@ -97,6 +101,7 @@ fn what_does_not_go_together_is_refused_with_the_reason() {
         (["--workload=ycsb-e", "--batch=2"], "put, get or mixed"),
         (["--workload=transfer", "--target=etcd"], "ledger plugin"),
         (["--workload=transfer", "--keys=1"], "2 or more"),
+        (["--batch=1000", "--value-size=1MiB"], "more than 64 GiB"),
         (["--rate=1", "--duration=500ms"], "at least one call"),
     ] {
         let message = parse(arguments).unwrap().check().unwrap_err();

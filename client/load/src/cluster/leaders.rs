@@ -49,7 +49,7 @@ impl Leaders {
             heading: Heading::new(args),
             timeout: args.timeout,
             connector: Connector::new(args.credentials.tls(), args.timeout),
-            connections_each: args.connections,
+            connections_each: args.connections.min(args.concurrency),
             nodes: BTreeMap::new(),
             of_slots: Arc::default(),
         }
