@@ -1,9 +1,10 @@
 //! The way of log lines to stderr, which nobody waits for.
 //!
 //! Whoever logs puts a line into a bounded queue; one thread writes them. So a reader of stderr
-//! that stands still, or is gone, holds up nothing and fails nothing: lines that find no room
-//! are dropped and counted. Only the end of the process waits for the queue, and not for long.
+//! that stands still, or is gone, holds up nothing and fails nothing: lines that find no room,
+//! or that stderr refuses, are dropped and counted. Only the end of the process waits for the queue, and not for long.
 
+mod filter;
 mod format;
 mod levels;
 
@@ -19,9 +20,10 @@ use parking_lot::{Condvar, Mutex};
 use prometheus::{IntCounter, register_int_counter};
 use tracing::Level;
 
+pub use filter::{InvalidFilter, LogFilter};
 use format::unfiltered_line;
 pub use format::{EscapedFields, LogFormat, subscribe};
-pub use levels::{InvalidFilter, Levels, levels, override_levels};
+pub use levels::{Levels, levels, override_levels};
 
 /// Bytes of lines that may wait.
 const QUEUE_BYTES: usize = 1 << 20;
@@ -35,7 +37,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 static QUEUE: Queue = Queue::new();
 
 static DROPPED: LazyLock<IntCounter> = LazyLock::new(|| {
-    let help = "Log lines dropped because stderr did not take them fast enough";
+    let help = "Log lines dropped because stderr did not take them";
     register_int_counter!("raftkv_log_lines_dropped_total", help)
         .expect("the name is valid and used once")
 });
@@ -113,7 +115,7 @@ struct Queue {
 
 struct State {
     waiting: Vec<u8>,
-    /// Lines dropped since the last that found room.
+    /// Lines that were dropped, and that the log has not told of yet.
     dropped: u64,
     /// Whether the thread is writing what it took.
     writing: bool,
@@ -162,10 +164,22 @@ impl Queue {
             self.changed.wait_while(&mut state, is_idle);
             lines.clear();
             std::mem::swap(&mut lines, &mut state.waiting);
-            state.tell_dropped(&mut lines);
+            let dropped = std::mem::take(&mut state.dropped);
             state.writing = true;
             drop(state);
-            write_all(&mut output, &lines);
+            let logged_bytes = lines.len();
+            if dropped > 0 {
+                let told = format!(
+                    "raft-kv: {dropped} log lines were dropped here: stderr did not take them"
+                );
+                lines.extend_from_slice(unfiltered_line(Level::WARN, &told).as_bytes());
+            }
+            let written = write_all(&mut output, &lines);
+            if written < lines.len() {
+                let lost = count_lines(lines.get(written..logged_bytes).unwrap_or_default());
+                DROPPED.inc_by(lost);
+                self.state.lock().dropped += dropped + lost;
+            }
         }
     }
 }
@@ -174,28 +188,27 @@ impl State {
     fn append(&mut self, line: &[u8]) {
         self.waiting.extend_from_slice(line);
     }
-
-    /// Says, after the lines that found room, how many did not.
-    fn tell_dropped(&mut self, lines: &mut Vec<u8>) {
-        let dropped = std::mem::take(&mut self.dropped);
-        if dropped > 0 {
-            let told = format!("raft-kv: {dropped} log lines were dropped here: stderr was full");
-            lines.extend_from_slice(unfiltered_line(Level::WARN, &told).as_bytes());
-        }
-    }
 }
 
-/// Writes as much as the output takes. What it refuses is lost: there is nobody to tell.
-fn write_all(output: &mut impl Write, mut bytes: &[u8]) {
-    while !bytes.is_empty() {
-        match output.write(bytes) {
-            Ok(0) => return,
-            Ok(written) => bytes = &bytes[written..],
+/// The lines that end in these bytes. An indented one continues the one before it.
+fn count_lines(bytes: &[u8]) -> u64 {
+    let ends_line = |at: &usize| bytes[*at] == b'\n' && bytes.get(at + 1) != Some(&b' ');
+    (0..bytes.len()).filter(ends_line).count() as u64
+}
+
+/// Writes as much as the output takes, and returns the number of those bytes.
+fn write_all(output: &mut impl Write, bytes: &[u8]) -> usize {
+    let mut written = 0;
+    while written < bytes.len() {
+        match output.write(&bytes[written..]) {
+            Ok(0) => break,
+            Ok(more) => written += more,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => thread::sleep(PAUSE),
-            Err(_) => return,
+            Err(_) => break,
         }
     }
+    written
 }
 
 #[cfg(test)]
@@ -247,8 +260,9 @@ mod tests {
         // From now on each write fails.
         drop(open);
         for _ in 0..3 {
-            assert!(queue.push(&line));
+            assert!(queue.push(&as_one(b"one line\nin two parts\n")));
             queue.flush(Duration::from_secs(20));
         }
+        assert_eq!(queue.state.lock().dropped, 3);
     }
 }

@@ -49,6 +49,7 @@ pub use crate::{
     ingress::{Auth, CallerLimits, Quota, ServerLimits, TRACKED_CALLERS, TlsMode},
     network::{Address, InvalidAddress, UpgradeConfig, host_and_port},
 };
+pub use checks::check as check_config;
 use disk::Disk;
 pub use error::NodeError;
 use founding::PluginFile;
@@ -121,7 +122,7 @@ pub struct NodeLimits {
 pub struct PeerSettings {
     /// Where this node reaches others, if not where the cluster's list says.
     pub routes: BTreeMap<String, String>,
-    /// Bytes of snapshots that the node sends in a second, to all others together.
+    /// Bytes of snapshots that the node sends in a second, to all others together; 0 for no limit.
     pub snapshot_bytes_per_second: u64,
 }
 
@@ -171,7 +172,10 @@ impl Node {
     /// node, or waits for the other nodes of the cluster it is told of.
     pub async fn start(mut config: NodeConfig) -> Result<Node, NodeError> {
         checks::check(&config)?;
-        config.auth.open().map_err(NodeError::Config)?;
+        config
+            .auth
+            .open(config.limits.callers.users.keys().cloned().collect())
+            .map_err(NodeError::Config)?;
         let plugin_path = config.initial.plugin.clone();
         let plugin = plugin_path.as_deref().map(PluginFile::read).transpose()?;
         // First of all, so that nothing is touched if the port is taken.

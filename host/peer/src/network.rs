@@ -240,7 +240,7 @@ impl Network {
             members: watch::Sender::new(()),
             snapshots,
             snapshot_rate: Mutex::new(TokenBucket::full(
-                snapshot_rate.max(1),
+                snapshot_rate,
                 Duration::ZERO,
                 Instant::now(),
             )),

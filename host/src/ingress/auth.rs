@@ -45,9 +45,13 @@ impl Auth {
     }
 
     /// Opens the files, and follows the changes of the users until the last clone is dropped.
-    pub(crate) fn open(&mut self) -> Result<(), String> {
+    /// `limited` are the users that have limits of their own.
+    pub(crate) fn open(&mut self, limited: Vec<String>) -> Result<(), String> {
         counters::register();
-        let users = self.file.as_deref().map(reload::follow).transpose();
+        if self.file.is_none() && !limited.is_empty() {
+            tracing::warn!("[user-limits] has no effect without a file of users (--auth-file)");
+        }
+        let users = self.file.as_deref().map(|path| reload::follow(path, limited)).transpose();
         self.users = users.map_err(|error| format!("--auth-file: {error}"))?;
         let audit = AuditLog::open(self.audit_file.as_deref(), self.users.is_some());
         self.audit = Arc::new(audit.map_err(|error| format!("--audit-file: {error}"))?);

@@ -28,7 +28,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-use super::{LogWriter, levels};
+use super::{LogFilter, LogWriter, levels};
 
 /// Whether lines that bypass `tracing` have to be JSON.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
@@ -42,12 +42,12 @@ pub enum LogFormat {
     Json,
 }
 
-/// Sends the events that pass `filter` to stderr from now on. The caller has checked that
-/// [`EnvFilter`] accepts it.
+/// Sends the events that pass `filter` to stderr from now on.
 ///
 /// # Panics
 /// If it is called a second time.
-pub fn subscribe(filter: &str, format: LogFormat) {
+pub fn subscribe(filter: &LogFilter, format: LogFormat) {
+    let filter = filter.as_str();
     IS_JSON.store(format == LogFormat::Json, Relaxed);
     let (layer, handle) = reload::Layer::new(EnvFilter::builder().parse_lossy(filter));
     let filtered = tracing_subscriber::registry().with(layer);

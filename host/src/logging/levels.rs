@@ -9,12 +9,10 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 use tracing_subscriber::EnvFilter;
 
-/// Longest override, in bytes.
-const MAX_FILTER_BYTES: usize = 1024;
+use super::filter::{AUDIT, InvalidFilter, checked_override};
+
 /// A longer duration is cut to this, so that adding it to the present time cannot overflow.
 const LONGEST: Duration = Duration::from_secs(100 * 365 * 86_400);
-const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
-const AUDIT: &str = "audit";
 
 /// Puts a filter into force.
 type Reload = Box<dyn Fn(EnvFilter) + Send>;
@@ -46,11 +44,6 @@ pub struct Levels {
     pub expires_in: Option<Duration>,
 }
 
-/// An override that is refused. The text says what to write instead.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct InvalidFilter(String);
-
 pub(super) fn install(configured: &str, reload: impl Fn(EnvFilter) + Send + 'static) {
     let mut state = STATE.lock();
     configured.clone_into(&mut state.configured);
@@ -71,7 +64,7 @@ pub fn levels() -> Levels {
 /// # Panics
 /// If there is a duration and no Tokio runtime.
 pub fn override_levels(filter: &str, duration: Option<Duration>) -> Result<Levels, InvalidFilter> {
-    let filter = normalized(filter)?;
+    let filter = checked_override(filter)?;
     let mut state = STATE.lock();
     if state.reload.is_none() {
         return Err(InvalidFilter("the program that embeds this node sets the levels".to_owned()));
@@ -122,41 +115,4 @@ impl State {
             task.abort();
         }
     }
-}
-
-/// Checks an override, and removes its spaces. This is stricter than `EnvFilter`, which takes a
-/// misspelt level for a target, and compiles a caller's regular expressions.
-fn normalized(filter: &str) -> Result<String, InvalidFilter> {
-    if filter.len() > MAX_FILTER_BYTES {
-        return Err(InvalidFilter(format!("the filter is longer than {MAX_FILTER_BYTES} bytes")));
-    }
-    let directives = filter.split(',').map(str::trim).filter(|directive| !directive.is_empty());
-    let directives: Vec<&str> = directives.collect();
-    for directive in &directives {
-        let (target, level) = match directive.split_once('=') {
-            Some((target, level)) => (Some(target), level),
-            None => (None, *directive),
-        };
-        if !LEVELS.iter().any(|known| known.eq_ignore_ascii_case(level))
-            || !target.is_none_or(is_target)
-        {
-            return Err(InvalidFilter(format!(
-                "{directive:?} is neither a level nor TARGET=LEVEL, such as raft_lite=debug; the \
-                 levels are {}",
-                LEVELS.join(", ")
-            )));
-        }
-        if target.is_some_and(|target| target.starts_with(AUDIT)) {
-            return Err(InvalidFilter(
-                "the audit log cannot be changed at run time: restart the node with --log".into(),
-            ));
-        }
-    }
-    Ok(directives.join(","))
-}
-
-/// Whether this can be a module path.
-fn is_target(text: &str) -> bool {
-    text.starts_with(|first: char| first.is_ascii_alphabetic())
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_:".contains(&byte))
 }

@@ -4,7 +4,10 @@ use super::{DEFAULT_SHARDS, DEFAULT_SLOTS, NodeConfig, NodeError};
 use crate::storage::MAX_SLOTS;
 
 /// Checks what can be checked without touching anything.
-pub(super) fn check(config: &NodeConfig) -> Result<(), NodeError> {
+///
+/// # Errors
+/// If [`Node::start`](super::Node::start) would refuse these settings.
+pub fn check(config: &NodeConfig) -> Result<(), NodeError> {
     let fail = |message: String| Err(NodeError::Config(message));
     let id = &config.node_id;
     check_node_id("--node-id", id)?;

@@ -77,14 +77,30 @@ pub(super) async fn settle(
         serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, searching).await;
     let born = born.map_err(|error| NodeError::Server(error.to_string()))?;
     let born = born?;
-    if others.is_empty() {
-        return Ok(());
+    if let Some(identity) = folder.identity().filter(|identity| identity.noted.is_none()).cloned() {
+        tracing::info!("node {} belongs to cluster {}", me.node_id, born.cluster_id);
+        return returning::come_back(config, &identity, folder, listener).await;
     }
-    tracing::info!("node {} belongs to cluster {}", me.node_id, born.cluster_id);
-    let unknown = folder.identity().filter(|identity| identity.noted.is_none()).cloned();
-    match unknown {
-        Some(identity) => returning::come_back(config, &identity, folder, listener).await,
-        None => Ok(()),
+    log_bootstrap(config, &born);
+    Ok(())
+}
+
+fn log_bootstrap(config: &NodeConfig, born: &Born) {
+    let (node, cluster, level) = (&config.node_id, &born.cluster_id, born.level);
+    match born.founding.members.len() {
+        1 => tracing::info!(
+            "node {node} bootstrapped the new cluster {cluster} as its only node; to add it to a \
+             running cluster instead, start it with --join and a new data folder"
+        ),
+        count => {
+            tracing::info!("node {node} bootstrapped the new cluster {cluster} of {count} nodes")
+        }
+    }
+    if config.upgrade.hold_level == Some(level) && level < FeatureLevel::NEWEST {
+        tracing::warn!(
+            "upgrade.hold-level keeps the new cluster at feature level {level}, without the features \
+             of later levels: `raft-kv-client cluster raise-level` ends the hold"
+        );
     }
 }
 

@@ -105,7 +105,8 @@ impl fmt::Display for LevelTooLow {
         write!(
             f,
             "{feature} requires feature level {needed}, and the cluster is at level {level}: \
-             finish the upgrade of all nodes; `raft-kv-client cluster level` shows what is left"
+             `raft-kv-client cluster level` shows whether the level is held or nodes await their \
+             upgrade, and `cluster raise-level` ends a hold"
         )
     }
 }

@@ -9,6 +9,7 @@ mod endings;
 mod full_disk;
 mod handles;
 mod machines;
+mod mistakes;
 mod program;
 mod settings;
 mod stderr;

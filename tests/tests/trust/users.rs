@@ -9,6 +9,7 @@ mod requests;
 mod revocation;
 mod routes;
 mod strangers;
+mod variables;
 
 use std::{path::PathBuf, time::Duration};
 

@@ -20,14 +20,13 @@ use clap::Parser;
 use raft_kv::{
     logging,
     machine::{COMPILE, compile_in_this_process},
-    node::{Node, NodeError},
+    node::{Node, NodeError, check_config},
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use settings::{Arguments, Settings};
 use stopping::Stop;
 use tokio::runtime::{Builder, Runtime};
 use traces::Export;
-use tracing_subscriber::EnvFilter;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -47,7 +46,7 @@ const USAGE: u8 = 2;
 const FAILED: u8 = 3;
 
 fn main() -> ExitCode {
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     match arguments.next().as_deref() {
         Some(COMPILE) => return compile_in_this_process(&arguments.collect::<Vec<String>>()),
         Some(command) if offline::COMMANDS.contains(&command) => return offline::run(),
@@ -67,16 +66,19 @@ fn run() -> ExitCode {
         Ok(settings) => settings,
         Err(error) => return complain(&error, USAGE),
     };
-    if let Err(error) = EnvFilter::try_new(&settings.log) {
-        return complain(&format!("--log {}: {error}", settings.log), USAGE);
+    logging::subscribe(&settings.log, settings.log_format);
+    for warning in &settings.warnings {
+        tracing::warn!("{warning}");
     }
     if settings.print_config {
+        if let Err(error) = check_config(&settings.node) {
+            return complain(&error.to_string(), USAGE);
+        }
         return match std::io::stdout().write_all(settings.report.as_bytes()) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => complain(&format!("cannot print the settings: {error}"), FAILED),
         };
     }
-    logging::subscribe(&settings.log, settings.log_format);
     if let Err(error) = raft_kv::failpoint::set_up(logging::flush) {
         return complain(&error, USAGE);
     }

@@ -3,6 +3,8 @@
 mod addresses;
 mod auth;
 mod caller_limits;
+mod environment;
+mod file;
 mod joining;
 mod sources;
 #[cfg(test)]
@@ -13,7 +15,9 @@ mod upgrade;
 mod value;
 
 use std::{
+    collections::BTreeSet,
     env,
+    ops::RangeInclusive,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -21,7 +25,7 @@ use std::{
 use addresses::{Addresses, addresses, allowed_hosts};
 use clap::Parser;
 use raft_kv::{
-    logging::LogFormat,
+    logging::{LogFilter, LogFormat},
     machine::{CompileLimits, Compiler},
     node::{
         DEFAULT_SHARDS, DEFAULT_SLOTS, DEFAULT_SNAPSHOT_RATE, InitialShards, NodeConfig,
@@ -30,15 +34,11 @@ use raft_kv::{
     service::{BalancerConfig, RequestLimits},
     storage::StorageOptions,
 };
-use sources::{REPLACE_AFTER, Sources};
+use rustix::process::{Resource, getrlimit};
+use sources::{REPLACE_AFTER, Sources, Summary};
 use value::{OrSeconds, Setting};
 
 use crate::traces::TraceSettings;
-
-/// The Raft log's engine tells at every start what it read, and warns of the end
-/// of its newest file after every kill: of use to few. What matters is found by
-/// the log store and comes as an error.
-const DEFAULT_LOG: &str = "info,raft_engine=error";
 
 /// The logs have to hold a few of the largest requests.
 const LEAST_LOG_BYTES: u64 = 16 << 20;
@@ -48,6 +48,26 @@ const LEAST_PROPOSAL_BYTES: usize = 16 << 20;
 
 /// Long reads must leave some of Tokio's 512 blocking threads to other work.
 const MOST_LONG_READS: usize = 384;
+
+/// The threads of one kind. Far more exhaust the process's memory maps.
+const THREADS: RangeInclusive<usize> = 1..=4096;
+
+/// RocksDB keeps each of the two memtables between 64 KiB and 64 GiB.
+const MEMTABLE_BYTES: RangeInclusive<usize> = 128 << 10..=128 << 30;
+
+/// The groups share it, and one whose share is 0 applies nothing.
+const APPLY_BACKLOG_BYTES: RangeInclusive<u64> = 1 << 20..=u64::MAX;
+
+/// Fewer connections may all be taken by other nodes.
+const FEW_CONNECTIONS: usize = 8;
+
+/// A slower transfer misses the deadline of each chunk, and never ends.
+const LEAST_SNAPSHOT_RATE: u64 = 32 << 10;
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// The kernel counts a socket's timeout in 31 bits of milliseconds. Other timeouts overflow later.
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 86_400);
 
 const AFTER_HELP: &str = "Every option has an environment variable, such as RAFT_KV_NODE_ID for \
 --node-id. A flag wins over its variable, and the variable over the file.
@@ -91,8 +111,8 @@ pub struct Arguments {
     joining: joining::JoinArguments,
     /// Use the data folder although it is a copy: it was moved on purpose while the node was
     /// stopped, and nothing newer exists. For one start
-    #[arg(long)]
-    folder_moved: bool,
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = <bool as Setting>::parse)]
+    folder_moved: Option<bool>,
     /// Replace the replicas of a node that is down for this long, such as 90s [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = OrSeconds::parse)]
     replace_after: Option<OrSeconds>,
@@ -116,10 +136,10 @@ pub struct Arguments {
     /// Print all settings and where each comes from, as TOML, and exit
     #[arg(long)]
     print_config: bool,
-    /// What to log: error, warn, info, debug or trace, or tracing's filters
-    /// [default: info]
+    /// What to log: error, warn, info, debug or trace, and levels by target, such as
+    /// raft_lite=debug [default: info]
     #[arg(long, value_name = "FILTER")]
-    log: Option<String>,
+    log: Option<LogFilter>,
     /// Format of log lines [default: text]
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<LogFormat>,
@@ -131,7 +151,7 @@ pub struct Settings {
     /// The node's settings.
     pub node: NodeConfig,
     /// What to log.
-    pub log: String,
+    pub log: LogFilter,
     /// The format of log lines.
     pub log_format: LogFormat,
     /// Threads for connections and requests.
@@ -142,6 +162,9 @@ pub struct Settings {
     pub report: String,
     /// Print the report instead of starting the node.
     pub print_config: bool,
+    /// About settings that have no effect, or another than they seem to have.
+    pub warnings: Vec<String>,
+    keys: BTreeSet<String>,
 }
 
 impl Settings {
@@ -151,10 +174,11 @@ impl Settings {
     }
 
     fn from_sources(arguments: Arguments, mut sources: Sources) -> Result<Settings, String> {
-        let folder_moved =
-            sources.outside_file("folder-moved", arguments.folder_moved.then_some(true))?;
+        let folder_moved = sources.outside_file("folder-moved", arguments.folder_moved)?;
         if let Some(path) = sources.outside_file("config", arguments.config.clone())? {
-            sources.read_file(&path)?;
+            // A run without a file finds the keys that a file may have.
+            let plain = Self::from_sources(Arguments::parse_from(["raft-kv"]), Sources::default())?;
+            sources.read_file(&path, &plain.keys, arguments.cluster.clone())?;
         }
         let node_id = sources.option("node-id", arguments.node_id.clone(), "node1".to_owned())?;
         // Before the addresses, which take all other keys of `[peers]` for the ids of nodes.
@@ -198,16 +222,39 @@ impl Settings {
             raft: raft(&mut sources)?,
             peers: PeerSettings {
                 routes: peers,
-                snapshot_bytes_per_second: sources
-                    .get("raft.snapshot-bytes-per-second", DEFAULT_SNAPSHOT_RATE)?,
+                snapshot_bytes_per_second: snapshot_rate(&mut sources)?,
             },
         };
-        let log = sources.option("log", arguments.log, DEFAULT_LOG.to_owned())?;
+        let log = sources.option("log", arguments.log, LogFilter::default())?;
+        for target in log.unknown_targets() {
+            sources.warn(format!("log: no known target begins with {target:?}"));
+        }
         let log_format = sources.option("log-format", arguments.log_format, LogFormat::Text)?;
-        let server_threads = sources.positive("server.threads", spare_cores(&node.raft))?;
+        let server_threads = sources.within("server.threads", spare_cores(&node.raft), THREADS)?;
         let traces = traces::traces(&mut sources)?;
-        let (report, print_config) = (sources.finish()?, arguments.print_config);
-        Ok(Settings { node, log, log_format, server_threads, traces, report, print_config })
+        let Summary { report, keys, warnings } = sources.finish()?;
+        let print_config = arguments.print_config;
+        Ok(Settings {
+            node,
+            log,
+            log_format,
+            server_threads,
+            traces,
+            report,
+            print_config,
+            warnings,
+            keys,
+        })
+    }
+}
+
+fn snapshot_rate(sources: &mut Sources) -> Result<u64, String> {
+    let key = "raft.snapshot-bytes-per-second";
+    match sources.get(key, DEFAULT_SNAPSHOT_RATE)? {
+        1..LEAST_SNAPSHOT_RATE => {
+            Err(format!("{key} must be at least {LEAST_SNAPSHOT_RATE}, or 0 for no limit"))
+        }
+        rate => Ok(rate),
     }
 }
 
@@ -217,13 +264,20 @@ fn balancer(
 ) -> Result<BalancerConfig, String> {
     let default = BalancerConfig::default();
     let usual = OrSeconds(default.replace_after);
-    Ok(BalancerConfig {
+    let config = BalancerConfig {
         replace_after: sources.option(REPLACE_AFTER, replace_after, usual)?.0,
         settle: sources.get("balancer.settle", default.settle)?,
         split_bytes: sources.get("balancer.split-bytes", default.split_bytes)?,
         split_operations: sources.get("balancer.split-operations", default.split_operations)?,
         merge_bytes: sources.get("balancer.merge-bytes", default.merge_bytes)?,
-    })
+    };
+    if config.split_bytes == 0 {
+        sources.warn(
+            "balancer.split-bytes is 0, which splits every shard: for no splits, set a large size"
+                .to_owned(),
+        );
+    }
+    Ok(config)
 }
 
 /// The cores that the groups' own threads leave: more threads than cores cost more in context
@@ -231,6 +285,13 @@ fn balancer(
 fn spare_cores(raft: &raft_lite::Config) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     cores.saturating_sub(raft.workers + raft.appliers).max(1)
+}
+
+fn timeout(sources: &mut Sources, key: &str, default: Duration) -> Result<Duration, String> {
+    match sources.clamped(key, default, Duration::ZERO..=LONGEST_TIMEOUT)? {
+        Duration::ZERO => Err(format!("{key} must be above 0")),
+        timeout => Ok(timeout),
+    }
 }
 
 fn node_limits(sources: &mut Sources) -> Result<NodeLimits, String> {
@@ -246,9 +307,21 @@ fn server(sources: &mut Sources) -> Result<ServerLimits, String> {
         incoming_bytes: sources.get("server.max-incoming-bytes", default.incoming_bytes)?,
         paused_pipelines: sources
             .positive("server.max-paused-pipelines", default.paused_pipelines)?,
-        silence: sources.positive("server.silence", default.silence)?,
         idle_timeout: sources.positive("server.idle-timeout", default.idle_timeout)?,
+        silence: timeout(sources, "server.silence", default.silence)?,
     };
+    let most = getrlimit(Resource::Nofile).maximum.map_or(u64::MAX, |files| files / 2);
+    if limits.connections != default.connections && limits.connections as u64 > most {
+        sources.warn(format!(
+            "server.max-connections is more than half of the limit of open files; the node uses {most}"
+        ));
+    }
+    if limits.connections < FEW_CONNECTIONS {
+        sources.warn(
+            "server.max-connections also counts other nodes, and may leave no room for clients"
+                .to_owned(),
+        );
+    }
     // The largest request has to come in.
     let least = RequestLimits::default().message_bytes();
     if limits.incoming_bytes < least {
@@ -268,7 +341,7 @@ fn limits(sources: &mut Sources) -> Result<RequestLimits, String> {
         uploads: sources.positive("limits.uploads", default.uploads)?,
         heavy_cpu_percent: sources
             .positive("limits.heavy-cpu-percent", default.heavy_cpu_percent)?,
-        timeout: sources.positive("limits.request-timeout", default.timeout)?,
+        timeout: timeout(sources, "limits.request-timeout", default.timeout)?,
         slow_request: sources.optional(
             "limits.slow-request",
             None,
@@ -314,7 +387,7 @@ fn compiler(sources: &mut Sources) -> Result<Compiler, String> {
             .map_err(|error| format!("cannot find this program's own file: {error}"))?,
     };
     let default = CompileLimits::default();
-    let cpu = sources.positive("plugins.compile-cpu", Duration::from_secs(default.cpu_seconds))?;
+    let cpu = timeout(sources, "plugins.compile-cpu", Duration::from_secs(default.cpu_seconds))?;
     let limits = CompileLimits {
         memory_bytes: sources.positive("plugins.compile-memory-bytes", default.memory_bytes)?,
         // The system limits processor time in whole seconds.
@@ -326,7 +399,11 @@ fn compiler(sources: &mut Sources) -> Result<Compiler, String> {
 fn storage(sources: &mut Sources) -> Result<StorageOptions, String> {
     let default = StorageOptions::default();
     Ok(StorageOptions {
-        memtable_bytes: sources.get("storage.memtable-bytes", default.memtable_bytes)?,
+        memtable_bytes: sources.clamped(
+            "storage.memtable-bytes",
+            default.memtable_bytes,
+            MEMTABLE_BYTES,
+        )?,
         block_cache_bytes: sources.get("storage.block-cache-bytes", default.block_cache_bytes)?,
     })
 }
@@ -343,13 +420,22 @@ fn raft(sources: &mut Sources) -> Result<raft_lite::Config, String> {
     if proposal_budget_bytes < LEAST_PROPOSAL_BYTES {
         return Err(format!("raft: proposal-bytes must be at least {LEAST_PROPOSAL_BYTES}"));
     }
+    let election_ticks = default.heartbeat_ticks + 1..=1_000_000;
     // One group may keep no more than all together.
     let of_group = |usual: usize| usual.min(node_log_bytes as usize);
     let config = raft_lite::Config {
-        workers: sources.positive("raft.workers", default.workers)?,
-        appliers: sources.positive("raft.appliers", default.appliers)?,
-        tick_interval: sources.positive("raft.tick", default.tick_interval)?,
-        election_ticks: sources.get("raft.election-ticks", default.election_ticks)?,
+        workers: sources.within("raft.workers", default.workers, THREADS)?,
+        appliers: sources.within("raft.appliers", default.appliers, THREADS)?,
+        tick_interval: sources.within(
+            "raft.tick",
+            default.tick_interval,
+            MILLISECOND..=Duration::from_secs(60),
+        )?,
+        election_ticks: sources.within(
+            "raft.election-ticks",
+            default.election_ticks,
+            election_ticks,
+        )?,
         quiesce_after_ticks: sources
             .get("raft.quiesce-after-ticks", default.quiesce_after_ticks)?,
         clock_tolerance: sources.positive("raft.clock-tolerance", default.clock_tolerance)?,
@@ -360,14 +446,13 @@ fn raft(sources: &mut Sources) -> Result<raft_lite::Config, String> {
         proposal_budget_bytes,
         node_log_bytes,
         node_cache_bytes: sources.get("raft.node-cache-bytes", default.node_cache_bytes)?,
-        node_apply_backlog_bytes: sources
-            .get("raft.node-apply-backlog-bytes", default.node_apply_backlog_bytes)?,
+        node_apply_backlog_bytes: sources.clamped(
+            "raft.node-apply-backlog-bytes",
+            default.node_apply_backlog_bytes,
+            APPLY_BACKLOG_BYTES,
+        )?,
         seed: rand::random(),
         ..default
     };
-    if config.election_ticks <= config.heartbeat_ticks {
-        let least = config.heartbeat_ticks;
-        return Err(format!("raft: election-ticks must be above {least}, a heartbeat's"));
-    }
     Ok(config)
 }

@@ -6,7 +6,7 @@ use raft_kv::node::{CallerLimits, Quota};
 
 use super::{
     sources::{Sources, USER_LIMITS},
-    value::Setting,
+    value::parse_for,
 };
 
 pub(super) fn read(sources: &mut Sources) -> Result<CallerLimits, String> {
@@ -41,7 +41,7 @@ fn overridden(mut quota: Quota, list: &str) -> Result<Quota, String> {
             let known = by_key(&mut Quota::default()).map(|(key, _)| key).join(", ");
             return Err(format!("{key} is not a limit: the limits are {known}"));
         };
-        *limit = <u64 as Setting>::parse(value).map_err(|error| format!("{key}: {error}"))?;
+        *limit = parse_for(key, value).map_err(|error| format!("{key}: {error}"))?;
     }
     Ok(quota)
 }

@@ -16,13 +16,15 @@ pub(super) struct JoinArguments {
     join_token: Option<JoinSecret>,
     /// Let another node join through this one only with a token or a node's certificate
     /// [default: on with a file of users]
-    #[arg(long)]
-    require_join_token: bool,
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = <bool as Setting>::parse)]
+    require_join_token: Option<bool>,
 }
 
 impl Setting for JoinSecret {
     fn parse(text: &str) -> Result<Self, String> {
-        Ok(JoinSecret(text.to_owned()))
+        // `$(cat FILE)` keeps a byte-order mark and a carriage return.
+        let text = raft_kv_text::decode(text.as_bytes()).map_err(|error| error.to_string())?;
+        Ok(JoinSecret(text.trim().to_owned()))
     }
 
     fn to_toml(&self) -> String {
@@ -37,7 +39,7 @@ pub(super) fn read(
     auth: &Auth,
 ) -> Result<Joining, String> {
     let token = sources.secret("join-token", arguments.join_token)?;
-    let flag = arguments.require_join_token.then_some(true);
+    let flag = arguments.require_join_token;
     let chosen = sources.optional("require-join-token", flag, "on with a file of users")?;
     let requires_token = chosen.unwrap_or(auth.file.is_some());
     Ok(Joining { through, token, requires_token })

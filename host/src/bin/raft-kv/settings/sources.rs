@@ -2,15 +2,22 @@
 //! for `--print-config`.
 //!
 //! A setting has one key, such as `port` or `limits.key-bytes`. Its variable is the key in upper
-//! case with `_` between the words, after `RAFT_KV_`.
+//! case with `_` between the words, after `RAFT_KV_`. A key with the word `bytes` is a size, and
+//! takes units.
 
-use std::{collections::BTreeMap, ffi::OsString, fs, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsString,
+    ops::RangeInclusive,
+    path::Path,
+};
 
-use toml::{Table, Value};
+use raft_kv::client::variables::{self, PREFIX};
 
-use super::value::Setting;
-
-const PREFIX: &str = "RAFT_KV_";
+use super::{
+    environment, file,
+    value::{Setting, parse_for},
+};
 
 /// The only key in a table whose flag and variable leave the table out.
 pub const REPLACE_AFTER: &str = "balancer.replace-after";
@@ -18,18 +25,8 @@ pub const REPLACE_AFTER: &str = "balancer.replace-after";
 /// The only table that has tables in it. Each is read as a list, `key=value,...`.
 pub const USER_LIMITS: &str = "user-limits";
 
-/// Durations that the file also takes as a bare number, under the key with this suffix.
-const NUMBERED: [(&str, &str, &str); 7] = [
-    ("server.silence", "-ms", "ms"),
-    ("limits.scan-time", "-ms", "ms"),
-    ("limits.request-timeout", "-ms", "ms"),
-    ("raft.tick", "-ms", "ms"),
-    ("balancer.settle", "-ms", "ms"),
-    (REPLACE_AFTER, "-seconds", "s"),
-    ("plugins.compile-cpu", "-seconds", "s"),
-];
-
 /// The environment and the file.
+#[derive(Default)]
 pub struct Sources {
     environment: BTreeMap<OsString, OsString>,
     /// The file's values that were not looked up yet, by their keys.
@@ -37,6 +34,22 @@ pub struct Sources {
     file_name: String,
     /// The lines of `--print-config` by table; the top level has the empty name.
     report: BTreeMap<String, Vec<String>>,
+    /// The keys that were looked up.
+    keys: BTreeSet<String>,
+    /// The variables that were looked up, and whether each or its flag is set.
+    variables: BTreeMap<String, bool>,
+    warnings: Vec<String>,
+}
+
+/// What is left to say when all settings were looked up.
+#[derive(Debug)]
+pub struct Summary {
+    /// All settings and their sources, as TOML.
+    pub report: String,
+    /// The keys of all settings.
+    pub keys: BTreeSet<String>,
+    /// About settings that have no effect, or another than they seem to have.
+    pub warnings: Vec<String>,
 }
 
 /// A value, and where it comes from.
@@ -44,14 +57,20 @@ type Found<T> = Option<(T, String)>;
 
 impl Sources {
     pub fn new(environment: BTreeMap<OsString, OsString>) -> Self {
-        let (file, report) = (BTreeMap::new(), BTreeMap::new());
-        Sources { environment, file, file_name: String::new(), report }
+        Sources { environment, ..Sources::default() }
     }
 
-    pub fn read_file(&mut self, path: &Path) -> Result<(), String> {
+    /// `known` are the keys of all settings, and `cluster` is that flag.
+    pub fn read_file(
+        &mut self,
+        path: &Path,
+        known: &BTreeSet<String>,
+        cluster: Option<String>,
+    ) -> Result<(), String> {
         self.file_name = path.display().to_string();
-        let text = fs::read_to_string(path).map_err(|error| error.to_string());
-        let values = text.and_then(|text| flatten(&text));
+        let cluster = self.find("cluster", cluster)?.map(|(list, _)| list);
+        let text = raft_kv_text::read(path).map_err(|error| error.to_string());
+        let values = text.and_then(|text| file::parse(&text, known, cluster.as_deref()));
         self.file = values.map_err(|error| format!("--config {}: {error}", self.file_name))?;
         Ok(())
     }
@@ -129,6 +148,45 @@ impl Sources {
         if value == T::default() { Err(format!("{key} must be above 0")) } else { Ok(value) }
     }
 
+    /// A setting without a flag that is refused outside a range.
+    pub fn within<T: Setting + Ord>(
+        &mut self,
+        key: &str,
+        default: T,
+        range: RangeInclusive<T>,
+    ) -> Result<T, String> {
+        let Some((value, source)) = self.find(key, None)? else {
+            return Ok(self.take(key, default, "default"));
+        };
+        match range.contains(&value) {
+            true => Ok(self.take(key, value, &source)),
+            false => Err(out_of_range(key, &value, &source, &range)),
+        }
+    }
+
+    /// Like [`within`](Self::within), for a setting with which earlier releases ran outside the range:
+    /// the nearest value within it is used, with a warning.
+    pub fn clamped<T: Setting + Ord + Copy>(
+        &mut self,
+        key: &str,
+        default: T,
+        range: RangeInclusive<T>,
+    ) -> Result<T, String> {
+        let Some((value, source)) = self.find(key, None)? else {
+            return Ok(self.take(key, default, "default"));
+        };
+        let used = value.clamp(*range.start(), *range.end());
+        if used != value {
+            let fault = out_of_range(key, &value, &source, &range);
+            self.warn(format!("{fault}; the node uses {}", used.to_toml()));
+        }
+        Ok(self.take(key, used, &source))
+    }
+
+    pub fn warn(&mut self, warning: String) {
+        self.warnings.push(warning);
+    }
+
     /// A table whose keys the user chooses. Its variable replaces it as a whole, and is read by
     /// `parse`.
     pub fn table(
@@ -139,7 +197,9 @@ impl Sources {
         let (own, others): (BTreeMap<String, String>, _) =
             std::mem::take(&mut self.file).into_iter().partition(|(key, _)| split(key).0 == name);
         self.file = others;
-        let (table, source) = match self.variable::<String>(name)? {
+        let variable = self.variable::<String>(name)?;
+        self.variables.insert(variable_name(name), variable.is_some());
+        let (table, source) = match variable {
             Some((list, source)) => {
                 (parse(&list).map_err(|error| format!("{source}: {error}"))?, source)
             }
@@ -155,40 +215,38 @@ impl Sources {
         Ok(table)
     }
 
-    /// All settings as a TOML file. Fails if the file has a key that nothing looked up.
-    pub fn finish(self) -> Result<String, String> {
-        if let Some(key) = self.file.keys().next() {
-            return Err(format!(
-                "--config {}: {key} is not a setting of the file; `raft-kv --print-config` lists all",
-                self.file_name
-            ));
-        }
+    /// Fails if a variable is misspelt.
+    pub fn finish(mut self) -> Result<Summary, String> {
+        self.warnings.extend(environment::check(self.environment, &self.variables)?);
         let section = |(table, lines): (&String, &Vec<String>)| match table.as_str() {
             "" => lines.concat(),
             table => format!("\n[{table}]\n{}", lines.concat()),
         };
-        Ok(self.report.iter().map(section).collect())
+        let report = self.report.iter().map(section).collect();
+        Ok(Summary { report, keys: self.keys, warnings: self.warnings })
     }
 
     fn find<T: Setting>(&mut self, key: &str, flag: Option<T>) -> Result<Found<T>, String> {
-        let in_file = self.file.remove(key).map(|text| T::parse(&text)).transpose();
+        let in_file = self.file.remove(key).map(|text| parse_for::<T>(key, &text)).transpose();
         let in_file =
             in_file.map_err(|error| format!("--config {}: {key}: {error}", self.file_name))?;
-        if let Some(value) = flag {
-            return Ok(Some((value, format!("flag --{}", words(key).replace('.', "-")))));
-        }
-        Ok(self.variable(key)?.or_else(|| in_file.map(|value| (value, "file".to_owned()))))
+        let given = match flag {
+            Some(value) => Some((value, format!("flag --{}", words(key).replace('.', "-")))),
+            None => self.variable(key)?,
+        };
+        self.keys.insert(key.to_owned());
+        self.variables.insert(variable_name(key), given.is_some());
+        Ok(given.or_else(|| in_file.map(|value| (value, "file".to_owned()))))
     }
 
     fn variable<T: Setting>(&self, key: &str) -> Result<Found<T>, String> {
-        let name = format!("{PREFIX}{}", words(key).replace(['.', '-'], "_").to_uppercase());
+        let name = variable_name(key);
         let Some(text) = self.environment.get(&OsString::from(&name)) else { return Ok(None) };
         let text = text.to_str().ok_or_else(|| format!("{name} is not UTF-8"))?;
-        // Kubernetes sets RAFT_KV_PORT=tcp://… in all pods beside a service named raft-kv.
-        if text.is_empty() || (key == "port" && text.starts_with("tcp://")) {
+        if !variables::is_meant(&name, text) {
             return Ok(None);
         }
-        let value = T::parse(text).map_err(|error| format!("{name}: {error}"))?;
+        let value = parse_for(key, text).map_err(|error| format!("{name}: {error}"))?;
         Ok(Some((value, format!("environment {name}"))))
     }
 
@@ -203,49 +261,26 @@ impl Sources {
     }
 }
 
+fn out_of_range<T: Setting>(
+    key: &str,
+    value: &T,
+    source: &str,
+    range: &RangeInclusive<T>,
+) -> String {
+    let [value, least, most] = [value, range.start(), range.end()].map(T::to_toml);
+    format!("{key} must be between {least} and {most}, and is {value} ({source})")
+}
+
+fn variable_name(key: &str) -> String {
+    format!("{PREFIX}{}", words(key).replace(['.', '-'], "_").to_uppercase())
+}
+
 /// The words that a key's flag and variable are made of.
 fn words(key: &str) -> &str {
     if key == REPLACE_AFTER { split(key).1 } else { key }
 }
 
 /// A key's table, empty at the top level, and its name there.
-fn split(key: &str) -> (&str, &str) {
+pub fn split(key: &str) -> (&str, &str) {
     key.split_once('.').unwrap_or(("", key))
-}
-
-/// The values of a TOML file as text, by their keys.
-fn flatten(text: &str) -> Result<BTreeMap<String, String>, String> {
-    let mut values = BTreeMap::new();
-    for (name, value) in text.parse::<Table>().map_err(|error| error.to_string())? {
-        let entries: Vec<(String, Value)> = match value {
-            Value::Table(table) => {
-                table.into_iter().map(|(key, value)| (format!("{name}.{key}"), value)).collect()
-            }
-            value => vec![(name, value)],
-        };
-        for (key, value) in entries {
-            let text = match value {
-                Value::String(text) => text,
-                Value::Integer(number) => number.to_string(),
-                // With its point, so that a setting for whole numbers refuses it.
-                Value::Float(number) => format!("{number:?}"),
-                Value::Boolean(switch) => switch.to_string(),
-                Value::Table(inner) if split(&key).0 == USER_LIMITS => {
-                    let pairs = inner.iter().map(|(key, value)| format!("{key}={value}"));
-                    pairs.collect::<Vec<_>>().join(",")
-                }
-                _ => return Err(format!("{key} must be a string, a number or a boolean")),
-            };
-            values.insert(key, text);
-        }
-    }
-    for (key, suffix, unit) in NUMBERED {
-        let Some(number) = values.remove(&format!("{key}{suffix}")) else { continue };
-        let number =
-            <u64 as Setting>::parse(&number).map_err(|error| format!("{key}{suffix}: {error}"))?;
-        if values.insert(key.to_owned(), format!("{number}{unit}")).is_some() {
-            return Err(format!("{key} and {key}{suffix} are the same setting: keep one"));
-        }
-    }
-    Ok(values)
 }

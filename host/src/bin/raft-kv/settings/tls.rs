@@ -28,8 +28,8 @@ pub struct TlsArguments {
     #[arg(long, value_name = "MODE")]
     tls_mode: Option<TlsMode>,
     /// Allow listening beyond loopback without requiring TLS of clients and of other nodes
-    #[arg(long)]
-    insecure: bool,
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = <bool as Setting>::parse)]
+    insecure: Option<bool>,
 }
 
 impl TlsArguments {
@@ -58,7 +58,7 @@ impl TlsArguments {
             peers,
             mode,
             peer_port_offset: sources.get("peers.port-offset", 0)?,
-            insecure: sources.option("insecure", self.insecure.then_some(true), false)?,
+            insecure: sources.option("insecure", self.insecure, false)?,
         })
     }
 }

@@ -3,8 +3,8 @@
 use std::{path::PathBuf, time::Duration};
 
 use raft_kv::{
-    client::duration,
-    logging::LogFormat,
+    client::{duration, size},
+    logging::{InvalidFilter, LogFilter, LogFormat},
     node::{Address, InvalidAddress},
 };
 use toml::Value;
@@ -13,6 +13,14 @@ use toml::Value;
 pub trait Setting: Sized {
     fn parse(text: &str) -> Result<Self, String>;
     fn to_toml(&self) -> String;
+}
+
+/// Reads the value of a key. One with the word `bytes` is a size.
+pub fn parse_for<T: Setting>(key: &str, text: &str) -> Result<T, String> {
+    match key.split(['.', '-']).any(|word| word == "bytes") {
+        true => T::parse(&size::parse(text).map_err(|error| error.to_string())?.to_string()),
+        false => T::parse(text),
+    }
 }
 
 macro_rules! whole_numbers {
@@ -24,7 +32,9 @@ macro_rules! whole_numbers {
             }
 
             fn to_toml(&self) -> String {
-                self.to_string()
+                // TOML's integers are signed.
+                let text = self.to_string();
+                if text.parse::<i64>().is_ok() { text } else { text.to_toml() }
             }
         }
     )*};
@@ -58,11 +68,21 @@ impl Setting for String {
 
 impl Setting for PathBuf {
     fn parse(text: &str) -> Result<Self, String> {
-        Ok(text.into())
+        if text.is_empty() { Err("the path is empty".to_owned()) } else { Ok(text.into()) }
     }
 
     fn to_toml(&self) -> String {
         self.display().to_string().to_toml()
+    }
+}
+
+impl Setting for LogFilter {
+    fn parse(text: &str) -> Result<Self, String> {
+        text.parse().map_err(|error: InvalidFilter| error.to_string())
+    }
+
+    fn to_toml(&self) -> String {
+        self.as_str().to_owned().to_toml()
     }
 }
 

@@ -1,0 +1,28 @@
+//! Finds the variables that no setting reads.
+
+use std::{collections::BTreeMap, ffi::OsString};
+
+use raft_kv::client::variables::{self, OF_CLIENTS, Unknown};
+
+/// Returns a warning for each unknown variable: it may be of a later release. `settings` has the
+/// node's variables, and whether a flag or the variable itself gives each setting.
+///
+/// # Errors
+/// If a variable is a typo, and the node would start without the value that it was meant to give.
+pub(super) fn check(
+    environment: BTreeMap<OsString, OsString>,
+    settings: &BTreeMap<String, bool>,
+) -> Result<Vec<String>, String> {
+    let of_clients = OF_CLIENTS.map(|(name, _)| name);
+    let known: Vec<&str> = settings.keys().map(String::as_str).chain(of_clients).collect();
+    let judge = |unknown: Unknown<'_>| {
+        let is_missing = unknown.similar.and_then(|name| settings.get(name)) == Some(&false);
+        if unknown.is_typo && is_missing {
+            return Err(unknown.refusal());
+        }
+        let advice = unknown.similar.map(|name| format!("; a similar one is {name}"));
+        let (name, advice) = (unknown.name.escape_debug(), advice.unwrap_or_default());
+        Ok(format!("{name} is ignored: this release has no such variable{advice}"))
+    };
+    variables::unknown(environment, &known).into_iter().map(judge).collect()
+}
