@@ -3,6 +3,7 @@
 //! Damaged text is an error of the kind `InvalidData`. No character is ever replaced.
 
 use std::{
+    borrow::Cow,
     fs::File,
     io::{self, BufRead, BufReader, Chain, Cursor, Read},
     path::Path,
@@ -16,8 +17,13 @@ type ByteOrder = fn([u8; 2]) -> u16;
 
 /// Reads a whole file as [`decode`] does. The error does not name the file.
 pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
+    read_from(File::open(path)?)
+}
+
+/// [`read`] for a stream, such as stdin.
+pub fn read_from(input: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
-    File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    input.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(invalid(format!("it is larger than {} MiB", MAX_FILE_BYTES >> 20)));
     }
@@ -26,8 +32,7 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
 
 /// The text of these bytes, with each line end (CRLF, CR or LF) as a line feed.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
-    let mut utf8 = Vec::with_capacity(bytes.len());
-    Reader::new(bytes)?.read_to_end(&mut utf8)?;
+    let utf8 = to_utf8(bytes)?;
     let unify = |text: &str| text.replace("\r\n", "\n").replace('\r', "\n");
     match str::from_utf8(&utf8) {
         Ok(text) => Ok(unify(text)),
@@ -39,6 +44,33 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     }
 }
 
+/// What a [`Reader`] gives for these bytes. UTF-8 is not copied.
+pub fn to_utf8(bytes: &[u8]) -> io::Result<Cow<'_, [u8]>> {
+    if let (mark_bytes, None) = encoding(bytes)? {
+        return Ok(Cow::Borrowed(&bytes[mark_bytes..]));
+    }
+    let mut utf8 = Vec::with_capacity(bytes.len() / 2);
+    Reader::new(bytes)?.read_to_end(&mut utf8)?;
+    Ok(Cow::Owned(utf8))
+}
+
+/// The length of the byte-order mark, and the byte order if the text is UTF-16.
+fn encoding(start: &[u8]) -> io::Result<(usize, Option<ByteOrder>)> {
+    let (little, big): (ByteOrder, ByteOrder) = (u16::from_le_bytes, u16::from_be_bytes);
+    Ok(match start {
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
+            return Err(invalid("it is UTF-32; save it as UTF-8".into()));
+        }
+        [0xef, 0xbb, 0xbf, ..] => (3, None),
+        [0xff, 0xfe, ..] => (2, Some(little)),
+        [0xfe, 0xff, ..] => (2, Some(big)),
+        // Text has no NUL, so these are two ASCII characters of UTF-16 without a mark.
+        [1..=0x7f, 0, 1..=0x7f, 0, ..] => (0, Some(little)),
+        [0, 1..=0x7f, 0, 1..=0x7f, ..] => (0, Some(big)),
+        _ => (0, None),
+    })
+}
+
 /// A stream of text as UTF-8, for input that may be larger than memory.
 ///
 /// Line ends stay as they are, because a quoted CSV field may contain them. Input that is not
@@ -46,7 +78,7 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
 pub struct Reader<R> {
     input: BufReader<Chain<Cursor<Vec<u8>>, R>>,
     utf16: Option<ByteOrder>,
-    /// The part of a character that is not yet read.
+    /// Decoded text that is not yet read.
     pending: Cursor<Vec<u8>>,
 }
 
@@ -55,20 +87,23 @@ impl<R: Read> Reader<R> {
     pub fn new(mut input: R) -> io::Result<Self> {
         let mut start = Vec::new();
         input.by_ref().take(4).read_to_end(&mut start)?;
-        let (mark_bytes, utf16): (usize, Option<ByteOrder>) = match start[..] {
-            [0xff, 0xfe, 0, 0] | [0, 0, 0xfe, 0xff] => {
-                return Err(invalid("it is UTF-32; save it as UTF-8".into()));
-            }
-            [0xef, 0xbb, 0xbf, ..] => (3, None),
-            [0xff, 0xfe, ..] => (2, Some(u16::from_le_bytes)),
-            [0xfe, 0xff, ..] => (2, Some(u16::from_be_bytes)),
-            // Text has no NUL, so these are two ASCII characters of UTF-16 without a mark.
-            [1..=0x7f, 0, 1..=0x7f, 0] => (0, Some(u16::from_le_bytes)),
-            [0, 1..=0x7f, 0, 1..=0x7f] => (0, Some(u16::from_be_bytes)),
-            _ => (0, None),
-        };
+        let (mark_bytes, utf16) = encoding(&start)?;
         let input = BufReader::new(Cursor::new(start.split_off(mark_bytes)).chain(input));
         Ok(Self { input, utf16, pending: Cursor::default() })
+    }
+
+    /// Fills `pending` with the buffered characters, up to one that is damaged or not whole.
+    fn decode_more(&mut self, join: ByteOrder) -> io::Result<()> {
+        self.pending.set_position(0);
+        self.pending.get_mut().clear();
+        let units = self.input.fill_buf()?.as_chunks::<2>().0.iter().copied().map(join);
+        let mut used_bytes = 0;
+        for character in char::decode_utf16(units).map_while(Result::ok) {
+            self.pending.get_mut().extend(character.encode_utf8(&mut [0; 4]).bytes());
+            used_bytes += 2 * character.len_utf16();
+        }
+        self.input.consume(used_bytes);
+        if used_bytes == 0 { self.decode_character(join) } else { Ok(()) }
     }
 
     /// Decodes one character into `pending`, or none at the end of the input.
@@ -79,8 +114,6 @@ impl<R: Read> Reader<R> {
         let second = if is_pair { self.next_unit()?.map(join) } else { None };
         let character = char::decode_utf16([first].into_iter().chain(second)).next();
         let character = character.and_then(Result::ok).ok_or_else(damaged)?;
-        self.pending.set_position(0);
-        self.pending.get_mut().clear();
         self.pending.get_mut().extend(character.encode_utf8(&mut [0; 4]).bytes());
         Ok(())
     }
@@ -99,7 +132,7 @@ impl<R: Read> BufRead for Reader<R> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         let Some(join) = self.utf16 else { return self.input.fill_buf() };
         if self.pending.fill_buf()?.is_empty() {
-            self.decode_character(join)?;
+            self.decode_more(join)?;
         }
         self.pending.fill_buf()
     }
@@ -172,6 +205,14 @@ mod tests {
             text.extend(byte);
         }
         assert_eq!(text, "é\r\n𝄞".as_bytes());
+    }
+
+    #[test]
+    fn a_character_may_lie_across_two_buffers() {
+        for start in ["ab", "abc"] {
+            let text = start.to_owned() + &"𝄞".repeat(5000);
+            assert_eq!(decode(&utf16(&text, u16::to_be_bytes)).unwrap(), text);
+        }
     }
 
     #[test]

@@ -5,7 +5,9 @@
 #![forbid(unsafe_code)]
 
 mod input;
+mod number;
 mod output;
 
-pub use input::{MAX_FILE_BYTES, Reader, decode, read};
+pub use input::{MAX_FILE_BYTES, Reader, decode, read, read_from, to_utf8};
+pub use number::whole_number;
 pub use output::{Escaping, escape, escape_bytes, escape_json, escape_lines, to_stderr};
