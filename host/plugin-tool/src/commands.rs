@@ -3,7 +3,7 @@
 //! A line `@key NAME` sets the routing key of the commands after it, `@caller NAME` their caller (`@caller`
 //! alone: none), and `@step 250ms` the replicated time that passes before each of them.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use bytes::Bytes;
 
@@ -73,7 +73,7 @@ pub enum CommandsError {
 /// If the file cannot be read, a line is wrong, or there is no command.
 pub fn read(path: &Path) -> Result<Vec<Command>, CommandsError> {
     let shown = path.display().to_string();
-    let text = fs::read_to_string(path)
+    let text = raft_kv_text::read(path)
         .map_err(|source| CommandsError::Read { path: shown.clone(), source })?;
     let mut commands = Vec::new();
     let (mut key, mut step_ms, mut time_ms) =
@@ -123,6 +123,8 @@ fn text_or_hex(text: &str) -> Result<Bytes, &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn read_text(text: &str) -> Result<Vec<Command>, CommandsError> {
@@ -130,6 +132,14 @@ mod tests {
         let file = folder.path().join("commands.txt");
         fs::write(&file, text).unwrap();
         read(&file)
+    }
+
+    #[test]
+    fn a_byte_order_mark_and_line_ends_are_not_a_part_of_a_command() {
+        let plain = read_text("@key k\nadd 1\nadd 2\n").unwrap();
+        for saved in ["\u{feff}@key k\r\nadd 1\r\nadd 2", "@key k\radd 1\radd 2\r"] {
+            assert_eq!(read_text(saved).unwrap(), plain, "{saved:?}");
+        }
     }
 
     #[test]

@@ -139,7 +139,7 @@ fn usable_sdk(folder: &Path) -> Result<PathBuf, String> {
 }
 
 fn manifest_in(folder: &Path) -> Result<toml::Table, String> {
-    let text = fs::read_to_string(folder.join("Cargo.toml"))
+    let text = raft_kv_text::read(folder.join("Cargo.toml"))
         .map_err(|error| format!("cannot read Cargo.toml: {error}"))?;
     toml::from_str(&text).map_err(|error| format!("Cargo.toml is invalid: {}", error.message()))
 }

@@ -184,7 +184,7 @@ pub fn test(folder: &Path, records: &Path) -> Result<(), BuildError> {
 fn names(manifest: &Path) -> Result<(String, String), BuildError> {
     let path = manifest.display().to_string();
     let wrong = |problem: String| BuildError::Read { path: path.clone(), problem };
-    let text = fs::read_to_string(manifest).map_err(|error| wrong(error.to_string()))?;
+    let text = raft_kv_text::read(manifest).map_err(|error| wrong(error.to_string()))?;
     let table: toml::Table =
         text.parse().map_err(|error: toml::de::Error| wrong(error.to_string()))?;
     let name_in = |section: &str| Some(table.get(section)?.get("name")?.as_str()?.to_owned());

@@ -5,6 +5,7 @@ mod atomic;
 mod body;
 mod condition;
 mod extract;
+mod json;
 mod kv;
 mod log_level;
 mod openapi;

@@ -249,14 +249,14 @@ fn over_http_what_makes_no_sense_is_refused_with_its_place() {
         (json!({"operations": []}), "operations"),
         (json!({"operations": [get, {"frobnicate": {"key": "k"}}]}), "frobnicate"),
         (json!({"operations": [get, {"get": {"key": "k", "keys": 1}}]}), "keys"),
-        (json!({"operations": [get, {"get": {}}]}), "operation 1: it has either a `key`"),
+        (json!({"operations": [get, {"get": {}}]}), "operation 1: it needs either `key`"),
         (json!({"operations": [{"get": {"key_base64": "%"}}]}), "operation 0: `key_base64`"),
         (
             json!({"operations": [{"put": {"key": "k", "value": "v", "ttl": "5"}}]}),
             "not a duration",
         ),
-        (json!({"operations": [get], "compares": [{"key": "k"}]}), "compare 0: it has either"),
-        (json!({"operations": [get], "compares": [{"key": "k", "version": "x"}]}), "no version"),
+        (json!({"operations": [get], "compares": [{"key": "k"}]}), "compare 0: it needs either"),
+        (json!({"operations": [get], "compares": [{"key": "k", "version": "x"}]}), "not a version"),
         (json!({"operations": [get, {"get": {"key": "l"}}]}), "{tag}"),
     ] {
         let (status, answer) = post(&node, &asked);

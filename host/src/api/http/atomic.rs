@@ -14,6 +14,7 @@ use super::{
     Answer, AtKv, body,
     error::ApiError,
     extract::IdempotencyKey,
+    json,
     kv::ttl_ms,
     routes::Routes,
     scan::{Text, text_or_base64},
@@ -58,7 +59,7 @@ struct AtomicCompare {
 
 /// A version: a number, or its text, for those whose numbers are not that long.
 #[derive(Deserialize, utoipa::ToSchema)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "a version in digits, such as 7 or \"7\", is expected")]
 enum VersionNumber {
     Number(u64),
     Text(String),
@@ -95,6 +96,7 @@ struct AtomicKey {
 struct AtomicIncrement {
     key: Option<String>,
     key_base64: Option<String>,
+    #[serde(default, deserialize_with = "json::whole")]
     by: Option<i64>,
 }
 
@@ -148,6 +150,7 @@ async fn atomic(State(kv): AtKv, token: IdempotencyKey, body: Body) -> Answer {
     // Base64 takes a third more, escapes within JSON up to six times as much.
     let limit = 6 * (limits.key_bytes + limits.value_bytes);
     let body = body::read(body, "request", limit, Some(Bound::ValueBytes)).await?;
+    let body = json::utf8(&body)?;
     let most = limits.batch_operations;
     if count_values(&body) / VALUES_PER_OPERATION > most {
         let message = format!(
@@ -155,8 +158,7 @@ async fn atomic(State(kv): AtKv, token: IdempotencyKey, body: Body) -> Answer {
         );
         return Err(ApiError::bad_request(Bound::BatchOperations.refusal(&message)));
     }
-    let asked: AtomicBatch = serde_json::from_slice(&body)
-        .map_err(|error| ApiError::bad_request(format!("the request makes no sense: {error}")))?;
+    let asked: AtomicBatch = json::parse(&body)?;
     let compares = asked.compares.into_iter().enumerate();
     let compares = compares.map(|(place, c)| compare(c).map_err(|e| e.at("compare", place)));
     let operations = asked.operations.into_iter().enumerate();
@@ -207,7 +209,7 @@ fn compare(asked: AtomicCompare) -> Result<Compare, ApiError> {
         (Some(version), None) => Condition::Version(number(version)?),
         (None, Some(true)) => Condition::Exists,
         (None, Some(false)) => Condition::Version(0),
-        _ => return Err(ApiError::bad_request("it has either a `version` or `exists`")),
+        _ => return Err(ApiError::bad_request("it needs either `version` or `exists`")),
     };
     Ok(Compare { key, condition })
 }
@@ -264,10 +266,10 @@ fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Byt
         (None, Some(base64)) => match BASE64_STANDARD.decode(base64) {
             Ok(bytes) => Ok(bytes.into()),
             Err(error) => {
-                Err(ApiError::bad_request(format!("`{name}_base64` is no base64: {error}")))
+                Err(ApiError::bad_request(format!("`{name}_base64` is not base64: {error}")))
             }
         },
-        _ => Err(ApiError::bad_request(format!("it has either a `{name}` or a `{name}_base64`"))),
+        _ => Err(ApiError::bad_request(format!("it needs either `{name}` or `{name}_base64`"))),
     }
 }
 
@@ -275,7 +277,7 @@ fn number(version: VersionNumber) -> Result<u64, ApiError> {
     match version {
         VersionNumber::Number(version) => Ok(version),
         VersionNumber::Text(text) => {
-            text.parse().map_err(|_| ApiError::bad_request(format!("{text:?} is no version")))
+            text.parse().map_err(|_| ApiError::bad_request(format!("{text:?} is not a version")))
         }
     }
 }

@@ -136,9 +136,10 @@ impl Survivor {
                 file.display()
             ))
         };
-        let bytes = fs::read(file).map_err(|error| refused(error.to_string()))?;
+        let text = fs::read(file).and_then(|bytes| raft_kv_text::decode(&bytes));
+        let text = text.map_err(|error| refused(error.to_string()))?;
         let survivor: Survivor =
-            serde_json::from_slice(&bytes).map_err(|error| refused(error.to_string()))?;
+            serde_json::from_str(&text).map_err(|error| refused(error.to_string()))?;
         match (1..=MAX_SLOTS).contains(&survivor.slots) {
             true => Ok(survivor),
             false => Err(refused(format!("it names {} slots", survivor.slots))),

@@ -18,6 +18,7 @@ use crate::{
             Answer, AtAdmin,
             body::{self, RawBytes},
             error::ApiError,
+            json,
             routes::Routes,
         },
         operation,
@@ -112,11 +113,11 @@ struct Activate {
     #[serde(alias = "canary_seconds")]
     canary_time: Option<Period>,
     /// Fuel for each command; 0 for the default.
-    #[serde(default)]
-    fuel: u64,
+    #[serde(default, deserialize_with = "json::whole")]
+    fuel: Option<u64>,
     /// Memory of an instance; 0 for the default.
-    #[serde(default)]
-    memory_bytes: u64,
+    #[serde(default, deserialize_with = "json::whole")]
+    memory_bytes: Option<u64>,
     #[serde(default)]
     force: bool,
 }
@@ -192,8 +193,8 @@ async fn activate(
         version: body.version,
         shards,
         canary: canary_of(body.canary, body.canary_time.map_or(Ok(0), Period::milliseconds)?),
-        fuel: body.fuel,
-        memory_bytes: body.memory_bytes,
+        fuel: body.fuel.unwrap_or(0),
+        memory_bytes: body.memory_bytes.unwrap_or(0),
         force: body.force,
     };
     if body.dry_run {

@@ -16,6 +16,7 @@ use crate::api::{
         body,
         error::ApiError,
         extract::{IdempotencyKey, parameters},
+        json,
     },
     operation::{DEFAULT_WAIT, LONGEST_WAIT},
 };
@@ -45,7 +46,7 @@ pub(super) struct Transfer {
 #[serde(deny_unknown_fields)]
 pub(super) struct SetTime {
     /// The cluster's time if there is none.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "json::whole")]
     pub(super) to_unix_ms: Option<u64>,
     /// The time stays as it is, the answer says what would be set.
     #[serde(default)]
@@ -73,19 +74,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Sent<T> {
 
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
         let bytes = body::read(request.into_body(), "body", MAX_BODY_BYTES, None).await?;
-        parse(&bytes).map(Sent)
-    }
-}
-
-fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
-    let first = bytes.iter().find(|byte| !byte.is_ascii_whitespace());
-    match first {
-        // A list of a struct's fields in order would pass for it.
-        Some(b'[') => Err(ApiError::bad_request("the body is a JSON list: send an object")),
-        Some(_) => serde_json::from_slice(bytes).map_err(|error| {
-            ApiError::bad_request(format!("the body is not the expected JSON object: {error}"))
-        }),
-        None => Err(ApiError::bad_request("the body is empty: send a JSON object")),
+        json::parse(&json::utf8(&bytes)?).map(Sent)
     }
 }
 
