@@ -12,7 +12,7 @@
 #   profile  what building needs, perf, Python and Perl; and flamegraph.pl, in the same folder as the tools below
 #   dist     what building needs, Python, git, and Debian's tools for packages
 #   tools    what `make test-tools` needs: Python, Node.js, curl, ip and systemd's programs; and, in the
-#            folder tools/ of cargo's target directory, Prometheus, nginx, HAProxy and the packages pinned in
+#            folder tools/ of cargo's target directory, Prometheus, etcd, nginx, HAProxy and the packages pinned in
 #            scripts/tools/
 #   api      what building needs, and cargo-semver-checks in that folder
 #   shell-lint, python-lint    ShellCheck; ruff and mypy in that folder
@@ -193,14 +193,12 @@ install_cargo_deny() {
 give_up() { say "$*"; exit 3; }
 
 # The package is unpacked and not installed, because installing it would start a service.
-install_prometheus() {
-    for program in prometheus promtool; do
-        if has "$program" || [ -x "$tools/bin/$program" ]; then continue; fi
-        has apt-get || give_up "this system has no apt-get: put prometheus and promtool on the PATH"
-        say "unpacking $program into $tools/bin"
-        unpack "$program" 'usr/bin/*' 2>/dev/null || unpack "$program" 'usr/bin/*' update ||
-            give_up "apt-get could not download $program"
-    done
+install_program() { # install_program PROGRAM PACKAGE
+    if has "$1" || [ -x "$tools/bin/$1" ]; then return; fi
+    has apt-get || give_up "this system has no apt-get: put $1 on the PATH"
+    say "unpacking $1 into $tools/bin"
+    unpack "$2" 'usr/bin/*' 2>/dev/null || unpack "$2" 'usr/bin/*' update ||
+        give_up "apt-get could not download $2"
 }
 
 # These would start services too. HAProxy's libraries start none, and are installed.
@@ -281,7 +279,10 @@ install_python_linters() {
 
 install_tools() {
     mkdir -p "$tools"
-    install_prometheus
+    install_program prometheus prometheus
+    install_program promtool promtool
+    install_program etcd etcd-server
+    install_program etcdctl etcd-client
     install_proxies
     install_python_packages
     install_node_packages

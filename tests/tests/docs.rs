@@ -48,6 +48,7 @@ run_pages! {
     a_lost_majority_is_recovered_by_the_words_of_its_page: "docs/operate/disaster.md",
     the_examples_of_health_work: "docs/health.md",
     the_examples_of_http_work: "docs/http.md",
+    the_examples_of_imports_work: "docs/operate/import.md",
     the_examples_of_joining_work: "docs/operate/joining.md",
     the_examples_of_the_load_generator_work: "docs/load-tool.md",
     the_examples_of_limits_per_caller_work: "docs/operate/limits.md",

@@ -55,11 +55,11 @@ pub enum Error {
         backup: Checksum,
     },
     /// A line of an import cannot be read or put.
-    #[error("line {line}: {problem}; the lines before it were imported")]
+    #[error("line {line}: {problem}")]
     Line {
         /// Its number, from 1.
         line: u64,
-        /// What is wrong with it.
+        /// What is wrong with it, and which lines were imported.
         problem: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Backups of a RaftKV cluster in a folder, and its keys as JSON lines.
+//! Backups of a RaftKV cluster in a folder, and the export and import of its keys.
 //!
 //! ```no_run
 //! use raft_kv_backup::Options;
@@ -16,7 +16,7 @@
 //! ```
 //!
 //! A backup holds the rows of any plugin as they are stored, each shard at one linearizable position,
-//! and the plugins' modules. [`Export`] and [`import`] are for the key-value store alone.
+//! and the plugins' modules. [`Export`] and [`Import`] are for the key-value store alone.
 //!
 //! *Architecture invariant:* this crate reaches a cluster only through `raft-kv-client`, and never knows
 //! what a plugin's rows mean. It holds some blocks of rows at a time, whatever the cluster's size.
@@ -26,8 +26,9 @@
 
 mod create;
 mod error;
+mod export;
 mod files;
-mod lines;
+mod import;
 mod manifest;
 mod options;
 mod patience;
@@ -38,7 +39,8 @@ mod writer;
 
 pub use create::create;
 pub use error::{Error, Result};
-pub use lines::{Export, import};
+pub use export::Export;
+pub use import::{Cause, Import, ImportFormat, Imported, Place, Span, Stopped, import};
 pub use manifest::{Checksum, FORMAT, FileSum, Manifest, Module, Part, SlotSum, Totals};
 pub use options::{Options, Progress, Stage};
 pub use restore::{abort_restore, restore};

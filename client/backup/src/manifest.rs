@@ -54,7 +54,7 @@ pub struct Manifest {
 /// A summary of all rows of a cluster. It does not depend on its nodes or shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
-    /// The plugins' rows. A key of the key-value store is one row, and its TTL may be another.
+    /// The plugins' rows. This is no count of keys: the key-value store has further rows for TTLs.
     pub rows: u64,
     /// Their keys and values, and 8 bytes for each row.
     pub bytes: u64,
@@ -146,21 +146,24 @@ impl Manifest {
         }
         let path = folder.join(FILE);
         fs::metadata(folder).map_err(Error::at(folder))?;
-        let text = match fs::read(&path) {
+        let text = match raft_kv_text::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let problem = "is missing: the backup did not finish, or this is another folder";
                 return Err(Error::damaged(&path, problem));
             }
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                return Err(Error::damaged(&path, format!("is malformed ({error})")));
+            }
             text => text.map_err(Error::at(&path))?,
         };
         let malformed = |error| Error::damaged(&path, format!("is malformed ({error})"));
-        let Format { format } = serde_json::from_slice(&text).map_err(malformed)?;
+        let Format { format } = serde_json::from_str(&text).map_err(malformed)?;
         if format != FORMAT {
             let problem =
                 format!("has format {format}, and this program reads {FORMAT}: use a newer one");
             return Err(Error::damaged(&path, problem));
         }
-        let manifest: Manifest = serde_json::from_slice(&text).map_err(malformed)?;
+        let manifest: Manifest = serde_json::from_str(&text).map_err(malformed)?;
         manifest.check().map_err(|problem| Error::damaged(&path, problem))?;
         Ok(manifest)
     }

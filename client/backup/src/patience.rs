@@ -32,16 +32,7 @@ impl Patience {
     /// Pauses before a retry. Returns the error if it is not retryable, or if the retries are used up.
     pub(crate) async fn after(&mut self, error: Error) -> Result<()> {
         match &error {
-            // A stream that breaks may end with any status.
-            Error::Cluster(
-                ClientError::Connect { .. }
-                | ClientError::NotLeader { .. }
-                | ClientError::Unavailable { .. }
-                | ClientError::ResourceExhausted { .. }
-                | ClientError::Timeout { .. }
-                | ClientError::Internal { .. }
-                | ClientError::Other(_),
-            ) => self.pause(error).await,
+            Error::Cluster(cause) if is_retryable(cause) => self.pause(error).await,
             _ => Err(error),
         }
     }
@@ -67,6 +58,20 @@ impl Patience {
         tokio::time::sleep(PAUSE).await;
         Ok(())
     }
+}
+
+/// Whether a later attempt may succeed. A stream that breaks may end with any status.
+pub(crate) fn is_retryable(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::Connect { .. }
+            | ClientError::NotLeader { .. }
+            | ClientError::Unavailable { .. }
+            | ClientError::ResourceExhausted { .. }
+            | ClientError::Timeout { .. }
+            | ClientError::Internal { .. }
+            | ClientError::Other(_)
+    )
 }
 
 /// Makes a call until it succeeds, or the patience is over. The call has to be idempotent.

@@ -245,7 +245,7 @@ pub enum Command {
     Restore(Restore),
     /// Print keys, values and TTLs as JSON lines.
     Export(Export),
-    /// Put the keys of JSON lines, as `export` prints them.
+    /// Put the keys of a file: JSON, CSV, or an export of etcd or Consul.
     Import(Import),
     /// Create a certificate authority (CA), and certificates for nodes and clients.
     Certs(Certs),
@@ -257,6 +257,19 @@ pub enum Command {
     },
     /// Print a man page, or write all man pages to a directory.
     Man(Man),
+}
+
+impl Command {
+    /// Whether its output is an export or a new token, which is lost unless all of it arrives.
+    pub fn needs_whole_output(&self) -> bool {
+        match self {
+            Command::Export(_) | Command::Node(NodeCommand::Token { .. }) => true,
+            Command::User(users) => {
+                matches!(users.command, UserCommand::Add(_) | UserCommand::Rotate { .. })
+            }
+            _ => false,
+        }
+    }
 }
 
 #[derive(Debug, clap::Args)]

@@ -5,6 +5,7 @@ mod backup;
 mod certs;
 mod cluster;
 mod endpoints;
+mod keys;
 mod level;
 mod log_level;
 mod manual;

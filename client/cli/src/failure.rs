@@ -2,6 +2,7 @@
 
 use std::{error::Error as _, io, path::PathBuf};
 
+use raft_kv_backup::{Cause, Span, Stopped};
 use raft_kv_client::{ClusterOperation, Error, PluginErrorKind};
 use raft_kv_text::escape;
 use serde_json::{Value, json};
@@ -35,8 +36,12 @@ pub enum Failure {
     Client(#[from] Error),
     #[error(transparent)]
     Backup(raft_kv_backup::Error),
-    #[error("cannot write to stdout: {0}")]
+    #[error(transparent)]
+    Import(#[from] Box<Stopped>),
+    #[error("cannot write to stdout")]
     Output(#[from] io::Error),
+    #[error("cannot write to stdout, so the output is incomplete")]
+    Cut(#[source] io::Error),
 }
 
 /// The exit codes of failures. Scripts rely on the numbers.
@@ -65,9 +70,14 @@ impl Failure {
             Self::WouldBeRefused(..) => (Exit::Refused, "activation_refused"),
             Self::ConditionFailed { .. } => (Exit::Refused, "condition_failed"),
             Self::StillRunning(_) => (Exit::NotServed, "still_running"),
-            Self::Output(_) => (Exit::NotServed, "output_failed"),
+            Self::Output(_) | Self::Cut(_) => (Exit::NotServed, "output_failed"),
             Self::Client(error) => class_of(error),
             Self::Backup(error) => class_of_backup(error),
+            Self::Import(stopped) => match &stopped.cause {
+                Cause::Cluster(Error::Plugin { .. }) => (Exit::BadUsage, "invalid_argument"),
+                Cause::Cluster(error) => class_of(error),
+                _ => (Exit::BadUsage, "invalid_argument"),
+            },
         }
     }
 
@@ -107,6 +117,12 @@ impl Failure {
         {
             error["plugin_code"] = code.into();
         }
+        if let Self::Import(stopped) = self {
+            let spans = |spans: &[Span]| spans.iter().map(Span::to_string).collect::<Value>();
+            error["keys"] = stopped.keys.to_string().into();
+            error["imported"] = spans(&stopped.written);
+            error["perhaps_imported"] = spans(&stopped.unknown);
+        }
         json!({ "error": error })
     }
 }
@@ -121,9 +137,9 @@ impl From<raft_kv_backup::Error> for Failure {
 }
 
 fn class_of_backup(error: &raft_kv_backup::Error) -> (Exit, &'static str) {
-    use raft_kv_backup::Error::{Damaged, Differs, File, FolderNotEmpty, Line};
+    use raft_kv_backup::Error::{Damaged, Differs, File, FolderNotEmpty};
     match error {
-        FolderNotEmpty(_) | Line { .. } => (Exit::BadUsage, "invalid_argument"),
+        FolderNotEmpty(_) => (Exit::BadUsage, "invalid_argument"),
         File { source, .. } if source.kind() == io::ErrorKind::NotFound => {
             (Exit::NotFound, "not_found")
         }

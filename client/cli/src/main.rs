@@ -2,7 +2,7 @@
 //!
 //! `args` defines the commands, `commands` runs them, `json` and `text` format the results. Results
 //! go to stdout; errors and progress go to stderr. The program ends quietly if the reader closes
-//! stdout early.
+//! stdout early, unless the output is of no use in part.
 
 mod args;
 mod commands;
@@ -41,7 +41,7 @@ async fn main() -> ExitCode {
         }
         Err(error) => error.exit(),
     };
-    let output = args.output;
+    let (output, needs_whole_output) = (args.output, args.command.needs_whole_output());
     let progress = Progress::hidden();
     let mut out = BufWriter::new(progress.stdout());
     let result = tokio::select! {
@@ -52,8 +52,13 @@ async fn main() -> ExitCode {
     };
     progress.clear();
     // Output written before a failure is still delivered.
-    match result.and(out.flush().map_err(Failure::from)) {
+    let mut delivered = out.flush();
+    if needs_whole_output {
+        delivered = delivered.and_then(|()| out.get_ref().sync());
+    }
+    match result.and(delivered.map_err(Failure::from)) {
         Ok(()) => ExitCode::SUCCESS,
+        Err(Failure::Output(error)) if needs_whole_output => report(&Failure::Cut(error), output),
         Err(failure) if failure.is_broken_pipe() => ExitCode::SUCCESS,
         Err(failure) => report(&failure, output),
     }

@@ -67,9 +67,9 @@ impl Progress {
     /// Stdout, which removes the spinner when their output could mix.
     pub fn stdout(&self) -> Stdout {
         let out = io::stdout().lock();
-        let metadata = out.as_fd().try_clone_to_owned().and_then(|fd| File::from(fd).metadata());
-        let is_file = metadata.is_ok_and(|metadata| metadata.is_file());
-        Stdout { out, to_clear: (!is_file).then(|| self.clone()) }
+        let file = out.as_fd().try_clone_to_owned().map(File::from).ok();
+        let file = file.filter(|file| file.metadata().is_ok_and(|metadata| metadata.is_file()));
+        Stdout { out, to_clear: file.is_none().then(|| self.clone()), file }
     }
 }
 
@@ -77,6 +77,19 @@ impl Progress {
 pub struct Stdout {
     out: io::StdoutLock<'static>,
     to_clear: Option<Progress>,
+    /// The regular file that it goes to.
+    file: Option<File>,
+}
+
+impl Stdout {
+    /// Waits until a file has the output on its disk. Network file systems report a full disk only then.
+    pub fn sync(&self) -> io::Result<()> {
+        match self.file.as_ref().map_or(Ok(()), File::sync_data) {
+            // The file system cannot sync.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+            synced => synced,
+        }
+    }
 }
 
 impl Write for Stdout {

@@ -2,6 +2,7 @@
 
 mod audit;
 mod audit_targets;
+mod import;
 mod keys;
 mod limits;
 mod programs;

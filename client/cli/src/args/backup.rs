@@ -1,8 +1,9 @@
 //! The commands that back up, restore, export and import.
 
-use std::{ffi::OsString, path::PathBuf};
+use std::{ffi::OsString, path::PathBuf, time::Duration};
 
-use clap::Subcommand;
+use clap::{Subcommand, ValueEnum};
+use raft_kv_backup::ImportFormat;
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
@@ -52,10 +53,44 @@ pub struct Export {
 
 #[derive(Debug, clap::Args)]
 pub struct Import {
-    /// The file of JSON lines (default, or `-`: stdin).
+    /// The file (default, or `-`: stdin).
     pub file: Option<PathBuf>,
+    /// The file's format (default: detected from its content).
+    #[arg(long, value_enum, ignore_case = true)]
+    pub format: Option<Format>,
+    /// Check the file and count its keys; this needs no cluster and writes nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Give this TTL to keys that have a lease in etcd (default: they do not expire).
+    #[arg(long, value_name = "DURATION", value_parser = super::ttl)]
+    pub lease_ttl: Option<Duration>,
     #[command(flatten)]
     pub rate: Rate,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum Format {
+    /// The objects that `export` prints, as JSON lines or in an array.
+    #[value(alias = "jsonl")]
+    Json,
+    /// A table with the columns key and value, and optionally ttl_ms.
+    #[value(alias = "tsv")]
+    Csv,
+    /// The output of `etcdctl get --prefix "" -w json`.
+    Etcd,
+    /// The output of `consul kv export`.
+    Consul,
+}
+
+impl From<Format> for ImportFormat {
+    fn from(format: Format) -> Self {
+        match format {
+            Format::Json => Self::Json,
+            Format::Csv => Self::Csv,
+            Format::Etcd => Self::Etcd,
+            Format::Consul => Self::Consul,
+        }
+    }
 }
 
 #[derive(Debug, clap::Args)]

@@ -1,10 +1,10 @@
 //! Atomic requests, from lines of text.
 
-use std::io::Write;
+use std::io::{self, Write};
 
 use raft_kv_client::{Atomic, AtomicOutcome, Operation, Outcome, PutOptions, Version};
 
-use super::{Session, read_stdin, write_json};
+use super::{Session, write_json};
 use crate::{
     Failure,
     args::{self, Output},
@@ -24,11 +24,12 @@ impl<W: Write> Session<'_, W> {
     pub(super) async fn atomic(self, lines: Vec<String>) -> Result<(), Failure> {
         let lines = match lines.is_empty() {
             true => {
-                let input = String::from_utf8(read_stdin()?);
-                let not_text = |_| {
-                    Failure::BadUsage("stdin is not UTF-8: write other bytes as \\xNN".to_owned())
-                };
-                input.map_err(not_text)?.lines().map(str::to_owned).collect()
+                let input = raft_kv_text::read_from(io::stdin().lock()).map_err(|error| {
+                    Failure::BadUsage(format!(
+                        "cannot read stdin: {error} (bytes that are not text are written as \\xNN)"
+                    ))
+                })?;
+                input.lines().map(str::to_owned).collect()
             }
             false => lines,
         };

@@ -1,20 +1,22 @@
-//! Commands that back up, restore, export and import.
+//! Commands that back up and restore.
 
-use std::{io::Write, os::unix::ffi::OsStringExt};
+use std::{
+    io::Write,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use raft_kv_backup::{self as backup, Manifest, Options, Totals};
 use serde_json::json;
-use tokio::{fs::File, io::BufReader};
 
 use super::Session;
 use crate::{
     Failure,
-    args::{BackupCommand, Export, Import, Rate, Restore},
+    args::{BackupCommand, Rate, Restore},
     text,
 };
 
-/// Input is read in pieces of this size.
-const INPUT_BYTES: usize = 1 << 20;
+/// The end of the year 9999, the last time that RFC 3339 can show.
+const LAST_UNIX_MS: u64 = 253_402_300_799_999;
 
 impl<W: Write> Session<'_, W> {
     pub(super) async fn backup(self, command: BackupCommand) -> Result<(), Failure> {
@@ -56,37 +58,8 @@ impl<W: Write> Session<'_, W> {
         self.print(text, [json!({ "aborted_shards": shards })])
     }
 
-    pub(super) async fn export(self, export: Export) -> Result<(), Failure> {
-        let (client, options) = (self.builder.clone().connect().await?, self.bulk(&export.rate));
-        let prefix = export.prefix.unwrap_or_default().into_vec();
-        let mut export = backup::Export::new(&client, prefix.into(), &options);
-        while let Some(lines) = export.next_lines().await? {
-            let lines = String::from_utf8_lossy(&lines);
-            self.out.write_all(raft_kv_text::escape_json(&lines).as_bytes())?;
-        }
-        Ok(())
-    }
-
-    pub(super) async fn import(self, import: Import) -> Result<(), Failure> {
-        let (client, options) = (self.builder.clone().connect().await?, self.bulk(&import.rate));
-        let keys = match import.file.filter(|path| path.as_os_str() != "-") {
-            None => {
-                let input = BufReader::with_capacity(INPUT_BYTES, tokio::io::stdin());
-                backup::import(&client, input, &options).await?
-            }
-            Some(path) => {
-                let file = File::open(&path).await.map_err(|error| {
-                    Failure::BadUsage(format!("cannot read {}: {error}", path.display()))
-                })?;
-                let input = BufReader::with_capacity(INPUT_BYTES, file);
-                backup::import(&client, input, &options).await?
-            }
-        };
-        self.print(&format!("keys imported: {keys}\n"), [json!({ "keys": keys.to_string() })])
-    }
-
     /// The options of a transfer, whose progress goes to the spinner.
-    fn bulk(&self, rate: &Rate) -> Options {
+    pub(super) fn bulk(&self, rate: &Rate) -> Options {
         let spinner = self.progress.clone();
         let options = Options::new().rate(rate.bytes_per_second.unwrap_or(0));
         let options = options.on_progress(move |progress| {
@@ -108,13 +81,16 @@ impl<W: Write> Session<'_, W> {
         let Totals { rows, bytes, checksum } = manifest.totals;
         let plugins: Vec<String> =
             plugins.iter().map(|module| format!("{} {}", module.name, module.version)).collect();
+        let taken = UNIX_EPOCH + Duration::from_millis(manifest.created_unix_ms.min(LAST_UNIX_MS));
+        let taken = humantime::format_rfc3339_seconds(taken);
         let text = format!(
             "backup {id} {outcome}\n\
+             taken     {taken}\n\
              cluster   {cluster_id}\n\
              slots     {slots}\n\
              shards    {}\n\
              plugins   {}\n\
-             rows      {rows} ({})\n\
+             rows      {rows} ({}); not a count of keys, since plugins keep further rows\n\
              checksum  {checksum}\n",
             parts.len(),
             plugins.join(", "),
@@ -123,6 +99,7 @@ impl<W: Write> Session<'_, W> {
         let object = json!({
             "backup_id": id.to_string(),
             "cluster_id": cluster_id,
+            "created_unix_ms": manifest.created_unix_ms,
             "slots": slots,
             "shards": parts.len(),
             "unchanged_shards": parts.iter().filter(|part| part.unchanged).count(),

@@ -1,0 +1,142 @@
+//! Puts batches of records, and keeps account of which were written.
+//!
+//! The puts of a batch succeed or fail one by one. Only the cluster knows a user's roles and its own limits,
+//! so the records after a refused one may be written. No further batch is sent then.
+
+use std::{
+    collections::HashSet,
+    time::{Duration, Instant},
+};
+
+use raft_kv_client::{Error as ClientError, Operation, PutOptions, RaftKVClient};
+use raft_kv_proto::TokenBucket;
+
+use super::{
+    record::Record,
+    report::{Cause, Fault, Place, Span, Stopped},
+};
+use crate::{
+    options::{Options, Stage, wait_until},
+    patience::{Patience, is_retryable},
+};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    NotWritten,
+    Unknown,
+    Written,
+}
+
+/// The error of an attempt, and the record that the cluster refused, if it did.
+type Failure = (Option<Place>, ClientError);
+
+pub(super) struct Sender<'a> {
+    client: &'a RaftKVClient,
+    options: &'a Options,
+    lease_ttl: Option<Duration>,
+    pace: TokenBucket,
+    /// The batches that are complete.
+    written: Option<Span>,
+    keys: u64,
+    bytes: u64,
+}
+
+impl<'a> Sender<'a> {
+    pub(super) fn new(
+        client: &'a RaftKVClient,
+        options: &'a Options,
+        lease_ttl: Option<Duration>,
+    ) -> Self {
+        let pace = options.pace();
+        Sender { client, options, lease_ttl, pace, written: None, keys: 0, bytes: 0 }
+    }
+
+    pub(super) async fn send(&mut self, batch: &[Record]) -> Result<(), Box<Stopped>> {
+        let bytes: usize = batch.iter().map(Record::bytes).sum();
+        wait_until(self.pace.reserve(bytes, Instant::now())).await;
+        let mut states = vec![State::NotWritten; batch.len()];
+        let mut patience = Patience::new(self.options);
+        while let Err((place, error)) = self.attempt(batch, &mut states).await {
+            if patience.after(error.clone().into()).await.is_err() {
+                let written = spans(self.written, batch, &states, State::Written);
+                let unknown = spans(None, batch, &states, State::Unknown);
+                let more = states.iter().filter(|state| **state == State::Written).count();
+                let (keys, cause) = (self.keys + more as u64, Cause::Cluster(error));
+                return Err(Box::new(Stopped { place, cause, keys, written, unknown }));
+            }
+            reopen_successors(batch, &mut states);
+        }
+        self.written = spans(self.written, batch, &states, State::Written).pop();
+        self.keys += batch.len() as u64;
+        self.bytes += bytes as u64;
+        self.options.report(Stage::Writing, self.bytes, (0, 0));
+        Ok(())
+    }
+
+    /// Ends the import at a fault of the input.
+    pub(super) fn stop(&self, fault: Fault) -> Box<Stopped> {
+        let mut stopped = Stopped::before_writing(fault);
+        stopped.keys = self.keys;
+        stopped.written.extend(self.written);
+        stopped
+    }
+
+    /// Sends the records that are not known to be written. A refusal goes before other errors.
+    async fn attempt(&self, batch: &[Record], states: &mut [State]) -> Result<(), Failure> {
+        let open: Vec<usize> =
+            (0..batch.len()).filter(|at| states[*at] != State::Written).collect();
+        let puts: Vec<Operation> = open.iter().map(|at| self.put(&batch[*at])).collect();
+        let (outcomes, is_answered) = match self.client.batch(puts).await {
+            Ok(outcomes) => (outcomes, true),
+            Err(error) => (vec![Err(error); open.len()], false),
+        };
+        let mut failure: Option<Failure> = None;
+        for (at, outcome) in open.into_iter().zip(outcomes) {
+            let Err(error) = outcome else {
+                states[at] = State::Written;
+                continue;
+            };
+            if error.may_have_taken_effect() {
+                states[at] = State::Unknown;
+            }
+            let refused = (is_answered && !is_retryable(&error)).then_some(batch[at].place);
+            if failure.as_ref().is_none_or(|(first, _)| first.is_none() && refused.is_some()) {
+                failure = Some((refused, error));
+            }
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    fn put(&self, record: &Record) -> Operation {
+        let ttl = record.ttl.or(self.lease_ttl.filter(|_| record.has_lease));
+        let options = ttl.map_or_else(PutOptions::new, |ttl| PutOptions::new().ttl(ttl));
+        Operation::Put { key: record.key.clone(), value: record.value.clone(), options }
+    }
+}
+
+/// The last record of a key has to win, so those after one that is sent again are sent again too.
+fn reopen_successors(batch: &[Record], states: &mut [State]) {
+    let mut open_keys = HashSet::new();
+    for (record, state) in batch.iter().zip(states) {
+        if *state != State::Written {
+            open_keys.insert(&record.key[..]);
+        } else if open_keys.contains(&record.key[..]) {
+            *state = State::Unknown;
+        }
+    }
+}
+
+/// The records in a state. `before` ends directly before the batch.
+fn spans(before: Option<Span>, batch: &[Record], states: &[State], wanted: State) -> Vec<Span> {
+    let (mut spans, mut is_adjacent) = (Vec::from_iter(before), true);
+    for (record, state) in batch.iter().zip(states) {
+        if *state == wanted {
+            match spans.last_mut() {
+                Some(span) if is_adjacent => span.last = record.place,
+                _ => spans.push(Span { first: record.place, last: record.place }),
+            }
+        }
+        is_adjacent = *state == wanted;
+    }
+    spans
+}

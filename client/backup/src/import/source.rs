@@ -1,0 +1,114 @@
+//! Text that is read byte by byte, with the number of its line and a bound on each record.
+
+use std::io::{self, BufRead, ErrorKind};
+
+/// Above the longest key and value with every byte escaped.
+const MAX_RECORD_BYTES: usize = 64 << 20;
+
+pub(super) const NOT_TEXT: &str = "it is neither UTF-8 nor UTF-16: save the file as UTF-8";
+
+/// Its errors say what is wrong, and leave the place to the caller.
+pub(super) struct Source<R> {
+    input: R,
+    line: u64,
+    is_after_return: bool,
+    /// The bytes that were read of the current record.
+    record_bytes: usize,
+}
+
+impl<R: BufRead> Source<R> {
+    pub(super) fn new(input: R) -> Self {
+        Source { input, line: 1, is_after_return: false, record_bytes: 0 }
+    }
+
+    /// The line of the next byte. CRLF, CR and LF each end a line.
+    pub(super) fn line(&self) -> u64 {
+        self.line
+    }
+
+    pub(super) fn begin_record(&mut self) {
+        self.record_bytes = 0;
+    }
+
+    pub(super) fn peek(&mut self) -> Result<Option<u8>, String> {
+        Ok(self.input.fill_buf().map_err(unreadable)?.first().copied())
+    }
+
+    /// Skips the next byte if it is this one.
+    pub(super) fn skip(&mut self, wanted: u8) -> Result<bool, String> {
+        let is_next = self.peek()? == Some(wanted);
+        if is_next {
+            let mut is_first = true;
+            self.skip_while(|_| std::mem::take(&mut is_first))?;
+        }
+        Ok(is_next)
+    }
+
+    pub(super) fn skip_line_end(&mut self) -> Result<(), String> {
+        self.skip(b'\r')?;
+        self.skip(b'\n').map(drop)
+    }
+
+    pub(super) fn skip_while(&mut self, goes_on: impl FnMut(u8) -> bool) -> Result<(), String> {
+        self.advance(goes_on, |_| {})
+    }
+
+    pub(super) fn take_while(
+        &mut self,
+        taken: &mut Vec<u8>,
+        goes_on: impl FnMut(u8) -> bool,
+    ) -> Result<(), String> {
+        self.advance(goes_on, |bytes| taken.extend_from_slice(bytes))
+    }
+
+    /// Asks `goes_on` once about each byte, up to the first that it declines.
+    fn advance(
+        &mut self,
+        mut goes_on: impl FnMut(u8) -> bool,
+        mut take: impl FnMut(&[u8]),
+    ) -> Result<(), String> {
+        loop {
+            let buffer = self.input.fill_buf().map_err(unreadable)?;
+            let mut count = 0;
+            for &byte in buffer {
+                if !goes_on(byte) {
+                    break;
+                }
+                self.line += u64::from(byte == b'\r' || byte == b'\n' && !self.is_after_return);
+                self.is_after_return = byte == b'\r';
+                count += 1;
+            }
+            self.record_bytes += count;
+            if self.record_bytes > MAX_RECORD_BYTES {
+                let limit = MAX_RECORD_BYTES >> 20;
+                return Err(format!("it is longer than {limit} MiB: is a closing quote missing?"));
+            }
+            take(&buffer[..count]);
+            let is_over = count < buffer.len() || buffer.is_empty();
+            self.input.consume(count);
+            if is_over {
+                return Ok(());
+            }
+        }
+    }
+}
+
+pub(super) fn is_line_end(byte: u8) -> bool {
+    matches!(byte, b'\r' | b'\n')
+}
+
+pub(super) fn unreadable(error: io::Error) -> String {
+    match error.kind() {
+        ErrorKind::InvalidData => error.to_string(),
+        _ => format!("the input cannot be read: {error}"),
+    }
+}
+
+/// The start of a text, in quotes and escaped, for a message.
+pub(super) fn quoted(text: &str) -> String {
+    const SHOWN_CHARACTERS: usize = 40;
+    match text.char_indices().nth(SHOWN_CHARACTERS) {
+        Some((end, _)) => format!("{:?}…", &text[..end]),
+        None => format!("{text:?}"),
+    }
+}

@@ -1,0 +1,89 @@
+//! Commands that export and import keys.
+
+use std::{io::Write, os::unix::ffi::OsStringExt};
+
+use raft_kv_backup::{self as backup, ImportFormat, Imported};
+use serde_json::json;
+use tokio::{fs::File, io::AsyncRead};
+
+use super::Session;
+use crate::{
+    Failure,
+    args::{Export, Import},
+    text,
+};
+
+impl<W: Write> Session<'_, W> {
+    pub(super) async fn export(self, export: Export) -> Result<(), Failure> {
+        let (client, options) = (self.builder.clone().connect().await?, self.bulk(&export.rate));
+        let prefix = export.prefix.unwrap_or_default().into_vec();
+        let mut export = backup::Export::new(&client, prefix.into(), &options);
+        while let Some(lines) = export.next_lines().await? {
+            let lines = String::from_utf8_lossy(&lines);
+            self.out.write_all(raft_kv_text::escape_json(&lines).as_bytes())?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn import(self, asked: Import) -> Result<(), Failure> {
+        let path = asked.file.as_ref().filter(|path| path.as_os_str() != "-");
+        let input: Box<dyn AsyncRead + Unpin> = match path {
+            None => Box::new(tokio::io::stdin()),
+            Some(path) => Box::new(File::open(path).await.map_err(|error| {
+                Failure::BadUsage(format!("cannot read {}: {error}", path.display()))
+            })?),
+        };
+        let mut import = backup::Import::new();
+        if let Some(format) = asked.format {
+            import = import.format(format.into());
+        }
+        if let Some(ttl) = asked.lease_ttl {
+            import = import.lease_ttl(ttl);
+        }
+        let imported = if asked.dry_run {
+            self.progress.say("checking the input".to_owned());
+            import.check(input).await?
+        } else {
+            let client = self.builder.clone().connect().await?;
+            import.run(&client, input, &self.bulk(&asked.rate)).await?
+        };
+        let object = json!({
+            "keys": imported.keys.to_string(),
+            "dry_run": asked.dry_run,
+            "format": imported.format.to_string(),
+            "leased_keys": imported.leased_keys.to_string(),
+            "flagged_keys": imported.flagged_keys.to_string(),
+            "partial_export": imported.is_partial,
+            "skipped_lines": imported.skipped_lines,
+            "ignored_columns": imported.ignored_columns,
+        });
+        self.print(&summary(&imported, &asked), [object])
+    }
+}
+
+/// The number of keys, and a line for each kind of content that is not stored.
+fn summary(imported: &Imported, asked: &Import) -> String {
+    let Imported { format, keys, leased_keys, flagged_keys, skipped_lines, .. } = *imported;
+    let count = if asked.dry_run { "keys to import" } else { "keys imported" };
+    let leases = match asked.lease_ttl {
+        Some(ttl) => format!("they get a TTL of {}", raft_kv_client::duration::format(ttl)),
+        None => "they do not expire here; --lease-ttl gives them a TTL".to_owned(),
+    };
+    let columns = text::escape(imported.ignored_columns.join(", ").as_bytes());
+    let lines = [
+        (true, format!("{count}: {keys}")),
+        (asked.dry_run || format != ImportFormat::Json, format!("format: {format}")),
+        (leased_keys > 0, format!("keys with an etcd lease: {leased_keys} ({leases})")),
+        (
+            flagged_keys > 0,
+            format!("keys with Consul flags: {flagged_keys} (flags are not stored)"),
+        ),
+        (
+            imported.is_partial,
+            "etcd has more keys than this export: it was made with a limit".into(),
+        ),
+        (skipped_lines > 0, format!("title lines skipped: {skipped_lines}")),
+        (!columns.is_empty(), format!("columns ignored: {columns}")),
+    ];
+    lines.into_iter().filter(|(applies, _)| *applies).map(|(_, line)| line + "\n").collect()
+}
