@@ -10,6 +10,7 @@ mod level;
 mod log_level;
 mod manual;
 mod plugin;
+mod roles;
 mod top;
 mod user;
 
@@ -40,6 +41,11 @@ const PAIRS_PER_REPORT: u64 = 100;
 
 /// Runs a command and writes its result to `out`.
 pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Result<(), Failure> {
+    let need = roles::Need::of(&args.command);
+    dispatch(args, progress, out).await.map_err(|failure| need.explain(failure))
+}
+
+async fn dispatch(args: Args, progress: &Progress, out: &mut impl Write) -> Result<(), Failure> {
     let timeout = args.timeout.unwrap_or(DEFAULT_TIMEOUT);
     // `certs` makes the files that the environment may name already.
     let is_offline = args.command.is_offline();
@@ -251,6 +257,12 @@ impl<W: Write> Session<'_, W> {
 /// Writes a value on a line of its own.
 fn write_json(out: &mut impl Write, value: &Value) -> io::Result<()> {
     writeln!(out, "{}", escape_json(&value.to_string()))
+}
+
+/// Tells the user of something that did not stop the command.
+fn note(text: &str) {
+    // A closed stderr cannot be reported anywhere.
+    let _ = writeln!(io::stderr(), "note: {text}");
 }
 
 /// The bytes of a value or command: the argument itself, or stdin for `-`.

@@ -146,7 +146,10 @@ impl Class {
                 traced.role(Role::Monitor).audited(Audit::Read)
             }
             ("raftkv.v1.Admin", "LogLevel" | "Checksum") => traced.audited(Audit::Read),
-            ("raftkv.v1.Admin", "ReadShard") => traced.audited(Audit::Stream),
+            ("raftkv.v1.Admin", "ReadShard") => traced.role(Role::Backup).audited(Audit::Stream),
+            ("raftkv.v1.Admin", "DownloadPlugin") => {
+                traced.role(Role::Backup).audited(Audit::Change)
+            }
             ("raftkv.v1.Admin", _) => traced.audited(Audit::Change),
             ("raftkv.v1.Raft", _) => open(Kind::Node),
             ("grpc.health.v1.Health", "Check") => open(Kind::HealthCheck),

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    fs, io,
+    io,
     ops::Not,
     path::{Path, PathBuf},
 };
@@ -41,6 +41,9 @@ pub struct User {
     /// Whether the user may see the cluster's status and metrics.
     #[serde(skip_serializing_if = "Not::not")]
     pub monitor: bool,
+    /// Whether the user may take backups, and so read all data.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub backup: bool,
     /// Whether the user may do everything.
     #[serde(skip_serializing_if = "Not::not")]
     pub admin: bool,
@@ -76,7 +79,7 @@ impl UserFile {
     /// If it cannot be read, or is not valid.
     pub fn read(path: &Path) -> Result<Self, UserFileError> {
         let unreadable = |source| UserFileError::Io { action: "read", path: path.into(), source };
-        let text = fs::read_to_string(path).map_err(unreadable)?;
+        let text = raft_kv_text::read(path).map_err(unreadable)?;
         let invalid = |reason| UserFileError::Invalid { path: path.into(), reason };
         Self::parse(&text).map_err(invalid)
     }
@@ -86,7 +89,11 @@ impl UserFile {
         let file: UserFile = toml::from_str(text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = 1 + before.filter(|byte| *byte == b'\n').count();
-            format!("line {line}: {}", without_tokens(error.message()))
+            let is_toml = toml::from_str::<toml::Table>(text).is_ok();
+            match text.lines().nth(line - 1).and_then(lookalike).filter(|_| !is_toml) {
+                Some(cause) => format!("line {line}: {cause}"),
+                None => format!("line {line}: {}", without_tokens(error.message())),
+            }
         })?;
         file.check()?;
         Ok(file)
@@ -121,6 +128,23 @@ impl UserFile {
         }
         Ok(())
     }
+}
+
+/// Explains a character that looks like TOML's syntax, or like nothing. Web pages and word processors leave them.
+fn lookalike(line: &str) -> Option<String> {
+    line.chars().take_while(|letter| *letter != '#').zip(1..).find_map(|(letter, column)| {
+        let (name, advice) = match letter {
+            '\u{a0}' | '\u{202f}' => ("a no-break space", "replace it with a plain space"),
+            '\u{feff}' => ("a byte-order mark", "delete it"),
+            '\u{200b}'..='\u{200f}' | '\u{2060}' => ("an invisible character", "delete it"),
+            '\u{2018}'..='\u{201f}' => ("a typographic quote", "replace it with \""),
+            _ if letter.is_whitespace() && !letter.is_ascii() => {
+                ("a special space", "replace it with a plain space")
+            }
+            _ => return None,
+        };
+        Some(format!("column {column} has {name} (U+{:04X}): {advice}", u32::from(letter)))
+    })
 }
 
 #[cfg(test)]

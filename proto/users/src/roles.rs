@@ -4,8 +4,8 @@ use std::fmt;
 
 use crate::User;
 
-/// A kind of access. `Admin` includes all others, and `Write` includes `Read`, since the answer to a
-/// write tells about the old value.
+/// A kind of access. `Admin` includes all others. `Write` includes `Read`, since the answer to a write
+/// tells about the old value. `Backup` includes `Monitor`, since a backup starts from the cluster's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Read the keys with a prefix.
@@ -14,6 +14,8 @@ pub enum Role {
     Write,
     /// See the cluster's status and metrics.
     Monitor,
+    /// Read whole shards and their plugins.
+    Backup,
     /// Everything.
     Admin,
 }
@@ -24,6 +26,7 @@ impl fmt::Display for Role {
             Role::Read => "read",
             Role::Write => "write",
             Role::Monitor => "monitor",
+            Role::Backup => "backup",
             Role::Admin => "admin",
         })
     }
@@ -35,6 +38,7 @@ pub struct Roles {
     readable: Prefixes,
     writable: Prefixes,
     monitor: bool,
+    backup: bool,
     admin: bool,
 }
 
@@ -45,18 +49,20 @@ impl Roles {
             readable: Prefixes::new(user.read.iter().chain(&user.write)),
             writable: Prefixes::new(user.write.iter()),
             monitor: user.monitor,
+            backup: user.backup,
             admin: user.admin,
         }
     }
 
-    /// Whether the user has a role on `key`, and so on every key that begins with it. `Monitor` and
-    /// `Admin` do not depend on the key.
+    /// Whether the user has a role on `key`, and so on every key that begins with it. Only `Read`
+    /// and `Write` depend on the key.
     pub fn allow(&self, role: Role, key: &[u8]) -> bool {
         self.admin
             || match role {
                 Role::Read => self.readable.cover(key),
                 Role::Write => self.writable.cover(key),
-                Role::Monitor => self.monitor,
+                Role::Monitor => self.monitor || self.backup,
+                Role::Backup => self.backup,
                 Role::Admin => false,
             }
     }
@@ -104,14 +110,20 @@ mod tests {
     }
 
     #[test]
-    fn write_includes_read_and_admin_includes_all() {
-        let all = [Role::Read, Role::Write, Role::Monitor, Role::Admin];
-        let allowed = |user: User| all.map(|role| Roles::of(&user).allow(role, b"a/1"));
+    fn write_includes_read_backup_includes_monitor_and_admin_includes_all() {
+        use Role::{Admin, Backup, Monitor, Read, Write};
+        let all = [Read, Write, Monitor, Backup, Admin];
         let (prefixes, nothing) = (|| ["a/".to_owned()].into(), User::default);
-        assert_eq!(allowed(nothing()), [false; 4]);
-        assert_eq!(allowed(User { read: prefixes(), ..nothing() }), [true, false, false, false]);
-        assert_eq!(allowed(User { write: prefixes(), ..nothing() }), [true, true, false, false]);
-        assert_eq!(allowed(User { monitor: true, ..nothing() }), [false, false, true, false]);
-        assert_eq!(allowed(User { admin: true, ..nothing() }), [true; 4]);
+        for (user, expected) in [
+            (nothing(), &[][..]),
+            (User { read: prefixes(), ..nothing() }, &[Read]),
+            (User { write: prefixes(), ..nothing() }, &[Read, Write]),
+            (User { monitor: true, ..nothing() }, &[Monitor]),
+            (User { backup: true, ..nothing() }, &[Monitor, Backup]),
+            (User { admin: true, ..nothing() }, &all),
+        ] {
+            let allowed = all.into_iter().filter(|role| Roles::of(&user).allow(*role, b"a/1"));
+            assert_eq!(allowed.collect::<Vec<_>>(), expected);
+        }
     }
 }

@@ -2,6 +2,8 @@
 
 mod audit;
 mod audit_targets;
+mod backup;
+mod file;
 mod import;
 mod keys;
 mod limits;

@@ -57,6 +57,9 @@ pub struct Rights {
     /// See the cluster's status and metrics.
     #[arg(long)]
     pub monitor: bool,
+    /// Take backups, and so read all data; includes --monitor.
+    #[arg(long)]
+    pub backup: bool,
     /// Do everything, with all keys.
     #[arg(long)]
     pub admin: bool,

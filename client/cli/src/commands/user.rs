@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, io::Write, path::Path};
 use raft_kv_users::{Editor, Role, Roles, TokenHash, User, UserFile, generate_token};
 use serde_json::{Value, json};
 
-use super::write_json;
+use super::{note, write_json};
 use crate::{
     Failure,
     args::{Output, Rights, UserCommand, Users},
@@ -14,6 +14,10 @@ use crate::{
 pub(super) fn run(users: Users, output: Output, out: &mut impl Write) -> Result<(), Failure> {
     let Some(path) = users.auth_file else {
         return Err(usage("name the file of users with --auth-file or RAFT_KV_AUTH_FILE"));
+    };
+    let hints = match &users.command {
+        UserCommand::Add(rights) | UserCommand::Grant(rights) => hints(rights),
+        _ => Vec::new(),
     };
     let Some((name, editor, token)) = edit(&path, users.command)? else {
         for (name, user) in &UserFile::read(&path).map_err(usage)?.users {
@@ -26,6 +30,9 @@ pub(super) fn run(users: Users, output: Output, out: &mut impl Write) -> Result<
     };
     let user = editor.file.users.get(&name).cloned();
     editor.save().map_err(usage)?;
+    for hint in hints {
+        note(&hint);
+    }
     match (output, user, token) {
         (Output::Text, _, Some(token)) => writeln!(out, "{token}")?,
         (Output::Text, Some(user), None) => writeln!(out, "{}", line(&name, &user))?,
@@ -40,6 +47,23 @@ pub(super) fn run(users: Users, output: Output, out: &mut impl Write) -> Result<
         }
     }
     Ok(())
+}
+
+/// Points out the prefixes that look like patterns or lists. They are granted, since keys can begin like that.
+fn hints(rights: &Rights) -> Vec<String> {
+    let mut hints = Vec::new();
+    for (role, prefixes) in [(Role::Read, &rights.read), (Role::Write, &rights.write)] {
+        for prefix in prefixes.iter().filter(|prefix| prefix.contains(['*', ','])) {
+            let meant = prefix.split(',').map(|part| part.split('*').next().unwrap_or(part).trim());
+            let meant: Vec<String> = meant.map(|part| format!("--{role} {part:?}")).collect();
+            hints.push(format!(
+                "{prefix:?} is one literal prefix, not a pattern or a list: if you meant {}, revoke \
+                 it and grant that",
+                meant.join(" ")
+            ));
+        }
+    }
+    hints
 }
 
 /// The user's name, the changed file, and the new token if there is one.
@@ -89,8 +113,9 @@ fn edit(path: &Path, command: UserCommand) -> Result<Option<Edited>, Failure> {
 
 fn not_empty(rights: Rights) -> Result<Rights, Failure> {
     let lists = [&rights.read, &rights.write, &rights.certificate];
-    if lists.iter().all(|list| list.is_empty()) && !rights.monitor && !rights.admin {
-        return Err(usage("give --read, --write, --monitor, --admin or --certificate"));
+    let flags = [rights.monitor, rights.backup, rights.admin];
+    if lists.iter().all(|list| list.is_empty()) && !flags.contains(&true) {
+        return Err(usage("give --read, --write, --monitor, --backup, --admin or --certificate"));
     }
     Ok(rights)
 }
@@ -100,6 +125,7 @@ fn grant(user: &mut User, rights: Rights) {
     user.write.extend(rights.write);
     user.certificates.extend(rights.certificate);
     user.monitor |= rights.monitor;
+    user.backup |= rights.backup;
     user.admin |= rights.admin;
 }
 
@@ -118,12 +144,17 @@ fn revoke(user: &mut User, rights: &Rights) -> Result<(), Failure> {
         }
         held.retain(|item| !revoked.contains(item));
     }
-    for (role, held, is_revoked) in
-        [("monitor", &mut user.monitor, rights.monitor), ("admin", &mut user.admin, rights.admin)]
-    {
+    for (role, held, is_revoked) in [
+        ("monitor", &mut user.monitor, rights.monitor),
+        ("backup", &mut user.backup, rights.backup),
+        ("admin", &mut user.admin, rights.admin),
+    ] {
         if is_revoked && !std::mem::take(held) {
             return Err(missing(role));
         }
+    }
+    if rights.monitor && user.backup {
+        return Err(usage(format!("the role backup of {name} includes monitor: revoke it too")));
     }
     let roles = Roles::of(user);
     for (role, prefixes) in [(Role::Read, &rights.read), (Role::Write, &rights.write)] {
@@ -150,6 +181,7 @@ fn line(name: &str, user: &User) -> String {
     words.extend(each("read", &user.read));
     words.extend(each("write", &user.write));
     words.extend(user.monitor.then(|| "monitor".to_owned()));
+    words.extend(user.backup.then(|| "backup".to_owned()));
     words.extend(user.admin.then(|| "admin".to_owned()));
     format!("{name}: {}", words.join(", "))
 }
@@ -162,6 +194,7 @@ fn object(name: &str, user: &User) -> Value {
         "read": user.read,
         "write": user.write,
         "monitor": user.monitor,
+        "backup": user.backup,
         "admin": user.admin,
     })
 }

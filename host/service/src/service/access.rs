@@ -54,7 +54,8 @@ impl Caller {
         let roles = self.0.roles.load();
         match role {
             Role::Read | Role::Write if roles.allow_some_key() => Ok(()),
-            Role::Read | Role::Write => Err(self.lacks(role, "on any key")),
+            // The gate does not know which of the two a request will need.
+            Role::Read | Role::Write => Err(self.lacks(Role::Read, "or write on any key")),
             _ if roles.allow(role, b"") => Ok(()),
             _ => Err(self.lacks(role, "that this request needs")),
         }

@@ -61,6 +61,7 @@ const MONITOR: [&str; 17] = [
     "/raftkv.v1.Admin/ListPlugins",
     "/raftkv.v1.Admin/Operation",
 ];
+const BACKUP: [&str; 2] = ["/raftkv.v1.Admin/ReadShard", "/raftkv.v1.Admin/DownloadPlugin"];
 
 /// The routes of the node's OpenAPI description, and the methods of its services for clients.
 fn all_routes(node: &Node, token: &str) -> BTreeSet<String> {
@@ -116,24 +117,25 @@ async fn refusal(node: &Node, channel: &Channel, token: &str, route: &str) -> u1
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_needs_the_admin_role_unless_it_is_listed_here() {
     let users = Users::new();
-    let callers = ["add idle", "add writer --write=", "add watcher --monitor"];
-    let [idle, writer, watcher] = callers.map(|words| users.edit(words));
+    let callers = ["add idle", "add writer --write=", "add watcher --monitor", "add job --backup"];
+    let [idle, writer, watcher, job] = callers.map(|words| users.edit(words));
     let node = users.node().start();
     let channel = node.channel().await;
     let routes = all_routes(&node, &users.root);
-    for listed in [&OPEN[..], &ANY_USER, &KEYS, &MONITOR].concat() {
+    for listed in [&OPEN[..], &ANY_USER, &KEYS, &MONITOR, &BACKUP].concat() {
         assert!(routes.contains(listed), "{listed} is not among {routes:#?}");
     }
     for route in routes.iter().map(String::as_str).chain(["GET /new", "/raftkv.v1.Kv/New"]) {
         let expected = match route {
-            _ if OPEN.contains(&route) => [0; 5],
-            _ if ANY_USER.contains(&route) => [401, 401, 0, 0, 0],
-            _ if KEYS.contains(&route) => [401, 401, 403, 0, 403],
-            _ if MONITOR.contains(&route) => [401, 401, 403, 403, 0],
-            _ => [401, 401, 403, 403, 403],
+            _ if OPEN.contains(&route) => [0; 6],
+            _ if ANY_USER.contains(&route) => [401, 401, 0, 0, 0, 0],
+            _ if KEYS.contains(&route) => [401, 401, 403, 0, 403, 403],
+            _ if MONITOR.contains(&route) => [401, 401, 403, 403, 0, 0],
+            _ if BACKUP.contains(&route) => [401, 401, 403, 403, 403, 0],
+            _ => [401, 401, 403, 403, 403, 403],
         };
         let mut found = Vec::new();
-        for token in ["", "rkv_wrong", &idle, &writer, &watcher] {
+        for token in ["", "rkv_wrong", &idle, &writer, &watcher, &job] {
             found.push(refusal(&node, &channel, token, route).await);
         }
         assert_eq!(found, expected, "{route}");
