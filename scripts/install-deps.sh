@@ -116,6 +116,7 @@ check_tools() {
     has node || need "a test client is in TypeScript" nodejs
     has npm || need "its packages are installed by npm" npm
     has curl || need "the documentation's examples use it" curl
+    has openssl || need "tests make certificates with it" openssl
     has ip || [ -x /usr/sbin/ip ] || need "tests create network namespaces" iproute2
 }
 

@@ -52,6 +52,7 @@ pub(super) fn load(config: &NodeConfig, advertised: &Address) -> Result<Arc<Node
         |whom: &str, error: TlsError| NodeError::Config(format!("TLS for {whom}: {error}"));
     let clients = clients.map(Certificates::for_clients).transpose();
     let clients = clients.map_err(|error| unusable("clients", error))?;
+    let clients = clients.map(|own| own.keeping_host(advertised.host()));
     let peers = peers.map(|files| Certificates::for_peers(files, &config.node_id)).transpose();
     let peers = peers.map_err(|error| unusable("peers", error))?;
     if clients.as_ref().is_some_and(|own| !own.covers(advertised.host())) {

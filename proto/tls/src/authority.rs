@@ -12,16 +12,17 @@ use rcgen::{
     PKCS_ECDSA_P256_SHA256, RevokedCertParams, SanType, SerialNumber,
 };
 use time::OffsetDateTime;
-use x509_cert::{crl::CertificateList, der::Decode};
+use x509_cert::der::Decode;
 
 use crate::{
+    cas::Cas,
     certificate::{Certificate, NODE_NAME, NODE_URI},
-    error::{TlsError, expired},
+    error::{DAMAGED, TlsError, expired},
     pem::Pem,
 };
 
 /// Begins the common name of a CA. Digits of its key follow, so that two CAs have different names.
-const CA_NAME: &str = "RaftKV CA ";
+pub(crate) const CA_NAME: &str = "RaftKV CA ";
 /// A certificate is valid from this long before it is issued, for machines whose clocks are behind.
 const CLOCK_SKEW: Duration = Duration::from_secs(3600);
 /// Dates in certificates have four digits for the year.
@@ -53,6 +54,29 @@ pub struct Issued {
     pub certificate: String,
     /// The key, in PEM (PKCS #8).
     pub key: String,
+}
+
+/// Whom a certificate was issued to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Holder {
+    /// A node, with its hosts other than loopback.
+    Node(Vec<String>),
+    /// A client.
+    Client,
+}
+
+impl Holder {
+    /// Reads a certificate's file, and verifies nothing.
+    ///
+    /// # Errors
+    /// If it cannot be read or parsed.
+    pub fn of(certificate: &Path) -> Result<Self, TlsError> {
+        let file = Pem::read(certificate)?;
+        let mut parsed = Certificate::parse(&file.certificates()?[0])
+            .map_err(|defect| file.error(format!("the certificate {defect}")))?;
+        parsed.hosts.retain(|host| !LOOPBACK.contains(&host.as_str()));
+        Ok(if parsed.node().is_ok() { Holder::Node(parsed.hosts) } else { Holder::Client })
+    }
 }
 
 /// Issues the certificates of nodes and clients.
@@ -89,7 +113,8 @@ impl Authority {
         if parsed.not_after < SystemTime::now() {
             return Err(refuse(expired(parsed.not_after)));
         }
-        let pair = KeyPair::try_from(&key.key()?).map_err(|error| key.error(error))?;
+        let pair = KeyPair::try_from(&key.key()?)
+            .map_err(|_| key.error("it is not in PKCS #8: convert it with `openssl pkey`"))?;
         let validity = Validity { from: parsed.not_before, until: parsed.not_after };
         Ok(Authority(Issuer::new(of_ca(&name, validity), pair)))
     }
@@ -133,7 +158,7 @@ impl Authority {
         let (ca, certificate) = (Pem::read(ca)?, Pem::read(certificate)?);
         let parse = |pem: &Pem| {
             x509_cert::Certificate::from_der(&pem.certificates()?[0])
-                .map_err(|error| pem.error(error))
+                .map_err(|_| pem.error(format!("the certificate {DAMAGED}")))
         };
         let (issuer, revoked) = (parse(&ca)?, parse(&certificate)?);
         let (issuer, revoked) = (issuer.tbs_certificate(), revoked.tbs_certificate());
@@ -143,14 +168,12 @@ impl Authority {
         let now = SystemTime::now();
         let mut since = BTreeMap::from([(revoked.serial_number().as_bytes().to_vec(), now)]);
         let mut replaced = Vec::new();
-        for encoded in ca.revocations()? {
-            let list: CertificateList =
-                Decode::from_der(&encoded).map_err(|error| ca.error(error))?;
-            if list.tbs_cert_list.issuer != *issuer.subject() {
+        for list in &Cas::of(&ca)?.lists {
+            if list.fields.issuer != *issuer.subject() {
                 continue;
             }
-            replaced.push(encoded);
-            for entry in list.tbs_cert_list.revoked_certificates.into_iter().flatten() {
+            replaced.push(list.encoded.span.clone());
+            for entry in list.entries() {
                 let serial = entry.serial_number.as_bytes().to_vec();
                 since.insert(serial, entry.revocation_date.to_system_time());
             }
@@ -170,7 +193,7 @@ impl Authority {
             key_identifier_method: KeyIdMethod::Sha256,
         };
         let list = list.signed_by(&self.0).and_then(|list| list.pem()).map_err(failed)?;
-        Ok(ca.without_revocations(&replaced) + &list)
+        Ok(ca.without(&replaced) + &list)
     }
 
     fn issue(&self, mut params: CertificateParams) -> Result<Issued, TlsError> {

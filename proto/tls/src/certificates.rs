@@ -7,15 +7,17 @@ use rustls::{
     CertificateError, ClientConfig, ServerConfig, SupportedProtocolVersion,
     client::{Resumption, verify_server_name},
     pki_types::{CertificateDer, ServerName, UnixTime},
-    server::{NoClientAuth, ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier},
+    server::{NoClientAuth, ParsedCertificate, danger::ClientCertVerifier},
     version::TLS13,
 };
 
 use crate::{
     accept::PEER_PROTOCOL,
+    cas::Cas,
     certificate::Certificate,
-    error::{TlsError, defect, early, expired},
+    error::{TlsError, defect_of_own, early, expired},
     pem::Pem,
+    served::Served,
     trust::OpenConnections,
     verify::{AnyHost, KeyHolder, provider},
 };
@@ -43,11 +45,22 @@ pub struct Expiry {
     pub ca: Option<SystemTime>,
 }
 
+/// What an operator should know about the files in use.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    /// The numbers of CAs, revocation lists and their entries, if there is a CA file.
+    pub cas: Option<String>,
+    /// Likely mistakes, each with its file.
+    pub warnings: Vec<String>,
+}
+
 /// One set of a node's certificates. Each new connection uses the latest that was loaded.
 pub struct Certificates {
     files: Files,
     /// The node's id, if the set is for other nodes.
     node: Option<String>,
+    /// A host that a reload must not drop.
+    host: Option<String>,
     loaded: ArcSwap<Loaded>,
     pub(crate) open: OpenConnections,
 }
@@ -63,6 +76,9 @@ pub(crate) struct Loaded {
     texts: Texts,
     expiry: Expiry,
     is_revoked: bool,
+    /// None if the set is for other nodes.
+    served: Option<Served>,
+    summary: Summary,
     pub(crate) server: Arc<ServerConfig>,
     /// Verifies the chains of callers.
     pub(crate) callers: Option<Arc<dyn ClientCertVerifier>>,
@@ -74,9 +90,15 @@ impl Certificates {
     /// Loads the set that a node shows to clients.
     ///
     /// # Errors
-    /// If a file cannot be read, the key does not fit, or the certificate is not valid now.
+    /// If a file cannot be read, the key does not fit, a revocation list cannot be applied, or no client
+    /// would accept the chain now.
     pub fn for_clients(files: Files) -> Result<Self, TlsError> {
         Self::load(files, None)
+    }
+
+    /// Makes reloads refuse a certificate that lacks this host, if the one in use has it.
+    pub fn keeping_host(self, host: &str) -> Self {
+        Certificates { host: Some(host.to_owned()), ..self }
     }
 
     /// Loads the set that a node uses with other nodes.
@@ -91,7 +113,7 @@ impl Certificates {
     fn load(files: Files, node: Option<String>) -> Result<Self, TlsError> {
         let loaded = Loaded::new(Texts::read(&files)?, node.as_deref(), false)?;
         let (loaded, open) = (ArcSwap::from_pointee(loaded), OpenConnections::default());
-        Ok(Certificates { files, node, loaded, open })
+        Ok(Certificates { files, node, host: None, loaded, open })
     }
 
     /// Reads the files again, which blocks. Returns whether they have changed.
@@ -99,8 +121,9 @@ impl Certificates {
     /// New files apply to open connections too ([`Certificates::review_connections`]).
     ///
     /// # Errors
-    /// As when they were loaded first. The previous certificates then stay in use. But the certificate that is
-    /// in use may have expired or been revoked, so that newer revocation lists still take effect.
+    /// As when they were loaded first, and if clients would refuse a new chain but not the previous one. The
+    /// previous files then stay in use. But the certificate that is in use may have expired or been revoked,
+    /// so that newer revocation lists still take effect.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let texts = Texts::read(&self.files)?;
         let current = self.current();
@@ -108,7 +131,12 @@ impl Certificates {
             return Ok(false);
         }
         let is_in_use = texts.certificate == current.texts.certificate;
-        self.loaded.store(Arc::new(Loaded::new(texts, self.node.as_deref(), is_in_use)?));
+        let next = Loaded::new(texts, self.node.as_deref(), is_in_use)?;
+        if !is_in_use {
+            next.check_after(&current, self.host.as_deref())
+                .map_err(|defect| next.texts.refuse(defect))?;
+        }
+        self.loaded.store(Arc::new(next));
         self.review_connections();
         Ok(true)
     }
@@ -130,16 +158,19 @@ impl Certificates {
         self.loaded.load().expiry
     }
 
-    /// Whether the CA's file revokes the node's certificate. Always false for the set that clients see.
+    /// Describes those in use, for the log.
+    pub fn summary(&self) -> Summary {
+        self.loaded.load().summary.clone()
+    }
+
+    /// Whether the CA's file revokes the node's certificate.
     pub fn is_revoked(&self) -> bool {
         self.loaded.load().is_revoked
     }
 
     /// Whether clients accept the certificate for this host name or IP address.
     pub fn covers(&self, host: &str) -> bool {
-        let Ok(chain) = self.loaded.load().texts.certificate.certificates() else { return false };
-        let both = ParsedCertificate::try_from(&chain[0]).ok().zip(ServerName::try_from(host).ok());
-        both.is_some_and(|(certificate, host)| verify_server_name(&certificate, &host).is_ok())
+        self.loaded.load().texts.covers(host)
     }
 
     pub(crate) fn current(&self) -> Arc<Loaded> {
@@ -164,6 +195,34 @@ impl Texts {
 
     fn refuse(&self, defect: String) -> TlsError {
         self.certificate.error(format!("the certificate {defect}"))
+    }
+
+    fn covers(&self, host: &str) -> bool {
+        let Ok(chain) = self.certificate.certificates() else { return false };
+        let both = ParsedCertificate::try_from(&chain[0]).ok().zip(ServerName::try_from(host).ok());
+        both.is_some_and(|(certificate, host)| verify_server_name(&certificate, &host).is_ok())
+    }
+
+    /// Warns of revocation lists that may have no effect.
+    fn summary(&self, cas: Option<&Cas>) -> Result<Summary, TlsError> {
+        let (lists, mut warnings) = (cas.map_or(&[][..], |cas| &cas.lists), Vec::new());
+        if let Some(file) = &self.ca {
+            for list in lists.iter().filter(|list| !list.has_ca) {
+                let words = format!(
+                    "the revocation list is of {}, which is not in this file: it applies only if \
+                     that is an intermediate CA",
+                    list.fields.issuer
+                );
+                warnings.push(file.error_at(&list.encoded.span, &words).to_string());
+            }
+        }
+        for stray in self.certificate.lists()? {
+            if !lists.iter().any(|list| list.encoded.bytes == stray.bytes) {
+                let words = "a revocation list has no effect here: it belongs in the CA file";
+                warnings.push(self.certificate.error_at(&stray.span, words).to_string());
+            }
+        }
+        Ok(Summary { cas: cas.map(Cas::to_string), warnings })
     }
 
     /// Fails unless the certificate and one of the CAs are valid now. A certificate in use may have expired.
@@ -192,7 +251,9 @@ impl Loaded {
         let own = texts.certificate.with_key(&texts.key)?;
         let chain = texts.certificate.certificates()?;
         let expiry = texts.expiry(&chain, is_in_use)?;
-        let callers = texts.ca.as_ref().map(verifier_of).transpose()?;
+        let cas = texts.ca.as_ref().map(Cas::of).transpose()?;
+        let callers = cas.as_ref().map(Cas::of_callers);
+        let mut summary = texts.summary(cas.as_ref())?;
         let in_handshake: Arc<dyn ClientCertVerifier> = match &callers {
             Some(callers) => Arc::new(KeyHolder(Arc::clone(callers))),
             None => Arc::new(NoClientAuth),
@@ -206,15 +267,26 @@ impl Loaded {
         server.ignore_client_order = true;
         let Some(node) = node else {
             server.alpn_protocols = CLIENT_PROTOCOLS.map(<[u8]>::to_vec).into();
-            let server = Arc::new(server);
-            return Ok(Loaded { texts, expiry, is_revoked: false, server, callers, client: None });
+            let (served, is_revoked) = check_served(&texts, cas.as_ref(), is_in_use)?;
+            summary.warnings.extend(served.warning().map(|flaw| texts.refuse(flaw).to_string()));
+            let (served, server, client) = (Some(served), Arc::new(server), None);
+            return Ok(Loaded {
+                texts,
+                expiry,
+                is_revoked,
+                served,
+                summary,
+                server,
+                callers,
+                client,
+            });
         };
         server.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
         server.send_tls13_tickets = 0;
-        let Some((ca, verifier)) = texts.ca.as_ref().zip(callers.as_ref()) else {
+        let Some((cas, verifier)) = cas.zip(callers.as_ref()) else {
             return Err(texts.refuse("of a node requires the file of the CA".to_owned()));
         };
-        let callees = AnyHost { roots: ca.roots()?, as_caller: Arc::clone(verifier) };
+        let callees = AnyHost { roots: cas.roots, as_caller: Arc::clone(verifier) };
         let in_use_until = is_in_use.then_some(expiry.certificate);
         let is_revoked = check_own(&chain, node, &callees, in_use_until)
             .map_err(|defect| texts.refuse(defect))?;
@@ -228,14 +300,41 @@ impl Loaded {
         // A resumed session would skip the verification.
         client.resumption = Resumption::disabled();
         let (server, client) = (Arc::new(server), Some(Arc::new(client)));
-        Ok(Loaded { texts, expiry, is_revoked, server, callers, client })
+        Ok(Loaded { texts, expiry, is_revoked, served: None, summary, server, callers, client })
+    }
+
+    /// Fails if clients that accept the `previous` certificate are likely to refuse this one.
+    fn check_after(&self, previous: &Loaded, host: Option<&str>) -> Result<(), String> {
+        if let Some(host) = host
+            && previous.texts.covers(host)
+            && !self.texts.covers(host)
+        {
+            return Err(format!(
+                "does not name {host}, which this node advertises: issue one with that name"
+            ));
+        }
+        let both = self.served.as_ref().zip(previous.served.as_ref());
+        both.map_or(Ok(()), |(served, previous)| served.check_after(previous))
     }
 }
 
-fn verifier_of(ca: &Pem) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    let builder = WebPkiClientVerifier::builder_with_provider(ca.roots()?, provider());
-    let builder = builder.with_crls(ca.revocations()?).allow_unknown_revocation_status();
-    builder.build().map_err(|error| ca.error(error))
+/// Checks the chain for clients, unless it is in use. Also returns whether it is revoked.
+fn check_served(
+    texts: &Texts,
+    cas: Option<&Cas>,
+    is_in_use: bool,
+) -> Result<(Served, bool), TlsError> {
+    let chain = texts.certificate.certificates()?;
+    let known = texts.ca.as_ref().map(Pem::certificates).transpose()?.unwrap_or_default();
+    let served = Served::examine(&chain, &known).map_err(|defect| texts.refuse(defect))?;
+    let is_revoked = cas.is_some_and(|cas| chain.iter().any(|one| cas.has_revoked(one)));
+    if !is_in_use {
+        served.check().map_err(|defect| texts.refuse(defect))?;
+        if is_revoked {
+            return Err(texts.refuse("was revoked".to_owned()));
+        }
+    }
+    Ok((served, is_revoked))
 }
 
 /// Checks a node's own chain as the other nodes will, when it calls and when it is called. A chain in use
@@ -262,7 +361,7 @@ fn check_own(
         {
             Ok(true)
         }
-        Err(error) => Err(defect(&error)),
+        Err(error) => Err(defect_of_own(&error)),
     }
 }
 
@@ -293,7 +392,7 @@ mod tests {
             let loaded = Loaded::new(Texts::read(&files).unwrap(), Some("a"), true).unwrap();
             let (node, loaded) = (Some("a".to_owned()), ArcSwap::from_pointee(loaded));
             let certificates =
-                Certificates { files, node, loaded, open: OpenConnections::default() };
+                Certificates { files, node, host: None, loaded, open: OpenConnections::default() };
             assert!(!certificates.is_revoked());
             for revoked in [&certificate, &other] {
                 write("ca.crt", &authority.revoke(&ca, revoked).unwrap());

@@ -1,9 +1,9 @@
 //! The caller's side of a connection.
 
 use std::{
-    env, fmt, io,
+    fmt, io,
     net::SocketAddr,
-    path::{Path, PathBuf},
+    path::Path,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -19,6 +19,7 @@ use tower::Service;
 
 use crate::{
     accept::PEER_PROTOCOL,
+    cas::Cas,
     certificate::Certificate,
     certificates::Certificates,
     dial::dial,
@@ -30,14 +31,6 @@ use crate::{
     verify::provider,
 };
 
-/// Where Debian, Red Hat, SUSE, and Alpine and macOS keep the CAs that the system trusts.
-const SYSTEM_BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
 /// A client's TLS settings: the CAs that it trusts, and its own certificate if it has one.
 ///
 /// It can also be made from a `rustls::ClientConfig`, for example one that renews its certificate.
@@ -46,12 +39,13 @@ pub struct ClientTls(Arc<ClientConfig>);
 
 impl ClientTls {
     /// Reads PEM files, once: the CAs, and the client's certificate and key. Without `ca` the system's CAs are
-    /// trusted, or those in the file that `SSL_CERT_FILE` names.
+    /// trusted, or those in the file that `SSL_CERT_FILE` names. A server is refused if a revocation list
+    /// among the CAs has its certificate.
     ///
     /// # Errors
     /// If a file cannot be read or parsed, or the key does not fit the certificate.
     pub fn from_files(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        let ca = ca.map_or_else(system_bundle, Pem::read)?;
+        let ca = ca.map_or_else(Cas::of_system, |path| Cas::of(&Pem::read(path)?))?;
         let own = match own {
             Some((certificate, key)) => Some((Pem::read(certificate)?, Pem::read(key)?)),
             None => None,
@@ -65,16 +59,20 @@ impl ClientTls {
     /// If one cannot be parsed, or the key does not fit the certificate.
     pub fn from_pem(ca: &str, own: Option<(&str, &str)>) -> Result<Self, TlsError> {
         let pem = |origin: &str, text: &str| Pem::new(origin, text.as_bytes());
-        let own =
-            own.map(|(chain, key)| (pem("the client's certificate", chain), pem("the key", key)));
-        Self::new(&pem("the CA", ca), own)
+        let own = match own {
+            Some((chain, key)) => {
+                Some((pem("the client's certificate", chain)?, pem("the key", key)?))
+            }
+            None => None,
+        };
+        Self::new(&Cas::of(&pem("the CA", ca)?)?, own)
     }
 
-    fn new(ca: &Pem, own: Option<(Pem, Pem)>) -> Result<Self, TlsError> {
+    fn new(ca: &Cas, own: Option<(Pem, Pem)>) -> Result<Self, TlsError> {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("ring supports both versions")
-            .with_root_certificates(ca.roots()?);
+            .with_webpki_verifier(ca.of_servers());
         Ok(Self::from(match own {
             Some((chain, key)) => builder.with_client_cert_resolver(chain.with_key(&key)?),
             None => builder.with_no_client_auth(),
@@ -101,16 +99,6 @@ impl From<ClientConfig> for ClientTls {
 impl fmt::Debug for ClientTls {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("ClientTls").finish_non_exhaustive()
-    }
-}
-
-fn system_bundle() -> Result<Pem, TlsError> {
-    let usual = || SYSTEM_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists());
-    match env::var_os("SSL_CERT_FILE").map(PathBuf::from).or_else(usual) {
-        Some(path) => Pem::read(&path),
-        None => {
-            Err(TlsError::unusable("the system's CAs", "none found; give the cluster's CA file"))
-        }
     }
 }
 

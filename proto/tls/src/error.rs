@@ -6,7 +6,18 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use rustls::{AlertDescription, CertificateError, pki_types::UnixTime};
+use rustls::{
+    AlertDescription, CertificateError, ExtendedKeyPurpose, OtherError, pki_types::UnixTime,
+};
+
+/// The keys that ring can use.
+pub(crate) const KEY_KINDS: &str =
+    "ECDSA P-256 or P-384 (not P-521), Ed25519, or RSA of 2048 to 4096 bits";
+/// The signatures that ring can verify.
+pub(crate) const SIGNATURE_KINDS: &str =
+    "ECDSA P-256 or P-384 and SHA-256 or SHA-384, Ed25519, or RSA and SHA-256 to SHA-512";
+/// Completes the sentence "The certificate ...".
+pub(crate) const DAMAGED: &str = "is damaged, or is not X.509: copy or issue it again";
 
 /// Why TLS cannot be set up, or a connection cannot be made.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +55,7 @@ impl TlsError {
     pub(crate) fn of_handshake(error: io::Error) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
             Some(inner) => TlsError::Handshake(explain(inner)),
-            None => TlsError::Io(error),
+            None => TlsError::Io(in_words(error)),
         }
     }
 
@@ -63,51 +74,144 @@ impl TlsError {
     }
 }
 
-/// Why a handshake failed. "It" is the other side.
-fn explain(error: &rustls::Error) -> String {
-    use AlertDescription::{
-        BadCertificate, CertificateExpired, CertificateRevoked, DecryptError, UnknownCA,
+/// The error of an encrypted connection, with the same kind and without the library's text.
+pub(crate) fn in_words(error: io::Error) -> io::Error {
+    let words = match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(inner) => format!("TLS with the other side failed: {}", explain(inner)),
+        None if error.kind() == io::ErrorKind::UnexpectedEof => {
+            "the other side closed the connection".to_owned()
+        }
+        None => return error,
     };
-    match error {
-        rustls::Error::InvalidCertificate(_) => format!("its certificate {}", defect(error)),
-        rustls::Error::AlertReceived(CertificateExpired) => {
+    io::Error::new(error.kind(), words)
+}
+
+/// Why a connection failed. "It" is the other side.
+fn explain(error: &rustls::Error) -> String {
+    use AlertDescription as Alert;
+    use rustls::Error::{self as Fault, AlertReceived};
+    let words = match error {
+        Fault::InvalidCertificate(_) | Fault::InvalidCertRevocationList(_) => {
+            return format!("its certificate {}", defect(error));
+        }
+        AlertReceived(Alert::CertificateExpired) => {
             "it says that this side's certificate has expired: renew it, or check both clocks"
-                .into()
         }
-        rustls::Error::AlertReceived(UnknownCA | DecryptError) => {
-            "it does not trust the CA of this side's certificate: give it that CA's file".into()
+        AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
+            "it does not trust the CA of this side's certificate: give it that CA's file"
         }
-        rustls::Error::AlertReceived(CertificateRevoked) => {
-            "it says that this side's certificate was revoked".into()
+        AlertReceived(Alert::CertificateRevoked) => {
+            "it says that this side's certificate was revoked"
         }
-        rustls::Error::AlertReceived(BadCertificate) => {
-            "it refuses this side's certificate: check the names in it".into()
+        AlertReceived(Alert::BadCertificate) => {
+            "it refuses this side's certificate: check the names in it"
         }
-        rustls::Error::InvalidMessage(_) => {
-            "it does not speak TLS: check the address, and the TLS settings of both sides".into()
+        AlertReceived(Alert::UnsupportedCertificate | Alert::CertificateUnknown) => {
+            "it refuses this kind of certificate: check the version, usages and algorithms of \
+             this side's"
         }
-        other => other.to_string(),
-    }
+        AlertReceived(Alert::CertificateRequired) => "it requires a certificate from this side",
+        Fault::NoCertificatesPresented => "it has shown no certificate",
+        Fault::PeerIncompatible(_)
+        | AlertReceived(
+            Alert::ProtocolVersion | Alert::HandshakeFailure | Alert::InsufficientSecurity,
+        ) => {
+            "the two sides have no TLS version, cipher or kind of key in common: clients need \
+             TLS 1.2 or 1.3, and nodes 1.3"
+        }
+        Fault::NoApplicationProtocol | AlertReceived(Alert::NoApplicationProtocol) => {
+            "the two sides have no application protocol (ALPN) in common: check the address, and \
+             that a proxy in between passes HTTP/2"
+        }
+        AlertReceived(other) => {
+            return format!("it has sent TLS alert {}: see its log", u8::from(*other));
+        }
+        Fault::InvalidMessage(_) => {
+            "it does not speak TLS: check the address, and the TLS settings of both sides"
+        }
+        Fault::DecryptError => "its data was altered on the way: check the network and proxies",
+        _ => "it does not follow the TLS protocol: check the address, and proxies in between",
+    };
+    words.to_owned()
 }
 
 /// Completes the sentence "The certificate ...".
 pub(crate) fn defect(error: &rustls::Error) -> String {
-    let rustls::Error::InvalidCertificate(error) = error else {
-        return format!("is not valid: {error}");
+    use CertificateError as Fault;
+    let error = match error {
+        rustls::Error::InvalidCertificate(error) => error,
+        rustls::Error::InvalidCertRevocationList(_) => {
+            return "cannot be checked, because its CA has not signed the revocation list with its \
+                    name, or may not sign lists: replace that list in the CA file"
+                .into();
+        }
+        _ => return UNVERIFIABLE.into(),
     };
     match error {
-        CertificateError::ExpiredContext { not_after, .. } => expired(system_time(*not_after)),
-        CertificateError::NotValidYetContext { not_before, .. } => early(system_time(*not_before)),
-        CertificateError::Revoked => "was revoked".into(),
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "is not signed by a trusted CA: check that both sides have the same CA file".into()
+        Fault::ExpiredContext { not_after, .. } => expired(system_time(*not_after)),
+        Fault::NotValidYetContext { not_before, .. } => early(system_time(*not_before)),
+        Fault::Revoked => "was revoked".into(),
+        Fault::UnknownIssuer | Fault::BadSignature => {
+            "is not signed by a trusted CA: check that both sides have the same CA file, and that \
+             any intermediate CAs follow the certificate in its file"
+                .into()
         }
-        CertificateError::NotValidForNameContext { expected, .. } => format!(
-            "is not valid for the host {}: connect by one of its names, or issue one with this name",
+        Fault::NotValidForNameContext { expected, .. } => format!(
+            "is not valid for the host {}: connect by one of its alternative names, or issue one \
+             with this name",
             expected.to_str()
         ),
-        other => format!("is not valid: {other}"),
+        Fault::InvalidPurposeContext { required, .. } => {
+            let side =
+                if *required == ExtendedKeyPurpose::ClientAuth { "client" } else { "server" };
+            format!("is not for {side}s: issue one with the extended key usage {side}Auth")
+        }
+        Fault::UnsupportedSignatureAlgorithmContext { .. }
+        | Fault::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => unsupported_signature(),
+        Fault::BadEncoding => DAMAGED.into(),
+        Fault::Other(OtherError(other)) => other.downcast_ref().map_or(UNVERIFIABLE, rarer).into(),
+        _ => UNVERIFIABLE.into(),
     }
+}
+
+const UNVERIFIABLE: &str = "cannot be verified: examine it with `openssl verify -x509_strict`";
+
+/// The defects for which rustls has no name of its own.
+fn rarer(error: &webpki::Error) -> &'static str {
+    use webpki::Error as Fault;
+    match error {
+        Fault::CaUsedAsEndEntity => {
+            "is a CA's (CA:TRUE): issue one with `raft-kv-client certs`, or give `openssl req \
+             -x509` the option `-addext basicConstraints=CA:FALSE`"
+        }
+        Fault::UnsupportedCertVersion => {
+            "is of X.509 version 1: issue one with extensions (for `openssl x509 -req`, with \
+             `-extfile`)"
+        }
+        Fault::EndEntityUsedAsCa => "is signed by a certificate that is not a CA's (CA:TRUE)",
+        Fault::PathLenConstraintViolated | Fault::MaximumPathDepthExceeded => {
+            "has more intermediate CAs than are allowed: issue it from one nearer to the root"
+        }
+        Fault::NameConstraintViolation => "has a name that its CA may not issue: leave that out",
+        Fault::UnsupportedCriticalExtension => {
+            "has an unknown critical extension: issue one without it"
+        }
+        _ => UNVERIFIABLE,
+    }
+}
+
+/// As [`defect`], for a chain whose first certificate is known to be within its dates.
+pub(crate) fn defect_of_own(error: &rustls::Error) -> String {
+    match error {
+        rustls::Error::InvalidCertificate(
+            CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. },
+        ) => format!("has an intermediate CA that {}", defect(error)),
+        _ => defect(error),
+    }
+}
+
+pub(crate) fn unsupported_signature() -> String {
+    format!("has an unsupported signature in its chain: its CAs have to use {SIGNATURE_KINDS}")
 }
 
 pub(crate) fn expired(at: SystemTime) -> String {

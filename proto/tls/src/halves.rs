@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rustls::Connection;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::trust::Trust;
+use crate::{error::in_words, trust::Trust};
 
 /// Bytes of one read from the socket.
 const READ_BYTES: usize = 64 << 10;
@@ -80,11 +80,11 @@ impl Decryptor {
                     buffer.extend_from_slice(&plain[..length]);
                     reader.consume(length);
                 }
-                Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
+                Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(in_words(error)),
                 Err(_) if self.taken == self.records.len() => break,
                 Err(_) => {
                     self.taken += session.read_tls(&mut &self.records[self.taken..])?;
-                    session.process_new_packets().map_err(io::Error::other)?;
+                    session.process_new_packets().map_err(io::Error::other).map_err(in_words)?;
                 }
             }
         }

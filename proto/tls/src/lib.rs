@@ -11,12 +11,14 @@
 //! - an [`Identity`] is made only from a chain that was verified, and whose key signed the handshake;
 //! - a node's open connection fails once the other side's chain is no longer valid
 //!   ([`Certificates::review_connections`]);
+//! - a file is used in full or refused: no certificate or revocation list in it is skipped;
 //! - a connector with TLS never falls back to plain text.
 
 #![warn(missing_docs)]
 
 mod accept;
 mod authority;
+mod cas;
 mod certificate;
 mod certificates;
 mod connect;
@@ -25,6 +27,8 @@ mod error;
 mod halves;
 mod lookup;
 mod pem;
+mod served;
+mod signed;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -32,9 +36,9 @@ mod trust;
 mod verify;
 
 pub use accept::{Accepted, HANDSHAKE_BYTE, PEER_PROTOCOL, Presented, accept};
-pub use authority::{Authority, Issued, Validity};
+pub use authority::{Authority, Holder, Issued, Validity};
 pub use certificate::Identity;
-pub use certificates::{Certificates, Expiry, Files};
+pub use certificates::{Certificates, Expiry, Files, Summary};
 pub use connect::{ClientTls, Connector};
 pub use error::TlsError;
 pub use halves::{Decryptor, Encryptor};

@@ -13,6 +13,7 @@ use tokio::{
 use tokio_rustls::TlsStream;
 
 use crate::{
+    error::in_words,
     halves::{self, Decryptor, Encryptor},
     trust::Trust,
 };
@@ -78,7 +79,7 @@ impl AsyncRead for Stream {
             Kind::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
             Kind::Encrypted(stream, trust) => {
                 trust.check(context)?;
-                Pin::new(stream).poll_read(context, buffer)
+                Pin::new(stream).poll_read(context, buffer).map_err(in_words)
             }
         }
     }

@@ -1,9 +1,12 @@
 //! TLS for clients and between nodes, with certificates that `raft-kv-client certs` makes.
 
 mod backup;
+mod chains;
 mod clients;
 pub(crate) mod cluster;
 mod files;
+mod pem;
+mod renewal;
 mod strangers;
 
 use std::{

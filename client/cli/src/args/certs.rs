@@ -32,6 +32,9 @@ pub enum CertsCommand {
         /// The host names and IP addresses at which clients reach it; loopback is always included.
         #[arg(value_name = "HOST", value_parser = host)]
         hosts: Vec<String>,
+        /// Leave out this host of the previous certificate; a renewal keeps all others. Can be repeated.
+        #[arg(long, value_name = "HOST", value_parser = host, requires = "renew")]
+        drop: Vec<String>,
         #[command(flatten)]
         lifetime: Lifetime,
     },
@@ -73,8 +76,9 @@ fn file_name(text: &str) -> Result<String, &'static str> {
 
 fn host(text: &str) -> Result<String, &'static str> {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.*".contains(letter);
-    match text.parse::<IpAddr>().is_ok() || (!text.is_empty() && text.chars().all(is_allowed)) {
-        true => Ok(text.to_owned()),
-        false => Err("write one host name or IP address, without scheme, brackets or port"),
+    match text.parse::<IpAddr>() {
+        Ok(address) => Ok(address.to_string()),
+        Err(_) if !text.is_empty() && text.chars().all(is_allowed) => Ok(text.to_owned()),
+        Err(_) => Err("write one host name or IP address, without scheme, brackets or port"),
     }
 }

@@ -7,11 +7,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use raft_kv_tls::{Authority, Issued, TlsError, Validity};
+use raft_kv_tls::{Authority, Holder, Issued, TlsError, Validity};
 use serde_json::json;
 use tempfile::{Builder, NamedTempFile};
 
-use super::{Session, write_json};
+use super::{Session, note, write_json};
 use crate::{
     Failure,
     args::{Certs, CertsCommand, Lifetime, Output},
@@ -29,10 +29,21 @@ impl<W: Write> Session<'_, W> {
     pub(super) fn certs(self, Certs { dir, command }: Certs) -> Result<(), Failure> {
         let (pair, validity) = match command {
             CertsCommand::Init { valid_for } => init(&dir, Validity::lasting(valid_for))?,
-            CertsCommand::Node { id, hosts, lifetime } => {
-                issue(&dir, &id, &lifetime, |ca, validity| ca.node(&id, &hosts, validity))?
+            CertsCommand::Node { id, hosts, drop, lifetime } => {
+                let kept = kept_hosts(&Pair::new(&dir, &id), &lifetime, &hosts, &drop)?;
+                let hosts = [hosts, kept.clone()].concat();
+                let issued =
+                    issue(&dir, &id, &lifetime, |ca, validity| ca.node(&id, &hosts, validity))?;
+                if !kept.is_empty() {
+                    note(&format!("kept the hosts {}; --drop removes one", kept.join(", ")));
+                }
+                issued
             }
             CertsCommand::Client { name, lifetime } => {
+                let pair = Pair::new(&dir, &name);
+                if let Some(Holder::Node(_)) = pair.renewed(&lifetime)? {
+                    return Err(pair.taken_by("node"));
+                }
                 issue(&dir, &name, &lifetime, |ca, validity| ca.client(&name, validity))?
             }
             CertsCommand::Revoke { file } => return self.revoke(&dir, &file),
@@ -87,6 +98,30 @@ fn init(folder: &Path, validity: Validity) -> Result<(Pair, Validity), Failure> 
     Ok((pair, validity))
 }
 
+/// The hosts that a node's new certificate takes over from the one that it replaces.
+fn kept_hosts(
+    pair: &Pair,
+    lifetime: &Lifetime,
+    listed: &[String],
+    dropped: &[String],
+) -> Result<Vec<String>, Failure> {
+    let mut hosts = match pair.renewed(lifetime)? {
+        Some(Holder::Node(hosts)) => hosts,
+        Some(Holder::Client) => return Err(pair.taken_by("client")),
+        None => Vec::new(),
+    };
+    let has = |all: &[String], host: &str| all.iter().any(|one| one.eq_ignore_ascii_case(host));
+    if let Some(host) = dropped.iter().find(|host| !has(&hosts, host) || has(listed, host)) {
+        let file = pair.certificate.display();
+        return Err(Failure::BadUsage(format!(
+            "cannot drop {host}: it has to be among the hosts of {file} ({}), and not listed again",
+            hosts.join(", ")
+        )));
+    }
+    hosts.retain(|host| !has(dropped, host) && !has(listed, host));
+    Ok(hosts)
+}
+
 fn issue(
     folder: &Path,
     name: &str,
@@ -106,6 +141,21 @@ impl Pair {
     fn new(folder: &Path, name: &str) -> Self {
         let file = |ending: &str| folder.join(format!("{name}.{ending}"));
         Pair { certificate: file("crt"), key: file("key") }
+    }
+
+    /// The holder of the certificate that is to be replaced, if there is one.
+    fn renewed(&self, lifetime: &Lifetime) -> Result<Option<Holder>, Failure> {
+        let is_renewal = lifetime.renew && self.certificate.exists();
+        is_renewal.then(|| Holder::of(&self.certificate)).transpose().map_err(|error| {
+            Failure::BadUsage(format!("{error}; to issue one without its names, delete the file"))
+        })
+    }
+
+    fn taken_by(&self, kind: &str) -> Failure {
+        let file = self.certificate.display();
+        Failure::BadUsage(format!(
+            "{file} is a {kind}'s certificate: renew it with `certs {kind}`, or choose another name"
+        ))
     }
 
     fn check_absent(&self, advice: &str) -> Result<(), Failure> {

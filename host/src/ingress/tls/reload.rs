@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use raft_kv_tls::{Certificates, Files};
+use raft_kv_tls::{Certificates, Files, Summary};
 
 use super::counters;
 use crate::ingress::follow::{Cause, Followed, Follower};
@@ -19,7 +19,7 @@ pub(super) fn follow(
     side: &'static str,
     certificates: Certificates,
 ) -> Result<Arc<Certificates>, String> {
-    publish(side, &certificates);
+    publish(side, &certificates, "loaded");
     let Files { certificate, key, ca } = certificates.files().clone();
     let follower = Follower::new([certificate, key].into_iter().chain(ca).collect());
     let certificates = Arc::new(certificates);
@@ -45,7 +45,10 @@ impl Followed for Reload {
                 counters::RELOAD_FAILURES.inc();
                 let error = error.to_string();
                 if error != self.last_error {
-                    tracing::warn!("the previous certificates for {side} stay in use: {error}");
+                    tracing::error!(
+                        "the previous certificates for {side} stay in use, and newer revocations \
+                         are not in force: {error}"
+                    );
                     self.last_error = error;
                 }
                 return false;
@@ -53,13 +56,10 @@ impl Followed for Reload {
         };
         self.last_error.clear();
         if has_changed {
-            publish(side, certificates);
-            tracing::info!("reloaded the certificates for {side}");
+            publish(side, certificates, "reloaded");
             if certificates.is_revoked() {
                 let file = certificates.files().certificate.display();
-                tracing::error!(
-                    "{file} was revoked, so links to other nodes end and new ones fail: renew it"
-                );
+                tracing::error!("{file} was revoked, so {side} refuse this node: renew it");
             }
             self.warned = None;
         }
@@ -72,12 +72,19 @@ impl Followed for Reload {
     }
 }
 
-fn publish(side: &str, certificates: &Certificates) {
+/// Shows the files that are now in use in the metrics, and then in the log.
+fn publish(side: &str, certificates: &Certificates, verb: &str) {
     let expiry = certificates.expiry();
     counters::set_expiry(side, "cert", expiry.certificate);
     if let Some(at) = expiry.ca {
         counters::set_expiry(side, "ca", at);
     }
+    let Summary { cas, warnings } = certificates.summary();
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    let counts = cas.map(|counts| format!(" ({counts})")).unwrap_or_default();
+    tracing::info!("{verb} the certificates for {side}{counts}");
 }
 
 /// Whole days before an expiry, or after it.

@@ -12,7 +12,7 @@ use time::OffsetDateTime;
 use tokio::time::timeout;
 
 use super::*;
-use crate::{pem::Pem, verify::provider};
+use crate::{cas::Cas, pem::Pem, verify::provider};
 
 /// One key in both encodings.
 const RSA_PKCS8: &str = include_str!("test-only-rsa-pkcs8.pem");
@@ -29,7 +29,7 @@ fn ecdsa() -> KeyPair {
 }
 
 fn rsa() -> KeyPair {
-    KeyPair::try_from(&Pem::new("the key", RSA_PKCS8.as_bytes()).key().unwrap()).unwrap()
+    KeyPair::try_from(&Pem::new("the key", RSA_PKCS8.as_bytes()).unwrap().key().unwrap()).unwrap()
 }
 
 fn params(name: &str, serial: u8) -> CertificateParams {
@@ -118,10 +118,11 @@ impl Pki {
     /// A client that speaks only one version of TLS.
     fn client(&self, own: &Files, version: &'static SupportedProtocolVersion) -> Connector {
         let (chain, key) = (Pem::read(&own.certificate).unwrap(), Pem::read(&own.key).unwrap());
+        let cas = Cas::of(&Pem::new("the CA", self.root_pem.as_bytes()).unwrap()).unwrap();
         let config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[version])
             .unwrap()
-            .with_root_certificates(Pem::new("the CA", self.root_pem.as_bytes()).roots().unwrap())
+            .with_root_certificates(cas.roots)
             .with_client_cert_resolver(chain.with_key(&key).unwrap());
         Connector::new(Some(config.into()), SOON)
     }
