@@ -27,10 +27,7 @@ use std::{
 };
 
 use raft_lite::{EngineLogStore, EngineOptions, Entropy, GroupId, MultiRaft, Parts, SystemClock};
-use tokio::{
-    runtime::Handle,
-    task::{AbortHandle, JoinSet},
-};
+use tokio::{runtime::Handle, task::JoinSet};
 
 use crate::{
     api,
@@ -50,7 +47,8 @@ pub use crate::{
     network::{Address, InvalidAddress, UpgradeConfig, host_and_port},
 };
 pub use checks::check as check_config;
-use disk::Disk;
+use disk::{Disks, Watched};
+pub use disk::{usual_log_bytes, usual_storage};
 pub use error::NodeError;
 use founding::PluginFile;
 pub use identity::IdentityError;
@@ -93,8 +91,8 @@ pub struct NodeConfig {
     pub limits: NodeLimits,
     /// Settings of the database.
     pub storage: StorageOptions,
-    /// Bytes that have to stay free on the disk, for writes to be taken; 1 GiB or a
-    /// twentieth of the disk, whichever is less, unless given.
+    /// Bytes that have to stay free on each disk, for writes to be taken; by the disk's size
+    /// unless given.
     pub disk_reserve_bytes: Option<u64>,
     /// When the balancer does what.
     pub balancer: BalancerConfig,
@@ -157,7 +155,7 @@ pub struct Node {
     storage: Arc<Storage>,
     parts: Arc<api::Parts>,
     introduction: Introduction,
-    disk_watch: AbortHandle,
+    disk_watch: JoinSet<()>,
     following: JoinSet<()>,
     listener: Listener,
     address: SocketAddr,
@@ -180,17 +178,16 @@ impl Node {
         let plugin = plugin_path.as_deref().map(PluginFile::read).transpose()?;
         // First of all, so that nothing is touched if the port is taken.
         let (listener, address) = addresses::listen(&mut config).await?;
-        let disk =
-            Disk { folder: config.data_dir.clone(), reserve_bytes: config.disk_reserve_bytes };
-        disk.check_start()?;
+        let disks =
+            Disks { data_dir: config.data_dir.clone(), reserve_bytes: config.disk_reserve_bytes };
+        disks.check_start()?;
         let mut folder = DataFolder::open(&config.data_dir, &config.node_id)?;
         addresses::check_move(&config, &folder)?;
         origin::check(&config, &mut folder)?;
         founding::settle(&config, plugin.as_ref(), &mut folder, &listener).await?;
         let identity = folder.identity().cloned().expect("the folder was settled");
         let storage = Arc::new(Storage::open(&config.data_dir.join("state"), config.storage)?);
-        let folders = SnapshotFolders::open(config.data_dir.join("snapshots"))
-            .and_then(|folders| Ok(folders.leaving_free(disk.reserve()?)));
+        let folders = disks.open_snapshots();
         let folders = Arc::new(folders.map_err(|source| NodeError::Snapshots { source })?);
         let opened = open_machine(&config, &identity, plugin.as_ref(), &storage, &folders)?;
         let (machine, default_plugin, copy) = opened;
@@ -217,7 +214,14 @@ impl Node {
         origin::mark(&config.data_dir).map_err(|source| folder.error(source))?;
         network.start(Arc::clone(&raft));
         let metrics = Arc::new(Metrics::default());
-        let disk_watch = disk::watch(disk, Arc::clone(&raft), Arc::clone(&metrics));
+        let watched = Watched {
+            disks,
+            raft: Arc::clone(&raft),
+            storage: Arc::clone(&storage),
+            metrics: Arc::clone(&metrics),
+            log_bytes: config.raft.node_log_bytes,
+        };
+        let disk_watch = watched.start();
         let info = node_info(&config, &identity, default_plugin);
         let local = LocalNode { raft, network, machine, levels, metrics, info };
         let parts = Arc::new(assembly::construct(&local, copy, &config));
@@ -254,6 +258,7 @@ impl Node {
     pub async fn serve(self, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
         let Node { raft, network, storage, parts, introduction, disk_watch, listener, .. } = self;
         let (mut following, mut folder) = (self.following, self.folder);
+        let failed = disk::database_failure(&storage, folder.path().to_owned());
         let (peers, streams) = (Arc::clone(&network), Arc::clone(&parts.admission));
         let (known_here, told) = (parts.agent.removed(), network.removed());
         let removed = async move {
@@ -292,12 +297,17 @@ impl Node {
                 let folder = folder.path().display().to_string();
                 return Err(NodeError::Outdated { folder, reason });
             }
+            error = failed => {
+                raft.shutdown();
+                return Err(error);
+            }
         }
-        disk_watch.abort();
+        drop(disk_watch);
         following.shutdown().await;
         network.stop();
         raft.shutdown();
         storage.flush()?;
+        storage.stop_background_work();
         Ok(())
     }
 }

@@ -216,4 +216,10 @@ pub trait LogStore: Send + Sync {
     /// Gives space of removed entries back. Returns the groups whose old
     /// entries stand in the way: compacting those frees more.
     fn reclaim(&self) -> Result<Vec<GroupId>, LogStoreError>;
+
+    /// Like [`reclaim`](Self::reclaim), but also while the store is within its size. It may copy
+    /// the entries that remain, and need several calls to give everything back.
+    fn shrink(&self) -> Result<Vec<GroupId>, LogStoreError> {
+        self.reclaim()
+    }
 }

@@ -176,8 +176,10 @@ impl MultiRaft {
         let upkeep = Arc::clone(&self.upkeep);
         self.threads.get_mut().push(spawn("upkeep".to_owned(), None, move || upkeep.run())?);
         let (log, registry) = (Arc::clone(&parts.log), Arc::clone(&parts.registry));
-        let (upkeep, interval) = (Arc::clone(&self.upkeep), parts.config.reclaim_interval);
-        let run = move || run_reclaimer(&*log, &registry, &upkeep, interval);
+        let (upkeep, config) = (Arc::clone(&self.upkeep), parts.config.clone());
+        let usages = self.usages.clone();
+        let log_bytes = move || Usage::sum(&usages).log_bytes;
+        let run = move || run_reclaimer(&*log, &registry, &upkeep, &config, log_bytes);
         self.threads.get_mut().push(spawn("reclaim".to_owned(), None, run)?);
         Ok(())
     }
@@ -327,6 +329,12 @@ impl MultiRaft {
     /// are answered with [`RequestError::DiskFull`].
     pub fn set_disk_full(&self, disk_full: bool) {
         self.liveness.set_disk_full(disk_full);
+    }
+
+    /// Frees the part of the logs that no replica needs, however far they are below their bound. It
+    /// flushes the state machine, and goes on in the background for up to a minute.
+    pub fn trim_logs(&self) {
+        self.upkeep.trim_logs(&self.registry);
     }
 
     /// The cluster's time, milliseconds since 1970: the median of all nodes' wall clocks.

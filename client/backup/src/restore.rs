@@ -1,6 +1,6 @@
 //! Restoring a backup into an empty cluster.
 //!
-//! 1. The files are verified.
+//! 1. The files are verified, and must fit on the nodes (`fit`).
 //! 2. Each shard gets the plugin of its slots while it is empty, and is closed to clients (`prepare`).
 //! 3. The rows go through the shards' logs (`rows`).
 //! 4. The shards' rows are read back and compared with the manifest.
@@ -9,6 +9,7 @@
 //! The client keeps no state. The shards' records and the digests of their slots say how far a restore
 //! got, so running it again goes on from there.
 
+mod fit;
 mod prepare;
 mod rows;
 
@@ -45,12 +46,14 @@ struct Restore<'a> {
 ///
 /// # Errors
 /// [`Error::Damaged`] before the cluster is asked anything. [`Error::Refused`] if the cluster has data,
-/// another number of slots or too low a feature level, or if another backup is being restored.
+/// another number of slots or too low a feature level, if a node has no room for its rows, or if another
+/// backup is being restored.
 pub async fn restore(client: &RaftKVClient, folder: &Path, options: &Options) -> Result<Manifest> {
     let manifest = verify(folder, options).await?;
     let restore = Restore { admin: client.admin(), folder, manifest: &manifest, options };
-    check_slots(&manifest, whole_cluster(&restore.admin, options).await?.slots)?;
-    let shards = restore.prepare().await?;
+    let cluster = whole_cluster(&restore.admin, options).await?;
+    check_slots(&manifest, cluster.slots)?;
+    let shards = restore.prepare(&cluster).await?;
     // A shard that is not sealed may lack rows even beside sealed ones: after a lost majority.
     if shards.iter().any(|shard| shard.restoring.is_some() && !shard.is_sealed) {
         let found = match shards.iter().all(|shard| shard.is_empty) {

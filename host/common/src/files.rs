@@ -41,11 +41,17 @@ pub fn draft_of(path: &Path) -> PathBuf {
 }
 
 /// Bytes that the files below a folder take up; what vanishes while looking
-/// counts as nothing.
+/// counts as nothing. Links to folders are followed at its top level only.
 pub fn folder_bytes(path: &Path) -> u64 {
+    bytes_below(path, true)
+}
+
+fn bytes_below(path: &Path, follows_links: bool) -> u64 {
     let Ok(entries) = fs::read_dir(path) else { return 0 };
     let size = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => folder_bytes(&entry.path()),
+        Ok(metadata) if metadata.is_dir() || (follows_links && metadata.is_symlink()) => {
+            bytes_below(&entry.path(), false)
+        }
         Ok(metadata) => metadata.len(),
         Err(_) => 0,
     };

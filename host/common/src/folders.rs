@@ -14,6 +14,8 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use crate::refusals::Refusals;
+
 /// A snapshot that is made for another node leaves so much of the disk free, or half of what is to stay free
 /// otherwise: a node that is nearly full can be relieved in no other way. It is what the database's memtables
 /// come to, and as much again for the compaction that follows.
@@ -26,12 +28,15 @@ pub struct SnapshotFolders {
     next: Mutex<u64>,
     /// Bytes of the disk that have to stay free.
     reserve_bytes: u64,
+    /// The database's folder, which may be on another disk, and the bytes that have to stay free there.
+    database: Option<(PathBuf, u64)>,
     /// Bytes that are still to come, by the folders they go to.
     arriving: Mutex<BTreeMap<u64, u64>>,
     /// The snapshots that were made here, by their folders.
     own: Mutex<BTreeMap<u64, Staged>>,
     /// Bytes that were fetched since the node started.
     received: AtomicU64,
+    refusals: Refusals,
 }
 
 /// A snapshot that was made here, or is being made.
@@ -45,16 +50,16 @@ struct Staged {
 }
 
 impl SnapshotFolders {
-    /// Below `path`, which is emptied.
+    /// Below `path`. Snapshots that are left there are removed.
     pub fn open(path: PathBuf) -> io::Result<Self> {
-        if path.is_symlink() {
-            // Its target may hold other people's files.
-            fs::remove_file(&path)?;
-        }
-        // The folder itself stays: a volume may be mounted there.
         fs::create_dir_all(&path)?;
-        for left in crate::files::entries_of(&path)? {
-            if left.is_dir() { fs::remove_dir_all(left)? } else { fs::remove_file(left)? }
+        // The folder itself may be a link or a disk of its own, with other files in it.
+        for entry in fs::read_dir(&path)? {
+            let entry = entry?;
+            let name = entry.file_name();
+            if name.len() == 16 && name.as_encoded_bytes().iter().all(u8::is_ascii_hexdigit) {
+                fs::remove_dir_all(entry.path())?;
+            }
         }
         // Others may still ask for those that were made before the node started.
         let next = Mutex::new(rand::random_range(1..u64::MAX / 2));
@@ -63,9 +68,11 @@ impl SnapshotFolders {
             path,
             next,
             reserve_bytes: 0,
+            database: None,
             arriving,
             own: Mutex::default(),
             received,
+            refusals: Refusals::default(),
         })
     }
 
@@ -74,11 +81,29 @@ impl SnapshotFolders {
         SnapshotFolders { reserve_bytes, ..self }
     }
 
+    /// Fetches only snapshots that also fit into the database in `folder`, and leave so many bytes free there.
+    pub fn for_database(self, folder: PathBuf, reserve_bytes: u64) -> Self {
+        SnapshotFolders { database: Some((folder, reserve_bytes)), ..self }
+    }
+
+    /// The snapshots that came to nothing here.
+    pub fn refusals(&self) -> &Refusals {
+        &self.refusals
+    }
+
+    /// Whether no snapshot takes up space here, or is about to.
+    pub fn is_idle(&self) -> bool {
+        self.arriving.lock().is_empty()
+    }
+
     /// A new folder for so many bytes that are to be fetched.
     ///
     /// # Errors
     /// If the disk has no room for them, beside what else is on its way.
     pub fn create_for_fetched(&self, bytes: u64) -> io::Result<(u64, PathBuf)> {
+        if let Some((folder, reserve_bytes)) = &self.database {
+            check_fit(folder, bytes, *reserve_bytes, &self.arriving.lock())?;
+        }
         self.create_for(bytes, self.reserve_bytes)
     }
 
@@ -88,7 +113,8 @@ impl SnapshotFolders {
     /// If the disk has no room for them, beside what else is on its way.
     pub fn create_for_own(&self, group: u64, bytes: u64) -> io::Result<(u64, PathBuf)> {
         let floor_bytes = self.floor_of_own(group)?;
-        let (id, folder) = self.create_for(bytes, floor_bytes)?;
+        // A shard that is still in the memtables is estimated at 0 bytes.
+        let (id, folder) = self.create_for(bytes.max(1), floor_bytes)?;
         self.own.lock().insert(id, Staged { group, bytes, floor_bytes });
         Ok((id, folder))
     }
@@ -128,25 +154,12 @@ impl SnapshotFolders {
 
     /// Bytes of the disk that are free.
     fn free(&self) -> io::Result<u64> {
-        let disk = rustix::fs::statvfs(&self.path)?;
-        Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+        free_bytes(&self.path)
     }
 
     fn create_for(&self, bytes: u64, reserve_bytes: u64) -> io::Result<(u64, PathBuf)> {
         let mut arriving = self.arriving.lock();
-        let free = self.free()?;
-        let others = arriving.values().fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
-        let taken = others.saturating_add(reserve_bytes);
-        if bytes > free.saturating_sub(taken) {
-            return Err(io::Error::other(format!(
-                "it has {} MiB, and the disk has {} MiB free, of which {} MiB have to stay free \
-                 and {} MiB are for other snapshots on their way: make room on this node's disk",
-                bytes >> 20,
-                free >> 20,
-                reserve_bytes >> 20,
-                others >> 20
-            )));
-        }
+        check_fit(&self.path, bytes, reserve_bytes, &arriving)?;
         let (id, folder) = self.create()?;
         arriving.insert(id, bytes);
         Ok((id, folder))
@@ -196,6 +209,35 @@ impl SnapshotFolders {
             tracing::warn!("cannot remove a snapshot: {error}");
         }
     }
+}
+
+fn free_bytes(folder: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(folder)?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+/// Checks that a folder's disk has room for a snapshot beside those on their way.
+fn check_fit(
+    folder: &Path,
+    bytes: u64,
+    reserve_bytes: u64,
+    arriving: &BTreeMap<u64, u64>,
+) -> io::Result<()> {
+    let free = free_bytes(folder)?;
+    let others = arriving.values().fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
+    if bytes <= free.saturating_sub(others.saturating_add(reserve_bytes)) {
+        return Ok(());
+    }
+    let message = format!(
+        "it has {} MiB, and the disk of {} has {} MiB free, of which {} MiB have to stay free and \
+         {} MiB are for other snapshots on their way: make room on that disk",
+        bytes.div_ceil(1 << 20),
+        folder.display(),
+        free >> 20,
+        reserve_bytes >> 20,
+        others >> 20
+    );
+    Err(io::Error::new(io::ErrorKind::StorageFull, message))
 }
 
 /// The path of a snapshot's file. Names come from other nodes, so this is `None` unless the name consists of

@@ -11,4 +11,5 @@ pub mod clock;
 pub mod failpoint;
 pub mod files;
 pub mod folders;
+pub mod refusals;
 pub mod trace;

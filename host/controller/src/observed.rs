@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_formats::peer::{Checkpoint, NodeReport, ReplicaReport};
+use raft_kv_formats::peer::{Checkpoint, NodeReport, RefusedSnapshot, ReplicaReport};
 use raft_kv_topology::{ShardDescriptor, ShardRecord, SlotRange, meta::MetaState};
 use raft_lite::{Epoch, GroupId, Index, ReplicaId};
 
@@ -20,6 +20,9 @@ pub struct Observed {
     /// The start of the observation.
     began: Instant,
     nodes: BTreeMap<String, NodeSeen>,
+    /// The sizes of the snapshots that nodes had no room for. A shard's reported size is an estimate, and
+    /// can be lower.
+    refused_bytes: BTreeMap<GroupId, u64>,
     /// Operations that wait, and for how long nothing has come of them.
     pub(crate) waits: Waits,
 }
@@ -41,6 +44,7 @@ struct Report {
     disk_full: bool,
     room_bytes: u64,
     received_bytes: u64,
+    refused_snapshots: Vec<RefusedSnapshot>,
     /// The digest of the reports that `replicas` was read from.
     digest: Option<u64>,
     replicas: BTreeMap<GroupId, ReplicaSeen>,
@@ -85,6 +89,7 @@ impl Report {
             disk_full: report.disk_full,
             room_bytes: report.disk_room_bytes,
             received_bytes: report.snapshot_bytes_received,
+            refused_snapshots: report.refused_snapshots.clone(),
             digest: report.replicas_digest,
             replicas,
         }
@@ -124,12 +129,22 @@ impl Report {
 impl Observed {
     /// Nothing was seen yet.
     pub fn new(now: Instant) -> Self {
-        Observed { began: now, nodes: BTreeMap::new(), waits: Waits::default() }
+        Observed {
+            began: now,
+            nodes: BTreeMap::new(),
+            refused_bytes: BTreeMap::new(),
+            waits: Waits::default(),
+        }
     }
 
     /// Takes note of what the nodes said when they were asked at `at`.
     pub fn note_reports(&mut self, reports: &BTreeMap<String, NodeReport>, at: Instant) {
+        self.refused_bytes.clear();
         for (node, report) in reports {
+            for refused in &report.refused_snapshots {
+                let bytes = self.refused_bytes.entry(GroupId(refused.group)).or_default();
+                *bytes = refused.bytes.max(*bytes);
+            }
             let seen = self.nodes.entry(node.clone()).or_insert_with(|| NodeSeen::new(at));
             seen.report = Some(Report::of(report, at, seen.report.take()));
         }
@@ -225,7 +240,24 @@ impl Observed {
     /// not matter here: each step of a move raises it, and leaves the data as it is.
     pub(crate) fn bytes_to_move(&self, shard: &ShardDescriptor, now: Instant) -> Option<u64> {
         let replicas = shard.nodes.values().filter_map(|node| self.replica(node, shard.group, now));
-        replicas.filter(|replica| replica.slots == shard.slots).map(|replica| replica.bytes).max()
+        let sizes = replicas.filter(|replica| replica.slots == shard.slots).map(|one| one.bytes);
+        let refused = self.refused_bytes.get(&shard.group).copied().unwrap_or(0);
+        sizes.max().map(|reported| reported.max(refused))
+    }
+
+    /// Why a replica gets no snapshot, if its node or the sender has said so.
+    pub(crate) fn why_no_snapshot(
+        &self,
+        shard: &ShardDescriptor,
+        replica: ReplicaId,
+        now: Instant,
+    ) -> Option<String> {
+        shard.nodes.values().find_map(|node| {
+            let mut refused = self.report(node, now)?.refused_snapshots.iter();
+            let found =
+                refused.find(|one| (one.group, one.replica) == (shard.group.0, replica.0))?;
+            Some(format!("node {node} {}", found.reason))
+        })
     }
 
     /// Operations that a shard answers a second, if that is known since it changed.

@@ -134,6 +134,10 @@ impl Observed {
                 return Some(format!("the disk of node {node} is nearly full"));
             } else if let Some(replica) = halted {
                 return Some(format!("the replica on {node} does not work: {}", replica.halted));
+            } else if let Some(why) =
+                known.zip(own).and_then(|(shard, own)| self.why_no_snapshot(shard, own, now))
+            {
+                return Some(why);
             }
         }
         let idle = self.waits.idle(operation.id, now);

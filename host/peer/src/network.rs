@@ -426,10 +426,11 @@ impl Transport for Network {
             drop(self.runtime.spawn_blocking(move || reply(failed)));
             return;
         };
+        let own = node_number(&self.config.node_id);
         let hello = self.hello(&peer.config.node_id);
         let folders = Arc::clone(&self.snapshots);
         self.runtime.spawn(async move {
-            let fetching = fetch::fetch(&peer.config, hello, &folders, group, data);
+            let fetching = fetch::fetch(&peer.config, (own, hello), &folders, group, data);
             // The replica waits for an answer, whatever happens here.
             let fetched = AssertUnwindSafe(fetching).catch_unwind().await;
             let fetched = fetched.unwrap_or_else(|_| Err("fetching it panicked".to_owned()));

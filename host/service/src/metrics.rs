@@ -15,7 +15,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicUsize, Ordering::Relaxed},
     },
 };
 
@@ -43,9 +43,22 @@ pub struct Metrics {
     /// By shard.
     fenced: Mutex<BTreeMap<String, u64>>,
     stuck_operations: AtomicUsize,
-    disk_free: AtomicU64,
-    disk_room: AtomicU64,
-    is_disk_full: AtomicBool,
+    disks: Mutex<DiskFigures>,
+}
+
+/// The space on the disks of a node's folders. *Room* is what may be written before a disk is nearly full.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DiskFigures {
+    /// Bytes free on the disk with the least room.
+    pub free_bytes: u64,
+    /// That disk's room.
+    pub room_bytes: u64,
+    /// The room for the database.
+    pub state_room_bytes: u64,
+    /// The room for a new replica, which passes through the folder of snapshots.
+    pub replica_room_bytes: u64,
+    /// Whether the node takes only reads and deletes.
+    pub is_nearly_full: bool,
 }
 
 impl Metrics {
@@ -80,27 +93,14 @@ impl Metrics {
         self.stuck_operations.store(operations, Relaxed);
     }
 
-    /// Notes how much is free on the disk, how much of that may be used, and whether that is too
-    /// little.
-    pub fn set_disk(&self, free_bytes: u64, room_bytes: u64, is_nearly_full: bool) {
-        self.disk_free.store(free_bytes, Relaxed);
-        self.disk_room.store(room_bytes, Relaxed);
-        self.is_disk_full.store(is_nearly_full, Relaxed);
+    /// Notes the latest look at the node's disks.
+    pub fn set_disks(&self, disks: DiskFigures) {
+        *self.disks.lock() = disks;
     }
 
-    /// Bytes free on the data folder's disk.
-    pub fn disk_free(&self) -> u64 {
-        self.disk_free.load(Relaxed)
-    }
-
-    /// Bytes that may be written before the disk counts as nearly full.
-    pub fn disk_room(&self) -> u64 {
-        self.disk_room.load(Relaxed)
-    }
-
-    /// Whether the disk is nearly full.
-    pub fn is_disk_full(&self) -> bool {
-        self.is_disk_full.load(Relaxed)
+    /// The latest look at the node's disks.
+    pub fn disks(&self) -> DiskFigures {
+        *self.disks.lock()
     }
 
     /// All metrics of a node in this state, including those in the process's default registry.
@@ -131,12 +131,13 @@ impl Metrics {
     }
 
     fn write_disk(&self, page: &mut Page) {
-        let help = "Bytes free on the data folder's disk";
-        page.gauge("raftkv_storage_disk_free_bytes", help).set(self.disk_free());
+        let disks = self.disks();
+        let help = "Bytes free on the node's disk with the least room";
+        page.gauge("raftkv_storage_disk_free_bytes", help).set(disks.free_bytes);
         let help = "Bytes that may be written before the node takes only reads and deletes";
-        page.gauge("raftkv_storage_disk_room_bytes", help).set(self.disk_room());
+        page.gauge("raftkv_storage_disk_room_bytes", help).set(disks.room_bytes);
         let help = "1 if the node takes only reads and deletes because its disk is nearly full";
-        page.gauge("raftkv_storage_disk_nearly_full", help).set(u8::from(self.is_disk_full()));
+        page.gauge("raftkv_storage_disk_nearly_full", help).set(u8::from(disks.is_nearly_full));
     }
 }
 

@@ -26,6 +26,8 @@ use crate::meta::FolderNoted;
 const MOVED: [&str; 2] = ["state", "raft"];
 /// How the names begin of the folders that they are moved to.
 pub(super) const PREFIX: &str = "set-aside-";
+/// Of those that the node has made by itself, this many of the newest are kept.
+const KEPT: usize = 3;
 
 /// What a folder was before it was doubted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,8 +92,9 @@ impl DataFolder {
         tracing::warn!(
             "what the data folder held is in {} now, and is not used any more: delete it when \
              nothing in it is missed",
-            self.path().join(name).display()
+            self.path().join(&name).display()
         );
+        remove_oldest(self.path(), &name);
         self.join(identity)
     }
 }
@@ -116,6 +119,27 @@ fn relocate(folder: &Path, aside: &str) -> io::Result<()> {
     }
     File::open(folder.join(aside))?.sync_all()?;
     File::open(folder)?.sync_all()
+}
+
+/// Removes the folders beyond [`KEPT`], but never `newest`: the clock may have been set back. Those of a
+/// recovery have no time in their names, and stay.
+fn remove_oldest(data_dir: &Path, newest: &str) {
+    for folder in MOVED.map(|name| data_dir.join(name)).into_iter().chain([data_dir.to_owned()]) {
+        let Ok(entries) = fs::read_dir(&folder) else { continue };
+        let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        let dated = |name: String| {
+            let seconds: u64 = name.strip_prefix(PREFIX)?.parse().ok()?;
+            Some((if name == newest { u64::MAX } else { seconds }, folder.join(name)))
+        };
+        let mut all: Vec<_> = names.filter_map(dated).collect();
+        all.sort_unstable();
+        for (_, old) in all.into_iter().rev().skip(KEPT) {
+            match fs::remove_dir_all(&old) {
+                Ok(()) => tracing::warn!("removed {}: {KEPT} newer ones are kept", old.display()),
+                Err(error) => tracing::warn!("cannot remove {}: {error}", old.display()),
+            }
+        }
+    }
 }
 
 fn is_elsewhere(error: &io::Error) -> bool {
@@ -209,6 +233,18 @@ mod tests {
         let folder = DataFolder::open(path.path(), "node1").unwrap();
         assert!(aside[0].join("raft/file").exists() && !path.path().join("raft").exists());
         assert_eq!(folder.identity(), Some(&identity));
+    }
+
+    #[test]
+    fn only_the_newest_folders_and_those_of_recoveries_are_kept() {
+        let path = tempfile::tempdir().unwrap();
+        let mut folder = folder_with_data(path.path());
+        let earlier = [("9", false), ("10", false), ("11", true), ("12", true), ("before-1", true)];
+        let path_of = |name: &str| path.path().join(format!("{PREFIX}{name}"));
+        earlier.iter().for_each(|(name, _)| fs::create_dir(path_of(name)).unwrap());
+        folder.doubt("is a copy").unwrap();
+        folder.note(FolderNoted { fresh_from: 7, since: 9 }).unwrap();
+        assert_eq!(earlier.map(|(name, _)| (name, path_of(name).exists())), earlier);
     }
 
     #[test]

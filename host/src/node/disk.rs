@@ -1,7 +1,12 @@
-//! Watches how much room the data folder's disk has. A disk that is nearly full ends
-//! writes in good time: one that is full would end the node.
+//! Watches the disks of the node's folders. A disk that is nearly full ends writes in good time: one
+//! that is full would end the node. A database that takes no more writes ends it too.
+//!
+//! Any folder may be a link or a mount, so each is looked at by itself.
+
+mod reclaim;
 
 use std::{
+    io,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -10,109 +15,218 @@ use std::{
 use parking_lot::Mutex;
 use raft_kv_common::beat::next_beat;
 use raft_lite::MultiRaft;
-use tokio::task::AbortHandle;
+use tokio::task::{JoinSet, spawn_blocking};
 
 use super::NodeError;
-use crate::{metrics::Metrics, supervisor::supervise};
+use crate::{
+    metrics::{DiskFigures, Metrics},
+    storage::{SnapshotFolders, Storage, StorageOptions},
+    supervisor::supervise,
+};
+
+const STATE: &str = "state";
+const LOG: &str = "raft";
+const SNAPSHOTS: &str = "snapshots";
+const PLUGINS: &str = "plugins";
 
 /// Time between two looks.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Unless told otherwise so much is kept free, or a twentieth of a smaller disk.
-const RESERVE_BYTES: u64 = 1 << 30;
-const RESERVE_SHARE: u64 = 20;
+/// The same while there is less room than a fast disk takes in that time.
+const SHORT_INTERVAL: Duration = Duration::from_millis(50);
+const LITTLE_ROOM_BYTES: u64 = 1 << 30;
 /// A node writes before it serves: with less it would stop at once, and leave less behind each time.
 pub(super) const LEAST_BYTES: u64 = 16 << 20;
 /// So much more has to be free for writes to be taken again, or an eighth of the
 /// reserve.
 const RECOVERY_BYTES: u64 = 128 << 20;
+/// The Raft logs may take this part of their disk by default, but at least so much.
+const LOG_SHARE: u64 = 8;
+const LEAST_LOG_BYTES: u64 = 16 << 20;
 
-/// What is watched.
-pub(super) struct Disk {
-    pub(super) folder: PathBuf,
-    /// Bytes that have to stay free.
-    pub(super) reserve_bytes: Option<u64>,
+/// The default of `node-log-bytes` for a data folder.
+pub fn usual_log_bytes(data_dir: &Path) -> u64 {
+    let most = raft_lite::Config::default().node_log_bytes;
+    Space::to_come(&data_dir.join(LOG))
+        .map_or(most, |space| (space.total / LOG_SHARE).clamp(LEAST_LOG_BYTES, most))
 }
 
-struct Room {
+/// The default settings of the database in a data folder.
+pub fn usual_storage(data_dir: &Path) -> StorageOptions {
+    Space::to_come(&data_dir.join(STATE))
+        .map_or_else(StorageOptions::default, |space| StorageOptions::within(space.usual_reserve()))
+}
+
+/// The size of a disk, and its free bytes.
+#[derive(Clone, Copy)]
+struct Space {
     total: u64,
     free: u64,
 }
 
-impl Room {
-    /// On the disk that a folder is on.
-    fn beside(folder: &Path) -> std::io::Result<Self> {
+impl Space {
+    /// Of the disk that a folder is on.
+    fn of(folder: &Path) -> io::Result<Self> {
         let found = rustix::fs::statvfs(folder)?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        Ok(Room { total: bytes(found.f_blocks), free: bytes(found.f_bavail) })
+        Ok(Space { total: bytes(found.f_blocks), free: bytes(found.f_bavail) })
+    }
+
+    /// Of the disk that a folder is on, or will be on: it may be new.
+    fn to_come(folder: &Path) -> Option<Self> {
+        let folder = std::path::absolute(folder).ok()?;
+        folder.ancestors().find_map(|folder| Space::of(folder).ok())
+    }
+
+    /// A twentieth of the disk, from 256 MiB to 1 GiB; but at most a quarter. It has to hold a
+    /// compaction, and the writes that were accepted before all leaders knew of the shortage.
+    fn usual_reserve(self) -> u64 {
+        (self.total / 20).clamp(256 << 20, 1 << 30).min(self.total / 4)
     }
 }
 
-impl Disk {
-    fn room(&self) -> std::io::Result<Room> {
-        Room::beside(&self.folder)
+/// The disks of a data folder.
+#[derive(Clone)]
+pub(super) struct Disks {
+    pub(super) data_dir: PathBuf,
+    /// Bytes that have to stay free on each.
+    pub(super) reserve_bytes: Option<u64>,
+}
+
+/// A look at one folder's disk.
+struct Look {
+    folder: PathBuf,
+    free: u64,
+    /// Bytes that were accepted, and are still to be written there.
+    pending: u64,
+    reserve: u64,
+}
+
+impl Look {
+    /// Bytes that may be written before the disk is nearly full; negative if it is.
+    fn room(&self) -> i128 {
+        i128::from(self.free) - i128::from(self.pending) - i128::from(self.reserve)
     }
 
-    /// Checks that there is room enough to start at all.
-    pub(super) fn check_start(&self) -> Result<(), NodeError> {
-        // What can not be told is no reason to refuse.
-        self.room_to_come().map_or(Ok(()), |room| self.check_room(&room))
-    }
-
-    /// The room there is where the folder is, or will be: it may be new.
-    fn room_to_come(&self) -> Option<Room> {
-        let folder = std::path::absolute(&self.folder).ok()?;
-        folder.ancestors().find_map(|folder| Room::beside(folder).ok())
-    }
-
-    fn check_room(&self, room: &Room) -> Result<(), NodeError> {
-        match room.free {
-            free if free < LEAST_BYTES => {
-                Err(NodeError::DiskFull { folder: self.folder.clone(), free })
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Bytes that have to stay free.
-    pub(super) fn reserve(&self) -> std::io::Result<u64> {
-        Ok(self.reserve_of(&self.room()?))
-    }
-
-    fn reserve_of(&self, room: &Room) -> u64 {
-        self.reserve_bytes.unwrap_or_else(|| RESERVE_BYTES.min(room.total / RESERVE_SHARE))
+    fn room_bytes(&self) -> u64 {
+        u64::try_from(self.room()).unwrap_or(0)
     }
 
     /// Whether there is too little room, given whether there was before: so that it
     /// does not change all the time, some more has to come free first.
-    fn is_nearly_full(&self, room: &Room, was: bool) -> bool {
-        let reserve = self.reserve_of(room);
-        room.free
-            < if was { reserve.saturating_add(RECOVERY_BYTES.min(reserve / 8)) } else { reserve }
+    fn is_nearly_full(&self, was: bool) -> bool {
+        self.room() < i128::from(if was { RECOVERY_BYTES.min(self.reserve / 8) } else { 0 })
     }
 }
 
-/// Watches a disk until it is aborted.
-pub(super) fn watch(disk: Disk, raft: Arc<MultiRaft>, metrics: Arc<Metrics>) -> AbortHandle {
-    let (mut is_full, mut is_blind) = (false, false);
-    let mut look = move || {
-        let room = match disk.room() {
-            Ok(room) => {
-                is_blind = false;
-                room
+impl Disks {
+    /// The data folder, and those in it that grow.
+    fn folders(&self) -> [PathBuf; 5] {
+        let [state, log, snapshots, plugins] =
+            [STATE, LOG, SNAPSHOTS, PLUGINS].map(|name| self.data_dir.join(name));
+        [self.data_dir.clone(), state, log, snapshots, plugins]
+    }
+
+    /// Checks that there is room enough to start at all. What can not be told is no reason to refuse.
+    pub(super) fn check_start(&self) -> Result<(), NodeError> {
+        for folder in self.folders() {
+            if let Some(Space { free, .. }) = Space::to_come(&folder)
+                && free < LEAST_BYTES
+            {
+                return Err(NodeError::DiskFull { folder, free });
             }
-            Err(error) => {
-                // The same trouble is told once.
-                if !std::mem::replace(&mut is_blind, true) {
-                    let folder = disk.folder.display();
-                    tracing::warn!("cannot tell how much room {folder} has: {error}");
+        }
+        Ok(())
+    }
+
+    /// Opens the folder of snapshots, which leave the reserves free.
+    pub(super) fn open_snapshots(&self) -> io::Result<SnapshotFolders> {
+        let folders = SnapshotFolders::open(self.data_dir.join(SNAPSHOTS))?;
+        let own = self.look(self.data_dir.join(SNAPSHOTS))?;
+        let state = self.look(self.data_dir.join(STATE))?;
+        Ok(folders.leaving_free(own.reserve).for_database(state.folder, state.reserve))
+    }
+
+    fn look(&self, folder: PathBuf) -> io::Result<Look> {
+        // One folder that is gone must not end the watch over the others.
+        let space = Space::of(&folder).or_else(|error| Space::to_come(&folder).ok_or(error))?;
+        let reserve = self.reserve_bytes.unwrap_or_else(|| space.usual_reserve());
+        Ok(Look { folder, free: space.free, pending: 0, reserve })
+    }
+}
+
+/// The parts of a node that fill its disks, or are told of them.
+#[derive(Clone)]
+pub(super) struct Watched {
+    pub(super) disks: Disks,
+    pub(super) raft: Arc<MultiRaft>,
+    pub(super) storage: Arc<Storage>,
+    pub(super) metrics: Arc<Metrics>,
+    /// The bound of the Raft logs.
+    pub(super) log_bytes: u64,
+}
+
+impl Watched {
+    /// Looks at the disks at once. Watching them and reclaiming space go on until the tasks are dropped.
+    pub(super) fn start(self) -> JoinSet<()> {
+        let mut guard = Guard { watched: self.clone(), is_blind: false };
+        guard.look();
+        let guard = Arc::new(Mutex::new(guard));
+        let keep_looking = move || {
+            let guard = Arc::clone(&guard);
+            async move {
+                loop {
+                    let interval = guard.lock().look();
+                    next_beat(interval).await;
                 }
-                return;
             }
         };
-        let was_full = is_full;
-        is_full = disk.is_nearly_full(&room, was_full);
-        let (free, folder) = (room.free >> 20, disk.folder.display());
-        match (was_full, is_full) {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(supervise("disk", keep_looking));
+        tasks.spawn(supervise("reclaim", move || reclaim::run(self.clone())));
+        tasks
+    }
+
+    /// Bytes that the database has yet to write.
+    fn pending_bytes(&self) -> u64 {
+        self.storage.unflushed_bytes() + self.raft.footprint().unapplied_bytes
+    }
+}
+
+/// Ends writes while a disk is nearly full.
+struct Guard {
+    watched: Watched,
+    /// The last look failed; the same trouble is told once.
+    is_blind: bool,
+}
+
+impl Guard {
+    /// Looks at all disks; gives the time until the next look.
+    fn look(&mut self) -> Duration {
+        let figures = self.figures().inspect_err(|error| {
+            if !self.is_blind {
+                tracing::warn!("cannot tell how much room a disk has: {error}");
+            }
+        });
+        self.is_blind = figures.is_err();
+        let Ok(figures) = figures else { return INTERVAL };
+        self.watched.raft.set_disk_full(figures.is_nearly_full);
+        self.watched.metrics.set_disks(figures);
+        let may_fill = !figures.is_nearly_full && figures.room_bytes < LITTLE_ROOM_BYTES;
+        if may_fill { SHORT_INTERVAL } else { INTERVAL }
+    }
+
+    /// The figures now. Logs a change of whether a disk is nearly full.
+    fn figures(&self) -> io::Result<DiskFigures> {
+        let Watched { disks, metrics, .. } = &self.watched;
+        let [data, state, log, snapshots, plugins] = disks.folders().map(|path| disks.look(path));
+        let state = Look { pending: self.watched.pending_bytes(), ..state? };
+        let snapshots = snapshots?;
+        let looks = [&state, &data?, &log?, &snapshots, &plugins?];
+        let was_full = metrics.disks().is_nearly_full;
+        let is_nearly_full = looks.iter().any(|look| look.is_nearly_full(was_full));
+        let least = looks.into_iter().min_by_key(|look| look.room()).unwrap_or(&state);
+        let (free, folder) = (least.free >> 20, least.folder.display());
+        match (was_full, is_nearly_full) {
             (false, true) => tracing::error!(
                 "the disk of {folder} is nearly full, {free} MiB are left: its shards take \
                  reads and deletes only until there is more room"
@@ -120,22 +234,27 @@ pub(super) fn watch(disk: Disk, raft: Arc<MultiRaft>, metrics: Arc<Metrics>) -> 
             (true, false) => tracing::info!("the disk of {folder} has {free} MiB left again"),
             _ => {}
         }
-        raft.set_disk_full(is_full);
-        let left = room.free.saturating_sub(disk.reserve_of(&room));
-        metrics.set_disk(room.free, left, is_full);
-    };
-    look();
-    let look = Arc::new(Mutex::new(look));
-    let keep_looking = move || {
-        let look = Arc::clone(&look);
-        async move {
-            loop {
-                next_beat(INTERVAL).await;
-                (look.lock())();
+        Ok(DiskFigures {
+            free_bytes: least.free,
+            room_bytes: least.room_bytes(),
+            state_room_bytes: state.room_bytes(),
+            replica_room_bytes: state.room_bytes().min(snapshots.room_bytes()),
+            is_nearly_full,
+        })
+    }
+}
+
+/// Resolves once the database takes no more writes. Only opening it again can help then.
+pub(super) async fn database_failure(storage: &Arc<Storage>, data_dir: PathBuf) -> NodeError {
+    loop {
+        next_beat(INTERVAL).await;
+        if storage.may_have_failed() {
+            let storage = Arc::clone(storage);
+            if let Ok(Some(failure)) = spawn_blocking(move || storage.failure()).await {
+                return NodeError::Database { folder: data_dir.join(STATE), failure };
             }
         }
-    };
-    tokio::spawn(supervise("disk", keep_looking)).abort_handle()
+    }
 }
 
 #[cfg(test)]
@@ -144,26 +263,41 @@ mod tests {
 
     #[test]
     fn more_has_to_come_free_than_was_missing() {
-        let disk = |reserve_bytes| Disk { folder: PathBuf::new(), reserve_bytes };
-        let room = |free| Room { total: 100 << 30, free };
-        let own = disk(Some(800));
-        assert!(!own.is_nearly_full(&room(800), false));
-        assert!(own.is_nearly_full(&room(799), false));
-        assert!(own.is_nearly_full(&room(899), true));
-        assert!(!own.is_nearly_full(&room(900), true));
-        let usual = disk(None);
-        assert!(usual.is_nearly_full(&room((1 << 30) - 1), false));
-        assert!(!usual.is_nearly_full(&room(1 << 30), false));
-        assert!(usual.check_room(&room(LEAST_BYTES)).is_ok());
-        let refused = usual.check_room(&room(1 << 20)).unwrap_err().to_string();
-        assert!(refused.contains("1024 KiB free") && refused.contains("make room"), "{refused}");
-        let small = Room { total: 1 << 30, free: 60 << 20 };
-        assert!(!usual.is_nearly_full(&small, false), "a small disk needs less room");
+        for (free, pending, was_full, is_full) in [
+            (800, 0, false, false),
+            (799, 0, false, true),
+            (899, 0, true, true),
+            (900, 0, true, false),
+            (900, 100, false, false),
+            (900, 101, false, true),
+        ] {
+            let look = Look { folder: PathBuf::new(), free, pending, reserve: 800 };
+            assert_eq!(look.is_nearly_full(was_full), is_full, "{free}, {pending}, {was_full}");
+        }
+    }
+
+    #[test]
+    fn the_reserve_and_the_database_follow_the_size_of_the_disk() {
+        // In MiB: the disk, its reserve, a compaction, the memtables.
+        for (total, expected) in [
+            (64, (16, 8, 1)),
+            (512, (128, 64, 8)),
+            (1024, (256, 128, 16)),
+            (5120, (256, 128, 16)),
+            (10_240, (512, 256, 16)),
+            (1_000_000, (1024, 512, 16)),
+        ] {
+            let reserve = Space { total: total << 20, free: 0 }.usual_reserve();
+            let options = StorageOptions::within(reserve);
+            let found =
+                (reserve >> 20, options.compaction_bytes >> 20, options.memtable_bytes >> 20);
+            assert_eq!(found, expected, "{total} MiB");
+        }
     }
 
     #[test]
     fn a_folder_that_is_still_to_be_made_has_the_room_of_its_disk() {
-        let disk = Disk { folder: "not/here/yet".into(), reserve_bytes: None };
-        assert!(disk.room().is_err() && disk.room_to_come().is_some());
+        let folder = Path::new("not/here/yet");
+        assert!(Space::of(folder).is_err() && Space::to_come(folder).is_some());
     }
 }

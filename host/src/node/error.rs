@@ -8,10 +8,10 @@ use super::{IdentityError, disk};
 use crate::{
     machine::{OpenError, PluginFileError},
     network::BirthError,
-    storage::StorageError,
+    storage::{Failure, StorageError},
 };
 
-/// Why a node does not start.
+/// Why a node does not start, or cannot go on.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// A setting is wrong.
@@ -35,7 +35,7 @@ pub enum NodeError {
     },
     /// The disk has no room for a node to start.
     #[error(
-        "the disk of the data folder {} has {} KiB free, and a node needs {} MiB to start: make room \
+        "the disk of the folder {} has {} KiB free, and a node needs {} MiB to start: make room \
          there, nothing is lost",
         folder.display(), free >> 10, disk::LEAST_BYTES >> 20
     )]
@@ -48,6 +48,14 @@ pub enum NodeError {
     /// The database can not be used.
     #[error(transparent)]
     Storage(#[from] StorageError),
+    /// The database takes no more writes.
+    #[error("the database in {} takes no more writes: {failure}; {}", folder.display(), failure.advice())]
+    Database {
+        /// Its folder.
+        folder: PathBuf,
+        /// Why.
+        failure: Failure,
+    },
     /// The folder of snapshots can not be used.
     #[error("cannot use the folder of snapshots: {source}")]
     Snapshots {

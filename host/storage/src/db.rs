@@ -1,7 +1,13 @@
 //! RocksDB, as this program uses it: one column family, no write-ahead log.
 
-use std::{collections::BTreeMap, ops::ControlFlow, path::Path, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    ops::ControlFlow,
+    path::Path,
+    sync::{Arc, OnceLock},
+};
 
+use parking_lot::Mutex;
 use raft_kv_topology::{ApplyState, ShardRecord, SlotRange};
 use raft_lite::{GroupId, ReplicaId};
 use rocksdb::{
@@ -13,6 +19,8 @@ use rustix::process::{Resource, getrlimit};
 
 use super::{
     flushes::Flushes,
+    garbage::Ledger,
+    health::Failure,
     iterator::{RowIterator, bounded},
     keys::{self, DATA_PREFIX_LEN, SessionKey},
     overlay::ScanBounds,
@@ -35,8 +43,13 @@ const MOST_MEMTABLES: i32 = 6 * MEMTABLES_PER_FLUSH + 1;
 const BASE_LEVEL_BYTES: u64 = 128 << 20;
 /// Files that RocksDB keeps open at most.
 const MOST_OPEN_FILES: u64 = 1024;
+/// RocksDB's own log has this many files, each of this size.
+const LOG_FILES: usize = 4;
+const LOG_FILE_BYTES: usize = 1 << 20;
+/// The manifest is rewritten at this size, or at six times its live part if that is more.
+const MANIFEST_BYTES: usize = 4 << 20;
 
-/// The failure of the node's storage. It stops the replica it hits.
+/// The failure of the node's storage. It stops the replica it hits, and a [`Failure`] the node.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The database can not be opened.
@@ -87,11 +100,24 @@ pub struct StorageOptions {
     pub memtable_bytes: usize,
     /// Size of the cache of uncompressed blocks. The cache of rows takes up to an eighth as much besides.
     pub block_cache_bytes: usize,
+    /// About the most that one compaction rewrites, and so the free space that it needs. It determines
+    /// the sizes of files and levels.
+    pub compaction_bytes: u64,
+}
+
+impl StorageOptions {
+    /// The defaults for a disk on which this many bytes stay free. A compaction may take half of them.
+    pub fn within(reserve_bytes: u64) -> Self {
+        let compaction_bytes = (reserve_bytes / 2).clamp(8 << 20, 512 << 20);
+        // Level 0 has four flushes when it is compacted, and gets half of that compaction.
+        let memtable_bytes = (compaction_bytes / 8).min(16 << 20) as usize;
+        StorageOptions { memtable_bytes, block_cache_bytes: 256 << 20, compaction_bytes }
+    }
 }
 
 impl Default for StorageOptions {
     fn default() -> Self {
-        StorageOptions { memtable_bytes: 16 << 20, block_cache_bytes: 256 << 20 }
+        StorageOptions::within(u64::MAX)
     }
 }
 
@@ -108,20 +134,26 @@ pub struct Storage {
     pub(super) options: Options,
     read_options: ReadOptions,
     flushes: Flushes<rocksdb::Error>,
+    pub(super) ledger: Mutex<Ledger>,
+    pub(super) compaction_bytes: u64,
+    pub(super) failure: OnceLock<Failure>,
 }
 
 impl Storage {
     /// Opens the database in `path`, making it if there is none.
     pub fn open(path: &Path, settings: StorageOptions) -> Result<Self, StorageError> {
         let options = database_options(settings);
-        Self::opened(DB::open(&options, path), path, options, settings)
+        let storage = Self::opened(DB::open(&options, path), path, options, settings)?;
+        storage.note_stored_tombstones();
+        Ok(storage)
     }
 
     /// Opens the database in `path` without changing any of its files; writes fail.
     pub fn open_read_only(path: &Path) -> Result<Self, StorageError> {
         let mut options = database_options(StorageOptions::default());
         options.create_if_missing(false);
-        let no_memory = StorageOptions { memtable_bytes: 0, block_cache_bytes: 0 };
+        let no_memory =
+            StorageOptions { memtable_bytes: 0, block_cache_bytes: 0, compaction_bytes: 0 };
         Self::opened(DB::open_for_read_only(&options, path, false), path, options, no_memory)
     }
 
@@ -140,6 +172,9 @@ impl Storage {
             options,
             read_options: ReadOptions::default(),
             flushes: Flushes::new(),
+            ledger: Mutex::new(Ledger::new()),
+            compaction_bytes: settings.compaction_bytes,
+            failure: OnceLock::new(),
         })
     }
 
@@ -163,20 +198,25 @@ impl Storage {
     /// Writes everything in `writes`, or nothing.
     pub fn write(&self, writes: WriteSet) -> Result<(), StorageError> {
         stop_counting();
-        let WriteSet { batch, keys, .. } = writes;
+        let WriteSet { batch, keys, deletes, .. } = writes;
+        let deleted = deletes.map(|deletes| self.measure(&deletes));
         let reach = keys.reach(batch.len());
-        Ok(self.rows.change(reach, || self.buffer.write(&self.db, batch))?)
+        self.watched(self.rows.change(reach, || self.buffer.write(&self.db, batch)))?;
+        if let Some(deleted) = deleted {
+            self.note_deleted(deleted);
+        }
+        Ok(())
     }
 
     /// Moves the buffered rows into the database. Like a write, this may wait for compactions.
     pub(super) fn spill(&self) -> Result<(), StorageError> {
-        Ok(self.buffer.spill(&self.db)?)
+        Ok(self.watched(self.buffer.spill(&self.db))?)
     }
 
     /// Brings everything written so far to the disk. Concurrent callers share a flush, and its error.
     pub fn flush(&self) -> Result<(), StorageError> {
         self.spill()?;
-        Ok(self.flushes.share(|| self.db.flush())?)
+        Ok(self.watched(self.flushes.share(|| self.db.flush()))?)
     }
 
     /// The number of flushes that [`Storage::flush`] has begun.
@@ -189,7 +229,7 @@ impl Storage {
         self.spill()?;
         let mut options = FlushOptions::default();
         options.set_wait(false);
-        Ok(self.db.flush_opt(&options)?)
+        Ok(self.watched(self.db.flush_opt(&options))?)
     }
 
     /// All replicas on record, in the order of their groups.
@@ -340,13 +380,18 @@ impl Storage {
     }
 
     /// A property of RocksDB's, as a number.
-    fn property(&self, name: &str) -> u64 {
+    pub(super) fn property(&self, name: &str) -> u64 {
         self.db.property_int_value(name).ok().flatten().unwrap_or(0)
+    }
+
+    /// Bytes in the memtables, which flushes will write to the disk.
+    pub fn unflushed_bytes(&self) -> u64 {
+        self.property("rocksdb.cur-size-all-mem-tables")
     }
 
     /// Bytes of memory in the write buffer, the memtables and the caches of blocks and rows.
     pub fn memory_bytes(&self) -> u64 {
-        self.property("rocksdb.cur-size-all-mem-tables")
+        self.unflushed_bytes()
             + self.property("rocksdb.block-cache-usage")
             + self.buffer.memory_bytes()
             + self.rows.memory_bytes()
@@ -408,11 +453,15 @@ fn database_options(settings: StorageOptions) -> Options {
     // ratio is that of the filter of whole keys.
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(0.01);
-    options.set_max_bytes_for_level_base(BASE_LEVEL_BYTES);
+    options.set_max_bytes_for_level_base(BASE_LEVEL_BYTES.min(settings.compaction_bytes / 2));
+    options.set_target_file_size_base(settings.compaction_bytes / 8);
+    options.set_max_compaction_bytes(settings.compaction_bytes);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_max_background_jobs(2);
     options.set_bytes_per_sync(1 << 20);
-    options.set_keep_log_file_num(4);
+    options.set_keep_log_file_num(LOG_FILES);
+    options.set_max_log_file_size(LOG_FILE_BYTES);
+    options.set_max_manifest_file_size(MANIFEST_BYTES);
     options.set_max_open_files(most_open_files());
     // What is removed in order, such as values that end, would be in the way of every scan from there.
     options.add_compact_on_deletion_collector_factory(4096, 2048, 0.5);

@@ -13,6 +13,8 @@
 mod db;
 mod fence;
 mod flushes;
+mod garbage;
+mod health;
 mod iterator;
 mod keys;
 mod offline;
@@ -25,12 +27,15 @@ mod write_set;
 
 pub use db::{Storage, StorageError, StorageOptions};
 pub use fence::Fence;
+pub use garbage::Garbage;
+pub use health::Failure;
 pub use keys::{SessionKey, data_key, group_of};
 pub use offline::copy_database;
 pub use overlay::{Overlay, RowSink, ScanBounds};
 pub use raft_kv_common::{
     files::{draft_of, folder_bytes, open_parent, write_durably},
     folders::{SnapshotFolders, fetched, folder_of},
+    refusals::Refusal as SnapshotRefusal,
 };
 pub use raft_kv_formats::stored::{SnapshotData, SnapshotFile};
 pub use raft_kv_topology::{

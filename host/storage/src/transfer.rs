@@ -20,6 +20,7 @@ use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
 use super::{
     db::{Storage, StorageError},
+    garbage::Deletes,
     keys,
     overlay::ScanBounds,
     row_cache::Reach,
@@ -152,8 +153,15 @@ impl Storage {
         options.set_allow_blocking_flush(true);
         // Buffered rows are older than the files, and would hide their rows.
         self.spill()?;
+        let mut replaced = Deletes::default();
+        for [low, high] in record.slots.iter().copied().map(keys::range_bounds) {
+            replaced.add_range(&low, &high);
+        }
+        let replaced = self.measure(&replaced);
         let ingest = || self.db.ingest_external_file_opts(&options, paths);
-        Ok(self.rows.change(Reach::Everything, ingest)?)
+        self.rows.change(Reach::Everything, ingest)?;
+        self.note_deleted(replaced);
+        Ok(())
     }
 }
 

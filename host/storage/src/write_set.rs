@@ -4,6 +4,7 @@ use raft_kv_topology::{ApplyState, ShardRecord, Slot, meta::ChangedRows};
 use raft_lite::{GroupId, ReplicaId};
 
 use super::{
+    garbage::Deletes,
     keys::{self, SessionKey},
     row_cache::WrittenKeys,
     write_buffer::{Batch, Write},
@@ -15,6 +16,7 @@ pub struct WriteSet {
     /// It bypasses the write buffer if it deletes a range or a plugin's key, or has a row that no command writes.
     pub(super) batch: Batch,
     pub(super) keys: WrittenKeys,
+    pub(super) deletes: Option<Box<Deletes>>,
     row_bytes: u64,
 }
 
@@ -37,6 +39,7 @@ impl WriteSet {
         // RocksDB bounds the tombstones that a hasty scan passes, and can count only its own.
         if keys::is_data(key) {
             self.batch.bypass();
+            self.deletes.get_or_insert_default().add_key(key);
         }
         self.push(key, None);
     }
@@ -52,6 +55,7 @@ impl WriteSet {
 
     pub(super) fn delete_range(&mut self, low: &[u8], high: &[u8]) {
         self.batch.bypass().delete_range(low, high);
+        self.deletes.get_or_insert_default().add_range(low, high);
     }
 
     /// Sets a plugin's key in a slot.

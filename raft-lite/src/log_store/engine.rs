@@ -124,6 +124,9 @@ pub struct EngineLogStore {
     /// Tells the stores of this process apart.
     id: u64,
     engine: Engine,
+    /// `reclaim` leaves the files alone up to this size. Raft-engine counts each as full, and has one
+    /// for rewritten entries from the start.
+    usual_bytes: u64,
     nonce: Nonce,
     progress: Arc<LogProgress>,
     /// Locked while space is reclaimed.
@@ -188,6 +191,7 @@ impl EngineLogStore {
         let store = EngineLogStore {
             id: LAST_ID.fetch_add(1, Ordering::Relaxed) + 1,
             engine,
+            usual_bytes: options.purge_threshold_bytes.saturating_add(options.target_file_bytes),
             nonce: witness.nonce(),
             progress: Arc::new(LogProgress::new(witness.nonce(), &options, last_write)),
             witness: Mutex::new(witness),
@@ -278,6 +282,30 @@ impl EngineLogStore {
         Ok(())
     }
 
+    /// Deletes old files if all together have more than `bytes`; see [`LogStore::reclaim`].
+    fn purge_beyond(&self, bytes: u64) -> Result<Vec<GroupId>, LogStoreError> {
+        let Some(mut witness) = self.witness.try_lock() else {
+            return Ok(Vec::new());
+        };
+        self.checkpoint()?;
+        if self.engine.get_used_size() as u64 <= bytes {
+            return Ok(Vec::new());
+        }
+        let purge = || without_panic(|| self.engine.purge_expired_files());
+        let reclaimed = with_own_cache(self.id, purge).and_then(|in_the_way| {
+            let noted = witness.note_rewritten();
+            noted.map_err(|error| error.to_string())?;
+            Ok(in_the_way)
+        });
+        let in_the_way = reclaimed.map_err(|message| {
+            self.tail.lock().has_failed = true;
+            LogStoreError::Write(format!("cannot reclaim space: {message}"))
+        })?;
+        let mut groups: Vec<GroupId> = in_the_way.into_iter().map(GroupId).collect();
+        groups.sort_unstable();
+        Ok(groups)
+    }
+
     /// Makes the states of written groups known.
     fn publish(&self, states: States) {
         let mut slots = self.slots.write();
@@ -365,23 +393,11 @@ impl LogStore for EngineLogStore {
     }
 
     fn reclaim(&self) -> Result<Vec<GroupId>, LogStoreError> {
-        let Some(mut witness) = self.witness.try_lock() else {
-            return Ok(Vec::new());
-        };
-        self.checkpoint()?;
-        let purge = || without_panic(|| self.engine.purge_expired_files());
-        let reclaimed = with_own_cache(self.id, purge).and_then(|in_the_way| {
-            let noted = witness.note_rewritten();
-            noted.map_err(|error| error.to_string())?;
-            Ok(in_the_way)
-        });
-        let in_the_way = reclaimed.map_err(|message| {
-            self.tail.lock().has_failed = true;
-            LogStoreError::Write(format!("cannot reclaim space: {message}"))
-        })?;
-        let mut groups: Vec<GroupId> = in_the_way.into_iter().map(GroupId).collect();
-        groups.sort_unstable();
-        Ok(groups)
+        self.purge_beyond(self.usual_bytes)
+    }
+
+    fn shrink(&self) -> Result<Vec<GroupId>, LogStoreError> {
+        self.purge_beyond(0)
     }
 }
 
@@ -425,7 +441,11 @@ fn engine_config(folder: &str, options: EngineOptions) -> Config {
         recovery_mode: RecoveryMode::TolerateTailCorruption,
         batch_compression_threshold: ReadableSize(options.compression_threshold_bytes),
         target_file_size: ReadableSize(options.target_file_bytes),
-        purge_threshold: ReadableSize(options.purge_threshold_bytes),
+        // Raft-engine purges whenever it is asked to: `purge_beyond` has the threshold.
+        purge_threshold: ReadableSize(options.target_file_bytes),
+        purge_rewrite_threshold: Some(ReadableSize(
+            options.target_file_bytes.max(options.purge_threshold_bytes / 10),
+        )),
         // An idle node keeps a small folder.
         enable_log_recycle: false,
         prefill_for_recycle: false,

@@ -18,6 +18,7 @@ use super::{
 use crate::{
     applier::{Applier, ApplyTask},
     aside::Aside,
+    config::Config,
     fatal,
     log_store::{LogStore, LogStoreError},
     registry::Registry,
@@ -38,6 +39,8 @@ const BYTES_PER_BATCH: usize = 1 << 20;
 const IDLE_AFTER: Duration = Duration::from_millis(5);
 /// What was parked, because something was missing, is asked again after so long.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
+/// Logs are short if together they have at most this part of their bound.
+const SHORT_LOGS_SHARE: u64 = 16;
 
 /// Starts a thread whose panic ends the process: a node must not go on with
 /// some of its threads gone.
@@ -131,10 +134,15 @@ pub(super) fn run_reclaimer(
     log: &dyn LogStore,
     registry: &Registry,
     upkeep: &Upkeep,
-    interval: Duration,
+    config: &Config,
+    log_bytes: impl Fn() -> u64,
 ) {
-    while upkeep.pause(interval) {
-        if let Err(error) = reclaim(log, registry, upkeep) {
+    // The workers know the size of the logs that they found after their second look.
+    let measured = Instant::now() + 3 * config.tick_interval * config.compact_interval_ticks as u32;
+    while upkeep.pause(config.reclaim_interval) {
+        let are_short =
+            Instant::now() >= measured && log_bytes() <= config.node_log_bytes / SHORT_LOGS_SHARE;
+        if let Err(error) = reclaim(log, registry, upkeep, are_short) {
             give_up(&error);
         }
     }

@@ -140,6 +140,10 @@ impl Worker {
         // A replica that is out of service for a reason is not made anew.
         let is_replaced = self.absent.installing.contains_key(&id);
         if !is_replaced && let Some(shared) = self.parts.registry.get(id) {
+            // One whose first snapshot failed has no record, by which its removal would be noticed.
+            if shared.applied() == Index(0) && shared.replica < to && message.is_from_leader() {
+                return self.destroy_halted(id, shared.replica);
+            }
             return self.absent.answer_of_halted(&shared, from, &message);
         }
         let now = self.parts.clock.now();

@@ -269,6 +269,8 @@ fn order_response() -> peer::OrderResponse {
         disk_room_bytes: 4,
         snapshot_bytes_received: 5,
         replicas_digest: Some(6),
+        refused_snapshots: Vec::new(),
+        state_room_bytes: None,
     };
     let failure = peer::CommandFailure { kind: 1, code: 2, message: "a".into() };
     let outcome = |outcome| Some(CommandOutcome { outcome: Some(outcome) });

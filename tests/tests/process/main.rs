@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod callers;
+mod disks;
 mod elsewhere;
 mod endings;
 mod full_disk;
@@ -12,6 +13,7 @@ mod machines;
 mod mistakes;
 mod program;
 mod settings;
+mod small_disks;
 mod stderr;
 mod strangers;
 mod stream_ends;

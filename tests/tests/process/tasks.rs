@@ -5,8 +5,18 @@ use std::time::Duration;
 use raft_kv_tests::{ClusterOptions, NodeOptions, wait_for};
 
 /// Each node has these.
-const TASKS: [&str; 9] =
-    ["dial", "disk", "health", "meta", "routing", "shards", "merges", "plugins", "controller"];
+const TASKS: [&str; 10] = [
+    "dial",
+    "disk",
+    "reclaim",
+    "health",
+    "meta",
+    "routing",
+    "shards",
+    "merges",
+    "plugins",
+    "controller",
+];
 /// Whoever drives an operation has this one.
 const OPERATION: &str = "operation";
 

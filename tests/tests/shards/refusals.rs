@@ -10,7 +10,7 @@ use crate::support::{begun, done, ended, four_nodes};
 fn state(cluster: &Cluster) -> Value {
     let mut view = cluster.view().json().clone();
     for node in view["nodes"].as_array_mut().unwrap() {
-        for varying in ["disk_usage_bytes", "disk_free_bytes", "leaders"] {
+        for varying in ["disk_usage_bytes", "disk_free_bytes", "disk_room_bytes", "leaders"] {
             node[varying].take();
         }
     }

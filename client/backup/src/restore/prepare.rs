@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_kv_client::{Activation, Change};
+use raft_kv_client::{Activation, Change, ClusterState};
 use raft_kv_proto::{
     FeatureLevel,
     v1::{RestoreShardRequest, ShardPosition, restore_shard_request::Step},
@@ -34,7 +34,7 @@ fn setup_of(part: &Part) -> Setup<'_> {
 
 impl Restore<'_> {
     /// The shards, once each is being restored or was filled and opened by an earlier run.
-    pub(super) async fn prepare(&self) -> Result<Vec<ShardPosition>> {
+    pub(super) async fn prepare(&self, cluster: &ClusterState) -> Result<Vec<ShardPosition>> {
         self.options.report(Stage::Preparing, 0, (0, 0));
         let (mut patience, mut rounds) = (Patience::new(self.options), 0);
         while rounds < MAX_ROUNDS {
@@ -43,6 +43,9 @@ impl Restore<'_> {
             self.check_empty(&shards).await?;
             if self.unfilled(&shards).next().is_none() {
                 return Ok(shards);
+            }
+            if rounds == 0 && shards.iter().all(|shard| shard.is_empty) {
+                self.check_fit(cluster).await?;
             }
             self.upload_modules().await?;
             match self.advance(&shards).await {

@@ -162,7 +162,7 @@ impl StateMachine for Machine {
 
     fn request_flush(&self) {
         if let Err(error) = self.storage.start_flush() {
-            // A later write meets the same trouble, and stops the replica.
+            // The node ends if the database has failed for good.
             tracing::warn!("cannot flush the database: {error}");
         }
     }
@@ -192,6 +192,9 @@ impl StateMachine for Machine {
         let installed = self.install(group, replica, snapshot, fetched);
         counters::snapshot_installed(installed.is_ok());
         self.snapshots.forget_fetched(fetched);
+        if let Err(error) = &installed {
+            self.snapshots.note_not_installed(group, replica, &**error);
+        }
         installed.map_err(|error| host_failure(group, &*error))
     }
 

@@ -395,8 +395,8 @@ impl PluginStore {
 
     /// Removes a module's files, and what is left of one that was not whole.
     fn remove_files(&self, id: &PluginId) {
-        let artifact = self.artifact_path(id);
-        for path in [draft_of(&artifact), artifact, self.path(id)] {
+        let (artifact, module) = (self.artifact_path(id), self.path(id));
+        for path in [draft_of(&artifact), artifact, draft_of(&module), module] {
             if let Err(error) = fs::remove_file(&path)
                 && error.kind() != io::ErrorKind::NotFound
             {

@@ -22,7 +22,8 @@ use crate::{
     meta::{META_GROUP, MetaState},
     storage::{
         ApplyState, Arrival, ExportedFile, OwnedSnapshot, ShardDescriptor, ShardRecord, SlotRange,
-        SnapshotData, SnapshotFile, SnapshotFolders, Storage, StorageError, WriteSet, folder_of,
+        SnapshotData, SnapshotFile, SnapshotFolders, SnapshotRefusal, Storage, StorageError,
+        WriteSet, folder_of,
     },
 };
 
@@ -79,7 +80,10 @@ impl Snapshots {
             let before = present().ok_or("this node has no replica of it")?;
             // It is a copy, which must not fill the disk that the shard itself is on.
             let bytes = storage.approximate_bytes(&before.record.slots);
-            let (id, folder) = folders.create_for_own(group.0, bytes)?;
+            let (id, folder) = folders
+                .create_for_own(group.0, bytes)
+                .inspect_err(|error| note_not_made(&folders, &before.record, error))?;
+            folders.refusals().forget(group.0);
             let snapshot = Arc::new(OwnedSnapshot::new(storage));
             let made = make(snapshot, group, id, &folders, &|record| {
                 if record.group == META_GROUP {
@@ -125,6 +129,18 @@ impl Snapshots {
         }
     }
 
+    /// Has the node report a replica whose snapshot failed: a new one has no record to be reported by.
+    pub(super) fn note_not_installed(
+        &self,
+        group: GroupId,
+        replica: ReplicaId,
+        error: &dyn std::error::Error,
+    ) {
+        let reason = format!("cannot install the shard's snapshot: {error}");
+        let refusal = SnapshotRefusal { group: group.0, replica: replica.0, bytes: 0, reason };
+        self.folders.refusals().note(refusal);
+    }
+
     /// What a snapshot lacks to be installed: the shard's plugin, which came with it. If that
     /// can not be used, the installation fails.
     pub(super) fn lacks(
@@ -158,6 +174,11 @@ impl Snapshots {
 }
 
 impl Machine {
+    /// The snapshots that this node could not make, store or install lately.
+    pub fn refused_snapshots(&self) -> Vec<SnapshotRefusal> {
+        self.snapshots.folders.refusals().recent()
+    }
+
     /// See [`raft_lite::StateMachine::install_snapshot`].
     pub(super) fn install(
         &self,
@@ -233,6 +254,19 @@ impl Machine {
         self.storage.write(writes)?;
         self.storage.flush()?;
         Ok(self.wipe_unowned(&shard.record.slots)?)
+    }
+}
+
+/// Has the node report that a shard's new replicas get no snapshot, unless that only waits for the space
+/// of other snapshots.
+fn note_not_made(folders: &SnapshotFolders, record: &ShardRecord, error: &io::Error) {
+    if !folders.is_idle() {
+        return;
+    }
+    for replica in record.membership.learners.keys() {
+        let (group, replica) = (record.group.0, replica.0);
+        let reason = format!("cannot make a snapshot of the shard: {error}");
+        folders.refusals().note(SnapshotRefusal { group, replica, bytes: 0, reason });
     }
 }
 

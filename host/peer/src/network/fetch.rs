@@ -2,7 +2,13 @@
 //! checksummed chunks, no faster than a given rate. What broke off goes on where it
 //! was.
 
-use std::{io::SeekFrom, path::Path, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    io::{self, SeekFrom},
+    path::Path,
+    pin::Pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{Stream, stream};
@@ -10,13 +16,15 @@ use prost::Message;
 use raft_kv_common::{
     failpoint,
     folders::{SnapshotFolders, fetched},
+    refusals::Refusal,
 };
 use raft_kv_formats::stored::{SnapshotData, SnapshotFile};
 use raft_kv_proto::{
     Backoff,
     v1::{FetchPluginRequest, FetchSnapshotRequest, Hello, SnapshotChunk, raft_client::RaftClient},
 };
-use raft_lite::{GroupId, NodeId};
+use raft_kv_topology::ShardDescriptor;
+use raft_lite::{GroupId, NodeId, ReplicaId};
 use tokio::{
     fs::File,
     io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt},
@@ -121,35 +129,57 @@ async fn receive_module(peer: &PeerConfig, request: FetchPluginRequest) -> Resul
     Ok(module)
 }
 
-/// Fetches all files of a snapshot. Returns what names them to the machine.
+/// Why a snapshot did not arrive.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    /// The sender or the network failed; another attempt may succeed.
+    #[error("{}", dial::describe(.0))]
+    Transfer(#[from] Status),
+    /// This node's disk has no room, or failed.
+    #[error("cannot store the shard's snapshot: {0}")]
+    Disk(#[from] io::Error),
+}
+
+/// Fetches all files of a snapshot for the replica on node `own`. Returns what names them to the machine.
 pub(super) async fn fetch(
     peer: &PeerConfig,
-    hello: Hello,
+    (own, hello): (NodeId, Hello),
     folders: &SnapshotFolders,
     group: GroupId,
     description: Bytes,
 ) -> Result<Bytes, String> {
     failpoint::hit("snapshot-fetch").await;
     let data = SnapshotData::decode(description).map_err(|error| error.to_string())?;
-    let announced = data.files.iter().fold(0, |sum: u64, file| sum.saturating_add(file.bytes));
-    let (id, _) = folders.create_for_fetched(announced).map_err(|error| error.to_string())?;
+    let bytes = data.files.iter().fold(0, |sum: u64, file| sum.saturating_add(file.bytes));
+    let failed = |failure: Failure| {
+        let shard = ShardDescriptor::decode(&data.record).ok();
+        let replica = shard.and_then(|shard| shard.membership.replica_on(own));
+        if let (Failure::Disk(error), Some(ReplicaId(replica))) = (&failure, replica) {
+            let bytes = if error.kind() == io::ErrorKind::StorageFull { bytes } else { 0 };
+            let reason = failure.to_string();
+            folders.refusals().note(Refusal { group: group.0, replica, bytes, reason });
+        }
+        format!("from node {}: {failure}", peer.node_id)
+    };
+    let (id, _) = folders.create_for_fetched(bytes).map_err(|error| failed(error.into()))?;
     let started = Instant::now();
-    let mut bytes = 0;
     for file in &data.files {
         let fetched = match folders.file(id, &file.name) {
             Some(target) => {
                 let source = Source { peer, hello: &hello, snapshot: data.id, file };
                 fetch_file(&source, folders, &target).await
             }
-            None => Err(format!("a file of it is called {:?}", file.name)),
+            None => {
+                Err(Status::data_loss(format!("a file of it is called {:?}", file.name)).into())
+            }
         };
-        if let Err(reason) = fetched {
+        if let Err(failure) = fetched {
             folders.remove(id);
-            return Err(format!("from node {}: {reason}", peer.node_id));
+            return Err(failed(failure));
         }
         folders.note_arrived(id, file.bytes);
-        bytes += file.bytes;
     }
+    folders.refusals().forget(group.0);
     let seconds = started.elapsed().as_secs_f64();
     tracing::info!(
         group = group.0,
@@ -171,9 +201,9 @@ async fn fetch_file(
     source: &Source<'_>,
     folders: &SnapshotFolders,
     target: &Path,
-) -> Result<(), String> {
+) -> Result<(), Failure> {
     let Source { peer, hello, snapshot, file } = *source;
-    let target = File::create(target).await.map_err(|error| error.to_string())?;
+    let target = File::create(target).await?;
     let mut incoming = Incoming { target, offset: 0, bytes: file.bytes, folders };
     let mut attempts = 0;
     let mut backoff = Backoff::constant(PAUSE);
@@ -187,15 +217,16 @@ async fn fetch_file(
         };
         let failure = match receive(peer, request, &mut incoming).await {
             Ok(()) => break,
-            Err(status) => status,
+            Err(Failure::Transfer(status)) => status,
+            Err(disk) => return Err(disk),
         };
         attempts = if incoming.offset > before { 0 } else { attempts + 1 };
         if attempts >= ATTEMPTS || failure.code() == tonic::Code::NotFound {
-            return Err(dial::describe(&failure));
+            return Err(failure.into());
         }
         backoff.wait().await;
     }
-    incoming.target.sync_all().await.map_err(|error| error.to_string())
+    Ok(incoming.target.sync_all().await?)
 }
 
 /// A file on its way, and how much of it is here.
@@ -211,7 +242,7 @@ async fn receive(
     peer: &PeerConfig,
     request: FetchSnapshotRequest,
     file: &mut Incoming<'_>,
-) -> Result<(), Status> {
+) -> Result<(), Failure> {
     let mut client = connect(peer).await?;
     let answer = timeout(CHUNK_WITHIN, client.fetch_snapshot(request)).await.map_err(late)??;
     let mut chunks = answer.into_inner();
@@ -220,6 +251,8 @@ async fn receive(
         let data = next_chunk(&mut chunks, room).await?;
         let data = data.ok_or_else(|| Status::data_loss("the file is shorter than was said"))?;
         file.target.write_all(&data).await?;
+        // Tokio writes in the background, and only the next write or flush reports an error.
+        file.target.flush().await?;
         file.offset += data.len() as u64;
         file.folders.count_received(data.len() as u64);
     }
@@ -273,7 +306,8 @@ mod tests {
         let file = |name: &str| SnapshotFile { name: name.to_owned(), bytes: 1 << 63 };
         let data = SnapshotData { files: vec![file("0.sst"), file("1.sst")], ..Default::default() };
         let description = Bytes::from(data.encode_to_vec());
-        let fetching = fetch(&peer, Hello::default(), &folders, GroupId(1), description);
+        let fetching =
+            fetch(&peer, (NodeId(1), Hello::default()), &folders, GroupId(1), description);
         let refused = fetching.await.unwrap_err();
         assert!(refused.contains("make room"), "{refused}");
         assert_eq!(std::fs::read_dir(path).unwrap().count(), 0);
@@ -289,7 +323,8 @@ mod tests {
             let files = vec![SnapshotFile { name: name.to_owned(), bytes: 1 }];
             let data = SnapshotData { files, ..Default::default() };
             let (peer, description) = (absent_peer(), Bytes::from(data.encode_to_vec()));
-            let fetching = fetch(&peer, Hello::default(), &folders, GroupId(1), description);
+            let fetching =
+                fetch(&peer, (NodeId(1), Hello::default()), &folders, GroupId(1), description);
             let refused = fetching.await.unwrap_err();
             assert!(refused.contains(&format!("is called {name:?}")), "{refused}");
             assert_eq!(std::fs::read_dir(&path).unwrap().count(), 0);

@@ -62,6 +62,12 @@ pub struct StorageFigures {
     pub memory_bytes: u64,
     /// Flushes of the database that were waited for since the start.
     pub flushes: u64,
+    /// Flushes and compactions that failed since the start.
+    pub background_errors: u64,
+    /// Whether writes are slowed or stopped until flushes or compactions have caught up.
+    pub is_stalled: bool,
+    /// Estimated bytes of deleted rows whose space was not reclaimed yet.
+    pub deleted_bytes: u64,
     /// Sessions and their results in memory.
     pub session_cache_items: usize,
     /// Bytes of snapshots received since the start.
@@ -262,6 +268,12 @@ impl StorageFigures {
         let help =
             "Flushes of the database that were waited for; changes of several shards share one";
         page.counter("raftkv_storage_flushes_total", help).set(self.flushes);
+        let help = "Flushes and compactions of the database that failed";
+        page.counter("raftkv_storage_background_errors_total", help).set(self.background_errors);
+        let help = "1 if the database slows or stops writes until flushes or compactions catch up";
+        page.gauge("raftkv_storage_write_stalled", help).set(u8::from(self.is_stalled));
+        let help = "Estimated bytes of deleted rows whose space was not reclaimed yet";
+        page.gauge("raftkv_storage_deleted_bytes", help).set(self.deleted_bytes);
         let help = "Sessions of clients, and results kept for their retries, in memory";
         page.gauge("raftkv_session_cache_items", help).set(self.session_cache_items);
         let help = "Bytes of snapshots received from other nodes";

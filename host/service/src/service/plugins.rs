@@ -22,7 +22,7 @@ use super::{
 use crate::{
     machine::{Machine, PluginFileError, PluginMeter},
     meta::{Change, HavePlugin, MetaState, PluginDescription, PutPlugin},
-    metrics::PluginFigures,
+    metrics::{Metrics, PluginFigures},
     network::Network,
     storage::{PluginId, node_number},
     wasm::{ModuleHash, PluginModule},
@@ -51,6 +51,7 @@ pub struct PluginKeeper {
     admission: Arc<Admission>,
     router: Arc<RequestRouter>,
     uploads: Uploads,
+    metrics: Arc<Metrics>,
 }
 
 impl PluginKeeper {
@@ -64,6 +65,7 @@ impl PluginKeeper {
             admission: Arc::clone(&router.admission),
             uploads: Uploads::new(router.admission.limits.uploads),
             router,
+            metrics: Arc::clone(&node.metrics),
         }
     }
 

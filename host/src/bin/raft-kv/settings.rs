@@ -29,7 +29,7 @@ use raft_kv::{
     machine::{CompileLimits, Compiler},
     node::{
         DEFAULT_SHARDS, DEFAULT_SLOTS, DEFAULT_SNAPSHOT_RATE, InitialShards, NodeConfig,
-        NodeLimits, PeerSettings, ServerLimits,
+        NodeLimits, PeerSettings, ServerLimits, usual_log_bytes, usual_storage,
     },
     service::{BalancerConfig, RequestLimits},
     storage::StorageOptions,
@@ -187,7 +187,8 @@ impl Settings {
             addresses(&arguments, &node_id, &mut sources)?;
         let auth = arguments.auth.settings(&mut sources)?;
         let usual_folder = PathBuf::from("./data").join(&node_id);
-        let usual_reserve = "1 GiB, or a twentieth of a disk below 20 GiB";
+        let data_dir = sources.option("data-dir", arguments.data_dir, usual_folder)?;
+        let usual_reserve = "a twentieth of the disk, from 256 MiB to 1 GiB, but at most a quarter";
         let node = NodeConfig {
             node_id,
             host,
@@ -198,7 +199,7 @@ impl Settings {
             tls,
             allowed_hosts: allowed_hosts(&mut sources, arguments.allowed_hosts)?,
             auth,
-            data_dir: sources.option("data-dir", arguments.data_dir, usual_folder)?,
+            data_dir: data_dir.clone(),
             folder_moved: folder_moved.unwrap_or(false),
             initial: InitialShards {
                 shards: sources.optional(
@@ -210,7 +211,7 @@ impl Settings {
                 plugin: sources.optional("plugin", arguments.plugin, "the key-value store")?,
             },
             limits: node_limits(&mut sources)?,
-            storage: storage(&mut sources)?,
+            storage: storage(&mut sources, &data_dir)?,
             disk_reserve_bytes: sources.optional(
                 "storage.disk-reserve-bytes",
                 None,
@@ -219,7 +220,7 @@ impl Settings {
             balancer: balancer(&mut sources, arguments.replace_after)?,
             upgrade: upgrade::upgrade(&mut sources)?,
             compiler: compiler(&mut sources)?,
-            raft: raft(&mut sources)?,
+            raft: raft(&mut sources, &data_dir)?,
             peers: PeerSettings {
                 routes: peers,
                 snapshot_bytes_per_second: snapshot_rate(&mut sources)?,
@@ -396,8 +397,8 @@ fn compiler(sources: &mut Sources) -> Result<Compiler, String> {
     Ok(Compiler::Process { program, limits })
 }
 
-fn storage(sources: &mut Sources) -> Result<StorageOptions, String> {
-    let default = StorageOptions::default();
+fn storage(sources: &mut Sources, data_dir: &Path) -> Result<StorageOptions, String> {
+    let default = usual_storage(data_dir);
     Ok(StorageOptions {
         memtable_bytes: sources.clamped(
             "storage.memtable-bytes",
@@ -405,12 +406,13 @@ fn storage(sources: &mut Sources) -> Result<StorageOptions, String> {
             MEMTABLE_BYTES,
         )?,
         block_cache_bytes: sources.get("storage.block-cache-bytes", default.block_cache_bytes)?,
+        ..default
     })
 }
 
-fn raft(sources: &mut Sources) -> Result<raft_lite::Config, String> {
+fn raft(sources: &mut Sources, data_dir: &Path) -> Result<raft_lite::Config, String> {
     let default = raft_lite::Config::default();
-    let node_log_bytes = sources.get("raft.node-log-bytes", default.node_log_bytes)?;
+    let node_log_bytes = sources.get("raft.node-log-bytes", usual_log_bytes(data_dir))?;
     if node_log_bytes < LEAST_LOG_BYTES {
         let least = LEAST_LOG_BYTES;
         return Err(format!("raft: node-log-bytes must be at least {least}"));

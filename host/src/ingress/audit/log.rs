@@ -1,11 +1,12 @@
 //! Where the lines of the audit log go: to the node's log, and to a file of their own if there is one.
 //!
 //! A thread appends to the file and syncs it, so no request waits for that disk. The file is opened for
-//! each batch of lines, so it can be rotated by renaming.
+//! each batch of lines, so it can be rotated by renaming. The thread does that itself with a file that nobody
+//! else has rotated.
 
 use std::{
     collections::HashMap,
-    fs::{File, OpenOptions},
+    fs::{self, File, OpenOptions},
     io::{self, Write},
     net::SocketAddr,
     os::unix::fs::OpenOptionsExt,
@@ -30,6 +31,10 @@ const QUEUED_LINES: usize = 4096;
 /// could fill the disk, or crowd the lines of served calls out of the queue.
 const REFUSED_LINES: u32 = 100;
 const WINDOW: Duration = Duration::from_secs(10);
+/// A file of this size replaces the one with [`OLD_SUFFIX`], and a new one begins. `logrotate` numbers
+/// its files, so this name cannot be one of them.
+const FILE_BYTES: u64 = 256 << 20;
+const OLD_SUFFIX: &str = ".old";
 
 static DROPPED: LazyLock<IntCounter> = LazyLock::new(|| {
     let help = "Lines of the audit log that were left out, or did not reach its file";
@@ -172,12 +177,23 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)
 }
 
+/// Renames a file that is full. A link, a pipe or a device is left to whoever set it up.
+fn rotate(path: &Path) -> io::Result<()> {
+    if !fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.len() >= FILE_BYTES) {
+        return Ok(());
+    }
+    let mut old = path.as_os_str().to_owned();
+    old.push(OLD_SUFFIX);
+    fs::rename(path, old)
+        .map_err(|error| io::Error::other(format!("it is full, and cannot be renamed: {error}")))
+}
+
 fn append_all(path: &Path, queue: &Receiver<String>) {
     let mut is_failing = false;
     while let Ok(first) = queue.recv() {
         let lines: Vec<String> =
             [first].into_iter().chain(queue.try_iter().take(QUEUED_LINES)).collect();
-        let written = open(path).and_then(|mut file| {
+        let written = rotate(path).and_then(|()| open(path)).and_then(|mut file| {
             file.write_all(lines.concat().as_bytes())?;
             // A pipe or a terminal cannot be synced.
             if file.metadata()?.is_file() { file.sync_data() } else { Ok(()) }

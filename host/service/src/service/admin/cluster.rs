@@ -77,6 +77,7 @@ impl AdminFront {
                 leaders: leads.get(id.as_str()).copied().unwrap_or(0),
                 disk_usage_bytes: report.map_or(0, |report| report.disk_usage_bytes),
                 disk_free_bytes: report.map_or(0, |report| report.disk_free_bytes),
+                disk_room_bytes: report.and_then(|report| report.state_room_bytes),
                 version: report.map(|report| report.version.clone()).unwrap_or_default(),
             }
         };

@@ -12,7 +12,8 @@ use raft_kv_proto::{
     v1::{
         CatchUpOrder, ChangeOrder, Checkpoint, FenceOrder, FlushOrder, FoundOrder, LevelOrder,
         LookOrder, MemberReport, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse,
-        QueryOrder, ReplicaReport, ReportOrder, TransferOrder, TrySwitchOrder, order::Kind,
+        QueryOrder, RefusedSnapshot, ReplicaReport, ReportOrder, TransferOrder, TrySwitchOrder,
+        order::Kind,
     },
 };
 use raft_lite::{
@@ -24,7 +25,7 @@ use super::NodeAgent;
 use crate::{
     machine::{Refusal, Shard, ShardChange},
     network::{Call, outcome_from_wire, outcome_to_wire, reply_to},
-    storage::{Fence, ShardDescriptor, folder_bytes},
+    storage::{Fence, ShardDescriptor, SnapshotRefusal, folder_bytes},
 };
 
 /// Between two attempts to find who leads.
@@ -252,12 +253,21 @@ impl NodeAgent {
         let folder = self.info.data_folder.clone();
         let size = task::spawn_blocking(move || folder_bytes(&folder)).await;
         let replicas = self.machine.replicas();
+        let disks = self.metrics.disks();
+        let refused = |SnapshotRefusal { group, replica, bytes, reason }| RefusedSnapshot {
+            group,
+            replica,
+            bytes,
+            reason,
+        };
         let whole = || NodeReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             disk_usage_bytes: size.unwrap_or(0),
-            disk_free_bytes: self.metrics.disk_free(),
-            disk_full: self.metrics.is_disk_full(),
-            disk_room_bytes: self.metrics.disk_room(),
+            disk_free_bytes: disks.free_bytes,
+            disk_full: disks.is_nearly_full,
+            disk_room_bytes: disks.replica_room_bytes,
+            state_room_bytes: Some(disks.state_room_bytes),
+            refused_snapshots: self.machine.refused_snapshots().into_iter().map(refused).collect(),
             snapshot_bytes_received: self.network.received_bytes(),
             replicas: replicas.iter().map(|shard| self.replica_report(shard)).collect(),
             replicas_digest: None,

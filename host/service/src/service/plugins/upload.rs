@@ -85,6 +85,11 @@ impl PluginKeeper {
             let message = Bound::ModuleBytes.refusal(&message);
             return Err(ServiceError::invalid("module", &limit, &message));
         }
+        if self.metrics.disks().is_nearly_full {
+            let node = &self.info.node_id;
+            let message = format!("the disk of node {node} is nearly full: make room first");
+            return Err(ServiceError::Conflict { message });
+        }
         let Ok(_place) = self.uploads.places.try_acquire() else {
             return Err(ServiceError::of_bound(Bound::Uploads));
         };

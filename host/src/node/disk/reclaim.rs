@@ -1,0 +1,171 @@
+//! Decides when the space of deleted data is given back: by a sweep of the database, and by trimming the
+//! Raft logs, which still hold the values.
+//!
+//! A sweep rewrites the live rows among the deleted ones. So on a roomy disk it waits until it is worth
+//! that, and takes a bounded share of the time. On a nearly full disk nothing else could end the shortage.
+
+use std::time::{Duration, Instant};
+
+use raft_kv_common::beat::next_beat;
+use tokio::task::spawn_blocking;
+
+use super::{LOG, STATE, Space, Watched};
+use crate::storage::{Garbage, folder_bytes};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Less garbage is left alone on a roomy disk.
+const LEAST_GARBAGE_BYTES: u64 = 1 << 20;
+/// There it is swept if it is this part of what would be rewritten, and began this long ago.
+const DUE: [(u64, Duration); 2] = [(4, Duration::from_secs(5)), (32, Duration::from_secs(600))];
+/// There a sweep is followed by a pause this many times as long.
+const PAUSE_TIMES: u32 = 10;
+/// On a nearly full disk a sweep waits this long at most for the deletes to end: it would miss later ones,
+/// and can take long.
+const DELETES_END_WITHIN: Duration = Duration::from_secs(30);
+/// There this much garbage is worth a sweep, or this part of what would be rewritten.
+const URGENT_BYTES: u64 = 16 << 20;
+const URGENT_PART: u64 = 1024;
+/// The logs are trimmed this often while a disk is nearly full.
+const TRIM_EVERY: Duration = Duration::from_secs(20);
+/// Their files are this part of their bound each, and the newest one always stays.
+const LOG_FILES: u64 = 16;
+/// Left free by flushes and sweeps that are begun here: the Raft log must not meet a full disk.
+const SPARE_BYTES: u64 = 4 << 20;
+
+/// Reclaims space until it is dropped.
+pub(super) async fn run(watched: Watched) {
+    let mut reclaimer = Reclaimer::new(watched);
+    loop {
+        next_beat(INTERVAL).await;
+        let is_full = reclaimer.watched.metrics.disks().is_nearly_full;
+        let has_garbage = reclaimer.watched.storage.deleted_bytes() >= LEAST_GARBAGE_BYTES;
+        if is_full || has_garbage {
+            let stepped = spawn_blocking(move || reclaimer.step(is_full)).await;
+            reclaimer = match stepped.map_err(tokio::task::JoinError::try_into_panic) {
+                Ok(reclaimer) => reclaimer,
+                Err(Ok(panic)) => std::panic::resume_unwind(panic),
+                // The runtime shuts down.
+                Err(Err(_)) => return,
+            };
+        }
+    }
+}
+
+struct Reclaimer {
+    watched: Watched,
+    /// When the present garbage was first seen.
+    garbage_since: Option<Instant>,
+    /// Its size at the last step.
+    garbage_bytes: u64,
+    paused_until: Instant,
+    trimmed: Option<Instant>,
+    /// The last sweep that was due had no space to work in; that is told once.
+    is_cramped: bool,
+}
+
+impl Reclaimer {
+    fn new(watched: Watched) -> Self {
+        let paused_until = Instant::now();
+        Reclaimer {
+            watched,
+            garbage_since: None,
+            garbage_bytes: 0,
+            paused_until,
+            trimmed: None,
+            is_cramped: false,
+        }
+    }
+
+    /// Does what is due, which may take long.
+    fn step(mut self, is_full: bool) -> Self {
+        if is_full && self.trimmed.is_none_or(|at| at.elapsed() >= TRIM_EVERY) {
+            self.trim_logs();
+        }
+        let (garbage, now) = (self.watched.storage.garbage(), Instant::now());
+        if garbage.bytes > 0 {
+            let age = now - *self.garbage_since.get_or_insert(now);
+            let is_growing =
+                std::mem::replace(&mut self.garbage_bytes, garbage.bytes) < garbage.bytes;
+            if (is_full && is_urgent(garbage, age, is_growing))
+                || (now >= self.paused_until && is_worth_it(garbage, age))
+            {
+                self.sweep(garbage);
+            }
+        }
+        self
+    }
+
+    fn sweep(&mut self, garbage: Garbage) {
+        if !self.has_space_for(garbage.needs_bytes) {
+            if !std::mem::replace(&mut self.is_cramped, true) {
+                tracing::warn!(
+                    "freeing the space of deleted data requires up to {} MiB of free space: delete \
+                     more keys, or make room on the database's disk",
+                    (garbage.needs_bytes + SPARE_BYTES).div_ceil(1 << 20)
+                );
+            }
+            return;
+        }
+        let began = Instant::now();
+        self.watched.storage.sweep();
+        let (took, kibibytes) = (began.elapsed(), garbage.bytes >> 10);
+        tracing::debug!("swept about {kibibytes} KiB of deleted data in {took:.1?}");
+        (self.garbage_since, self.garbage_bytes, self.is_cramped) = (None, 0, false);
+        self.paused_until = Instant::now() + took * PAUSE_TIMES;
+        self.trim_logs();
+    }
+
+    fn trim_logs(&mut self) {
+        let Watched { disks, raft, log_bytes, .. } = &self.watched;
+        if folder_bytes(&disks.data_dir.join(LOG)) > log_bytes / LOG_FILES && self.has_space_for(0)
+        {
+            raft.trim_logs();
+            self.trimmed = Some(Instant::now());
+        }
+    }
+
+    /// Whether the database's disk has space for a flush and this many bytes more.
+    fn has_space_for(&self, bytes: u64) -> bool {
+        let needed = bytes + self.watched.pending_bytes() + SPARE_BYTES;
+        Space::of(&self.watched.disks.data_dir.join(STATE)).is_ok_and(|space| space.free >= needed)
+    }
+}
+
+/// Whether garbage of this age is swept on a nearly full disk.
+fn is_urgent(garbage: Garbage, age: Duration, is_growing: bool) -> bool {
+    garbage.bytes >= URGENT_BYTES.min(garbage.among_bytes / URGENT_PART)
+        && (!is_growing || age >= DELETES_END_WITHIN)
+}
+
+/// Whether it is swept on any disk.
+fn is_worth_it(garbage: Garbage, age: Duration) -> bool {
+    let is_due = |(part, after): &(u64, Duration)| {
+        garbage.bytes >= LEAST_GARBAGE_BYTES.max(garbage.among_bytes / part) && age >= *after
+    };
+    DUE.iter().any(is_due)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sweep_is_due_by_the_share_and_the_age_of_the_garbage() {
+        // MiB of garbage among 32,000, its age, whether it grows; due on a roomy disk, and on a full one.
+        for (mebibytes, seconds, is_growing, expected) in [
+            (32_000, 4, true, (false, false)),
+            (8000, 5, true, (true, false)),
+            (7999, 599, true, (false, true)),
+            (1000, 600, false, (true, true)),
+            (999, 1_000_000, false, (false, true)),
+            (16, 0, false, (false, true)),
+            (15, 1_000_000, false, (false, false)),
+        ] {
+            let garbage =
+                Garbage { bytes: mebibytes << 20, among_bytes: 32_000 << 20, needs_bytes: 0 };
+            let age = Duration::from_secs(seconds);
+            let found = (is_worth_it(garbage, age), is_urgent(garbage, age, is_growing));
+            assert_eq!(found, expected, "{mebibytes} MiB after {seconds} s");
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! Deleted rows that still take up space, and the compaction that frees it.
+//!
+//! RocksDB starts flushes and compactions by the bytes that are written, and a tombstone is small whatever
+//! it deletes. So the deleted bytes are estimated here, and the node decides when to [sweep](Storage::sweep).
+
+use std::{
+    mem,
+    ops::Range,
+    time::{Duration, Instant},
+};
+
+use raft_kv_topology::MAX_SLOTS;
+use rocksdb::CompactOptions;
+
+use super::db::Storage;
+
+/// This many deleted rows are looked up in each window. The others are sampled.
+const MEASURED_ROWS: u64 = 1024;
+const WINDOW: Duration = Duration::from_secs(1);
+/// A prime, so that the sample does not follow a pattern in the deletes of a command.
+const SAMPLE_STEP: u64 = 61;
+
+/// The deleted rows of a database, as estimated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Garbage {
+    /// Their keys and values.
+    pub bytes: u64,
+    /// The stored bytes that a sweep would rewrite, garbage included.
+    pub among_bytes: u64,
+    /// The free space that a sweep needs while it runs.
+    pub needs_bytes: u64,
+}
+
+/// The plugins' keys and the ranges of slots that one write deletes.
+#[derive(Default)]
+pub(super) struct Deletes {
+    keys: Vec<u8>,
+    places: Vec<Range<usize>>,
+    ranges: Vec<[Vec<u8>; 2]>,
+}
+
+impl Deletes {
+    pub(super) fn add_key(&mut self, key: &[u8]) {
+        let start = self.keys.len();
+        self.keys.extend_from_slice(key);
+        self.places.push(start..self.keys.len());
+    }
+
+    pub(super) fn add_range(&mut self, low: &[u8], high: &[u8]) {
+        self.ranges.push([low.to_vec(), high.to_vec()]);
+    }
+}
+
+/// Deleted bytes, and the first and the last slot that they are in.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Deleted {
+    bytes: u64,
+    slots: Option<(u16, u16)>,
+}
+
+impl Deleted {
+    /// Adds bytes between two stored keys. The groups' own rows are small, and left to RocksDB.
+    fn add(&mut self, bytes: u64, first: &[u8], last: &[u8]) {
+        let slot = |key: &[u8]| key.first_chunk().map_or(0, |slot| u16::from_be_bytes(*slot));
+        let slots = (slot(first), slot(last).min(MAX_SLOTS as u16 - 1));
+        if bytes > 0 && slots.0 <= slots.1 {
+            self.merge(Deleted { bytes, slots: Some(slots) });
+        }
+    }
+
+    fn merge(&mut self, other: Deleted) {
+        self.bytes = self.bytes.saturating_add(other.bytes);
+        let both = self.slots.into_iter().chain(other.slots);
+        self.slots = both.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)));
+    }
+
+    fn bounds(self) -> Option<[[u8; 2]; 2]> {
+        self.slots.map(|(first, last)| [first, last + 1].map(u16::to_be_bytes))
+    }
+}
+
+/// The deletes since the last sweep.
+pub(super) struct Ledger {
+    deleted: Deleted,
+    /// The start of the current window, and the keys deleted in it.
+    window: (Instant, u64),
+}
+
+impl Ledger {
+    pub(super) fn new() -> Self {
+        Ledger { deleted: Deleted::default(), window: (Instant::now(), 0) }
+    }
+
+    /// Counts deleted keys; gives the number of earlier ones in the window.
+    fn count(&mut self, keys: usize) -> u64 {
+        if self.window.0.elapsed() >= WINDOW {
+            self.window = (Instant::now(), 0);
+        }
+        let before = self.window.1;
+        self.window.1 += keys as u64;
+        before
+    }
+}
+
+impl Storage {
+    /// Estimates what a write is about to delete. Its command has usually just read those rows, so they
+    /// are cached.
+    pub(super) fn measure(&self, deletes: &Deletes) -> Deleted {
+        let mut deleted = Deleted::default();
+        let earlier = self.ledger.lock().count(deletes.places.len());
+        for (number, place) in (earlier..).zip(&deletes.places) {
+            let key = &deletes.keys[place.clone()];
+            let stored = || match self.find(key) {
+                Ok(Some(value)) => (key.len() + value.len()) as u64,
+                // A damaged row is reported to those who need it.
+                Ok(None) | Err(_) => 0,
+            };
+            let bytes = match number {
+                ..MEASURED_ROWS => stored(),
+                _ if number.is_multiple_of(SAMPLE_STEP) => SAMPLE_STEP * stored(),
+                // The slot has to be swept all the same.
+                _ => 1,
+            };
+            deleted.add(bytes, key, key);
+        }
+        for [low, high] in &deletes.ranges {
+            deleted.add(self.bytes_between(low, high), low, high);
+        }
+        deleted
+    }
+
+    /// Notes deletes that the database has taken.
+    pub(super) fn note_deleted(&self, deleted: Deleted) {
+        self.ledger.lock().deleted.merge(deleted);
+    }
+
+    /// Notes the tombstones that an earlier process has flushed, as if each deleted a row of average size.
+    pub(super) fn note_stored_tombstones(&self) {
+        let files = self.db.live_files().unwrap_or_default();
+        let (mut bytes, mut rows) = (0, 0);
+        for file in &files {
+            bytes += file.size as u64;
+            rows += file.num_entries.saturating_sub(file.num_deletions);
+        }
+        let mut deleted = Deleted::default();
+        for file in &files {
+            if let (Some(first), Some(last)) = (&file.start_key, &file.end_key) {
+                deleted.add(file.num_deletions.saturating_mul(bytes / rows.max(1)), first, last);
+            }
+        }
+        self.note_deleted(deleted);
+    }
+
+    fn bytes_between(&self, low: &[u8], high: &[u8]) -> u64 {
+        self.db.get_approximate_sizes(&[rocksdb::Range::new(low, high)]).into_iter().sum()
+    }
+
+    /// Bytes of the rows that were deleted since the last sweep began, as estimated.
+    pub fn deleted_bytes(&self) -> u64 {
+        self.ledger.lock().deleted.bytes
+    }
+
+    /// The deleted rows that a sweep would free. This may read the indexes of some files.
+    pub fn garbage(&self) -> Garbage {
+        let deleted = self.ledger.lock().deleted;
+        let Some([low, high]) = deleted.bounds() else { return Garbage::default() };
+        let live = self.property("rocksdb.live-sst-files-size").saturating_sub(deleted.bytes);
+        Garbage {
+            bytes: deleted.bytes,
+            among_bytes: self.bytes_between(&low, &high),
+            needs_bytes: live.min(self.compaction_bytes),
+        }
+    }
+
+    /// Flushes and compacts the slots that have deleted rows, and waits for that. Reads and writes go on.
+    /// An error shows in [`Storage::failure`].
+    pub fn sweep(&self) {
+        let deleted = mem::take(&mut self.ledger.lock().deleted);
+        let Some([low, high]) = deleted.bounds() else { return };
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        self.db.compact_range_opt(Some(low), Some(high), &options);
+    }
+
+    /// Ends a sweep that is under way, and all later flushes and compactions. For a node that stops.
+    pub fn stop_background_work(&self) {
+        self.db.cancel_all_background_work(false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Slot, SlotRange, StorageOptions, WriteSet, data_key};
+
+    const ALL: SlotRange = SlotRange { start: Slot(0), end: Slot(8) };
+
+    fn key(number: u32) -> Vec<u8> {
+        data_key(Slot(number % 8), &number.to_be_bytes())
+    }
+
+    fn fill(storage: &Storage, rows: u32, value_bytes: usize) {
+        let mut writes = WriteSet::new();
+        for number in 0..rows {
+            let mut value = vec![0; value_bytes];
+            rand::fill(&mut value[..]);
+            writes.put(&key(number), &value);
+        }
+        storage.write(writes).unwrap();
+        storage.flush().unwrap();
+    }
+
+    fn delete(storage: &Storage, numbers: impl Iterator<Item = u32>) {
+        let mut writes = WriteSet::new();
+        numbers.for_each(|number| writes.delete(&key(number)));
+        storage.write(writes).unwrap();
+    }
+
+    #[track_caller]
+    fn assert_about(found: u64, expected: u64, case: &str) {
+        assert!(found.abs_diff(expected) <= 400_000, "{case}: {found}, not {expected}");
+    }
+
+    #[test]
+    fn deleted_rows_are_estimated_and_a_sweep_frees_them() {
+        type Case<'a> = (&'a str, u32, u64, &'a dyn Fn(&Storage));
+        let cases: [Case<'_>; 4] = [
+            ("large values", 40, 3_000_000, &|storage| delete(storage, 0..30)),
+            ("sampled values", 4000, 2_000_000, &|storage| delete(storage, 0..2000)),
+            ("missing keys", 40, 0, &|storage| delete(storage, 100..200)),
+            ("two slots", 40, 1_000_000, &|storage| {
+                storage.wipe(&[SlotRange { start: Slot(2), end: Slot(4) }]).unwrap()
+            }),
+        ];
+        for (case, rows, deleted_bytes, remove) in cases {
+            let folder = tempfile::tempdir().unwrap();
+            let storage = Storage::open(folder.path(), StorageOptions::default()).unwrap();
+            fill(&storage, rows, 4_000_000 / rows as usize);
+            remove(&storage);
+            assert_about(storage.garbage().bytes, deleted_bytes, case);
+            assert_about(storage.approximate_bytes(&[ALL]), 4_000_000, case);
+            storage.sweep();
+            assert_about(storage.approximate_bytes(&[ALL]), 4_000_000 - deleted_bytes, case);
+            assert_eq!(storage.garbage(), Garbage::default(), "{case}");
+        }
+    }
+
+    #[test]
+    fn flushed_deletes_are_remembered_across_a_restart() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = || Storage::open(folder.path(), StorageOptions::default()).unwrap();
+        let storage = open();
+        fill(&storage, 40, 100_000);
+        storage.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+        // With mostly tombstones in a file, RocksDB would compact it by itself.
+        let mut writes = WriteSet::new();
+        (100..140).for_each(|number| writes.put(&key(number), b""));
+        storage.write(writes).unwrap();
+        delete(&storage, 0..20);
+        storage.flush().unwrap();
+        drop(storage);
+        let storage = open();
+        assert_about(storage.garbage().bytes, 1_000_000, "20 of 80 rows");
+        storage.sweep();
+        assert_about(storage.approximate_bytes(&[ALL]), 2_000_000, "half of the large rows");
+    }
+}

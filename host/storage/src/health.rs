@@ -1,0 +1,69 @@
+//! Whether the database still takes writes.
+//!
+//! After most errors in a flush or a compaction, RocksDB refuses all writes until it is opened again.
+//! Nobody hears of that on an idle node, so the node asks.
+
+use rocksdb::{ErrorKind, WriteBatch, WriteOptions};
+
+use super::db::Storage;
+
+/// The error after which a database took no more writes.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Failure(rocksdb::Error);
+
+impl Failure {
+    /// What the operator has to do.
+    pub fn advice(&self) -> &'static str {
+        let is_full =
+            ["No space left", "quota exceeded"].iter().any(|t| self.0.as_ref().contains(t));
+        match self.0.kind() {
+            ErrorKind::Corruption => {
+                "a file is damaged, which a restart does not mend: start the node with an empty data \
+                 folder if the other nodes have its shards"
+            }
+            _ if is_full => "make room on that disk and start the node again; nothing is lost",
+            _ => "check that disk and start the node again; nothing is lost",
+        }
+    }
+}
+
+impl Storage {
+    /// Passes on the result of a write or a flush, and remembers a failure of the disk. RocksDB may recover
+    /// from a full disk by itself, but the replicas whose writes it has refused do not.
+    pub(super) fn watched(&self, result: Result<(), rocksdb::Error>) -> Result<(), rocksdb::Error> {
+        result.inspect_err(|error| {
+            if matches!(error.kind(), ErrorKind::IOError | ErrorKind::Corruption) {
+                self.failure.get_or_init(|| Failure(error.clone()));
+            }
+        })
+    }
+
+    /// Whether [`Storage::failure`] could find anything. This never waits for the disk.
+    pub fn may_have_failed(&self) -> bool {
+        self.failure.get().is_some() || self.background_errors() > 0
+    }
+
+    /// Why the database takes no writes, if so. This may wait for a write that is under way.
+    pub fn failure(&self) -> Option<Failure> {
+        if self.failure.get().is_none() {
+            let mut options = WriteOptions::default();
+            options.disable_wal(true);
+            options.set_no_slowdown(true);
+            // Any other error is a write stall.
+            let _ = self.watched(self.db.write_opt(WriteBatch::default(), &options));
+        }
+        self.failure.get().cloned()
+    }
+
+    /// The flushes and compactions that have failed since the database was opened.
+    pub fn background_errors(&self) -> u64 {
+        self.property("rocksdb.background-errors")
+    }
+
+    /// Whether RocksDB slows or stops writes until flushes or compactions have caught up.
+    pub fn is_stalled(&self) -> bool {
+        self.property("rocksdb.is-write-stopped") > 0
+            || self.property("rocksdb.actual-delayed-write-rate") > 0
+    }
+}

@@ -1,0 +1,77 @@
+//! Deleted data gives its space back while the node runs.
+
+use std::path::Path;
+
+use raft_kv_tests::{ClusterOptions, ClusterView, NodeOptions, files::files_below};
+
+use super::*;
+use crate::small_disks::SmallDisks;
+
+/// Bytes of the files in a folder of a data folder.
+fn bytes_of(data_dir: &Path, name: &str) -> u64 {
+    let folder = data_dir.join(name);
+    let bytes = |file| folder.join(file).metadata().map_or(0, |found| found.len());
+    files_below(&folder).into_iter().map(bytes).sum()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_that_filled_its_disks_takes_writes_again_once_its_keys_are_deleted() {
+    let Some(small) = SmallDisks::new() else { return };
+    let mut cluster = ClusterOptions::new().node(small.node()).create();
+    let disks = [0, 1, 2].map(|place| small.mount(cluster.node(place).data_dir(), 128));
+    cluster.launch_all();
+    cluster.wait_until_ready();
+    let node = cluster.node(0);
+
+    let put = |number| send(node, "PUT", number, &value(number));
+    let refused = (0..128 * VALUES_PER_MIB).find(|number| put(*number) != 200).unwrap();
+    assert!(refused >= 16 * VALUES_PER_MIB, "only {refused} values were taken");
+    assert!((0..3).any(|place| cluster.node(place).stderr().contains("is nearly full")));
+    delete_all(node, 0..=refused);
+    for disk in &disks {
+        wait_for("the space of the state and the logs", WITHIN, || {
+            (bytes_of(disk.path(), "state") < 4 * MIB && bytes_of(disk.path(), "raft") < 10 * MIB)
+                .then_some(())
+        });
+    }
+
+    let again = 1000..1000 + refused / 2;
+    for number in again.clone() {
+        wait_for("a put to be taken", WITHIN, || (put(number) == 200).then_some(()));
+    }
+    assert_all_there(node, again);
+    for place in 0..3 {
+        for name in ["raftkv_replicas_quarantined", "raftkv_storage_background_errors_total"] {
+            assert_eq!(metric(cluster.node(place), name), 0, "{name}");
+        }
+    }
+    cluster.assert_replicas_identical().await;
+}
+
+#[test]
+fn on_a_roomy_disk_the_state_the_log_and_the_sizes_of_shards_follow_deletes() {
+    // The log's files have 4 MiB, and all of them stay below its bound.
+    let mut node = NodeOptions::new().config("[raft]\nnode-log-bytes = 67108864\n").start();
+    let (all, kept) = (40 * VALUES_PER_MIB, 2 * VALUES_PER_MIB);
+    put_all(&node, 0..all);
+    let shards_bytes = || -> u64 {
+        let view = ClusterView::of(&node.http().get("/admin/cluster").unwrap());
+        let shards = view.json()["shards"].as_array().unwrap().iter();
+        shards.map(|shard| shard["bytes"].as_u64().unwrap()).sum()
+    };
+    wait_for("flushes", WITHIN, || (shards_bytes() > 20 * MIB).then_some(()));
+    assert!(bytes_of(node.data_dir(), "raft") > 40 * MIB);
+
+    delete_all(&node, kept..all);
+    wait_for("the state to shrink", WITHIN, || {
+        (bytes_of(node.data_dir(), "state") < 4 * MIB && shards_bytes() < 4 * MIB).then_some(())
+    });
+    assert!(metric(&node, "raftkv_storage_deleted_bytes") < MIB);
+    wait_for("the log to shrink", WITHIN, || {
+        (bytes_of(node.data_dir(), "raft") < 12 * MIB).then_some(())
+    });
+    node.kill();
+    node.restart();
+    assert_all_there(&node, 0..kept);
+    assert_eq!(send(&node, "GET", all - 1, b""), 404);
+}
