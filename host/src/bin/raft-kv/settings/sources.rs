@@ -155,7 +155,7 @@ impl Sources {
         default: T,
         range: RangeInclusive<T>,
     ) -> Result<T, String> {
-        let Some((value, source)) = self.find(key, None)? else {
+        let Some((value, source)) = self.find::<T>(key, None)? else {
             return Ok(self.take(key, default, "default"));
         };
         match range.contains(&value) {
@@ -172,7 +172,7 @@ impl Sources {
         default: T,
         range: RangeInclusive<T>,
     ) -> Result<T, String> {
-        let Some((value, source)) = self.find(key, None)? else {
+        let Some((value, source)) = self.find::<T>(key, None)? else {
             return Ok(self.take(key, default, "default"));
         };
         let used = value.clamp(*range.start(), *range.end());
