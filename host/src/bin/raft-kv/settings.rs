@@ -308,7 +308,7 @@ fn server(sources: &mut Sources) -> Result<ServerLimits, String> {
         incoming_bytes: sources.get("server.max-incoming-bytes", default.incoming_bytes)?,
         paused_pipelines: sources
             .positive("server.max-paused-pipelines", default.paused_pipelines)?,
-        idle_timeout: sources.positive("server.idle-timeout", default.idle_timeout)?,
+        idle_timeout: timeout(sources, "server.idle-timeout", default.idle_timeout)?,
         silence: timeout(sources, "server.silence", default.silence)?,
     };
     let most = getrlimit(Resource::Nofile).maximum.map_or(u64::MAX, |files| files / 2);
