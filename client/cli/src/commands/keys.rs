@@ -69,7 +69,7 @@ fn summary(imported: &Imported, asked: &Import) -> String {
         Some(ttl) => format!("they get a TTL of {}", raft_kv_client::duration::format(ttl)),
         None => "they do not expire here; --lease-ttl gives them a TTL".to_owned(),
     };
-    let columns = text::escape(imported.ignored_columns.join(", ").as_bytes());
+    let columns = raft_kv_text::escape(&imported.ignored_columns.join(", ")).into_owned();
     let lines = [
         (true, format!("{count}: {keys}")),
         (asked.dry_run || format != ImportFormat::Json, format!("format: {format}")),
