@@ -261,8 +261,7 @@ fn write_json(out: &mut impl Write, value: &Value) -> io::Result<()> {
 
 /// Tells the user of something that did not stop the command.
 fn note(text: &str) {
-    // A closed stderr cannot be reported anywhere.
-    let _ = writeln!(io::stderr(), "note: {text}");
+    raft_kv_text::to_stderr(&format_args!("note: {text}"));
 }
 
 /// The bytes of a value or command: the argument itself, or stdin for `-`.

@@ -1,5 +1,6 @@
 //! Names the role that a whole command needs. A node names only that of the first request that it refuses.
 
+use raft_kv_backup::Cause;
 use raft_kv_client::Error;
 use raft_kv_users::Role;
 
@@ -26,18 +27,35 @@ impl Need {
         }
     }
 
-    pub(super) fn explain(self, failure: Failure) -> Failure {
-        let Failure::Client(Error::PermissionDenied { message }) = &failure else { return failure };
-        let message = match self {
-            Need::OfRequests => return failure,
-            Need::Whole(command, role) => format!(
-                "{command} needs the role {role}, which this user lacks: an operator can add it \
-                 with `raft-kv-client user grant NAME --{role}`"
-            ),
-            Need::OnKeys(command, role) => {
-                format!("{command} needs the role {role} on its keys, and {message}")
+    pub(super) fn explain(self, mut failure: Failure) -> Failure {
+        match (self, refusal_in(&mut failure)) {
+            (Need::Whole(command, role), Some(message)) => {
+                *message = format!(
+                    "{command} needs the role {role}, which this user lacks: an operator can add \
+                     it with `raft-kv-client user grant NAME --{role}`"
+                );
             }
-        };
-        Error::PermissionDenied { message }.into()
+            (Need::OnKeys(command, role), Some(message)) => {
+                *message = format!("{command} needs the role {role} on its keys, and {message}");
+            }
+            _ => {}
+        }
+        failure
+    }
+}
+
+/// The message of a refusal for a role.
+fn refusal_in(failure: &mut Failure) -> Option<&mut String> {
+    let error = match failure {
+        Failure::Client(error) => error,
+        Failure::Import(stopped) => match &mut stopped.cause {
+            Cause::Cluster(error) => error,
+            _ => return None,
+        },
+        _ => return None,
+    };
+    match error {
+        Error::PermissionDenied { message } => Some(message),
+        _ => None,
     }
 }
