@@ -10,7 +10,6 @@ use super::Session;
 use crate::{
     Failure,
     args::{Export, Import},
-    text,
 };
 
 impl<W: Write> Session<'_, W> {
