@@ -17,7 +17,7 @@ const SOON: Duration = Duration::from_secs(60);
 fn module(more: &str) -> Vec<u8> {
     let manifest = r#"(@custom "raftkv" "name=x\nversion=1.0.0\nabi=1\n")"#;
     let body = r#"(memory (export "memory") 1) (func (export "apply")) (func (export "query"))"#;
-    wat::parse_str(format!("(module {manifest} {body} {more})")).unwrap()
+    wat::parse_str(format!("(module {manifest} {more} {body})")).unwrap()
 }
 
 fn assert_it_serves(node: &Node) {
@@ -71,8 +71,10 @@ fn a_node_makes_do_with_little_address_space_or_says_how_much_it_needs() {
 #[test]
 fn a_module_with_a_large_table_of_functions_is_accepted() {
     const FUNCTIONS: usize = 34_000;
-    let numbers: String = (2..FUNCTIONS + 2).map(|number| format!(" {number}")).collect();
-    let table = format!("{} (table funcref (elem {numbers}))", "(func)".repeat(FUNCTIONS));
+    // Imports take room in an instance as other functions do, and no time to compile.
+    let import = r#"(import "raftkv_v1" "next_command" (func (param i32 i32) (result i64)))"#;
+    let numbers: String = (0..FUNCTIONS).map(|number| format!(" {number}")).collect();
+    let table = format!("{} (table funcref (elem {numbers}))", import.repeat(FUNCTIONS));
     let node = NodeOptions::new().shards(1).start();
     let answer = node.http().request("POST", "/admin/plugin", &module(&table)).unwrap();
     assert_eq!(answer.status, 200, "{}", answer.text());
