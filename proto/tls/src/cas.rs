@@ -35,7 +35,7 @@ const CHECKED: &str = "there is a CA, and each list was parsed";
 
 /// The checked content of a file of CAs.
 pub(crate) struct Cas {
-    /// Without the intermediate CAs that a list revokes.
+    /// Without the intermediate CAs that a list revokes, and those below them.
     pub(crate) roots: Arc<RootCertStore>,
     /// The newest comes first, because verification consults only the first list of each CA.
     pub(crate) lists: Vec<List>,
@@ -66,8 +66,7 @@ impl Cas {
             Reverse((list.fields.this_update.to_system_time(), list.entries().len()))
         });
         let mut roots = RootCertStore::empty();
-        let trusted = certificates.iter().filter(|ca| !is_revoked(&lists, ca));
-        roots.add_parsable_certificates(trusted.cloned());
+        roots.add_parsable_certificates(unrevoked(&lists, &certificates).into_iter().cloned());
         if roots.is_empty() {
             return Err(file.error("its lists revoke all of its CAs: add the root CA"));
         }
@@ -118,6 +117,24 @@ impl fmt::Display for Cas {
         let revoked: usize = self.lists.iter().map(|list| list.entries().len()).sum();
         write!(formatter, "CAs: {cas}, revocation lists: {lists}, their entries: {revoked}")
     }
+}
+
+/// The CAs that are neither revoked nor below a revoked one. Each of them is trusted without a path to a root.
+fn unrevoked<'a, 'b>(lists: &[List], cas: &'a [CertificateDer<'b>]) -> Vec<&'a CertificateDer<'b>> {
+    let has_issuer_among = |ca: &CertificateDer<'_>, others: &[&CertificateDer<'_>]| {
+        let Ok(ca) = EndEntityCert::try_from(ca) else { return false };
+        let mut others = others.iter().flat_map(|other| EndEntityCert::try_from(*other));
+        others.any(|other| other.subject() == ca.issuer())
+    };
+    let (mut dropped, mut kept): (Vec<_>, Vec<_>) =
+        cas.iter().partition(|ca| is_revoked(lists, ca));
+    while !dropped.is_empty() {
+        (dropped, kept) = kept
+            .iter()
+            .copied()
+            .partition(|ca| has_issuer_among(ca, &dropped) && !has_issuer_among(ca, &kept));
+    }
+    kept
 }
 
 /// Whether the newest list of a certificate's CA has it. A root cannot revoke itself.

@@ -3,6 +3,8 @@
 //! The node need not know the root that its clients trust, and some clients accept more than RaftKV's do. So
 //! only a chain that all would refuse stops a start. A reload also refuses one that is worse than the last.
 
+use std::time::SystemTime;
+
 use rustls::{
     CertificateError, Error, RootCertStore,
     client::verify_server_cert_signed_by_trust_anchor,
@@ -105,7 +107,16 @@ fn judge(chain: &[CertificateDer<'static>], cas: &[CertificateDer<'static>]) -> 
     };
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(chain.iter().chain(cas).filter(|one| is_root(one)).cloned());
-    let intermediates: Vec<_> = chain[1..].iter().filter(|one| !is_root(one)).cloned().collect();
+    let mut intermediates: Vec<_> =
+        chain[1..].iter().filter(|one| !is_root(one)).cloned().collect();
+    // Beside a current issuer, an expired certificate may be a leftover that clients pass over.
+    let current = |encoded: &CertificateDer<'static>| {
+        Certificate::parse(encoded).ok().filter(|one| one.not_after > SystemTime::now())
+    };
+    let issuer = current(&chain[0]).map(|own| own.issuer);
+    if intermediates.iter().filter_map(current).any(|one| Some(one.subject) == issuer) {
+        intermediates.retain(|one| current(one).is_some());
+    }
     let verify = |roots: &RootCertStore| {
         let own = ParsedCertificate::try_from(&chain[0])?;
         let (now, algorithms) = (UnixTime::now(), provider().signature_verification_algorithms.all);

@@ -253,3 +253,31 @@ async fn an_rsa_key_may_be_in_pkcs1() {
     let alice = pki.client(&pki.issue("alice", CALLER), &version::TLS12);
     send(&mut open(&alice, &server).await).await.unwrap();
 }
+
+#[test]
+fn a_ca_below_a_revoked_one_is_no_longer_trusted() {
+    let pki = Pki::new(ecdsa);
+    let mut lower = params("lower", BYSTANDER);
+    lower.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    let lower = lower.signed_by(&ecdsa(), &pki.intermediate).unwrap().pem();
+    for (serial, trusted) in [(CALLER, 3), (INTERMEDIATE, 1)] {
+        pki.revoke(&pki.root, serial);
+        let root = fs::read_to_string(pki.folder.path().join("ca")).unwrap();
+        let file = format!("{lower}{}{root}", pki.intermediate_pem);
+        let cas = Cas::of(&Pem::new("the CAs", file.as_bytes()).unwrap()).unwrap();
+        assert_eq!(cas.roots.len(), trusted);
+    }
+}
+
+#[test]
+fn an_expired_intermediate_beside_a_current_one_stops_no_node() {
+    let pki = Pki::new(ecdsa);
+    let mut old = params("node:ca", BYSTANDER);
+    old.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    old.not_after = OffsetDateTime::from(SystemTime::now() - DAY);
+    let old = old.signed_by(pki.intermediate.key(), &pki.root).unwrap().pem();
+    let files = Files { ca: None, ..pki.issue("server", SERVER) };
+    let chain = fs::read_to_string(&files.certificate).unwrap();
+    fs::write(&files.certificate, format!("{chain}{old}")).unwrap();
+    Certificates::for_clients(files).unwrap();
+}

@@ -151,6 +151,7 @@ async fn no_call_between_nodes_is_served_without_the_certificate_of_the_node_tha
     assert_ne!(no_key.code(), Code::FailedPrecondition, "the handshake itself fails");
 
     // From here on, node3.crt belongs to a client of that name.
+    fs::remove_file(pki.file("node3.crt")).unwrap();
     pki.certs(&["client", "node3", "--renew"]);
     for (stranger, reason) in [
         (Connector::new(None, SOON), "requires TLS"),
