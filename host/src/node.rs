@@ -258,6 +258,7 @@ impl Node {
     pub async fn serve(self, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
         let Node { raft, network, storage, parts, introduction, disk_watch, listener, .. } = self;
         let (mut following, mut folder) = (self.following, self.folder);
+        let _background_work = StopsBackgroundWork(Arc::clone(&storage));
         let failed = disk::database_failure(&storage, folder.path().to_owned());
         let (peers, streams) = (Arc::clone(&network), Arc::clone(&parts.admission));
         let (known_here, told) = (parts.agent.removed(), network.removed());
@@ -307,8 +308,16 @@ impl Node {
         network.stop();
         raft.shutdown();
         storage.flush()?;
-        storage.stop_background_work();
         Ok(())
+    }
+}
+
+/// Ends a sweep, which would keep the database open, however the node stops.
+struct StopsBackgroundWork(Arc<Storage>);
+
+impl Drop for StopsBackgroundWork {
+    fn drop(&mut self) {
+        self.0.stop_background_work();
     }
 }
 

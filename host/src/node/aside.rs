@@ -26,8 +26,9 @@ use crate::meta::FolderNoted;
 const MOVED: [&str; 2] = ["state", "raft"];
 /// How the names begin of the folders that they are moved to.
 pub(super) const PREFIX: &str = "set-aside-";
-/// Of those that the node has made by itself, this many of the newest are kept.
-const KEPT: usize = 3;
+/// Of those that the node has made by itself, the first and this many of the newest are kept.
+/// After repeated doubts, only the first may have data.
+const KEPT: usize = 2;
 
 /// What a folder was before it was doubted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,7 +134,7 @@ fn remove_oldest(data_dir: &Path, newest: &str) {
         };
         let mut all: Vec<_> = names.filter_map(dated).collect();
         all.sort_unstable();
-        for (_, old) in all.into_iter().rev().skip(KEPT) {
+        for (_, old) in all.into_iter().skip(1).rev().skip(KEPT) {
             match fs::remove_dir_all(&old) {
                 Ok(()) => tracing::warn!("removed {}: {KEPT} newer ones are kept", old.display()),
                 Err(error) => tracing::warn!("cannot remove {}: {error}", old.display()),
@@ -236,10 +237,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_folders_and_those_of_recoveries_are_kept() {
+    fn only_the_first_and_newest_folders_and_those_of_recoveries_are_kept() {
         let path = tempfile::tempdir().unwrap();
         let mut folder = folder_with_data(path.path());
-        let earlier = [("9", false), ("10", false), ("11", true), ("12", true), ("before-1", true)];
+        let earlier = [("9", true), ("10", false), ("11", false), ("12", true), ("before-1", true)];
         let path_of = |name: &str| path.path().join(format!("{PREFIX}{name}"));
         earlier.iter().for_each(|(name, _)| fs::create_dir(path_of(name)).unwrap());
         folder.doubt("is a copy").unwrap();

@@ -50,10 +50,13 @@ pub fn usual_log_bytes(data_dir: &Path) -> u64 {
         .map_or(most, |space| (space.total / LOG_SHARE).clamp(LEAST_LOG_BYTES, most))
 }
 
-/// The default settings of the database in a data folder.
-pub fn usual_storage(data_dir: &Path) -> StorageOptions {
-    Space::to_come(&data_dir.join(STATE))
-        .map_or_else(StorageOptions::default, |space| StorageOptions::within(space.usual_reserve()))
+/// The default settings of the database in a data folder. Compactions also fit a smaller reserve that is set.
+pub fn usual_storage(data_dir: &Path, reserve_bytes: Option<u64>) -> StorageOptions {
+    let usual =
+        Space::to_come(&data_dir.join(STATE)).map_or(u64::MAX, |space| space.usual_reserve());
+    let least = reserve_bytes.filter(|bytes| (1..usual).contains(bytes)).unwrap_or(usual);
+    let compaction_bytes = StorageOptions::within(least).compaction_bytes;
+    StorageOptions { compaction_bytes, ..StorageOptions::within(usual) }
 }
 
 /// The size of a disk, and its free bytes.

@@ -164,12 +164,27 @@ impl Storage {
     pub fn garbage(&self) -> Garbage {
         let deleted = self.ledger.lock().deleted;
         let Some([low, high]) = deleted.bounds() else { return Garbage::default() };
-        let live = self.property("rocksdb.live-sst-files-size").saturating_sub(deleted.bytes);
+        let stored = self.property("rocksdb.live-sst-files-size");
+        let mut live = stored.saturating_sub(deleted.bytes);
+        if live < self.compaction_bytes {
+            // Deleted rows are counted uncompressed.
+            let share = deleted.bytes as f64 / self.uncompressed_bytes().max(stored).max(1) as f64;
+            live = stored.saturating_sub((stored as f64 * share) as u64);
+        }
         Garbage {
             bytes: deleted.bytes,
             among_bytes: self.bytes_between(&low, &high),
             needs_bytes: live.min(self.compaction_bytes),
         }
+    }
+
+    /// The keys and values in all files, before compression.
+    fn uncompressed_bytes(&self) -> u64 {
+        let sums = self.db.property_value("rocksdb.aggregated-table-properties");
+        let sums = sums.ok().flatten().unwrap_or_default();
+        let sums = sums.split(';').filter_map(|sum| sum.trim().split_once('='));
+        let raw = sums.filter(|(name, _)| ["raw key size", "raw value size"].contains(name));
+        raw.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum()
     }
 
     /// Flushes and compacts the slots that have deleted rows, and waits for that. Reads and writes go on.
@@ -243,6 +258,24 @@ mod tests {
             assert_about(storage.approximate_bytes(&[ALL]), 4_000_000 - deleted_bytes, case);
             assert_eq!(storage.garbage(), Garbage::default(), "{case}");
         }
+    }
+
+    #[test]
+    fn a_sweep_of_compressed_rows_needs_space_for_those_that_stay() {
+        let folder = tempfile::tempdir().unwrap();
+        let storage = Storage::open(folder.path(), StorageOptions::default()).unwrap();
+        let mut writes = WriteSet::new();
+        for number in 0..40 {
+            let mut value = vec![0; 500_000];
+            rand::fill(&mut value[..50_000]);
+            writes.put(&key(number), &value);
+        }
+        storage.write(writes).unwrap();
+        storage.flush().unwrap();
+        storage.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+        let stored = storage.approximate_bytes(&[ALL]);
+        delete(&storage, 0..10);
+        assert_about(storage.garbage().needs_bytes, stored / 4 * 3, "30 of 40 rows");
     }
 
     #[test]

@@ -94,6 +94,7 @@ impl Snapshots {
                 Ok(Some(module.len() as u64))
             });
             folders.note_arrived(id, bytes);
+            let is_cramped = made.is_err() && folders.check_own(id).is_err();
             // Files are deleted under the snapshot that is being read when a replica is removed or
             // loses slots, which it may have got back since.
             let made =
@@ -101,8 +102,11 @@ impl Snapshots {
                     true => Ok(made),
                     false => Err("the replica was removed, or has other slots, meanwhile".into()),
                 });
-            if made.is_err() {
+            if let Err(error) = &made {
                 folders.remove(id);
+                if is_cramped {
+                    note_not_made(&folders, &before.record, error);
+                }
             }
             made
         };
@@ -259,7 +263,7 @@ impl Machine {
 
 /// Has the node report that a shard's new replicas get no snapshot, unless that only waits for the space
 /// of other snapshots.
-fn note_not_made(folders: &SnapshotFolders, record: &ShardRecord, error: &io::Error) {
+fn note_not_made(folders: &SnapshotFolders, record: &ShardRecord, error: &dyn std::fmt::Display) {
     if !folders.is_idle() {
         return;
     }

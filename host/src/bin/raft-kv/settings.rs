@@ -189,6 +189,8 @@ impl Settings {
         let usual_folder = PathBuf::from("./data").join(&node_id);
         let data_dir = sources.option("data-dir", arguments.data_dir, usual_folder)?;
         let usual_reserve = "a twentieth of the disk, from 256 MiB to 1 GiB, but at most a quarter";
+        let disk_reserve_bytes =
+            sources.optional("storage.disk-reserve-bytes", None, usual_reserve)?;
         let node = NodeConfig {
             node_id,
             host,
@@ -211,12 +213,8 @@ impl Settings {
                 plugin: sources.optional("plugin", arguments.plugin, "the key-value store")?,
             },
             limits: node_limits(&mut sources)?,
-            storage: storage(&mut sources, &data_dir)?,
-            disk_reserve_bytes: sources.optional(
-                "storage.disk-reserve-bytes",
-                None,
-                usual_reserve,
-            )?,
+            storage: storage(&mut sources, usual_storage(&data_dir, disk_reserve_bytes))?,
+            disk_reserve_bytes,
             balancer: balancer(&mut sources, arguments.replace_after)?,
             upgrade: upgrade::upgrade(&mut sources)?,
             compiler: compiler(&mut sources)?,
@@ -397,8 +395,7 @@ fn compiler(sources: &mut Sources) -> Result<Compiler, String> {
     Ok(Compiler::Process { program, limits })
 }
 
-fn storage(sources: &mut Sources, data_dir: &Path) -> Result<StorageOptions, String> {
-    let default = usual_storage(data_dir);
+fn storage(sources: &mut Sources, default: StorageOptions) -> Result<StorageOptions, String> {
     Ok(StorageOptions {
         memtable_bytes: sources.clamped(
             "storage.memtable-bytes",

@@ -185,15 +185,20 @@ fn rotate(path: &Path) -> io::Result<()> {
     let mut old = path.as_os_str().to_owned();
     old.push(OLD_SUFFIX);
     fs::rename(path, old)
-        .map_err(|error| io::Error::other(format!("it is full, and cannot be renamed: {error}")))
 }
 
 fn append_all(path: &Path, queue: &Receiver<String>) {
-    let mut is_failing = false;
+    let (mut is_failing, mut is_overdue) = (false, false);
     while let Ok(first) = queue.recv() {
         let lines: Vec<String> =
             [first].into_iter().chain(queue.try_iter().take(QUEUED_LINES)).collect();
-        let written = rotate(path).and_then(|()| open(path)).and_then(|mut file| {
+        let rotated = rotate(path);
+        if let (Err(error), false) = (&rotated, is_overdue) {
+            let path = path.display();
+            tracing::warn!("cannot rename the full audit log {path}: {error}; rotate it yourself");
+        }
+        is_overdue = rotated.is_err();
+        let written = open(path).and_then(|mut file| {
             file.write_all(lines.concat().as_bytes())?;
             // A pipe or a terminal cannot be synced.
             if file.metadata()?.is_file() { file.sync_data() } else { Ok(()) }
