@@ -260,7 +260,7 @@ mod tests {
         // From now on each write fails.
         drop(open);
         for _ in 0..3 {
-            assert!(queue.push(&as_one(b"one line\nin two parts\n")));
+            assert!(queue.push(b"one line\n    in two parts\n"));
             queue.flush(Duration::from_secs(20));
         }
         assert_eq!(queue.state.lock().dropped, 3);

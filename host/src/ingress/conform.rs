@@ -72,7 +72,7 @@ fn is_whole(range: &str, headers: &HeaderMap) -> bool {
     let Some((last, length)) = numbers else { return false };
     let (Ok(last), Ok(bytes)) = (last.parse::<u64>(), length.parse::<u64>()) else { return false };
     bytes.checked_sub(1) == Some(last)
-        && headers.get(header::CONTENT_LENGTH).is_none_or(|declared| declared == length)
+        && headers.get(header::CONTENT_LENGTH).is_some_and(|declared| declared == length)
 }
 
 /// Whether a list of codings names one other than `known` and `identity`, which stands for none.

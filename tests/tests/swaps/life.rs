@@ -298,7 +298,7 @@ async fn a_rollback_restores_the_limits_of_the_previous_version_in_a_child_too()
     let (one, two) = (Version::new(1), Version::new(2));
     let cluster = three_nodes(&one, 1);
     upload(&cluster, 0, &two);
-    for (version, fuel) in [(&one, 5_000_000), (&two, 1)] {
+    for (version, fuel) in [(&one, 5_000_000), (&two, 300)] {
         let answer = activate(&cluster, 0, version, &json!({"fuel": fuel}));
         assert_eq!(answer.status, 200, "{}", answer.text());
     }

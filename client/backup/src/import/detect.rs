@@ -5,7 +5,7 @@
 
 use super::{
     BATCH_BYTES, BATCH_KEYS,
-    record::{Cell, Emit, Fields, NAMESPACE, PARTITION, VALUE},
+    record::{Cell, Emit, FLAGS, Fields, NAMESPACE, PARTITION, VALUE},
     report::{
         Fault, ImportFormat,
         ImportFormat::{Consul, Etcd, Json},
@@ -104,6 +104,8 @@ fn evidence(fields: &Fields, within: Within) -> Option<ImportFormat> {
     let owner = if within == Within::EtcdAnswer { Some(Etcd) } else { fields.owner() };
     match owner {
         Some(Etcd) if fields.get(VALUE).is_none() => None,
+        // Consul always writes flags. Its other fields have names that anyone might use.
+        Some(Consul) if fields.get(FLAGS).is_none() && fields.has_base64_value() => None,
         // Consul also takes an array without flags.
         None if within == Within::Array && fields.has_base64_value() => None,
         owner => Some(owner.unwrap_or(Json)),

@@ -235,7 +235,7 @@ impl Sources {
             None => self.variable(key)?,
         };
         self.keys.insert(key.to_owned());
-        self.variables.insert(variable_name(key), given.is_some());
+        self.variables.insert(variable_name(key), given.is_some() || in_file.is_some());
         Ok(given.or_else(|| in_file.map(|value| (value, "file".to_owned()))))
     }
 
