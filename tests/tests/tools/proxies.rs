@@ -41,7 +41,7 @@ impl Proxy {
             let kinds = ["client_body", "proxy", "fastcgi", "scgi", "uwsgi"];
             let folders = kinds.map(|kind| format!("{kind}_temp_path {kind};")).join(" ");
             settings = format!(
-                "daemon off; master_process off; pid pid; error_log stderr; events {{}}
+                "daemon off; master_process off; pid pid; error_log stderr crit; events {{}}
                  http {{ access_log off; {folders}\n{settings} }}"
             );
             command.arg("-p").arg(folder.path()).arg("-c");
@@ -115,23 +115,27 @@ fn documented(program: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs other tools: make test-tools"]
 async fn clients_that_reach_only_a_proxy_with_its_defaults_are_served() {
-    // Both end idle streams after 2 s instead of about a minute.
     let nginx = "server { listen 8080; location / { proxy_pass http://10.0.0.1:5001; } }
-        server { listen 8081 http2; location / { grpc_pass 10.0.0.1:5001; grpc_read_timeout 2s; } }";
-    let haproxy = "listen kv\n bind :8080\n mode http\n timeout connect 5s\n timeout client 2s\n \
-        timeout server 50s\n retries 0\n server node1 10.0.0.1:5001 proto h2\n";
+        server { listen 8081 http2; location / { grpc_pass 10.0.0.1:5001; grpc_read_timeout 60s; } }";
+    let haproxy = "listen kv\n bind :8080\n mode http\n timeout connect 5s\n timeout client 60s\n \
+        timeout server 60s\n retries 0\n server node1 10.0.0.1:5001 proto h2\n";
     for (program, settings) in [("nginx", nginx), ("haproxy", haproxy)] {
         let closed = ReservedPort::take();
         let node = NodeOptions::new().shards(2).arg(format!("--advertise={}", closed.address()));
         let mut node = node.start();
-        let proxy = Proxy::start(program, settings, &[node.address()]);
-        let client = proxy.assert_it_serves("localhost", 1000).await;
+        let hasty = Proxy::start(program, &settings.replace("60s", "2s"), &[node.address()]);
+        let client = RaftKVClient::builder().endpoints(hasty.grpc.to_string());
+        let client = client.request_timeout(SOON).connect().await.unwrap();
+        client.put("first", "value").await.unwrap();
         eventually("the proxy to end the idle stream", SOON, async || {
             let metrics = node.http().get("/metrics").unwrap().text();
             metrics.contains("\nraftkv_server_connections 1\n").then_some(())
         })
         .await;
         client.put("later", "value").await.unwrap();
+
+        let proxy = Proxy::start(program, settings, &[node.address()]);
+        let client = proxy.assert_it_serves("localhost", 1000).await;
         // More than nginx allows on one stream.
         for number in 0..8 {
             client.put(format!("large{number}"), vec![0; 256 << 10]).await.unwrap();
