@@ -34,6 +34,8 @@ struct Row<'a> {
     grpc: Option<(Code, &'a str)>,
     /// Whether a `HEAD` is refused alike.
     refuses_head: bool,
+    /// The lengths of the values that gRPC is refused with.
+    grpc_bytes: &'a [usize],
 }
 
 impl<'a> Row<'a> {
@@ -41,7 +43,7 @@ impl<'a> Row<'a> {
     fn put(says: &'a str) -> Self {
         let (path, rpc) = ("/kv/key", "/raftkv.v1.Kv/Put");
         let call = Call { path, rpc, header: None, tls: None, stalls: false };
-        Row { call, says, json: None, grpc: None, refuses_head: true }
+        Row { call, says, json: None, grpc: None, refuses_head: true, grpc_bytes: &[SMALL, LARGE] }
     }
 
     fn exhausted(bound: &'a str) -> Self {
@@ -83,7 +85,7 @@ impl<'a> Row<'a> {
             }
         }
         if self.grpc.is_some() {
-            cases.extend([SMALL, LARGE].map(|bytes| (Protocol::Grpc, "POST", bytes)));
+            cases.extend(self.grpc_bytes.iter().map(|bytes| (Protocol::Grpc, "POST", *bytes)));
         }
         cases
     }
@@ -249,7 +251,9 @@ async fn a_body_that_finds_no_room_gets_its_refusals() {
     wait_for("the room to fill", SOON, || {
         (node.http().request("PUT", "/kv/key", &[0; 17]).unwrap().status == 429).then_some(())
     });
-    assert_refused(node.address(), &[Row::exhausted("(max-incoming-bytes)").but_not_head()]).await;
+    // A message that arrives in one piece is never held, and needs no room.
+    let row = Row { grpc_bytes: &[LARGE], ..Row::exhausted("(max-incoming-bytes)") };
+    assert_refused(node.address(), &[row.but_not_head()]).await;
 }
 
 #[tokio::test]

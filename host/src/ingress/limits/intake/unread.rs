@@ -48,7 +48,11 @@ impl Drop for Unread {
         arriving.release();
         let Ok(runtime) = Handle::try_current() else { return };
         runtime.spawn(async move {
-            while arriving.progress == Progress::Draining && arriving.come <= DRAINED_BYTES {
+            // Once it has answered, hyper ends a body of a declared length only with the next request.
+            while arriving.progress == Progress::Draining
+                && arriving.come <= DRAINED_BYTES
+                && !body.is_end_stream()
+            {
                 arriving.receive(&mut body).await;
             }
             if arriving.progress == Progress::Refused {
