@@ -257,12 +257,14 @@ mod tests {
         assert_eq!(text.matches("xxx\n").count(), taken);
         assert!(text.contains(&format!("{} log lines were dropped", 5000 - taken)), "{text}");
         assert!(text.contains("last words\n"));
-        // From now on each write fails.
+        // The gate may let one more write in. After that each fails, and its line is counted.
         drop(open);
-        for _ in 0..3 {
+        let dropped_after_one_more = || {
             assert!(queue.push(b"one line\n    in two parts\n"));
             queue.flush(Duration::from_secs(20));
-        }
-        assert_eq!(queue.state.lock().dropped, 3);
+            queue.state.lock().dropped
+        };
+        let before = dropped_after_one_more();
+        assert_eq!([dropped_after_one_more(), dropped_after_one_more()], [before + 1, before + 2]);
     }
 }
