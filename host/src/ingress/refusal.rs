@@ -138,6 +138,7 @@ pub(super) async fn discard(mut body: Body) {
     let rest = async move {
         let mut length = 0;
         while length <= DRAINED_BYTES
+            && !body.is_end_stream()
             && let Some(Ok(frame)) = body.frame().await
         {
             length += frame.data_ref().map_or(0, |data| data.len());
