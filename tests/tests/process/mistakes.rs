@@ -100,7 +100,7 @@ fn a_value_is_taken_in_the_forms_that_people_write() {
 #[test]
 fn the_packaged_file_has_its_join_above_the_tables() {
     let file = fs::read_to_string(workspace().join("packaging/raft-kv.toml")).unwrap();
-    let enabled = ["join", "[peers]", "ca ", "cert ", "key "]
+    let enabled = ["   join", "[peers]", "ca ", "cert ", "key "]
         .iter()
         .fold(file, |file, start| file.replace(&format!("\n#{start}"), &format!("\n{start}")));
     assert_taken(&print("", enabled), "\njoin = \"10.0.0.1:5001\"");
