@@ -75,8 +75,8 @@ fn a_module_with_a_large_table_of_functions_is_accepted() {
     let import = r#"(import "raftkv_v1" "next_command" (func (param i32 i32) (result i64)))"#;
     let numbers: String = (0..FUNCTIONS).map(|number| format!(" {number}")).collect();
     let table = format!("{} (table funcref (elem {numbers}))", import.repeat(FUNCTIONS));
-    let node = NodeOptions::new().shards(1).start();
-    let answer = node.http().request("POST", "/admin/plugin", &module(&table)).unwrap();
+    let (module, node) = (module(&table), NodeOptions::new().shards(1).start());
+    let answer = node.http().request("POST", "/admin/plugin", &module).unwrap();
     assert_eq!(answer.status, 200, "{}", answer.text());
 }
 
