@@ -135,7 +135,7 @@ fn a_clients_certificate_from_openssl_works_or_is_explained() {
         let found = files.get(&node, "leaf", Some(own));
         assert!(found.contains(said), "{own}: {found}");
     }
-    let log = start(options("list1")).err().expect("a list of version 1 is refused");
+    let log = start(options("list1")).expect_err("a list of version 1 is refused");
     assert!(log.contains("set `crlnumber`"), "{log}");
     let found = files.get(&start(options("list2")).unwrap(), "leaf", Some("good"));
     assert!(found.contains("was revoked"), "{found}");
