@@ -179,7 +179,7 @@ async fn wrong_or_ambiguous_input_is_refused_with_one_place_and_its_cause() {
         (b"[\r\n{\"key\":\"a\",\"flags\":0,\"value\":\"?\"}]", "line 2: value is not base64"),
         (
             br#"{"key":"a","value":"test","partition":0}"#,
-            "the values may be text or base64",
+            "line 1: the values may be text or base64",
         ),
         (
             br#"[{"key":"a","flags":0,"value":"","namespace":"x"},{"key":"a","value":"","namespace":"y"}]"#,
