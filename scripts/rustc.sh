@@ -15,7 +15,7 @@ for argument; do
             # The libraries that it links and the programs that it starts are optimised.
             case ${CARGO_PKG_NAME:-}/${CARGO_CRATE_NAME:-} in
                 raft-lite-sim/* | raft-kv-controller/* | */hostile) ;;
-                *) set -- "$@" -C opt-level=0 ;;
+                *) set -- "$@" -C opt-level=0 -C debuginfo=0 ;;
             esac
             ;;
         'feature="simulation"' | raft_lite_sim) set -- "$@" -C overflow-checks=on -C debug-assertions=on ;;
