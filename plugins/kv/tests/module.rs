@@ -13,7 +13,7 @@ const MODULES: [(&str, &str); 3] = [
     ("0.3.0", "8accf5b66043e4abcd8bc7ee50109705958ff3372a5544e750f2b316b5476d2b"),
     // Released with commit 0d2f02e8.
     ("0.3.1", "fd01d4719f4bab0e17e9771a55fcecef605fa3973c11f5d93a50e7a89a54f847"),
-    ("0.4.0", "171d7008f8a510fd80f2ef4c47abbdb10ebc9440a04694e2197dba7b5bc81ef8"),
+    ("0.4.0", "02f1ed3cb24a235d09211454806f668786e66b58d13bbb64e962e3fecfb7a2d6"),
 ];
 
 fn root() -> PathBuf {
