@@ -21,7 +21,7 @@ pub const OF_CLIENTS: [(&str, &[&str]); 6] = [
     ("RAFT_KV_KEY", &["private_key"]),
 ];
 
-/// A name may have one wrong letter for every so many, and be a typo.
+/// A name counts as a typo with up to one edit for this many letters.
 const LETTERS_PER_EDIT: usize = 5;
 const MOST_EDITS: usize = 2;
 /// A shorter name with more letters at its end is another word, as `KEYS` is to `KEY`.

@@ -81,7 +81,7 @@ impl SnapshotFolders {
         SnapshotFolders { reserve_bytes, ..self }
     }
 
-    /// Fetches only snapshots that also fit into the database in `folder`, and leave so many bytes free there.
+    /// Fetches only snapshots that also fit into the database in `folder`, and leave `reserve_bytes` free there.
     pub fn for_database(self, folder: PathBuf, reserve_bytes: u64) -> Self {
         SnapshotFolders { database: Some((folder, reserve_bytes)), ..self }
     }

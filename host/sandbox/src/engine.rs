@@ -49,7 +49,7 @@ const MEMORY_GUARD_BYTES: u64 = 32 << 20;
 
 /// Instances that one executor keeps, of as many modules, if there is address space for them.
 const MAX_KEPT_INSTANCES: usize = 4;
-/// The pool leaves the rest of the process at least the address space of so many instances.
+/// The pool leaves the rest of the process at least the address space of this many instances.
 const SPARE_INSTANCES: usize = 2;
 /// Bytes of an instance's own records: twice what a module at all limits of the checks needs, mostly 32 bytes
 /// for each function in a table. An instance allocates only what it uses.
@@ -264,7 +264,7 @@ fn memory(config: &mut Config) {
     config.table_lazy_init(true);
 }
 
-/// The bytes that a pool of so many instances reserves.
+/// The address space that a pool of this size reserves, in bytes.
 fn address_space(instances: usize) -> u64 {
     let tables = MAX_TABLES * (MAX_TABLE_ELEMENTS * size_of::<usize>()) as u64;
     (instances as u64).saturating_mul(MEMORY_RESERVATION_BYTES + MEMORY_GUARD_BYTES + tables)

@@ -143,7 +143,7 @@ impl Pair {
         Pair { certificate: file("crt"), key: file("key") }
     }
 
-    /// The holder of the certificate that is to be replaced, if there is one.
+    /// The holder of the certificate being renewed, if there is one.
     fn renewed(&self, lifetime: &Lifetime) -> Result<Option<Holder>, Failure> {
         let is_renewal = lifetime.renew && self.certificate.exists();
         is_renewal.then(|| Holder::of(&self.certificate)).transpose().map_err(|error| {

@@ -1,8 +1,8 @@
 //! Where the lines of the audit log go: to the node's log, and to a file of their own if there is one.
 //!
 //! A thread appends to the file and syncs it, so no request waits for that disk. The file is opened for
-//! each batch of lines, so it can be rotated by renaming. The thread does that itself with a file that nobody
-//! else has rotated.
+//! each batch of lines, so it can be rotated by renaming. The thread also renames a file that reaches its
+//! size limit.
 
 use std::{
     collections::HashMap,

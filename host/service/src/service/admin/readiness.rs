@@ -123,7 +123,7 @@ impl AdminFront {
     /// Fails until another node was reached once. A later loss of contact may be the others' fault.
     fn first_contact(&self) -> Result<(), String> {
         if !self.has_had_contact.load(Relaxed) {
-            // The only voter needs nobody, and a node that is to join may find only ready ones.
+            // A sole voter needs no peer, and a joining node may find only ready ones.
             let missing = self.routing.missing_votes(META_GROUP);
             if !missing.is_empty() && self.network.any_peer().is_none() {
                 return Err(format!("the node has reached no other since its start{missing}"));
