@@ -131,11 +131,12 @@ impl Call {
         group: GroupId,
         plugin: &PluginId,
         allowance: Allowance,
+        config: Bytes,
         force: bool,
     ) -> Self {
         let Allowance { fuel, memory_bytes, .. } = allowance;
         let plugin = Bytes::copy_from_slice(plugin);
-        let order = TrySwitchOrder { group: group.0, plugin, fuel, memory_bytes, force };
+        let order = TrySwitchOrder { group: group.0, plugin, fuel, memory_bytes, force, config };
         Call::OrderLeader { group, kind: Kind::TrySwitch(order), within: TRY_WITHIN }
     }
 

@@ -1,5 +1,5 @@
 //! The controller as a whole: it routes events to its jobs. Each running operation is a job, and so are
-//! the rounds of reports, the guard and the balancer.
+//! the rounds of reports, the quotas, the guard and the balancer.
 //!
 //! For a moment two nodes may both run a controller. That does no harm: every change of a shard is valid
 //! at one epoch, and meta takes every step once.
@@ -21,6 +21,7 @@ use crate::{
     isolated::Isolated,
     observed::Observed,
     progress::Progress,
+    quotas,
     reports::Reports,
 };
 
@@ -112,7 +113,9 @@ impl Controller {
         }
         let Controller { cx, exchange, operations, .. } = self;
         for operation in cx.newest.state.operations.values().filter(|o| o.is_running()) {
-            if !operations.contains_key(&operation.id) {
+            if let Some(progress) = operations.get(&operation.id) {
+                progress.wake_on_news(cx, exchange);
+            } else {
                 let progress = Progress::isolated(operation.id, cx, exchange, |exchange| {
                     Some(Progress::begin(operation, cx, exchange))
                 });
@@ -150,11 +153,14 @@ impl Controller {
             Job::Reports => {
                 let Some(seen) = self.reports.finish(reply) else { return };
                 cx.observed.note_reports(&seen.nodes, seen.at);
+                quotas::check(cx, exchange);
                 self.balancer.run(cx, exchange, |balancer, _| {
                     balancer.note(&cx.observed, &cx.newest.state, cx.now);
                 });
                 self.guard.run(cx, exchange, |guard, exchange| guard.check(seen, cx, exchange));
             }
+            // The next round of reports repeats a call that has failed.
+            Job::Quotas => {}
             Job::Guard => {
                 self.guard.run(cx, exchange, |guard, exchange| guard.resume(reply, exchange))
             }

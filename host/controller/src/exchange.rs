@@ -48,7 +48,7 @@ impl CallId {
     pub fn operation(self) -> Option<OperationId> {
         match self.job {
             Job::Operation(id) => Some(id),
-            Job::Reports | Job::Guard | Job::Balancer => None,
+            Job::Reports | Job::Guard | Job::Balancer | Job::Quotas => None,
         }
     }
 }
@@ -60,6 +60,7 @@ pub(crate) enum Job {
     Reports,
     Guard,
     Balancer,
+    Quotas,
 }
 
 /// Timers that are due together fire in this order.

@@ -136,8 +136,13 @@ impl Guard {
             Some(Duty::FreshInstances(shard)) => {
                 let (plugin, allowance) =
                     (shard.plugin, Allowance { fresh_instances: true, ..shard.allowance });
-                let change =
-                    ShardChange::Activate { plugin, allowance, force: true, restores: None };
+                let change = ShardChange::Activate {
+                    plugin,
+                    allowance,
+                    config: shard.config.clone(),
+                    force: true,
+                    restores: None,
+                };
                 Call::Change { group: shard.group, epoch: shard.epoch, change, within }
             }
             Some(Duty::Fence {

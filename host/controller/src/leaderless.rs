@@ -61,7 +61,9 @@ pub(crate) fn begin(at: &Attempt<'_>, error: &ControlError) -> Plan {
             let message = "the rebuilt shard has lost its leader again".to_owned();
             Verdict::Over(Outcome::Done, message).into()
         }
-        OperationKind::RebuildShard(_) => Verdict::Wait(error).into(),
+        OperationKind::RebuildShard(_)
+        | OperationKind::CreateKeyspace(_)
+        | OperationKind::DeleteKeyspace(_) => Verdict::Wait(error).into(),
         kind => survey_next(at, Inquiry { error, is_given_up, groups: kind.groups().collect() }),
     }
 }

@@ -1,5 +1,6 @@
 //! The control plane. It runs on the node that leads meta: it drives operations (create, split, merge,
-//! move, delete, drain, activate, rebuild) step by step, balances the cluster, and compares replicas.
+//! move, delete, drain, activate, rebuild) on shards and keyspaces step by step, balances the cluster,
+//! checks byte quotas, and compares replicas.
 //!
 //! A driver feeds [`Event`]s to [`Controller::next`], and performs the [`Action`]s that it returns. The
 //! other exports are rules and queries that the node's own requests share with the controller.
@@ -32,6 +33,7 @@ mod operations;
 mod patience;
 mod placement;
 mod progress;
+mod quotas;
 mod repair;
 mod reports;
 mod survey;

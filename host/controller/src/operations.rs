@@ -3,7 +3,9 @@
 
 mod activate;
 mod create;
+mod create_keyspace;
 mod delete;
+mod delete_keyspace;
 mod drain;
 pub(crate) mod merge;
 pub(crate) mod migrate;
@@ -39,6 +41,7 @@ stages! {
     Activate(activate::Stage),
     Create(create::Stage),
     Delete(delete::Stage),
+    DeleteKeyspace(delete_keyspace::Stage),
     Drain(drain::Stage),
     Leaderless(leaderless::Stage),
     Merge(merge::Stage),
@@ -61,6 +64,8 @@ impl Attempt<'_> {
             OperationKind::Activate(activate) => activate::begin(self, activate),
             OperationKind::Rebuild(rebuild) => rebuild::begin(self, rebuild),
             OperationKind::RebuildShard(rebuild) => refound::begin(self, rebuild),
+            OperationKind::CreateKeyspace(create) => create_keyspace::begin(self, create),
+            OperationKind::DeleteKeyspace(delete) => delete_keyspace::begin(self, delete),
         }
     }
 
@@ -71,6 +76,9 @@ impl Attempt<'_> {
                 activate::resume(self, of, stage, reply)
             }
             (Stage::Delete(stage), Kind::Delete(of)) => delete::resume(self, of, stage, reply),
+            (Stage::DeleteKeyspace(stage), Kind::DeleteKeyspace(of)) => {
+                delete_keyspace::resume(self, of, stage, reply)
+            }
             (Stage::Drain(stage), Kind::RemoveNode(of)) => drain::resume(self, of, stage, reply),
             (Stage::Merge(stage), Kind::Merge(of)) => merge::resume(self, of, stage, reply),
             (Stage::Refound(stage), Kind::RebuildShard(of)) => {
@@ -90,7 +98,9 @@ impl Attempt<'_> {
 pub(crate) fn may_be_given_up(copy: &MetaState, kind: &OperationKind) -> bool {
     match kind {
         OperationKind::Create(create) => create.is_founding() || create.step == CreateStep::Move,
-        OperationKind::Move(_) | OperationKind::Rebuild(_) => true,
+        OperationKind::Move(_) | OperationKind::Rebuild(_) | OperationKind::CreateKeyspace(_) => {
+            true
+        }
         OperationKind::Merge(merge) => merge.step == MergeStep::Align,
         // While the new group is being opened, only its node knows whether it has taken writes.
         OperationKind::RebuildShard(rebuild) => {
@@ -98,6 +108,7 @@ pub(crate) fn may_be_given_up(copy: &MetaState, kind: &OperationKind) -> bool {
         }
         OperationKind::Split(_)
         | OperationKind::Delete(_)
+        | OperationKind::DeleteKeyspace(_)
         | OperationKind::RemoveNode(_)
         | OperationKind::AddPlugin(_)
         | OperationKind::Activate(_) => false,

@@ -49,6 +49,21 @@ impl Waits {
         self.0.get(&operation).map_or(Duration::ZERO, |(_, at)| now.saturating_duration_since(*at))
     }
 
+    /// The same, but zero if one of its shards has changed since the last review.
+    pub(crate) fn idle_at(
+        &self,
+        copy: &MetaState,
+        operation: &Operation,
+        now: Instant,
+    ) -> Duration {
+        match self.0.get(&operation.id) {
+            Some((mark, _)) if mark.epochs == epochs(copy, &operation.kind) => {
+                self.idle(operation.id, now)
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
     /// The number of operations without progress for this long.
     pub(crate) fn stuck(&self, least: Duration, now: Instant) -> usize {
         self.0.keys().filter(|operation| self.idle(**operation, now) >= least).count()
@@ -81,7 +96,6 @@ impl Observed {
         operation: &Operation,
         left: &BTreeMap<NodeId, usize>,
     ) -> Mark {
-        let epoch = |group: GroupId| copy.shards.get(&group).map(|shard| shard.epoch);
         let kind = &operation.kind;
         let (attempt, left) = match kind {
             OperationKind::Merge(merge) => (merge.attempt, merge.sources.len()),
@@ -94,7 +108,7 @@ impl Observed {
             step: kind.step_name(),
             attempt,
             left,
-            epochs: kind.groups().map(epoch).collect(),
+            epochs: epochs(copy, kind),
             arrived: coming(copy, kind).map_or((0, 0), |(group, node)| self.progress(&node, group)),
         }
     }
@@ -148,6 +162,10 @@ impl Observed {
     }
 }
 
+fn epochs(copy: &MetaState, kind: &OperationKind) -> Vec<Option<Epoch>> {
+    kind.groups().map(|group| copy.shards.get(&group).map(|shard| shard.epoch)).collect()
+}
+
 /// The number of replicas on the source node of each running operation, in one walk over the shards.
 fn replicas_on_sources(copy: &MetaState) -> BTreeMap<NodeId, usize> {
     let running = copy.operations.values().filter(|operation| operation.is_running());
@@ -172,6 +190,10 @@ fn coming(copy: &MetaState, kind: &OperationKind) -> Option<(GroupId, String)> {
         OperationKind::Create(create) if create.step == CreateStep::Move => {
             towards(create.child, &create.nodes)
         }
+        OperationKind::CreateKeyspace(create) => match copy.shards.contains_key(&create.first) {
+            true => towards(create.first, &create.terms.nodes),
+            false => Some((create.first, create.terms.nodes.first()?.clone())),
+        },
         OperationKind::Move(moved) => Some((moved.group, moved.movement.to()?.to_owned())),
         OperationKind::Merge(merge) if merge.step == MergeStep::Align => {
             let nodes: Vec<String> =

@@ -15,7 +15,7 @@ use crate::{
     attempt::{Attempt, Next, Plan, Then, Verdict},
     call::Call,
     context::Context,
-    exchange::{Ask, Exchange, Job, Metric, Reply},
+    exchange::{Ask, Exchange, Job, Metric, Reply, Timer},
     isolated::PAUSE_AFTER_PANIC,
     leaderless,
 };
@@ -124,6 +124,19 @@ impl Progress {
         Some(self)
     }
 
+    /// Ends the pause of a keyspace's creation or deletion if meta has news of its shards. These take many
+    /// short attempts, and would spend most of their time in pauses.
+    pub(crate) fn wake_on_news(&self, cx: &Context, exchange: &mut Exchange) {
+        let epoch = |copy: &MetaState, group| copy.shards.get(&group).map(|shard| shard.epoch);
+        if matches!(self.waiting, Waiting::Pause)
+            && let Some(Operation { kind, .. }) = self.copy.operations.get(&self.id)
+            && kind.holds_keyspace()
+            && kind.groups().any(|group| epoch(&self.copy, group) != epoch(&cx.newest.state, group))
+        {
+            exchange.set_timer(Timer::Deadline(Job::Operation(self.id)), cx.now);
+        }
+    }
+
     fn attempt<'a>(&'a self, cx: &'a Context) -> Attempt<'a> {
         let operation = &self.copy.operations[&self.id];
         Attempt { cx, copy: &self.copy, operation, since: self.step.1 }
@@ -164,7 +177,8 @@ impl Progress {
             }
             Verdict::Wait(reason) => {
                 if cx.since(self.noted) < NOTE_EVERY || reason == after.message {
-                    return self.pause(PAUSE * (1 + self.failures.min(9)), cx, exchange);
+                    self.pause(PAUSE * (1 + self.failures.min(9)), cx, exchange);
+                    return self.wake_on_news(cx, exchange);
                 }
                 (self.noted, after.message) = (cx.now, reason);
             }

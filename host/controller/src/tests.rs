@@ -21,6 +21,7 @@ mod duties;
 mod events;
 mod guard;
 mod harness;
+mod keyspaces;
 mod merge;
 mod migrate;
 mod panics;

@@ -2,6 +2,7 @@
 //!
 //! - [`ShardDescriptor`]: what a shard is. A replica stores it with its [`ReplicaState`], as a
 //!   [`ShardRecord`].
+//! - [`Keyspace`]: the range of slots that a shard stays within.
 //! - [`ShardChange`]: what an entry in a shard's log makes of the replicas on a node.
 //! - [`install`], [`refound`] and their like: the same for a replica that comes or goes other than
 //!   by its own log.
@@ -22,6 +23,7 @@
 
 #[cfg(test)]
 mod frozen;
+mod keyspace;
 mod lineage;
 pub mod meta;
 mod ownership;
@@ -33,6 +35,7 @@ mod routing_key;
 mod shard_change;
 mod slots;
 
+pub use keyspace::{Keyspace, KeyspaceId, MAX_KEYSPACE_SLOTS};
 pub use lineage::{Generation, INDEXES_SKIPPED, LastKnown, Lineage, MAX_RESTORED_INDEX};
 pub use ownership::unowned;
 pub use plugin_fit::{KV_PLUGIN, KV_PROTOCOL, check_caller, check_protocol};

@@ -1,4 +1,4 @@
-//! What the cluster knows of itself: its nodes, its shards, which slots they own, and
+//! What the cluster knows of itself: its nodes, keyspaces and shards, which slots they own, and
 //! the operations under way.
 //!
 //! This is the state of the group *meta*, a Raft group like any other whose state
@@ -12,7 +12,7 @@
 //! - a group that ended (deleted, or merged into another) never comes back: a number is
 //!   given once, and a group that has one and is neither listed nor expected has ended;
 //! - an operation takes part in no other's shards while it runs, those that change plugins excepted:
-//!   of these, one at a time changes any;
+//!   of these, one at a time runs in a keyspace. The deletion of a keyspace ends or awaits all others in it;
 //! - name and version stand for one module, as long as it is known.
 //!
 //! Nothing here does input or output.
@@ -21,6 +21,7 @@ mod begin;
 mod command;
 mod feed;
 mod join_token;
+mod keyspace;
 mod kinds;
 mod level;
 mod node;
@@ -43,6 +44,7 @@ pub use command::{
 };
 pub use feed::{History, Watcher};
 pub use join_token::{JoinToken, MAX_JOIN_TOKENS, PutJoinToken, SpendJoinToken};
+pub use keyspace::{KeyspaceEntry, KeyspaceState, NoteSizes, Quota, SetQuota};
 pub use kinds::*;
 pub use level::RaiseLevel;
 pub use node::{FolderId, MAX_REMOVED_NODES, NodeEntry};

@@ -42,7 +42,7 @@ impl MetaState {
         let mut shards = self.shards.clone();
         for own in replicas {
             let is_older = shards.get(&own.group).is_some_and(|known| known.epoch >= own.epoch);
-            if is_older || self.has_ended(own.group) {
+            if is_older || self.is_gone(own) {
                 continue;
             }
             for source in &own.absorbed {

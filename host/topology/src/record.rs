@@ -7,6 +7,7 @@ use std::{
     ops::Deref,
 };
 
+use bytes::Bytes;
 use raft_lite::{
     Command, Epoch, GroupDescriptor, GroupId, INITIAL_POSITION, Index, LogPosition, Membership,
     MembershipChange, NodeId, Rejection, ReplicaId, ReplicaRecord, Term, planted,
@@ -14,6 +15,7 @@ use raft_lite::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
+    keyspace::Keyspace,
     lineage::Lineage,
     meta::OperationId,
     restore::BackupId,
@@ -94,6 +96,12 @@ pub struct ShardDescriptor {
     pub timed_since: Epoch,
     /// Where its data come from.
     pub lineage: Lineage,
+    /// Its keyspace, for ever.
+    pub keyspace: Keyspace,
+    /// The configuration that its plugin can read.
+    pub config: Bytes,
+    /// The configuration that the previous plugin had last; a rollback restores it.
+    pub previous_config: Bytes,
 }
 
 /// What one command may use, where the shard says so; 0 for what every shard has unless it does.
@@ -135,6 +143,11 @@ pub enum Phase {
     /// It takes no writes, no reads that must be fresh and no changes: it is about to be
     /// merged into another shard.
     Frozen(Frozen),
+    /// It is empty, and takes nothing while the other shards of its keyspace are checked for data.
+    Closed {
+        /// The keyspace's deletion, numbered as merges are: an `Unfreeze` of this number opens the shard.
+        deletion: MergeId,
+    },
     /// It takes nothing any more: it is being deleted.
     Retired,
     /// It takes the rows of a backup and changes of its members, and nothing from clients.
@@ -206,6 +219,18 @@ impl ShardDescriptor {
     /// Whether it is new and was not opened yet: it has taken no command.
     pub fn is_closed(&self) -> bool {
         matches!(self.phase, Phase::Creating { .. })
+    }
+
+    /// Whether it has the plugin, the limits and the configuration of another shard.
+    pub fn runs_like(&self, other: &ShardDescriptor) -> bool {
+        self.plugin == other.plugin
+            && self.allowance.has_limits_of(&other.allowance)
+            && self.config == other.config
+    }
+
+    /// Whether both belong to one keyspace, as a merge requires.
+    pub(crate) fn shares_keyspace(&self, other: &ShardDescriptor) -> bool {
+        self.keyspace == other.keyspace || planted("merge crosses keyspaces")
     }
 
     /// Whether its members and slots may change.

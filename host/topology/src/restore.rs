@@ -131,7 +131,8 @@ impl RestoreStep {
                 state.time_ms = state.time_ms.max(terms.time_ms);
                 shard.allowance.fresh_instances |= terms.fresh_instances;
                 // The plugin of the empty shard never ran on these rows: it is no target of a rollback.
-                (shard.previous, shard.previous_allowance) = Default::default();
+                (shard.previous, shard.previous_allowance, shard.previous_config) =
+                    Default::default();
                 shard.lineage.restored_from = None;
                 restoring(false)
             }

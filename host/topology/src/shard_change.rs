@@ -12,7 +12,8 @@
 //! - a deletion that was cancelled never takes effect;
 //! - a split makes a group that is newer than all that its slots belonged to: whoever is behind can
 //!   not have a shard made again that has ended;
-//! - a shard that is new, frozen, prepared or retired changes in no other way;
+//! - a shard that is new, frozen, prepared, closed or retired changes in no other way;
+//! - no change moves a slot to another keyspace;
 //! - the time that sessions go by never goes back, whatever the shard's time is set to.
 
 mod encoding;
@@ -20,6 +21,7 @@ mod scope;
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use raft_lite::{GroupId, Index, Membership, ReplicaId, planted};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -79,10 +81,15 @@ pub enum ShardChange {
         /// The shard that was to be merged into this one.
         source: GroupId,
     },
-    /// Ends a merge on the source's side, or opens a new shard.
+    /// Ends a merge on the source's side, or opens a new or closed shard.
     Unfreeze {
         /// The merge.
         merge: MergeId,
+    },
+    /// Closes the shard if it is empty. Unlike `Retire` it can be undone. It requires feature level 3.
+    Close {
+        /// As in `Retire`.
+        deletion: MergeId,
     },
     /// Ends the shard.
     Retire {
@@ -97,6 +104,8 @@ pub enum ShardChange {
         plugin: PluginId,
         /// What each command may use from then on.
         allowance: Allowance,
+        /// The configuration from then on. Any but the empty one requires feature level 3.
+        config: Bytes,
         /// Even if it makes nothing of the data that is there.
         force: bool,
         /// Set if this undoes an activation: the target of a rollback before that one. Otherwise the
@@ -113,12 +122,14 @@ pub enum ShardChange {
 }
 
 /// The target of a shard's rollback.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Previous {
     /// The plugin that it ran before, if any.
     pub plugin: Option<PluginId>,
     /// The limits that this plugin had.
     pub allowance: Allowance,
+    /// Its configuration.
+    pub config: Bytes,
 }
 
 /// Why a change has no effect; the same on all replicas.
@@ -152,12 +163,15 @@ pub enum Refusal {
     /// The state can not be carried over.
     #[error("the shard's state can not be carried over")]
     Migration = 9,
-    /// The shard that was to be taken in runs another plugin.
+    /// The shard that was to be taken in has another plugin, other limits or another configuration.
     #[error("the shards run different plugins")]
     OtherPlugin = 10,
     /// The group that a split was to make was made before.
     #[error("the new shard was made before")]
     OldGroup = 11,
+    /// The shard that was to be taken in belongs to another keyspace.
+    #[error("the shards belong to different keyspaces")]
+    OtherKeyspace = 12,
 }
 
 impl Refusal {
@@ -175,6 +189,7 @@ impl Refusal {
             Refusal::Migration,
             Refusal::OtherPlugin,
             Refusal::OldGroup,
+            Refusal::OtherKeyspace,
         ];
         all.into_iter().find(|refusal| *refusal as u32 == number)
     }
@@ -276,8 +291,10 @@ impl ShardChange {
                     }));
                 }
                 let taken = frozen_source(around, *source, *merge, *frozen_at)?;
-                let has_limits_of_it = taken.0.allowance.has_limits_of(&record.allowance);
-                if taken.0.plugin != record.plugin || !has_limits_of_it {
+                if !taken.0.shares_keyspace(record) {
+                    return Ok(Err(Refusal::OtherKeyspace));
+                }
+                if !taken.0.runs_like(record) {
                     return Ok(Err(Refusal::OtherPlugin));
                 }
                 take_in(&mut after, &mut state, &taken);
@@ -293,7 +310,9 @@ impl ShardChange {
                 _ => return Ok(Err(Refusal::Busy)),
             },
             ShardChange::Unfreeze { merge } => match record.phase {
-                Phase::Creating { creation: held } | Phase::Frozen(Frozen { merge: held, .. })
+                Phase::Creating { creation: held }
+                | Phase::Closed { deletion: held }
+                | Phase::Frozen(Frozen { merge: held, .. })
                     if held == *merge || planted("another merge unfreezes") =>
                 {
                     after.end(*merge);
@@ -301,25 +320,26 @@ impl ShardChange {
                 Phase::Serving => after.end(*merge),
                 _ => return Ok(Err(Refusal::Busy)),
             },
+            ShardChange::Close { deletion } => match check_end(record, *deletion, false, around)? {
+                Ok(()) => after.phase = Phase::Closed { deletion: *deletion },
+                Err(refusal) => return Ok(Err(refusal)),
+            },
             ShardChange::Retire { deletion, force } => {
-                if *deletion <= record.last_merge && !planted("cancelled deletion takes effect") {
-                    return Ok(Err(Refusal::Cancelled));
+                match check_end(record, *deletion, *force, around)? {
+                    Ok(()) => after.phase = Phase::Retired,
+                    Err(refusal) => return Ok(Err(refusal)),
                 }
-                if let Err(refusal) = record.check_deletion(*force) {
-                    return Ok(Err(refusal));
-                }
-                if !force && !around.is_empty(record)? {
-                    return Ok(Err(Refusal::NotEmpty));
-                }
-                after.phase = Phase::Retired;
             }
-            ShardChange::Activate { plugin, allowance, restores, .. } => {
-                if let Err(refusal) = after.activate(*plugin, *allowance, state.applied.index) {
+            ShardChange::Activate { plugin, allowance, config, restores, .. } => {
+                if let Err(refusal) =
+                    after.activate(*plugin, *allowance, config, state.applied.index)
+                {
                     return Ok(Err(refusal));
                 }
                 if let Some(previous) = restores {
                     after.previous = previous.plugin;
                     after.previous_allowance = previous.allowance;
+                    after.previous_config = previous.config.clone();
                 }
             }
             ShardChange::SetTime { time_ms } => {
@@ -349,6 +369,7 @@ impl ShardDescriptor {
         &mut self,
         plugin: PluginId,
         allowance: Allowance,
+        config: &Bytes,
         index: Index,
     ) -> Result<(), Refusal> {
         if !self.may_change() {
@@ -356,6 +377,7 @@ impl ShardDescriptor {
         }
         if self.plugin != plugin {
             (self.previous, self.previous_allowance) = (Some(self.plugin), self.allowance);
+            self.previous_config = std::mem::replace(&mut self.config, config.clone());
             // It rises in an undo too: it shows which replicas may still find a module in their logs.
             self.activated_at = self.shown_index(index);
             (self.plugin, self.allowance) = (plugin, allowance);
@@ -364,10 +386,10 @@ impl ShardDescriptor {
         // Other limits do not make a plugin deterministic.
         let fresh_instances = allowance.fresh_instances || self.allowance.fresh_instances;
         let allowance = Allowance { fresh_instances, ..allowance };
-        if self.allowance == allowance {
+        if self.allowance == allowance && self.config == config {
             return Err(Refusal::Active);
         }
-        self.allowance = allowance;
+        (self.allowance, self.config) = (allowance, config.clone());
         Ok(())
     }
 
@@ -376,6 +398,22 @@ impl ShardDescriptor {
         self.phase = Phase::Serving;
         self.last_merge = self.last_merge.max(merge);
     }
+}
+
+/// Whether a shard can be closed or retired. The errors are those of [`ShardChange::applied_to`].
+fn check_end(
+    record: &ShardDescriptor,
+    deletion: MergeId,
+    force: bool,
+    around: &dyn Surroundings,
+) -> Result<Result<(), Refusal>, String> {
+    if deletion <= record.last_merge && !planted("cancelled deletion takes effect") {
+        return Ok(Err(Refusal::Cancelled));
+    }
+    Ok(match record.check_deletion(force) {
+        Ok(()) if !force && !around.is_empty(record)? => Err(Refusal::NotEmpty),
+        checked => checked,
+    })
 }
 
 /// Whether a shard can take part in a merge with another one on these nodes.
@@ -439,6 +477,9 @@ fn child_of(
         },
         session_ahead_ms: parent.session_ahead_ms,
         lineage: parent.lineage,
+        keyspace: parent.keyspace,
+        config: parent.config.clone(),
+        previous_config: parent.previous_config.clone(),
         ..ShardDescriptor::default()
     };
     Ok(child.into_record(replica))

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-/// Most slots a cluster can have.
-pub const MAX_SLOTS: u32 = 16_384;
+/// Most slots a cluster can have in all its keyspaces. Stored keys have 16 bits for the slot, and the
+/// highest values are reserved.
+pub const MAX_SLOTS: u32 = 65_024;
 
 /// A fixed part of the key space; it belongs to one shard at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

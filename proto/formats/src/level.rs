@@ -16,8 +16,8 @@ impl FeatureLevel {
     pub const BASE: Self = FeatureLevel(1);
     /// Callers and protocols in log entries, join tokens, and restores.
     pub const TRUST: Self = FeatureLevel(2);
-    /// Data layouts, entropy and initialisers of plugins, generations of shards, and fingerprints of
-    /// admin requests.
+    /// Data layouts, entropy and initialisers of plugins, generations of shards, fingerprints of admin
+    /// requests, keyspaces, and configurations of plugins.
     pub const PLATFORM: Self = FeatureLevel(3);
 
     /// The lowest level that this build runs at.

@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod call;
+pub mod keyspace;
 mod level;
 mod report;
 pub mod rows;

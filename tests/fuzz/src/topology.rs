@@ -51,8 +51,13 @@ pub(crate) fn record(input: &[u8]) {
 }
 
 pub(crate) fn record_seeds() -> Seeds {
-    [golden("stored", "record"), golden("stored", "apply state"), vec![serving(1, 0).encode()]]
-        .concat()
+    [
+        golden("stored", "record"),
+        golden("stored_level_3", "record"),
+        golden("stored", "apply state"),
+        vec![serving(1, 0).encode()],
+    ]
+    .concat()
 }
 
 /// The only other replica on the node.
@@ -90,11 +95,13 @@ pub(crate) fn change(input: &[u8]) {
 fn check_changed(before: &ShardRecord, state: &ApplyState, changed: &Changed) {
     let after = &changed.record;
     check_readable(after);
+    assert_eq!(after.keyspace, before.keyspace);
     assert!(after.epoch >= before.epoch.next(), "the epoch does not rise");
     assert!(after.session_time(changed.state.time_ms) >= before.session_time(state.time_ms));
     let mut slots = count(&after.slots) + count(&changed.lost);
     if let Some((child, _)) = &changed.child {
         check_readable(child);
+        assert_eq!(child.keyspace, before.keyspace);
         assert!(child.epoch == after.epoch && child.index_base >= before.index_base);
         assert!(!overlap(&child.slots, &after.slots), "a slot has two owners");
         slots += count(&child.slots);
@@ -120,7 +127,8 @@ pub(crate) fn change_seeds() -> Seeds {
             joined(&[&record, &state, &source, &prepare, &change]),
         ]
     };
-    golden("stored", "change").into_iter().flat_map(alone_and_in_a_merge).collect()
+    let changes = [golden("stored", "change"), golden("stored_level_3", "change")].concat();
+    changes.into_iter().flat_map(alone_and_in_a_merge).collect()
 }
 
 /// The parts are a record and changes of its members.
@@ -148,8 +156,9 @@ pub(crate) fn members_seeds() -> Seeds {
 /// The parts are the cluster's state and commands.
 pub(crate) fn meta(input: &[u8]) {
     let recode = |bytes: &[u8]| Some(MetaState::decode(bytes).ok()?.encode());
-    let counters =
-        |it: &MetaState| [it.version, it.next_group.0, it.next_operation.0, it.last_epoch.0];
+    let counters = |it: &MetaState| {
+        [it.version, it.next_group.0, it.next_operation.0, it.last_epoch.0, it.last_keyspace.0]
+    };
     let mut parts = parts(input);
     let Some(Ok(mut state)) = parts.next().map(MetaState::decode) else { return };
     for (now_ms, command) in (1..).zip(parts) {
@@ -186,12 +195,14 @@ pub(crate) fn meta_seeds() -> Seeds {
     let newer = ShardDescriptor { epoch: Epoch(2), ..serving(1, 5).shard }.encode();
     let observe = Change::Observe(Observe { records: vec![newer.into()] }).to_bytes();
     // The numbers of all kinds of request.
-    let kinds = 0..=14;
+    let kinds = 0..=16;
     let mut seeds: Seeds = kinds.map(|kind| joined(&[&idle, &begin(kind), &observe])).collect();
     let (busy, split) = (golden("stored", "meta ").remove(0), begin(SPLIT));
     for command in golden("stored", "meta:") {
         seeds.extend([joined(&[&busy, &command]), joined(&[&idle, &split, &command])]);
     }
+    let with_keyspaces = golden("stored_level_3", "meta ").remove(0);
+    seeds.extend(golden("stored_level_3", "meta:").iter().map(|it| joined(&[&with_keyspaces, it])));
     seeds
 }
 

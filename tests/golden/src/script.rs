@@ -298,8 +298,13 @@ impl<S: Subject> Node<S> {
             Command::Limit { shard, fuel } => {
                 let allowance = Allowance { fuel: *fuel, ..Allowance::default() };
                 let plugin = self.record(GroupId(*shard))?.plugin;
-                let activate =
-                    ShardChange::Activate { plugin, allowance, force: false, restores: None };
+                let activate = ShardChange::Activate {
+                    plugin,
+                    allowance,
+                    config: Default::default(),
+                    force: false,
+                    restores: None,
+                };
                 self.change(*shard, None, &activate)
             }
             Command::SetTime { shard, time } => {

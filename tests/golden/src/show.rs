@@ -57,6 +57,7 @@ pub(crate) fn record(record: &ShardDescriptor) -> String {
         Phase::Frozen(frozen) => {
             format!("frozen for merge {} into shard {}", frozen.merge.0, frozen.target)
         }
+        Phase::Closed { .. } => "closed".to_owned(),
         Phase::Retired => "retired".to_owned(),
         Phase::Restoring { .. } => "being restored".to_owned(),
     };

@@ -6,6 +6,8 @@
 
 #[path = "formats/level_2.rs"]
 mod level_2;
+#[path = "formats/level_3.rs"]
+mod level_3;
 
 use bytes::Bytes;
 use prost::Message;
@@ -73,7 +75,7 @@ fn record() -> ShardRecord {
         rebuilt_from: Some(GroupId(2)),
         session_ahead_ms: 16,
         timed_since: Epoch(2),
-        lineage: raft_kv_topology::Lineage::default(),
+        ..ShardDescriptor::default()
     };
     let local = ReplicaState { replica: ReplicaId(8), started: true, applied_by_snapshot: true };
     ShardRecord { shard, local }
@@ -83,7 +85,13 @@ fn changes() -> [(&'static str, ShardChange); 11] {
     let (merge, source, frozen_at) = (MergeId(7), GroupId(2), Index(300));
     let nodes = || ["node1", "node2"].map(str::to_owned).into();
     let (name, plugin, allowance) = ("b".to_owned(), [9; 32], allowance());
-    let activate = |restores| ShardChange::Activate { plugin, allowance, force: true, restores };
+    let activate = |restores| ShardChange::Activate {
+        plugin,
+        allowance,
+        config: Default::default(),
+        force: true,
+        restores,
+    };
     [
         ("change: split", ShardChange::Split { child: source, name, slots: slots(5, 10) }),
         ("change: prepare", ShardChange::Prepare { merge, nodes: nodes() }),
@@ -93,8 +101,14 @@ fn changes() -> [(&'static str, ShardChange); 11] {
         ("change: unfreeze", ShardChange::Unfreeze { merge }),
         ("change: retire", ShardChange::Retire { deletion: merge, force: true }),
         ("change: activate", activate(None)),
-        ("change: undo", activate(Some(Previous { plugin: Some([8; 32]), allowance }))),
-        ("change: undo the first", activate(Some(Previous { plugin: None, allowance }))),
+        (
+            "change: undo",
+            activate(Some(Previous { plugin: Some([8; 32]), allowance, ..Default::default() })),
+        ),
+        (
+            "change: undo the first",
+            activate(Some(Previous { plugin: None, allowance, ..Default::default() })),
+        ),
         ("change: set time", ShardChange::SetTime { time_ms: 16 }),
     ]
 }
@@ -115,6 +129,7 @@ fn request() -> StoredRequest {
         canary_ms: 3,
         fuel: 4,
         memory_bytes: 5,
+        ..StoredRequest::default()
     }
 }
 
@@ -136,6 +151,7 @@ fn operation() -> StoredOperation {
         slots: vec![8, 9],
         warning: "a".into(),
         previous: vec![10].into(),
+        ..StoredSwitch::default()
     };
     StoredOperation {
         id: 1,
@@ -157,6 +173,7 @@ fn operation() -> StoredOperation {
         switched: [(13, switch)].into(),
         watched_until_ms: 14,
         fault: "c".into(),
+        ..StoredOperation::default()
     }
 }
 
@@ -211,8 +228,14 @@ fn orders() -> [(&'static str, Kind); 9] {
     let queries = vec![peer::SlotQuery { slot: 2, request: bytes(), key: Some(bytes()) }];
     let query =
         peer::QueryOrder { group, queries, stale: true, timeout_ms: 3, caller: Bytes::new() };
-    let switch =
-        peer::TrySwitchOrder { group, plugin: bytes(), fuel: 2, memory_bytes: 3, force: true };
+    let switch = peer::TrySwitchOrder {
+        group,
+        plugin: bytes(),
+        fuel: 2,
+        memory_bytes: 3,
+        force: true,
+        ..Default::default()
+    };
     let step = peer::MoveOrder { group, from: text(), to: "b".into(), epoch: 2 };
     [
         ("order: report", Kind::Report(peer::ReportOrder { known_digest: Some(1) })),
@@ -238,6 +261,7 @@ fn orders() -> [(&'static str, Kind); 9] {
 fn order_response() -> peer::OrderResponse {
     let member = peer::MemberReport { replica: 1, node: 2, is_voter: true, is_caught_up: true };
     let replica = peer::ReplicaReport {
+        data_bytes: None,
         record: vec![1].into(),
         leads: true,
         leader: 2,
@@ -312,6 +336,8 @@ fn meta() -> MetaState {
     };
     let operation = Operation::new(OperationId(1), OperationKind::Split(split), Origin::Operator);
     MetaState {
+        keyspaces: Default::default(),
+        last_keyspace: Default::default(),
         level: raft_kv_formats::FeatureLevel::BASE,
         version: 5,
         slots: 64,

@@ -144,9 +144,11 @@ impl Cluster {
                 let (shard, sources) = (shard.clone(), vec![source.clone()]);
                 begin(Request::Merge(MergeRequest { shard, sources }))
             }
-            Command::Create { new, nodes } => {
-                begin(Request::Create(CreateRequest { shard: new.clone(), nodes: nodes.clone() }))
-            }
+            Command::Create { new, nodes } => begin(Request::Create(CreateRequest {
+                keyspace: Default::default(),
+                shard: new.clone(),
+                nodes: nodes.clone(),
+            })),
             Command::Delete { shard } => {
                 begin(Request::Delete(DeleteRequest { shard: shard.clone(), force: false }))
             }

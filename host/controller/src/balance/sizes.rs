@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use raft_kv_topology::{
     ShardDescriptor, count,
-    meta::{MergeRequest, MetaState, Request, SplitRequest},
+    meta::{MergeRequest, MetaState, Request, SplitRequest, why_no_merge},
 };
 use raft_lite::Epoch;
 
@@ -81,6 +81,7 @@ impl Rules {
         for (child, parent) in &copy.split_off {
             if let Some((source, target)) = copy.shards.get(child).zip(copy.shards.get(parent))
                 && self.are_small(review, source, target)
+                && why_no_merge(source, target).is_none()
                 && review.is_free(source)
                 && review.is_free(target)
                 && self.timers.lasts(Imbalance::Small(*child, *parent), least, now)

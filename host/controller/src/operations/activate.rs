@@ -4,10 +4,11 @@
 //! A switch is on record before it is proposed, so any controller knows what is left to do and to undo.
 
 mod canary;
+mod goal;
 mod rollback;
 
 use raft_kv_topology::{
-    Allowance, PluginId, Previous, Refusal, ShardChange, ShardDescriptor,
+    PluginId, Previous, Refusal, ShardDescriptor,
     meta::{
         Activate, ActivateStep, CreateStep, Direction, MetaState, Operation, OperationKind, Switch,
     },
@@ -30,6 +31,7 @@ use crate::{
 };
 
 use canary::Watch;
+use goal::Goal;
 
 /// Each stage is named after the reply that it waits for.
 pub(crate) enum Stage {
@@ -169,7 +171,8 @@ impl Switching<'_> {
     fn spread(&self) -> Next {
         let (copy, terms) = (self.at.copy, &self.activate.terms);
         let needs = |node: &&String| {
-            copy.shards_of(&terms.shards).any(|shard| shard.nodes.values().any(|on| on == *node))
+            copy.shards_among(terms.keyspace, &terms.shards)
+                .any(|shard| shard.nodes.values().any(|on| on == *node))
         };
         let nodes: Vec<&String> = copy.nodes.keys().filter(needs).collect();
         let after = Activate { step: ActivateStep::Activate, ..self.activate.clone() };
@@ -195,7 +198,9 @@ impl Switching<'_> {
         let is_left = |shard: &&ShardDescriptor| {
             !switched.contains_key(&shard.group)
                 && match direction {
-                    Direction::Forward => !runs(shard, &named, &terms.allowance()),
+                    Direction::Forward => {
+                        !Goal::of_terms(terms, named, &shard.config).is_met_by(shard)
+                    }
                     Direction::Back => shard.plugin == named,
                 }
         };
@@ -226,10 +231,9 @@ impl Switching<'_> {
         changed(Operation { message: format!("shard {} is next", shard.name), ..self.with(after) })
     }
 
-    /// The plugin and the limits that a shard has after its switch on record.
-    fn goal(&self, group: GroupId) -> (PluginId, Allowance) {
-        let switch = &self.activate.switched[&group];
-        (switch.to, allowance_after(self.activate, switch))
+    /// The goal of a shard's switch on record.
+    fn goal(&self, group: GroupId) -> Goal {
+        Goal::of_switch(self.activate, &self.activate.switched[&group])
     }
 
     fn try_switch(&self, shard: ShardDescriptor) -> Next {
@@ -237,26 +241,26 @@ impl Switching<'_> {
         if has_unknown_child(&self.at.cx.newest.state, &shard) {
             return wait(format!("shard {} is being split", shard.name));
         }
-        let (to, allowance) = self.goal(shard.group);
-        if runs(&shard, &to, &allowance) {
+        let goal = self.goal(shard.group);
+        if goal.is_met_by(&shard) {
             return match self.at.publish(&shard) {
                 Some(publish) => ask(publish).resume(Stage::Published(Box::new(shard))),
                 None => self.note_switched(&shard),
             };
         }
+        let Goal { plugin: to, allowance, config } = goal;
         if let Some(reason) = why_missing(self.at.copy, shard.nodes.values(), &to) {
             return wait(reason);
         }
-        let trial = Call::try_switch(shard.group, &to, allowance, self.activate.terms.force);
+        let trial =
+            Call::try_switch(shard.group, &to, allowance, config, self.activate.terms.force);
         ask(trial).resume(Stage::Trial(Box::new(shard)))
     }
 
     fn propose(&self, shard: &ShardDescriptor) -> Next {
-        let ((plugin, allowance), force) = (self.goal(shard.group), self.activate.terms.force);
         // The plugin that is rolled back must not become the target of the next rollback.
-        let no_target = Previous { plugin: None, allowance: Allowance::default() };
-        let restores = (self.activate.direction == Direction::Back).then_some(no_target);
-        let change = ShardChange::Activate { plugin, allowance, force, restores };
+        let restores = (self.activate.direction == Direction::Back).then(Previous::default);
+        let change = self.goal(shard.group).into_change(self.activate.terms.force, restores);
         ask(flush(shard))
             .then(Call::Failpoint("activate"))
             .then(Call::change(shard, change))
@@ -268,7 +272,7 @@ impl Switching<'_> {
         let (mut after, mut message) = (self.activate.clone(), self.at.operation.message.clone());
         if let Some(switch) = after.switched.get_mut(&shard.group) {
             switch.index = Some(shard.activated_at.max(1));
-            message = format!("switched: {}", describe(&shard.name, switch));
+            message = format!("switched: {}", describe(self.activate, &shard.name, switch));
         }
         if let Some(canary) = &after.terms.canary
             && canary.shard == shard.name
@@ -289,8 +293,7 @@ impl Switching<'_> {
         let mut after = self.activate.clone();
         after.switched.remove(&group);
         add_heirs(&mut after, self.at.copy, group, switch);
-        let (to, allowed) = self.goal(group);
-        let is_same = switch.from == to && switch.allowance_before.has_limits_of(&allowed);
+        let is_same = self.goal(group).is_like(&Goal::of_undo(switch));
         if self.at.copy.has_ended(group) || is_same {
             return self.reverted(after, "");
         }
@@ -306,20 +309,18 @@ impl Switching<'_> {
         }
         let switch = &self.activate.switched[&shard.group];
         add_heirs(&mut after, newest, shard.group, switch);
-        let (to, allowed) = self.goal(shard.group);
-        if !runs(shard, &to, &allowed) {
+        if !self.goal(shard.group).is_met_by(shard) {
             // The switch must not arrive after the plugin is deleted.
             let asks = ask_each(self.at.publish(shard)).then(stop_changes(shard));
             return asks.resume(Stage::Voided(after));
         }
-        let (plugin, allowance) = (switch.from, switch.allowance_before);
-        let restores = Some(switch.previous_before);
+        let restores = Some(switch.previous_before.clone());
         // Rows that a takeover has converted are of no use to the former plugin.
-        let [from, to] =
-            [plugin, to].map(|id| newest.plugins.get(&id).map(|entry| &entry.description));
+        let [from, to] = [switch.from, switch.to]
+            .map(|id| newest.plugins.get(&id).map(|entry| &entry.description));
         let took_over = from.zip(to).is_some_and(|(from, to)| from.name != to.name && to.migrates);
         let force = !took_over || self.activate.terms.force;
-        let change = ShardChange::Activate { plugin, allowance, force, restores };
+        let change = Goal::of_undo(switch).into_change(force, restores);
         let stage = Stage::Reverted { after, name: shard.name.clone() };
         ask(flush(shard)).then(Call::change(shard, change)).resume(stage)
     }
@@ -365,9 +366,12 @@ fn has_unknown_child(copy: &MetaState, parent: &ShardDescriptor) -> bool {
     })
 }
 
-/// A switch that has taken effect. One of limits alone has the index of the plugin's activation.
-fn describe(shard: &str, switch: &Switch) -> String {
+/// A switch that has taken effect. One that keeps the plugin has the index of the plugin's activation.
+fn describe(activate: &Activate, shard: &str, switch: &Switch) -> String {
     match switch.from == switch.to {
+        true if Goal::of_switch(activate, switch).config != switch.config_before => {
+            format!("{shard} (configuration changed)")
+        }
         true => format!("{shard} (limits changed)"),
         false => format!("{shard} from index {}", switch.index.unwrap_or(0)),
     }
@@ -378,7 +382,7 @@ fn summary(copy: &MetaState, activate: &Activate) -> String {
     let label = format!("{} {}", activate.terms.plugin, activate.terms.version);
     let mut last_target = None;
     let described = |(group, switch): (_, &Switch)| {
-        let shard = describe(&copy.shards.get(group)?.name, switch);
+        let shard = describe(activate, &copy.shards.get(group)?.name, switch);
         let is_other_target = last_target.replace(switch.to) != Some(switch.to);
         Some(match activate.direction {
             Direction::Back if is_other_target => {
@@ -394,51 +398,5 @@ fn summary(copy: &MetaState, activate: &Activate) -> String {
         ([], _) => format!("the shards ran {label} already"),
         (shards, Direction::Back) => format!("rolled back: {}", shards.join(", ")),
         (shards, Direction::Forward) => format!("{label}: {}{warning}", shards.join(", ")),
-    }
-}
-
-/// Whether a shard runs a plugin within these limits.
-fn runs(shard: &ShardDescriptor, plugin: &PluginId, allowance: &Allowance) -> bool {
-    shard.plugin == *plugin && shard.allowance.has_limits_of(allowance)
-}
-
-/// The limits of a shard's commands after its switch.
-fn allowance_after(activate: &Activate, switch: &Switch) -> Allowance {
-    match activate.direction {
-        Direction::Forward => activate.terms.allowance(),
-        Direction::Back => switch.previous_before.allowance,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Else an activation would be done again, or not be undone.
-    #[test]
-    fn a_shard_runs_its_plugin_whatever_the_guard_decides_meanwhile() {
-        let allowance = Allowance { fuel: 7, ..Allowance::default() };
-        let guarded = Allowance { fresh_instances: true, ..allowance };
-        let shard =
-            ShardDescriptor { plugin: [1; 32], allowance: guarded, ..ShardDescriptor::default() };
-        assert!(runs(&shard, &[1; 32], &allowance));
-        assert!(!runs(&shard, &[2; 32], &allowance));
-        assert!(!runs(&shard, &[1; 32], &Allowance::default()));
-    }
-
-    #[test]
-    fn an_undone_switch_leaves_instances_as_they_were() {
-        let allowance = Allowance { fuel: 7, fresh_instances: true, ..Allowance::default() };
-        let switch =
-            Switch::of(&ShardDescriptor { allowance, ..ShardDescriptor::default() }, [2; 32]);
-        let back = Activate {
-            terms: Default::default(),
-            direction: Direction::Back,
-            slots: Vec::new(),
-            switched: Default::default(),
-            step: ActivateStep::Activate,
-        };
-        assert_eq!(switch.allowance_before, allowance);
-        assert_eq!(allowance_after(&back, &switch), Allowance::default());
     }
 }

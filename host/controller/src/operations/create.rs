@@ -27,7 +27,7 @@ pub(crate) fn begin(at: &Attempt<'_>, create: &Create) -> Next {
     match (create.step, Cut::of_creation(create)) {
         (CreateStep::Make, Some(cut)) => split::begin(at, cut, to_move()),
         (CreateStep::Make, None) => found(at, create, to_move()),
-        (CreateStep::Move, _) => place(at, create),
+        (CreateStep::Move, _) => place(at, create, done()),
     }
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
 
 /// Creates the first replica. It serves no requests until meta has recorded it.
 fn found(at: &Attempt<'_>, create: &Create, afterwards: Next) -> Next {
-    let Attempt { cx, copy, operation, .. } = at;
+    let Attempt { copy, operation, .. } = at;
     let known = copy.shards.get(&create.child);
     if known.is_some_and(|known| !known.is_closed() || !operation.is_undone()) {
         // The step is on record before the shard is opened: after a write there is no rollback.
@@ -54,18 +54,22 @@ fn found(at: &Attempt<'_>, create: &Create, afterwards: Next) -> Next {
         // The rollback ends the group, wherever it is.
         return undone(operation.why_undone());
     }
+    order_founding(at, create)
+}
+
+pub(super) fn order_founding(at: &Attempt<'_>, create: &Create) -> Next {
+    let Attempt { cx, copy, operation, .. } = at;
     let Some(node) = create.nodes.first() else {
         return undone("there is no node to put it on");
     };
     let folder = copy.node_named(node)?.folder;
-    let plugin = copy.user_shards().next().map_or(cx.default_plugin, |shard| shard.plugin);
-    let shard = create.first_record(copy, operation.merge(), node, plugin);
+    let shard = create.first_record(copy, operation.merge(), node, cx.default_plugin);
     ask(Call::found(node_number(node), &shard, folder))
         .before(wait(format!("node {node} is making the first replica")))
 }
 
 /// Opens the shard, and moves its replicas to their nodes.
-fn place(at: &Attempt<'_>, create: &Create) -> Next {
+pub(super) fn place(at: &Attempt<'_>, create: &Create, afterwards: Next) -> Next {
     let Some(shard) = at.copy.shards.get(&create.child) else {
         return undone("the shard is gone");
     };
@@ -74,7 +78,7 @@ fn place(at: &Attempt<'_>, create: &Create) -> Next {
             .then(Call::look(shard.group))
             .resume(Stage::Opening);
     }
-    let Some(wanted) = next_spread(shard, &create.nodes) else { return done() };
+    let Some(wanted) = next_spread(shard, &create.nodes) else { return afterwards };
     if at.operation.is_undone() {
         let (why, name) = (at.operation.why_undone(), &shard.name);
         let nodes = shard.node_ids(&shard.membership.voters).join(", ");

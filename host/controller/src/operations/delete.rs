@@ -27,7 +27,7 @@ pub(crate) fn begin(at: &Attempt<'_>, delete: &Delete) -> Next {
 pub(crate) fn resume(at: &Attempt<'_>, delete: &Delete, stage: Stage, reply: Reply) -> Next {
     match stage {
         Stage::Looking => match reply.look()? {
-            look if look.record.phase == Phase::Retired => end(&look),
+            look if look.record.phase == Phase::Retired => end(&look, done()),
             look => {
                 let retire = Call::change(&look.record, delete.retirement(at.operation));
                 ask(retire).resume(Stage::Retiring)
@@ -48,12 +48,13 @@ pub(crate) fn resume(at: &Attempt<'_>, delete: &Delete, stage: Stage, reply: Rep
     }
 }
 
-fn end(look: &Look) -> Next {
+/// Has meta end a shard that takes no writes any more.
+pub(super) fn end(look: &Look, afterwards: Next) -> Next {
     let end = EndShard { group: look.record.group.0, last_index: look.last_index, deletion: None };
     ask(Call::Failpoint("delete-end"))
         // The groups that it absorbed have ended, too.
         .then(Call::observe(&look.record))
         .then(Call::TellMeta(Change::EndShard(end)))
         .then(Call::Failpoint("delete-ended"))
-        .before(done())
+        .before(afterwards)
 }

@@ -14,11 +14,11 @@ use crate::{
     exchange::Reply,
 };
 
-/// A split, by itself or as the first step of a creation.
+/// A split, by itself or as part of a creation.
 pub(crate) struct Cut {
     pub(crate) parent: GroupId,
     pub(crate) child: GroupId,
-    name: String,
+    pub(super) name: String,
     pub(crate) slots: Vec<SlotRange>,
 }
 
@@ -47,6 +47,11 @@ pub(crate) fn begin(at: &Attempt<'_>, cut: Cut, afterwards: Next) -> Next {
     if at.copy.shards.contains_key(&cut.child) {
         return afterwards;
     }
+    look(cut)
+}
+
+/// Begins an attempt of a split whose child meta does not know.
+pub(super) fn look(cut: Cut) -> Next {
     ask(Call::look(cut.parent)).resume(Stage::Looking(cut))
 }
 
@@ -71,7 +76,7 @@ pub(crate) fn resume(at: &Attempt<'_>, stage: Stage, reply: Reply) -> Next {
 
 fn split(at: &Attempt<'_>, cut: Cut, parent: &ShardDescriptor) -> Next {
     let Cut { child, name, slots, .. } = cut;
-    if parent.last_group == child {
+    if parent.last_group >= child {
         // It is split, and its leader is about to tell meta.
         return wait("the new shard is coming into service");
     }

@@ -96,6 +96,7 @@ fn a_rollback_switches_all_shards_back_or_none_whatever_fault_any_call_meets() {
         let (mut harness, id) = begin("");
         harness.end_as(id, Outcome::Done);
         let request = Request::RollBackPlugin(RollBackRequest {
+            keyspace: Default::default(),
             plugin: "kv".into(),
             shards: Vec::new(),
             force: false,

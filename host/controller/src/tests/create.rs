@@ -14,7 +14,8 @@ const NODES: [&str; 3] = ["node2", "node3", "node4"];
 
 fn begin(mut harness: Harness) -> (Harness, OperationId) {
     let nodes = NODES.map(str::to_owned).to_vec();
-    let request = Request::Create(CreateRequest { shard: "new".into(), nodes });
+    let request =
+        Request::Create(CreateRequest { keyspace: Default::default(), shard: "new".into(), nodes });
     let id = harness.begin(request);
     (harness, id)
 }

@@ -15,7 +15,7 @@ impl Cluster {
     /// One round: leaders finish changes of members, release shards that a merge holds up, and tell
     /// meta what their logs decided. Groups that have ended go.
     pub(super) fn do_duties(&mut self) {
-        self.groups.retain(|group, _| !self.meta.has_ended(*group));
+        self.groups.retain(|_, group| !self.meta.is_gone(&group.record));
         for record in self.led() {
             // Refused unless the group is in a joint configuration.
             match record.with_members(record.epoch, &MembershipChange::leave_joint()) {
@@ -55,7 +55,9 @@ impl Cluster {
             Phase::Prepared { merge } if self.meta.is_over(merge) => {
                 self.change_now(group, &ShardChange::Cancel { merge, source: group });
             }
-            Phase::Creating { creation: merge } if self.meta.is_left_closed(record) => {
+            Phase::Creating { creation: merge } | Phase::Closed { deletion: merge }
+                if self.meta.is_left_closed(record) =>
+            {
                 self.change_now(group, &ShardChange::Unfreeze { merge });
             }
             Phase::Frozen(frozen) => {
@@ -107,7 +109,8 @@ impl Cluster {
     /// Panics unless meta lists exactly the groups that exist, as their logs have them, and no slot
     /// has two owners. No group may be frozen or prepared, or have a learner.
     pub(super) fn check_agreement(&self) {
-        let existing = self.groups.keys().filter(|group| !self.meta.has_ended(**group));
+        let existing =
+            self.groups.keys().filter(|group| !self.meta.is_gone(&self.groups[*group].record));
         assert!(existing.eq(self.meta.shards.keys()), "meta lists other groups");
         let mut owned = 0;
         for known in self.meta.shards.values() {
@@ -120,7 +123,11 @@ impl Cluster {
             );
             owned += count(&own.slots);
         }
-        assert_eq!(owned + count(&self.meta.unowned()), self.meta.slots);
+        let keyspaces = self.meta.all_keyspaces().map(|row| row.keyspace);
+        assert_eq!(
+            owned,
+            keyspaces.map(|it| it.slots - count(&self.meta.unowned_in(it.id))).sum::<u32>()
+        );
     }
 
     /// Whether no operation runs, and all groups with a leader serve with voters only, as meta has them.

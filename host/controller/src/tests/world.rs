@@ -138,7 +138,9 @@ impl World {
                 let running = self.cluster.meta.operations.values().filter(|o| o.is_running());
                 let ids: Vec<u64> = running.map(|operation| operation.id.0).collect();
                 for id in ids {
-                    self.cluster.tell_meta(Change::Cancel(id)).unwrap();
+                    if let Err(error) = self.cluster.tell_meta(Change::Cancel(id)) {
+                        assert!(error.to_string().contains("no longer be rolled back"), "{error}");
+                    }
                 }
             }
         }

@@ -3,6 +3,7 @@
 
 use super::{
     Begin, META_GROUP, META_NAME, MetaError, MetaState, Operation, OperationId, OperationKind,
+    keyspace,
 };
 use crate::{ShardDescriptor, SlotRange, count, split_at};
 
@@ -52,14 +53,19 @@ pub(super) fn begin(
     begin: Begin,
     now_ms: u64,
 ) -> Result<OperationId, MetaError> {
-    let Some(request) = begin.request.read() else {
+    // The reply is that of a release which does not know the request.
+    let request = begin.request.read().filter(|request| request.check_level(state.level).is_ok());
+    let Some(request) = request else {
         return invalid("request", "it asks for nothing".to_owned());
     };
     let Some(origin) = begin.origin.read() else {
         return invalid("request", "its origin is unknown".to_owned());
     };
     let kind = request.check(state)?;
-    if let Some(other) = kind.groups().find_map(|group| state.operation_on(group)) {
+    keyspace::check_not_held(state, &kind)?;
+    if !kind.holds_keyspace()
+        && let Some(other) = kind.groups().find_map(|group| state.operation_on(group))
+    {
         return under_way(other);
     }
     let id = state.next_operation;
@@ -71,6 +77,7 @@ pub(super) fn begin(
     if operation.kind.child().is_some() {
         state.expect_group();
     }
+    keyspace::note_begin(state, &operation.kind, now_ms);
     match &operation.kind {
         OperationKind::Split(split) if operation.is_automatic() => {
             state.split_off.insert(split.child, split.parent);
@@ -122,7 +129,7 @@ pub(super) fn check_new_name(
     if state.shard_named(name).is_ok() {
         return conflict(format!("there is a shard {name} already"));
     }
-    match running(state).find(|other| other.kind.new_shard().is_some_and(|(new, _)| new == name)) {
+    match running(state).find(|other| other.kind.inner().makes_shard(name)) {
         Some(other) => conflict(format!("operation {} is making a shard {name}", other.id)),
         None => Ok(()),
     }

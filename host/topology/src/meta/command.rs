@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     join_token::{PutJoinToken, SpendJoinToken},
+    keyspace::{NoteSizes, SetQuota},
     kinds::Request,
     level::RaiseLevel,
     operation::{Operation, OperationId, Origin},
@@ -49,7 +50,7 @@ impl From<LevelTooLow> for MetaError {
 #[derive(Clone, PartialEq, Message)]
 pub struct MetaCommand {
     /// What is to be done.
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40, 41, 42")]
     pub change: Option<Change>,
 }
 
@@ -87,7 +88,7 @@ pub enum Change {
     /// A node has a plugin, compiled, or can not compile it.
     #[prost(message, tag = "10")]
     HavePlugin(HavePlugin),
-    /// A plugin is forgotten, unless a shard runs it or ran it before.
+    /// A plugin is forgotten, unless a keyspace names it, or a shard runs it or ran it before.
     #[prost(bytes = "bytes", tag = "11")]
     DropPlugin(Bytes),
     /// The feature level rises, if the data folders of all nodes are prepared for it.
@@ -102,6 +103,12 @@ pub enum Change {
     /// An attempt of an admin request, which takes effect unless an earlier one did. Level 3.
     #[prost(message, tag = "40")]
     Attempt(Attempt),
+    /// A keyspace gets other quotas. Level 3.
+    #[prost(message, tag = "41")]
+    SetQuota(SetQuota),
+    /// Keyspaces have these sizes, which decide whether they are full. Level 3.
+    #[prost(message, tag = "42")]
+    NoteSizes(NoteSizes),
 }
 
 /// See [`Change::PutPlugin`].
@@ -304,7 +311,7 @@ impl MetaReply {
 
     /// The answer, or why there is none.
     pub fn checked(self) -> Result<Self, MetaError> {
-        const SUBJECTS: [&str; 15] = [
+        const SUBJECTS: [&str; 18] = [
             "shard",
             "node",
             "operation",
@@ -320,6 +327,9 @@ impl MetaReply {
             "shard_id",
             "fuel",
             "memory_bytes",
+            "keyspace",
+            "slots",
+            "config",
         ];
         let subject =
             SUBJECTS.into_iter().find(|known| *known == self.subject).unwrap_or("request");

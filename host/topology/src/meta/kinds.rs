@@ -7,7 +7,9 @@
 mod activate;
 mod add_plugin;
 mod create;
+mod create_keyspace;
 mod delete;
+mod delete_keyspace;
 mod merge;
 mod move_replica;
 mod rebuild;
@@ -28,7 +30,9 @@ pub use activate::{
 };
 pub use add_plugin::AddPlugin;
 pub use create::{Create, CreateRequest, CreateStep};
+pub use create_keyspace::{CreateKeyspace, CreateKeyspaceRequest, MAX_FIRST_SHARDS, MAX_KEYSPACES};
 pub use delete::{Delete, DeleteRequest};
+pub use delete_keyspace::{DeleteKeyspace, DeleteKeyspaceRequest, DeleteKeyspaceStep};
 pub use merge::{Merge, MergeRequest, MergeStep, why_no_merge};
 pub use move_replica::{MoveReplica, MoveRequest, Movement};
 pub use rebuild::{Rebuild, RebuildRequest, RebuildStep};
@@ -50,6 +54,8 @@ request_kinds! {
     RollBackPlugin(RollBackRequest): ROLL_BACK_PLUGIN = 12;
     Rebuild(RebuildRequest): REBUILD = 13;
     RebuildShard(RebuildShardRequest): REBUILD_SHARD = 14;
+    CreateKeyspace(CreateKeyspaceRequest): CREATE_KEYSPACE = 15;
+    DeleteKeyspace(DeleteKeyspaceRequest): DELETE_KEYSPACE = 16;
 }
 
 operation_kinds! {
@@ -63,4 +69,6 @@ operation_kinds! {
     Activate(Activate),
     Rebuild(Rebuild),
     RebuildShard(RebuildShard),
+    CreateKeyspace(CreateKeyspace),
+    DeleteKeyspace(DeleteKeyspace),
 }

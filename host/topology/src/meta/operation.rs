@@ -6,7 +6,7 @@ use std::fmt;
 use raft_lite::{GroupId, Index};
 
 use super::{OperationKind, Request, StoredOperation};
-use crate::{MergeId, SlotRange};
+use crate::{KeyspaceId, MergeId, SlotRange};
 
 /// The number of an operation. Numbers rise from 1, and none is given twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -159,6 +159,11 @@ pub(super) trait Kind {
     /// The stored number and the name of its next step. Both differ among the steps of one kind.
     fn step(&self) -> (i32, &'static str);
 
+    /// The keyspace that it names, if any.
+    fn keyspace(&self) -> Option<KeyspaceId> {
+        None
+    }
+
     fn group(&self) -> Option<GroupId> {
         None
     }
@@ -174,6 +179,16 @@ pub(super) trait Kind {
 
     fn new_shard(&self) -> Option<(&str, &[SlotRange])> {
         None
+    }
+
+    /// Whether it has reserved this name for a shard.
+    fn makes_shard(&self, name: &str) -> bool {
+        self.new_shard().is_some_and(|(new, _)| new == name)
+    }
+
+    /// Whether a cancellation is refused.
+    fn is_final(&self) -> bool {
+        false
     }
 
     fn source_node(&self) -> Option<&str> {
@@ -251,6 +266,11 @@ impl OperationKind {
     /// each of its changes is valid at one epoch.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.group().into_iter().chain(self.child()).chain(self.inner().sources().iter().copied())
+    }
+
+    /// Whether it creates or deletes a keyspace, in which no other operation may begin meanwhile.
+    pub fn holds_keyspace(&self) -> bool {
+        matches!(self, Self::CreateKeyspace(_) | Self::DeleteKeyspace(_))
     }
 
     /// The name and the slots of the shard that it adds.

@@ -13,7 +13,7 @@ use super::{
     operation::Operation,
     state::MetaState,
 };
-use crate::{PluginId, ShardDescriptor, without};
+use crate::{KeyspaceId, PluginId, ShardDescriptor, without};
 
 /// What a module says of itself.
 #[derive(Clone, PartialEq, Message)]
@@ -131,6 +131,9 @@ impl MetaState {
                 format!("shard {} ran it before, and may have to be rolled back to it", shard.name);
             return conflict(message);
         }
+        if let Some(row) = self.keyspaces.values().find(|row| row.plugin == id) {
+            return conflict(format!("keyspace {} gives it to new shards", row.name));
+        }
         let needs_it = |operation: &&Operation| match &operation.kind {
             OperationKind::Activate(activate) if operation.is_running() => {
                 activate.switched.values().any(|switch| switch.needs(&id))
@@ -175,12 +178,13 @@ impl MetaState {
         self.nodes.keys().filter(|node| self.has_plugin(node, plugin)).cloned().collect()
     }
 
-    /// The shards with these names; all if there are none.
-    pub fn shards_of<'a>(
+    /// The shards of a keyspace with these names; all if there are none.
+    pub fn shards_among<'a>(
         &'a self,
+        keyspace: KeyspaceId,
         names: &'a [String],
     ) -> impl Iterator<Item = &'a ShardDescriptor> {
-        self.user_shards().filter(|shard| names.is_empty() || names.contains(&shard.name))
+        self.shards_of(keyspace).filter(|shard| names.is_empty() || names.contains(&shard.name))
     }
 
     /// The shards that an activation is about by now: those that it names, and those split off them
@@ -190,7 +194,7 @@ impl MetaState {
         activate: &'a Activate,
     ) -> impl Iterator<Item = &'a ShardDescriptor> {
         let (names, slots) = (&activate.terms.shards, &activate.slots);
-        self.user_shards().filter(move |shard| {
+        self.shards_of(activate.terms.keyspace).filter(move |shard| {
             let is_part = !shard.slots.is_empty() && without(&shard.slots, slots).is_empty();
             names.is_empty() || names.contains(&shard.name) || is_part
         })

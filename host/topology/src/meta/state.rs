@@ -12,6 +12,7 @@ use super::{
     begin::{begin, invalid},
     command::{Change, EndShard, MetaCommand, MetaError, MetaReply, Observe, Step},
     join_token::{JoinToken, remove_expired},
+    keyspace::{self, KeyspaceEntry},
     kinds::{Create, MoveReplica, OperationKind, RebuildShard, RebuildShardStep},
     level,
     node::NodeEntry,
@@ -21,7 +22,7 @@ use super::{
     table::Table,
 };
 use crate::{
-    Frozen, MergeId, Phase, PluginId, ShardDescriptor, ShardRecord, Slot, SlotRange, normalized,
+    Frozen, KeyspaceId, MergeId, Phase, PluginId, ShardDescriptor, ShardRecord, SlotRange,
     ownership::enter, without,
 };
 
@@ -41,7 +42,7 @@ pub struct MetaState {
     /// The cluster's feature level. A command of a later level begins with
     /// `self.level.require(..)?`, so that it changes nothing here, as on a node that does not know it.
     pub level: FeatureLevel,
-    /// Number of slots of the cluster.
+    /// Number of slots of the keyspace `default`.
     pub slots: u32,
     /// The number that the next group gets.
     pub next_group: GroupId,
@@ -72,6 +73,11 @@ pub struct MetaState {
     pub removed_nodes: BTreeMap<String, u64>,
     /// The outcomes of recent admin requests, by their ids. Level 3.
     pub receipts: Table<u64, Receipt>,
+    /// `default` has a row only while it has a quota, and nothing else in it: [`MetaState::keyspace`]
+    /// completes it. Level 3.
+    pub keyspaces: Table<KeyspaceId, KeyspaceEntry>,
+    /// No keyspace ever had a higher id.
+    pub last_keyspace: KeyspaceId,
 }
 
 impl MetaState {
@@ -132,6 +138,8 @@ impl MetaState {
             Change::PutNode(node) => self.put_node(node)?,
             Change::PutJoinToken(token) => token.apply(self, now_ms)?,
             Change::SpendJoinToken(spend) => spend.apply(self, now_ms)?,
+            Change::SetQuota(quota) => quota.apply(self)?,
+            Change::NoteSizes(sizes) => sizes.apply(self)?,
             Change::RaiseLevel(raise) => level::raise(self, &raise)?,
             Change::DropNode(node) => self.drop_node(&node)?,
             Change::Balancer(on) => std::mem::replace(&mut self.balancer, on) != on,
@@ -143,6 +151,10 @@ impl MetaState {
                 let not_found = MetaError::NotFound { what: "operation", name: id.to_string() };
                 let operation = self.operations.get_mut(&OperationId(id)).ok_or(not_found)?;
                 match operation.outcome {
+                    Outcome::Running if operation.kind.inner().is_final() => {
+                        let message = format!("operation {id} can no longer be rolled back");
+                        return Err(MetaError::Conflict(message));
+                    }
                     Outcome::Running => !std::mem::replace(&mut operation.cancelled, true),
                     Outcome::RolledBack => false,
                     Outcome::Done => {
@@ -170,7 +182,7 @@ impl MetaState {
             Some(known) => known.epoch < record.epoch,
             None => self.unborn.contains(&group) || planted("ended group comes back"),
         };
-        if !is_news || record.slots.iter().any(|range| range.end.0 > self.slots) {
+        if !is_news || !self.has_place_for(&record) {
             return false;
         }
         self.unborn.remove(&group);
@@ -209,7 +221,7 @@ impl MetaState {
     }
 
     /// A group is no more: its shard was deleted, or merged into that of another group.
-    fn end(&mut self, group: GroupId, merged_into: Option<GroupId>) -> bool {
+    pub(super) fn end(&mut self, group: GroupId, merged_into: Option<GroupId>) -> bool {
         self.split_off.remove(&group);
         match merged_into {
             None => self.split_off.retain(|_, parent| *parent != group),
@@ -230,9 +242,12 @@ impl MetaState {
         group < self.next_group && !may_be
     }
 
-    /// Whether a new shard stays closed unless its own leader opens it: the cluster knows of it, and the
-    /// operation that made it has ended.
+    /// Whether a shard stays closed unless its own leader opens it: the cluster knows of it, and the
+    /// operation that made or closed it has ended.
     pub fn is_left_closed(&self, record: &ShardDescriptor) -> bool {
+        if let Phase::Closed { deletion } = record.phase {
+            return self.is_over(deletion) && !self.is_gone(record);
+        }
         record.is_closed()
             && self.shards.contains_key(&record.group)
             && self
@@ -306,6 +321,7 @@ impl MetaState {
         if !operation.is_running() {
             operation.ended_ms = now_ms;
         }
+        keyspace::note_step(self, &operation)?;
         if operation.outcome == Outcome::RolledBack {
             self.roll_back(&operation.kind);
         }
@@ -333,7 +349,7 @@ impl MetaState {
     }
 
     /// Takes back the effects on meta of an operation that is rolled back.
-    fn roll_back(&mut self, kind: &OperationKind) {
+    pub(super) fn roll_back(&mut self, kind: &OperationKind) {
         match kind {
             OperationKind::Split(split) => {
                 self.split_off.remove(&split.child);
@@ -387,11 +403,9 @@ impl MetaState {
         running.find(|operation| operation.kind.groups().any(|other| other == group))
     }
 
-    /// The slots that no shard owns.
+    /// The slots of `default` that no shard owns.
     pub fn unowned(&self) -> Vec<SlotRange> {
-        let owned = self.shards.values().flat_map(|shard| shard.slots.iter().copied());
-        let all = [SlotRange { start: Slot(0), end: Slot(self.slots) }];
-        without(&all, &normalized(owned))
+        self.unowned_in(KeyspaceId::DEFAULT)
     }
 
     /// A node's entry in [`MetaState::replica_counts`]. It walks over all shards, so it is not for loops.
@@ -419,6 +433,12 @@ impl MetaState {
                     }
                     if let Some(from) = movement.from().filter(|from| has(group, from)) {
                         counts.entry(from).and_modify(|count| *count = count.saturating_sub(1));
+                    }
+                }
+                OperationKind::CreateKeyspace(create) => {
+                    for node in &create.terms.nodes {
+                        let coming = operation.kind.groups().filter(|group| !has(group, node));
+                        *counts.entry(node).or_default() += coming.count();
                     }
                 }
                 OperationKind::Create(Create { nodes, child, .. })

@@ -1,5 +1,6 @@
 //! The state's encoding.
 
+mod keyspace;
 mod messages;
 mod operation;
 mod rows;
@@ -19,8 +20,9 @@ use super::{
     state::MetaState,
     table::Table,
 };
-use crate::ShardDescriptor;
+use crate::{KeyspaceId, ShardDescriptor};
 
+use keyspace::StoredKeyspace;
 pub use messages::{StoredOperation, StoredOrigin, StoredRequest, StoredSwitch};
 pub(super) use operation::{ranges, text};
 pub use rows::ChangedRows;
@@ -62,6 +64,10 @@ struct StoredState {
     level: u32,
     #[prost(message, repeated, tag = "40")]
     receipts: Vec<Receipt>,
+    #[prost(message, repeated, tag = "41")]
+    keyspaces: Vec<StoredKeyspace>,
+    #[prost(uint64, tag = "42")]
+    last_keyspace: u64,
 }
 
 /// [`NodeEntry`] as it is stored and sent.
@@ -109,6 +115,7 @@ impl StoredState {
             balancer_off: !state.balancer,
             last_index: state.last_index,
             last_epoch: state.last_epoch.0,
+            last_keyspace: state.last_keyspace.0,
             ..StoredState::default()
         }
     }
@@ -127,6 +134,7 @@ impl MetaState {
             join_tokens: self.join_tokens.clone(),
             removed_nodes: self.removed_nodes.clone(),
             receipts: self.receipts.values().cloned().collect(),
+            keyspaces: self.keyspaces.values().map(StoredKeyspace::of).collect(),
             ..StoredState::header_of(self)
         }
         .encode_to_vec()
@@ -147,6 +155,11 @@ impl MetaState {
         for operation in stored.operations {
             operations.insert(OperationId(operation.id), operation.read()?);
         }
+        let mut keyspaces = Table::default();
+        for row in stored.keyspaces {
+            let row = row.read()?;
+            keyspaces.insert(row.keyspace.id, row);
+        }
         Ok(MetaState {
             version: stored.version,
             level: FeatureLevel::from_wire(stored.level),
@@ -160,6 +173,8 @@ impl MetaState {
             last_index: stored.last_index,
             last_epoch: Epoch(stored.last_epoch),
             operations,
+            keyspaces,
+            last_keyspace: KeyspaceId(stored.last_keyspace),
             join_tokens: stored.join_tokens,
             removed_nodes: stored.removed_nodes,
             receipts: stored.receipts.into_iter().map(|receipt| (receipt.id, receipt)).collect(),

@@ -1,4 +1,5 @@
 mod join_tokens;
+mod keyspaces;
 mod levels;
 mod nodes;
 mod plugins;
@@ -86,6 +87,7 @@ fn merge(shard: &str, source: &str) -> Request {
 
 fn create(shard: &str, nodes: &[&str]) -> Request {
     Request::Create(CreateRequest {
+        keyspace: Default::default(),
         shard: shard.into(),
         nodes: nodes.iter().map(|&node| node.into()).collect(),
     })

@@ -10,6 +10,7 @@ use super::{
     Allowance, Frozen, MergeId, Phase, ReplicaState, ShardDescriptor, ShardRecord, node_number,
 };
 use crate::{
+    keyspace::Keyspace,
     lineage::{Generation, Lineage},
     restore::BackupId,
     slots::{MAX_SLOTS, Slot, SlotRange, flattened},
@@ -88,6 +89,11 @@ impl ShardDescriptor {
             timed_since: self.timed_since.0,
             restored_from: self.lineage.restored_from.map(|backup| backup.0),
             generation: self.lineage.generation.0,
+            keyspace: self.keyspace.id.0,
+            keyspace_first_slot: self.keyspace.first.0,
+            keyspace_slots: self.keyspace.slots,
+            config: self.config.to_vec(),
+            previous_config: self.previous_config.to_vec(),
             started: local.started,
             applied_by_snapshot: local.applied_by_snapshot,
         }
@@ -96,6 +102,17 @@ impl ShardDescriptor {
     fn from_stored(stored: stored::ShardRecord) -> Result<Self, String> {
         let plugin = stored.plugin.try_into().map_err(|_| "the plugin's hash is not 32 bytes")?;
         let slots = slots_from_stored(&stored.slots)?;
+        let keyspace = Keyspace::from_stored(
+            stored.keyspace,
+            stored.keyspace_first_slot,
+            stored.keyspace_slots,
+        )?;
+        if !keyspace.or_slots(MAX_SLOTS).covers(&slots) {
+            return Err(format!(
+                "its slots are not within {}, those of its keyspace",
+                keyspace.range()
+            ));
+        }
         let mut nodes = BTreeMap::new();
         let mut members = |part: Vec<stored::Member>| -> BTreeMap<ReplicaId, NodeId> {
             part.into_iter()
@@ -145,6 +162,9 @@ impl ShardDescriptor {
             rebuilt_from: Some(stored.rebuilt_from).filter(|group| *group != 0).map(GroupId),
             session_ahead_ms: stored.session_ahead_ms,
             timed_since: Epoch(stored.timed_since),
+            keyspace,
+            config: stored.config.into(),
+            previous_config: stored.previous_config.into(),
             lineage: Lineage {
                 generation: Generation(stored.generation),
                 restored_from: stored.restored_from.map(BackupId),
@@ -181,6 +201,7 @@ impl Phase {
                 let (target, epoch, index) = (target.0, epoch.0, index.0);
                 (2, merge.0, Some(stored::Frozen { target, index, time_ms, state_hash, epoch }))
             }
+            Phase::Closed { deletion } => (6, deletion.0, None),
             Phase::Retired => (3, 0, None),
             Phase::Restoring { backup, is_sealed } => (4 + u32::from(is_sealed), backup.0, None),
         }
@@ -204,6 +225,7 @@ impl Phase {
             (4 | 5, None) => {
                 Ok(Phase::Restoring { backup: BackupId(merge.0), is_sealed: phase == 5 })
             }
+            (6, None) => Ok(Phase::Closed { deletion: merge }),
             _ => Err("it is in no known phase"),
         }
     }

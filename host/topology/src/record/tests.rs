@@ -4,6 +4,9 @@ use crate::MAX_SLOTS;
 #[test]
 fn records_survive_storage() {
     let shard = ShardDescriptor {
+        keyspace: Default::default(),
+        config: "c".into(),
+        previous_config: "p".into(),
         group: GroupId(7),
         name: "shard_0".into(),
         epoch: Epoch(3),

@@ -103,7 +103,13 @@ fn a_shard_keeps_its_slots_its_plugin_and_its_backup_during_a_restore() {
     let allowance = Allowance::default();
     for change in [
         ShardChange::Split { child: GroupId(9), name: "b".into(), slots },
-        ShardChange::Activate { plugin: [3; 32], allowance, force: true, restores: None },
+        ShardChange::Activate {
+            plugin: [3; 32],
+            allowance,
+            config: Default::default(),
+            force: true,
+            restores: None,
+        },
         ShardChange::Restore { backup: BackupId(8), step: RestoreStep::Begin(TERMS) },
         ShardChange::Restore { backup: BackupId(8), step: RestoreStep::Seal },
         ShardChange::Restore { backup: BackupId(8), step: RestoreStep::Abort },

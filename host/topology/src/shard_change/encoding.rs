@@ -47,15 +47,20 @@ impl ShardChange {
                 stored.merge = merge.0;
                 Kind::Unfreeze
             }
+            ShardChange::Close { deletion } => {
+                stored.merge = deletion.0;
+                Kind::Close
+            }
             ShardChange::Retire { deletion, force } => {
                 (stored.merge, stored.force) = (deletion.0, *force);
                 Kind::Retire
             }
-            ShardChange::Activate { plugin, allowance, force, restores } => {
+            ShardChange::Activate { plugin, allowance, config, force, restores } => {
                 (stored.plugin, stored.force) = (plugin.to_vec(), *force);
                 (stored.fuel, stored.memory_bytes) = (allowance.fuel, allowance.memory_bytes);
                 stored.fresh_instances = allowance.fresh_instances;
-                stored.restores = restores.map(encode_previous);
+                stored.config = config.to_vec();
+                stored.restores = restores.clone().map(encode_previous);
                 Kind::Activate
             }
             ShardChange::SetTime { time_ms } => {
@@ -93,6 +98,7 @@ impl ShardChange {
             }
             Kind::Cancel => ShardChange::Cancel { merge, source: other },
             Kind::Unfreeze => ShardChange::Unfreeze { merge },
+            Kind::Close => ShardChange::Close { deletion: merge },
             Kind::Retire => ShardChange::Retire { deletion: merge, force: stored.force },
             Kind::Activate => ShardChange::Activate {
                 plugin: stored.plugin.try_into().map_err(|_| "a plugin's hash has 32 bytes")?,
@@ -101,6 +107,7 @@ impl ShardChange {
                     memory_bytes: stored.memory_bytes,
                     fresh_instances: stored.fresh_instances,
                 },
+                config: stored.config.into(),
                 force: stored.force,
                 restores: stored.restores.map(decode_previous),
             },
@@ -135,14 +142,14 @@ fn encode_restore(backup: BackupId, step: RestoreStep, stored: &mut stored::Shar
     }
 }
 
-fn encode_previous(Previous { plugin, allowance }: Previous) -> stored::Previous {
+fn encode_previous(Previous { plugin, allowance, config }: Previous) -> stored::Previous {
     let Allowance { fuel, memory_bytes, fresh_instances } = allowance;
     let plugin = plugin.map(Vec::from).unwrap_or_default();
-    stored::Previous { plugin, fuel, memory_bytes, fresh_instances }
+    stored::Previous { plugin, fuel, memory_bytes, fresh_instances, config: config.into() }
 }
 
 fn decode_previous(previous: stored::Previous) -> Previous {
-    let stored::Previous { plugin, fuel, memory_bytes, fresh_instances } = previous;
+    let stored::Previous { plugin, fuel, memory_bytes, fresh_instances, config } = previous;
     let allowance = Allowance { fuel, memory_bytes, fresh_instances };
-    Previous { plugin: plugin.try_into().ok(), allowance }
+    Previous { plugin: plugin.try_into().ok(), allowance, config: config.into() }
 }

@@ -29,7 +29,10 @@ impl ShardChange {
             ) => ChangeScope::Own,
             // A migration and a search for data may take long.
             Ok(
-                Self::Activate { .. } | Self::Retire { force: false, .. } | Self::Restore { .. },
+                Self::Activate { .. }
+                | Self::Close { .. }
+                | Self::Retire { force: false, .. }
+                | Self::Restore { .. },
             )
             | Err(_) => ChangeScope::Alone,
         }
@@ -58,7 +61,13 @@ mod tests {
         let absorb = ShardChange::Absorb { merge, source: other, frozen_at: Index(9) };
         assert_eq!([split, absorb].map(scope), [ChangeScope::With(other); 2]);
         let (plugin, allowance) = ([1; 32], Allowance::default());
-        let activate = ShardChange::Activate { plugin, allowance, force: true, restores: None };
+        let activate = ShardChange::Activate {
+            plugin,
+            allowance,
+            config: Default::default(),
+            force: true,
+            restores: None,
+        };
         let retire = ShardChange::Retire { deletion: merge, force: false };
         assert_eq!([activate, retire].map(scope), [ChangeScope::Alone; 2]);
         assert_eq!(scope(ShardChange::Unfreeze { merge }), ChangeScope::Own);

@@ -146,7 +146,13 @@ fn a_snapshot_waits_for_the_owner_of_its_slots_and_takes_what_it_absorbed_with_i
 }
 
 fn activate(plugin: u8, allowance: Allowance, restores: Option<Previous>) -> ShardChange {
-    ShardChange::Activate { plugin: [plugin; 32], allowance, force: false, restores }
+    ShardChange::Activate {
+        plugin: [plugin; 32],
+        allowance,
+        config: Default::default(),
+        force: false,
+        restores,
+    }
 }
 
 #[test]
@@ -157,7 +163,7 @@ fn an_undo_restores_the_target_of_a_rollback_and_counts_as_a_switch() {
         node.apply(PARENT, &activate(plugin, fuel(u64::from(plugin)), None)).unwrap();
     }
     let rejected_at = node.replicas[&PARENT].0.activated_at;
-    let previous = Previous { plugin: Some([1; 32]), allowance: fuel(1) };
+    let previous = Previous { plugin: Some([1; 32]), allowance: fuel(1), ..Default::default() };
     node.apply(PARENT, &activate(2, fuel(2), Some(previous))).unwrap();
     let record = &node.replicas[&PARENT].0;
     assert_eq!((record.previous, record.previous_allowance), (Some([1; 32]), fuel(1)));
@@ -206,4 +212,30 @@ fn a_split_passes_the_generation_on_and_a_merge_keeps_the_later_one() {
         node.apply(PARENT, &absorb).unwrap();
         assert_eq!(node.replicas[&PARENT].0.lineage.generation, later);
     }
+}
+
+#[test]
+fn a_shard_of_another_keyspace_or_with_another_configuration_is_not_absorbed() {
+    for (id, config, refusal) in [(1, "", Refusal::OtherKeyspace), (0, "c", Refusal::OtherPlugin)] {
+        let mut node = Node::new();
+        let frozen_at = node.freeze_child();
+        let source = &mut node.replicas.get_mut(&CHILD).unwrap().0.shard;
+        (source.keyspace.id.0, source.config) = (id, config.into());
+        let absorb = ShardChange::Absorb { merge: MERGE, source: CHILD, frozen_at };
+        assert_eq!(node.apply(PARENT, &absorb), Err(refusal));
+    }
+}
+
+#[test]
+fn an_empty_shard_is_closed_until_its_own_deletion_is_cancelled() {
+    let (mut node, close) = (Node::new(), ShardChange::Close { deletion: MERGE });
+    assert_eq!(node.apply(PARENT, &close), Err(Refusal::NotEmpty));
+    node.data.clear();
+    node.apply(PARENT, &close).unwrap();
+    assert!(node.shard(PARENT).unwrap().is_frozen());
+    for change in [split(), ShardChange::Unfreeze { merge: MergeId(8) }] {
+        assert_eq!(node.apply(PARENT, &change), Err(Refusal::Busy));
+    }
+    node.apply(PARENT, &ShardChange::Unfreeze { merge: MERGE }).unwrap();
+    assert_eq!(node.apply(PARENT, &close), Err(Refusal::Cancelled));
 }

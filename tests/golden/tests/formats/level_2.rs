@@ -51,7 +51,7 @@ fn meta_with_removed_node() -> MetaState {
 }
 
 /// Each row's key, then its value.
-fn rows_of(state: &MetaState) -> Vec<u8> {
+pub(super) fn rows_of(state: &MetaState) -> Vec<u8> {
     state.rows().into_iter().flat_map(|(key, row)| [key, row]).flatten().collect()
 }
 

@@ -8,7 +8,7 @@ use raft_kv_topology::{
 };
 use raft_lite::{GroupId, Index};
 
-use super::{Purpose, Switching, heirs, look, runs};
+use super::{Purpose, Switching, heirs, look};
 use crate::{
     attempt::{Attempt, Next, wait},
     call::Look,
@@ -34,7 +34,7 @@ impl Switching<'_> {
     pub(super) fn watch_canary(&self, until_ms: u64) -> Next {
         let (copy, Activate { terms, switched, .. }) = (self.at.copy, self.activate);
         let name = terms.canary.as_ref().map(|canary| canary.shard.clone()).unwrap_or_default();
-        let Ok(shard) = copy.shard_named(&name) else {
+        let Ok(shard) = copy.shard_in(terms.keyspace, &name) else {
             return self.give_up(format!("shard {name} is gone"));
         };
         // The canary is switched first; it has another group by now if it was rebuilt.
@@ -86,8 +86,7 @@ impl Switching<'_> {
         }
         // The counts of a replica that lags are those of an earlier activation.
         let has_switched = |Look { record, .. }: &Look| {
-            record.activated_at == shard.activated_at
-                && runs(record, &shard.plugin, &shard.allowance)
+            record.activated_at == shard.activated_at && record.runs_like(&shard)
         };
         let replicas = replicas.responses().filter_map(|answer| Look::of(answer.ok()?.replica?));
         let mut warning = None;

@@ -5,14 +5,16 @@ use std::{
     fmt,
 };
 
+use bytes::Bytes;
+use raft_kv_formats::keyspace::MAX_CONFIG_BYTES;
 use raft_lite::GroupId;
 
 use super::{Request, number};
 use crate::{
-    Allowance, SlotRange, flattened,
+    Allowance, KeyspaceId, SlotRange, flattened,
     meta::{
-        MetaError, MetaState, OperationKind, StoredOperation, StoredRequest, Switch,
-        begin::{conflict, invalid, running, under_way, user_shard},
+        MetaError, MetaState, OperationKind, StoredOperation, StoredRequest, StoredSwitch, Switch,
+        begin::{conflict, invalid, under_way},
         operation::Kind,
         request::RequestKind,
     },
@@ -27,15 +29,18 @@ pub const MAX_INSTANCE_BYTES: u64 = 1 << 30;
 /// Switches shards to a plugin, on these terms.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Activation {
+    pub keyspace: KeyspaceId,
     pub plugin: String,
     pub version: String,
-    /// No shards means all.
+    /// No shards means all of the keyspace.
     pub shards: Vec<String>,
     pub canary: Option<Canary>,
     /// Fuel for each command; 0 for the default.
     pub fuel: u64,
     /// Bytes of memory of an instance; 0 for the default.
     pub memory_bytes: u64,
+    /// Without one, each shard keeps its configuration.
+    pub config: Option<Bytes>,
     /// Whether data that the plugin does not migrate may be lost.
     pub force: bool,
 }
@@ -48,8 +53,9 @@ pub struct Canary {
 }
 
 /// Switches shards that run `plugin` back to their previous one. No shards means all.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RollBackRequest {
+    pub keyspace: KeyspaceId,
     pub plugin: String,
     pub shards: Vec<String>,
     pub force: bool,
@@ -99,7 +105,7 @@ impl Activation {
         Allowance { fuel: self.fuel, memory_bytes: self.memory_bytes, ..Allowance::default() }
     }
 
-    /// Checks its fuel and memory.
+    /// Checks its fuel, its memory and the length of its configuration.
     ///
     /// # Errors
     /// If one of them is above its ceiling.
@@ -112,6 +118,12 @@ impl Activation {
         if let Some((field, asked, most)) = limits.into_iter().find(|(_, n, most)| n > most) {
             return invalid(field, format!("{field} is {asked}, and can be at most {most}"));
         }
+        let bytes = self.config.as_ref().map_or(0, Bytes::len);
+        if bytes > MAX_CONFIG_BYTES {
+            let message =
+                format!("config has {bytes} bytes, and can have at most {MAX_CONFIG_BYTES}");
+            return invalid("config", message);
+        }
         Ok(())
     }
 }
@@ -119,7 +131,7 @@ impl Activation {
 impl fmt::Display for Activation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { plugin, version, shards, .. } = self;
-        write!(f, "activate plugin {plugin} {version} on {}", listed(shards))
+        write!(f, "activate plugin {plugin} {version} on {}", listed(self.keyspace, shards))
     }
 }
 
@@ -133,9 +145,16 @@ impl RequestKind for Activation {
     fn check(self, state: &MetaState) -> Result<Activate, MetaError> {
         self.check_limits()?;
         state.plugin_named(&self.plugin, &self.version)?;
-        check_may_switch(state, &self.shards)?;
+        check_may_switch(state, self.keyspace, &self.shards)?;
         if let Some(canary) = &self.canary
-            && !state.shards_of(&self.shards).any(|shard| shard.name == canary.shard)
+            && state.user_shards().any(|shard| shard.name == canary.shard)
+        {
+            state.shard_in(self.keyspace, &canary.shard)?;
+        }
+        if let Some(canary) = &self.canary
+            && !state
+                .shards_among(self.keyspace, &self.shards)
+                .any(|shard| shard.name == canary.shard)
         {
             let message = format!("{} is none of the shards that are to be switched", canary.shard);
             return invalid("canary", message);
@@ -147,6 +166,8 @@ impl RequestKind for Activation {
         let canary = self.canary.map(|canary| (canary.shard, canary.watch_ms));
         let (canary, canary_ms) = canary.unwrap_or_default();
         StoredRequest {
+            keyspace: self.keyspace.0,
+            config: self.config.map(Vec::from),
             plugin: self.plugin,
             version: self.version,
             sources: self.shards,
@@ -162,6 +183,8 @@ impl RequestKind for Activation {
     fn read(stored: StoredRequest) -> Self {
         let canary = Canary { shard: stored.canary, watch_ms: stored.canary_ms };
         Self {
+            keyspace: KeyspaceId(stored.keyspace),
+            config: stored.config.map(Bytes::from),
             plugin: stored.plugin,
             version: stored.version,
             shards: stored.sources,
@@ -179,7 +202,7 @@ impl RequestKind for Activation {
 
 impl fmt::Display for RollBackRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "roll back plugin {} on {}", self.plugin, listed(&self.shards))
+        write!(f, "roll back plugin {} on {}", self.plugin, listed(self.keyspace, &self.shards))
     }
 }
 
@@ -191,13 +214,14 @@ impl RequestKind for RollBackRequest {
     }
 
     fn check(self, state: &MetaState) -> Result<Activate, MetaError> {
-        let version = version_to_roll_back(state, &self.plugin, &self.shards)?;
+        let version = version_to_roll_back(state, &self)?;
         Ok(switching(state, self.into_terms(version), Direction::Back))
     }
 
     fn store(self) -> StoredRequest {
-        let Self { plugin, shards, force } = self;
+        let Self { keyspace, plugin, shards, force } = self;
         StoredRequest {
+            keyspace: keyspace.0,
             plugin,
             sources: shards,
             force,
@@ -206,7 +230,12 @@ impl RequestKind for RollBackRequest {
     }
 
     fn read(stored: StoredRequest) -> Self {
-        Self { plugin: stored.plugin, shards: stored.sources, force: stored.force }
+        Self {
+            keyspace: KeyspaceId(stored.keyspace),
+            plugin: stored.plugin,
+            shards: stored.sources,
+            force: stored.force,
+        }
     }
 
     fn read_running(self, stored: &StoredOperation) -> Option<Activate> {
@@ -216,8 +245,8 @@ impl RequestKind for RollBackRequest {
 
 impl RollBackRequest {
     fn into_terms(self, version: String) -> Activation {
-        let Self { plugin, shards, force } = self;
-        Activation { plugin, version, shards, force, ..Activation::default() }
+        let Self { keyspace, plugin, shards, force } = self;
+        Activation { keyspace, plugin, version, shards, force, ..Activation::default() }
     }
 }
 
@@ -227,8 +256,8 @@ impl Kind for Activate {
         match self.direction {
             Direction::Forward => Request::ActivatePlugin(terms),
             Direction::Back => {
-                let Activation { plugin, shards, force, .. } = terms;
-                Request::RollBackPlugin(RollBackRequest { plugin, shards, force })
+                let Activation { keyspace, plugin, shards, force, .. } = terms;
+                Request::RollBackPlugin(RollBackRequest { keyspace, plugin, shards, force })
             }
         }
     }
@@ -242,6 +271,10 @@ impl Kind for Activate {
         }
     }
 
+    fn keyspace(&self) -> Option<KeyspaceId> {
+        Some(self.terms.keyspace)
+    }
+
     fn advance(&mut self, after: Self) {
         (self.step, self.switched) = (after.step, after.switched);
     }
@@ -249,17 +282,21 @@ impl Kind for Activate {
     fn store(&self, stored: &mut StoredOperation) {
         stored.request.version = self.terms.version.clone();
         stored.slots = flattened(&self.slots);
-        stored.switched =
-            self.switched.iter().map(|(group, switch)| (group.0, switch.into())).collect();
+        stored.switched = self
+            .switched
+            .iter()
+            .map(|(group, switch)| (group.0, StoredSwitch::of(switch, &mut stored.configs)))
+            .collect();
         if let ActivateStep::Watch { until_ms } = self.step {
             stored.watched_until_ms = until_ms;
         }
     }
 }
 
-fn listed(shards: &[String]) -> String {
+fn listed(keyspace: KeyspaceId, shards: &[String]) -> String {
     match shards {
-        [] => "all shards".to_owned(),
+        [] if keyspace == KeyspaceId::DEFAULT => "all shards".to_owned(),
+        [] => format!("all shards of the keyspace with id {keyspace}"),
         some => some.join(", "),
     }
 }
@@ -270,7 +307,8 @@ fn read_switching(
     direction: Direction,
 ) -> Option<Activate> {
     let switched = stored.switched.iter();
-    let switched = switched.map(|(group, switch)| Some((GroupId(*group), switch.read()?)));
+    let switched =
+        switched.map(|(group, switch)| Some((GroupId(*group), switch.read(&stored.configs)?)));
     Some(Activate {
         terms,
         direction,
@@ -296,14 +334,11 @@ fn switching(state: &MetaState, terms: Activation, direction: Direction) -> Acti
 }
 
 /// The one version of a plugin that these shards run, if they can all be rolled back.
-fn version_to_roll_back(
-    state: &MetaState,
-    name: &str,
-    shards: &[String],
-) -> Result<String, MetaError> {
-    check_may_switch(state, shards)?;
+fn version_to_roll_back(state: &MetaState, request: &RollBackRequest) -> Result<String, MetaError> {
+    let (keyspace, name, shards) = (request.keyspace, request.plugin.as_str(), &request.shards);
+    check_may_switch(state, keyspace, shards)?;
     let mut versions = BTreeSet::new();
-    for shard in state.shards_of(shards) {
+    for shard in state.shards_among(keyspace, shards) {
         let run = state.plugins.get(&shard.plugin).map(|plugin| &plugin.description);
         let Some(run) = run.filter(|run| run.name == name) else { continue };
         if shard.previous.is_none() {
@@ -330,11 +365,18 @@ fn version_to_roll_back(
     }
 }
 
-/// Checks that the shards exist, and that no other operation is switching plugins.
-fn check_may_switch(state: &MetaState, shards: &[String]) -> Result<(), MetaError> {
+/// Checks that the shards are in the keyspace, and that no other operation is switching plugins there.
+fn check_may_switch(
+    state: &MetaState,
+    keyspace: KeyspaceId,
+    shards: &[String],
+) -> Result<(), MetaError> {
+    state.serving_keyspace(keyspace)?;
     for name in shards {
-        user_shard(state, name)?;
+        state.shard_in(keyspace, name)?;
     }
-    let other = running(state).find(|other| matches!(other.kind, OperationKind::Activate(_)));
+    let other = state
+        .operations_in(keyspace)
+        .find(|other| matches!(other.kind, OperationKind::Activate(_)));
     other.map_or(Ok(()), under_way)
 }

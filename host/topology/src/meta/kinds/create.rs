@@ -6,7 +6,7 @@ use raft_lite::{GroupId, Membership};
 
 use super::{Request, number};
 use crate::{
-    MergeId, Phase, PluginId, ShardDescriptor, SlotRange, count, first_replica,
+    KeyspaceId, MergeId, Phase, PluginId, ShardDescriptor, SlotRange, count, first_replica,
     meta::{
         MetaError, MetaState, StoredOperation, StoredRequest,
         begin::{check_new_name, conflict, invalid, running, upper_half},
@@ -16,9 +16,10 @@ use crate::{
     node_number, overlap,
 };
 
-/// Creates a shard in slots without an owner, or else in half of another shard's.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Creates a shard in a keyspace's slots without an owner, or else in half of another shard's.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CreateRequest {
+    pub keyspace: KeyspaceId,
     pub shard: String,
     pub nodes: Vec<String>,
 }
@@ -26,6 +27,7 @@ pub struct CreateRequest {
 /// Creates a shard on the given nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Create {
+    pub keyspace: KeyspaceId,
     pub shard: String,
     pub nodes: Vec<String>,
     /// The group that it is split off, unless its slots had no owner.
@@ -62,30 +64,20 @@ impl RequestKind for CreateRequest {
     }
 
     fn check(self, state: &MetaState) -> Result<Create, MetaError> {
-        let Self { shard, nodes } = self;
+        let Self { keyspace, shard, nodes } = self;
+        state.serving_keyspace(keyspace)?;
         check_new_name(state, "shard_id", &shard)?;
-        if nodes.is_empty() {
-            return invalid("nodes", "a new shard needs a node to be on".to_owned());
-        }
-        let mut seen = BTreeSet::new();
-        for node in &nodes {
-            let entry = state.node_named(node)?;
-            if !seen.insert(node) {
-                return invalid("nodes", format!("node {node} is named twice"));
-            }
-            if entry.draining {
-                return conflict(format!("node {node} is being removed"));
-            }
-        }
+        check_nodes(state, &nodes)?;
         let (child, step) = (state.next_group, CreateStep::Make);
-        let mut free = state.unowned();
+        let mut free = state.unowned_in(keyspace);
         for (_, reserved) in running(state).filter_map(|other| other.kind.new_shard()) {
             free.retain(|range| !overlap(&[*range], reserved));
         }
         if !free.is_empty() {
-            return Ok(Create { shard, nodes, parent: None, child, slots: free, step });
+            return Ok(Create { keyspace, shard, nodes, parent: None, child, slots: free, step });
         }
-        let idle = state.user_shards().filter(|shard| state.operation_on(shard.group).is_none());
+        let idle =
+            state.shards_of(keyspace).filter(|shard| state.operation_on(shard.group).is_none());
         let largest = idle
             .filter(|shard| shard.may_change())
             .max_by_key(|shard| (count(&shard.slots), Reverse(shard.group)));
@@ -93,6 +85,7 @@ impl RequestKind for CreateRequest {
             return conflict("every slot is owned, and no shard can be split now".to_owned());
         };
         Ok(Create {
+            keyspace,
             shard,
             nodes,
             parent: Some(parent.group),
@@ -104,6 +97,7 @@ impl RequestKind for CreateRequest {
 
     fn store(self) -> StoredRequest {
         StoredRequest {
+            keyspace: self.keyspace.0,
             new_shard: self.shard,
             nodes: self.nodes,
             ..StoredRequest::of(number::CREATE)
@@ -111,11 +105,12 @@ impl RequestKind for CreateRequest {
     }
 
     fn read(stored: StoredRequest) -> Self {
-        Self { shard: stored.new_shard, nodes: stored.nodes }
+        Self { keyspace: KeyspaceId(stored.keyspace), shard: stored.new_shard, nodes: stored.nodes }
     }
 
     fn read_running(self, stored: &StoredOperation) -> Option<Create> {
         Some(Create {
+            keyspace: self.keyspace,
             shard: self.shard,
             nodes: self.nodes,
             parent: (stored.group != 0).then_some(GroupId(stored.group)),
@@ -126,9 +121,31 @@ impl RequestKind for CreateRequest {
     }
 }
 
+/// Checks the nodes of a new shard.
+pub(super) fn check_nodes(state: &MetaState, nodes: &[String]) -> Result<(), MetaError> {
+    if nodes.is_empty() {
+        return invalid("nodes", "a new shard needs a node to be on".to_owned());
+    }
+    let mut seen = BTreeSet::new();
+    for node in nodes {
+        let entry = state.node_named(node)?;
+        if !seen.insert(node) {
+            return invalid("nodes", format!("node {node} is named twice"));
+        }
+        if entry.draining {
+            return conflict(format!("node {node} is being removed"));
+        }
+    }
+    Ok(())
+}
+
 impl Kind for Create {
     fn request(&self) -> Request {
-        Request::Create(CreateRequest { shard: self.shard.clone(), nodes: self.nodes.clone() })
+        Request::Create(CreateRequest {
+            keyspace: self.keyspace,
+            shard: self.shard.clone(),
+            nodes: self.nodes.clone(),
+        })
     }
 
     fn step(&self) -> (i32, &'static str) {
@@ -137,6 +154,10 @@ impl Kind for Create {
             (CreateStep::Make, Some(_)) => (SPLIT, "split"),
             (CreateStep::Move, _) => (MOVE, "move"),
         }
+    }
+
+    fn keyspace(&self) -> Option<KeyspaceId> {
+        Some(self.keyspace)
     }
 
     fn group(&self) -> Option<GroupId> {
@@ -162,15 +183,19 @@ impl Create {
         self.step == CreateStep::Make && self.parent.is_none()
     }
 
-    /// The new shard with its first replica on `node`. It is closed until it is opened.
+    /// The new shard with its first replica on `node`. It is closed until it is opened. It runs
+    /// `default_plugin` if it is the only shard of `default`.
     pub fn first_record(
         &self,
         state: &MetaState,
         creation: MergeId,
         node: &str,
-        plugin: PluginId,
+        default_plugin: PluginId,
     ) -> ShardDescriptor {
         let (group, number) = (self.child, node_number(node));
+        let entry = state.keyspace(self.keyspace).unwrap_or_default();
+        let has_plugin =
+            self.keyspace != KeyspaceId::DEFAULT || state.shards_of(self.keyspace).next().is_some();
         let epochs = state.shards.values().map(|shard| shard.epoch);
         ShardDescriptor {
             group,
@@ -179,7 +204,14 @@ impl Create {
             slots: self.slots.clone(),
             membership: Membership::of_voters([(first_replica(group), number)].into()),
             nodes: [(number, node.to_owned())].into(),
-            plugin,
+            keyspace: state
+                .keyspaces
+                .get(&self.keyspace)
+                .map(|row| row.keyspace)
+                .unwrap_or_default(),
+            plugin: if has_plugin { entry.plugin } else { default_plugin },
+            allowance: entry.allowance,
+            config: entry.config,
             phase: Phase::Creating { creation },
             // Beyond the indexes that earlier owners of its slots have shown.
             index_base: state.last_index.saturating_add(1),

@@ -152,8 +152,17 @@ impl Kind for Merge {
 /// Why a shard can not be merged into another as long as both run what they do.
 pub fn why_no_merge(source: &ShardDescriptor, target: &ShardDescriptor) -> Option<String> {
     let (from, into) = (&source.name, &target.name);
+    if !source.shares_keyspace(target) {
+        return Some(format!("shards {from} and {into} belong to different keyspaces"));
+    }
     if source.plugin != target.plugin {
         return Some(format!("shards {from} and {into} run different plugins"));
+    }
+    if source.config != target.config {
+        return Some(format!(
+            "shards {from} and {into} have different configurations: activate the plugin on both \
+             with the same configuration first"
+        ));
     }
     (!source.allowance.has_limits_of(&target.allowance)).then(|| {
         format!(

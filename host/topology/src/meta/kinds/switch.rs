@@ -18,6 +18,7 @@ pub struct Switch {
     /// The index at which it took effect, as plugins see indexes; `None` until then.
     pub index: Option<u64>,
     pub allowance_before: Allowance,
+    pub config_before: Bytes,
     /// The target of a rollback before the switch.
     pub previous_before: Previous,
     pub slots_before: Vec<SlotRange>,
@@ -33,9 +34,11 @@ impl Switch {
             to,
             index: None,
             allowance_before: shard.allowance,
+            config_before: shard.config.clone(),
             previous_before: Previous {
                 plugin: shard.previous,
                 allowance: shard.previous_allowance,
+                config: shard.previous_config.clone(),
             },
             slots_before: shard.slots.clone(),
             warning: None,
@@ -48,10 +51,17 @@ impl Switch {
     }
 }
 
-impl From<&Switch> for StoredSwitch {
-    fn from(switch: &Switch) -> Self {
+impl StoredSwitch {
+    /// Adds the switch's configurations to `configs`, unless they are there.
+    pub(super) fn of(switch: &Switch, configs: &mut Vec<Bytes>) -> Self {
+        let mut place = |config: &Bytes| {
+            if !config.is_empty() && !configs.contains(config) {
+                configs.push(config.clone());
+            }
+            configs.iter().position(|known| known == config).map_or(0, |at| at as u32 + 1)
+        };
         let bytes = |plugin: PluginId| Bytes::copy_from_slice(&plugin);
-        let (before, previous) = (switch.allowance_before, switch.previous_before);
+        let (before, previous) = (switch.allowance_before, &switch.previous_before);
         StoredSwitch {
             from: bytes(switch.from),
             to: bytes(switch.to),
@@ -65,12 +75,16 @@ impl From<&Switch> for StoredSwitch {
             slots: flattened(&switch.slots_before),
             warning: switch.warning.clone().unwrap_or_default(),
             previous: previous.plugin.map(bytes).unwrap_or_default(),
+            config_before: place(&switch.config_before),
+            previous_config: place(&previous.config),
         }
     }
-}
 
-impl StoredSwitch {
-    pub(super) fn read(&self) -> Option<Switch> {
+    pub(super) fn read(&self, configs: &[Bytes]) -> Option<Switch> {
+        let config = |place: u32| match place.checked_sub(1) {
+            Some(at) => configs.get(at as usize).cloned(),
+            None => Some(Bytes::new()),
+        };
         let id = |bytes: &Bytes| PluginId::try_from(&bytes[..]).ok();
         let allowance = Allowance {
             fuel: self.previous_fuel,
@@ -86,7 +100,12 @@ impl StoredSwitch {
                 memory_bytes: self.memory_bytes_before,
                 fresh_instances: self.fresh_instances_before,
             },
-            previous_before: Previous { plugin: id(&self.previous), allowance },
+            previous_before: Previous {
+                plugin: id(&self.previous),
+                allowance,
+                config: config(self.previous_config)?,
+            },
+            config_before: config(self.config_before)?,
             slots_before: ranges(&self.slots),
             warning: text(self.warning.clone()),
         })

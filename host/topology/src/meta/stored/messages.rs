@@ -38,6 +38,21 @@ pub struct StoredRequest {
     pub fuel: u64,
     #[prost(uint64, tag = "14")]
     pub memory_bytes: u64,
+    /// This field and the following ones are of level 3.
+    #[prost(uint64, tag = "40")]
+    pub keyspace: u64,
+    #[prost(string, tag = "41")]
+    pub keyspace_name: String,
+    #[prost(bytes = "vec", optional, tag = "42")]
+    pub config: Option<Vec<u8>>,
+    #[prost(uint32, tag = "43")]
+    pub slots: u32,
+    #[prost(uint32, tag = "44")]
+    pub shards: u32,
+    #[prost(uint64, tag = "45")]
+    pub max_rate: u64,
+    #[prost(uint64, tag = "46")]
+    pub max_bytes: u64,
 }
 
 /// An [`Operation`](crate::meta::Operation) as it is stored and sent.
@@ -85,6 +100,9 @@ pub struct StoredOperation {
     pub fault: String,
     #[prost(message, required, tag = "21")]
     pub origin: StoredOrigin,
+    /// The distinct configurations in `switched`. Most shards have the same, and each step stores them.
+    #[prost(bytes = "bytes", repeated, tag = "40")]
+    pub configs: Vec<Bytes>,
 }
 
 /// An [`Origin`](crate::meta::Origin) as it is stored and sent.
@@ -129,4 +147,9 @@ pub struct StoredSwitch {
     pub warning: String,
     #[prost(bytes = "bytes", tag = "12")]
     pub previous: Bytes,
+    /// A place in the operation's `configs`, from 1; 0 for the empty configuration.
+    #[prost(uint32, tag = "40")]
+    pub config_before: u32,
+    #[prost(uint32, tag = "41")]
+    pub previous_config: u32,
 }

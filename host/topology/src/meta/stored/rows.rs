@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use prost::Message;
 use raft_lite::GroupId;
 
-use super::{StoredNode, StoredOperation, StoredState};
+use super::{StoredKeyspace, StoredNode, StoredOperation, StoredState};
 use crate::{
-    PluginId,
+    KeyspaceId, PluginId,
     meta::{operation::OperationId, state::MetaState, table::diff},
 };
 
@@ -26,6 +26,7 @@ const SPLIT_OFF: u8 = b'c';
 const JOIN_TOKEN: u8 = b'j';
 const REMOVED_NODE: u8 = b'g';
 const RECEIPT: u8 = b'r';
+const KEYSPACE: u8 = b'k';
 
 /// The rows in which a state differs from an earlier one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -118,6 +119,11 @@ impl MetaState {
                 stored.receipts.push(receipt.clone());
             });
         });
+        self.keyspaces.diff(&before.keyspaces, |id, row| {
+            rows.note((KEYSPACE, &id.0.to_be_bytes()), row, |stored, row| {
+                stored.keyspaces.push(StoredKeyspace::of(row));
+            });
+        });
         rows
     }
 
@@ -149,6 +155,7 @@ impl MetaState {
             join_tokens,
             removed_nodes,
             receipts,
+            keyspaces,
             ..
         } = self.clone();
         let mut next = MetaState {
@@ -161,6 +168,7 @@ impl MetaState {
             join_tokens,
             removed_nodes,
             receipts,
+            keyspaces,
             ..put
         };
         for key in &delta.removed {
@@ -175,6 +183,7 @@ impl MetaState {
         next.join_tokens.extend(put.join_tokens);
         next.removed_nodes.extend(put.removed_nodes);
         next.receipts.insert_all(&put.receipts);
+        next.keyspaces.insert_all(&put.keyspaces);
         Ok(next)
     }
 }
@@ -193,6 +202,7 @@ fn remove_row(state: &mut MetaState, key: &[u8]) -> Option<()> {
         JOIN_TOKEN => _ = state.join_tokens.remove(str::from_utf8(id).ok()?),
         REMOVED_NODE => _ = state.removed_nodes.remove(str::from_utf8(id).ok()?),
         RECEIPT => _ = state.receipts.remove(&number()?),
+        KEYSPACE => _ = state.keyspaces.remove(&KeyspaceId(number()?)),
         _ => return None,
     }
     Some(())
