@@ -14,13 +14,18 @@ use raft_kv_proto::v1::{ShardContent, ShardPosition};
 use crate::{
     error::{Error, Result},
     files::{self, RowWriter, blocking},
-    manifest::{Checksum, Digests, FORMAT, FileSum, Manifest, Module, Part, SlotSum, Totals},
+    manifest::{
+        Checksum, Digests, FORMAT, FileSum, KeyspaceSettings, Manifest, Module, Part, SlotSum,
+        Totals,
+    },
     options::{Options, Stage},
     patience::{Patience, persist},
-    walk::{Received, Visit, Walk, whole_cluster},
+    scope::Scope,
+    walk::{Received, Visit, Walk},
 };
 
-/// Backs up a cluster into a new or empty folder, while it serves.
+/// Backs up the client's keyspace into a new or empty folder, while it serves. For the whole cluster, see
+/// [`create_all`](crate::create_all).
 ///
 /// Each shard is read at one linearizable position, so the backup has every write that was acknowledged
 /// before this call. Shards that have applied nothing since the backup in `base` are not read: their files
@@ -28,23 +33,22 @@ use crate::{
 ///
 /// # Errors
 /// [`Error::FolderNotEmpty`]; [`Error::Refused`] if a slot has no owner, a restore is under way, or the
-/// base is of another cluster. After any error the folder has no manifest.
+/// base is of another cluster or keyspace. After any error the folder has no manifest.
 pub async fn create(
     client: &RaftKVClient,
     folder: &Path,
     base: Option<&Path>,
     options: &Options,
 ) -> Result<Manifest> {
-    let admin = client.admin();
-    let cluster = whole_cluster(&admin, options).await?;
+    let Scope { admin, cluster, keyspace, slots } = Scope::of(client, options).await?;
+    let manifest = Manifest { keyspace, ..empty_manifest(cluster.cluster_id, slots) };
     let base = match base {
-        Some(base) => Some(Base::read(base.to_owned(), &cluster.cluster_id).await?),
+        Some(base) => Some(Base::read(base.to_owned(), &manifest).await?),
         None => None,
     };
     let owned = folder.to_owned();
     blocking(move || files::make_folder(&owned)).await?;
-    let manifest = empty_manifest(cluster.cluster_id, cluster.slots);
-    let (walk, folder) = (Walk::new(cluster.slots), folder.to_owned());
+    let (walk, folder) = (Walk::new(slots), folder.to_owned());
     let mut backup = Backup { admin, folder, base, options, walk, manifest };
     let mut patience = Patience::new(options);
     while let Some(slot) = backup.walk.next_slot() {
@@ -69,25 +73,30 @@ pub(crate) fn empty_manifest(cluster_id: String, slots: u32) -> Manifest {
         totals: Totals::default(),
         plugins: Vec::new(),
         parts: Vec::new(),
+        keyspace: KeyspaceSettings::default(),
     }
 }
 
-/// An earlier backup of the same cluster.
+/// An earlier backup of the same cluster and keyspace. If the name was reused, no group matches.
 struct Base {
     folder: PathBuf,
     parts: Vec<Part>,
 }
 
 impl Base {
-    async fn read(folder: PathBuf, cluster_id: &str) -> Result<Self> {
+    async fn read(folder: PathBuf, new: &Manifest) -> Result<Self> {
         let owned = folder.clone();
         let manifest = blocking(move || Manifest::read(&owned)).await?;
-        if manifest.cluster_id != cluster_id {
-            return Err(Error::Refused(format!(
-                "the base {} is a backup of cluster {}, not of {cluster_id}: take a full backup",
-                folder.display(),
-                manifest.cluster_id
-            )));
+        for (what, found, wanted) in [
+            ("cluster", &manifest.cluster_id, &new.cluster_id),
+            ("keyspace", &manifest.keyspace.name, &new.keyspace.name),
+        ] {
+            if found != wanted {
+                return Err(Error::Refused(format!(
+                    "the base {} is a backup of {what} {found}, not of {wanted}: take a full backup",
+                    folder.display()
+                )));
+            }
         }
         Ok(Base { folder, parts: manifest.parts })
     }
@@ -241,6 +250,7 @@ pub(crate) fn part_of(
         unchanged: false,
         file,
         digests: digests.into_iter().map(SlotSum::of).collect(),
+        config: shard.config.into(),
     }
 }
 

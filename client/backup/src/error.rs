@@ -62,9 +62,26 @@ pub enum Error {
         /// What is wrong with it, and which lines were imported.
         problem: String,
     },
+    /// One keyspace of a backup set failed.
+    #[error("keyspace {keyspace}: {cause}{}", detail_of(.cause))]
+    InKeyspace {
+        /// Its name.
+        keyspace: String,
+        /// Its error.
+        cause: Box<Error>,
+    },
+}
+
+/// The system's part of an error, which its message lacks.
+fn detail_of(error: &Error) -> String {
+    std::error::Error::source(error).map(|source| format!(" ({source})")).unwrap_or_default()
 }
 
 impl Error {
+    pub(crate) fn in_keyspace(name: &str) -> impl FnOnce(Error) -> Error + '_ {
+        move |cause| Error::InKeyspace { keyspace: name.to_owned(), cause: Box::new(cause) }
+    }
+
     /// Names the file of an I/O error.
     pub(crate) fn at(path: &Path) -> impl FnOnce(io::Error) -> Error + '_ {
         move |source| Error::File { path: path.to_owned(), source }

@@ -19,6 +19,7 @@ use crate::{
     manifest::{Checksum, Digests, FileSum, Part},
 };
 
+const DRAFT: &str = "manifest.draft";
 const HEADER_BYTES: u64 = 8;
 /// A file is synced after this many bytes. One long sync at its end would stall a node on the same disk.
 const SYNC_BYTES: u64 = 32 << 20;
@@ -46,7 +47,7 @@ pub(crate) fn make_folder(folder: &Path) -> Result<()> {
     sync_folder(&folder.join(".."))
 }
 
-pub(crate) fn sync_folder(folder: &Path) -> Result<()> {
+fn sync_folder(folder: &Path) -> Result<()> {
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(Error::at(folder))
 }
 
@@ -61,6 +62,16 @@ pub(crate) fn write_whole(folder: &Path, name: &str, content: &[u8]) -> Result<F
     file.write_all(content).and_then(|()| file.sync_all()).map_err(Error::at(&path))?;
     let (bytes, xxh3) = (content.len() as u64, Checksum(xxh3_64(content)));
     Ok(FileSum { name: name.to_owned(), bytes, xxh3 })
+}
+
+/// Adds the file that completes a folder, durably and at once.
+pub(crate) fn publish(folder: &Path, name: &str, content: &[u8]) -> Result<()> {
+    write_whole(folder, DRAFT, content)?;
+    // The files that it names have to be there before it is.
+    sync_folder(folder)?;
+    let path = folder.join(name);
+    fs::rename(folder.join(DRAFT), &path).map_err(Error::at(&path))?;
+    sync_folder(folder)
 }
 
 /// Opens a file of a backup, and checks its length.

@@ -1,4 +1,4 @@
-//! Backups of a RaftKV cluster in a folder, and the export and import of its keys.
+//! Backups of RaftKV's keyspaces in folders, and the export and import of keys.
 //!
 //! ```no_run
 //! use raft_kv_backup::Options;
@@ -11,12 +11,15 @@
 //! println!("{} rows", manifest.totals.rows);
 //! let new = RaftKVClient::new("http://10.0.1.1:5001").await?;
 //! raft_kv_backup::restore(&new, "monday".as_ref(), &options).await?;
+//! // A copy beside the original, which keeps serving.
+//! raft_kv_backup::restore(&old.keyspace("copy"), "monday".as_ref(), &options).await?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! A backup holds the rows of any plugin as they are stored, each shard at one linearizable position,
-//! and the plugins' modules. [`Export`] and [`Import`] are for the key-value store alone.
+//! A backup holds one keyspace: the rows of any plugin as they are stored, each shard at one linearizable
+//! position, and the plugins' modules. [`create_all`] writes a *set*, with a backup of each keyspace.
+//! [`Export`] and [`Import`] are for the key-value store alone, and use their client's keyspace.
 //!
 //! *Architecture invariant:* this crate reaches a cluster only through `raft-kv-client`, and never knows
 //! what a plugin's rows mean. It holds some blocks of rows at a time, whatever the cluster's size.
@@ -33,6 +36,8 @@ mod manifest;
 mod options;
 mod patience;
 mod restore;
+mod scope;
+mod set;
 mod verify;
 mod walk;
 mod writer;
@@ -41,8 +46,12 @@ pub use create::create;
 pub use error::{Error, Result};
 pub use export::Export;
 pub use import::{Cause, Import, ImportFormat, Imported, Place, Span, Stopped, import};
-pub use manifest::{Checksum, FORMAT, FileSum, Manifest, Module, Part, SlotSum, Totals};
+pub use manifest::{
+    Checksum, FORMAT, FileSum, KeyspaceSettings, Manifest, Module, Part, SlotSum, Totals,
+};
 pub use options::{Options, Progress, Stage};
 pub use restore::{abort_restore, restore};
+pub use scope::keyspace_names;
+pub use set::{Restored, compare_all, create_all, is_set, restore_all, verify_all};
 pub use verify::{compare, verify};
 pub use writer::{PartWriter, Writer};

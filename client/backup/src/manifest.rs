@@ -2,21 +2,30 @@
 
 use std::{collections::BTreeMap, fmt, fs, io::ErrorKind, path::Path};
 
-use raft_kv_proto::rows::Digest;
-use serde::{Deserialize, Serialize};
+use base64::{Engine, prelude::BASE64_STANDARD};
+use raft_kv_client::RaftKVClient;
+use raft_kv_proto::{
+    keyspace::{DEFAULT_KEYSPACE, MAX_CONFIG_BYTES, check_keyspace_name},
+    rows::Digest,
+};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::{
     error::{Error, Result},
     files,
+    set::is_set,
 };
 
-/// The number of the backup format that this crate writes and reads.
-pub const FORMAT: u32 = 1;
+/// The newest backup format that this crate writes and reads.
+///
+/// Format 2 adds the keyspace and the plugins' configuration. A backup of `default` without quotas and
+/// configuration keeps format 1, which programs without keyspaces read.
+pub const FORMAT: u32 = 2;
+const OLDEST_FORMAT: u32 = 1;
 
 const FILE: &str = "manifest.json";
-const DRAFT: &str = "manifest.draft";
-/// The most slots that a cluster can have.
+/// The most slots that a keyspace can have.
 const MAX_SLOTS: u32 = 16_384;
 
 /// The digests of the slots that have rows.
@@ -31,7 +40,7 @@ pub struct Checksum(pub u64);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Manifest {
-    /// [`FORMAT`].
+    /// At most [`FORMAT`].
     pub format: u32,
     /// The checksum of the rest of the manifest. It names the backup.
     pub id: Checksum,
@@ -39,7 +48,7 @@ pub struct Manifest {
     pub cluster_id: String,
     /// That cluster's feature level.
     pub feature_level: u32,
-    /// That cluster's number of slots.
+    /// The keyspace's number of slots.
     pub slots: u32,
     /// When it was begun, in milliseconds since 1970 by the client's clock.
     pub created_unix_ms: u64,
@@ -49,9 +58,24 @@ pub struct Manifest {
     pub plugins: Vec<Module>,
     /// One part for each shard that was read. Each slot is in exactly one.
     pub parts: Vec<Part>,
+    /// The keyspace that it was taken of.
+    #[serde(default, skip_serializing_if = "KeyspaceSettings::is_implied")]
+    pub keyspace: KeyspaceSettings,
 }
 
-/// A summary of all rows of a cluster. It does not depend on its nodes or shards.
+/// A keyspace's name and quotas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeyspaceSettings {
+    /// Its name.
+    pub name: String,
+    /// Operations a second that each node accepts for it; 0 for no limit.
+    pub max_rate: u64,
+    /// The size above which it refuses writes; 0 for no limit.
+    pub max_bytes: u64,
+}
+
+/// A summary of all rows of a keyspace. It does not depend on its nodes or shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
     /// The plugins' rows. This is no count of keys: the key-value store has further rows for TTLs.
@@ -108,6 +132,10 @@ pub struct Part {
     pub file: FileSum,
     /// The slots that have rows, in order.
     pub digests: Vec<SlotSum>,
+    /// Its plugin's configuration.
+    #[serde(rename = "config_base64", default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(serialize_with = "to_base64", deserialize_with = "from_base64")]
+    pub config: Vec<u8>,
 }
 
 /// A file of a backup.
@@ -138,49 +166,43 @@ impl Manifest {
     /// Reads and checks the manifest in a backup's folder. It does not look at the other files.
     ///
     /// # Errors
-    /// [`Error::Damaged`] if it is missing, altered, or of another format.
+    /// [`Error::Damaged`] if it is missing, altered, or of another format; [`Error::Refused`] for a set.
     pub fn read(folder: &Path) -> Result<Self> {
-        #[derive(Deserialize)]
-        struct Format {
-            format: u32,
-        }
         let path = folder.join(FILE);
         fs::metadata(folder).map_err(Error::at(folder))?;
-        let text = match raft_kv_text::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let problem = "is missing: the backup did not finish, or this is another folder";
-                return Err(Error::damaged(&path, problem));
-            }
-            Err(error) if error.kind() == ErrorKind::InvalidData => {
-                return Err(Error::damaged(&path, format!("is malformed ({error})")));
-            }
-            text => text.map_err(Error::at(&path))?,
-        };
-        let malformed = |error| Error::damaged(&path, format!("is malformed ({error})"));
-        let Format { format } = serde_json::from_str(&text).map_err(malformed)?;
-        if format != FORMAT {
-            let problem =
-                format!("has format {format}, and this program reads {FORMAT}: use a newer one");
-            return Err(Error::damaged(&path, problem));
+        if !path.exists() && is_set(folder) {
+            return Err(Error::Refused(format!(
+                "{} has a backup of each keyspace: for one keyspace, name its sub-folder",
+                folder.display()
+            )));
         }
-        let manifest: Manifest = serde_json::from_str(&text).map_err(malformed)?;
+        let manifest: Manifest = read_json(&path)?;
         manifest.check().map_err(|problem| Error::damaged(&path, problem))?;
         Ok(manifest)
     }
 
-    /// Fills in the totals and the id, and puts the manifest into the folder, durably and at once.
+    /// Fills in the format, the totals and the id, and puts the manifest into the folder, durably and at once.
     pub(crate) fn write(mut self, folder: &Path) -> Result<Self> {
+        self.format = self.least_format();
         self.totals = Totals::of(&self.digests());
         self.id = self.own_checksum();
         let path = folder.join(FILE);
         self.check().map_err(|problem| Error::damaged(&path, problem))?;
         let text = serde_json::to_vec_pretty(&self).expect("a manifest has only plain fields");
-        files::write_whole(folder, DRAFT, &text)?;
-        // The files that it names have to be there before it is.
-        files::sync_folder(folder)?;
-        fs::rename(folder.join(DRAFT), &path).map_err(Error::at(&path))?;
-        files::sync_folder(folder)?;
+        files::publish(folder, FILE, &text)?;
         Ok(self)
+    }
+
+    /// The keyspace that a client names, or else the one that the backup was taken of.
+    pub fn destination<'a>(&'a self, client: &'a RaftKVClient) -> &'a str {
+        client.keyspace_name().unwrap_or(&self.keyspace.name)
+    }
+
+    fn least_format(&self) -> u32 {
+        match self.keyspace.is_implied() && self.parts.iter().all(|part| part.config.is_empty()) {
+            true => OLDEST_FORMAT,
+            false => FORMAT,
+        }
     }
 
     pub(crate) fn digests(&self) -> Digests {
@@ -206,7 +228,11 @@ impl Manifest {
         if !is_covered || !(1..=MAX_SLOTS).contains(&self.slots) {
             return Err(format!("does not have each of {} slots exactly once", self.slots));
         }
+        check_keyspace_name(&self.keyspace.name).map_err(|rule| format!("names {rule}"))?;
         for part in &self.parts {
+            if part.config.len() > MAX_CONFIG_BYTES {
+                return Err(format!("has a configuration of more than {MAX_CONFIG_BYTES} bytes"));
+            }
             if !self.plugins.iter().any(|module| module.sha256 == part.plugin) {
                 return Err(format!("lacks the plugin of shard {}", part.shard));
             }
@@ -223,6 +249,54 @@ impl Manifest {
             true => Ok(()),
             false => Err("has totals that are not those of its slots".to_owned()),
         }
+    }
+}
+
+/// Reads a manifest or the index of a set, if this program knows its format.
+pub(crate) fn read_json<T: de::DeserializeOwned>(path: &Path) -> Result<T> {
+    #[derive(Deserialize)]
+    struct Format {
+        format: u32,
+    }
+    let text = match raft_kv_text::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let problem = "is missing: the backup did not finish, or this is another folder";
+            return Err(Error::damaged(path, problem));
+        }
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            return Err(Error::damaged(path, format!("is malformed ({error})")));
+        }
+        text => text.map_err(Error::at(path))?,
+    };
+    let malformed = |error| Error::damaged(path, format!("is malformed ({error})"));
+    let Format { format } = serde_json::from_str(&text).map_err(malformed)?;
+    if !(OLDEST_FORMAT..=FORMAT).contains(&format) {
+        let problem = format!(
+            "has format {format}, and this program reads {OLDEST_FORMAT} to {FORMAT}: use a newer one"
+        );
+        return Err(Error::damaged(path, problem));
+    }
+    serde_json::from_str(&text).map_err(malformed)
+}
+
+fn to_base64<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&BASE64_STANDARD.encode(bytes))
+}
+
+fn from_base64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+    BASE64_STANDARD.decode(String::deserialize(deserializer)?).map_err(de::Error::custom)
+}
+
+impl KeyspaceSettings {
+    /// Whether a manifest without a keyspace means this one.
+    fn is_implied(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl Default for KeyspaceSettings {
+    fn default() -> Self {
+        KeyspaceSettings { name: DEFAULT_KEYSPACE.to_owned(), max_rate: 0, max_bytes: 0 }
     }
 }
 

@@ -1,15 +1,16 @@
-//! Restoring a backup into an empty cluster.
+//! Restoring a backup into a new or empty keyspace.
 //!
-//! 1. The files are verified, and must fit on the nodes (`fit`).
+//! 1. The files are verified. The keyspace is created if need be (`keyspace`), and must have room (`fit`).
 //! 2. Each shard gets the plugin of its slots while it is empty, and is closed to clients (`prepare`).
 //! 3. The rows go through the shards' logs (`rows`).
 //! 4. The shards' rows are read back and compared with the manifest.
-//! 5. All shards are sealed, and then opened.
+//! 5. The keyspace gets its quotas. All shards are sealed, and then opened.
 //!
 //! The client keeps no state. The shards' records and the digests of their slots say how far a restore
 //! got, so running it again goes on from there.
 
 mod fit;
+mod keyspace;
 mod prepare;
 mod rows;
 
@@ -24,8 +25,9 @@ use crate::{
     manifest::{Digests, Manifest},
     options::{Options, Stage},
     patience::persist,
+    scope::Scope,
     verify::{check_same, check_slots, differing, verify},
-    walk::{digests, slots_of, survey, whole_cluster},
+    walk::{digests, slots_of, survey},
 };
 
 /// Shards that take a step at once; a node flushes once for all that wait.
@@ -33,50 +35,90 @@ const SHARDS_AT_ONCE: usize = 32;
 
 /// A restore under way.
 struct Restore<'a> {
-    admin: Admin,
+    scope: Scope,
     folder: &'a Path,
     manifest: &'a Manifest,
     options: &'a Options,
 }
 
-/// Restores a backup into an empty cluster with the same number of slots, and any nodes and shards.
+/// Restores a backup into the keyspace that the client names, or else into the one that it was taken of.
+///
+/// The keyspace is created if it does not exist. Otherwise it has to be empty and have the backup's number
+/// of slots, with any nodes and shards. Other keyspaces keep serving.
 ///
 /// Clients are refused until all rows are there and match the backup. After a failure they still are:
-/// call this again to go on, or [`abort_restore`] to get the empty cluster back.
+/// call this again to go on, or [`abort_restore`] to leave the keyspace empty.
 ///
 /// # Errors
-/// [`Error::Damaged`] before the cluster is asked anything. [`Error::Refused`] if the cluster has data,
-/// another number of slots or too low a feature level, if a node has no room for its rows, or if another
-/// backup is being restored.
+/// [`Error::Damaged`] before the cluster is asked anything. [`Error::Refused`] if the keyspace has data or
+/// another number of slots, if the feature level is too low, if a node has no room for its rows, or if
+/// another backup is being restored there.
 pub async fn restore(client: &RaftKVClient, folder: &Path, options: &Options) -> Result<Manifest> {
     let manifest = verify(folder, options).await?;
-    let restore = Restore { admin: client.admin(), folder, manifest: &manifest, options };
-    let cluster = whole_cluster(&restore.admin, options).await?;
-    check_slots(&manifest, cluster.slots)?;
-    let shards = restore.prepare(&cluster).await?;
+    restore_verified(client, folder, &manifest, options).await?;
+    Ok(manifest)
+}
+
+pub(crate) async fn restore_verified(
+    client: &RaftKVClient,
+    folder: &Path,
+    manifest: &Manifest,
+    options: &Options,
+) -> Result<()> {
+    options.report(Stage::Preparing, 0, (0, 0));
+    let restore = Restore::new(client, folder, manifest, options).await?;
+    check_slots(manifest, &restore.scope)?;
+    let shards = restore.prepare().await?;
     // A shard that is not sealed may lack rows even beside sealed ones: after a lost majority.
     if shards.iter().any(|shard| shard.restoring.is_some() && !shard.is_sealed) {
         let found = match shards.iter().all(|shard| shard.is_empty) {
             true => Digests::new(),
             false => restore.read_back(&shards).await?,
         };
-        restore.write_rows(differing(&manifest, &found)).await?;
-        check_same(&manifest, &restore.read_back(&shards).await?)?;
+        restore.write_rows(differing(manifest, &found)).await?;
+        check_same(manifest, &restore.read_back(&shards).await?)?;
     }
     options.report(Stage::Opening, 0, (0, 0));
-    take_step(&restore.admin, Step::Seal, &shards, options).await?;
-    take_step(&restore.admin, Step::Open, &shards, options).await?;
-    Ok(manifest)
+    restore.set_quotas().await?;
+    take_step(&restore.scope.admin, Step::Seal, &shards, options).await?;
+    take_step(&restore.scope.admin, Step::Open, &shards, options).await
 }
 
-/// Ends an unfinished restore: its rows are removed, and the empty shards serve again. Gives the number
-/// of shards that were being restored.
+/// Whether a backup has yet to be restored into the keyspace that it was taken of. It changes nothing.
+///
+/// # Errors
+/// If that keyspace or a module stands in the way.
+pub(crate) async fn is_pending(
+    client: &RaftKVClient,
+    folder: &Path,
+    manifest: &Manifest,
+    options: &Options,
+) -> Result<bool> {
+    keyspace::missing_modules(&client.admin(), folder, manifest, options).await?;
+    let Some(scope) = Scope::find(client, &manifest.keyspace.name, options).await? else {
+        return Ok(true);
+    };
+    check_slots(manifest, &scope)?;
+    let shards = survey(&scope.admin, scope.slots, options).await?;
+    let restore = Restore { scope, folder, manifest, options };
+    restore.check_restorable(&shards)?;
+    if shards.iter().any(|shard| shard.restoring.is_some()) {
+        return Ok(true);
+    }
+    // Its clients may have emptied it since, as those of a queue do.
+    if shards.iter().all(|shard| shard.restored_from == Some(manifest.id.0)) {
+        return Ok(false);
+    }
+    shards.iter().find(|shard| !shard.is_empty).map_or(Ok(true), |full| Err(restore.has_data(full)))
+}
+
+/// Ends an unfinished restore into the client's keyspace: its rows are removed, and the empty shards serve
+/// again. Gives the number of shards that were being restored.
 ///
 /// # Errors
 /// [`Error::Refused`] if the restore has all its rows and has begun to open the shards.
 pub async fn abort_restore(client: &RaftKVClient, options: &Options) -> Result<usize> {
-    let admin = client.admin();
-    let slots = whole_cluster(&admin, options).await?.slots;
+    let Scope { admin, slots, .. } = Scope::of(client, options).await?;
     let shards = survey(&admin, slots, options).await?;
     if shards.iter().any(|shard| shard.is_sealed) {
         let message = "the restore is complete but for opening the shards, and cannot be aborted: \
@@ -88,11 +130,12 @@ pub async fn abort_restore(client: &RaftKVClient, options: &Options) -> Result<u
 }
 
 impl Restore<'_> {
-    /// The digests of what the shards hold. No client shares them yet, so the rate does not apply.
+    /// The digests of what the shards hold. The rate applies only if other keyspaces share the nodes.
     /// Shards that were opened count as complete: clients may have written to them since.
     async fn read_back(&self, shards: &[ShardPosition]) -> Result<Digests> {
-        let unlimited = self.options.clone().rate(0);
-        let mut found = digests(&self.admin, self.manifest.slots, &unlimited).await?;
+        let is_alone = self.scope.shards().count() == self.scope.cluster.shards.len();
+        let options = if is_alone { &self.options.clone().rate(0) } else { self.options };
+        let mut found = digests(&self.scope.admin, self.manifest.slots, options).await?;
         let mut wanted = self.manifest.digests();
         for slot in shards.iter().filter(|shard| shard.restoring.is_none()).flat_map(slots_of) {
             match wanted.remove(&slot) {

@@ -9,7 +9,8 @@ use crate::{
     files::{self, blocking},
     manifest::{Digests, Manifest, Totals},
     options::{Options, Stage},
-    walk::{digests, whole_cluster},
+    scope::Scope,
+    walk::digests,
 };
 
 /// Reads every file of a backup, and checks it against the manifest. It needs no cluster.
@@ -35,28 +36,34 @@ pub async fn verify(folder: &Path, options: &Options) -> Result<Manifest> {
     .await
 }
 
-/// Checks that a cluster holds exactly the rows of a backup, whatever its nodes and shards. One replica
-/// of each shard reads all its rows; of the backup only the manifest is read.
+/// Checks that a backup's [destination](Manifest::destination) holds exactly its rows, whatever the nodes
+/// and shards. One replica of each shard reads all its rows; of the backup only the manifest is read.
 ///
 /// # Errors
 /// [`Error::Differs`] if it does not, and [`Error::Refused`] if it has another number of slots.
 pub async fn compare(client: &RaftKVClient, folder: &Path, options: &Options) -> Result<Manifest> {
-    let (admin, folder) = (client.admin(), folder.to_owned());
+    let folder = folder.to_owned();
     let manifest = blocking(move || Manifest::read(&folder)).await?;
-    check_slots(&manifest, whole_cluster(&admin, options).await?.slots)?;
-    check_same(&manifest, &digests(&admin, manifest.slots, options).await?)?;
+    let scope = Scope::named(client, manifest.destination(client), options).await?;
+    check_slots(&manifest, &scope)?;
+    check_same(&manifest, &digests(&scope.admin, manifest.slots, options).await?)?;
     Ok(manifest)
 }
 
 /// A row does not say which routing key it belongs to, so it cannot go into another slot.
-pub(crate) fn check_slots(manifest: &Manifest, slots: u32) -> Result<()> {
-    if manifest.slots == slots {
+pub(crate) fn check_slots(manifest: &Manifest, scope: &Scope) -> Result<()> {
+    let (wanted, slots, name) = (manifest.slots, scope.slots, &scope.keyspace.name);
+    if wanted == slots {
         return Ok(());
     }
+    let otherwise = match scope.is_default() {
+        true => format!(", or start a new cluster with `--slots {wanted}`"),
+        false => String::new(),
+    };
     Err(Error::Refused(format!(
-        "the backup has {0} slots and the cluster has {slots}: start a new cluster with \
-         `--slots {0}`; only `export` and `import` move keys to another number of slots",
-        manifest.slots
+        "the backup has {wanted} slots and keyspace {name} has {slots}: restore it into a new \
+         keyspace with `--keyspace NAME`{otherwise}; only `export` and `import` move keys to \
+         another number of slots"
     )))
 }
 

@@ -1,9 +1,9 @@
-//! Visiting each slot of a cluster exactly once, shard by shard, while shards split and merge.
+//! Visiting each slot of a keyspace exactly once, shard by shard, while shards split and merge.
 //!
 //! No list of shards is trusted. The walk asks for the shard that owns the lowest slot which is not done,
 //! and takes those slots of that shard's snapshot which are not done either.
 
-use raft_kv_client::{Admin, ClusterState, OperationState, ShardStream};
+use raft_kv_client::{Admin, ShardStream};
 use raft_kv_proto::{
     rows::Digest,
     v1::{ReadShardRequest, ShardContent, ShardPosition, SlotDigest},
@@ -13,7 +13,7 @@ use crate::{
     error::{Error, Result},
     manifest::Digests,
     options::{Options, Stage},
-    patience::{Patience, persist},
+    patience::Patience,
 };
 
 /// The slots that are done.
@@ -111,20 +111,6 @@ impl Received {
             return Err(raft_kv_client::Error::Unavailable { message }.into());
         }
         Ok(self.digests)
-    }
-}
-
-/// The cluster, if each of its slots has an owner.
-pub(crate) async fn whole_cluster(admin: &Admin, options: &Options) -> Result<ClusterState> {
-    let cluster = persist(options, || admin.cluster()).await?;
-    // The cluster may hear of a split's parent before its child.
-    let is_changing = cluster.operations.iter().any(|known| known.state == OperationState::Running);
-    match cluster.unowned_slots.first() {
-        Some(range) if !is_changing => Err(Error::Refused(format!(
-            "no shard owns slots {}..{}: create one with `raft-kv-client shard create`",
-            range.start, range.end
-        ))),
-        _ => Ok(cluster),
     }
 }
 

@@ -1,4 +1,5 @@
 //! The calls that a backup and a restore are made of. The crate `raft-kv-backup` drives them.
+//! They act on the client's keyspace, and count slots from its first.
 
 use std::time::Duration;
 
@@ -55,7 +56,7 @@ impl Admin {
             request.extensions_mut().insert(OpenEnded);
             admin(channel).read_shard(request).await
         };
-        let called = self.cluster.call_within(self.bulk_time(), request, read).await?;
+        let called = self.cluster.call_within(self.bind_bulk().await?, request, read).await?;
         let mut stream = ShardStream {
             endpoint: called.node.endpoint.clone(),
             messages: called.answer,
@@ -70,7 +71,7 @@ impl Admin {
     pub async fn download_plugin(&self, sha256: &str) -> Result<Bytes> {
         let request = v1::DownloadPluginRequest { sha256: sha256.to_owned() };
         let ask = |channel, request| async move { admin(channel).download_plugin(request).await };
-        let call = self.cluster.call_probing(Probe::Patient, self.bulk_time(), request, ask);
+        let call = self.cluster.call_probing(Probe::Patient, self.bind_bulk().await?, request, ask);
         Ok(call.await?.answer.module)
     }
 
@@ -80,7 +81,7 @@ impl Admin {
     /// [`Error::Conflict`] if the shard refuses it.
     pub async fn restore_shard(&self, request: v1::RestoreShardRequest) -> Result<()> {
         let ask = |channel, request| async move { admin(channel).restore_shard(request).await };
-        self.cluster.call_within(self.bulk_time(), request, ask).await?;
+        self.cluster.call_within(self.bind_bulk().await?, request, ask).await?;
         Ok(())
     }
 
@@ -90,11 +91,12 @@ impl Admin {
     /// [`Error::Conflict`] if the shard takes no rows of this backup.
     pub async fn restore_rows(&self, request: v1::RestoreRowsRequest) -> Result<()> {
         let ask = |channel, request| async move { admin(channel).restore_rows(request).await };
-        self.cluster.call_probing(Probe::Patient, self.bulk_time(), request, ask).await?;
+        self.cluster.call_probing(Probe::Patient, self.bind_bulk().await?, request, ask).await?;
         Ok(())
     }
 
-    fn bulk_time(&self) -> Duration {
-        self.cluster.request_timeout + EXTRA_TIME
+    /// Binds the client to its keyspace, and gives the time that is left for a call.
+    async fn bind_bulk(&self) -> Result<Duration> {
+        self.cluster.bind(self.cluster.request_timeout + EXTRA_TIME).await
     }
 }

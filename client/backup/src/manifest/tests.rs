@@ -32,3 +32,29 @@ fn a_file_outside_the_folder_and_a_missing_plugin_are_refused() {
     let missing = changed(|manifest| manifest.plugins.clear());
     assert_eq!(missing.unwrap_err(), "lacks the plugin of shard a");
 }
+
+#[test]
+fn only_a_name_a_quota_or_a_configuration_needs_format_2() {
+    let with = |end| {
+        let text = RECORDED.replace("[]}]}", end);
+        let manifest: Manifest = serde_json::from_str(&text).unwrap();
+        assert_eq!(serde_json::to_string(&manifest).unwrap(), text);
+        manifest.least_format()
+    };
+    assert_eq!(with("[]}]}"), 1);
+    for end in [
+        r#"[],"config_base64":"/w=="}]}"#,
+        r#"[]}],"keyspace":{"name":"jobs","max_rate":0,"max_bytes":0}}"#,
+        r#"[]}],"keyspace":{"name":"default","max_rate":0,"max_bytes":1}}"#,
+    ] {
+        assert_eq!(with(end), 2, "{end}");
+    }
+}
+
+#[test]
+fn a_malformed_name_and_a_long_configuration_are_refused() {
+    let name = changed(|manifest| manifest.keyspace.name = "../up".to_owned());
+    assert!(name.unwrap_err().starts_with("names \"../up\": a keyspace's name has"));
+    let long = changed(|manifest| manifest.parts[0].config = vec![0; MAX_CONFIG_BYTES + 1]);
+    assert_eq!(long.unwrap_err(), "has a configuration of more than 4096 bytes");
+}

@@ -5,36 +5,37 @@
 
 use std::path::Path;
 
-use raft_kv_client::{ClusterNode, ClusterState};
+use raft_kv_client::ClusterNode;
 
 use super::Restore;
 use crate::{
     error::{Error, Result},
     files::{RowReader, blocking},
     manifest::Manifest,
+    scope::Scope,
 };
 
 impl Restore<'_> {
     /// Refuses a backup whose rows exceed the room of a node that would hold them.
-    pub(super) async fn check_fit(&self, cluster: &ClusterState) -> Result<()> {
+    pub(super) async fn check_fit(&self) -> Result<()> {
         let mut plain = vec![0; self.manifest.slots as usize];
         for (slot, digest) in self.manifest.digests() {
             plain[slot as usize] = digest.bytes;
         }
-        if shortage(cluster, &plain).is_none() {
+        if shortage(&self.scope, &plain).is_none() {
             return Ok(());
         }
         let (folder, manifest) = (self.folder.to_owned(), self.manifest.clone());
         let compressed = blocking(move || compressed_sizes(&folder, &manifest)).await?;
-        shortage(cluster, &compressed).map_or(Ok(()), |message| Err(Error::Refused(message)))
+        shortage(&self.scope, &compressed).map_or(Ok(()), |message| Err(Error::Refused(message)))
     }
 }
 
 /// Describes the first node that has no room for its slots, given the bytes of each slot.
-fn shortage(cluster: &ClusterState, sizes: &[u64]) -> Option<String> {
+fn shortage(scope: &Scope, sizes: &[u64]) -> Option<String> {
     let lacks_room = |node: &ClusterNode| {
         let id = &node.node_id;
-        let shards = cluster.shards.iter();
+        let shards = scope.shards();
         let held =
             shards.filter(|shard| shard.replicas.contains(id) || shard.learners.contains(id));
         let slots = held.flat_map(|shard| &shard.slots).flat_map(|range| range.start..range.end);
@@ -51,7 +52,7 @@ fn shortage(cluster: &ClusterState, sizes: &[u64]) -> Option<String> {
             )
         })
     };
-    cluster.nodes.iter().filter(|node| node.state == "up").find_map(lacks_room)
+    scope.cluster.nodes.iter().filter(|node| node.state == "up").find_map(lacks_room)
 }
 
 /// The bytes of each slot under LZ4, with which the nodes store them. They compress smaller blocks, and so

@@ -1,23 +1,22 @@
-//! Bringing all shards of an empty cluster into a restore.
+//! Bringing all shards of an empty keyspace into a restore.
 //!
 //! Plugins are activated by the cluster's own operation, before any row is written: `migrate` finds
-//! nothing to carry over. A shard whose slots ran different plugins in the backup is split first.
+//! nothing to carry over. A shard whose slots had different setups in the backup is split first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_kv_client::{Activation, Change, ClusterState};
+use raft_kv_client::{Activation, Change};
 use raft_kv_proto::{
     FeatureLevel,
     v1::{RestoreShardRequest, ShardPosition, restore_shard_request::Step},
 };
 
-use super::{Restore, send_steps, take_step};
+use super::{Restore, keyspace::upload_modules, send_steps, take_step};
 use crate::{
     error::{Error, Result},
-    files::{self, blocking},
-    manifest::{Checksum, Module, Part},
-    options::Stage,
+    manifest::{Checksum, Manifest, Module, Part},
     patience::{Patience, persist},
+    scope::program_for,
     walk::{slots_of, survey},
 };
 
@@ -25,36 +24,70 @@ use crate::{
 /// rounds mean that something else keeps changing the shards.
 const MAX_ROUNDS: u32 = 64;
 
-/// A plugin's hash and its limits: fuel, and bytes of memory.
-type Setup<'a> = (&'a str, u64, u64);
+/// A plugin, with its limits and its configuration.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Setup<'a> {
+    sha256: &'a str,
+    pub fuel: u64,
+    pub memory_bytes: u64,
+    pub config: &'a [u8],
+}
 
-fn setup_of(part: &Part) -> Setup<'_> {
-    (part.plugin.as_str(), part.fuel, part.memory_bytes)
+impl<'a> Setup<'a> {
+    pub(super) fn of(part: &'a Part) -> Self {
+        let (fuel, memory_bytes) = (part.fuel, part.memory_bytes);
+        Setup { sha256: &part.plugin, fuel, memory_bytes, config: &part.config }
+    }
+
+    pub(super) fn most_common(manifest: &'a Manifest) -> Self {
+        let mut counts = BTreeMap::new();
+        for part in &manifest.parts {
+            *counts.entry(Setup::of(part)).or_insert(0_u32) += 1;
+        }
+        let most = counts.into_iter().max_by_key(|(_, count)| *count);
+        most.expect("a manifest has at least one part").0
+    }
+
+    fn of_shard(shard: &'a ShardPosition) -> Self {
+        let sha256 = shard.plugin.as_ref().map_or("", |plugin| plugin.sha256.as_str());
+        Setup { sha256, fuel: shard.fuel, memory_bytes: shard.memory_bytes, config: &shard.config }
+    }
+
+    pub(super) fn module_in(self, manifest: &Manifest) -> &Module {
+        let module = manifest.plugins.iter().find(|module| module.sha256 == self.sha256);
+        module.expect("a manifest has the plugins of its parts")
+    }
+}
+
+pub(super) fn check_level(manifest: &Manifest, level: FeatureLevel) -> Result<()> {
+    let needed = FeatureLevel::from_wire(manifest.feature_level).max(FeatureLevel::TRUST);
+    level
+        .require(needed, "a restore of this backup")
+        .map_err(|refusal| Error::Refused(refusal.to_string()))
 }
 
 impl Restore<'_> {
     /// The shards, once each is being restored or was filled and opened by an earlier run.
-    pub(super) async fn prepare(&self, cluster: &ClusterState) -> Result<Vec<ShardPosition>> {
-        self.options.report(Stage::Preparing, 0, (0, 0));
+    pub(super) async fn prepare(&self) -> Result<Vec<ShardPosition>> {
         let (mut patience, mut rounds) = (Patience::new(self.options), 0);
         while rounds < MAX_ROUNDS {
-            let shards = survey(&self.admin, self.manifest.slots, self.options).await?;
+            let shards = survey(&self.scope.admin, self.manifest.slots, self.options).await?;
             self.check_restorable(&shards)?;
             self.check_empty(&shards).await?;
             if self.unfilled(&shards).next().is_none() {
                 return Ok(shards);
             }
             if rounds == 0 && shards.iter().all(|shard| shard.is_empty) {
-                self.check_fit(cluster).await?;
+                self.check_fit().await?;
             }
-            self.upload_modules().await?;
+            upload_modules(&self.scope.admin, self.folder, self.manifest, self.options).await?;
             match self.advance(&shards).await {
                 Ok(()) => rounds += 1,
                 Err(error) => patience.after_conflict(error).await?,
             }
         }
         let message =
-            "the cluster's shards keep changing: run the restore again when they are at rest";
+            "the keyspace's shards keep changing: run the restore again when they are at rest";
         Err(Error::Refused(message.to_owned()))
     }
 
@@ -71,24 +104,22 @@ impl Restore<'_> {
         })
     }
 
-    fn check_restorable(&self, shards: &[ShardPosition]) -> Result<()> {
+    pub(super) fn check_restorable(&self, shards: &[ShardPosition]) -> Result<()> {
         let level = shards.iter().map(|shard| shard.feature_level).max().unwrap_or(0);
-        let needed = FeatureLevel::from_wire(self.manifest.feature_level).max(FeatureLevel::TRUST);
-        FeatureLevel::from_wire(level)
-            .require(needed, "a restore of this backup")
-            .map_err(|refusal| Error::Refused(refusal.to_string()))?;
+        check_level(self.manifest, FeatureLevel::from_wire(level))?;
         match shards.iter().filter_map(|shard| shard.restoring).find(|id| *id != self.manifest.id.0)
         {
             None => Ok(()),
             Some(other) => Err(Error::Refused(format!(
                 "the restore of backup {} into this cluster is unfinished: run it again, or end it \
-                 with `raft-kv-client restore --abort`",
-                Checksum(other)
+                 with `{} restore --abort`",
+                Checksum(other),
+                program_for(&self.scope.keyspace.name)
             ))),
         }
     }
 
-    /// Refuses a cluster with data. Shards that were closed before a client wrote to another are opened,
+    /// Refuses a keyspace with data. Shards that were closed before a client wrote to another are opened,
     /// unless the restore has written rows or is sealed.
     async fn check_empty(&self, shards: &[ShardPosition]) -> Result<()> {
         let Some(full) = self.unfilled(shards).find(|shard| !shard.is_empty) else {
@@ -98,71 +129,70 @@ impl Restore<'_> {
         if shards.iter().any(|shard| shard.restoring.is_some() && is_filled(shard)) {
             return Err(Error::Refused(format!(
                 "shard {0} serves data while the restore of other shards is unfinished: give that \
-                 data up (raft-kv-client shard delete {0} --force, then shard create {0}) and run \
-                 the restore again, or restore into a new cluster",
-                full.shard
+                 data up (raft-kv-client shard delete {0} --force, then {1} shard create {0}) and \
+                 run the restore again, or restore into a new keyspace",
+                full.shard,
+                program_for(&self.scope.keyspace.name)
             )));
         }
-        take_step(&self.admin, Step::Abort, shards, self.options).await?;
-        Err(Error::Refused(format!(
-            "shard {} has data, and a restore requires an empty cluster: start a new one, or see \
-             with `raft-kv-client backup compare` whether this one holds the backup already",
-            full.shard
-        )))
+        take_step(&self.scope.admin, Step::Abort, shards, self.options).await?;
+        Err(self.has_data(full))
     }
 
-    async fn upload_modules(&self) -> Result<()> {
-        let known = persist(self.options, || self.admin.plugins()).await?;
-        for module in &self.manifest.plugins {
-            if known.iter().any(|plugin| plugin.sha256 == module.sha256) {
-                continue;
-            }
-            let Module { name, version, file, .. } = module;
-            if known.iter().any(|plugin| plugin.name == *name && plugin.version == *version) {
-                return Err(Error::Refused(format!(
-                    "the cluster has another module as plugin {name} {version}: start a new \
-                     cluster with `--plugin {}`",
-                    self.folder.join(&file.name).display()
-                )));
-            }
-            let (folder, file) = (self.folder.to_owned(), file.clone());
-            let bytes = blocking(move || files::read_whole(&folder, &file)).await?;
-            persist(self.options, || self.admin.upload_plugin(bytes.clone())).await?;
-        }
-        Ok(())
+    pub(super) fn has_data(&self, full: &ShardPosition) -> Error {
+        let (shard, name) = (&full.shard, &self.scope.keyspace.name);
+        Error::Refused(format!(
+            "shard {shard} has data, and a restore requires an empty cluster or keyspace: name a \
+             new one with `--keyspace NAME`, or see with `{} backup compare` whether keyspace \
+             {name} holds the backup already",
+            program_for(name)
+        ))
     }
 
     /// Does one round for the unfilled shards: splits, or else activations, or else the begin.
     async fn advance(&self, shards: &[ShardPosition]) -> Result<()> {
+        // A keyspace takes the setup of its future shards from an activation that leaves all shards alike.
+        let common = Setup::most_common(self.manifest);
+        let unlike = self.unfilled(shards).filter(|shard| Setup::of_shard(shard) != common);
+        let unlike: Vec<String> = unlike.map(|shard| shard.shard.clone()).collect();
+        if unlike.len() == shards.len() {
+            return self.activate(common, unlike).await;
+        }
         let mut mixed = Vec::new();
         let mut to_activate: BTreeMap<Setup<'_>, Vec<String>> = BTreeMap::new();
         let mut to_begin = Vec::new();
         for shard in self.unfilled(shards) {
             let parts = self.parts_in(shard);
-            let setups: BTreeSet<Setup<'_>> = parts.iter().copied().map(setup_of).collect();
-            let runs = shard.plugin.as_ref().map_or("", |plugin| plugin.sha256.as_str());
+            let setups: BTreeSet<Setup<'_>> = parts.iter().copied().map(Setup::of).collect();
             match setups.first().copied().filter(|_| setups.len() == 1) {
                 None => mixed.push(shard.shard.clone()),
-                Some(setup) if setup == (runs, shard.fuel, shard.memory_bytes) => {
+                Some(setup) if setup == Setup::of_shard(shard) => {
                     to_begin.push(self.begin(shard, &parts));
                 }
                 Some(setup) => to_activate.entry(setup).or_default().push(shard.shard.clone()),
             }
         }
         if !mixed.is_empty() {
-            return self.split(mixed, shards).await;
+            return self.split(mixed).await;
         }
         if to_activate.is_empty() {
-            return send_steps(&self.admin, &to_begin, self.options).await;
+            return send_steps(&self.scope.admin, &to_begin, self.options).await;
         }
-        for ((sha256, fuel, memory_bytes), names) in to_activate {
-            let module = self.manifest.plugins.iter().find(|module| module.sha256 == sha256);
-            let module = module.expect("a manifest has the plugins of its parts");
-            let activation = Activation::new(&module.name, &module.version);
-            // The shards are empty, and get their limits back even if no command fits into those.
-            let activation = activation.shards(names).limits(fuel, memory_bytes).force(true);
-            self.admin.change(Change::ActivatePlugin(activation)).await?;
+        for (setup, names) in to_activate {
+            self.activate(setup, names).await?;
         }
+        Ok(())
+    }
+
+    async fn activate(&self, setup: Setup<'_>, names: Vec<String>) -> Result<()> {
+        let module = setup.module_in(self.manifest);
+        // The shards are empty, and get their limits back even if no command fits into those.
+        let activation = Activation::new(&module.name, &module.version)
+            .shards(names)
+            .limits(setup.fuel, setup.memory_bytes)
+            .config(setup.config.to_vec())
+            .force(true);
+        self.scope.admin.change(Change::ActivatePlugin(activation)).await?;
         Ok(())
     }
 
@@ -187,14 +217,19 @@ impl Restore<'_> {
         }
     }
 
-    async fn split(&self, mixed: Vec<String>, shards: &[ShardPosition]) -> Result<()> {
-        let taken: BTreeSet<&str> = shards.iter().map(|shard| shard.shard.as_str()).collect();
-        let names = (0..u32::MAX).map(|number| format!("shard_{number}"));
+    async fn split(&self, mixed: Vec<String>) -> Result<()> {
+        // Names of shards are unique among all keyspaces.
+        let all = persist(self.options, || self.scope.admin.cluster()).await?.shards;
+        let taken: BTreeSet<&str> = all.iter().map(|shard| shard.shard_id.as_str()).collect();
+        let names = (0..u32::MAX).map(|number| match self.scope.is_default() {
+            true => format!("shard_{number}"),
+            false => format!("{}.{number}", self.scope.keyspace.name),
+        });
         let free: Vec<String> =
             names.filter(|name| !taken.contains(name.as_str())).take(mixed.len()).collect();
         for (shard, new) in mixed.into_iter().zip(free) {
             let new_shards = vec![shard.clone(), new];
-            self.admin.change(Change::SplitShard { shard, new_shards }).await?;
+            self.scope.admin.change(Change::SplitShard { shard, new_shards }).await?;
         }
         Ok(())
     }

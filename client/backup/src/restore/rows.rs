@@ -67,7 +67,7 @@ impl Restore<'_> {
     async fn send(&self, due: Instant, (slot, rows): Block) -> Result<u64> {
         wait_until(due).await;
         let request = RestoreRowsRequest { backup: self.manifest.id.0, slot, rows: rows.into() };
-        persist(self.options, || self.admin.restore_rows(request.clone())).await?;
+        persist(self.options, || self.scope.admin.restore_rows(request.clone())).await?;
         Ok(request.rows.len() as u64)
     }
 }

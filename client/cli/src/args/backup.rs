@@ -7,11 +7,14 @@ use raft_kv_backup::ImportFormat;
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Back up all shards and their plugins into a new folder, while the cluster serves.
+    /// Back up a keyspace and its plugins into a new folder, while it serves.
     Create {
         /// The folder; it must be new or empty.
         dir: PathBuf,
-        /// An earlier backup of this cluster: unchanged shards are linked or copied from it.
+        /// Back up every keyspace, each into a sub-folder.
+        #[arg(long)]
+        all_keyspaces: bool,
+        /// An earlier backup: unchanged shards are linked or copied from it.
         #[arg(long, value_name = "DIR")]
         base: Option<PathBuf>,
         #[command(flatten)]
@@ -22,7 +25,7 @@ pub enum BackupCommand {
         /// The backup's folder.
         dir: PathBuf,
     },
-    /// Check that the cluster holds exactly the data of a backup.
+    /// Check that a keyspace (default: the backup's) holds exactly the data of a backup.
     Compare {
         /// The backup's folder.
         dir: PathBuf,
@@ -33,10 +36,10 @@ pub enum BackupCommand {
 
 #[derive(Debug, clap::Args)]
 pub struct Restore {
-    /// The backup's folder.
+    /// The backup's folder. Without --keyspace, it goes to the keyspace that it was taken of.
     #[arg(required_unless_present = "abort")]
     pub dir: Option<PathBuf>,
-    /// End an unfinished restore instead: remove its data and open the empty cluster.
+    /// End an unfinished restore instead: remove its data and open the empty keyspace.
     #[arg(long, conflicts_with = "dir")]
     pub abort: bool,
     #[command(flatten)]

@@ -39,7 +39,7 @@ async fn a_damaged_cut_or_missing_file_is_named_and_nothing_is_restored() {
         (module, Some(flipped(&read(module), 100)), "does not match its checksum"),
         (module, None, "is missing"),
         (manifest, edited("\"time_unix_ms\": ", "\"time_unix_ms\": 1"), "does not match its own"),
-        (manifest, edited("\"format\": 1", "\"format\": 2"), "has format 2"),
+        (manifest, edited("\"format\": 1", "\"format\": 3"), "has format 3"),
         (manifest, Some(read(manifest)[..100].to_vec()), "is malformed"),
         (manifest, None, "is missing: the backup did not finish"),
     ] {

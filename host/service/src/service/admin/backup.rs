@@ -1,4 +1,7 @@
 //! Reading a shard for a backup: one linearizable snapshot of this node's replica, as a paced stream.
+//!
+//! Slots in requests and responses are relative to the call's keyspace. A group never changes its keyspace,
+//! so one look-up of the group keeps a call inside it, even if the slots are reused meanwhile.
 
 use std::{
     sync::Arc,
@@ -12,9 +15,10 @@ use raft_kv_proto::{
     rows::{BLOCK_BYTES, Digest},
     v1,
 };
-use raft_lite::RequestError;
+use raft_kv_topology::{Keyspace, PluginId, meta::Table};
+use raft_kv_users::Role;
+use raft_lite::{GroupId, Permit, RequestError, Tenant};
 use tokio::{
-    sync::OwnedSemaphorePermit,
     task,
     time::{sleep_until, timeout},
 };
@@ -23,8 +27,10 @@ use super::AdminFront;
 use crate::{
     bounds::Bound,
     machine::{QueryError, RowBlock, ShardRows, plugin_id},
-    service::{Admission, Consistency, ServiceError, caller, routing::ShardRoute},
-    storage::{Phase, Slot, SlotRange},
+    service::{
+        Admission, Caller, Consistency, ServiceError, caller, current_keyspace, routing::ShardRoute,
+    },
+    storage::{Phase, ShardDescriptor, Slot, SlotRange},
     wasm::ModuleHash,
 };
 
@@ -41,6 +47,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// The messages of `Admin.ReadShard`. It holds a snapshot, and one of the places for long reads.
 pub struct ShardStream {
     shard: String,
+    keyspace: Keyspace,
     /// The first message, until it is taken.
     position: Option<v1::ShardPosition>,
     /// None while a block is read, and after an error.
@@ -51,7 +58,7 @@ pub struct ShardStream {
     /// Unused time is not saved up for a burst.
     pace: TokenBucket,
     admission: Arc<Admission>,
-    _place: OwnedSemaphorePermit,
+    _place: Permit,
 }
 
 /// The calls of an admin front that backups and restores are made of.
@@ -65,6 +72,23 @@ impl<'a> BackupFront<'a> {
         BackupFront { admin }
     }
 
+    /// The call's keyspace, one of its slots as the node numbers it, and the shard that owns that slot.
+    pub(super) fn locate(
+        &self,
+        slot: u32,
+    ) -> Result<(Keyspace, Slot, Arc<ShardRoute>), ServiceError> {
+        let table = self.admin.routing.table();
+        let found = table.keyspace(current_keyspace())?;
+        let keyspace = found.keyspace;
+        let absolute = keyspace.absolute(slot).ok_or_else(|| {
+            let limit = format!("below {}", keyspace.slots);
+            let message =
+                format!("a slot of keyspace {} has to be {limit}, not {slot}", found.name);
+            ServiceError::invalid("slot", &limit, &message)
+        })?;
+        Ok((keyspace, absolute, Arc::clone(table.holder(keyspace.id, absolute)?)))
+    }
+
     /// Takes a linearizable snapshot of the shard that owns a slot.
     ///
     /// # Errors
@@ -75,32 +99,33 @@ impl<'a> BackupFront<'a> {
     ) -> Result<ShardStream, ServiceError> {
         let content = request.content();
         let v1::ReadShardRequest { slot, skipped_slots, bytes_per_second, .. } = request;
-        let table = self.admin.routing.table();
-        let route = table.holder(Slot(slot))?;
-        if self.admin.routing.is_elsewhere(route) {
-            return Err(self.refusal_without_replica(route).await);
+        let (keyspace, slot, route) = self.locate(slot)?;
+        if self.admin.routing.is_elsewhere(&route) {
+            return Err(self.refusal_without_replica(&route).await);
         }
-        let place = Arc::clone(&self.admin.admission.long_reads).try_acquire_owned();
-        let place = place.map_err(|_| ServiceError::of_bound(Bound::LongReads))?;
+        let place = self.admin.admission.long_reads.take_for(Tenant(keyspace.id.0), 1);
+        let place = place.ok_or_else(|| ServiceError::of_bound(Bound::LongReads))?;
         let reader =
-            self.admin.router.reader(route, Consistency::Linearizable, caller::options()).await?;
+            self.admin.router.reader(&route, Consistency::Linearizable, caller::options()).await?;
         let shard = route.name.to_string();
-        if !reader.owns(Slot(slot)) {
+        if !reader.owns(slot) {
             return Err(ServiceError::of_query(QueryError::NoShard(route.group), &shard));
         }
-        let is_wanted = move |Slot(slot)| {
+        let is_wanted = move |slot| {
+            let slot = keyspace.relative(slot);
             let bits = skipped_slots.get(slot as usize / 8).copied().unwrap_or(0);
             content != v1::ShardContent::Position && (bits >> (slot % 8)) & 1 == 0
         };
         let feature_level = self.admin.meta.level().number();
         let (rows, position) = off_thread(&shard, move || {
             let rows = ShardRows::new(reader, is_wanted)?;
-            let position = v1::ShardPosition { feature_level, ..position_of(&rows)? };
+            let position = v1::ShardPosition { feature_level, ..position_of(&rows, keyspace)? };
             Ok((rows, position))
         })
         .await?;
         Ok(ShardStream {
             shard,
+            keyspace,
             position: Some(position),
             rows: Some(rows),
             with_rows: content == v1::ShardContent::Rows,
@@ -140,17 +165,26 @@ impl<'a> BackupFront<'a> {
         ServiceError::ShardUnavailable { shard: route.name.to_string(), reason }
     }
 
-    /// A module as it was uploaded.
+    /// A module as it was uploaded. A role on one keyspace gives only the modules that it runs or ran last.
     ///
     /// # Errors
     /// If the hash is malformed; [`ServiceError::ShardUnavailable`] if this node does not have the
     /// module, which another one may.
-    pub async fn download_plugin(&self, sha256: &str) -> Result<Bytes, ServiceError> {
+    pub async fn download_plugin(
+        &self,
+        sha256: &str,
+        caller: Option<Caller>,
+    ) -> Result<Bytes, ServiceError> {
         if sha256.len() != 64 || !sha256.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             let message = "sha256 has to be the 64 hexadecimal digits that ListPlugins gives";
             return Err(ServiceError::invalid("sha256", "64 hexadecimal digits", message));
         }
         let (id, plugins) = (plugin_id(sha256), Arc::clone(self.admin.machine.plugins()));
+        if let Some(Err(refusal)) = caller.map(|caller| caller.check_role(Role::Backup))
+            && !self.is_used_by_keyspace(id)
+        {
+            return Err(refusal);
+        }
         let module = self.admin.admission.run_long(move || plugins.bytes(&id)).await?;
         module.map(Bytes::from).map_err(|error| ServiceError::ShardUnavailable {
             shard: String::new(),
@@ -160,6 +194,20 @@ impl<'a> BackupFront<'a> {
                 ModuleHash(id)
             ),
         })
+    }
+
+    fn is_used_by_keyspace(&self, plugin: PluginId) -> bool {
+        let keyspace = current_keyspace();
+        self.shards().values().any(|shard| {
+            shard.keyspace.id == keyspace
+                && (shard.plugin == plugin || shard.previous == Some(plugin))
+        })
+    }
+
+    /// All shards. This node's replicas may be ahead of its copy of meta.
+    pub(super) fn shards(&self) -> Table<GroupId, ShardDescriptor> {
+        let replicas = self.admin.machine.replicas();
+        self.admin.meta.copy().shards_seen_with(replicas.iter().map(|here| here.record()))
     }
 }
 
@@ -196,7 +244,7 @@ impl ShardStream {
         self.pace.take(rows.len(), now);
         Ok(Some(v1::ReadShardResponse {
             position: None,
-            slot: slot.0,
+            slot: self.keyspace.relative(slot),
             rows: if self.with_rows { rows.into() } else { Bytes::new() },
             digest: digest.map(|Digest { rows, bytes, hash }| v1::SlotDigest { rows, bytes, hash }),
         }))
@@ -213,7 +261,7 @@ async fn off_thread<T: Send + 'static>(
     read.map_err(|error| ServiceError::of_query(error, shard))
 }
 
-fn position_of(rows: &ShardRows) -> Result<v1::ShardPosition, QueryError> {
+fn position_of(rows: &ShardRows, keyspace: Keyspace) -> Result<v1::ShardPosition, QueryError> {
     let (shard, state) = (rows.shard(), rows.state());
     let manifest = &rows.module().ok_or(QueryError::NoShard(shard.group))?.info().manifest;
     let range = |range: &SlotRange| v1::SlotRange { start: range.start.0, end: range.end.0 };
@@ -224,7 +272,7 @@ fn position_of(rows: &ShardRows) -> Result<v1::ShardPosition, QueryError> {
     Ok(v1::ShardPosition {
         shard: shard.name.clone(),
         group: shard.group.0,
-        slots: shard.slots.iter().map(range).collect(),
+        slots: keyspace.relative_ranges(&shard.slots).iter().map(range).collect(),
         applied_index: state.applied.index.0,
         state_hash: state.state_hash,
         index_base: shard.index_base,
@@ -242,5 +290,6 @@ fn position_of(rows: &ShardRows) -> Result<v1::ShardPosition, QueryError> {
         is_sealed,
         feature_level: 0,
         restored_from: shard.lineage.restored_from.map(|backup| backup.0),
+        config: shard.config.clone(),
     })
 }

@@ -19,8 +19,8 @@ use crate::{
     machine::{ShardChange, plugin_id},
     meta::{Change, Delete, META_NAME, Observe, OperationKind},
     network::Forward,
-    service::{ServiceError, agent::catch_up_everywhere, caller},
-    storage::{Phase, ShardDescriptor, Slot},
+    service::{ServiceError, agent::catch_up_everywhere, caller, current_keyspace},
+    storage::{Phase, ShardDescriptor},
 };
 
 /// How long the shard's leader is looked for.
@@ -40,10 +40,13 @@ impl BackupFront<'_> {
         self.admin.meta.level().require(FeatureLevel::TRUST, "a restore")?;
         let (backup, step) = (BackupId(request.backup), step_of(&request)?);
         let table = self.admin.routing.table();
+        let keyspace = table.keyspace(current_keyspace())?.keyspace.id;
         let route = table.shards().iter().find(|route| route.group == GroupId(request.group));
-        let route = route.ok_or_else(|| ServiceError::NotFound {
-            what: "shard of group".to_owned(),
-            name: request.group.to_string(),
+        let route = route.filter(|route| route.keyspace == keyspace).ok_or_else(|| {
+            ServiceError::NotFound {
+                what: "shard of group".to_owned(),
+                name: request.group.to_string(),
+            }
         })?;
         if matches!(step, RestoreStep::Seal | RestoreStep::Open) {
             self.check_not_deleted(route.group).await?;
@@ -97,11 +100,11 @@ impl BackupFront<'_> {
             return terms;
         }
         // The shards of one restore share a generation, so that merging them does not change it.
-        let (own, replicas) = (shard.lineage.generation, self.admin.machine.replicas());
-        let all =
-            self.admin.meta.copy().shards_seen_with(replicas.iter().map(|here| here.record()));
+        let (own, all) = (shard.lineage.generation, self.shards());
         let phase = Phase::Restoring { backup, is_sealed: false };
-        let begun = all.values().filter(|other| other.phase == phase);
+        let begun = all
+            .values()
+            .filter(|other| other.phase == phase && other.keyspace.id == shard.keyspace.id);
         let shared = begun.map(|other| other.lineage.generation).find(|other| *other > own);
         RestoreTerms {
             generation: shared.unwrap_or_else(|| own.next(now_ms, rand::random())),
@@ -149,10 +152,9 @@ impl BackupFront<'_> {
                 &format!("a block has to be {limit}"),
             ));
         }
-        let table = self.admin.routing.table();
-        let route = table.holder(Slot(slot))?;
+        let (_, absolute, route) = self.locate(slot)?;
         let (options, commands) =
-            (caller::options(), [BackupId(backup).rows_command(Slot(slot), rows)]);
+            (caller::options(), [BackupId(backup).rows_command(absolute, rows)]);
         let forward = Forward {
             group: route.group,
             commands: &commands,
@@ -160,7 +162,7 @@ impl BackupFront<'_> {
             output_bytes: 0,
             until: self.admin.admission.deadline(options),
         };
-        match self.admin.router.propose_one(route, forward, options).await?.pop() {
+        match self.admin.router.propose_one(&route, forward, options).await?.pop() {
             Some(CommandOutcome::Applied(_)) => Ok(()),
             // Retryable: this node may not have heard yet of a split just before the restore began.
             Some(CommandOutcome::Rejected(Rejection::SlotNotOwned)) => {

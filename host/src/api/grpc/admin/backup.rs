@@ -1,22 +1,40 @@
-//! The stream of `Admin.ReadShard`.
+//! The stream of `Admin.ReadShard`, and the keyspace of the calls that backups are made of.
 
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, future, stream::BoxStream};
-use raft_kv_proto::v1;
+use raft_kv_proto::{keyspace::KEYSPACE_METADATA, v1};
+use raft_kv_topology::KeyspaceId;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Request, Status};
 
 use crate::{
     api::grpc::status::{node_unavailable, status_of},
-    service::ShardStream,
+    service::{ServiceError, ShardStream, current_keyspace},
 };
 
 /// A snapshot keeps the database from dropping old data, so a client that stops reading loses it.
 const LONGEST_SILENCE: Duration = Duration::from_secs(60);
 
 pub(super) type Responses = BoxStream<'static, Result<v1::ReadShardResponse, Status>>;
+
+/// The message of a call that names its keyspace, or is for `default`.
+///
+/// A client without keyspaces would take its user's home for the whole cluster: it would use the slot
+/// count of `default`, and leave the configuration out.
+pub(super) fn in_named_keyspace<T>(request: Request<T>) -> Result<T, Status> {
+    if current_keyspace() == KeyspaceId::DEFAULT
+        || request.metadata().contains_key(KEYSPACE_METADATA)
+    {
+        return Ok(request.into_inner());
+    }
+    let message = format!(
+        "this user has a home keyspace, so a backup or restore has to name its keyspace in \
+         {KEYSPACE_METADATA}: use a raft-kv-client that has --keyspace"
+    );
+    Err(status_of(ServiceError::Conflict { message }))
+}
 
 /// Reads the shard one block ahead of the client. Only a complete stream ends with OK.
 pub(super) fn responses(shard: ShardStream) -> Responses {

@@ -1,0 +1,115 @@
+//! Creating the keyspace of a restore, and giving it the backup's modules and quotas.
+
+use std::path::Path;
+
+use raft_kv_client::{Admin, NewKeyspace, Quota, RaftKVClient};
+
+use super::{
+    Restore,
+    prepare::{Setup, check_level},
+};
+use crate::{
+    error::{Error, Result},
+    files::{self, blocking},
+    manifest::{Manifest, Module},
+    options::Options,
+    patience::persist,
+    scope::{Scope, level_of},
+};
+
+/// The most shards that a cluster creates a keyspace with.
+const MAX_FIRST_SHARDS: usize = 1024;
+
+impl<'a> Restore<'a> {
+    /// Finds or creates the keyspace.
+    pub(super) async fn new(
+        client: &RaftKVClient,
+        folder: &'a Path,
+        manifest: &'a Manifest,
+        options: &'a Options,
+    ) -> Result<Self> {
+        let name = manifest.destination(client);
+        if let Some(scope) = Scope::find(client, name, options).await? {
+            return Ok(Restore { scope, folder, manifest, options });
+        }
+        let admin = client.admin();
+        check_level(manifest, level_of(&persist(options, || admin.cluster()).await?))?;
+        upload_modules(&admin, folder, manifest, options).await?;
+        admin.create_keyspace(new_keyspace(name, manifest)).await?;
+        let scope = Scope::named(client, name, options).await?;
+        let restore = Restore { scope, folder, manifest, options };
+        // Only now is it known which nodes would hold the rows.
+        if let Err(error) = restore.check_fit().await {
+            // If this fails, the next run finds the keyspace.
+            drop(admin.delete_keyspace(name, false).await);
+            return Err(error);
+        }
+        Ok(restore)
+    }
+
+    /// Sets those of the backup's quotas for which the keyspace has none of its own.
+    pub(super) async fn set_quotas(&self) -> Result<()> {
+        let (own, saved) = (&self.scope.keyspace, &self.manifest.keyspace);
+        let mut quota = Quota::new();
+        if own.max_rate == 0 && saved.max_rate != 0 {
+            quota = quota.max_rate(saved.max_rate);
+        }
+        if own.max_bytes == 0 && saved.max_bytes != 0 {
+            quota = quota.max_bytes(saved.max_bytes);
+        }
+        if quota != Quota::new() {
+            persist(self.options, || self.scope.admin.set_keyspace_quota(&own.name, quota)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A keyspace with as many shards as the backup, and the setup that most of them had.
+fn new_keyspace(name: &str, manifest: &Manifest) -> NewKeyspace {
+    let setup = Setup::most_common(manifest);
+    let module = setup.module_in(manifest);
+    NewKeyspace::new(name)
+        .plugin(&module.name)
+        .version(&module.version)
+        .slots(manifest.slots)
+        .shards(manifest.parts.len().min(MAX_FIRST_SHARDS) as u32)
+        .config(setup.config.to_vec())
+        .fuel(setup.fuel)
+        .memory_bytes(setup.memory_bytes)
+}
+
+/// The backup's modules that the cluster lacks, if none has the name and version of another module.
+pub(super) async fn missing_modules<'m>(
+    admin: &Admin,
+    folder: &Path,
+    manifest: &'m Manifest,
+    options: &Options,
+) -> Result<Vec<&'m Module>> {
+    let known = persist(options, || admin.plugins()).await?;
+    let is_missing = |module: &&Module| known.iter().all(|plugin| plugin.sha256 != module.sha256);
+    let missing: Vec<&Module> = manifest.plugins.iter().filter(is_missing).collect();
+    for Module { name, version, file, .. } in &missing {
+        if known.iter().any(|plugin| plugin.name == *name && plugin.version == *version) {
+            return Err(Error::Refused(format!(
+                "the cluster has another module as plugin {name} {version}: delete that plugin, or \
+                 start a new cluster with `--plugin {}`",
+                folder.join(&file.name).display()
+            )));
+        }
+    }
+    Ok(missing)
+}
+
+pub(super) async fn upload_modules(
+    admin: &Admin,
+    folder: &Path,
+    manifest: &Manifest,
+    options: &Options,
+) -> Result<()> {
+    for module in missing_modules(admin, folder, manifest, options).await? {
+        let (folder, file) = (folder.to_owned(), module.file.clone());
+        let bytes = blocking(move || files::read_whole(&folder, &file)).await?;
+        persist(options, || admin.upload_plugin(bytes.clone())).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,149 @@
+//! The keyspace that a backup is taken of, restored into or compared with.
+//!
+//! *Invariant:* a scope's calls carry the keyspace's id. They fail once it is deleted, whichever keyspace
+//! gets its name or its slots. Below feature level 3 a cluster is the keyspace `default`, and is not asked
+//! for others: its nodes may not know those calls.
+
+use raft_kv_client::{
+    Admin, ClusterShard, ClusterState, Error as ClientError, OperationState, RaftKVClient,
+};
+use raft_kv_proto::{
+    FeatureLevel,
+    keyspace::DEFAULT_KEYSPACE,
+    v1::{ReadShardRequest, ShardContent, SlotRange},
+};
+
+use crate::{
+    error::{Error, Result},
+    manifest::KeyspaceSettings,
+    options::Options,
+    patience::{Patience, persist},
+};
+
+/// A keyspace in which each slot has an owner.
+pub(crate) struct Scope {
+    pub admin: Admin,
+    pub cluster: ClusterState,
+    pub keyspace: KeyspaceSettings,
+    pub slots: u32,
+}
+
+impl Scope {
+    /// The keyspace of a client's requests.
+    pub(crate) async fn of(client: &RaftKVClient, options: &Options) -> Result<Self> {
+        let name = match client.keyspace_name() {
+            Some(name) => name.to_owned(),
+            None => persist(options, || client.current_keyspace()).await?.name,
+        };
+        Self::named(client, &name, options).await
+    }
+
+    /// Waits for a keyspace that is being created.
+    pub(crate) async fn named(
+        client: &RaftKVClient,
+        name: &str,
+        options: &Options,
+    ) -> Result<Self> {
+        let mut patience = Patience::new(options);
+        loop {
+            match Self::look_up(client, name).await {
+                Ok(scope) => return Ok(scope),
+                Err(error) => patience.after(error).await?,
+            }
+        }
+    }
+
+    /// [`Scope::named`], or none if there is no such keyspace.
+    pub(crate) async fn find(
+        client: &RaftKVClient,
+        name: &str,
+        options: &Options,
+    ) -> Result<Option<Self>> {
+        match Self::named(client, name, options).await {
+            Err(Error::Cluster(ClientError::NotFound { .. })) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    async fn look_up(client: &RaftKVClient, name: &str) -> Result<Self> {
+        let client = client.keyspace(name);
+        let admin = client.admin();
+        let cluster = admin.cluster().await?;
+        if let Err(refusal) = level_of(&cluster).require(FeatureLevel::PLATFORM, "a keyspace") {
+            if name != DEFAULT_KEYSPACE {
+                return Err(Error::Refused(refusal.to_string()));
+            }
+            check_owned(&cluster, name, &cluster.unowned_slots)?;
+            let (keyspace, slots) = (KeyspaceSettings::default(), cluster.slots);
+            return Ok(Scope { admin, cluster, keyspace, slots });
+        }
+        let found = admin.keyspace(name).await?;
+        let changing = || {
+            let message = format!("keyspace {name} is being created or deleted");
+            Err(ClientError::Unavailable { message }.into())
+        };
+        if found.state != "serving" {
+            return changing();
+        }
+        if client.current_keyspace().await?.id != found.id {
+            // The client knew an earlier keyspace of this name, and forgets it when a call is refused.
+            let content = ShardContent::Position.into();
+            drop(admin.read_shard(ReadShardRequest { content, ..Default::default() }).await);
+            return changing();
+        }
+        check_owned(&cluster, name, &found.unowned_slots)?;
+        let (max_rate, max_bytes) = (found.max_rate, found.max_bytes);
+        let keyspace = KeyspaceSettings { name: name.to_owned(), max_rate, max_bytes };
+        Ok(Scope { admin, cluster, keyspace, slots: found.slots })
+    }
+
+    pub(crate) fn is_default(&self) -> bool {
+        self.keyspace.name == DEFAULT_KEYSPACE
+    }
+
+    /// Its shards, as of the look-up.
+    pub(crate) fn shards(&self) -> impl Iterator<Item = &ClusterShard> {
+        let shards = self.cluster.shards.iter();
+        shards.filter(|shard| shard.keyspace.is_empty() || shard.keyspace == self.keyspace.name)
+    }
+}
+
+/// The names of the keyspaces that serve, in order. A cluster below feature level 3 has only `default`.
+///
+/// # Errors
+/// [`Error::Cluster`].
+pub async fn keyspace_names(client: &RaftKVClient, options: &Options) -> Result<Vec<String>> {
+    let admin = client.admin();
+    if level_of(&persist(options, || admin.cluster()).await?) < FeatureLevel::PLATFORM {
+        return Ok(vec![DEFAULT_KEYSPACE.to_owned()]);
+    }
+    let all = persist(options, || admin.keyspaces()).await?;
+    let serving = all.into_iter().filter(|keyspace| keyspace.state == "serving");
+    let mut names: Vec<String> = serving.map(|keyspace| keyspace.keyspace).collect();
+    names.sort_unstable();
+    Ok(names)
+}
+
+pub(crate) fn level_of(cluster: &ClusterState) -> FeatureLevel {
+    FeatureLevel::from_wire(cluster.level.as_ref().map_or(0, |status| status.level))
+}
+
+/// The beginning of a command line that acts on a keyspace, for advice.
+pub(crate) fn program_for(keyspace: &str) -> String {
+    match keyspace {
+        DEFAULT_KEYSPACE => "raft-kv-client".to_owned(),
+        name => format!("raft-kv-client --keyspace {name}"),
+    }
+}
+
+fn check_owned(cluster: &ClusterState, keyspace: &str, unowned: &[SlotRange]) -> Result<()> {
+    // The cluster may hear of a split's parent before its child.
+    let is_changing = cluster.operations.iter().any(|known| known.state == OperationState::Running);
+    match unowned.first() {
+        Some(SlotRange { start, end }) if !is_changing => Err(Error::Refused(format!(
+            "no shard owns slots {start}..{end}: create one with `{} shard create`",
+            program_for(keyspace)
+        ))),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,141 @@
+//! A backup set: one backup for each keyspace of a cluster, in sub-folders with their names.
+
+mod index;
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use raft_kv_client::RaftKVClient;
+use raft_kv_proto::keyspace::check_keyspace_name;
+
+use crate::{
+    create::create,
+    error::{Error, Result},
+    files::{self, blocking},
+    manifest::Manifest,
+    options::Options,
+    restore::{is_pending, restore_verified},
+    scope::keyspace_names,
+    verify::{compare, verify},
+};
+pub use index::is_set;
+
+/// A keyspace after [`restore_all`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Restored {
+    /// Its backup.
+    pub manifest: Manifest,
+    /// Whether an earlier run had restored it. It then keeps the changes since.
+    pub was_skipped: bool,
+}
+
+/// Backs up all keyspaces, one after the other, each into a sub-folder as [`create`] does. A keyspace
+/// that is created or deleted meanwhile may be left out. `base` is a set, or the backup of one keyspace.
+///
+/// # Errors
+/// [`Error::InKeyspace`] for the first keyspace that fails. The others are still backed up while the
+/// cluster answers, and their sub-folders can be used one by one. The folder is then no set.
+pub async fn create_all(
+    client: &RaftKVClient,
+    folder: &Path,
+    base: Option<&Path>,
+    options: &Options,
+) -> Result<Vec<Manifest>> {
+    let bases = match base {
+        Some(base) => backups_in(base).await?,
+        None => Vec::new(),
+    };
+    let names = keyspace_names(client, options).await?;
+    if names.iter().any(|name| check_keyspace_name(name).is_err()) {
+        return Err(Error::bad_response("with a malformed name of a keyspace"));
+    }
+    let owned = folder.to_owned();
+    blocking(move || files::make_folder(&owned)).await?;
+    let (mut manifests, mut failure) = (Vec::new(), None);
+    for name in names {
+        let base = bases.iter().find(|(keyspace, _)| *keyspace == name);
+        let (base, own) = (base.map(|(_, base)| base.as_path()), folder.join(&name));
+        match create(&client.keyspace(&name), &own, base, options).await {
+            Ok(manifest) => manifests.push(manifest),
+            Err(error) if keyspace_names(client, options).await?.contains(&name) => {
+                failure.get_or_insert(Error::in_keyspace(&name)(error));
+            }
+            // The keyspace was deleted. The index will not name its files, so they do no harm if they stay.
+            Err(_) => drop(blocking(move || fs::remove_dir_all(own)).await),
+        }
+    }
+    if let Some(failure) = failure {
+        return Err(failure);
+    }
+    let folder = folder.to_owned();
+    blocking(move || index::write(&folder, &manifests).map(|()| manifests)).await
+}
+
+/// [`verify`] for each backup of a set, or for a single backup.
+///
+/// # Errors
+/// [`Error::Damaged`], also if a sub-folder is missing or holds another backup.
+pub async fn verify_all(folder: &Path, options: &Options) -> Result<Vec<Manifest>> {
+    let mut manifests = Vec::new();
+    for (_, folder) in backups_in(folder).await? {
+        manifests.push(verify(&folder, options).await?);
+    }
+    Ok(manifests)
+}
+
+/// [`compare`] for each backup of a set, with the keyspace that it was taken of.
+///
+/// # Errors
+/// [`Error::InKeyspace`] for the first keyspace that is missing or differs.
+pub async fn compare_all(
+    client: &RaftKVClient,
+    folder: &Path,
+    options: &Options,
+) -> Result<Vec<Manifest>> {
+    let mut manifests = Vec::new();
+    for (name, folder) in backups_in(folder).await? {
+        let compared = compare(&client.keyspace(&name), &folder, options).await;
+        manifests.push(compared.map_err(Error::in_keyspace(&name))?);
+    }
+    Ok(manifests)
+}
+
+/// Restores each backup of a set into the keyspace that it was taken of. All files and all keyspaces that
+/// exist are checked first. After a failure, call this again: it skips the keyspaces that are restored.
+///
+/// # Errors
+/// [`Error::Damaged`], or [`Error::InKeyspace`] with an error of [`restore`](crate::restore).
+pub async fn restore_all(
+    client: &RaftKVClient,
+    folder: &Path,
+    options: &Options,
+) -> Result<Vec<Restored>> {
+    let mut plan = Vec::new();
+    for (name, folder) in backups_in(folder).await? {
+        let manifest = verify(&folder, options).await?;
+        let pending = is_pending(client, &folder, &manifest, options).await;
+        let was_skipped = !pending.map_err(Error::in_keyspace(&name))?;
+        plan.push((folder, Restored { manifest, was_skipped }));
+    }
+    for (folder, Restored { manifest, was_skipped }) in &plan {
+        if !was_skipped {
+            let name = &manifest.keyspace.name;
+            let done = restore_verified(&client.keyspace(name), folder, manifest, options).await;
+            done.map_err(Error::in_keyspace(name))?;
+        }
+    }
+    Ok(plan.into_iter().map(|(_, restored)| restored).collect())
+}
+
+/// The keyspaces and folders of the backups in a set, or of a single backup.
+async fn backups_in(folder: &Path) -> Result<Vec<(String, PathBuf)>> {
+    let folder = folder.to_owned();
+    blocking(move || match is_set(&folder) {
+        true => index::read(&folder),
+        false => Ok(vec![(Manifest::read(&folder)?.keyspace.name, folder)]),
+    })
+    .await
+}

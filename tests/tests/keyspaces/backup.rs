@@ -1,0 +1,288 @@
+//! Backups, restores, exports and imports of keyspaces.
+
+use std::{fs, path::PathBuf, pin::pin};
+
+use raft_kv_backup::{Error as BackupError, Manifest, Options, Stage};
+use raft_kv_client::{Activation, Change, Error, Operation, RaftKVClient};
+use raft_kv_proto::v1::{
+    ReadShardRequest, RestoreRowsRequest, RestoreShardRequest, restore_shard_request::Step,
+};
+use raft_kv_tests::{Node, NodeOptions, cli, grpc};
+use serde_json::json;
+use tempfile::TempDir;
+use tokio::sync::watch;
+
+/// A folder for backups. `~` stands for it in a command.
+struct Shell(TempDir);
+
+impl Shell {
+    fn new() -> Self {
+        Shell(tempfile::tempdir().unwrap())
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn manifest(&self, name: &str) -> Manifest {
+        Manifest::read(&self.path(name)).unwrap()
+    }
+
+    fn run(&self, node: &Node, words: &str) -> cli::Ran {
+        let folder = self.0.path().to_str().unwrap();
+        cli::run(&node.endpoint(), words.split(' ').map(|word| word.replace('~', folder)))
+    }
+
+    fn ok(&self, node: &Node, words: &str) -> cli::Ran {
+        let ran = self.run(node, words);
+        assert_eq!(ran.code, 0, "{words}: {}", ran.stderr);
+        ran
+    }
+
+    fn fails(&self, node: &Node, words: &str, code: i32, message: &str) {
+        let ran = self.run(node, words);
+        assert!(ran.code == code && ran.stderr.contains(message), "{words}: {ran:?}");
+    }
+
+    /// All keys of a keyspace, with their values and versions.
+    fn keys(&self, node: &Node, keyspace: &str) -> String {
+        self.ok(node, &format!("--keyspace {keyspace} scan key --output json")).text()
+    }
+}
+
+fn small_node() -> NodeOptions {
+    NodeOptions::new().default_plugin().shards(1)
+}
+
+async fn fill(client: &RaftKVClient, value: &str) {
+    let puts = (0..200).map(|number| Operation::put(format!("key{number}"), value.to_owned()));
+    for outcome in client.batch(puts.collect::<Vec<_>>()).await.unwrap() {
+        outcome.unwrap();
+    }
+}
+
+/// Options, and a future that ends when their work reports a stage.
+fn watch_for(stage: Stage) -> (Options, impl Future<Output = ()>) {
+    let (sender, mut reached) = watch::channel(false);
+    let options = Options::new().on_progress(move |progress| {
+        sender.send_modify(|reached| *reached |= progress.stage == stage);
+    });
+    (options, async move { drop(reached.wait_for(|reached| *reached).await.unwrap()) })
+}
+
+/// Drives a backup or a restore up to a point.
+async fn run_until(
+    point: impl Future<Output = ()>,
+    work: impl Future<Output = raft_kv_backup::Result<Manifest>>,
+) {
+    tokio::select! {
+        biased;
+        () = point => {}
+        ended = work => panic!("it ended too early: {ended:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_brings_its_rows_and_settings_into_a_new_or_an_empty_keyspace() {
+    let (shell, node) = (Shell::new(), small_node().start());
+    let client = node.client().await;
+    fill(&client, "of default").await;
+    assert_eq!(shell.ok(&node, "backup create ~/default").stderr, "");
+    let quotas = "--max-rate 90000 --max-bytes 1000000";
+    shell.ok(&node, &format!("keyspace create shop --slots 12 --shards 2 --config a {quotas}"));
+    let (shop, admin) = (client.keyspace("shop"), client.admin());
+    fill(&shop, "of shop").await;
+    let kv = admin.keyspace("shop").await.unwrap().plugin.unwrap();
+    let other = Activation::new(kv.name, kv.version).shards(["shop.1"]).limits(70_000_000, 0);
+    shop.admin().change(Change::ActivatePlugin(other.config(vec![0xff]))).await.unwrap();
+    assert_eq!(shell.ok(&node, "--keyspace shop backup create ~/shop").stderr, "");
+    assert_eq!([shell.manifest("default").format, shell.manifest("shop").format], [1, 2]);
+    let keys = shell.keys(&node, "shop");
+    assert_eq!(keys.matches("of shop").count(), 200);
+
+    shell.fails(&node, "restore ~/shop", 3, "shard shop.0 has data");
+    shell.fails(&node, "--keyspace default restore ~/shop", 3, "keyspace default has 256");
+    shell.fails(&node, "backup create ~/next --base ~/shop", 3, "keyspace shop, not of default");
+    shell.ok(&node, "keyspace create empty --plugin lock --slots 12 --max-rate 80000");
+    shell.ok(&node, "--keyspace empty restore ~/shop");
+    shell.ok(&node, "keyspace delete shop --force");
+    shell.ok(&node, "--keyspace copy restore ~/shop");
+    shell.ok(&node, "restore ~/shop");
+    for (name, max_rate) in [("empty", 80_000), ("copy", 90_000), ("shop", 90_000)] {
+        assert_eq!(shell.keys(&node, name), keys, "{name}");
+        shell.ok(&node, &format!("--keyspace {name} backup compare ~/shop"));
+        shell.ok(&node, &format!("--keyspace {name} backup create ~/of-{name}"));
+        let Manifest { keyspace, parts, .. } = shell.manifest(&format!("of-{name}"));
+        assert_eq!((keyspace.max_rate, keyspace.max_bytes), (max_rate, 1_000_000), "{name}");
+        let setups: Vec<_> =
+            parts.iter().map(|part| (part.slots[0], part.fuel, &part.config[..])).collect();
+        assert_eq!(setups, [([0, 6], 0, &b"a"[..]), ([6, 12], 70_000_000, b"\xff")], "{name}");
+        assert_eq!(admin.keyspace(name).await.unwrap().plugin.unwrap().name, "kv", "{name}");
+    }
+
+    shell.ok(&node, "--keyspace old restore ~/default");
+    assert_eq!(shell.keys(&node, "old"), shell.keys(&node, "default"));
+    let lines = shell.ok(&node, "--keyspace shop export").stdout;
+    fs::write(shell.path("lines"), &lines).unwrap();
+    shell.ok(&node, "--keyspace old import ~/lines");
+    assert_eq!(shell.ok(&node, "--keyspace old export").stdout, lines);
+    shell.ok(&node, "backup compare ~/default");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unfinished_backups_and_restores_stay_in_their_keyspace_even_if_its_slots_are_reused() {
+    let (shell, node) = (Shell::new(), small_node().start());
+    let (client, folder) = (node.client().await, shell.path("shop"));
+    shell.ok(&node, "keyspace create shop --slots 64 --shards 2");
+    fill(&client.keyspace("shop"), "value").await;
+    shell.ok(&node, "--keyspace shop backup create ~/shop");
+    let interrupt = async |name| {
+        let (keyspace, (options, writing)) = (client.keyspace(name), watch_for(Stage::Writing));
+        run_until(writing, raft_kv_backup::restore(&keyspace, &folder, &options)).await;
+        client.keyspace(name).admin()
+    };
+    let (first, second) = (interrupt("first").await, interrupt("second").await);
+    let status = |name| node.http().get(&format!("/ks/{name}/kv/key0")).unwrap().status;
+    assert_eq!(["shop", "first", "second"].map(status), [200, 503, 503]);
+    let shards = client.status().await.unwrap().shards;
+    let shard = |name| shards.iter().find(|shard| shard.name == name).unwrap();
+    assert_eq!(shard("second.0").generation, shard("second.1").generation);
+    assert_ne!(shard("first.0").generation, shard("second.0").generation);
+
+    // Both take rows of the same backup, and the slots of `second` follow those of `first`.
+    let (backup, group) = (shell.manifest("shop").id.0, shard("second.0").group);
+    let rows = |slot| RestoreRowsRequest { backup, slot, rows: b"\x01\0\0\0\0\0\0\0?"[..].into() };
+    for slot in [64, u32::MAX] {
+        let read = first.read_shard(ReadShardRequest { slot, ..Default::default() }).await;
+        for beyond in [first.restore_rows(rows(slot)).await, read.map(drop)] {
+            assert!(matches!(beyond, Err(Error::InvalidArgument { .. })), "{beyond:?}");
+        }
+    }
+    let seal = RestoreShardRequest { group, backup, step: Step::Seal.into(), ..Default::default() };
+    let foreign = first.restore_shard(seal).await;
+    assert!(matches!(foreign, Err(Error::NotFound { .. })), "{foreign:?}");
+
+    shell.fails(
+        &node,
+        "backup create ~/all --all-keyspaces",
+        3,
+        "keyspace first: a backup is being",
+    );
+    shell.fails(&node, "backup verify ~/all", 4, "the backup did not finish");
+    shell.ok(&node, "backup verify ~/all/shop");
+    assert!(shell.ok(&node, "restore --abort").text().contains("frozen in first, second"));
+    shell.ok(&node, "--keyspace first restore --abort");
+    assert_eq!((shell.keys(&node, "first").as_str(), status("second")), ("", 503));
+
+    shell.ok(&node, "keyspace delete second --force");
+    drop(interrupt("second").await);
+    let late = second.restore_rows(rows(0)).await;
+    assert!(matches!(late, Err(Error::NotFound { .. })), "{late:?}");
+    shell.ok(&node, "--keyspace second restore ~/shop");
+    assert_eq!(shell.keys(&node, "second"), shell.keys(&node, "shop"));
+
+    let (shop, mixed) = (client.keyspace("shop"), shell.path("mixed"));
+    let (options, reading) = watch_for(Stage::Reading);
+    let mut backing_up = pin!(raft_kv_backup::create(&shop, &mixed, None, &options));
+    run_until(reading, &mut backing_up).await;
+    shell.ok(&node, "keyspace delete shop --force");
+    shell.ok(&node, "keyspace create shop --slots 64 --shards 2");
+    let ended = backing_up.await;
+    assert!(matches!(ended, Err(BackupError::Cluster(Error::NotFound { .. }))), "{ended:?}");
+
+    // The client still knows the deleted `first`.
+    shell.ok(&node, "keyspace delete first");
+    shell.ok(&node, "keyspace create first --slots 64");
+    raft_kv_backup::restore(&client.keyspace("first"), &folder, &Options::new()).await.unwrap();
+    assert_eq!(shell.keys(&node, "first"), shell.keys(&node, "second"));
+}
+
+#[test]
+fn a_backup_names_the_keyspaces_that_it_leaves_out_and_a_set_brings_all_into_a_new_cluster() {
+    let (shell, old, new) = (Shell::new(), small_node().start(), small_node().start());
+    for words in [
+        "keyspace create jobs --plugin queue",
+        "keyspace create shop --slots 1",
+        r#"--keyspace jobs call mail {"op":"send","body":"hello"}"#,
+        "--keyspace shop put key tea",
+        "put key value",
+    ] {
+        shell.ok(&old, words);
+    }
+    let nightly = shell.ok(&old, "backup create ~/nightly --output json");
+    assert!(nightly.stderr.contains("leaves out jobs, shop: add --all-keyspaces"), "{nightly:?}");
+    assert_eq!(nightly.json()[0]["keyspaces_left_out"], json!(["jobs", "shop"]));
+    let column = |node, words: &str, field: &str| {
+        let lines = shell.ok(node, &format!("{words} --output json")).json();
+        lines.iter().map(|line| line[field].clone()).collect::<Vec<_>>()
+    };
+    for (words, unchanged) in
+        [("~/all --base ~/nightly", [1, 0, 0]), ("~/next --base ~/all", [1; 3])]
+    {
+        let words = format!("backup create --all-keyspaces {words}");
+        assert_eq!(column(&old, &words, "unchanged_shards"), unchanged);
+    }
+    assert_eq!(column(&old, "backup verify ~/all", "keyspace"), ["default", "jobs", "shop"]);
+    shell.fails(&old, "--keyspace shop backup create ~/no --all-keyspaces", 2, "leave one out");
+    shell.fails(&new, "--keyspace shop restore ~/all", 3, "name its sub-folder");
+
+    fs::remove_dir_all(shell.path("next/default")).unwrap();
+    shell.fails(&new, "restore ~/next", 4, "default is missing");
+    fs::rename(shell.path("nightly"), shell.path("next/default")).unwrap();
+    shell.fails(&new, "backup verify ~/next", 4, "default is not backup");
+    let index = shell.path("next/keyspaces.json");
+    fs::write(&index, fs::read_to_string(&index).unwrap().replace("jobs", "job")).unwrap();
+    shell.fails(&new, "backup verify ~/next", 4, "does not match its own checksum");
+    shell.ok(&new, "keyspace create shop --slots 1");
+    shell.ok(&new, "--keyspace shop put key mine");
+    shell.fails(&new, "restore ~/all", 3, "keyspace shop: shard shop.0 has data");
+    assert_eq!(shell.keys(&new, "default"), "");
+
+    shell.ok(&new, "keyspace delete shop --force");
+    shell.ok(&new, "restore ~/all/default");
+    assert_eq!(column(&new, "restore ~/all", "skipped"), [true, false, false]);
+    shell.ok(&new, "backup compare ~/all");
+    assert_eq!(shell.ok(&new, "--keyspace shop get key").text(), "tea\n");
+    let receive = r#"--keyspace jobs call mail {"op":"receive","visibility_ms":600000}"#;
+    assert!(shell.ok(&new, receive).text().contains("hello"));
+    shell.fails(&new, "backup compare ~/all", 4, "keyspace jobs: the cluster differs");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backup_role_of_a_keyspace_gives_only_its_rows_and_modules() {
+    let shell = Shell::new();
+    let mut node = small_node().arg("--auth-file").arg(shell.path("users")).create();
+    let users = ["root --admin", "all --backup", "own --keyspace locks --backup --home locks"];
+    let [root, all, own] = users.map(|words| {
+        shell.ok(&node, &format!("user --auth-file ~/users add {words}")).text().trim().to_owned()
+    });
+    node.launch();
+    node.wait_until_ready();
+    shell.ok(&node, &format!("--token {root} keyspace create locks --plugin lock"));
+    shell.ok(&node, &format!("--token {all} backup create ~/all --all-keyspaces"));
+    shell.ok(&node, &format!("--token {own} backup create ~/home"));
+    assert_eq!(shell.manifest("home").keyspace.name, "locks");
+    shell.ok(&node, &format!("--token {own} backup compare ~/home"));
+    for (words, role) in [
+        ("--keyspace default backup create ~/other", "role backup"),
+        ("backup create ~/others --all-keyspaces", "role backup"),
+        ("restore ~/home", "role admin"),
+        ("--keyspace copy restore ~/home", "role admin"),
+    ] {
+        shell.fails(&node, &format!("--token {own} {words}"), 5, role);
+    }
+
+    let kv = shell.manifest("all/default").plugins.remove(0).sha256;
+    let download = async |token: &str| {
+        let builder = RaftKVClient::builder().endpoints(node.endpoint()).token(token);
+        builder.keyspace("locks").connect().await.unwrap().admin().download_plugin(&kv).await
+    };
+    assert!(download(&all).await.unwrap().starts_with(b"\0asm"));
+    assert!(matches!(download(&own).await, Err(Error::PermissionDenied { .. })));
+
+    // A client without keyspaces sends no name.
+    let mut unnamed = tonic::Request::new(ReadShardRequest::default());
+    unnamed.metadata_mut().insert("authorization", format!("Bearer {own}").parse().unwrap());
+    let refused = grpc::admin(node.channel().await).read_shard(unnamed).await.unwrap_err();
+    assert!(refused.message().contains("has to name its keyspace"), "{refused}");
+}
