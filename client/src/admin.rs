@@ -7,6 +7,7 @@
 mod backup;
 mod change;
 mod join_token;
+mod keyspace;
 mod level;
 mod log_level;
 mod once;
@@ -29,6 +30,7 @@ use crate::{
     call::Cluster,
     client::RaftKVClient,
     error::{Error, Result},
+    handles::Handles,
     rpc::{Connection, admin},
     views::{ClusterOperation, OperationState},
 };
@@ -36,6 +38,7 @@ use crate::{
 pub use backup::ShardStream;
 pub use change::Change;
 pub use join_token::JoinToken;
+pub use keyspace::{CreatedKeyspace, NewKeyspace, Quota};
 pub use plugin::{Activation, ActivationPreview, PluginDetails};
 pub use view::{ClusterState, RebuildPreview, TimeChange};
 
@@ -52,6 +55,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 type Observer = Arc<dyn Fn(&ClusterOperation) + Send + Sync>;
 
 /// The way to look after a cluster; made by [`RaftKVClient::admin`].
+///
+/// Shard creation, activation, rollback, backup and restore act on the client's keyspace. The other
+/// calls work even if that does not exist.
 ///
 /// ```no_run
 /// use raft_kv_client::{Change, RaftKVClient};
@@ -74,6 +80,7 @@ type Observer = Arc<dyn Fn(&ClusterOperation) + Send + Sync>;
 #[must_use = "it does nothing until it is asked to"]
 pub struct Admin {
     cluster: Arc<Cluster>,
+    handles: Arc<Handles>,
     timeout: Duration,
     observer: Option<Observer>,
 }
@@ -126,6 +133,13 @@ impl Admin {
     /// Begins an operation, and does not wait for its end.
     pub async fn begin(&self, change: Change) -> Result<ClusterOperation> {
         let time = self.timeout.min(self.cluster.request_timeout).min(once::RETRIED_WITHIN);
+        let time = match &change {
+            Change::ActivatePlugin(activation) => self.prepare(activation, time).await?,
+            Change::CreateShard { .. } | Change::RollBackPlugin { .. } => {
+                self.cluster.bind(time).await?
+            }
+            _ => time,
+        };
         let request_id = rand::random_range(1..=u64::MAX);
         let begin = change::Begin { change, timeout_ms: poll_ms(time), request_id };
         operation_in(self.cluster.call_within(time, begin, change::send).await?.answer)
@@ -285,8 +299,8 @@ impl Admin {
 impl RaftKVClient {
     /// The way to look after the cluster.
     pub fn admin(&self) -> Admin {
-        let cluster = self.cluster().clone();
-        Admin { cluster, timeout: DEFAULT_TIMEOUT, observer: None }
+        let Self { cluster, handles } = self.clone();
+        Admin { cluster, handles, timeout: DEFAULT_TIMEOUT, observer: None }
     }
 
     /// Gives a node a replica of a shard, and waits until it has a vote.

@@ -15,8 +15,9 @@ use crate::{
 /// Conditions, and operations that all take effect if all conditions hold; made by
 /// [`RaftKVClient::atomic`](crate::RaftKVClient::atomic).
 ///
-/// All keys have to share a `{tag}`, or be the same key. Operations take effect in the
-/// order given, each sees what those before it did, and nobody sees a part of them.
+/// All keys have to share a `{tag}`, or be the same key, unless the keyspace has one slot.
+/// Operations take effect in the order given, each sees what those before it did, and nobody sees
+/// a part of them.
 ///
 /// ```no_run
 /// # use raft_kv_client::{AtomicOutcome, RaftKVClient, Error};

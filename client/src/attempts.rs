@@ -109,6 +109,8 @@ pub(crate) struct Attempts {
     doubt: Option<Error>,
     /// The request changes nothing, so an attempt that times out leaves no doubt.
     pub is_read: bool,
+    /// The request is marked as making room, which takes a call of its own.
+    pub makes_room: bool,
     /// The cluster's latest reason for not serving the request, if it may replace a timeout.
     cause: Option<Error>,
 }
@@ -133,6 +135,7 @@ impl Attempts {
             last: None,
             doubt: None,
             is_read: false,
+            makes_room: false,
             cause: None,
         }
     }
@@ -163,7 +166,7 @@ impl Attempts {
             self.cause = Some(failure.error.clone());
         }
         let is_final = match failure.kind {
-            Kind::Final => true,
+            Kind::Final | Kind::NoKeyspace => true,
             // Only a write that no attempt can have carried out may become another one.
             Kind::Expired(_) => self.is_doubtful(),
             _ => false,
@@ -243,6 +246,7 @@ impl Attempts {
     fn verdict(&mut self) -> Error {
         let last = self.last.take().expect("a verdict follows a failed attempt");
         let error = match self.doubt.take() {
+            Some(_) if self.is_read && matches!(last.kind, Kind::NoKeyspace) => last.error,
             Some(doubt) if last.is_without_effect() => doubt,
             _ => last.error,
         };

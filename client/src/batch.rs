@@ -74,7 +74,7 @@ pub(crate) async fn send(
     let entries = request.operations.into_iter().map(Entry::new).collect();
     let mut batch = Batch { cluster, entries, tickets: Vec::new() };
     let mut places = next_call(&batch.entries);
-    batch.call(&places, left()).await?;
+    batch.call(&places, cluster.bind(left()).await?).await?;
     let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
     while batch.entries.iter().any(|entry| !entry.is_final) {
         let is_retry = places.iter().any(|place| !batch.entries[*place].is_final);
@@ -157,6 +157,10 @@ impl Entry {
             Kind::NotLeader(_) | Kind::Stale(_) | Kind::Unknown => false,
             // With a new number it could take effect twice.
             Kind::Expired(_) => self.is_doubtful,
+            Kind::NoKeyspace => {
+                cluster.keyspace.note_missing();
+                true
+            }
             _ => true,
         };
         if !is_without_effect {

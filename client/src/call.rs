@@ -9,12 +9,15 @@
 //! the request's deadline; [`Attempts`] says when. A node that is merely slow has the request and is
 //! waited for: whatever is sent twice makes a slow cluster slower.
 
+mod binding;
+
 use std::{
     future::Future,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use futures::FutureExt;
 use tokio::time::{sleep, timeout, timeout_at};
 use tonic::{Response, Status};
 
@@ -22,11 +25,12 @@ use crate::{
     attempts::{Attempts, Budget, Way},
     channel::{Node, Pool},
     error::{Error, Result, check_size},
-    failure::{Failure, Kind},
+    failure::{Failure, Kind, is_stream_limit},
+    keyspace::Selection,
     pipeline::Lost,
     request::{Reply, Request, call_alone, is_stale, key_of, once_of, size_of},
     routing::{self, Routing},
-    rpc::{Connection, is_there, is_working},
+    rpc::{Connection, Heading, is_there, is_working},
     session::{LONGEST_VALIDITY, Sessions, Ticket, VALIDITY_SLACK},
 };
 
@@ -40,10 +44,12 @@ const FIRST_REFRESH: Duration = Duration::from_millis(500);
 /// them up, and a node that refuses them may end the stream.
 const LARGEST_SHARED_BYTES: usize = 256 << 10;
 
-/// A cluster, as its callers see it.
+/// A cluster, as the callers of one keyspace see it.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    pool: Pool,
+    pool: Arc<Pool>,
+    pub keyspace: Arc<Selection>,
+    heading: Heading,
     pub routing: Routing,
     sessions: Sessions,
     pub budget: Arc<Budget>,
@@ -83,12 +89,12 @@ pub(crate) enum Probe {
 
 impl Probe {
     /// Resolves when the node is not worth waiting for any more.
-    async fn fails(self, node: &Node) {
+    async fn fails(self, node: &Node, heading: &Heading) {
         loop {
             sleep(ASKED_AFTER).await;
             let has_passed = match self {
-                Probe::Prompt => is_there(node.channel.clone()).await,
-                Probe::Patient => is_working(node.channel.clone()).await,
+                Probe::Prompt => is_there(node.channel(heading.clone())).await,
+                Probe::Patient => is_working(node.channel(heading.clone())).await,
             };
             if !has_passed {
                 return;
@@ -98,14 +104,24 @@ impl Probe {
 }
 
 impl Cluster {
-    /// A cluster whose routing table is here if a node gives it soon.
-    pub async fn new(pool: Pool, request_timeout: Duration) -> Self {
-        let (routing, sessions) = (Routing::default(), Sessions::new());
-        let budget = Arc::default();
-        let cluster = Self { pool, routing, sessions, budget, request_timeout };
-        // Without a table, any node forwards what it is asked.
+    /// A handle whose routing table is here if a node gives it soon.
+    pub async fn connect(pool: Pool, keyspace: Selection, request_timeout: Duration) -> Self {
+        let cluster = Self::new(Arc::new(pool), keyspace, request_timeout);
+        // Without a table, the first request asks again.
         let _ = timeout(FIRST_REFRESH, cluster.routing.refresh(&cluster.pool)).await;
         cluster
+    }
+
+    /// A new handle for a keyspace, over the same connections.
+    pub fn for_keyspace(&self, name: &str) -> Arc<Self> {
+        Arc::new(Self::new(self.pool.clone(), Selection::named(name), self.request_timeout))
+    }
+
+    fn new(pool: Arc<Pool>, keyspace: Selection, request_timeout: Duration) -> Self {
+        let keyspace = Arc::new(keyspace);
+        let (heading, routing) = (pool.heading(keyspace.clone()), Routing::new(keyspace.clone()));
+        let (sessions, budget) = (Sessions::new(), Arc::default());
+        Self { pool, keyspace, heading, routing, sessions, budget, request_timeout }
     }
 
     /// A number for a write of this key that begins now.
@@ -134,9 +150,20 @@ impl Cluster {
     }
 
     /// Has a request for one key carried out.
-    pub async fn run(self: &Arc<Self>, request: Request) -> Result<Reply> {
-        let now = Instant::now();
-        let attempts = Attempts::new(now, self.request_timeout, PATIENCE, &self.budget);
+    pub fn run(self: &Arc<Self>, request: Request) -> impl Future<Output = Result<Reply>> {
+        self.run_with(request, false)
+    }
+
+    /// [`Cluster::run`] for a request that may be marked as making room.
+    pub async fn run_with(self: &Arc<Self>, request: Request, makes_room: bool) -> Result<Reply> {
+        let mut now = Instant::now();
+        let mut attempts = Attempts::new(now, self.request_timeout, PATIENCE, &self.budget);
+        attempts.makes_room = makes_room;
+        if !self.keyspace.is_ready() {
+            // As a trait object, so that the type of each request's future stays shallow.
+            self.bind(self.request_timeout).boxed().await?;
+            now = Instant::now();
+        }
         let route = self.routing.route(key_of(&request), now);
         if route.is_old {
             self.refresh_in_background();
@@ -146,8 +173,7 @@ impl Cluster {
             Some(leader) if leader.health.admits(now) => Target::leader(leader),
             _ => Box::pin(self.find(key_of(&request), false, attempts.deadline)).await,
         };
-        let until = target.until(&request, &attempts, now);
-        match self.attempt(&target, request.clone(), now, until).await {
+        match self.attempt(&target, &request, &attempts, now).await {
             Ok(reply) => {
                 self.budget.earn();
                 Ok(reply)
@@ -182,9 +208,7 @@ impl Cluster {
                     *once = ticket.insert(fresh).once();
                 }
             }
-            let now = Instant::now();
-            let until = target.until(&request, &attempts, now);
-            match self.attempt(&target, request.clone(), now, until).await {
+            match self.attempt(&target, &request, &attempts, Instant::now()).await {
                 Ok(reply) => return Ok(reply),
                 Err(failed) => failure = failed,
             }
@@ -258,7 +282,11 @@ impl Cluster {
                 }
                 refresh = true;
             }
-            Kind::Refused | Kind::Throttled(_) | Kind::Expired(_) | Kind::Final => {}
+            Kind::Refused
+            | Kind::Throttled(_)
+            | Kind::Expired(_)
+            | Kind::NoKeyspace
+            | Kind::Final => {}
         }
         attempts.pause().await?;
         Ok(self.find(key, refresh, attempts.deadline).await)
@@ -299,34 +327,66 @@ impl Cluster {
     async fn attempt(
         &self,
         target: &Target,
-        request: Request,
+        request: &Request,
+        attempts: &Attempts,
         now: Instant,
+    ) -> Result<Reply, Failure> {
+        let (node, by) = (&*target.node, target.until(request, attempts, now));
+        // On the heap: a gRPC call's future would be copied with every short request.
+        let alone = || Box::pin(self.attempt_alone(target, request, attempts.makes_room, by));
+        if attempts.makes_room || size_of(request) > LARGEST_SHARED_BYTES {
+            return alone().await;
+        }
+        let pipeline = if target.way == Way::Leader { &node.direct } else { &node.forwarding };
+        let failure = match pipeline.ask(&self.heading, request, now, by).await {
+            Ok(Reply::Error(error)) => Failure::from_operation(error),
+            Ok(reply) => return Ok(reply),
+            Err(Lost::NoStream) => return alone().await,
+            Err(Lost::Late) => Failure::late(&node.endpoint, self.request_timeout),
+            Err(Lost::Broken(reason)) => Failure::broken(&node.endpoint, &reason),
+            Err(Lost::OtherCluster(said)) => Failure::other_cluster(&node.endpoint, &said),
+            Err(Lost::Denied(said)) => Failure::from_call((*said).clone(), &node.endpoint),
+            Err(Lost::Unreachable(status)) => {
+                self.free_streams(node, &status);
+                Failure::unreachable(&node.endpoint, status)
+            }
+        };
+        if matches!(failure.kind, Kind::NoKeyspace) {
+            self.keyspace.note_missing();
+        }
+        Err(failure)
+    }
+
+    /// Asks a node once, with a unary call.
+    async fn attempt_alone(
+        &self,
+        target: &Target,
+        request: &Request,
+        makes_room: bool,
         by: Instant,
     ) -> Result<Reply, Failure> {
-        let node = &*target.node;
-        let is_leader = target.way == Way::Leader;
-        let bytes = size_of(&request);
-        if bytes > LARGEST_SHARED_BYTES {
-            check_size(bytes).map_err(|error| Failure { error, kind: Kind::Final })?;
-            let answer = call_alone(node.channel_until(by), request, is_leader);
-            // On the heap: a gRPC call's future would be copied with every short request.
-            return Box::pin(self.answer(node, by, Probe::Prompt, answer)).await;
-        }
-        let pipeline = if is_leader { &node.direct } else { &node.forwarding };
-        match pipeline.ask(request, now, by).await {
-            Ok(Reply::Error(error)) => Err(Failure::from_operation(error)),
-            Ok(reply) => Ok(reply),
-            Err(Lost::Late) => Err(Failure::late(&node.endpoint, self.request_timeout)),
-            Err(Lost::Broken(reason)) => Err(Failure::broken(&node.endpoint, &reason)),
-            Err(Lost::OtherCluster(said)) => Err(Failure::other_cluster(&node.endpoint, &said)),
-            Err(Lost::Denied(said)) => Err(Failure::from_call((*said).clone(), &node.endpoint)),
-            Err(Lost::Unreachable(status)) => Err(Failure::unreachable(&node.endpoint, status)),
+        check_size(size_of(request)).map_err(|error| Failure { error, kind: Kind::Final })?;
+        let channel = target.node.channel(Heading { makes_room, ..self.heading_until(by) });
+        let answer = call_alone(channel, request.clone(), target.way == Way::Leader);
+        self.answer(&target.node, by, Probe::Prompt, answer).await
+    }
+
+    fn heading_until(&self, deadline: Instant) -> Heading {
+        Heading { until: Some(deadline), ..self.heading.clone() }
+    }
+
+    /// Idle pipelines of other keyspaces count against a caller's limit of streams.
+    fn free_streams(&self, node: &Node, refusal: &Status) {
+        if is_stream_limit(refusal) {
+            node.direct.close_others(&self.heading);
+            node.forwarding.close_others(&self.heading);
         }
     }
 
     /// Makes a call with `send` until it is answered, it fails in a way that
     /// another attempt cannot mend, or the request timeout is over. Nodes forward
-    /// such calls. What it writes must carry a [`Ticket`]'s numbers.
+    /// such calls. What it writes must carry a [`Ticket`]'s numbers, and a call that acts on the
+    /// keyspace must follow [`Cluster::bind`].
     pub async fn call<Q, A, S, F>(self: &Arc<Self>, request: Q, send: S) -> Result<Called<A>>
     where
         Q: Clone,
@@ -373,7 +433,7 @@ impl Cluster {
         }
         let mut node = self.pool.preferred(now);
         loop {
-            let answer = send(node.channel_until(by), request.clone());
+            let answer = send(node.channel(self.heading_until(by)), request.clone());
             let failure = match self.answer(&node, by, probe, answer).await {
                 Ok(answer) => {
                     self.budget.earn();
@@ -416,7 +476,7 @@ impl Cluster {
             biased;
             answered = timeout_at(by.into(), answer) => answered,
             // On the heap, so that the futures of all requests stay small.
-            () = Box::pin(probe.fails(node)) => {
+            () = Box::pin(probe.fails(node, &self.heading)) => {
                 node.health.silent(Instant::now());
                 return Err(Failure::late(&node.endpoint, self.request_timeout));
             }
@@ -426,12 +486,16 @@ impl Cluster {
                 node.health.heard();
                 return Ok(answer);
             }
-            Ok(Err(status)) => Failure::from_call(status, &node.endpoint),
+            Ok(Err(status)) => {
+                self.free_streams(node, &status);
+                Failure::from_call(status, &node.endpoint)
+            }
             Err(_) => Failure::late(&node.endpoint, self.request_timeout),
         };
         match failure.kind {
             Kind::Unreachable => node.health.unreachable(Instant::now()),
             Kind::OtherCluster => node.health.refused_as_foreign(Instant::now()),
+            Kind::NoKeyspace => self.keyspace.note_missing(),
             _ => {}
         }
         Err(failure)
@@ -440,8 +504,8 @@ impl Cluster {
     /// Finds out whether a leader that is out of reach answers by now, or has another address.
     fn probe_in_background(self: &Arc<Self>, leader: Arc<Node>) {
         self.refresh_in_background();
-        let cluster = self.pool.cluster.clone();
-        tokio::spawn(async move { routing::probe(leader, &cluster).await });
+        let heading = self.heading.clone();
+        tokio::spawn(async move { routing::probe(leader, &heading).await });
     }
 
     fn refresh_in_background(self: &Arc<Self>) {

@@ -17,15 +17,13 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_proto::{ClusterId, Token};
 use raft_kv_tls::{Connector, TlsError};
 use tokio::time::timeout_at;
-use tonic::{
-    service::interceptor::InterceptedService,
-    transport::{Channel, Endpoint as Transport},
-};
+use tonic::transport::{Channel, Endpoint as Transport};
 
 use crate::{
     endpoint::Endpoint,
     error::{Error, Result},
     health::Health,
+    keyspace::Selection,
     pipeline::Pipeline,
     rpc::{Connection, Heading},
 };
@@ -48,48 +46,36 @@ const LEARNED_NODES: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Node {
     pub endpoint: Endpoint,
-    /// For calls that may take as long as they like.
-    pub channel: Connection,
     /// For requests that are not to be forwarded.
     pub direct: Pipeline,
     /// For requests that the node forwards to the shard's leader.
     pub forwarding: Pipeline,
     pub health: Arc<Health>,
     transport: Channel,
-    heading: Heading,
 }
 
 impl Node {
-    fn new(endpoint: Endpoint, channel: Channel, heading: &Heading, health: Health) -> Arc<Self> {
-        let cluster = &heading.cluster;
-        let connection = InterceptedService::new(channel.clone(), heading.clone());
+    fn new(endpoint: Endpoint, transport: Channel, health: Health) -> Arc<Self> {
         let health = Arc::new(health);
-        Arc::new(Self {
-            endpoint,
-            transport: channel,
-            heading: heading.clone(),
-            direct: Pipeline::new(true, cluster, &connection, &health),
-            forwarding: Pipeline::new(false, cluster, &connection, &health),
-            channel: connection,
-            health,
-        })
+        let direct = Pipeline::new(true, &transport, &health);
+        let forwarding = Pipeline::new(false, &transport, &health);
+        Arc::new(Self { endpoint, direct, forwarding, health, transport })
     }
 
-    /// For a call whose caller waits no longer than this.
-    pub fn channel_until(&self, deadline: Instant) -> Connection {
-        let heading = Heading { until: Some(deadline), ..self.heading.clone() };
-        InterceptedService::new(self.transport.clone(), heading)
+    /// For calls with this metadata.
+    pub fn channel(&self, heading: Heading) -> Connection {
+        heading.over(&self.transport)
     }
 }
 
-/// The nodes of a cluster: those given, and those that others named.
+/// The nodes of a cluster: those given, and those that others named. All keyspaces share them.
 #[derive(Debug)]
 pub(crate) struct Pool {
     /// The cluster that the nodes have to belong to.
     pub cluster: ClusterId,
     /// Whether addresses that nodes name are used, besides the endpoints given.
     pub is_direct: bool,
-    heading: Heading,
+    token: Token,
     /// For all nodes, so that no learned address leads to plain text.
     connector: Connector,
     born: Instant,
@@ -122,20 +108,25 @@ impl Pool {
         })?;
         channels[preferred] = channel;
         let (born, cluster) = (Instant::now(), ClusterId::default());
-        let heading = Heading { cluster: cluster.clone(), token, until: None };
         let nodes = endpoints.into_iter().zip(channels);
-        let node = |(endpoint, channel)| Node::new(endpoint, channel, &heading, Health::new(born));
+        let node = |(endpoint, channel)| Node::new(endpoint, channel, Health::new(born));
         let nodes: Vec<_> = nodes.map(node).collect();
         Ok(Self {
             cluster,
             is_direct,
-            heading,
+            token,
             connector,
             born,
             given: nodes.len(),
             nodes: RwLock::new(nodes),
             preferred: AtomicUsize::new(preferred),
         })
+    }
+
+    /// The metadata of calls for a keyspace that may take as long as they like.
+    pub fn heading(&self, keyspace: Arc<Selection>) -> Heading {
+        let (cluster, token) = (self.cluster.clone(), self.token.clone());
+        Heading { cluster, keyspace, token, until: None, makes_room: false }
     }
 
     /// The node to ask if none is known to be better: the preferred one, or while
@@ -239,7 +230,7 @@ impl Pool {
             return Ok(node);
         }
         let channel = self.connector.lazy_channel(transport(&endpoint)?);
-        let node = Node::new(endpoint, channel, &self.heading, Health::unproven(self.born));
+        let node = Node::new(endpoint, channel, Health::unproven(self.born));
         if nodes.len() == self.given + LEARNED_NODES {
             // The one learned first; whoever uses it keeps it.
             nodes.remove(self.given);

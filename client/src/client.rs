@@ -14,6 +14,8 @@ use crate::{
     channel::Pool,
     endpoint::{Endpoint, IntoEndpoints},
     error::{Error, Result},
+    handles::Handles,
+    keyspace::{KeyspaceInfo, Selection, check_name},
     operation::{Operation, Outcome, PutOptions, consistency},
     request::{Reply, Request},
     rpc::admin,
@@ -25,7 +27,7 @@ use crate::{
 const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A client of a cluster. Clones are cheap; they share their connections, their
+/// A client of one keyspace of a cluster. Clones are cheap; they share their connections, their
 /// routing table and their session.
 ///
 /// Keys are 1 B to 64 KiB of any bytes, values up to 8 MiB, unless the server is
@@ -36,7 +38,8 @@ const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// came is given up: a write may take effect all the same.
 #[derive(Clone, Debug)]
 pub struct RaftKVClient {
-    cluster: Arc<Cluster>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) handles: Arc<Handles>,
 }
 
 /// How to make a [`RaftKVClient`].
@@ -44,6 +47,7 @@ pub struct RaftKVClient {
 #[must_use = "a builder does nothing until it connects"]
 pub struct ClientBuilder {
     endpoints: Vec<String>,
+    keyspace: Option<String>,
     request_timeout: Duration,
     connect_timeout: Duration,
     lookup_timeout: Option<Duration>,
@@ -56,6 +60,13 @@ impl ClientBuilder {
     /// Adds endpoints; they are tried in the order given.
     pub fn endpoints(mut self, endpoints: impl IntoEndpoints) -> Self {
         self.endpoints.extend(endpoints.into_endpoints());
+        self
+    }
+
+    /// Selects the keyspace; unless set, the user's home keyspace or else `default`. One that does
+    /// not exist fails the requests, not the connection; see [`RaftKVClient::keyspace`].
+    pub fn keyspace(mut self, name: impl Into<String>) -> Self {
+        self.keyspace = Some(name.into());
         self
     }
 
@@ -111,11 +122,13 @@ impl ClientBuilder {
     /// delays this by some tens of milliseconds. The client stays with the cluster it meets here.
     ///
     /// # Errors
-    /// [`Error::InvalidEndpoint`] if an endpoint is malformed, [`Error::InvalidArgument`] if the token is
-    /// malformed, and [`Error::Connect`] if no node answers at any of them. [`Error::Tls`] if one answers,
-    /// but no handshake succeeds.
+    /// [`Error::InvalidEndpoint`] if an endpoint is malformed, [`Error::InvalidArgument`] if the token or
+    /// the keyspace's name is, and [`Error::Connect`] if no node answers at any of them. [`Error::Tls`] if
+    /// one answers, but no handshake succeeds.
     pub async fn connect(self) -> Result<RaftKVClient> {
         let endpoints = Endpoint::parse_list(&self.endpoints)?;
+        self.keyspace.as_deref().map(check_name).transpose()?;
+        let keyspace = self.keyspace.as_deref().map(Selection::named).unwrap_or_default();
         let token = self.token.map_err(|reason| Error::InvalidArgument {
             field: "token".to_owned(),
             message: reason.to_owned(),
@@ -132,8 +145,8 @@ impl ClientBuilder {
         }
         let endpoints = endpoints.into_iter().map(Endpoint::without_scheme).collect();
         let pool = Pool::connect(endpoints, connector, self.direct, token).await?;
-        let cluster = Cluster::new(pool, self.request_timeout).await;
-        Ok(RaftKVClient { cluster: Arc::new(cluster) })
+        let cluster = Cluster::connect(pool, keyspace, self.request_timeout).await;
+        Ok(RaftKVClient { cluster: Arc::new(cluster), handles: Arc::default() })
     }
 }
 
@@ -150,6 +163,7 @@ impl RaftKVClient {
     pub fn builder() -> ClientBuilder {
         ClientBuilder {
             endpoints: Vec::new(),
+            keyspace: None,
             request_timeout: DEFAULT_REQUEST_TIMEOUT,
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
             lookup_timeout: None,
@@ -157,6 +171,33 @@ impl RaftKVClient {
             token: Ok(Token::default()),
             tls: None,
         }
+    }
+
+    /// A client of the keyspace with this name, over the same connections. It makes no call, and
+    /// is cheap enough to be used for each request.
+    ///
+    /// Requests fail with [`Error::InvalidArgument`] if the name is malformed, and with
+    /// [`Error::NotFound`] until the keyspace exists. A client stays with the first keyspace that
+    /// it finds: once that is deleted, its requests fail with [`Error::NotFound`] even if the name
+    /// is used again. After such a failure, this method gives a client of the new keyspace.
+    #[must_use = "this client keeps its keyspace; use the one that is returned"]
+    pub fn keyspace(&self, name: impl AsRef<str>) -> Self {
+        let cluster = self.handles.get(name.as_ref(), &self.cluster);
+        Self { cluster, handles: self.handles.clone() }
+    }
+
+    /// The name that the keyspace was selected by; `None` for the user's home keyspace.
+    pub fn keyspace_name(&self) -> Option<&str> {
+        self.cluster.keyspace.name()
+    }
+
+    /// The keyspace that this client stays with. The cluster is asked only until it is found.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if it does not exist yet, and [`Error::Unsupported`] if it is not
+    /// `default` and the node's release has no keyspaces.
+    pub async fn current_keyspace(&self) -> Result<KeyspaceInfo> {
+        self.cluster.find_keyspace(self.cluster.request_timeout).await.cloned()
     }
 
     /// Sets a key. The write is durable on a majority when this returns the
@@ -284,7 +325,8 @@ impl RaftKVClient {
     }
 
     /// Begins a request whose operations all take effect or none, if all its
-    /// conditions hold. Its keys have to share a `{tag}`, or be the same key.
+    /// conditions hold. Its keys have to share a `{tag}`, or be the same key, unless the
+    /// keyspace has one slot.
     pub fn atomic(&self) -> Atomic {
         Atomic::new(self.cluster.clone())
     }
@@ -327,23 +369,38 @@ impl RaftKVClient {
             .collect())
     }
 
-    /// Runs a command of the cluster's plugin on every replica of the shard that
+    /// Runs a command of the keyspace's plugin on every replica of the shard that
     /// `key` is routed to, and gives its response.
     ///
     /// # Errors
     /// [`Error::Plugin`] if the plugin refuses or fails.
     pub async fn apply(&self, key: impl IntoBytes, command: impl IntoBytes) -> Result<Bytes> {
-        let key = key.into_bytes();
+        self.command(key.into_bytes(), command.into_bytes(), false).await
+    }
+
+    /// [`apply`](Self::apply) for a command that removes data: it passes the keyspace's byte quota
+    /// and a nearly full disk.
+    ///
+    /// # Errors
+    /// [`Error::PermissionDenied`] unless the user is an admin.
+    pub async fn apply_making_room(
+        &self,
+        key: impl IntoBytes,
+        command: impl IntoBytes,
+    ) -> Result<Bytes> {
+        self.command(key.into_bytes(), command.into_bytes(), true).await
+    }
+
+    async fn command(&self, key: Bytes, command: Bytes, makes_room: bool) -> Result<Bytes> {
         let ticket = self.cluster.ticket(&key);
-        let (command, once) = (command.into_bytes(), Some(ticket.once()));
-        let apply = v1::ApplyRequest { key, command, once };
-        match self.cluster.run(Request::Apply(apply)).await? {
+        let apply = v1::ApplyRequest { key, command, once: Some(ticket.once()) };
+        match self.cluster.run_with(Request::Apply(apply), makes_room).await? {
             Reply::Apply(response) => Ok(response.response),
             _ => Err(mismatched()),
         }
     }
 
-    /// Runs a read-only request of the cluster's plugin, linearizably, on the
+    /// Runs a read-only request of the keyspace's plugin, linearizably, on the
     /// shard that `key` is routed to, and gives its response.
     ///
     /// # Errors
@@ -374,10 +431,6 @@ impl RaftKVClient {
         let status = |channel, request| async move { admin(channel).status(request).await };
         let request = v1::StatusRequest {};
         Ok(self.cluster.call(request, status).await?.answer)
-    }
-
-    pub(crate) fn cluster(&self) -> &Arc<Cluster> {
-        &self.cluster
     }
 }
 

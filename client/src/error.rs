@@ -19,6 +19,9 @@ use crate::{duration, proxy, views::ClusterOperation};
 /// (`PutRequest` in `kv.proto`).
 const VERSION_MISMATCH: u32 = 1;
 
+/// The resource that a node names when a keyspace is over its byte quota.
+pub(crate) const KEYSPACE_BYTES: &str = "keyspace-bytes";
+
 /// The highest `request-bytes` that a node can be configured with.
 const MAX_REQUEST_BYTES: usize = 64 << 20;
 
@@ -91,7 +94,7 @@ pub enum Error {
         /// The user, the role and the key.
         message: String,
     },
-    /// A shard, a node or an operation that was named does not exist.
+    /// A keyspace, shard, node or operation does not exist. A missing key is never an error.
     #[error("{message}")]
     NotFound {
         /// What there is none of.
@@ -147,7 +150,7 @@ pub enum Error {
         /// Why not.
         message: String,
     },
-    /// A queue, a disk or a quota of the node is full.
+    /// A queue or a disk of the node is full, or a rate limit is reached.
     #[error("the node has no room for more: {message}; try again later")]
     ResourceExhausted {
         /// What is full.
@@ -200,6 +203,12 @@ pub enum Error {
     /// A status that no node of this version sends, for example a proxy's.
     #[error("the node failed the request with {:?}: {}", .0.code(), .0.message())]
     Other(Box<Status>),
+    /// The keyspace is over its byte quota; nothing was written. Reads and deletes still work.
+    #[error("{message}")]
+    QuotaExceeded {
+        /// The keyspace and its quota.
+        message: String,
+    },
 }
 
 impl From<TlsError> for Error {
@@ -274,6 +283,9 @@ impl Error {
             (Some(Detail::StaleRouting(_) | Detail::ShardUnavailable(_)), _)
             | (Some(Detail::OutcomeUnknown(_) | Detail::NodeUnavailable(_)), _)
             | (None, Code::Unavailable | Code::DeadlineExceeded) => Self::Unavailable { message },
+            (Some(Detail::ResourceExhausted(limit)), _) if limit.resource == KEYSPACE_BYTES => {
+                Self::QuotaExceeded { message }
+            }
             (Some(Detail::ResourceExhausted(_)), _) | (None, Code::ResourceExhausted) => {
                 Self::ResourceExhausted { message }
             }

@@ -8,7 +8,11 @@ use raft_kv_proto::{
 };
 use tonic::{Code, Status};
 
-use crate::{endpoint::Endpoint, error::Error, proxy};
+use crate::{
+    endpoint::Endpoint,
+    error::{Error, KEYSPACE_BYTES},
+    proxy,
+};
 
 /// A failed attempt.
 #[derive(Debug)]
@@ -33,6 +37,8 @@ pub(crate) enum Kind {
     Stale(Option<String>),
     /// The node belongs to another cluster. Nothing happened.
     OtherCluster,
+    /// The keyspace does not exist, or has another id. Nothing happened.
+    NoKeyspace,
     /// A write that may have been carried out.
     Unknown,
     /// The write's time was wrong, by the shard's clock, which shows so many milliseconds
@@ -97,6 +103,7 @@ impl Failure {
         let is_turned_away = matches!(
             self.error,
             Error::OtherPlugin { .. }
+                | Error::QuotaExceeded { .. }
                 | Error::Unsupported { .. }
                 | Error::Unauthenticated { .. }
                 | Error::PermissionDenied { .. }
@@ -115,6 +122,17 @@ pub(crate) fn is_caller_limit(status: &Status) -> bool {
     matches!(kind(status.code(), detail_of(status)), Kind::Throttled(_))
 }
 
+/// Whether a node refused a call because its caller has too many open.
+pub(crate) fn is_stream_limit(status: &Status) -> bool {
+    let detail = detail_of(status);
+    matches!(detail, Some(Detail::ResourceExhausted(limit)) if limit.resource.contains("caller-streams"))
+}
+
+/// Whether a node refused a call because its keyspace does not exist.
+pub(crate) fn is_keyspace_missing(status: &Status) -> bool {
+    matches!(kind(status.code(), detail_of(status)), Kind::NoKeyspace)
+}
+
 /// Whether a node refused a call for its credentials or roles.
 pub(crate) fn is_denial(status: &Status) -> bool {
     matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
@@ -128,6 +146,10 @@ fn kind(code: Code, detail: Option<Detail>) -> Kind {
         }
         (Some(Detail::ShardUnavailable(_)), _) => Kind::Stale(None),
         (Some(Detail::OtherCluster(_)), _) => Kind::OtherCluster,
+        (Some(Detail::NotFound(missing)), _) if missing.what == "keyspace" => Kind::NoKeyspace,
+        (Some(Detail::ResourceExhausted(limit)), _) if limit.resource == KEYSPACE_BYTES => {
+            Kind::Final
+        }
         (Some(Detail::ResourceExhausted(limit)), _) if limit.retry_after_ms != 0 => {
             Kind::Throttled(Duration::from_millis(limit.retry_after_ms))
         }

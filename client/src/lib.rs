@@ -20,6 +20,10 @@
 //! # }
 //! ```
 //!
+//! # Keyspaces
+//! A client works on one keyspace: the one of [`ClientBuilder::keyspace`], else the user's home
+//! keyspace, else `default`. [`RaftKVClient::keyspace`] gives a client of another one.
+//!
 //! # Routing
 //! The client holds one HTTP/2 connection to each node it has asked. It learns
 //! from the nodes which of them leads which shard, and sends each request for a
@@ -68,7 +72,9 @@ pub mod duration;
 mod endpoint;
 mod error;
 mod failure;
+mod handles;
 mod health;
+mod keyspace;
 mod operation;
 mod pipeline;
 mod proxy;
@@ -85,8 +91,8 @@ pub mod variables;
 mod views;
 
 pub use admin::{
-    Activation, ActivationPreview, Admin, Change, ClusterState, JoinToken, PluginDetails,
-    RebuildPreview, ShardStream, TimeChange,
+    Activation, ActivationPreview, Admin, Change, ClusterState, CreatedKeyspace, JoinToken,
+    NewKeyspace, PluginDetails, Quota, RebuildPreview, ShardStream, TimeChange,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};
@@ -94,6 +100,7 @@ pub use client::{ClientBuilder, RaftKVClient};
 pub use credentials::{CredentialError, CredentialFlags, Credentials};
 pub use endpoint::{Endpoint, IntoEndpoints};
 pub use error::{Error, Result};
+pub use keyspace::KeyspaceInfo;
 pub use operation::{Operation, Outcome, PutOptions};
 pub use raft_kv_proto::v1::{
     ActiveShard, ClockStatus, FailedReplica, LevelStatus, LogLevelResponse, PluginInfo,
@@ -104,7 +111,7 @@ pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanStream};
 pub use ttl::{InvalidTtl, parse_ttl};
 pub use value::{IntoBytes, KeyValue, Version, Versioned};
-pub use views::{ClusterNode, ClusterOperation, ClusterShard, OperationState};
+pub use views::{ClusterKeyspace, ClusterNode, ClusterOperation, ClusterShard, OperationState};
 
 /// Compiles the code in the guide.
 #[cfg(doctest)]

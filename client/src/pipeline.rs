@@ -20,6 +20,7 @@
 //!   the cluster more to do. One that does not even say that it is there has lost them.
 
 mod sending;
+mod streams;
 
 use std::{
     convert::Infallible,
@@ -27,25 +28,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::{
-    ClusterId,
-    v1::{OperationError, PipelineRequest, state_machine_client::StateMachineClient},
+use raft_kv_proto::v1::{
+    OperationError, PipelineRequest, state_machine_client::StateMachineClient,
 };
 use tokio::{
     sync::{Notify, mpsc, oneshot},
-    task::AbortHandle,
-    time::{sleep, timeout_at},
+    time::sleep,
 };
 use tonic::{Code, Status};
 
 use crate::{
-    failure::{is_caller_limit, is_denial, is_of_other_cluster},
+    failure::{is_caller_limit, is_denial, is_keyspace_missing, is_of_other_cluster},
     health::Health,
-    request::{Reply, Request},
+    request::Reply,
     rpc::{Connection, is_there, machine, set_direct},
 };
 
 use sending::Sending;
+pub(crate) use streams::Pipeline;
 
 /// Requests that may wait for the connection, before callers wait for room.
 const QUEUED_REQUESTS: usize = 4096;
@@ -65,10 +65,12 @@ pub(crate) enum Lost {
     Unreachable(Arc<Status>),
     /// The node belongs to another cluster: it did nothing.
     OtherCluster(Arc<Status>),
-    /// The node does not accept the user: it did nothing.
+    /// The node does not accept the user or the keyspace: it did nothing.
     Denied(Arc<Status>),
     /// The stream ended, and it may have been sent.
     Broken(Arc<str>),
+    /// Other keyspaces use all streams to the node: it was not sent.
+    NoStream,
     /// The time of the attempt is over.
     Late,
 }
@@ -77,102 +79,6 @@ impl Lost {
     /// The stream ended before the connection took the request.
     fn not_sent(reason: &str) -> Self {
         Self::Unreachable(Arc::new(Status::unavailable(reason)))
-    }
-}
-
-/// The stream to a node; made when first needed, and anew when it broke.
-#[derive(Debug)]
-pub(crate) struct Pipeline {
-    /// Whether the node shall not forward what comes over the stream.
-    direct: bool,
-    cluster: ClusterId,
-    channel: Connection,
-    health: Arc<Health>,
-    current: Mutex<Option<Arc<Open>>>,
-}
-
-/// A stream that was opened, and may have ended since.
-#[derive(Debug)]
-struct Open {
-    /// Whether it was opened for a certain cluster, or for whatever the endpoint leads to.
-    is_addressed: bool,
-    requests: mpsc::Sender<PipelineRequest>,
-    waiting: Arc<Waiting>,
-    task: AbortHandle,
-}
-
-impl Drop for Open {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-impl Pipeline {
-    pub fn new(
-        direct: bool,
-        cluster: &ClusterId,
-        channel: &Connection,
-        health: &Arc<Health>,
-    ) -> Self {
-        Self {
-            direct,
-            cluster: cluster.clone(),
-            channel: channel.clone(),
-            health: health.clone(),
-            current: Mutex::new(None),
-        }
-    }
-
-    /// Sends a request and waits for the answer until `by`.
-    pub async fn ask(&self, request: Request, now: Instant, by: Instant) -> Result<Reply, Lost> {
-        // A stream may end while this waits for room in it; then there is a new one.
-        for _ in 0..2 {
-            let stream = self.open();
-            let room = match stream.requests.try_reserve() {
-                Ok(room) => room,
-                Err(mpsc::error::TrySendError::Closed(())) => continue,
-                Err(mpsc::error::TrySendError::Full(())) => {
-                    match timeout_at(by.into(), stream.requests.reserve()).await {
-                        Ok(Ok(room)) => room,
-                        Ok(Err(_)) => continue,
-                        Err(_) => return Err(Lost::Late),
-                    }
-                }
-            };
-            let Some((tag, answer)) = stream.waiting.enter(now, by) else {
-                continue;
-            };
-            let mut place = Place { waiting: &stream.waiting, tag: Some(tag) };
-            let left = by.saturating_duration_since(now).as_millis();
-            let timeout_ms = u32::try_from(left).unwrap_or(u32::MAX).max(1);
-            room.send(PipelineRequest { tag, request: Some(request), timeout_ms });
-            let answer = answer.await;
-            place.tag = None;
-            return answer.unwrap_or_else(|_| Err(Lost::Broken("it ended".into())));
-        }
-        Err(Lost::not_sent("the stream ends as soon as it is opened"))
-    }
-
-    /// The stream, which may just be connecting.
-    fn open(&self) -> Arc<Open> {
-        let is_addressed = self.cluster.is_known();
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        match &*current {
-            // Whoever waits on a stream that is replaced keeps it open.
-            Some(open) if !open.requests.is_closed() && open.is_addressed == is_addressed => {
-                open.clone()
-            }
-            _ => current.insert(self.start(is_addressed)).clone(),
-        }
-    }
-
-    fn start(&self, is_addressed: bool) -> Arc<Open> {
-        let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
-        let waiting = Arc::new(Waiting::default());
-        let channel = self.channel.clone();
-        let run = run(channel, self.direct, queue, waiting.clone(), self.health.clone());
-        let task = tokio::spawn(run).abort_handle();
-        Arc::new(Open { is_addressed, requests, waiting, task })
     }
 }
 
@@ -227,7 +133,9 @@ async fn exchange(
             health.refused_as_foreign(Instant::now());
             return Lost::OtherCluster(Arc::new(status));
         }
-        Err(status) if is_denial(&status) => return Lost::Denied(Arc::new(status)),
+        Err(status) if is_denial(&status) || is_keyspace_missing(&status) => {
+            return Lost::Denied(Arc::new(status));
+        }
         Err(status) => return Lost::Broken(status.message().into()),
     };
     loop {

@@ -7,7 +7,8 @@
 //! Invariants:
 //! - One refresh is under way at a time; whoever needs one meanwhile waits for
 //!   that one.
-//! - A table of an older version never replaces a newer one, and one of another cluster none.
+//! - A table of an older version never replaces a newer one, and one of another cluster or
+//!   keyspace none.
 
 use std::{
     num::NonZeroU32,
@@ -20,16 +21,18 @@ use std::{
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_proto::{
-    ClusterId, slot_of,
+    keyspace::DEFAULT_KEYSPACE,
+    slot_of,
     v1::{NotLeader, RoutingRequest, RoutingResponse},
 };
 use tokio::time::{sleep, timeout};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::{
     channel::{Node, Pool},
-    failure::is_of_other_cluster,
-    rpc::machine,
+    failure::{is_keyspace_missing, is_of_other_cluster},
+    keyspace::Selection,
+    rpc::{Heading, machine},
 };
 
 /// A table older than this is fetched anew, for its clock, for leaders that moved
@@ -43,9 +46,10 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// More slots than any cluster has.
 const MAX_SLOTS: u32 = 1 << 16;
 
-/// The routing table, kept up to date.
+/// A keyspace's routing table, kept up to date.
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
+    keyspace: Arc<Selection>,
     table: RwLock<Table>,
     /// The table's number of slots, which writes read without its lock; 0 without a table.
     slots: AtomicU32,
@@ -90,6 +94,10 @@ pub(crate) struct Route {
 }
 
 impl Routing {
+    pub fn new(keyspace: Arc<Selection>) -> Self {
+        Self { keyspace, ..Self::default() }
+    }
+
     /// Where a key lives.
     pub fn route(&self, key: &[u8], now: Instant) -> Route {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
@@ -100,7 +108,7 @@ impl Routing {
         }
     }
 
-    /// The cluster's number of slots, if known.
+    /// The keyspace's number of slots, if known.
     pub fn slots(&self) -> Option<NonZeroU32> {
         NonZeroU32::new(self.slots.load(Ordering::Relaxed))
     }
@@ -178,28 +186,37 @@ impl Routing {
             return;
         }
         let is_first_contact = !pool.cluster.is_known();
-        let asked_first = match is_first_contact {
+        let asked_first = match is_first_contact || !self.keyspace.is_ready() {
             true => pool.preferred_place(),
             false => usize::try_from(seen).unwrap_or_default(),
         };
-        let answer = timeout(REFRESH_TIMEOUT, ask_any(pool, asked_first)).await;
-        let answer = answer.ok().flatten();
-        if let Some((node, answer)) = &answer {
+        let heading = pool.heading(self.keyspace.clone());
+        let answer = timeout(REFRESH_TIMEOUT, ask_any(pool, &heading, asked_first)).await;
+        if let Ok(Some((node, table))) = answer {
             if is_first_contact {
                 // An endpoint before it may take connections and never answer, as a tunnel does.
-                pool.prefer(node);
+                pool.prefer(&node);
             }
-            pool.learn(answer.nodes.iter().map(String::as_str));
+            match table {
+                Some(table) => self.adopt(pool, table),
+                None if is_first_contact => meet_cluster(pool, node).await,
+                None => {}
+            }
         }
+        self.table.write().unwrap_or_else(PoisonError::into_inner).asked_at = Some(Instant::now());
+        self.refreshes.fetch_add(1, Ordering::Release);
+    }
+
+    /// Takes over the answer of a node of the client's cluster.
+    pub fn adopt(&self, pool: &Pool, answer: RoutingResponse) {
+        pool.learn(answer.nodes.iter().map(String::as_str));
         let now = Instant::now();
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, answer)) = answer {
+        if self.keyspace.meet(&answer) {
             table.learn(answer, now, |address| pool.at(address));
+            table.asked_at = Some(now);
             self.slots.store(table.slots(), Ordering::Relaxed);
         }
-        table.asked_at = Some(now);
-        drop(table);
-        self.refreshes.fetch_add(1, Ordering::Release);
     }
 
     /// Whether the caller shall refresh in the background, because nobody does;
@@ -280,10 +297,13 @@ impl Table {
     }
 }
 
+/// A node, and its table if the keyspace exists.
+type Answer = (Arc<Node>, Option<RoutingResponse>);
+
 /// The node that answers first, and its answer. The one in the place `first` is
 /// asked, and as long as there is no answer, one more every little while; those
 /// that rest come last.
-async fn ask_any(pool: &Pool, first: usize) -> Option<(Arc<Node>, RoutingResponse)> {
+async fn ask_any(pool: &Pool, heading: &Heading, first: usize) -> Option<Answer> {
     let mut nodes = pool.all();
     let count = nodes.len();
     nodes.rotate_left(first % count);
@@ -291,7 +311,7 @@ async fn ask_any(pool: &Pool, first: usize) -> Option<(Arc<Node>, RoutingRespons
     nodes.sort_by_key(|node| node.health.rests(now));
     let mut nodes = nodes.into_iter();
     let mut asked = FuturesUnordered::new();
-    asked.push(ask(nodes.next()?, &pool.cluster));
+    asked.push(ask(nodes.next()?, heading));
     loop {
         tokio::select! {
             answer = asked.next() => match answer {
@@ -301,30 +321,50 @@ async fn ask_any(pool: &Pool, first: usize) -> Option<(Arc<Node>, RoutingRespons
             },
             () = sleep(HEDGE_AFTER), if nodes.len() > 0 => {}
         }
-        asked.extend(nodes.next().map(|node| ask(node, &pool.cluster)));
+        asked.extend(nodes.next().map(|node| ask(node, heading)));
     }
 }
 
 /// The table that a node gives, if it belongs to the client's cluster.
-async fn ask(node: Arc<Node>, cluster: &ClusterId) -> Result<(Arc<Node>, RoutingResponse), Status> {
-    let answer = machine(node.channel.clone()).routing(RoutingRequest {}).await;
+async fn ask(node: Arc<Node>, heading: &Heading) -> Result<Answer, Status> {
+    let answer = machine(node.channel(heading.clone())).routing(RoutingRequest {}).await;
     let is_foreign = match &answer {
-        Ok(answer) => !cluster.meet(&answer.get_ref().cluster_id),
+        Ok(answer) => !heading.cluster.meet(&answer.get_ref().cluster_id),
         Err(status) => is_of_other_cluster(status),
     };
     if is_foreign {
         node.health.refused_as_foreign(Instant::now());
         return Err(Status::failed_precondition("the node belongs to another cluster"));
     }
-    let answer = answer?.into_inner();
+    let answer = match answer {
+        Ok(answer) => Some(answer.into_inner()),
+        Err(status) if is_keyspace_missing(&status) => {
+            heading.keyspace.note_missing();
+            None
+        }
+        Err(status) => {
+            if status.code() == Code::Unimplemented {
+                heading.keyspace.note_lack_of_routing();
+            }
+            return Err(status);
+        }
+    };
     node.health.reached();
     Ok((node, answer))
 }
 
+/// Learns the cluster's id and nodes from `default`, for a client whose own keyspace is missing.
+async fn meet_cluster(pool: &Pool, node: Arc<Node>) {
+    let heading = pool.heading(Arc::new(Selection::named(DEFAULT_KEYSPACE)));
+    if let Ok(Ok((_, Some(table)))) = timeout(REFRESH_TIMEOUT, ask(node, &heading)).await {
+        pool.learn(table.nodes.iter().map(String::as_str));
+    }
+}
+
 /// Finds out whether a node that is out of reach answers by now.
-pub(crate) async fn probe(node: Arc<Node>, cluster: &ClusterId) {
+pub(crate) async fn probe(node: Arc<Node>, heading: &Heading) {
     // The outcome is noted in the node's health.
-    let _ = timeout(REFRESH_TIMEOUT, ask(node, cluster)).await;
+    let _ = timeout(REFRESH_TIMEOUT, ask(node, heading)).await;
 }
 
 #[cfg(test)]

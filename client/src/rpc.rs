@@ -1,9 +1,13 @@
 //! The gRPC stubs over a connection, and the metadata that each call carries.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use raft_kv_proto::{
     ClusterId, DIRECT_METADATA, Token,
+    keyspace::MAKES_ROOM_METADATA,
     v1::{
         RoutingRequest, admin_client::AdminClient, kv_client::KvClient,
         state_machine_client::StateMachineClient,
@@ -17,6 +21,8 @@ use tonic::{
     transport::Channel,
 };
 
+use crate::keyspace::Selection;
+
 /// Above the largest message that a server sends or takes: several of the
 /// largest values, or a page of a scan, and their overhead.
 const MAX_MESSAGE_BYTES: usize = 72 << 20;
@@ -29,13 +35,22 @@ const LEEWAY: Duration = Duration::from_millis(100);
 /// A connection over which each request says what stands in its [`Heading`].
 pub(crate) type Connection = InterceptedService<Channel, Heading>;
 
-/// What each request says besides what it asks for: the cluster that it is meant for, its user,
-/// and how long its caller waits.
+/// What each request says besides what it asks for: the cluster and keyspace that it is meant for,
+/// its user, and how long its caller waits.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Heading {
     pub cluster: ClusterId,
+    pub keyspace: Arc<Selection>,
     pub token: Token,
     pub until: Option<Instant>,
+    pub makes_room: bool,
+}
+
+impl Heading {
+    /// A connection whose requests carry this.
+    pub fn over(self, transport: &Channel) -> Connection {
+        InterceptedService::new(transport.clone(), self)
+    }
 }
 
 /// Marks a request whose stream of answers may outlast the request timeout. It carries no deadline.
@@ -49,6 +64,12 @@ impl Interceptor for Heading {
         {
             request.set_timeout(until.saturating_duration_since(Instant::now()) + LEEWAY);
         }
+        if self.makes_room {
+            request
+                .metadata_mut()
+                .insert(MAKES_ROOM_METADATA, AsciiMetadataValue::from_static("1"));
+        }
+        self.keyspace.add_to(request.metadata_mut());
         self.cluster.call(self.token.call(request)?)
     }
 }

@@ -4,7 +4,6 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -17,6 +16,7 @@ use crate::{
     call::Cluster,
     endpoint::Endpoint,
     error::{Error, Result},
+    failure::is_keyspace_missing,
     operation::consistency,
     rpc::{OpenEnded, kv},
     value::{IntoBytes, KeyValue},
@@ -140,7 +140,7 @@ impl Pages {
             match &mut self.state {
                 State::Finished => return Ok(None),
                 State::Closed => self.state = State::Open(Box::new(self.open().await?)),
-                State::Open(call) => match call.next(self.cluster.request_timeout).await? {
+                State::Open(call) => match call.next(&self.cluster).await? {
                     Some(pairs) => return Ok(Some(self.within_limit(pairs))),
                     None => self.state = next_call(&mut self.request, &call.cursor)?,
                 },
@@ -157,7 +157,8 @@ impl Pages {
             kv(channel).scan(request).await
         };
         let request = self.request.clone();
-        let called = self.cluster.call(request, scan).await?;
+        let time = self.cluster.bind(self.cluster.request_timeout).await?;
+        let called = self.cluster.call_within(time, request, scan).await?;
         let (node, pages) = (called.node, called.answer);
         Ok(Call { endpoint: node.endpoint.clone(), pages, cursor: Bytes::new() })
     }
@@ -174,11 +175,18 @@ impl Pages {
 
 impl Call {
     /// The pairs of the next page; `None` at the end of the call.
-    async fn next(&mut self, wait: Duration) -> Result<Option<Vec<v1::KeyValue>>> {
+    async fn next(&mut self, cluster: &Cluster) -> Result<Option<Vec<v1::KeyValue>>> {
+        let wait = cluster.request_timeout;
         let page = match timeout(wait, self.pages.message()).await {
             // The node ends a scan that is read slowly; the next call continues it.
             Ok(Err(status)) if status.code() == Code::Aborted && !self.cursor.is_empty() => None,
-            Ok(page) => page.map_err(|status| Error::from_call(status, &self.endpoint))?,
+            Ok(Ok(page)) => page,
+            Ok(Err(status)) => {
+                if is_keyspace_missing(&status) {
+                    cluster.keyspace.note_missing();
+                }
+                return Err(Error::from_call(status, &self.endpoint));
+            }
             Err(_) => {
                 return Err(Error::Timeout { endpoint: self.endpoint.to_string(), after: wait });
             }

@@ -17,7 +17,7 @@ use std::{
     array,
     collections::VecDeque,
     num::NonZeroU32,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -31,9 +31,9 @@ pub(crate) const LONGEST_VALIDITY: Duration = Duration::from_secs(50 * 60);
 /// As many as a cluster has slots, unless it was made with another number.
 const SESSIONS: usize = 256;
 
-/// The sessions of one client; its clones share them.
+/// The sessions of one client in one keyspace, each made when first needed. Clones share them.
 #[derive(Debug)]
-pub(crate) struct Sessions([Arc<Session>; SESSIONS]);
+pub(crate) struct Sessions([OnceLock<Arc<Session>>; SESSIONS]);
 
 /// The writes of some keys.
 #[derive(Debug)]
@@ -62,15 +62,15 @@ pub(crate) struct Ticket {
 impl Sessions {
     /// Sessions that no other client has.
     pub fn new() -> Self {
-        Self(array::from_fn(|_| Arc::new(Session::new())))
+        Self(array::from_fn(|_| OnceLock::new()))
     }
 
     /// A number for a write of `key`, valid until `not_after_ms` by the cluster's
-    /// clock, in milliseconds since 1970. `slots` is the cluster's number of slots, if known.
+    /// clock, in milliseconds since 1970. `slots` is the keyspace's number of slots, if known.
     pub fn begin(&self, key: &[u8], slots: Option<NonZeroU32>, not_after_ms: u64) -> Ticket {
         let slots = slots.map_or(SESSIONS as u32, NonZeroU32::get);
         let session = &self.0[slot_of(key, slots) as usize * SESSIONS / slots as usize];
-        Session::begin(session, not_after_ms)
+        Session::begin(session.get_or_init(|| Arc::new(Session::new())), not_after_ms)
     }
 }
 

@@ -11,7 +11,11 @@ use strsim::osa_distance;
 /// The beginning of every variable's name.
 pub const PREFIX: &str = "RAFT_KV_";
 
-/// The variables of the client programs, each with the ids of the arguments that can replace it.
+/// The variable for `--keyspace`.
+pub const KEYSPACE: &str = "RAFT_KV_KEYSPACE";
+
+/// The variables for a client program's connection, each with the ids of the arguments that can
+/// replace it.
 pub const OF_CLIENTS: [(&str, &[&str]); 6] = [
     ("RAFT_KV_ENDPOINTS", &["endpoints"]),
     ("RAFT_KV_TOKEN", &["token", "token_file"]),
@@ -103,7 +107,8 @@ pub fn closest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
 /// [`CredentialFlags`](crate::CredentialFlags), and whose arguments gave `matches`.
 ///
 /// # Errors
-/// If a variable is a typo of one in [`OF_CLIENTS`], and nothing else gives that setting.
+/// If a variable is a typo of [`KEYSPACE`] or of one in [`OF_CLIENTS`], and nothing else gives
+/// that setting.
 pub fn check_client(matches: &ArgMatches) -> Result<(), String> {
     let is_given = |id: &&str| {
         matches!(
@@ -111,10 +116,13 @@ pub fn check_client(matches: &ArgMatches) -> Result<(), String> {
             Some(ValueSource::CommandLine | ValueSource::EnvVariable)
         )
     };
-    let is_missing = |variable: &str| {
-        OF_CLIENTS.iter().any(|(name, ids)| *name == variable && !ids.iter().any(is_given))
+    let is_missing = |variable: &str| match variable {
+        // A program need not have this argument.
+        KEYSPACE => matches!(matches.try_contains_id("keyspace"), Ok(false)),
+        _ => OF_CLIENTS.iter().any(|(name, ids)| *name == variable && !ids.iter().any(is_given)),
     };
-    let found = unknown(env::vars_os(), &OF_CLIENTS.map(|(name, _)| name));
+    let known: Vec<&str> = OF_CLIENTS.iter().map(|(name, _)| *name).chain([KEYSPACE]).collect();
+    let found = unknown(env::vars_os(), &known);
     let typo = found.iter().find(|found| found.is_typo && found.similar.is_some_and(is_missing));
     typo.map_or(Ok(()), |typo| Err(typo.refusal()))
 }

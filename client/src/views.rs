@@ -1,8 +1,9 @@
-//! Nodes, shards and operations, as admin calls and their errors report them. Their fields are
-//! defined in `raft_kv_proto::cluster_views!`.
+//! Nodes, keyspaces, shards and operations, as admin calls and their errors report them. Their
+//! fields are defined in `raft_kv_proto::cluster_views!`.
 
 use std::fmt;
 
+use bytes::Bytes;
 use raft_kv_proto::v1::{self, FailedReplica, PluginInfo, SlotRange};
 
 macro_rules! first_type {
@@ -46,6 +47,11 @@ impl Eq for ClusterOperation {}
 #[cfg(feature = "serde")]
 fn is_zero(id: &u64) -> bool {
     *id == 0
+}
+
+#[cfg(feature = "serde")]
+fn as_text<S: serde::Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&String::from_utf8_lossy(bytes))
 }
 
 /// A name that no [`OperationState`] has.

@@ -295,14 +295,21 @@ async fn attempts_end_with_the_deadline_and_the_last_error() {
 
 #[tokio::test]
 async fn a_connection_that_breaks_under_a_write_is_an_unavailable_cluster() {
-    // A node that closes its connections once most of a request has come in.
+    // A proxy that lets the routing call through, and closes once most of the write has come in.
+    let node = Running::start().await;
+    let address = node.address;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         loop {
-            let (mut connection, _) = listener.accept().await.unwrap();
-            let mut request = [0; 1000];
-            connection.read_exact(&mut request).await.unwrap();
+            let (requests, mut to_client) = listener.accept().await.unwrap().0.into_split();
+            let upstream = tokio::net::TcpStream::connect(address).await.unwrap();
+            let (mut answers, mut to_node) = upstream.into_split();
+            let mut requests = requests.take(1000);
+            tokio::select! {
+                _ = tokio::io::copy(&mut requests, &mut to_node) => {}
+                _ = tokio::io::copy(&mut answers, &mut to_client) => {}
+            }
         }
     });
     let client = impatient(endpoint, Duration::from_secs(2)).await;

@@ -1,6 +1,9 @@
 //! The cluster's plugins.
 
-use raft_kv_proto::v1;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raft_kv_proto::{FeatureLevel, v1};
 
 use super::{Admin, operation_in, poll_ms};
 use crate::{
@@ -34,19 +37,21 @@ pub struct Activation {
     pub name: String,
     /// Its version.
     pub version: String,
-    /// The shards; none for all.
+    /// The shards; none for all of the client's keyspace.
     pub shards: Vec<String>,
     /// The shard that runs it first, and alone for a while: commands or queries that fail there by the
     /// plugin's fault undo it, and so does a time in which none succeeds.
     pub canary: Option<String>,
     /// For how long; 10 seconds if zero.
-    pub canary_time: std::time::Duration,
+    pub canary_time: Duration,
     /// Fuel for each command; the default if 0.
     pub fuel: u64,
     /// Bytes of memory of an instance; the default if 0.
     pub memory_bytes: u64,
     /// Even if shards have data of another plugin that nobody carries over.
     pub force: bool,
+    /// The configuration that the plugin can read; with `None` each shard keeps its own.
+    pub config: Option<Vec<u8>>,
 }
 
 impl Activation {
@@ -64,7 +69,7 @@ impl Activation {
 
     /// One shard first, and alone for a while.
     #[must_use]
-    pub fn canary(mut self, shard: impl Into<String>, time: std::time::Duration) -> Self {
+    pub fn canary(mut self, shard: impl Into<String>, time: Duration) -> Self {
         (self.canary, self.canary_time) = (Some(shard.into()), time);
         self
     }
@@ -83,6 +88,13 @@ impl Activation {
         self
     }
 
+    /// Replaces the configuration that the plugin can read: at most 4 KiB, and empty for none.
+    #[must_use]
+    pub fn config(mut self, config: impl IntoBytes) -> Self {
+        self.config = Some(config.into_bytes().into());
+        self
+    }
+
     pub(super) fn request(self, dry_run: bool) -> v1::ActivatePluginRequest {
         v1::ActivatePluginRequest {
             name: self.name,
@@ -94,6 +106,7 @@ impl Activation {
             fuel: self.fuel,
             memory_bytes: self.memory_bytes,
             force: self.force,
+            config: self.config.map(Bytes::from),
             timeout_ms: 0,
             request_id: 0,
         }
@@ -178,10 +191,30 @@ impl Admin {
         let activate = |channel: Connection, request| async move {
             admin(channel).activate_plugin(request).await
         };
+        let time = self.prepare(&activation, self.timeout).await?;
         let request = activation.request(true);
-        let call = self.cluster.call_probing(Probe::Patient, self.timeout, request, activate);
+        let call = self.cluster.call_probing(Probe::Patient, time, request, activate);
         let v1::PluginResponse { trials, samples, .. } = call.await?.answer;
         Ok(ActivationPreview { trials, samples })
+    }
+
+    /// Precedes an activation, and gives what is left of `time`. A node of an older release would
+    /// ignore a configuration, so the feature level has to show that there is no such node.
+    pub(super) async fn prepare(
+        &self,
+        activation: &Activation,
+        time: Duration,
+    ) -> Result<Duration> {
+        let start = Instant::now();
+        let left = self.cluster.bind(time).await?;
+        if activation.config.as_ref().is_some_and(|config| !config.is_empty()) {
+            let ask = |channel, request| async move { admin(channel).status(request).await };
+            let status = self.cluster.call_within(left, v1::StatusRequest {}, ask).await?.answer;
+            FeatureLevel::from_wire(status.feature_level)
+                .require(FeatureLevel::PLATFORM, "a plugin's configuration")
+                .map_err(|refusal| Error::Conflict { message: refusal.to_string() })?;
+        }
+        Ok(time.saturating_sub(start.elapsed()))
     }
 
     /// Makes the cluster forget a plugin.

@@ -6,7 +6,7 @@ use raft_kv_proto::v1::{self, LevelStatus, ShardReplica, SlotRange};
 
 use crate::{
     error::{Error, Result},
-    views::{ClusterNode, ClusterOperation, ClusterShard, FromWire, UnknownState},
+    views::{ClusterKeyspace, ClusterNode, ClusterOperation, ClusterShard, FromWire, UnknownState},
 };
 
 /// A cluster: its nodes, shards and operations.
@@ -18,9 +18,9 @@ pub struct ClusterState {
     pub cluster_id: String,
     /// Version of the routing table.
     pub version: u64,
-    /// Number of slots the key space is cut into.
+    /// Number of slots of the keyspace `default`.
     pub slots: u32,
-    /// Slots that no shard owns.
+    /// Slots of `default` that no shard owns.
     pub unowned_slots: Vec<SlotRange>,
     /// Whether it spreads replicas and leaders over its nodes by itself.
     pub balancer: bool,
@@ -84,6 +84,12 @@ impl TryFrom<v1::ClusterResponse> for ClusterState {
 impl From<v1::ClusterNode> for ClusterNode {
     fn from(node: v1::ClusterNode) -> Self {
         Self::from_wire(node).expect("it has no operation's state")
+    }
+}
+
+impl From<v1::ClusterKeyspace> for ClusterKeyspace {
+    fn from(keyspace: v1::ClusterKeyspace) -> Self {
+        Self::from_wire(keyspace).expect("it has no operation's state")
     }
 }
 

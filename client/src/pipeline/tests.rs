@@ -1,10 +1,10 @@
 use std::pin::pin;
 
 use futures::{FutureExt, StreamExt};
-use tonic::{service::interceptor::InterceptedService, transport::Endpoint};
+use tonic::transport::Endpoint;
 
 use super::*;
-use crate::rpc::Heading;
+use crate::{request::Request, rpc::Heading};
 
 fn reply() -> Reply {
     Reply::Get(raft_kv_proto::v1::GetResponse::default())
@@ -82,13 +82,11 @@ fn a_request_whose_streams_end_as_they_are_opened_is_reported_as_not_sent() {
     let handle = runtime.handle().clone();
     drop(runtime);
     let _entered = handle.enter();
-    let (cluster, now) = (ClusterId::default(), Instant::now());
+    let (heading, now) = (Heading::default(), Instant::now());
     let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
-    let heading = Heading { cluster: cluster.clone(), ..Heading::default() };
-    let channel = InterceptedService::new(channel, heading);
-    let pipeline = Pipeline::new(false, &cluster, &channel, &Arc::new(Health::new(now)));
+    let pipeline = Pipeline::new(false, &channel, &Arc::new(Health::new(now)));
     let put = Request::Put(raft_kv_proto::v1::PutRequest::default());
-    let answer = pipeline.ask(put, now, now + Duration::from_secs(60)).now_or_never();
+    let answer = pipeline.ask(&heading, &put, now, now + Duration::from_secs(60)).now_or_never();
     assert!(matches!(answer, Some(Err(Lost::Unreachable(_)))), "{answer:?}");
 }
 

@@ -254,6 +254,27 @@ impl Admin for Node {
         Err(Status::unimplemented("real nodes are tested for this"))
     }
 
+    async fn create_keyspace(
+        &self,
+        _: Request<v1::CreateKeyspaceRequest>,
+    ) -> Answer<v1::CreateKeyspaceResponse> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn list_keyspaces(
+        &self,
+        _: Request<v1::ListKeyspacesRequest>,
+    ) -> Answer<v1::ListKeyspacesResponse> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn set_keyspace_quota(
+        &self,
+        _: Request<v1::SetKeyspaceQuotaRequest>,
+    ) -> Answer<v1::SetKeyspaceQuotaResponse> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn hold_level(&self, _: Request<v1::HoldLevelRequest>) -> Answer<v1::LevelResponse> {
         Err(Status::unimplemented("no levels"))
     }
@@ -399,8 +420,7 @@ fn shards() -> Vec<v1::ClusterShard> {
             sha256: "00".into(),
         }),
         operation: 7,
-        failed: Vec::new(),
-        reason: String::new(),
+        ..Default::default()
     };
     let alone = v1::ClusterShard {
         shard_id: "shard_1".into(),

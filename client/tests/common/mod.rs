@@ -85,6 +85,8 @@ pub struct Node {
     /// Changes when the streams are to end.
     stops: watch::Sender<u32>,
     stands_still: AtomicBool,
+    /// Whether each number is a keyspace with that id. Otherwise names are ignored.
+    pub has_keyspaces: AtomicBool,
 }
 
 impl Node {
@@ -165,7 +167,7 @@ impl Node {
             slots: SLOTS,
             shards,
             unix_ms: CLUSTER_TIME_MS,
-            nodes: Vec::new(),
+            ..Default::default()
         });
     }
 
@@ -284,6 +286,8 @@ impl Running {
         let machine = StateMachineServer::new(services::Machine(node.clone()))
             .max_decoding_message_size(72 << 20);
         let server = Server::builder()
+            // The least that a real node allows.
+            .max_concurrent_streams(128)
             .add_service(kv)
             .add_service(machine)
             .add_service(AdminServer::from_arc(node.clone()));

@@ -153,7 +153,7 @@ impl StateMachine for Machine {
         alone!(self.0, request, Query)
     }
 
-    async fn routing(&self, _: Request<v1::RoutingRequest>) -> Answer<v1::RoutingResponse> {
+    async fn routing(&self, request: Request<v1::RoutingRequest>) -> Answer<v1::RoutingResponse> {
         let node = &self.0;
         node.routings.fetch_add(1, SeqCst);
         let at_once = node.routings_at_once.fetch_add(1, SeqCst) + 1;
@@ -163,7 +163,13 @@ impl StateMachine for Machine {
         if node.stands_still.load(SeqCst) {
             return Err(Status::unavailable("it stands still"));
         }
-        let routing = node.routing.lock().unwrap().clone();
+        let mut routing = node.routing.lock().unwrap().clone();
+        if let (Some(table), Some(name)) = (&mut routing, request.metadata().get("raftkv-keyspace"))
+            && node.has_keyspaces.load(SeqCst)
+        {
+            table.keyspace = name.to_str().unwrap().to_owned();
+            table.keyspace_id = table.keyspace.parse().unwrap();
+        }
         routing.map(Response::new).ok_or_else(|| Status::unimplemented("no routing"))
     }
 

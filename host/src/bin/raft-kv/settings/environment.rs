@@ -13,7 +13,7 @@ pub(super) fn check(
     environment: BTreeMap<OsString, OsString>,
     settings: &BTreeMap<String, bool>,
 ) -> Result<Vec<String>, String> {
-    let of_clients = OF_CLIENTS.map(|(name, _)| name);
+    let of_clients = OF_CLIENTS.iter().map(|(name, _)| *name).chain([variables::KEYSPACE]);
     let known: Vec<&str> = settings.keys().map(String::as_str).chain(of_clients).collect();
     let judge = |unknown: Unknown<'_>| {
         let is_missing = unknown.similar.and_then(|name| settings.get(name)) == Some(&false);

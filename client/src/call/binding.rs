@@ -1,0 +1,64 @@
+//! How a handle learns its keyspace's id, before its first request for that keyspace.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use raft_kv_proto::v1::RoutingRequest;
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::Cluster;
+use crate::{
+    error::{Error, Result},
+    keyspace::{KeyspaceInfo, check_name},
+    rpc::machine,
+};
+
+impl Cluster {
+    /// Precedes each call that acts on the keyspace. Gives what is left of `time`.
+    pub async fn bind(self: &Arc<Self>, time: Duration) -> Result<Duration> {
+        if self.keyspace.is_ready() {
+            return Ok(time);
+        }
+        let start = Instant::now();
+        match self.find_keyspace(time).await {
+            Err(error) if !self.keyspace.is_ready() => Err(error),
+            _ => Ok(time.saturating_sub(start.elapsed())),
+        }
+    }
+
+    /// The handle's keyspace. Asks the cluster unless it is known.
+    pub async fn find_keyspace(self: &Arc<Self>, time: Duration) -> Result<&KeyspaceInfo> {
+        self.keyspace.name().map(check_name).transpose()?;
+        let start = Instant::now();
+        if self.keyspace.bound().is_none() {
+            // Callers that come together share this one call.
+            let _ = timeout(time / 2, self.routing.refresh(&self.pool)).await;
+        }
+        if self.keyspace.bound().is_none() {
+            self.fetch_table(time.saturating_sub(start.elapsed())).await?;
+        }
+        self.keyspace.bound().ok_or_else(|| Error::Unsupported {
+            message: format!(
+                "it ignores the keyspace {}, as releases without keyspaces do",
+                self.keyspace.name().unwrap_or_default()
+            ),
+        })
+    }
+
+    /// Unlike a refresh, this retries, and reports why there is no table.
+    async fn fetch_table(self: &Arc<Self>, time: Duration) -> Result<()> {
+        let ask = |channel, request: RoutingRequest| async move {
+            let table = machine(channel).routing(request).await?;
+            match self.pool.cluster.meet(&table.get_ref().cluster_id) {
+                true => Ok(table),
+                false => Err(Status::unavailable("the node is no member of the client's cluster")),
+            }
+        };
+        let table = self.call_within(time, RoutingRequest {}, ask).await?.answer;
+        self.routing.adopt(&self.pool, table);
+        Ok(())
+    }
+}
