@@ -4,6 +4,7 @@ mod backup;
 mod begin;
 mod certs;
 mod cluster;
+mod keyspace;
 mod log_level;
 mod plugin;
 mod user;
@@ -15,8 +16,12 @@ use std::{
     time::Duration,
 };
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, error::ErrorKind};
+use clap::{
+    CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, error::ErrorKind,
+    parser::ValueSource,
+};
 use raft_kv_client::{CredentialFlags, duration, variables};
+use raft_kv_proto::keyspace::check_keyspace_name;
 
 use crate::Failure;
 
@@ -26,6 +31,7 @@ pub use cluster::{
     BalancerCommand, ClusterCommand, NodeCommand, OperationCommand, Replica, ShardChange,
     ShardCommand,
 };
+pub use keyspace::{Config, CreateKeyspace, KeyspaceCommand, Quotas};
 pub use log_level::LogLevel;
 pub use plugin::{Activate, Call, PluginCommand};
 pub use user::{Rights, UserCommand, Users};
@@ -44,14 +50,14 @@ JSON object on one line. Errors go to stderr.
 A DURATION is a whole number with ms, s, m, h or d, such as 30s. BYTES is a whole
 number, alone or with a unit, such as 64MiB.
 
-Commands that change shards, nodes or plugins start an operation and wait for it. After
---timeout the operation keeps running; check it with `operation show ID`.
+Commands that change keyspaces, shards, nodes or plugins start an operation and wait for
+it. After --timeout the operation keeps running; check it with `operation show ID`.
 
 Exit codes:
   0  success
-  1  the key, shard, node, operation, plugin or user does not exist
+  1  the key, keyspace, shard, node, operation, plugin or user does not exist
   2  bad usage
-  3  the cluster could not serve the request, or not in time
+  3  the cluster could not serve the request, or not in time; or a key's keyspace is missing
   4  a condition did not hold, or the plugin refused the command
   5  the credentials are not valid, or the user lacks a role";
 
@@ -86,6 +92,16 @@ pub struct Args {
     )]
     pub endpoints: String,
 
+    /// The keyspace to work on (default: the user's home keyspace, else `default`).
+    #[arg(
+        long,
+        global = true,
+        help_heading = "Global options",
+        value_name = "NAME",
+        env = variables::unless_empty(variables::KEYSPACE)
+    )]
+    pub keyspace: Option<String>,
+
     /// Format of results and errors.
     #[arg(long, global = true, help_heading = "Global options", value_enum, default_value_t)]
     pub output: Output,
@@ -116,16 +132,45 @@ impl Args {
     pub fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
         let matches = Self::command().try_get_matches_from(arguments)?;
         let mut args = Self::from_arg_matches(&matches)?;
+        if args.keyspace.is_some() && args.command.ignores_keyspace_variable() {
+            let command = Self::command().mut_arg("keyspace", |option| option.env(None));
+            args = Self::from_arg_matches(&command.try_get_matches_from(arguments)?)?;
+        }
+        let invalid = |error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n"));
+        if let Some(Err(error)) = args.keyspace.as_deref().map(check_keyspace_name) {
+            let is_variable = matches.value_source("keyspace") == Some(ValueSource::EnvVariable);
+            let source = if is_variable { variables::KEYSPACE } else { "--keyspace" };
+            return Err(invalid(format!("{source} {error}")));
+        }
         args.credentials.prefer_flags(&matches);
         if !args.command.is_offline() {
-            let misspelt = |error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n"));
-            variables::check_client(&matches).map_err(misspelt)?;
+            variables::check_client(&matches).map_err(invalid)?;
         }
         Ok(args)
     }
 }
 
 impl Command {
+    /// The variable must not change which roles are granted, nor conflict with a flag.
+    fn ignores_keyspace_variable(&self) -> bool {
+        self.is_offline()
+            || matches!(self, Self::Backup(BackupCommand::Create { all_keyspaces: true, .. }))
+    }
+
+    /// Whether it works on keys, so that scripts take the exit code 1 for a missing key.
+    pub fn is_on_keys(&self) -> bool {
+        matches!(
+            self,
+            Self::Put { .. }
+                | Self::Get { .. }
+                | Self::Delete { .. }
+                | Self::Increment { .. }
+                | Self::Atomic { .. }
+                | Self::Scan { .. }
+                | Self::Call(_)
+        )
+    }
+
     /// Whether it uses neither endpoints nor credentials.
     pub fn is_offline(&self) -> bool {
         matches!(self, Self::Certs(_) | Self::User(_) | Self::Completions { .. } | Self::Man(_))
@@ -186,7 +231,7 @@ pub enum Command {
         #[arg(long, value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
     },
-    /// Run an atomic batch on keys that share a {tag}.
+    /// Run an atomic batch on keys that share a {tag}, or on any keys of a one-slot keyspace.
     #[command(after_help = AFTER_ATOMIC_HELP)]
     Atomic {
         /// One condition or operation per argument (default: read lines from stdin).
@@ -218,6 +263,9 @@ pub enum Command {
     Top(Top),
     /// Show or change the log levels of each node in --endpoints.
     LogLevel(LogLevel),
+    /// List, create, configure, limit and delete keyspaces.
+    #[command(subcommand)]
+    Keyspace(KeyspaceCommand),
     /// List, create, split, merge, move and repair shards.
     #[command(subcommand)]
     Shard(ShardCommand),
@@ -241,7 +289,7 @@ pub enum Command {
     /// Create, verify and compare backups.
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Restore a backup into an empty cluster, or go on with an unfinished restore.
+    /// Restore a backup into a new or empty keyspace, or go on with an unfinished restore.
     Restore(Restore),
     /// Print keys, values and TTLs as JSON lines.
     Export(Export),
@@ -323,15 +371,18 @@ pub struct Prefix {
     /// The prefix; "" matches all keys.
     #[arg(allow_negative_numbers = true)]
     prefix: OsString,
-    /// Read the prefix and print the keys in hexadecimal.
+    /// Begin after this key, such as the last one of an earlier scan.
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+    after: Option<OsString>,
+    /// Read the prefix and --after, and print the keys in hexadecimal.
     #[arg(long)]
     pub hex: bool,
 }
 
 impl Prefix {
-    /// The bytes of the prefix.
-    pub fn bytes(self) -> Result<Vec<u8>, Failure> {
-        decode(self.prefix, self.hex)
+    /// The bytes of the prefix, and of the key to begin after, which are empty without one.
+    pub fn bytes(self) -> Result<(Vec<u8>, Vec<u8>), Failure> {
+        Ok((decode(self.prefix, self.hex)?, decode(self.after.unwrap_or_default(), self.hex)?))
     }
 }
 

@@ -4,8 +4,10 @@ mod atomic;
 mod backup;
 mod certs;
 mod cluster;
+mod config;
 mod endpoints;
 mod keys;
+mod keyspace;
 mod level;
 mod log_level;
 mod manual;
@@ -21,7 +23,9 @@ use std::{
     time::Duration,
 };
 
-use raft_kv_client::{CredentialError, Credentials, PutOptions, RaftKVClient};
+use raft_kv_client::{
+    ClientBuilder, CredentialError, Credentials, Error, PutOptions, RaftKVClient,
+};
 use raft_kv_text::{Escaping, escape_bytes, escape_json};
 use serde_json::Value;
 
@@ -42,11 +46,14 @@ const PAIRS_PER_REPORT: u64 = 100;
 /// Runs a command and writes its result to `out`.
 pub async fn run(args: Args, progress: &Progress, out: &mut impl Write) -> Result<(), Failure> {
     let need = roles::Need::of(&args.command);
-    dispatch(args, progress, out).await.map_err(|failure| need.explain(failure))
+    let is_on_keys = args.command.is_on_keys();
+    dispatch(args, progress, out).await.map_err(|failure| match failure {
+        Failure::Client(Error::NotFound { message }) if is_on_keys => Failure::NoKeyspace(message),
+        failure => need.explain(failure),
+    })
 }
 
 async fn dispatch(args: Args, progress: &Progress, out: &mut impl Write) -> Result<(), Failure> {
-    let timeout = args.timeout.unwrap_or(DEFAULT_TIMEOUT);
     // `certs` makes the files that the environment may name already.
     let is_offline = args.command.is_offline();
     let unusable = |error: CredentialError| Failure::BadUsage(error.to_string());
@@ -56,23 +63,15 @@ async fn dispatch(args: Args, progress: &Progress, out: &mut impl Write) -> Resu
         true => Credentials::default(),
         false => args.credentials.load(&endpoints).map_err(unusable)?,
     };
-    let builder = credentials
-        .add_to(RaftKVClient::builder())
-        .request_timeout(timeout)
-        .connect_timeout(timeout.min(DEFAULT_TIMEOUT))
-        .direct(!args.no_direct);
-    let builder = match args.timeout {
-        Some(timeout) => builder.lookup_timeout(timeout),
-        None => builder,
-    };
+    let builder = credentials.add_to(builder_of(&args));
     let (without_endpoints, builder) = (builder.clone(), builder.endpoints(&args.endpoints));
     let mut escaping = Escaping(out);
     let mut out: &mut dyn Write = match is_verbatim(&args.command) {
         true => &mut escaping.0,
         false => &mut escaping,
     };
-    let session =
-        Session { builder, timeout: args.timeout, output: args.output, progress, out: &mut out };
+    let Args { keyspace, timeout, output, .. } = args;
+    let session = Session { builder, keyspace, timeout, output, progress, out: &mut out };
     match args.command {
         Command::Put { key, value, literal, ttl, if_version, if_absent } => {
             let mut options = PutOptions::new();
@@ -100,6 +99,7 @@ async fn dispatch(args: Args, progress: &Progress, out: &mut impl Write) -> Resu
         Command::LogLevel(asked) => {
             session.log_level(asked, without_endpoints, &args.endpoints).await
         }
+        Command::Keyspace(command) => session.keyspace(command).await,
         Command::Shard(command) => session.shard(command).await,
         Command::Plugin(command) => session.plugin(command).await,
         Command::Call(call) => session.call(call).await,
@@ -118,6 +118,22 @@ async fn dispatch(args: Args, progress: &Progress, out: &mut impl Write) -> Resu
     }
 }
 
+/// The options of a client, without endpoints and credentials.
+fn builder_of(args: &Args) -> ClientBuilder {
+    let timeout = args.timeout.unwrap_or(DEFAULT_TIMEOUT);
+    let mut builder = RaftKVClient::builder()
+        .request_timeout(timeout)
+        .connect_timeout(timeout.min(DEFAULT_TIMEOUT))
+        .direct(!args.no_direct);
+    if let Some(timeout) = args.timeout {
+        builder = builder.lookup_timeout(timeout);
+    }
+    if let Some(keyspace) = &args.keyspace {
+        builder = builder.keyspace(keyspace);
+    }
+    builder
+}
+
 /// Whether a command writes raw data, or lays out and escapes its output itself.
 fn is_verbatim(command: &Command) -> bool {
     matches!(
@@ -134,7 +150,9 @@ fn is_verbatim(command: &Command) -> bool {
 
 /// One run of the program, once its arguments are known.
 struct Session<'a, W> {
-    builder: raft_kv_client::ClientBuilder,
+    builder: ClientBuilder,
+    /// The value of `--keyspace`, which the builder has too.
+    keyspace: Option<String>,
     /// The value of `--timeout`.
     timeout: Option<Duration>,
     output: Output,
@@ -214,9 +232,9 @@ impl<W: Write> Session<'_, W> {
 
     async fn scan(self, prefix: Prefix, limit: Option<u64>, stale: bool) -> Result<(), Failure> {
         let keys_in_hex = prefix.hex;
-        let prefix = prefix.bytes()?;
+        let (prefix, after) = prefix.bytes()?;
         let client = self.builder.connect().await?;
-        let mut scan = client.scan(prefix);
+        let mut scan = client.scan(prefix).after(after);
         if let Some(limit) = limit {
             scan = scan.limit(limit);
         }

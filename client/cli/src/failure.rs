@@ -14,6 +14,9 @@ use crate::text;
 pub enum Failure {
     #[error("the key {0} does not exist")]
     NoSuchKey(String),
+    /// Of a command on keys, where it must not pass for a missing key.
+    #[error("{0}")]
+    NoKeyspace(String),
     #[error("there is no shard {0}")]
     NoSuchShard(String),
     #[error("there is no plugin {0}")]
@@ -66,6 +69,7 @@ impl Failure {
             | Self::NoSuchShard(_)
             | Self::NoSuchPlugin(_)
             | Self::NoSuchUser(..) => (Exit::NotFound, "not_found"),
+            Self::NoKeyspace(_) => (Exit::NotServed, "unknown_keyspace"),
             Self::BadUsage(_) => (Exit::BadUsage, "invalid_argument"),
             Self::WouldBeRefused(..) => (Exit::Refused, "activation_refused"),
             Self::ConditionFailed { .. } => (Exit::Refused, "condition_failed"),
@@ -137,8 +141,10 @@ impl From<raft_kv_backup::Error> for Failure {
 }
 
 fn class_of_backup(error: &raft_kv_backup::Error) -> (Exit, &'static str) {
-    use raft_kv_backup::Error::{Damaged, Differs, File, FolderNotEmpty};
+    use raft_kv_backup::Error::{Cluster, Damaged, Differs, File, FolderNotEmpty, InKeyspace};
     match error {
+        InKeyspace { cause, .. } => class_of_backup(cause),
+        Cluster(error) => class_of(error),
         FolderNotEmpty(_) => (Exit::BadUsage, "invalid_argument"),
         File { source, .. } if source.kind() == io::ErrorKind::NotFound => {
             (Exit::NotFound, "not_found")
@@ -174,6 +180,7 @@ fn class_of(error: &Error) -> (Exit, &'static str) {
         Error::Unsupported { .. } => (Exit::NotServed, "unknown_path"),
         Error::Unavailable { .. } => (Exit::NotServed, "unavailable"),
         Error::ResourceExhausted { .. } => (Exit::NotServed, "resource_exhausted"),
+        Error::QuotaExceeded { .. } => (Exit::NotServed, "quota_exceeded"),
         Error::Timeout { .. } => (Exit::NotServed, "timeout"),
         _ => (Exit::NotServed, "internal"),
     }

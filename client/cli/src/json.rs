@@ -8,7 +8,7 @@ pub mod top;
 use std::time::Duration;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use raft_kv_client::{AtomicOutcome, Outcome, StatusResponse, Version, Versioned};
+use raft_kv_client::{AtomicOutcome, ClusterKeyspace, Outcome, StatusResponse, Version, Versioned};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -84,6 +84,11 @@ pub fn status(status: &StatusResponse) -> Value {
     // A release without levels sends 0.
     object["feature_level"] = status.feature_level.max(1).into();
     object
+}
+
+/// A keyspace; a configuration that is not UTF-8 is also given exactly.
+pub fn keyspace(keyspace: &ClusterKeyspace) -> Value {
+    with_bytes(json!(keyspace), "config", &keyspace.config)
 }
 
 /// An admin view as it is.

@@ -1,6 +1,7 @@
 //! Results as text.
 
 pub mod cluster;
+pub mod keyspace;
 pub mod plugin;
 mod table;
 pub mod top;

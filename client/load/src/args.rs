@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Parser, ValueEnum, parser::ValueSource};
 use raft_kv_client::{
-    CredentialFlags, Credentials, Endpoint, duration::parse_or_seconds, size, variables,
+    CredentialFlags, Credentials, Endpoint, KeyspaceInfo, duration::parse_or_seconds, size,
+    variables,
 };
+use raft_kv_proto::keyspace::check_keyspace_name;
 
 use crate::{
     cluster::MAX_TXN_OPERATIONS,
@@ -21,8 +23,8 @@ count if they begin within the duration; failed calls have no latency.
 
 Durations are written as a whole number with ms, s, m, h or d; a number alone is seconds.
 
-Exit codes: 0 done; 2 bad usage; 3 no endpoint answers, or every operation of a phase \
-failed; 4 the transfers did not conserve money.";
+Exit codes: 0 done; 2 bad usage; 3 no endpoint answers, the keyspace does not exist, or \
+every operation of a phase failed; 4 the transfers did not conserve money.";
 
 /// The longest duration, so that clocks do not overflow.
 const LONGEST: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -54,6 +56,9 @@ pub struct Args {
         default_value = "http://127.0.0.1:5001"
     )]
     pub endpoints: Vec<Endpoint>,
+
+    #[command(flatten)]
+    pub keyspace: Keyspace,
 
     #[command(flatten)]
     credential_flags: CredentialFlags,
@@ -141,6 +146,25 @@ pub struct Args {
     pub report: Reporting,
 }
 
+/// The keyspace under load.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub struct Keyspace {
+    /// The keyspace to work on; without it the user's home keyspace, else `default`.
+    #[arg(
+        id = "keyspace",
+        long,
+        value_name = "NAME",
+        env = variables::unless_empty(variables::KEYSPACE),
+        value_parser = keyspace_name
+    )]
+    pub name: Option<String>,
+
+    /// The keyspace that had this name when the run began.
+    #[arg(skip)]
+    pub found: Option<KeyspaceInfo>,
+}
+
 /// The figures that are reported, and their format.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -221,6 +245,18 @@ impl Args {
                 "TLS is supported only for RaftKV: leave it out for etcd and NATS".to_owned()
             );
         }
+        Ok(())
+    }
+
+    /// Only RaftKV has keyspaces: for another target the flag is refused, and the variable ignored.
+    pub fn check_keyspace(&mut self, matches: &ArgMatches) -> Result<(), String> {
+        if self.target == Target::Raftkv {
+            return Ok(());
+        }
+        if matches.value_source("keyspace") == Some(ValueSource::CommandLine) {
+            return Err("--keyspace is for RaftKV: leave it out for etcd and NATS".to_owned());
+        }
+        self.keyspace.name = None;
         Ok(())
     }
 
@@ -373,6 +409,10 @@ pub enum Output {
     Text,
     /// One JSON object on one line.
     Json,
+}
+
+fn keyspace_name(text: &str) -> Result<String, String> {
+    check_keyspace_name(text).map(|()| text.to_owned())
 }
 
 /// Reads a number of things of which there must be one.

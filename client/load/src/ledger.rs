@@ -56,8 +56,8 @@ impl Transfer {
 #[derive(Debug, thiserror::Error)]
 pub enum LedgerError {
     #[error(
-        "the transfer workload requires the ledger plugin: start the cluster with --plugin \
-         ledger.wasm ({0})"
+        "the transfer workload requires the ledger plugin: run `raft-kv-client keyspace create \
+         NAME --plugin ledger`, and add --keyspace NAME ({0})"
     )]
     OtherPlugin(String),
     #[error("cannot reach the ledger: {0}")]

@@ -27,6 +27,7 @@ use std::{
 };
 
 use clap::{CommandFactory, FromArgMatches};
+use raft_kv_client::KeyspaceInfo;
 use raft_kv_text::{Escaping, escape, escape_json, to_stderr};
 use tokio::runtime::Builder;
 
@@ -52,6 +53,8 @@ const NOT_CONSERVED: u8 = 4;
 enum Failure {
     #[error(transparent)]
     Unreachable(#[from] Unreachable),
+    #[error("--keyspace: {0}")]
+    Keyspace(raft_kv_client::Error),
     #[error(transparent)]
     CannotLoad(#[from] CannotLoad),
     #[error(transparent)]
@@ -88,13 +91,14 @@ fn main() -> ExitCode {
     let checked = args
         .check()
         .and_then(|()| raft_kv_client::variables::check_client(&matches))
+        .and_then(|()| args.check_keyspace(&matches))
         .and_then(|()| args.load_credentials(&matches))
         .and_then(|()| cpu::time_of(&args.report.server_pids).map_err(|error| error.to_string()));
     if let Err(reason) = checked {
         say(&format!("error: {reason}"));
         return ExitCode::from(BAD_USAGE);
     }
-    match start(&args) {
+    match start(&mut args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) if failure.is_broken_pipe() => ExitCode::SUCCESS,
         Err(failure) => {
@@ -107,13 +111,22 @@ fn main() -> ExitCode {
     }
 }
 
-fn start(args: &Args) -> Result<(), Failure> {
+fn start(args: &mut Args) -> Result<(), Failure> {
     let mut runtime = Builder::new_multi_thread();
     if let Some(threads) = args.threads {
         runtime.worker_threads(threads);
     }
     let runtime = runtime.enable_all().build().map_err(Failure::Runtime)?;
+    args.keyspace.found = runtime.block_on(find_keyspace(args))?;
     runtime.block_on(run(args, &mut Escaping(BufWriter::new(io::stdout()))))
+}
+
+/// Precedes all load: a node of an older release would ignore the name, and write to `default`.
+async fn find_keyspace(args: &Args) -> Result<Option<KeyspaceInfo>, Failure> {
+    if args.keyspace.name.is_none() {
+        return Ok(None);
+    }
+    cluster::client(args).await?.current_keyspace().await.map(Some).map_err(Failure::Keyspace)
 }
 
 /// Runs the phases one after the other and writes their figures to `out`.

@@ -134,12 +134,14 @@ pub fn heading(setup: &Setup<'_>) -> String {
         Some(size) => format!("{size} operations a call"),
     };
     let pace = args.rate.map(|rate| format!("open loop at {rate} operations a second, "));
+    let keyspace = args.keyspace.name.as_ref().map(|name| format!(", keyspace {name}"));
     format!(
-        "{}{} at {}\nconcurrency {}, connections {}, {}{call}, {}\n\
+        "{}{} at {}{}\nconcurrency {}, connections {}, {}{call}, {}\n\
          {} a phase after {} of warm-up; latencies of calls in milliseconds\n\n{}",
         args.target.name(),
         way(args),
         setup.endpoints.join(", "),
+        keyspace.unwrap_or_default(),
         args.concurrency,
         setup.connections,
         pace.unwrap_or_default(),
@@ -259,6 +261,7 @@ pub fn json(setup: &Setup<'_>, phases: &[Figures], audit: Option<Audit>) -> Valu
     });
     json!({
         "target": args.target.name(),
+        "keyspace": args.keyspace.name,
         "via": args.via.name(),
         "route": args.route.name(),
         "endpoints": setup.endpoints,

@@ -16,8 +16,8 @@ macro_rules! subcommands {
         #[derive(Debug, Subcommand)]
         pub enum Begin {$(
             #[$doc]
-            #[command(mut_args = with_commas)]
-            $name { $(#[$field_doc] #[arg(long)] $field: $type,)* },
+            #[command(mut_args = |option| with_commas(named_by_id(option)))]
+            $name { $(#[$field_doc] #[arg(long, id = id_of(stringify!($field)))] $field: $type,)* },
         )*}
 
         impl From<Begin> for Change {
@@ -31,6 +31,18 @@ macro_rules! subcommands {
 }
 
 operation_calls!(subcommands);
+
+/// A field `keyspace` becomes `--name`: the global `--keyspace` and its variable must not fill it.
+fn id_of(field: &'static str) -> &'static str {
+    if field == "keyspace" { "name" } else { field }
+}
+
+fn named_by_id(option: Arg) -> Arg {
+    let id = option.get_id().to_string();
+    // clap takes static names; these few are needed until the program ends.
+    let (long, value): (&str, &str) = (id.replace('_', "-").leak(), id.to_uppercase().leak());
+    option.long(long).value_name(value)
+}
 
 /// Lets commas separate the items of a list.
 fn with_commas(option: Arg) -> Arg {

@@ -9,7 +9,7 @@ use super::begin::Begin;
 
 #[derive(Debug, Subcommand)]
 pub enum ShardCommand {
-    /// List the shards.
+    /// List the shards: all, or those of --keyspace.
     List,
     /// Show the details of a shard.
     Show {
@@ -41,7 +41,7 @@ pub enum ShardCommand {
 // The commands that begin an operation. A doc comment here would become the help of `shard`.
 #[derive(Debug, Subcommand)]
 pub enum ShardChange {
-    /// Create a shard from unowned slots, or else from half of the largest shard's slots.
+    /// Create a shard from the keyspace's unowned slots, or else from half of its largest shard's slots.
     Create {
         /// The shard's name: up to 64 letters, digits, `-`, `_` and `.`.
         shard: String,

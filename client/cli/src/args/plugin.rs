@@ -4,7 +4,7 @@ use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::Subcommand;
 
-use super::{Key, wait};
+use super::{Config, Key, wait};
 
 #[derive(Debug, Subcommand)]
 pub enum PluginCommand {
@@ -21,7 +21,7 @@ pub enum PluginCommand {
     Rollback {
         /// The name of the plugin that the shards run now.
         name: String,
-        /// The shards, separated by commas (default: all that run the plugin).
+        /// The shards, separated by commas (default: all of the keyspace that run the plugin).
         #[arg(long, value_name = "SHARD,SHARD", value_delimiter = ',')]
         shards: Vec<String>,
         /// Switch even if shards hold data that the plugin does not migrate.
@@ -48,7 +48,7 @@ pub struct Activate {
     pub name: String,
     /// The plugin's version.
     pub version: String,
-    /// The shards, separated by commas (default: all).
+    /// The shards, separated by commas (default: all of the keyspace).
     #[arg(long, value_name = "SHARD,SHARD", value_delimiter = ',')]
     pub shards: Vec<String>,
     /// Test the activation on each shard's current state without changing it.
@@ -73,6 +73,8 @@ pub struct Activate {
     /// The memory limit of a plugin instance, such as 128MiB (default: the cluster's).
     #[arg(long, value_name = "BYTES", value_parser = raft_kv_client::size::parse, default_value_t = 0, hide_default_value = true)]
     pub memory_bytes: u64,
+    #[command(flatten)]
+    pub config: Config,
     /// Switch even if shards hold data that the plugin does not take over, or may migrate twice.
     #[arg(long)]
     pub force: bool,
@@ -94,4 +96,7 @@ pub struct Call {
     /// Allow the query to read stale state, which works without a leader.
     #[arg(long, requires = "query")]
     pub stale: bool,
+    /// Let a command that removes data pass the byte quota and a nearly full disk; for admins.
+    #[arg(long, conflicts_with = "query")]
+    pub makes_room: bool,
 }

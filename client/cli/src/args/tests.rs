@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
 use clap::CommandFactory;
+use raft_kv_client::Change;
 
 use super::*;
 
@@ -40,6 +41,17 @@ fn the_canary_time_has_two_names_and_requires_a_canary() {
 fn global_options_may_follow_the_lines_of_an_atomic_batch() {
     let args = Args::try_parse_from([PROGRAM, "atomic", "get k", "--output", "json"]).unwrap();
     assert_eq!(args.output, Output::Json);
+}
+
+#[test]
+fn the_selected_keyspace_is_never_the_one_to_delete() {
+    for line in ["keyspace delete", "operation begin delete-keyspace"] {
+        let error = parse(&format!("{line} --keyspace a")).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::MissingRequiredArgument, "{line}");
+    }
+    let args = parse("--keyspace a operation begin delete-keyspace --name b").unwrap();
+    let Command::Operation(OperationCommand::Begin(begin)) = args.command else { panic!() };
+    assert_eq!(Change::from(begin), Change::DeleteKeyspace { keyspace: "b".into(), force: false });
 }
 
 /// The commands that have no subcommands, each with the words that select it. `operation begin` counts

@@ -107,7 +107,15 @@ impl<W: Write> Session<'_, W> {
     }
 
     async fn list_shards(self) -> Result<(), Failure> {
-        let ClusterState { shards, .. } = self.cluster().await?;
+        let admin = self.admin().await?;
+        let ClusterState { mut shards, .. } = admin.cluster().await?;
+        if let Some(name) = &self.keyspace {
+            shards.retain(|shard| text::keyspace::of(shard) == name);
+            if shards.is_empty() {
+                // Tells a missing keyspace from one without shards.
+                admin.keyspace(name).await?;
+            }
+        }
         self.print(&text::cluster::shards(&shards), shards.iter().map(json::of))
     }
 

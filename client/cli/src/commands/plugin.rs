@@ -25,14 +25,15 @@ impl<W: Write> Session<'_, W> {
                 self.print(&text, plugins.iter().map(json::plugin::view))
             }
             PluginCommand::Status { name } => {
-                let mut plugins = self.admin().await?.plugin_details().await?;
+                let admin = self.admin().await?;
+                let mut plugins = admin.plugin_details().await?;
                 if let Some(name) = name {
                     plugins.retain(|plugin| plugin.view.name == name);
                     if plugins.is_empty() {
                         return Err(Failure::NoSuchPlugin(name));
                     }
                 }
-                let text = text::plugin::status(&plugins, now());
+                let text = text::plugin::status(&plugins, &admin.cluster().await?.shards, now());
                 self.print(&text, plugins.iter().map(json::plugin::view))
             }
             PluginCommand::Upload { file } => {
@@ -65,18 +66,22 @@ impl<W: Write> Session<'_, W> {
         }
     }
 
-    async fn activate(mut self, activate: Activate) -> Result<(), Failure> {
-        if (1..LITTLE_FUEL).contains(&activate.fuel) {
+    pub(super) fn warn_of_little_fuel(&self, fuel: u64) {
+        if (1..LITTLE_FUEL).contains(&fuel) {
             self.warn(&format!(
-                "--fuel {} is very little, and each command that needs more fails; \
-                 `raft-kv-plugin bench` shows how much yours need",
-                activate.fuel
+                "--fuel {fuel} is very little, and each command that needs more fails; \
+                 `raft-kv-plugin bench` shows how much yours need"
             ));
         }
+    }
+
+    async fn activate(mut self, activate: Activate) -> Result<(), Failure> {
+        self.warn_of_little_fuel(activate.fuel);
         let mut activation = Activation::new(activate.name, activate.version)
             .shards(activate.shards)
             .limits(activate.fuel, activate.memory_bytes)
             .force(activate.force);
+        activation.config = self.config(activate.config)?;
         if activate.dry_run {
             return self.try_activation(activation).await;
         }
@@ -109,6 +114,7 @@ impl<W: Write> Session<'_, W> {
         let response = match (call.query, call.stale) {
             (true, true) => client.query_stale(&key, command).await?,
             (true, false) => client.query(&key, command).await?,
+            (false, _) if call.makes_room => client.apply_making_room(&key, command).await?,
             (false, _) => client.apply(&key, command).await?,
         };
         match self.output {

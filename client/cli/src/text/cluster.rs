@@ -2,7 +2,9 @@
 
 use std::{
     cmp::Reverse,
+    collections::BTreeSet,
     fmt::Write,
+    slice,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -10,10 +12,11 @@ use raft_kv_client::{
     ClusterNode, ClusterOperation, ClusterShard, ClusterState, FailedReplica, LevelStatus,
     OperationState, RebuildPreview, TimeChange,
 };
+use raft_kv_proto::keyspace::DEFAULT_KEYSPACE;
 use raft_kv_text::escape;
 
 use super::{
-    on_or_off, or_dash, size, slots,
+    keyspace, on_or_off, or_dash, size, slots,
     table::{fields, table},
     time,
 };
@@ -27,12 +30,17 @@ const REASONS_SHOWN: usize = 10;
 pub fn overview(cluster: &ClusterState, now: Duration) -> String {
     let ClusterState { cluster_id, version, slots: count, .. } = cluster;
     let balancer = on_or_off(cluster.balancer);
-    let mut text = format!(
-        "cluster {cluster_id}, {count} slots, routing version {version}, balancer {balancer}\n"
-    );
+    let (extent, of_default) = if keyspace::are_shown(&cluster.shards) {
+        let names = cluster.shards.iter().map(keyspace::of).chain([DEFAULT_KEYSPACE]);
+        (format!("{} keyspaces", names.collect::<BTreeSet<_>>().len()), " of default")
+    } else {
+        (format!("{count} slots"), "")
+    };
+    let mut text =
+        format!("cluster {cluster_id}, {extent}, routing version {version}, balancer {balancer}\n");
     // Writing to a string cannot fail.
     if !cluster.unowned_slots.is_empty() {
-        let _ = writeln!(text, "unowned slots: {}", slots(&cluster.unowned_slots));
+        let _ = writeln!(text, "unowned slots{of_default}: {}", slots(&cluster.unowned_slots));
     }
     if let Some(status) = cluster.level.as_ref().filter(|s| s.level < s.newest_level || s.held) {
         text += &level(status);
@@ -121,11 +129,12 @@ pub(super) fn node_state(node: &ClusterNode) -> String {
 
 /// A table of shards.
 pub fn shards(shards: &[ClusterShard]) -> String {
-    let columns = ["SHARD", "SLOTS", "LEADER", "REPLICAS", "SIZE", "STATE"];
+    let columns = ["SHARD", "KEYSPACE", "SLOTS", "LEADER", "REPLICAS", "SIZE", "STATE"];
     let mut rows = vec![columns.map(str::to_owned)];
     rows.extend(shards.iter().map(|shard| {
         [
             shard.shard_id.clone(),
+            keyspace::of(shard).to_owned(),
             or_dash(slots(&shard.slots)),
             or_dash(shard.leader.clone().unwrap_or_default()),
             or_dash(replicas(shard)),
@@ -133,7 +142,7 @@ pub fn shards(shards: &[ClusterShard]) -> String {
             shard_state(shard),
         ]
     }));
-    table(&rows)
+    table(&keyspace::optional_column(rows, shards))
 }
 
 /// The nodes with a replica; a plus before those without a vote.
@@ -219,6 +228,9 @@ pub fn shard(shard: &ClusterShard) -> String {
         ["applied".to_owned(), shard.applied_index.to_string()],
         ["plugin".to_owned(), or_dash(plugin.unwrap_or_default())],
     ];
+    if keyspace::are_shown(slice::from_ref(shard)) {
+        rows.insert(1, ["keyspace".to_owned(), shard.keyspace.clone()]);
+    }
     rows.extend(shard.reason.iter().map(|reason| ["reason".to_owned(), reason.clone()]));
     rows.extend(shard.failed.iter().map(failed));
     fields(&rows)

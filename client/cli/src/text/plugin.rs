@@ -1,11 +1,17 @@
 //! Plugins for people.
 
-use std::{collections::BTreeMap, fmt::Write, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+    time::Duration,
+};
 
-use raft_kv_client::{PluginDetails, PluginManifest, PluginView, RowSample, ShardTrial};
+use raft_kv_client::{
+    ClusterShard, PluginDetails, PluginManifest, PluginView, RowSample, ShardTrial,
+};
 
 use super::{
-    or_dash, size,
+    keyspace, or_dash, size,
     table::{fields, table},
     time,
 };
@@ -58,7 +64,7 @@ fn uploaded(plugin: &PluginView, now: Duration) -> String {
 }
 
 /// Plugins, where they are, and which shards run them since when.
-pub fn status(plugins: &[PluginDetails], now: Duration) -> String {
+pub fn status(plugins: &[PluginDetails], shards: &[ClusterShard], now: Duration) -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.
     for PluginDetails { view: plugin, manifest, .. } in plugins {
@@ -77,6 +83,9 @@ pub fn status(plugins: &[PluginDetails], now: Duration) -> String {
             ["  uploaded".to_owned(), uploaded(plugin, now)],
             ["  sha256".to_owned(), plugin.sha256.clone()],
         ];
+        if keyspace::are_shown(shards) {
+            rows.insert(0, ["  keyspaces".to_owned(), or_dash(keyspaces(plugin, shards))]);
+        }
         if let Some(manifest) = manifest {
             rows.push(["  layout".to_owned(), layout(manifest)]);
             rows.push(["  takes over".to_owned(), or_dash(manifest.takes_over.join(", "))]);
@@ -92,6 +101,14 @@ pub fn status(plugins: &[PluginDetails], now: Duration) -> String {
         let _ = writeln!(text, "{}", fields(&rows));
     }
     text
+}
+
+/// The keyspaces in which a shard runs a plugin.
+fn keyspaces(plugin: &PluginView, shards: &[ClusterShard]) -> String {
+    let active: BTreeSet<&String> = plugin.active.iter().map(|active| &active.shard).collect();
+    let running = shards.iter().filter(|shard| active.contains(&shard.shard_id));
+    let names: BTreeSet<&str> = running.map(keyspace::of).collect();
+    Vec::from_iter(names).join(", ")
 }
 
 /// A row for each set of limits that shards run a plugin with.

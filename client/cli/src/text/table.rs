@@ -23,14 +23,17 @@ impl Layout {
     }
 
     /// A table whose first row is the header.
-    pub fn table<const N: usize>(self, rows: &[[String; N]]) -> String {
+    pub fn table(self, rows: &[impl AsRef<[String]>]) -> String {
         let Some((header, rows)) = rows.split_first() else { return String::new() };
         let mut table = Table::new();
-        table.load_preset(presets::NOTHING).set_header(header).add_rows(rows.iter().map(cells));
+        table
+            .load_preset(presets::NOTHING)
+            .set_header(header.as_ref())
+            .add_rows(rows.iter().map(cells));
         if self != Self::Piped {
             table.set_style(TableComponent::HeaderLines, '─');
             for (place, column) in table.column_iter_mut().enumerate() {
-                if is_numeric(rows.iter().map(|row| row[place].as_str())) {
+                if is_numeric(rows.iter().map(|row| row.as_ref()[place].as_str())) {
                     column.set_cell_alignment(CellAlignment::Right);
                 }
             }
@@ -51,7 +54,7 @@ impl Layout {
 }
 
 /// A table for stdout whose first row is the header.
-pub fn table<const N: usize>(rows: &[[String; N]]) -> String {
+pub fn table(rows: &[impl AsRef<[String]>]) -> String {
     Layout::of_stdout().table(rows)
 }
 
@@ -63,8 +66,8 @@ pub fn fields(rows: &[[String; 2]]) -> String {
 }
 
 /// The cells of a row, each on one line.
-fn cells<const N: usize>(row: &[String; N]) -> [String; N] {
-    row.each_ref().map(|cell| escape(cell).into_owned())
+fn cells(row: &impl AsRef<[String]>) -> Vec<String> {
+    row.as_ref().iter().map(|cell| escape(cell).into_owned()).collect()
 }
 
 /// Whether a column holds numbers, with or without a unit, and otherwise only dashes.

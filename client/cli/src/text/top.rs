@@ -5,7 +5,7 @@ use raft_kv_text::escape;
 use super::{
     Layout,
     cluster::{is_running, node_state, progress, shard_state},
-    or_dash, size,
+    keyspace, or_dash, size,
 };
 use crate::top::{Frame, Load};
 
@@ -62,15 +62,16 @@ fn kinds(frame: &Frame<'_>) -> Vec<[String; 5]> {
     rows
 }
 
-fn shards(frame: &Frame<'_>, limit: usize) -> Vec<[String; 6]> {
-    let columns = ["SHARD", "LEADER", "SIZE", "OPS/S", "ERRORS/S", "STATE"];
+fn shards(frame: &Frame<'_>, limit: usize) -> Vec<Vec<String>> {
+    let columns = ["SHARD", "KEYSPACE", "LEADER", "SIZE", "OPS/S", "ERRORS/S", "STATE"];
     let mut rows = vec![columns.map(str::to_owned)];
     rows.extend(frame.shards.iter().take(limit).map(|(shard, load)| {
         let [operations, errors, _, _] = figures(frame.total.is_some().then_some(load));
         let leader = or_dash(shard.leader.clone().unwrap_or_default());
-        [shard.shard_id.clone(), leader, size(shard.bytes), operations, errors, shard_state(shard)]
+        let (name, keyspace) = (shard.shard_id.clone(), keyspace::of(shard).to_owned());
+        [name, keyspace, leader, size(shard.bytes), operations, errors, shard_state(shard)]
     }));
-    rows
+    keyspace::optional_column(rows, &frame.cluster.shards)
 }
 
 /// Operations and errors per second, p50 and p99; a dash for what was not measured.

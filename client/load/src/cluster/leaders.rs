@@ -61,7 +61,7 @@ impl Leaders {
     /// If a slot has no leader, or one that cannot be reached.
     pub async fn find(&mut self) -> Result<(), NoLeaders> {
         let mut client =
-            StateMachineClient::with_interceptor(self.channel.clone(), self.heading.token.clone());
+            StateMachineClient::with_interceptor(self.channel.clone(), self.heading.clone());
         let asked = timeout(self.timeout, client.routing(RoutingRequest {})).await;
         let table = match asked {
             Ok(Ok(response)) => response.into_inner(),

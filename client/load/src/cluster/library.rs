@@ -13,8 +13,11 @@ use crate::{args::Args, keys::RECORD_PREFIX, workload::Operation};
 /// If no endpoint answers within the timeout of a call.
 pub async fn client(args: &Args) -> Result<RaftKVClient, Unreachable> {
     let endpoints: Vec<String> = args.endpoints.iter().map(ToString::to_string).collect();
-    args.credentials
-        .add_to(RaftKVClient::builder())
+    let mut builder = args.credentials.add_to(RaftKVClient::builder());
+    if let Some(name) = &args.keyspace.name {
+        builder = builder.keyspace(name);
+    }
+    builder
         .endpoints(endpoints)
         .request_timeout(args.timeout)
         .connect_timeout(args.timeout)
@@ -97,7 +100,8 @@ impl From<Error> for Broken {
             Error::VersionMismatch { .. } | Error::Plugin { .. } => "PluginError",
             Error::NotLeader { .. } => "NotLeader",
             Error::Unavailable { .. } => "Unavailable",
-            Error::ResourceExhausted { .. } => "ResourceExhausted",
+            Error::ResourceExhausted { .. } | Error::QuotaExceeded { .. } => "ResourceExhausted",
+            Error::NotFound { .. } => "NotFound",
             Error::Timeout { .. } => "Timeout",
             Error::BadResponse { .. } => "BadResponse",
             Error::OtherCluster { .. } => "OtherCluster",

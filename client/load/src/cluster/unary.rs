@@ -6,6 +6,7 @@ use std::{error::Error, pin::pin, time::Duration};
 use bytes::Bytes;
 use raft_kv_proto::{
     ClusterId, Token, detail_of,
+    keyspace::{KEYSPACE_ID_METADATA, KEYSPACE_METADATA},
     v1::{
         self, error_detail::Detail, kv_client::KvClient, operation::Operation as WireOperation,
         operation_result::Result as WireResult, state_machine_client::StateMachineClient,
@@ -13,6 +14,7 @@ use raft_kv_proto::{
 };
 use tonic::{
     Code, Status,
+    metadata::AsciiMetadataValue,
     service::{Interceptor, interceptor::InterceptedService},
     transport::Channel,
 };
@@ -20,23 +22,32 @@ use tonic::{
 use super::{Answer, Broken, root, within};
 use crate::{args::Args, keys::RECORD_PREFIX, workload::Operation};
 
-/// The metadata of each call: the cluster that it is meant for, and the user's token.
+/// The metadata of each call: the cluster and keyspace that it is meant for, and the user's token.
 #[derive(Clone, Debug)]
 pub struct Heading {
     pub cluster: ClusterId,
-    pub token: Token,
+    token: Token,
+    /// The keyspace's name and id.
+    keyspace: Option<(AsciiMetadataValue, AsciiMetadataValue)>,
 }
 
 impl Heading {
     /// For a cluster that is not known yet.
     pub fn new(args: &Args) -> Self {
         let token = args.credentials.token().expect("the arguments were checked");
-        Self { cluster: ClusterId::default(), token }
+        let keyspace = args.keyspace.found.as_ref().map(|keyspace| {
+            (keyspace.name.parse().expect("the arguments were checked"), keyspace.id.into())
+        });
+        Self { cluster: ClusterId::default(), token, keyspace }
     }
 }
 
 impl Interceptor for Heading {
-    fn call(&mut self, request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
+    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
+        if let Some((name, id)) = &self.keyspace {
+            request.metadata_mut().insert(KEYSPACE_METADATA, name.clone());
+            request.metadata_mut().insert(KEYSPACE_ID_METADATA, id.clone());
+        }
         self.cluster.call(self.token.call(request)?)
     }
 }

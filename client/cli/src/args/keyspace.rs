@@ -1,0 +1,95 @@
+//! The commands that manage keyspaces. Each names its keyspace itself, so that neither `--keyspace`
+//! nor its variable can choose what is deleted.
+
+use std::{ffi::OsString, path::PathBuf};
+
+use clap::Subcommand;
+use raft_kv_client::size;
+
+#[derive(Debug, Subcommand)]
+pub enum KeyspaceCommand {
+    /// List the keyspaces.
+    List,
+    /// Show the details of a keyspace.
+    Show {
+        /// The keyspace's name.
+        name: String,
+    },
+    /// Create a keyspace, and wait until it serves.
+    Create(CreateKeyspace),
+    /// Delete a keyspace and its shards.
+    Delete {
+        /// The keyspace's name.
+        name: String,
+        /// Delete the keyspace even if it holds data. The data is lost.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Change a keyspace's quotas; one that is not given stays.
+    #[command(mut_group("quotas", |group| group.required(true)))]
+    Quota {
+        /// The keyspace's name.
+        name: String,
+        #[command(flatten)]
+        quotas: Quotas,
+    },
+    /// Replace the configuration of a keyspace's plugin; the plugin, its version and its limits stay.
+    #[command(mut_group("configuration", |group| group.required(true)))]
+    Configure {
+        /// The keyspace's name.
+        name: String,
+        #[command(flatten)]
+        config: Config,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct CreateKeyspace {
+    /// The keyspace's name: up to 48 lower-case letters, digits, `-` and `_`.
+    pub name: String,
+    /// An uploaded plugin, or one that ships with the node: kv, lock, queue or ledger.
+    #[arg(long, default_value = "kv", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub plugin: String,
+    /// The plugin's version (default: the highest).
+    #[arg(long)]
+    pub version: Option<String>,
+    /// The number of slots, which never changes; with 1, an atomic batch takes any keys (default:
+    /// 16, or --shards if that is more).
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub slots: Option<u32>,
+    /// The initial number of shards.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    pub shards: u32,
+    #[command(flatten)]
+    pub config: Config,
+    /// The fuel limit of each command (default: the cluster's).
+    #[arg(long, value_name = "N")]
+    pub fuel: Option<u64>,
+    /// The memory limit of a plugin instance, such as 128MiB (default: the cluster's).
+    #[arg(long, value_name = "BYTES", value_parser = size::parse)]
+    pub memory_bytes: Option<u64>,
+    #[command(flatten)]
+    pub quotas: Quotas,
+}
+
+#[derive(Debug, clap::Args)]
+#[group(id = "quotas")]
+pub struct Quotas {
+    /// Operations a second that each node accepts for the keyspace; 0 for no limit.
+    #[arg(long, value_name = "N")]
+    pub max_rate: Option<u64>,
+    /// The size above which the keyspace refuses writes, such as 10GiB; 0 for no limit.
+    #[arg(long, value_name = "BYTES", value_parser = size::parse)]
+    pub max_bytes: Option<u64>,
+}
+
+#[derive(Debug, clap::Args)]
+#[group(id = "configuration", multiple = false)]
+pub struct Config {
+    /// The configuration that the plugin can read, at most 4 KiB; "" for none.
+    #[arg(long, value_name = "TEXT", allow_negative_numbers = true)]
+    pub config: Option<OsString>,
+    /// Read the configuration from this file; `-` is stdin.
+    #[arg(long, value_name = "FILE")]
+    pub config_file: Option<PathBuf>,
+}

@@ -1,0 +1,77 @@
+//! Commands that manage keyspaces.
+
+use std::io::Write;
+
+use raft_kv_client::{CreatedKeyspace, NewKeyspace, Quota};
+
+use super::Session;
+use crate::{
+    Failure,
+    args::{CreateKeyspace, KeyspaceCommand, Quotas},
+    json, text,
+};
+
+impl<W: Write> Session<'_, W> {
+    pub(super) async fn keyspace(self, command: KeyspaceCommand) -> Result<(), Failure> {
+        match command {
+            KeyspaceCommand::List => {
+                let keyspaces = self.admin().await?.keyspaces().await?;
+                self.print(&text::keyspace::list(&keyspaces), keyspaces.iter().map(json::keyspace))
+            }
+            KeyspaceCommand::Show { name } => {
+                let keyspace = self.admin().await?.keyspace(&name).await?;
+                self.print(&text::keyspace::details(&keyspace), [json::keyspace(&keyspace)])
+            }
+            KeyspaceCommand::Create(create) => self.create_keyspace(create).await,
+            KeyspaceCommand::Delete { name, force } => {
+                let ended = self.admin().await?.delete_keyspace(&name, force).await;
+                self.ended(ended)
+            }
+            KeyspaceCommand::Quota { name, quotas } => self.set_quota(&name, quotas).await,
+            KeyspaceCommand::Configure { name, config } => {
+                let config = self.config(config)?.expect("the command requires one of the options");
+                let ended = self.admin().await?.configure_keyspace(&name, config).await;
+                self.ended(ended)
+            }
+        }
+    }
+
+    async fn create_keyspace(self, create: CreateKeyspace) -> Result<(), Failure> {
+        let fuel = create.fuel.unwrap_or_default();
+        self.warn_of_little_fuel(fuel);
+        let keyspace = NewKeyspace::new(create.name)
+            .plugin(create.plugin)
+            .version(create.version.unwrap_or_default())
+            .slots(create.slots.unwrap_or_default())
+            .shards(create.shards)
+            .config(self.config(create.config)?.unwrap_or_default())
+            .fuel(fuel)
+            .memory_bytes(create.memory_bytes.unwrap_or_default())
+            .max_rate(create.quotas.max_rate.unwrap_or_default())
+            .max_bytes(create.quotas.max_bytes.unwrap_or_default());
+        let created = self.admin().await?.create_keyspace(keyspace).await;
+        let CreatedKeyspace { operation, warnings, .. } = match created {
+            Ok(created) => created,
+            Err(error) => return self.ended(Err(error)),
+        };
+        for warning in &warnings {
+            self.warn(warning);
+        }
+        let mut object = json::of(&operation);
+        object["warnings"] = warnings.into();
+        self.print(&format!("{}\n", text::cluster::end(&operation)), [object])
+    }
+
+    async fn set_quota(self, name: &str, quotas: Quotas) -> Result<(), Failure> {
+        let quota = quotas.max_rate.into_iter().fold(Quota::new(), Quota::max_rate);
+        let quota = quotas.max_bytes.into_iter().fold(quota, Quota::max_bytes);
+        let admin = self.admin().await?;
+        admin.set_keyspace_quota(name, quota).await?;
+        let keyspace = admin.keyspace(name).await?;
+        if (1..keyspace.bytes).contains(&keyspace.max_bytes) {
+            let size = text::size(keyspace.bytes);
+            self.warn(&format!("{name} already holds {size}, so it will refuse writes"));
+        }
+        self.print(&text::keyspace::quotas(&keyspace), [json::keyspace(&keyspace)])
+    }
+}

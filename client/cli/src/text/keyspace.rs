@@ -1,0 +1,100 @@
+//! Keyspaces for people.
+
+use raft_kv_client::{ClusterKeyspace, ClusterShard};
+use raft_kv_proto::keyspace::DEFAULT_KEYSPACE;
+
+use super::{
+    or_dash, size, slots,
+    table::{fields, table},
+};
+
+/// A table of keyspaces.
+pub fn list(keyspaces: &[ClusterKeyspace]) -> String {
+    let columns =
+        ["KEYSPACE", "PLUGIN", "SLOTS", "SHARDS", "SIZE", "MAX BYTES", "MAX RATE", "STATE"];
+    let mut rows = vec![columns.map(str::to_owned)];
+    rows.extend(keyspaces.iter().map(|keyspace| {
+        [
+            keyspace.keyspace.clone(),
+            plugin(keyspace),
+            keyspace.slots.to_string(),
+            keyspace.shards.len().to_string(),
+            size(keyspace.bytes),
+            or_dash(max_bytes(keyspace).unwrap_or_default()),
+            or_dash(max_rate(keyspace).unwrap_or_default()),
+            state(keyspace),
+        ]
+    }));
+    table(&rows)
+}
+
+/// All about a keyspace.
+pub fn details(keyspace: &ClusterKeyspace) -> String {
+    let config = match str::from_utf8(&keyspace.config) {
+        Ok(text) => text.to_owned(),
+        Err(_) => format!("hex {}", hex::encode(&keyspace.config)),
+    };
+    let rows = [
+        ("keyspace", keyspace.keyspace.clone()),
+        ("id", keyspace.id.to_string()),
+        ("state", state(keyspace)),
+        ("slots", keyspace.slots.to_string()),
+        ("unowned slots", slots(&keyspace.unowned_slots)),
+        ("shards", keyspace.shards.join(", ")),
+        ("plugin", plugin(keyspace)),
+        ("limits", format!("fuel {}, memory {}", keyspace.fuel, size(keyspace.memory_bytes))),
+        ("config", config),
+        ("size", size(keyspace.bytes)),
+        ("max bytes", max_bytes(keyspace).unwrap_or_default()),
+        ("max rate", max_rate(keyspace).unwrap_or_default()),
+    ];
+    fields(&rows.map(|(name, value)| [name.to_owned(), or_dash(value)]))
+}
+
+/// A keyspace's quotas, in a line.
+pub fn quotas(keyspace: &ClusterKeyspace) -> String {
+    let [bytes, rate] = [max_bytes(keyspace), max_rate(keyspace)]
+        .map(|limit| limit.unwrap_or_else(|| "unlimited".to_owned()));
+    format!("keyspace {}: max bytes {bytes}, max rate {rate}\n", keyspace.keyspace)
+}
+
+fn max_bytes(keyspace: &ClusterKeyspace) -> Option<String> {
+    (keyspace.max_bytes > 0).then(|| size(keyspace.max_bytes))
+}
+
+fn max_rate(keyspace: &ClusterKeyspace) -> Option<String> {
+    (keyspace.max_rate > 0).then(|| format!("{} ops/s", keyspace.max_rate))
+}
+
+fn plugin(keyspace: &ClusterKeyspace) -> String {
+    let plugin = keyspace.plugin.as_ref();
+    or_dash(plugin.map(|plugin| format!("{} {}", plugin.name, plugin.version)).unwrap_or_default())
+}
+
+fn state(keyspace: &ClusterKeyspace) -> String {
+    format!("{}{}", keyspace.state, if keyspace.full { ", full" } else { "" })
+}
+
+/// The name of a shard's keyspace. A release without keyspaces gives none.
+pub fn of(shard: &ClusterShard) -> &str {
+    if shard.keyspace.is_empty() { DEFAULT_KEYSPACE } else { &shard.keyspace }
+}
+
+/// Whether output about these shards names keyspaces: it does unless all are in `default`.
+pub(super) fn are_shown(shards: &[ClusterShard]) -> bool {
+    shards.iter().any(|shard| of(shard) != DEFAULT_KEYSPACE)
+}
+
+/// The rows of a table about shards, without the second column unless keyspaces [`are_shown`].
+pub(super) fn optional_column<const N: usize>(
+    rows: Vec<[String; N]>,
+    shards: &[ClusterShard],
+) -> Vec<Vec<String>> {
+    let mut rows: Vec<Vec<String>> = rows.into_iter().map(Vec::from).collect();
+    if !are_shown(shards) {
+        for row in &mut rows {
+            row.remove(1);
+        }
+    }
+    rows
+}
