@@ -14,6 +14,7 @@
 
 mod applier;
 mod aside;
+mod budget;
 mod clock;
 mod cluster_time;
 mod config;
@@ -48,6 +49,7 @@ mod upkeep;
 mod work;
 mod worker;
 
+pub use budget::{Budget, Permit};
 pub use clock::{BootTime, Clock, SystemClock};
 pub use cluster_time::ClockStatus;
 pub use config::{Config, GroupDescriptor};
@@ -65,7 +67,7 @@ pub use message::{InvalidMessage, RaftMessage};
 #[doc(hidden)]
 pub use planted::planted;
 pub use proposal::{PendingReply, Proposal, ProposalReply, Proposer, ReadReply, RequestError};
-pub use runtime::{Activity, Fill, MultiRaft, Parts, StartError};
+pub use runtime::{Activity, Fill, MultiRaft, Parts, StartError, TENANT_THREADS};
 pub use shared::{Elections, GroupStatus, Role};
 pub use snapshot::SnapshotMeta;
 pub use startup::{ReplicaRecord, Startup, decide_startup};
@@ -75,6 +77,7 @@ pub use state_machine::{
 };
 pub use transport::{FetchReply, NoTransport, Transport};
 pub use types::{
-    Epoch, GroupId, HardState, INITIAL_POSITION, Index, LogPosition, NodeId, ReplicaId, Term,
+    Epoch, GroupId, HardState, INITIAL_POSITION, Index, LogPosition, NodeId, ReplicaId, Tenant,
+    Term,
 };
 pub use work::Work;

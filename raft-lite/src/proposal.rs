@@ -1,13 +1,9 @@
 //! What callers hand to the runtime, and how they are answered.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
-};
-
 use bytes::Bytes;
 
 use crate::{
+    budget::Permit,
     entry::Command,
     membership::MembershipChange,
     state_machine::CommandOutcome,
@@ -107,44 +103,6 @@ pub enum RequestError {
     Stopping,
 }
 
-/// A limit on the bytes of requests that were accepted and not yet answered.
-#[derive(Debug)]
-pub(crate) struct Budget {
-    used: AtomicUsize,
-    limit: usize,
-}
-
-impl Budget {
-    pub(crate) fn new(limit: usize) -> Arc<Self> {
-        Arc::new(Budget { used: AtomicUsize::new(0), limit })
-    }
-
-    /// Takes `bytes` out of the budget; `None` if that many are not left. One
-    /// request is always let in, however large.
-    pub(crate) fn take(self: &Arc<Self>, bytes: usize) -> Option<Permit> {
-        let before = self.used.fetch_add(bytes, Ordering::Relaxed);
-        let permit = Permit { budget: Arc::clone(self), bytes };
-        (before == 0 || before + bytes <= self.limit).then_some(permit)
-    }
-
-    pub(crate) fn fill(&self) -> crate::Fill {
-        crate::Fill { used: self.used.load(Ordering::Relaxed), limit: self.limit }
-    }
-}
-
-/// A share of a [`Budget`], given back when dropped.
-#[derive(Debug)]
-pub(crate) struct Permit {
-    budget: Arc<Budget>,
-    bytes: usize,
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        self.budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
 /// A change of a group on its way to the leader's log.
 pub(crate) struct PendingChange {
     pub(crate) group: GroupId,
@@ -234,30 +192,5 @@ impl Drop for PendingRead {
         if let Some(reply) = self.reply.take() {
             reply(Err(RequestError::Stopping));
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_budget_refuses_what_exceeds_it_and_gets_back_what_was_taken() {
-        let budget = Budget::new(10);
-        let first = budget.take(8).unwrap();
-        assert!(budget.take(3).is_none());
-        let second = budget.take(2).unwrap();
-        drop(first);
-        drop(second);
-        assert!(budget.take(10).is_some());
-    }
-
-    #[test]
-    fn a_request_larger_than_the_whole_budget_gets_through_alone() {
-        let budget = Budget::new(10);
-        let large = budget.take(100).unwrap();
-        assert!(budget.take(1).is_none());
-        drop(large);
-        assert!(budget.take(1).is_some());
     }
 }

@@ -2,10 +2,12 @@
 
 mod activity;
 mod deferred;
+mod fair_queue;
 mod logs;
 mod observing;
 mod proposing;
 mod slow_lane;
+mod tenant_pool;
 mod threads;
 
 use std::{
@@ -26,11 +28,14 @@ pub use activity::{Activity, Fill};
 use deferred::Deferred;
 pub(crate) use logs::prepare_logs;
 use slow_lane::SlowLane;
+pub use tenant_pool::TENANT_THREADS;
+use tenant_pool::{ApplyQueue, TenantPool};
 use threads::{run_applier, run_aside, run_reclaimer, run_slow_applier, run_worker, spawn};
 
 use crate::{
-    applier::{Applier, ApplyTask, Birth, Notice},
+    applier::{Applier, Birth, Notice},
     aside::Aside,
+    budget::Budget,
     clock::Clock,
     cluster_time::{ClockStatus, ClusterTime},
     config::{Config, GroupDescriptor},
@@ -41,8 +46,7 @@ use crate::{
     membership::{Membership, MembershipChange},
     message::RaftMessage,
     proposal::{
-        Budget, Change, PendingChange, PendingRead, PendingReply, ProposalReply, ReadReply,
-        RequestError,
+        Change, PendingChange, PendingRead, PendingReply, ProposalReply, ReadReply, RequestError,
     },
     registry::Registry,
     shared::{GroupShared, GroupStatus},
@@ -101,6 +105,7 @@ pub struct MultiRaft {
     /// What each worker's groups take up.
     usages: Vec<Arc<Usage>>,
     work: Arc<Mutex<Work>>,
+    pools: Vec<TenantPool>,
     /// Workers first, then appliers: the order in which they end.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -130,9 +135,11 @@ impl MultiRaft {
             upkeep: Arc::new(Upkeep::new(Arc::clone(&parts.log), Arc::clone(&parts.state_machine))),
             usages: Vec::new(),
             work: Arc::default(),
+            pools: Vec::new(),
             threads: Mutex::default(),
         };
         let (queues, appliers) = runtime.start_appliers(config.appliers, &parts.state_machine)?;
+        runtime.pools = queues.iter().map(|queue| queue.others.clone()).collect();
         let parts = WorkerParts {
             liveness: Arc::clone(&runtime.liveness),
             time: Arc::clone(&runtime.time),
@@ -204,7 +211,13 @@ impl MultiRaft {
             // The length is bounded by the groups' apply backlogs, in bytes, and
             // by the budget that reads are let in by: no worker ever waits here.
             let (queue, tasks) = unbounded();
-            queues.push(queue);
+            let parts = || (applier().0, aside.clone());
+            let others = TenantPool::new(i, Arc::clone(state_machine), parts);
+            queues.push(ApplyQueue {
+                default: queue,
+                others,
+                registry: Arc::clone(&self.registry),
+            });
             let (slow_queue, slow_tasks) = unbounded();
             let slow_lane = SlowLane::new(Arc::clone(state_machine), slow_queue);
             let ((slow, stopping), from_slow) = (applier(), aside.clone());
@@ -232,13 +245,10 @@ impl MultiRaft {
 
     /// Asks for a linearizable read; see [`ReadReply`].
     pub fn read(&self, group: GroupId, reply: ReadReply) {
-        if let Some(error) = self.refusal(group) {
-            return reply(Err(error));
+        match self.permit(group, PendingRead::BYTES) {
+            Ok(permit) => self.send(group, Input::Read(group, PendingRead::new(reply, permit))),
+            Err(error) => reply(Err(error)),
         }
-        let Some(permit) = self.budget.take(PendingRead::BYTES) else {
-            return reply(Err(RequestError::Overloaded));
-        };
-        self.send(group, Input::Read(group, PendingRead::new(reply, permit)));
     }
 
     /// Proposes a change of a group's members, at its leader. The one outcome is
@@ -266,11 +276,9 @@ impl MultiRaft {
     }
 
     fn propose_change(&self, group: GroupId, change: Change, bytes: usize, reply: ProposalReply) {
-        if let Some(error) = self.refusal(group) {
-            return reply.answer(Err(error));
-        }
-        let Some(permit) = self.budget.take(bytes) else {
-            return reply.answer(Err(RequestError::Overloaded));
+        let permit = match self.permit(group, bytes) {
+            Ok(permit) => permit,
+            Err(error) => return reply.answer(Err(error)),
         };
         let mut reply = PendingReply::new(reply);
         reply.permit = Some(permit);
@@ -408,12 +416,13 @@ impl MultiRaft {
     /// that are not answered by then, and later ones, are told that the node is
     /// stopping.
     pub fn shutdown(&self) {
-        let threads = mem::take(&mut *self.threads.lock());
+        let mut threads = mem::take(&mut *self.threads.lock());
         if threads.is_empty() {
             return;
         }
         self.stopping.store(true, Ordering::Relaxed);
         self.upkeep.stop();
+        threads.extend(self.pools.iter().flat_map(TenantPool::stop));
         for inbox in &self.inboxes {
             // Fails only if the worker is gone already.
             let _ = inbox.send(Input::Stop);
@@ -459,14 +468,6 @@ impl MultiRaft {
         }
     }
 
-    /// Why a request to a group can not be taken, if so.
-    fn refusal(&self, group: GroupId) -> Option<RequestError> {
-        match self.registry.with(group, |shared| shared.halted().map(str::to_owned)) {
-            None => Some(RequestError::Unavailable(format!("it has no replica of group {group}"))),
-            Some(halted) => halted.map(RequestError::Unavailable),
-        }
-    }
-
     /// Puts an input into its worker's inbox, or refuses it.
     fn send(&self, group: GroupId, input: Input) {
         match self.inboxes[index_of(group, self.inboxes.len())].try_send(input) {
@@ -501,7 +502,7 @@ fn shares<T>(items: Vec<T>, count: usize, group_of: impl Fn(&T) -> GroupId) -> V
 }
 
 /// The appliers' queues and threads.
-type Appliers = (Vec<Sender<ApplyTask>>, Vec<JoinHandle<()>>);
+type Appliers = (Vec<ApplyQueue>, Vec<JoinHandle<()>>);
 
 #[cfg(test)]
 mod tests;

@@ -25,7 +25,7 @@ use crate::{
     membership::{Membership, MembershipChange},
     message::Halted,
     proposal::RequestError,
-    types::{Epoch, GroupId, Index, NodeId, ReplicaId, Term},
+    types::{Epoch, GroupId, Index, NodeId, ReplicaId, Tenant, Term},
 };
 
 /// A replica's part in its group.
@@ -113,6 +113,7 @@ pub(crate) struct AppliedTime {
 pub(crate) struct GroupShared {
     pub(crate) group: GroupId,
     pub(crate) replica: ReplicaId,
+    tenant: AtomicU64,
     role: AtomicU8,
     leader: AtomicU64,
     term: AtomicU64,
@@ -150,6 +151,7 @@ impl GroupShared {
         GroupShared {
             group,
             replica,
+            tenant: AtomicU64::new(Tenant::DEFAULT.0),
             role: AtomicU8::new(Role::Follower as u8),
             leader: AtomicU64::new(0),
             term: AtomicU64::new(0),
@@ -169,6 +171,15 @@ impl GroupShared {
             wants_wake: AtomicBool::new(false),
             halt: Halt::default(),
         }
+    }
+
+    pub(crate) fn tenant(&self) -> Tenant {
+        Tenant(self.tenant.load(Ordering::Relaxed))
+    }
+
+    /// To be called before the replica is registered.
+    pub(crate) fn set_tenant(&self, tenant: Tenant) {
+        self.tenant.store(tenant.0, Ordering::Relaxed);
     }
 
     pub(crate) fn publish(&self, role: Role, leader: u64, term: u64, commit: u64) {

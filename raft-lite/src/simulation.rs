@@ -15,6 +15,7 @@ pub use crate::planted::plant;
 use crate::{
     applier::{Applier, ApplyTask, Batch, Birth, Notice},
     aside::Aside,
+    budget::Budget,
     clock::BootTime,
     cluster_time::ClusterTime,
     config::{Config, GroupDescriptor},
@@ -25,8 +26,8 @@ use crate::{
     membership::{Membership, MembershipChange},
     message::RaftMessage,
     proposal::{
-        Budget, Change, PendingChange, PendingRead, PendingReply, Proposal, ProposalReply,
-        ReadReply, RequestError,
+        Change, PendingChange, PendingRead, PendingReply, Proposal, ProposalReply, ReadReply,
+        RequestError,
     },
     registry::Registry,
     runtime::{Parts, prepare_logs},

@@ -8,7 +8,7 @@ use crate::{
     config::GroupDescriptor,
     entry::Entry,
     snapshot::SnapshotMeta,
-    types::{Epoch, GroupId, Index, ReplicaId},
+    types::{Epoch, GroupId, Index, ReplicaId, Tenant},
 };
 
 /// Committed entries of one group, contiguous and in order.
@@ -239,8 +239,15 @@ pub trait StateMachine: Send + Sync {
         false
     }
 
-    /// The groups whose recent commands took long. They are applied on a second thread of their applier.
-    /// Replicas need not agree on this. Called before each batch, so it must be quick.
+    /// The tenant of a group, which never changes. Asked when its replica starts. All tenants but the
+    /// default one share [`TENANT_THREADS`](crate::TENANT_THREADS) more threads for each applier.
+    fn tenant(&self, _group: GroupId) -> Tenant {
+        Tenant::DEFAULT
+    }
+
+    /// The groups whose recent commands took long. Those of the default tenant are applied on a second
+    /// thread of their applier. Another tenant with such a group is applied one entry at a time.
+    /// Replicas need not agree on this. Called for each batch, so it must be quick.
     fn expensive_groups(&self) -> Vec<GroupId> {
         Vec::new()
     }

@@ -30,6 +30,16 @@ number!(
     NodeId
 );
 number!(
+    /// A set of groups that compete as one for apply time and budgets.
+    Tenant
+);
+
+impl Tenant {
+    /// The tenant of all groups for which the state machine names no other.
+    pub const DEFAULT: Tenant = Tenant(0);
+}
+
+number!(
     /// A position in a group's log.
     Index
 );

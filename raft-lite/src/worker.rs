@@ -210,6 +210,7 @@ impl Worker {
         let group = catch_unwind(AssertUnwindSafe(new)).unwrap_or(Err(GroupError::Panic))?;
         let shared = Arc::clone(group.shared());
         shared.state.advance(shared.applied(), self.parts.state_machine.state_hash(id).as_slice());
+        shared.set_tenant(self.parts.state_machine.tenant(id));
         shared.set_time_ms(self.parts.state_machine.time_ms(id));
         self.groups.insert(id, Slot { group: Box::new(group), dirty: false, is_ticked: false });
         self.parts.registry.insert(Arc::clone(&shared));

@@ -50,6 +50,21 @@ impl ApplyTask {
         }
     }
 
+    /// Takes the first of several entries off, as a task of its own.
+    pub(crate) fn split_first(&mut self) -> Option<ApplyTask> {
+        let ApplyTask::Entries { group, entries, replies, bytes, .. } = self else { return None };
+        let first = (entries.len() > 1).then(|| entries.remove(0))?;
+        let answered = replies.partition_point(|waiting| waiting.index <= first.index());
+        *bytes -= first.size();
+        Some(ApplyTask::Entries {
+            group: Arc::clone(group),
+            replies: replies.drain(..answered).collect(),
+            bytes: first.size(),
+            entries: vec![first],
+            structural: false,
+        })
+    }
+
     /// Whether it may take so long that it must not hold up other groups.
     pub(crate) fn is_long(&self) -> bool {
         match self {

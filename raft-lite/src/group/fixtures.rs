@@ -12,12 +12,13 @@ use bytes::Bytes;
 
 use super::Replica;
 use crate::{
+    budget::Budget,
     config::{Config, GroupDescriptor},
     group_storage::GroupStorage,
     liveness::Liveness,
     log_store::{Durability, LogChange, LogEntry, LogState, LogStore, LogWrite, MemoryLogStore},
     membership::Membership,
-    proposal::{Budget, PendingRead, RequestError},
+    proposal::{PendingRead, RequestError},
     startup::ReplicaRecord,
     types::{
         Epoch, GroupId, HardState, INITIAL_POSITION, Index, LogPosition, NodeId, ReplicaId, Term,

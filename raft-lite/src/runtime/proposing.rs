@@ -7,7 +7,9 @@ use crossbeam_channel::Sender;
 
 use super::{MultiRaft, shares};
 use crate::{
+    budget::Permit,
     proposal::{PendingRead, Proposal, RequestError},
+    types::GroupId,
     worker::Input,
 };
 
@@ -41,19 +43,30 @@ impl MultiRaft {
 
     /// Takes a proposal's share of the budget, or answers it with a refusal.
     fn admit(&self, mut proposal: Proposal) -> Option<Proposal> {
-        if let Some(error) = self.refusal(proposal.group) {
-            proposal.reply.send(Err(error));
-            return None;
-        }
         // One without commands takes up room while it waits, too.
         let bytes =
             if proposal.commands.is_empty() { PendingRead::BYTES } else { proposal.bytes() };
-        let Some(permit) = self.budget.take(bytes) else {
-            proposal.reply.send(Err(RequestError::Overloaded));
-            return None;
-        };
-        proposal.reply.permit = Some(permit);
-        Some(proposal)
+        match self.permit(proposal.group, bytes) {
+            Ok(permit) => {
+                proposal.reply.permit = Some(permit);
+                Some(proposal)
+            }
+            Err(error) => {
+                proposal.reply.send(Err(error));
+                None
+            }
+        }
+    }
+
+    /// Takes room in the budget for a request to a group, if the group is served here.
+    pub(super) fn permit(&self, group: GroupId, bytes: usize) -> Result<Permit, RequestError> {
+        let found = self.registry.with(group, |shared| match shared.halted() {
+            Some(reason) => Err(reason.to_owned()),
+            None => Ok(shared.tenant()),
+        });
+        let found = found.unwrap_or_else(|| Err(format!("it has no replica of group {group}")));
+        let tenant = found.map_err(RequestError::Unavailable)?;
+        self.budget.take_for(tenant, bytes).ok_or(RequestError::Overloaded)
     }
 }
 
@@ -70,7 +83,7 @@ mod tests {
     use crossbeam_channel::bounded;
 
     use super::*;
-    use crate::{Command, GroupId, PendingReply};
+    use crate::{Command, PendingReply};
 
     fn proposals(count: usize, bytes: usize) -> Vec<Proposal> {
         let proposal = |_| Proposal {

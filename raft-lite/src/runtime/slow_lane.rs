@@ -1,4 +1,4 @@
-//! Moves groups whose commands are expensive to a second apply thread, so that they delay no other group.
+//! Moves the default tenant's expensive groups to a second apply thread, so that they delay no other group.
 //!
 //! All tasks still pass through the group's own applier, which has finished the earlier ones when it passes
 //! one on. A group returns only after the second thread has finished all of its tasks. So its order is kept.

@@ -10,6 +10,7 @@ mod idle;
 mod order;
 mod sharing;
 mod slow;
+mod tenants;
 mod together;
 
 use std::{
@@ -27,7 +28,8 @@ use super::*;
 use crate::{
     ApplyError, ChangeScope, Command, CommandOutcome, Effects, Entry, EntryKind, GroupEntries,
     INITIAL_POSITION, Index, Membership, MemoryLogStore, NoTransport, NodeId, Proposal, Rejection,
-    ReplicaId, ReplicaRecord, SnapshotMeta, SnapshotReply, Stopped, SystemClock,
+    ReplicaId, ReplicaRecord, SnapshotMeta, SnapshotReply, Stopped, SystemClock, Tenant,
+    applier::ApplyTask,
 };
 
 /// Longer than anything here takes on the slowest machine.
@@ -132,6 +134,10 @@ impl StateMachine for Echo {
 
     fn change_lacks(&self, group: GroupId, _change: &Entry) -> Option<String> {
         self.lacking.lock().contains(&group).then(|| "a test holds it back".to_owned())
+    }
+
+    fn tenant(&self, group: GroupId) -> Tenant {
+        Tenant(group.0 / 1000)
     }
 
     fn expensive_groups(&self) -> Vec<GroupId> {

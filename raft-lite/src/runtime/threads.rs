@@ -14,6 +14,7 @@ use super::{
     deferred::Deferred,
     index_of,
     slow_lane::{SlowLane, Ticket},
+    tenant_pool::ApplyQueue,
 };
 use crate::{
     applier::{Applier, ApplyTask},
@@ -33,8 +34,8 @@ const INPUTS_PER_ROUND: usize = 4096;
 const BYTES_PER_ROUND: usize = 64 << 20;
 /// Tasks, and bytes of entries, that an applier takes as one batch: those at its
 /// end are not answered before all of it is applied.
-const TASKS_PER_BATCH: usize = 256;
-const BYTES_PER_BATCH: usize = 1 << 20;
+pub(super) const TASKS_PER_BATCH: usize = 256;
+pub(super) const BYTES_PER_BATCH: usize = 1 << 20;
 /// A worker that waited so long for its last input does not spin for the next.
 const IDLE_AFTER: Duration = Duration::from_millis(5);
 /// What was parked, because something was missing, is asked again after so long.
@@ -65,7 +66,7 @@ pub(super) fn run_worker(
     mut worker: Worker,
     inbox: Receiver<Input>,
     mut deferred: Deferred,
-    queues: Vec<Sender<ApplyTask>>,
+    queues: Vec<ApplyQueue>,
     work: &Mutex<Work>,
 ) {
     let mut is_idle = true;
@@ -102,9 +103,7 @@ pub(super) fn run_worker(
         }
         match worker.round() {
             Ok(tasks) => deferred.pass(tasks, Instant::now(), |task| {
-                let queue = &queues[index_of(task.group(), queues.len())];
-                // Fails only if the applier is gone; dropping answers.
-                let _ = queue.send(task);
+                queues[index_of(task.group(), queues.len())].send(task);
             }),
             Err(error) => give_up(&error),
         }

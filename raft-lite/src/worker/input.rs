@@ -4,10 +4,11 @@ use bytes::Bytes;
 
 use crate::{
     applier::Notice,
+    budget::Permit,
     group::MemberProgress,
     membership::Membership,
     message::RaftMessage,
-    proposal::{PendingChange, PendingRead, Permit, Proposal, RequestError},
+    proposal::{PendingChange, PendingRead, Proposal, RequestError},
     snapshot::SnapshotMeta,
     state_machine::ApplyError,
     types::{Epoch, GroupId, NodeId, ReplicaId},

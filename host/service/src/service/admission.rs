@@ -10,10 +10,8 @@ mod pacing;
 use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use tokio::{
-    sync::{Semaphore, watch},
-    task,
-};
+use raft_lite::{Budget, Tenant};
+use tokio::{sync::watch, task};
 
 use super::{CallOptions, LocalNode, Reply, ServiceError};
 use crate::{bounds::Bound, metrics::Metrics, wasm::MAX_OUTPUT_BYTES};
@@ -34,9 +32,9 @@ pub struct Admission {
     pub(super) limits: RequestLimits,
     pub(super) answers: Answers,
     /// Bytes of requests that may be worked on still.
-    pub(super) request_room: Semaphore,
+    pub(super) request_room: Arc<Budget>,
     /// Bounds the reads that have threads of their own.
-    pub(super) long_reads: Arc<Semaphore>,
+    pub(super) long_reads: Arc<Budget>,
     pub(super) large_reads: LargeReads,
     pub(super) pacer: Arc<Pacer>,
     metrics: Arc<Metrics>,
@@ -52,8 +50,8 @@ impl Admission {
         Admission {
             limits,
             answers: Answers::new(limits.answer_bytes),
-            request_room: Semaphore::new(limits.node_request_bytes.min(Semaphore::MAX_PERMITS)),
-            long_reads: Arc::new(Semaphore::new(limits.long_reads)),
+            request_room: Budget::new(limits.node_request_bytes),
+            long_reads: Budget::new(limits.long_reads),
             large_reads: LargeReads::new(),
             pacer: Arc::new(pacer),
             metrics: Arc::clone(&node.metrics),
@@ -152,7 +150,16 @@ impl Admission {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
-        run_in_place(&self.long_reads, work).await
+        self.run_long_for(Tenant::DEFAULT, work).await
+    }
+
+    /// The same within a keyspace's share of the places.
+    pub(super) async fn run_long_for<T: Send + 'static>(
+        &self,
+        tenant: Tenant,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ServiceError> {
+        run_in_place(&self.long_reads, tenant, work).await
     }
 }
 
@@ -171,10 +178,11 @@ pub(super) fn check_length(
 
 /// Runs `work` on a blocking thread, if one of the places for long reads is free.
 async fn run_in_place<T: Send + 'static>(
-    places: &Arc<Semaphore>,
+    places: &Arc<Budget>,
+    tenant: Tenant,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ServiceError> {
-    let Ok(place) = Arc::clone(places).try_acquire_owned() else {
+    let Some(place) = places.take_for(tenant, 1) else {
         return Err(ServiceError::of_bound(Bound::LongReads));
     };
     let run = move || {
@@ -193,13 +201,15 @@ mod tests {
 
     #[tokio::test]
     async fn an_abandoned_long_read_keeps_its_place_and_others_are_refused_by_name() {
-        let places = Arc::new(Semaphore::new(1));
+        let (places, tenant) = (Budget::new(1), Tenant::DEFAULT);
         let (end, ended) = std::sync::mpsc::channel::<()>();
-        assert!(run_in_place(&places, move || ended.recv()).now_or_never().is_none());
-        let refused = run_in_place(&places, || 1).await.unwrap_err();
+        assert!(run_in_place(&places, tenant, move || ended.recv()).now_or_never().is_none());
+        let refused = run_in_place(&places, tenant, || 1).await.unwrap_err();
         assert!(refused.to_string().contains("(long-reads)"), "{refused}");
         drop(end);
-        drop(places.acquire().await.unwrap());
-        assert_eq!(run_in_place(&places, || 1).await, Ok(1));
+        while places.fill().used > 0 {
+            task::yield_now().await;
+        }
+        assert_eq!(run_in_place(&places, tenant, || 1).await, Ok(1));
     }
 }

@@ -21,11 +21,12 @@ impl KvFront {
         let query =
             |slot: &Slot| Query { slot: *slot, request: request.clone(), key: None, caller: None };
         let queries: Vec<Query> = slots.iter().map(query).collect();
+        let tenant = reader.tenant();
         let asking = move || {
             let answers = reader.query(&queries, false);
             (reader, answers)
         };
-        let (reader, answers) = self.admission.run_long(asking).await?;
+        let (reader, answers) = self.admission.run_long_for(tenant, asking).await?;
         let answers = answers.map_err(|error| ServiceError::of_query(error, &route.name))?;
         let is_expiring = |reply: QueryReply| match reply {
             QueryReply::Done(Ok(response)) => protocol::decode_expiring(&response).unwrap_or(false),

@@ -115,6 +115,11 @@ impl LocalScan {
         }
     }
 
+    /// The keyspace of its shards.
+    pub(super) fn tenant(&self) -> raft_lite::Tenant {
+        self.shards.first().map(ShardReader::tenant).unwrap_or_default()
+    }
+
     /// Whether there is nothing behind the pairs that were given.
     pub(super) fn is_exhausted(&self) -> bool {
         self.slots.iter().all(|slot| slot.chunk.is_empty() && !slot.more)
