@@ -37,14 +37,16 @@ nextest() { # nextest FILTER CARGO-OPTION...
 
 long_form() { # long_form CARGO-OPTION...
     commit=$(git rev-parse HEAD 2>/dev/null | cut -c 1-7)
-    case $((0x${commit:-0} % 2)) in
+    filter=
+    case $((0x${commit:-0} % 3)) in
         0) name=chaos settings='RAFTKV_TEST_CHAOS=80' ;;
+        1) name=keyspaces filter=chaos:: settings='RAFTKV_TEST_CHAOS=80' ;;
         # A minute is too short to compare latencies.
         *) name=hostile settings='RAFTKV_TEST_HOSTILE_SECONDS=60 RAFTKV_TEST_ANY_LATENCY=1' ;;
     esac
     echo "long form: $name, with $settings"
     # shellcheck disable=SC2086 # The settings are several words.
-    env $settings "$cargo" test "$@" --test "$name" -- --nocapture
+    env $settings "$cargo" test "$@" --test "$name" -- --nocapture $filter
 }
 
 case $stage in

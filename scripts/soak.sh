@@ -5,6 +5,7 @@
 #
 #   disasters  real nodes are killed, stall and lose their disks (tests/tests/disasters.rs)
 #   chaos      shards split, merge and move while real nodes are killed (tests/tests/chaos.rs)
+#   keyspaces  the same with five plugins, swaps and deleted keyspaces (tests/tests/keyspaces/chaos.rs)
 #   sim        the simulator, one seed after the other, from SEED on
 #
 # Exit codes: 0 passed, 1 failed, 2 bad usage.
@@ -12,7 +13,7 @@ set -eu
 
 cd "$(dirname "$0")/.."
 usage() {
-    echo "usage: scripts/soak.sh disasters|chaos|sim SECONDS [SEED]" >&2
+    echo "usage: scripts/soak.sh disasters|chaos|keyspaces|sim SECONDS [SEED]" >&2
     exit 2
 }
 
@@ -28,10 +29,12 @@ trap 'rm -f "$log"' EXIT
 result=passed
 
 case $name in
-    disasters | chaos)
-        variable=RAFTKV_TEST_$(echo "$name" | tr '[:lower:]' '[:upper:]')
+    disasters | chaos | keyspaces)
+        variable=RAFTKV_TEST_CHAOS filter=''
+        [ "$name" != disasters ] || variable=RAFTKV_TEST_DISASTERS
+        [ "$name" != keyspaces ] || filter=chaos::
         env "$variable=$seconds" "RAFTKV_TEST_SEED=$seed" \
-            cargo test --release --workspace --exclude raft-lite-sim --locked --test "$name" -- --nocapture \
+            cargo test --release --workspace --exclude raft-lite-sim --locked --test "$name" -- --nocapture "$filter" \
             >"$log" 2>&1 || result=failed
         ;;
     sim)

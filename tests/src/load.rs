@@ -106,18 +106,23 @@ impl Load {
     /// # Panics
     /// If it does not take connections.
     pub async fn start_with(endpoints: &[String], options: LoadOptions) -> Self {
-        let shared = Arc::new(Shared {
-            errors_allowed: options.errors_allowed,
-            writers: (0..options.writers).map(|_| Writer::default()).collect(),
-            ..Shared::default()
-        });
-        let mut tasks = JoinSet::new();
         let client = RaftKVClient::builder()
             .endpoints(endpoints)
             .request_timeout(options.request_timeout)
             .connect()
             .await
             .expect("a node that is ready takes connections");
+        Self::start_on(&client, options)
+    }
+
+    /// Starts to write to this client's keyspace, with the client's own timeout.
+    pub fn start_on(client: &RaftKVClient, options: LoadOptions) -> Self {
+        let shared = Arc::new(Shared {
+            errors_allowed: options.errors_allowed,
+            writers: (0..options.writers).map(|_| Writer::default()).collect(),
+            ..Shared::default()
+        });
+        let mut tasks = JoinSet::new();
         for writer in 0..options.writers {
             tasks.spawn(write(client.clone(), shared.clone(), writer));
         }
