@@ -22,7 +22,7 @@ PORT ?= 5001
 ROCKSDB ?= auto
 
 .DEFAULT_GOAL := help
-.PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench compare profile plugins dist clean-data
+.PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench bench-keyspaces compare profile plugins dist clean-data
 .PHONY: test test-unit test-integration test-doc test-sim test-long test-tools upgrade-test check-api check-packages lint-scripts
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
@@ -132,7 +132,7 @@ fuzz: deps ## Fuzz the decoder TARGET, or all, for SECONDS seconds each; FEATURE
 fmt: ## Format the code
 	$(CARGO) fmt --all
 
-# The build profile of the next three: dist or release.
+# The build profile of the next four: dist or release.
 PROFILE ?= dist
 PROFILE_ENV := CARGO='$(CARGO)' CARGO_FLAGS='$(CARGO_FLAGS)'
 PROFILE_CARGO := $(PROFILE_ENV) scripts/cargo-profile.sh '$(PROFILE)'
@@ -162,6 +162,10 @@ dist: ## Build static programs, and pack them into ./dist: tarball, Debian packa
 
 bench: deps ## Run the benchmarks; the table of what plugins cost goes into docs/benchmarks.md
 	RAFTKV_TABLE='$(CURDIR)/docs/benchmarks.md' $(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
+
+bench-keyspaces: deps ## Measure the creation and idle cost of 1,000 keyspaces, and puts beside a keyspace that burns its fuel
+	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-client --bin raft-kv-benchmark
+	benches/scripts/keyspaces.sh '$(MEASURED)'
 
 compare: deps ## Measure a cluster of three nodes beside etcd, NATS, Redis and PostgreSQL into docs/benchmarks.md; with FIGURES=all only the single figures; with BASE=COMMIT beside that commit's build
 ifdef BASE
@@ -197,7 +201,7 @@ profile: deps ## Profile three nodes under load into target/profile; takes SHARD
 		PROFILE_CALLERS='$(CALLERS)' PROFILE_SECONDS='$(SECONDS)' \
 		benches/scripts/profile.sh '$(TARGET_DIR)/release' '$(TARGET_DIR)/profile'
 
-plugins: ## Build the default plugin's WebAssembly module, plugins/dist/kv.wasm
+plugins: ## Build the WebAssembly modules that ship with the node, in plugins/dist
 	@scripts/install-deps.sh plugins
 	scripts/build-plugins.sh
 
