@@ -57,7 +57,7 @@ pub(crate) struct ReplicaSeen {
     epoch: Epoch,
     slots: Vec<SlotRange>,
     pub(crate) leads: bool,
-    data_bytes: u64,
+    data_bytes: Option<u64>,
     bytes: u64,
     pub(crate) applied: u64,
     operations: u64,
@@ -114,7 +114,7 @@ impl Report {
                 slots: record.slots.clone(),
                 leads: report.leads,
                 bytes: report.bytes,
-                data_bytes: report.data_bytes.unwrap_or(report.bytes),
+                data_bytes: report.data_bytes,
                 applied: report.applied_index,
                 operations: report.operations,
                 rate,
@@ -247,11 +247,13 @@ impl Observed {
         sizes.max().map(|reported| reported.max(refused))
     }
 
-    /// The size of a shard for its keyspace's quota, by the most advanced replica with its present slots.
+    /// The size of a shard for its keyspace's quota, by the most advanced replica that has counted its
+    /// present slots.
     pub(crate) fn data_bytes_of(&self, shard: &ShardDescriptor, now: Instant) -> Option<u64> {
         let replicas = shard.nodes.values().filter_map(|node| self.replica(node, shard.group, now));
         let current = replicas.filter(|replica| replica.slots == shard.slots);
-        current.map(|replica| (replica.applied, replica.data_bytes)).max().map(|(_, bytes)| bytes)
+        let counted = current.filter_map(|replica| Some((replica.applied, replica.data_bytes?)));
+        counted.max().map(|(_, bytes)| bytes)
     }
 
     /// Why a replica gets no snapshot, if its node or the sender has said so.

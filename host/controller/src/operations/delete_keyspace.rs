@@ -90,7 +90,12 @@ fn close_next(at: &Attempt<'_>, delete: &DeleteKeyspace) -> Next {
         return look(shard);
     }
     if !delete.is_all_closed(copy, operation) {
-        return cannot_check(at, delete, "some of its slots have no known shard");
+        let reason = format!(
+            "keyspace {} cannot be checked for data, because some of its slots have no known shard: \
+             delete it with force",
+            delete.name
+        );
+        return give_up(at, reason);
     }
     let after = DeleteKeyspace { step: DeleteKeyspaceStep::Retire, ..delete.clone() };
     ask(Call::Failpoint("keyspace-closed")).before(at.step(OperationKind::DeleteKeyspace(after)))
@@ -156,21 +161,17 @@ fn publish(at: &Attempt<'_>, shard: &ShardDescriptor) -> Next {
 fn do_without(at: &Attempt<'_>, delete: &DeleteKeyspace, survey: &Survey) -> Next {
     let ShardDescriptor { group, name, .. } = &survey.shard;
     if delete.step == DeleteKeyspaceStep::Close {
-        return cannot_check(at, delete, &format!("shard {name} is unavailable"));
+        let reason = format!(
+            "keyspace {} cannot be checked for data, because shard {name} is unavailable: try again \
+             later, or delete it with force",
+            delete.name
+        );
+        return give_up(at, reason);
     }
     let last_index = survey.last_known().next_index_base(at.cx.unix_ms);
     let end = EndShard { group: group.0, last_index, deletion: Some(at.operation.id.0) };
     ask(Call::TellMeta(Change::EndShard(end)))
         .before(wait(format!("shard {name} is deleted without its leader")))
-}
-
-fn cannot_check(at: &Attempt<'_>, delete: &DeleteKeyspace, why: &str) -> Next {
-    let reason = format!(
-        "keyspace {} cannot be checked for data, because {why}: try again later, or delete it with \
-         force",
-        delete.name
-    );
-    give_up(at, reason)
 }
 
 /// The rollback is on record before any shard is opened: another controller may find them all closed.

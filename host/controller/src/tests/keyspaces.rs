@@ -209,7 +209,7 @@ fn a_deletion_copes_with_an_operation_of_the_balancer_at_any_stage() {
                 }
             }
             carry_out(&mut harness, deletion(force));
-            assert_eq!(harness.cluster().shards(), ["shard_0"]);
+            check(harness.cluster(), false);
         }
     }
 }
@@ -288,14 +288,15 @@ fn a_keyspace_is_full_while_its_shards_together_exceed_the_quota() {
     harness.cluster().named_mut("shard_0").figures.data_bytes = Some(1000);
     let mut is_full_with = |bytes, dead: &[&str]| {
         for shard in SHARDS {
-            harness.cluster().named_mut(shard).figures.data_bytes = Some(bytes);
+            harness.cluster().named_mut(shard).figures.data_bytes = bytes;
         }
         harness.cluster().dead = dead.iter().map(|node| (*node).to_owned()).collect();
         harness.run_for(20);
         row(harness.cluster()).is_full
     };
-    assert!(!is_full_with(33, &[]));
-    assert!(is_full_with(34, &[]));
-    assert!(is_full_with(0, &NODES), "silence is no proof of room");
-    assert!(!is_full_with(33, &["node5"]));
+    assert!(!is_full_with(Some(33), &[]));
+    assert!(is_full_with(Some(34), &[]));
+    assert!(is_full_with(None, &[]), "the nodes have not counted yet");
+    assert!(is_full_with(Some(0), &NODES), "silence is no proof of room");
+    assert!(!is_full_with(Some(33), &["node5"]));
 }

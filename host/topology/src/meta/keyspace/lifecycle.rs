@@ -45,6 +45,9 @@ pub(in crate::meta) fn note_begin(state: &mut MetaState, kind: &OperationKind, n
             // They may wait for nodes that never return, and the data that they protect are given up.
             for other in state.operations_in(delete.keyspace).cloned().collect::<Vec<_>>() {
                 state.roll_back(&other.kind);
+                if let Some(child) = other.kind.child() {
+                    state.unborn.remove(&child);
+                }
                 let ended = Operation {
                     outcome: Outcome::RolledBack,
                     message: format!("keyspace {} is being deleted", delete.name),

@@ -186,7 +186,8 @@ fn a_shard_of_a_deleted_keyspace_that_meta_never_heard_of_takes_no_slot_of_the_n
     let old = add(state, "a", 4);
     let unheard =
         ShardDescriptor { group: state.next_group, epoch: Epoch(u64::MAX), ..old.clone() };
-    begin(state, split("a.0", "late")).unwrap();
+    let late = begin(state, split("a.0", "late")).unwrap();
+    conclude(state, late, Outcome::RolledBack).unwrap();
     remove(state, "a");
     let new = add(state, "a", 4);
     assert!(new.slots == old.slots && new.epoch > old.epoch);
