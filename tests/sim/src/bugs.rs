@@ -27,6 +27,7 @@ pub const RULES: &[Bug] = &[
     ("absorbed shard outlives a snapshot", "a replica that was merged bars its target's snapshot"),
     ("data of another owner is wiped", "slots that changed hands lose their data"),
     ("ended group comes back", "the cluster takes a shard for alive that was deleted or merged"),
+    ("merge crosses keyspaces", "a shard takes in the slots and the data of another keyspace"),
     ("source goes before its target", "a frozen replica is removed before it was taken in"),
 ];
 
@@ -61,6 +62,7 @@ pub const NODE: &[Bug] = &[
     ("change is not flushed", "a crash takes back a change of a shard or its members"),
     ("snapshot without learners", "a snapshot does not say who all the members are"),
     ("destroyed replica comes back", "it is made again by a message that comes late"),
+    ("retry ignores the keyspace", "a command runs in the keyspace that has its slot by now"),
     ("read index on frozen source", "a frozen shard is read, if the others confirmed the index"),
 ];
 

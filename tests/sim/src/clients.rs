@@ -6,13 +6,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_lite::{
     Command, CommandOutcome, GroupId, Index, NodeId, PendingReply, Proposal, ReadReply, Rejection,
-    RequestError, Role,
+    RequestError, Role, planted,
 };
 use rand::Rng;
 
 use crate::{
     Sim,
     history::{History, How, Operation},
+    keyspaces::KeyspaceSlot,
     machine::{Place, takes_key},
     pick,
 };
@@ -27,7 +28,7 @@ pub(crate) struct Clients {
     keyless: Arc<Mutex<Vec<Write>>>,
     next_command: u64,
     /// The slot of the last read.
-    last_read: Option<u32>,
+    last_read: Option<KeyspaceSlot>,
 }
 
 impl Clients {
@@ -70,13 +71,9 @@ impl Sim {
         *pick(&mut self.rng, &self.groups)
     }
 
-    fn random_slot(&mut self) -> u32 {
-        self.rng.random_range(0..self.meta.slots)
-    }
-
     /// A group that a slot belongs to, as some node knows.
-    fn believed_owner(&mut self, slot: u32) -> GroupId {
-        let owners = self.nodes.values().filter_map(|node| node.machine.owner(slot));
+    fn believed_owner(&mut self, slot: KeyspaceSlot) -> GroupId {
+        let owners = self.nodes.values().filter_map(|node| node.machine.owner(slot.1));
         let owners: BTreeSet<GroupId> = owners.collect();
         if owners.is_empty() || self.chance(0.02) {
             return self.random_group();
@@ -84,8 +81,15 @@ impl Sim {
         *pick(&mut self.rng, &owners.into_iter().collect::<Vec<_>>())
     }
 
+    /// Whether a node would route a request to its replica of a group: it compares the keyspaces at every
+    /// attempt. Without a replica, only a request for `default` goes on, whose slots are never reused.
+    fn routes(&self, node: NodeId, group: GroupId, (keyspace, _): KeyspaceSlot) -> bool {
+        let record = self.nodes[&node].machine.record(group);
+        record.map(|record| record.keyspace.id).unwrap_or_default() == keyspace
+    }
+
     /// Where a command of a slot is sent to: mostly to the leader.
-    fn address(&mut self, slot: u32) -> (GroupId, NodeId) {
+    fn address(&mut self, slot: KeyspaceSlot) -> (GroupId, NodeId) {
         let group = self.believed_owner(slot);
         match self.leader(group) {
             Some((leader, _)) if self.rng.random_bool(0.8) => (group, leader),
@@ -125,18 +129,21 @@ impl Sim {
         let record = self.nodes[&node].machine.record(group).unwrap();
         let ranges = record.slots.iter().flat_map(raft_kv_topology::SlotRange::slots);
         let slot = pick(&mut self.rng, &ranges.collect::<Vec<_>>()).0;
-        let write = self.new_write(slot, group, node);
+        let write = self.new_write((record.keyspace.id, slot), group, node);
         self.write(group, node, write);
     }
 
-    fn new_write(&mut self, slot: u32, group: GroupId, node: NodeId) -> Write {
+    fn new_write(&mut self, slot: KeyspaceSlot, group: GroupId, node: NodeId) -> Write {
         self.clients.next_command += 1;
+        self.invariants.keyspaces.note_command(self.clients.next_command, slot.0);
         let operation = self.clients.history.lock().begin(slot, group, node);
         Write { number: self.clients.next_command, operation, not_after_ms: 0, needs_key: false }
     }
 
     fn write(&mut self, group: GroupId, node: NodeId, write: Write) {
-        if !self.nodes[&node].is_at_work() {
+        let is_routed =
+            self.routes(node, group, write.operation.slot) || planted("retry ignores the keyspace");
+        if !self.nodes[&node].is_at_work() || !is_routed {
             return;
         }
         let Write { number, operation, not_after_ms, needs_key } = write;
@@ -163,7 +170,7 @@ impl Sim {
             }
         });
         let command = Command {
-            slot: operation.slot,
+            slot: operation.slot.1,
             payload: Bytes::copy_from_slice(&number.to_be_bytes()),
             session: u64::from(not_after_ms != 0),
             sequence: number,
@@ -186,7 +193,7 @@ impl Sim {
         self.clients.last_read = Some(slot);
         let group = self.believed_owner(slot);
         let node = &self.nodes[&id];
-        if !node.is_at_work() {
+        if !node.is_at_work() || !self.routes(id, group, slot) {
             return;
         }
         let operation = self.clients.history.lock().begin(slot, group, id);
@@ -194,7 +201,7 @@ impl Sim {
         let start = node.starts;
         if reads_locally {
             // The state is taken first, and the clock looked at some time after.
-            if let Some(place) = node.machine.look(group, slot, false) {
+            if let Some(place) = node.machine.look(group, slot.1, false) {
                 let look = Look { operation, start, how: How::Lease, place: Some(place) };
                 self.clients.looks.lock().push(look);
             }
@@ -242,7 +249,7 @@ impl Sim {
                     look.place.filter(|_| is_valid)
                 }
                 How::Leader | How::Follower => {
-                    node.machine.look(operation.group, operation.slot, true)
+                    node.machine.look(operation.group, operation.slot.1, true)
                 }
             };
             if let Some(place) = place {

@@ -21,6 +21,8 @@ pub(crate) struct Climate {
     pub(crate) merge: f64,
     pub(crate) delete: f64,
     pub(crate) create: f64,
+    /// A keyspace is created or deleted.
+    pub(crate) keyspaces: f64,
     /// A shard runs another plugin; its time is set.
     pub(crate) activate: f64,
     pub(crate) set_time: f64,
@@ -153,6 +155,7 @@ impl Climate {
             lying_clocks: *pick(rng, &[2, 5]),
             wipe: *pick(rng, &[0.0, 0.0, 0.0, 0.01]),
             slow_publish: *pick(rng, &[0.0, 0.0, 0.5, 0.9]),
+            keyspaces: *pick(rng, &[0.0, 0.0, 0.0, 0.0, 0.0, 0.2]),
         }
     }
 }

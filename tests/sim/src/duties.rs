@@ -38,7 +38,7 @@ impl Sim {
         let is_news = |record: &Arc<ShardRecord>| {
             let known = node.copy.shards.get(&record.group);
             known.is_none_or(|known| known.epoch < record.epoch)
-                && !node.copy.has_ended(record.group)
+                && !node.copy.is_gone(record)
                 && !is_halted(record.group)
         };
         let news: Vec<_> = node.machine.records().into_iter().filter(is_news).collect();
@@ -70,7 +70,7 @@ impl Sim {
         let (records, copy) = (self.nodes[&id].machine.records(), self.nodes[&id].copy.clone());
         for record in &records {
             let (group, replica) = (record.group, record.local.replica);
-            if copy.has_ended(group)
+            if copy.is_gone(record)
                 && copy.is_of_no_use(record, id, records.iter().map(|record| &**record))
             {
                 self.with_raft(id, |raft| raft.remove_replica(group, replica));
@@ -85,21 +85,24 @@ impl Sim {
         }
     }
 
-    /// Ends merges that freeze a shard for too long, or are over and left their target prepared.
+    /// Ends merges that freeze a shard for too long, or are over and left their target prepared. Opens
+    /// shards that were left closed.
     fn end_merges(&mut self, id: NodeId) {
         let copy = Arc::clone(&self.nodes[&id].copy);
         for record in self.nodes[&id].machine.records() {
             let group = record.group;
             match record.phase {
-                Phase::Creating { .. }
-                | Phase::Serving
-                | Phase::Retired
-                | Phase::Restoring { .. } => continue,
+                Phase::Serving | Phase::Retired | Phase::Restoring { .. } => continue,
                 _ if !self.nodes[&id].leads_settled(group) => continue,
                 Phase::Prepared { merge } if copy.is_over(merge) => {
                     self.order(None, id, &record, &ShardChange::Cancel { merge, source: group });
                 }
-                Phase::Prepared { .. } => {}
+                Phase::Creating { creation: merge } | Phase::Closed { deletion: merge }
+                    if copy.is_left_closed(&record) =>
+                {
+                    self.change_now(id, group, &ShardChange::Unfreeze { merge });
+                }
+                Phase::Prepared { .. } | Phase::Creating { .. } | Phase::Closed { .. } => {}
                 Phase::Frozen(frozen) => self.end_frozen(id, group, frozen),
             }
         }

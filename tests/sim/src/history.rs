@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use raft_lite::{GroupId, NodeId};
 
-use crate::machine::Place;
+use crate::{keyspaces::KeyspaceSlot, machine::Place};
 
 /// How a read was answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(crate) enum How {
 /// must come after.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Operation {
-    pub(crate) slot: u32,
+    pub(crate) slot: KeyspaceSlot,
     pub(crate) group: GroupId,
     pub(crate) node: NodeId,
     began: Place,
@@ -35,9 +35,9 @@ pub(crate) struct Operation {
 #[derive(Default)]
 pub(crate) struct History {
     /// Commands acknowledged, by slot.
-    pub(crate) acknowledged: BTreeMap<u32, Vec<(u64, Place)>>,
+    pub(crate) acknowledged: BTreeMap<KeyspaceSlot, Vec<(u64, Place)>>,
     /// The highest place of an operation that was answered.
-    answered: BTreeMap<u32, Place>,
+    answered: BTreeMap<KeyspaceSlot, Place>,
     pub(crate) reads: usize,
     pub(crate) lease_reads: usize,
     pub(crate) follower_reads: usize,
@@ -50,7 +50,7 @@ pub(crate) struct History {
 
 impl History {
     /// An operation begins now.
-    pub(crate) fn begin(&self, slot: u32, group: GroupId, node: NodeId) -> Operation {
+    pub(crate) fn begin(&self, slot: KeyspaceSlot, group: GroupId, node: NodeId) -> Operation {
         let began = self.answered.get(&slot).copied().unwrap_or_default();
         Operation { slot, group, node, began }
     }
@@ -80,7 +80,7 @@ impl History {
         self.answer(operation.slot, place);
     }
 
-    fn answer(&mut self, slot: u32, place: Place) {
+    fn answer(&mut self, slot: KeyspaceSlot, place: Place) {
         let answered = self.answered.entry(slot).or_default();
         *answered = (*answered).max(place);
     }

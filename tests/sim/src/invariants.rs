@@ -1,5 +1,7 @@
 //! What must hold after every step, one rule a file.
 
+use std::time::Duration;
+
 use raft_lite::{GroupId, NodeId};
 
 use crate::{
@@ -12,6 +14,7 @@ mod cancel_is_final;
 mod committed_stays;
 mod election_safety;
 mod keys_are_given;
+mod keyspaces_stay_apart;
 mod leader_completeness;
 mod lease_exclusivity;
 mod local_ownership;
@@ -33,6 +36,7 @@ pub(crate) use ballots::Ballots;
 pub(crate) use cancel_is_final::CancelIsFinal;
 pub(crate) use committed_stays::CommittedStays;
 pub(crate) use election_safety::ElectionSafety;
+pub(crate) use keyspaces_stay_apart::KeyspacesStayApart;
 pub(crate) use lease_exclusivity::LeaseExclusivity;
 pub(crate) use local_ownership::check_local_ownership;
 pub(crate) use log_matching::LogMatching;
@@ -44,7 +48,7 @@ pub(crate) use serving_exclusivity::ServingExclusivity;
 pub(crate) use slot_agreement::SlotAgreement;
 pub(crate) use snapshots_take_nothing::check_replaced;
 pub(crate) use state_machine_safety::StateMachineSafety;
-pub(crate) use time_is_agreed::check_time;
+pub(crate) use time_is_agreed::{check_time, shared_lead};
 pub(crate) use time_stays_set::TimeStaysSet;
 pub(crate) use voters_hold_the_log::check_promoted;
 
@@ -61,10 +65,12 @@ pub(crate) struct Invariants {
     pub(crate) changes: OneChangeAnEpoch,
     pub(crate) parts: OneMergeAtATime,
     pub(crate) times: TimeStaysSet,
+    pub(crate) shared_lead: Duration,
     pub(crate) owners: NewestOwner,
     pub(crate) merges: CancelIsFinal,
     pub(crate) serving: ServingExclusivity,
     pub(crate) slots: SlotAgreement,
+    pub(crate) keyspaces: KeyspacesStayApart,
 }
 
 impl Invariants {
@@ -79,6 +85,7 @@ impl Invariants {
             }
             Event::Wrote { slot, place, number, shown, lacked_key } => {
                 keys_are_given::check_key_given(number, lacked_key);
+                self.keyspaces.check_write(number, slot.0);
                 self.slots.check(slot, place, (number, shown));
             }
             Event::Changed(entry, change) => {

@@ -72,7 +72,7 @@ impl Sim {
     /// log the node may be needed for a majority.
     fn spare_node(&mut self) -> Option<NodeId> {
         let is_busy = self.meta.operations.values().any(Operation::is_running)
-            || !self.meta.unowned().is_empty()
+            || self.keyspace_with_gap().is_some()
             || !self.failed().is_empty();
         if is_busy || self.may_change() {
             return None;

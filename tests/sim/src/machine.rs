@@ -17,6 +17,7 @@ use raft_lite::{
     MembershipChange, ReplicaId, SnapshotMeta, SnapshotReply, StateMachine, Stopped, planted,
 };
 
+use crate::keyspaces::KeyspaceSlot;
 pub(crate) use stored::{Content, Place, after_write, takes_key};
 use stored::{Outcome, Stored, no_replica};
 
@@ -39,7 +40,7 @@ pub(crate) enum Event {
     Applied(EntryId, ApplyState),
     /// A command took effect. `shown` is the index that a plugin is shown; `lacked_key`, whether
     /// the plugin asks for the routing key and got none.
-    Wrote { slot: u32, place: Place, number: u64, shown: u64, lacked_key: bool },
+    Wrote { slot: KeyspaceSlot, place: Place, number: u64, shown: u64, lacked_key: bool },
     /// A change of a shard took effect.
     Changed(EntryId, ShardChange),
     /// A change of members took effect.

@@ -27,6 +27,7 @@ mod control;
 mod duties;
 mod history;
 mod invariants;
+mod keyspaces;
 mod log;
 mod losses;
 mod machine;
@@ -245,6 +246,10 @@ impl Sim {
             seed,
             summary: Summary::default(),
         };
+        if climate.keyspaces > 0.0 {
+            sim.allow_keyspaces();
+        }
+        sim.invariants.keyspaces.check_meta(&sim.meta);
         ids.into_iter().for_each(|id| sim.start(id));
         sim
     }
@@ -350,7 +355,9 @@ impl Sim {
     /// Tells the cluster's own group something.
     fn tell_meta(&mut self, change: Change) -> Result<MetaReply, MetaError> {
         let now_ms = FIRST_UNIX_MILLIS + self.now.as_millis() as u64;
-        Arc::make_mut(&mut self.meta).apply(&change.to_bytes(), now_ms).checked()
+        let reply = Arc::make_mut(&mut self.meta).apply(&change.to_bytes(), now_ms).checked()?;
+        self.invariants.keyspaces.check_meta(&self.meta);
+        Ok(reply)
     }
 
     fn check(&mut self) {
@@ -385,6 +392,7 @@ impl Sim {
             if self.versions.insert(*id, version) != Some(version) {
                 moved = true;
                 let records = node.machine.records();
+                self.invariants.keyspaces.check_records(&records);
                 self.invariants.destroyed.check(*id, &records);
                 self.invariants.owners.check(&records);
                 check_local_ownership(*id, &records);
@@ -399,7 +407,8 @@ impl Sim {
             let honest_majority = 2 * self.climate.lying_clocks < self.nodes.len() as u64;
             for group in node.groups() {
                 if honest_majority && self.climate.set_time == 0.0 {
-                    check_time(*id, group, node.machine.applied(group).time_ms, self.now);
+                    let latest = self.now + self.invariants.shared_lead;
+                    check_time(*id, group, node.machine.applied(group).time_ms, latest);
                 }
                 elected =
                     self.invariants.check_running(*id, node, group).then_some(*id).or(elected);
@@ -452,6 +461,7 @@ impl Sim {
             follower_reads: history.follower_reads as u64,
             rejected: history.rejected as u64,
             snapshots: installed,
+            reused_ranges: self.invariants.keyspaces.reuses() as u64,
             ..self.summary
         }
     }

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use raft_kv_topology::{
     MergeId, Phase, ShardChange, ShardDescriptor,
     meta::{
-        Begin, Change, CreateRequest, DeleteRequest, Merge, MergeRequest, Operation, OperationId,
-        OperationKind, Origin, Request, SplitRequest,
+        Begin, Change, CreateRequest, DeleteRequest, KeyspaceState, Merge, MergeRequest, Operation,
+        OperationId, OperationKind, Origin, Request, SplitRequest,
     },
     node_number,
 };
@@ -40,8 +40,10 @@ pub(crate) fn attend(sim: &mut Sim) {
         return;
     }
     let (id, group) = *pick(&mut sim.rng, &running);
-    if sim.chance(sim.climate.control_cancels) {
-        sim.tell_meta(Change::Cancel(id.0)).unwrap();
+    if sim.chance(sim.climate.control_cancels)
+        && let Err(error) = sim.tell_meta(Change::Cancel(id.0))
+    {
+        assert!(error.to_string().contains("no longer be rolled back"), "{error}");
     }
     // The storm adds learners without an operation, and the controller would wait for them for ever.
     if let Some(group) = group {
@@ -52,7 +54,7 @@ pub(crate) fn attend(sim: &mut Sim) {
 impl Sim {
     /// Asks for an operation. It is refused while another one is under way with the same shards, and
     /// then mostly not asked for: some storms would ask in nearly every step.
-    fn begin(&mut self, request: Request) {
+    pub(crate) fn begin(&mut self, request: Request) {
         let sources = match &request {
             Request::Merge(MergeRequest { sources, .. }) => sources.as_slice(),
             _ => &[],
@@ -99,6 +101,10 @@ impl Sim {
                 let wanted = Operation { cancelled: false, ..operation.clone() };
                 vec![(delete.group, delete.retirement(&wanted))]
             }
+            OperationKind::DeleteKeyspace(delete) if !delete.groups.is_empty() => {
+                let close = ShardChange::Close { deletion: operation.merge() };
+                delete.groups.iter().map(|group| (*group, close.clone())).collect()
+            }
             _ => return,
         };
         let (group, change) = pick(&mut self.rng, &changes).clone();
@@ -122,15 +128,18 @@ impl Sim {
         let nodes = self.meta.shards.get(&target).map(nodes_of).unwrap_or_default();
         let mut changes = vec![(target, ShardChange::Prepare { merge, nodes: nodes.clone() })];
         // One that was taken in is not there any more.
-        let name = merging.source_names.first();
-        if let Some(source) = name.and_then(|name| self.meta.shard_named(name).ok()) {
+        if let Some(source) = merging.sources.first().and_then(|group| self.meta.shards.get(group))
+        {
+            // A forced deletion ends a merge that its target may not have decided, so no unfreeze was sent.
+            let row = self.meta.keyspaces.get(&source.keyspace.id);
+            let is_decided = row.is_none_or(|row| row.state != KeyspaceState::Deleting);
             let source = source.group;
             changes.extend([
                 (source, ShardChange::Freeze { merge, target, nodes }),
                 (target, ShardChange::Absorb { merge, source, frozen_at: Index(0) }),
                 (target, ShardChange::Cancel { merge, source }),
-                (source, ShardChange::Unfreeze { merge }),
             ]);
+            changes.extend(is_decided.then_some((source, ShardChange::Unfreeze { merge })));
         }
         changes
     }
@@ -157,16 +166,18 @@ impl Sim {
 
     /// Begins to make a shard of the slots that nobody owns, if there are such.
     pub(crate) fn begin_create(&mut self) {
-        if self.meta.unowned().is_empty() {
-            return;
-        }
+        let Some(keyspace) = self.keyspace_with_gap() else { return };
+        let (shard, nodes) = (format!("s{}", self.meta.next_group), self.random_nodes());
+        self.begin(Request::Create(CreateRequest { keyspace, shard, nodes }));
+    }
+
+    /// The nodes for a new shard.
+    pub(crate) fn random_nodes(&mut self) -> Vec<String> {
         let mut nodes = BTreeSet::new();
         for _ in 0..self.rng.random_range(1..=3) {
             let node = self.random_node();
             nodes.extend(self.meta.nodes.keys().find(|id| node_number(id) == node).cloned());
         }
-        let new_shard = format!("s{}", self.meta.next_group);
-        let nodes = nodes.into_iter().collect();
-        self.begin(Request::Create(CreateRequest { shard: new_shard, nodes }));
+        nodes.into_iter().collect()
     }
 }

@@ -5,11 +5,12 @@ use std::{
     time::Duration,
 };
 
-use raft_kv_topology::{Phase, ShardDescriptor, count, meta::Operation};
+use raft_kv_topology::{Phase, ShardDescriptor, Slot, count, meta::Operation};
 use raft_lite::{GroupId, GroupStatus, INITIAL_POSITION, Membership, NodeId, ReplicaId};
 
 use crate::{
     Sim,
+    keyspaces::KeyspaceSlot,
     machine::{Place, after_write},
 };
 
@@ -129,7 +130,7 @@ impl Sim {
 
     pub(crate) fn is_settled(&self) -> bool {
         !self.meta.operations.values().any(Operation::is_running)
-            && self.meta.unowned().is_empty()
+            && self.keyspace_with_gap().is_none()
             && self.orders.is_empty()
             && self.control.is_idle()
             && self.clients.are_idle()
@@ -173,7 +174,7 @@ impl Sim {
     /// What was acknowledged took effect once, and every member applied the same.
     pub(crate) fn check_history(&self) {
         let history = self.clients.history.lock();
-        let mut places: BTreeMap<u64, Vec<(u32, Place)>> = BTreeMap::new();
+        let mut places: BTreeMap<u64, Vec<(KeyspaceSlot, Place)>> = BTreeMap::new();
         for (slot, place, number) in self.invariants.slots.all() {
             places.entry(number).or_default().push((slot, place));
         }
@@ -181,7 +182,8 @@ impl Sim {
             for (number, place) in acknowledged {
                 // A shard that is deleted takes with it what it knew of clients: in its successor a
                 // command that is sent again is a new one.
-                let created_then = |(_, other): &&(u32, Place)| other.created == place.created;
+                let created_then =
+                    |(_, other): &&(KeyspaceSlot, Place)| other.created == place.created;
                 let took_effect: Vec<_> =
                     places.get(number).into_iter().flatten().filter(created_then).collect();
                 assert_eq!(took_effect, [&(*slot, *place)], "where command {number} took effect");
@@ -200,15 +202,24 @@ impl Sim {
     pub(crate) fn check_slots(&self) {
         let known: Vec<GroupId> = self.meta.shards.keys().copied().collect();
         assert_eq!(known, self.groups, "the shards that the cluster knows of, and those there are");
-        let mut writes: BTreeMap<u32, BTreeMap<Place, u64>> = BTreeMap::new();
+        let mut writes: BTreeMap<KeyspaceSlot, BTreeMap<Place, u64>> = BTreeMap::new();
         for (slot, place, number) in self.invariants.slots.all() {
             writes.entry(slot).or_default().insert(place, number);
         }
-        for slot in 0..self.meta.slots {
+        for Slot(slot) in self.invariants.keyspaces.all_slots() {
+            let keyspace = self
+                .meta
+                .all_keyspaces()
+                .map(|row| row.keyspace)
+                .find(|it| it.range().contains(Slot(slot)));
             let owners: Vec<_> =
                 self.nodes_left().map(|(id, n)| (*id, n.machine.owner(slot))).collect();
             let groups: BTreeSet<GroupId> = owners.iter().filter_map(|(_, group)| *group).collect();
-            assert_eq!(groups.len(), 1, "slot {slot} belongs to {groups:?}");
+            assert_eq!(
+                groups.len(),
+                usize::from(keyspace.is_some()),
+                "slot {slot} belongs to {groups:?}"
+            );
             let mut contents = Vec::new();
             for (id, owner) in owners {
                 let content = self.nodes[&id].machine.content(slot);
@@ -218,9 +229,10 @@ impl Sim {
                     assert_eq!(content, None, "node {id} kept data of slot {slot}");
                 }
             }
+            let Some(keyspace) = keyspace else { continue };
             let content = &contents[0];
             assert!(contents.iter().all(|other| other == content), "slot {slot}: {contents:?}");
-            let of_slot = writes.remove(&slot).unwrap_or_default().into_iter();
+            let of_slot = writes.remove(&(keyspace.id, slot)).unwrap_or_default().into_iter();
             let last = of_slot.filter(|(place, _)| place.created == content.place.created);
             let hash = last.fold(0, |hash, (_, number)| after_write(hash, number));
             assert_eq!(hash, content.hash, "slot {slot} lost what it had");

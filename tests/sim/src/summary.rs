@@ -74,6 +74,10 @@ counts! {
     activations,
     /// Shards whose time was set.
     times_set,
+    /// Empty shards closed for the deletion of their keyspace.
+    closings,
+    /// Keyspaces that took writes in the slots of an earlier one with data.
+    reused_ranges,
 }
 
 impl fmt::Display for Summary {
@@ -97,6 +101,7 @@ impl Summary {
             ShardChange::Split { .. } => &mut self.splits,
             ShardChange::Absorb { .. } => &mut self.merges,
             ShardChange::Cancel { .. } => &mut self.cancelled,
+            ShardChange::Close { .. } => &mut self.closings,
             ShardChange::Retire { .. } => &mut self.deletions,
             ShardChange::Activate { .. } => &mut self.activations,
             ShardChange::SetTime { .. } => &mut self.times_set,

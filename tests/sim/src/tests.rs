@@ -3,6 +3,7 @@
 mod bugs;
 mod divergence;
 mod failover;
+mod keyspaces;
 mod leases;
 mod members;
 mod retention;
@@ -36,6 +37,7 @@ const CALM: Climate = Climate {
     merge: 0.0,
     delete: 0.0,
     create: 0.0,
+    keyspaces: 0.0,
     activate: 0.0,
     set_time: 0.0,
     fail_replica: 0.0,

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use raft_kv_topology::{ShardChange, ShardRecord, Slot, SlotRange};
+use raft_kv_topology::{KeyspaceId, ShardChange, ShardRecord, Slot, SlotRange};
 use raft_lite::{Epoch, GroupId, Index};
 
 use crate::machine::EntryId;
@@ -23,7 +23,7 @@ pub(crate) struct NewestOwner {
     /// The highest epoch that was seen of each shard.
     epochs: BTreeMap<GroupId, Epoch>,
     /// The newest owner of each slot, and its highest epoch as such.
-    owners: BTreeMap<Slot, (GroupId, Epoch)>,
+    owners: BTreeMap<(KeyspaceId, Slot), (GroupId, Epoch)>,
 }
 
 impl NewestOwner {
@@ -55,6 +55,7 @@ impl NewestOwner {
             *seen = epoch;
             let came_by_change = self.born.contains_key(&group) || !record.absorbed.is_empty();
             for slot in record.slots.iter().flat_map(SlotRange::slots) {
+                let slot = (record.keyspace.id, slot);
                 let (before, until) = *self.owners.entry(slot).or_insert((group, epoch));
                 let is_right = match came_by_change {
                     _ if before == group => true,

@@ -15,6 +15,7 @@ enum Part {
     Nothing,
     Target(MergeId),
     Source(MergeId),
+    Closed(MergeId),
     Deletion,
 }
 
@@ -36,7 +37,7 @@ impl OneMergeAtATime {
         }
         let after = after(*part, change);
         let Some(after) = after else { panic!("group {group}, {part:?}, went through {change:?}") };
-        if let Part::Target(merge) | Part::Source(merge) = after {
+        if let Part::Target(merge) | Part::Source(merge) | Part::Closed(merge) = after {
             let is_new = !self.ended.contains(&(group, merge));
             assert!(is_new, "{merge:?} has ended in group {group} and begins again");
         }
@@ -49,17 +50,20 @@ impl OneMergeAtATime {
 
 /// What a shard takes part in after a change; `None` if the change must not take effect.
 fn after(before: Part, change: Option<&ShardChange>) -> Option<Part> {
-    use ShardChange::{Absorb, Cancel, Freeze, Prepare, Retire, Unfreeze};
+    use ShardChange::{Absorb, Cancel, Close, Freeze, Prepare, Retire, Unfreeze};
     match (before, change) {
         (Part::Nothing, Some(Prepare { merge, .. })) => Some(Part::Target(*merge)),
         (Part::Nothing, Some(Freeze { merge, .. })) => Some(Part::Source(*merge)),
+        (Part::Nothing, Some(Close { deletion })) => Some(Part::Closed(*deletion)),
         (Part::Nothing, Some(Retire { .. })) => Some(Part::Deletion),
         (Part::Nothing, Some(Absorb { .. })) => None,
         (Part::Nothing, _) => Some(Part::Nothing),
         (Part::Target(own), Some(Absorb { merge, .. } | Cancel { merge, .. })) => {
             (own == *merge).then_some(Part::Nothing)
         }
-        (Part::Source(own), Some(Unfreeze { merge })) => (own == *merge).then_some(Part::Nothing),
+        (Part::Source(own) | Part::Closed(own), Some(Unfreeze { merge })) => {
+            (own == *merge).then_some(Part::Nothing)
+        }
         _ => None,
     }
 }

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use raft_kv_topology::{ShardRecord, Slot, SlotRange};
+use raft_kv_topology::{KeyspaceId, ShardRecord, Slot, SlotRange};
 use raft_lite::{GroupId, NodeId};
 
 #[derive(Default)]
 pub(crate) struct ServingExclusivity {
     /// Who would serve a slot now.
-    servers: BTreeMap<Slot, (NodeId, GroupId)>,
+    servers: BTreeMap<(KeyspaceId, Slot), (NodeId, GroupId)>,
 }
 
 impl ServingExclusivity {
@@ -20,6 +20,7 @@ impl ServingExclusivity {
     pub(crate) fn note(&mut self, node: NodeId, record: &ShardRecord) {
         let group = record.group;
         for slot in record.slots.iter().flat_map(SlotRange::slots) {
+            let slot = (record.keyspace.id, slot);
             let other = self.servers.insert(slot, (node, group));
             assert!(
                 other.is_none(),

@@ -7,26 +7,26 @@
 
 use std::collections::BTreeMap;
 
-use crate::machine::Place;
+use crate::{keyspaces::KeyspaceSlot, machine::Place};
 
 #[derive(Default)]
 pub(crate) struct SlotAgreement {
     /// The number of each write, and the index that it was shown.
-    writes: BTreeMap<(u32, Place), (u64, u64)>,
+    writes: BTreeMap<(KeyspaceSlot, Place), (u64, u64)>,
 }
 
 impl SlotAgreement {
-    pub(crate) fn check(&mut self, slot: u32, place: Place, write: (u64, u64)) {
+    pub(crate) fn check(&mut self, slot: KeyspaceSlot, place: Place, write: (u64, u64)) {
         let before = self.writes.range((slot, Place::default())..(slot, place)).next_back();
         if let Some((_, (_, shown))) = before {
-            assert!(*shown <= write.1, "slot {slot} was shown index {shown} before {}", write.1);
+            assert!(*shown <= write.1, "slot {slot:?} was shown index {shown} before {}", write.1);
         }
         let first = *self.writes.entry((slot, place)).or_insert(write);
-        assert_eq!(first, write, "slot {slot} has two writes at {place:?}");
+        assert_eq!(first, write, "slot {slot:?} has two writes at {place:?}");
     }
 
     /// All writes that took effect, and their places.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (u32, Place, u64)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (KeyspaceSlot, Place, u64)> {
         self.writes.iter().map(|((slot, place), (number, _))| (*slot, *place, *number))
     }
 }

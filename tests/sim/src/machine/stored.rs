@@ -208,7 +208,8 @@ impl Stored {
         }
         let shown = record.shown_index(state.applied.index);
         let lacked_key = takes_key(record) && command.key.is_none();
-        outcome.events.push(Event::Wrote { slot: command.slot, place, number, shown, lacked_key });
+        let slot = (record.keyspace.id, command.slot);
+        outcome.events.push(Event::Wrote { slot, place, number, shown, lacked_key });
         Ok(place)
     }
 

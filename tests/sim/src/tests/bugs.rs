@@ -27,6 +27,9 @@ fn storm(bug: &str, seed: u64) {
         "read index on frozen source" | "read overtakes change" => {
             shards::shuffle_shards(seed);
         }
+        "merge crosses keyspaces" | "retry ignores the keyspace" => {
+            keyspaces::churn_keyspaces(seed);
+        }
         "election over change of members" => members::strand_voters(seed),
         "removed replica goes at once" => members::lose_the_one_who_knows(seed),
         "lost voter comes back" => members::lose_a_disk(seed),

@@ -67,7 +67,13 @@ fn no_absorb_is_proposed_for_a_source_whose_plugin_changed_meanwhile() {
     change(
         &mut sim,
         source,
-        &ShardChange::Activate { plugin, allowance, force: false, restores: None },
+        &ShardChange::Activate {
+            plugin,
+            allowance,
+            config: Default::default(),
+            force: false,
+            restores: None,
+        },
     );
     sim.await_steps("changed", |sim| {
         let shards = &sim.meta.shards;
