@@ -3,18 +3,19 @@
 #
 # Usage: scripts/build-plugins.sh [--out DIR] [--all | PLUGIN...]
 #
-#   PLUGIN     a folder of plugins/, such as `lock`; `kv`, the default plugin, unless given
+#   PLUGIN     a folder of plugins/, such as `lock`; those that ship with the node unless given
 #   --all      all of them; a plugin in C only if there is a clang that builds for wasm32
-#   --out DIR  where the modules go, plugins/dist unless given. That folder is for kv.wasm alone, so
-#              that other plugins need it.
+#   --out DIR  where the modules go, plugins/dist unless given. That folder is for the shipped plugins
+#              alone, so the others require this option.
 #
-# kv.wasm is committed, so that only who changes the plugin or the SDK needs a compiler for
+# The shipped modules are committed, so only a change to them or to the SDK needs a compiler for
 # wasm32. Either of two will do: rustup's, or Debian's packages, which build the standard library
 # from source. Exit codes: 0 built, 2 bad usage, 3 no compiler for wasm32.
 set -eu
 
 cd "$(dirname "$0")/.."
 root=$PWD
+shipped='kv lock queue ledger'
 out=
 all=
 plugins=
@@ -44,13 +45,16 @@ if [ -n "$all" ]; then
         [ ! -f "$folder/Cargo.toml" ] && [ ! -f "$folder/Makefile" ] || plugins="$plugins $name"
     done
 fi
-plugins=${plugins:-kv}
+plugins=${plugins:-$shipped}
 if [ -z "$out" ]; then
-    case $plugins in
-        kv | ' kv') out=plugins/dist ;;
-        *) echo "build-plugins: plugins/dist is for kv.wasm alone; say where the others go with --out" >&2
-           exit 2 ;;
-    esac
+    out=plugins/dist
+    for plugin in $plugins; do
+        case " $shipped " in
+            *" $plugin "*) ;;
+            *) echo "build-plugins: $plugin does not ship with the node; say where it goes with --out" >&2
+               exit 2 ;;
+        esac
+    done
 fi
 
 target=wasm32-unknown-unknown

@@ -88,6 +88,8 @@ RAFTKV_STATIC_ASSERT(sizeof(void *) == 4, "plugins are built for wasm32");
 #define RAFTKV_MAX_ROUTING_KEY_LEN UINT32_C(65536)
 /* No caller's name is longer. */
 #define RAFTKV_MAX_CALLER_LEN UINT32_C(64)
+/* No configuration is longer. */
+#define RAFTKV_MAX_CONFIG_LEN UINT32_C(4096)
 
 /* How much a line of the log matters. */
 #define RAFTKV_LOG_ERROR UINT32_C(0)
@@ -99,7 +101,7 @@ RAFTKV_STATIC_ASSERT(sizeof(void *) == 4, "plugins are built for wasm32");
 typedef struct raftkv_context {
     uint64_t log_index; /* index of the entry; queries: of the last one applied */
     uint64_t time_ms;   /* replicated time, milliseconds since 1970-01-01 UTC; only an operator sets it back */
-    uint32_t slot;      /* whose keys the command sees */
+    uint32_t slot;      /* whose keys the command sees; from 0 in its keyspace */
     uint32_t position;  /* of the command in its entry, from 0 */
     union {
         uint64_t generation; /* 0 at first; changes with a restore, a rebuild or a recovery */
@@ -187,6 +189,10 @@ RAFTKV_IMPORT(key) int64_t raftkv_key(void *buf, uint32_t cap);
  * is none, which must get the least rights. Only the commands of a module that calls this carry their
  * callers in the log, and it requires a cluster at feature level 2. */
 RAFTKV_IMPORT(caller) int64_t raftkv_caller(void *buf, uint32_t cap);
+
+/* The configuration that the plugin was activated with: a size of 0 to RAFTKV_MAX_CONFIG_LEN. It requires
+ * feature level 3. */
+RAFTKV_IMPORT(config) int64_t raftkv_config(void *buf, uint32_t cap);
 
 /* 1 if a routing key falls into the running command's slot, else 0. It requires feature level 3. */
 RAFTKV_IMPORT(in_slot) int32_t raftkv_in_slot(const void *key, uint32_t key_len);

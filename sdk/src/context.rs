@@ -24,7 +24,7 @@ pub struct Place {
     /// Replicated time in milliseconds since 1970-01-01 UTC. It goes back only when an operator sets
     /// the shard's time: use `saturating_sub` for the time since a stored one.
     pub time_ms: u64,
-    /// The slot the command runs in.
+    /// The slot the command runs in, counted from 0 in its keyspace.
     pub slot: u32,
     /// Position of the command among those of its entry, from 0.
     pub position: u32,
@@ -134,6 +134,18 @@ impl<'h> QueryContext<'h> {
         self.backend.caller()
     }
 
+    /// The configuration that the plugin was activated with: at most
+    /// [`MAX_CONFIG_LEN`](crate::MAX_CONFIG_LEN) bytes in a format of the plugin's choice, empty if none
+    /// was given. It changes at one log index on all replicas, and the host does not validate it.
+    ///
+    /// A plugin that calls this requires a cluster at feature level 3.
+    #[must_use]
+    pub fn config(&self) -> Buffer {
+        let mut config = Buffer::new();
+        self.backend.config(&mut config);
+        config
+    }
+
     /// The value of `key`, if it has one.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Buffer> {
@@ -181,7 +193,7 @@ impl<'h> QueryContext<'h> {
         self.place().time_ms
     }
 
-    /// The slot whose keys this command sees.
+    /// The slot whose keys this command sees, counted from 0 in its keyspace.
     #[must_use]
     #[inline]
     pub fn slot(&self) -> u32 {

@@ -37,6 +37,7 @@ mod raw {
         pub fn context(buf: *mut u8, cap: usize) -> i64;
         pub fn key(buf: *mut u8, cap: usize) -> i64;
         pub fn caller(buf: *mut u8, cap: usize) -> i64;
+        pub fn config(buf: *mut u8, cap: usize) -> i64;
         pub fn in_slot(key: *const u8, key_len: usize) -> u32;
         pub fn log(level: u32, ptr: *const u8, len: usize);
         pub fn abort(ptr: *const u8, len: usize) -> !;
@@ -154,6 +155,13 @@ impl Backend<'_> {
             unsafe { raw::caller(buf, cap) }
         });
         String::from_utf8(name).ok().filter(|_| is_known)
+    }
+
+    pub fn config(&self, config: &mut Vec<u8>) {
+        append(config, |buf, cap| {
+            // SAFETY: `append` gives a buffer of `cap` bytes.
+            unsafe { raw::config(buf, cap) }
+        });
     }
 
     pub fn is_in_slot(&self, key: &[u8]) -> bool {

@@ -96,7 +96,7 @@ pub use formats::Json;
 #[cfg(feature = "prost")]
 pub use formats::Prost;
 pub use layout::{Layout, Step, StepFn, TakeoverFn};
-pub use limits::{MAX_CALLER_LEN, MAX_KEY_LEN, MAX_OPEN_SCANS, MAX_VALUE_LEN};
+pub use limits::{MAX_CALLER_LEN, MAX_CONFIG_LEN, MAX_KEY_LEN, MAX_OPEN_SCANS, MAX_VALUE_LEN};
 pub use machine::{Failure, Migrate, Migration, Response, StateMachine};
 pub use random::Random;
 pub use scan::{Row, Rows, Scan, ScanRange};

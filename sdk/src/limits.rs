@@ -11,3 +11,6 @@ pub const MAX_OPEN_SCANS: usize = 16;
 
 /// The longest name of a caller, in bytes.
 pub const MAX_CALLER_LEN: usize = 64;
+
+/// The longest configuration, in bytes.
+pub const MAX_CONFIG_LEN: usize = 4096;

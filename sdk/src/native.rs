@@ -33,6 +33,11 @@ pub trait Host {
         None
     }
 
+    /// The plugin's configuration; empty if it has none.
+    fn plugin_config(&self) -> &[u8] {
+        &[]
+    }
+
     /// Whether a routing key falls into the running command's slot. On a host with one slot, all do.
     fn is_in_slot(&self, _key: &[u8]) -> bool {
         true
@@ -174,6 +179,10 @@ impl<'h> Backend<'h> {
 
     pub(crate) fn caller(&self) -> Option<String> {
         self.0.borrow().caller().map(str::to_owned)
+    }
+
+    pub(crate) fn config(&self, config: &mut Vec<u8>) {
+        config.extend_from_slice(self.0.borrow().plugin_config());
     }
 
     pub(crate) fn is_in_slot(&self, key: &[u8]) -> bool {

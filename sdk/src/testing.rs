@@ -18,9 +18,9 @@ use std::vec::IntoIter;
 use self::record::{Ran, Record};
 use crate::native::{self, Backend, Host, append_row, row_len};
 use crate::{
-    Context, Decode, Encode, Failure, Layout, Level, MAX_CALLER_LEN, MAX_KEY_LEN, MAX_OPEN_SCANS,
-    MAX_VALUE_LEN, Migrate, Migration, Place, Response, ScanRange, StateMachine, Typed,
-    TypedMachine,
+    Context, Decode, Encode, Failure, Layout, Level, MAX_CALLER_LEN, MAX_CONFIG_LEN, MAX_KEY_LEN,
+    MAX_OPEN_SCANS, MAX_VALUE_LEN, Migrate, Migration, Place, Response, ScanRange, StateMachine,
+    Typed, TypedMachine,
 };
 
 /// The keys and values of one slot.
@@ -55,6 +55,7 @@ pub struct TestHost<M> {
     slot: u32,
     key: Vec<u8>,
     caller: Option<String>,
+    config: Vec<u8>,
     log_index: u64,
     generation: u64,
     time_ms: u64,
@@ -73,6 +74,7 @@ impl<M: StateMachine> TestHost<M> {
             slot: 0,
             key: b"key".to_vec(),
             caller: None,
+            config: Vec::new(),
             log_index: 0,
             generation: 0,
             time_ms: 0,
@@ -124,6 +126,19 @@ impl<M: StateMachine> TestHost<M> {
         let is_valid = |name: &str| name.is_ascii() && (1..=MAX_CALLER_LEN).contains(&name.len());
         assert!(name.is_none_or(is_valid), "a caller has 1 to {MAX_CALLER_LEN} ASCII characters");
         self.caller = name.map(str::to_owned);
+    }
+
+    /// Sets the configuration of the commands, queries and migrations that follow. It is empty at first.
+    ///
+    /// # Panics
+    /// If it is longer than [`MAX_CONFIG_LEN`]: a node refuses that.
+    pub fn set_config(&mut self, config: impl AsRef<[u8]>) {
+        let config = config.as_ref();
+        assert!(
+            config.len() <= MAX_CONFIG_LEN,
+            "a configuration has at most {MAX_CONFIG_LEN} bytes"
+        );
+        self.config = config.to_vec();
     }
 
     /// Sends what follows to another slot.
@@ -223,6 +238,7 @@ impl<M: StateMachine> TestHost<M> {
             place,
             key,
             caller,
+            config: &self.config,
             generation: self.generation,
             stored,
             undo: Vec::new(),
@@ -248,6 +264,7 @@ impl<M: StateMachine> TestHost<M> {
                 input,
                 key,
                 caller,
+                config: &self.config,
             };
             record.ran(&ran, &result, &written);
         }
@@ -326,6 +343,7 @@ struct Command<'a> {
     place: Place,
     key: &'a [u8],
     caller: Option<&'a str>,
+    config: &'a [u8],
     generation: u64,
     stored: &'a mut KeySpace,
     /// Each key written and its value before, in the order of the writes.
@@ -372,6 +390,10 @@ impl Host for Command<'_> {
 
     fn caller(&self) -> Option<&str> {
         self.caller
+    }
+
+    fn plugin_config(&self) -> &[u8] {
+        self.config
     }
 
     fn is_in_slot(&self, key: &[u8]) -> bool {

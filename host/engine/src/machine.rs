@@ -50,6 +50,8 @@ mod query_storage;
 mod replicas;
 mod restore;
 mod sessions;
+mod shipped;
+mod sizes;
 mod snapshots;
 mod tally;
 
@@ -63,16 +65,16 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
-use raft_lite::{GroupDescriptor, GroupId};
+use raft_lite::{GroupDescriptor, GroupId, TENANT_THREADS, Tenant};
 use tokio::sync::watch;
 
 use crate::{
     meta::{META_GROUP, MetaState},
     storage::{
-        Allowance, ApplyState, MAX_SLOTS, PluginId, ShardRecord, Slot, SlotRange, SnapshotFolders,
-        Storage, StorageError, WriteSet,
+        Allowance, ApplyState, MAX_SLOTS, PluginId, ShardDescriptor, ShardRecord, Slot, SlotRange,
+        SnapshotFolders, Storage, StorageError, WriteSet,
     },
-    wasm::{Limits, PluginModule},
+    wasm::{Environment, Limits, PluginModule},
 };
 
 pub use activation::{CarriedOver, NotCarriedOver, RowSample, Trial};
@@ -89,7 +91,7 @@ pub use log_tail::{apply_log_tail, read_log};
 pub use meter::{PluginCounts, PluginMeter};
 use overlays::Overlays;
 pub use plugin_storage::OverlayStorage;
-pub use plugins::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id};
+pub use plugins::{ExecutorCounts, PluginFileError, PluginStore, plugin_id};
 pub use query::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader};
 pub use query::{RowBlock, ShardRows};
 pub use query_storage::MAX_SCAN_TIME;
@@ -97,6 +99,8 @@ pub use raft_kv_topology::{Refusal, ShardChange};
 use replicas::Replicas;
 use sessions::Sessions;
 pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after, session_cache_items};
+pub use shipped::{DEFAULT_PLUGIN, SHIPPED_PLUGINS, shipped_plugin};
+use sizes::{Size, Sizes};
 use snapshots::Snapshots;
 use tally::SharedTally;
 pub use tally::Tally;
@@ -120,6 +124,8 @@ pub struct Shard {
     outdated: AtomicBool,
     /// The state hash at some indexes, to be compared with the other replicas'.
     checkpoints: Arc<Mutex<Checkpoints>>,
+    /// The size of its data. Counted anew whenever the slots change.
+    size: Arc<Mutex<Size>>,
 }
 
 /// What gives a shard's commands their meaning.
@@ -151,6 +157,7 @@ impl Shard {
             switching: AtomicBool::new(false),
             outdated: AtomicBool::new(false),
             checkpoints: Arc::default(),
+            size: Arc::default(),
         }
     }
 
@@ -194,6 +201,11 @@ impl Shard {
         self.plugin.as_ref().map_or(0, |plugin| plugin.tally.lock().usual_fuel())
     }
 
+    /// Its keyspace, for scheduling.
+    fn tenant(&self) -> Tenant {
+        Tenant(self.record.keyspace.id.0)
+    }
+
     /// The same replica with another record.
     fn with_record(&self, record: ShardRecord) -> Shard {
         Shard {
@@ -207,13 +219,14 @@ impl Shard {
             switching: AtomicBool::new(false),
             outdated: AtomicBool::new(false),
             checkpoints: Arc::clone(&self.checkpoints),
+            size: Arc::clone(&self.size),
         }
     }
 
     /// The same replica with other slots. What was known of the clients of those that it
     /// had, or has got, is known no more.
     fn with_slots(&self, record: ShardRecord) -> Shard {
-        Shard { sessions: Arc::default(), ..self.with_record(record) }
+        Shard { sessions: Arc::default(), size: Arc::default(), ..self.with_record(record) }
     }
 
     /// Whether it is the replica that it was, and has had its slots all along.
@@ -242,6 +255,7 @@ pub struct Machine {
     plugins: Arc<PluginStore>,
     replicas: Arc<Replicas>,
     snapshots: Snapshots,
+    sizes: Sizes,
     differed: Differed,
     /// Held while what is on record changes, and with it `replicas`.
     changing: Mutex<()>,
@@ -275,8 +289,11 @@ pub struct Threads {
 
 impl Threads {
     /// Plugin executors that so many threads need.
-    pub fn executors(&self) -> usize {
-        2 * self.appliers + 1 + 2 * self.servers
+    pub fn executors(&self) -> ExecutorCounts {
+        ExecutorCounts {
+            required: 2 * self.appliers + 1 + 2 * self.servers,
+            optional: TENANT_THREADS * self.appliers,
+        }
     }
 }
 
@@ -295,6 +312,7 @@ impl Machine {
         let snapshots = Snapshots::start(snapshots, &storage, &plugins, &replicas);
         let machine = Machine {
             snapshots: snapshots.map_err(OpenError::Thread)?,
+            sizes: Sizes::start(&storage, &replicas).map_err(OpenError::Thread)?,
             replicas,
             differed: Differed::default(),
             changing: Mutex::default(),
@@ -303,7 +321,7 @@ impl Machine {
             storage,
             meta: watch::Sender::default(),
             fresh_from,
-            appliers: pool(2 * threads.appliers + 1),
+            appliers: pool(plugins.engine().max_executors() - 2 * threads.servers),
             applying: Applying::default(),
             inline_readers: InlineReaders::new(plugins.engine().clone(), threads.servers),
             long_readers: pool(threads.servers),
@@ -488,6 +506,13 @@ pub fn limits_of(Allowance { fuel, memory_bytes, fresh_instances }: Allowance) -
         memory_bytes: if memory_bytes == 0 { default.memory_bytes } else { memory_bytes as usize },
         fresh_instances,
     }
+}
+
+/// A shard's keyspace, as its plugin sees it.
+#[inline]
+fn environment_of(shard: &ShardDescriptor) -> Environment {
+    let config = (!shard.config.is_empty()).then(|| shard.config.clone());
+    Environment { first_slot: shard.keyspace.first.0, slots: shard.keyspace.slots, config }
 }
 
 /// Why the shards on record can not be opened.

@@ -13,8 +13,8 @@ use std::{
 use bytes::Bytes;
 use raft_kv_engine::OverlayStorage;
 use raft_kv_sandbox::{
-    Call, Executor, FailureKind, HostError, Limits, ModuleError, PluginEngine, PluginModule,
-    PluginResult, PluginStorage, QueryResult, Reuse, Seed, idle_module,
+    Call, Environment, Executor, FailureKind, HostError, Limits, ModuleError, PluginEngine,
+    PluginModule, PluginResult, PluginStorage, QueryResult, Reuse, Seed, idle_module,
 };
 use raft_kv_storage::{Overlay, ReadView, Storage, StorageError, StorageOptions, WriteSet};
 use serde::Serialize;
@@ -189,6 +189,7 @@ impl<'a> Bench<'a> {
         self.index += 1;
         Call {
             slot: 0,
+            environment: Environment::configured(command.config.clone()),
             index: self.index,
             time_ms: START_MS + self.index,
             position: 0,

@@ -21,6 +21,8 @@ pub struct Command {
     pub key: Bytes,
     /// The name of the user who sends it, if any.
     pub caller: Option<Bytes>,
+    /// The plugin's configuration when it runs.
+    pub config: Bytes,
     /// Its bytes.
     pub payload: Bytes,
     /// Its replicated time, in milliseconds since 1970.
@@ -30,7 +32,13 @@ pub struct Command {
 impl Command {
     /// A command with the default key and time.
     pub fn new(payload: Bytes) -> Self {
-        Command { key: Bytes::from_static(FIRST_KEY), caller: None, payload, time_ms: START_MS }
+        Command {
+            key: Bytes::from_static(FIRST_KEY),
+            caller: None,
+            config: Bytes::new(),
+            payload,
+            time_ms: START_MS,
+        }
     }
 }
 
@@ -103,7 +111,12 @@ pub fn read(path: &Path) -> Result<Vec<Command>, CommandsError> {
         } else if !text.is_empty() && !text.starts_with('#') {
             time_ms = time_ms.saturating_add(step_ms);
             let payload = text_or_hex(text).map_err(wrong)?;
-            commands.push(Command { key: key.clone(), caller: caller.clone(), payload, time_ms });
+            commands.push(Command {
+                key: key.clone(),
+                caller: caller.clone(),
+                time_ms,
+                ..Command::new(payload)
+            });
         }
     }
     match commands.is_empty() {

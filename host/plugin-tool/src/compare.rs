@@ -7,8 +7,8 @@ use std::{fs, path::Path};
 
 use bytes::Bytes;
 use raft_kv_sandbox::{
-    Call, Executor, FailureKind, HostError, Limits, MAX_MESSAGE_BYTES, MemoryStorage, PluginEngine,
-    PluginFailure, PluginModule, PluginResult, QueryResult, Reuse, Seed, Writes,
+    Call, Environment, Executor, FailureKind, HostError, Limits, MAX_MESSAGE_BYTES, MemoryStorage,
+    PluginEngine, PluginFailure, PluginModule, PluginResult, QueryResult, Reuse, Seed, Writes,
 };
 
 use super::determinism::{Came, shown_bytes};
@@ -73,6 +73,7 @@ struct RecordedCall {
     input: Vec<u8>,
     key: Vec<u8>,
     caller: Option<Vec<u8>>,
+    config: Vec<u8>,
 }
 
 /// What doing it again came to.
@@ -166,11 +167,22 @@ struct Host<'a> {
 
 impl Host<'_> {
     fn run(&mut self, what: What, recorded: &RecordedCall) -> Result<Came, HostError> {
-        let RecordedCall { slot, index, time_ms, position, generation, seed, input, key, caller } =
-            recorded.clone();
+        let RecordedCall {
+            slot,
+            index,
+            time_ms,
+            position,
+            generation,
+            seed,
+            input,
+            key,
+            caller,
+            config,
+        } = recorded.clone();
         let seed = Seed::Given(seed);
         let call = Call {
             slot,
+            environment: Environment::configured(config.into()),
             index,
             time_ms,
             position,
@@ -255,6 +267,7 @@ fn take(record: &mut Record, open: &mut Option<Open>, line: &str) -> Option<()> 
                 key: bytes(fields.next().unwrap_or("."))?,
                 caller: value(fields.next().unwrap_or("-"))?,
                 generation: fields.next().unwrap_or("0").parse().ok()?,
+                config: bytes(fields.next().unwrap_or("."))?,
             };
             *open = Some(Open { what, call, result: None, writes: Writes::new() });
         }
@@ -334,6 +347,17 @@ mod tests {
             let difference = compared(lines).difference.unwrap();
             assert!(difference.contains(words), "{lines}: {difference}");
         }
+    }
+
+    #[test]
+    fn a_call_is_replayed_with_its_configuration() {
+        let module = each(
+            "(call $respond (i32.const 0) (i32.wrap_i64 (call $config (i32.const 0) (i32.const 9))))",
+        );
+        let lines =
+            "apply 3 1 0 0 SEED . 6b - 0 6162; ok 6162; done; query 3 1 0 0 SEED .; ok .; done";
+        let report = run(engine(), &module, &[record(lines)]).unwrap();
+        assert_eq!(report, Report { hosts: 1, commands: 1, queries: 1, difference: None });
     }
 
     #[test]

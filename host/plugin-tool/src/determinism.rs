@@ -9,8 +9,8 @@ use std::{fmt, mem, ops::Range};
 
 use bytes::Bytes;
 use raft_kv_sandbox::{
-    Call, Executor, FailureKind, HostError, Limits, MemoryStorage, PluginEngine, PluginFailure,
-    PluginModule, PluginResult, Reuse, Seed, Writes,
+    Call, Environment, Executor, FailureKind, HostError, Limits, MemoryStorage, PluginEngine,
+    PluginFailure, PluginModule, PluginResult, Reuse, Seed, Writes,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
@@ -197,9 +197,10 @@ impl Tester<'_> {
 
     fn call(&self, place: usize) -> Call {
         let index = place as u64 + 1;
-        let Command { key, caller, payload, time_ms } = self.commands[place].clone();
+        let Command { key, caller, config, payload, time_ms } = self.commands[place].clone();
         Call {
             slot: 0,
+            environment: Environment::configured(config),
             index,
             time_ms,
             position: 0,

@@ -17,6 +17,7 @@ pub(crate) fn each(body: &str) -> PluginModule {
         (import "raftkv_v1" "next_command" (func $next_command (param i32 i32) (result i64)))
         (import "raftkv_v1" "put" (func $put (param i32 i32 i32 i32)))
         (import "raftkv_v1" "respond" (func $respond (param i32 i32)))
+        (import "raftkv_v1" "config" (func $config (param i32 i32) (result i64)))
         (memory (export "memory") 1)
         (func $command (param $n i32) {body})
         (func $run (local $n i64)

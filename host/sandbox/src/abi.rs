@@ -22,6 +22,8 @@ pub(super) const MIGRATE: &str = "migrate";
 pub(super) const KEY: &str = "key";
 /// The import by which a module asks for the callers of its commands.
 pub(super) const CALLER: &str = "caller";
+/// The import by which a module reads its configuration.
+pub(super) const CONFIG: &str = "config";
 /// The import that tells whether a routing key falls into the running command's slot.
 pub(super) const IN_SLOT: &str = "in_slot";
 
@@ -77,7 +79,7 @@ const fn import(
 }
 
 /// Every import there is.
-pub(super) const IMPORTS: [ImportType; 17] = [
+pub(super) const IMPORTS: [ImportType; 18] = [
     import("next_command", &[I32, I32], &[I64]),
     import("exchange", &[I32, I32, I32, I32, I32], &[I64]),
     import("get", &[I32, I32, I32, I32], &[I64]),
@@ -92,6 +94,7 @@ pub(super) const IMPORTS: [ImportType; 17] = [
     import("context", &[I32, I32], &[I64]),
     import(KEY, &[I32, I32], &[I64]),
     import(CALLER, &[I32, I32], &[I64]),
+    import(CONFIG, &[I32, I32], &[I64]),
     import(IN_SLOT, &[I32, I32], &[I32]),
     import("log", &[I32, I32, I32], &[]),
     import("abort", &[I32, I32], &[]),

@@ -54,6 +54,8 @@ pub struct ModuleInfo {
     pub takes_key: bool,
     /// Whether it imports `caller`: its commands then carry their callers in the log.
     pub takes_caller: bool,
+    /// Whether it imports `config`.
+    pub takes_config: bool,
     /// Whether it imports `in_slot`.
     pub checks_slots: bool,
 }
@@ -134,6 +136,7 @@ fn examine_wanted<'a>(
         startup: Startup::of(&outline, &stack),
         has_migrate: outline.export(abi::MIGRATE).is_some(),
         takes_key: outline.imports.iter().any(|import| import.1 == abi::KEY),
+        takes_config: outline.imports.iter().any(|import| import.1 == abi::CONFIG),
         checks_slots: outline.imports.iter().any(|import| import.1 == abi::IN_SLOT),
         takes_caller: outline.imports.iter().any(|import| import.1 == abi::CALLER),
     };

@@ -14,6 +14,7 @@ use wasmtime::{
 
 use super::check::MAX_TABLES;
 use super::error::HostError;
+use super::executor::{LEAST_KEPT_BYTES, MAX_KEPT_BYTES};
 use super::limits::{
     MAX_FRAME_BYTES, MAX_LOG_LINES_PER_SECOND, MAX_RECURSION_BYTES, MAX_STRAIGHT_STACK_BYTES,
     MAX_TABLE_ELEMENTS,
@@ -47,8 +48,11 @@ const MEMORY_RESERVATION_BYTES: u64 = 4 << 30;
 /// Address space behind it that faults. Covers the constant offsets of loads and stores.
 const MEMORY_GUARD_BYTES: u64 = 32 << 20;
 
-/// Instances that one executor keeps, of as many modules, if there is address space for them.
-const MAX_KEPT_INSTANCES: usize = 4;
+/// Places in the pool for the instances that one executor keeps: the first number that the address space
+/// allows. With the highest, the executor's bound on bytes is always reached first.
+const KEPT_PLACES: [usize; 4] = [MAX_KEPT_BYTES / LEAST_KEPT_BYTES, 16, 8, ENOUGH_PLACES];
+/// One for each shipped plugin. An executor gets fewer only with a warning.
+const ENOUGH_PLACES: usize = 4;
 /// The pool leaves the rest of the process at least the address space of this many instances.
 const SPARE_INSTANCES: usize = 2;
 /// Bytes of an instance's own records: twice what a module at all limits of the checks needs, mostly 32 bytes
@@ -61,8 +65,8 @@ const KEPT_RESIDENT_BYTES: usize = 64 << 10;
 /// Free places in the pool that may hold such bytes.
 const MAX_WARM_PLACES: u32 = 8;
 
-/// Gives the slot of a routing key, once it is set.
-pub(super) type SlotRule = Arc<OnceLock<Box<dyn Fn(&[u8]) -> u32 + Send + Sync>>>;
+/// Gives the slot of a routing key among a keyspace's slots, once it is set.
+pub(super) type SlotRule = Arc<OnceLock<Box<dyn Fn(&[u8], u32) -> u32 + Send + Sync>>>;
 
 /// Compiles and runs plugins. One per process; clones share it.
 #[derive(Clone)]
@@ -77,12 +81,20 @@ pub struct PluginEngine {
 
 impl PluginEngine {
     /// Sets up the engine, with room for the instances of `max_executors` executors at a time.
-    /// Each costs 20 GiB of address space, but no memory. Where that is not to be had, executors keep
+    /// Each costs 133 GiB of address space, but no memory. Where that is not to be had, executors keep
     /// fewer instances, down to none at 4 GiB each.
     ///
     /// # Errors
     /// If wasmtime refuses the settings on this machine, or there is too little address space.
     pub fn new(max_executors: usize) -> Result<PluginEngine, HostError> {
+        PluginEngine::with_optional(max_executors, 0)
+    }
+
+    /// [`PluginEngine::new`] with room for `optional` more executors, unless address space is short.
+    ///
+    /// # Errors
+    /// As for [`PluginEngine::new`].
+    pub fn with_optional(required: usize, optional: usize) -> Result<PluginEngine, HostError> {
         let config = config().map_err(HostError::Engine)?;
         let pooled = |instances: usize| {
             let mut config = config.clone();
@@ -90,23 +102,35 @@ impl PluginEngine {
             config
         };
         // An executor has those that it keeps, and the one in use.
-        let instances = |kept: usize| max_executors.saturating_mul(kept + 1);
-        let with_spare = |kept: usize| instances(kept).saturating_add(SPARE_INSTANCES);
-        let fits = |kept: &usize| Engine::new(&pooled(with_spare(*kept))).is_ok();
-        let Some(kept) = (0..=MAX_KEPT_INSTANCES).rev().find(fits) else {
+        let instances = |(executors, kept): (usize, usize)| executors.saturating_mul(kept + 1);
+        let with_spare = |size| instances(size).saturating_add(SPARE_INSTANCES);
+        let fits = |size: &(usize, usize)| Engine::new(&pooled(with_spare(*size))).is_ok();
+        let wanted = required.saturating_add(optional);
+        let roomy = KEPT_PLACES.into_iter().map(|kept| (wanted, kept));
+        let short = (0..=ENOUGH_PLACES).rev().map(|kept| (required, kept));
+        let Some((executors, kept)) = roomy.chain(short).find(fits) else {
             // Any failure without a pool has another cause.
             PluginEngine::for_compiling()?;
-            return Err(HostError::AddressSpace { bytes: address_space(with_spare(0)) });
+            return Err(HostError::AddressSpace {
+                bytes: address_space(with_spare((required, 0))),
+            });
         };
-        if kept < MAX_KEPT_INSTANCES {
+        let enough_gib = address_space(with_spare((wanted, ENOUGH_PLACES))).div_ceil(1 << 30);
+        if kept < ENOUGH_PLACES {
             tracing::warn!(
                 "address space is short, so each thread keeps {kept} plugin instances instead of \
-                 {MAX_KEPT_INSTANCES}, which can slow calls: allow {} GiB (ulimit -v), or lower \
+                 {ENOUGH_PLACES} or more, which can slow calls: allow {} GiB (ulimit -v), or lower \
                  server.threads",
-                address_space(with_spare(MAX_KEPT_INSTANCES)).div_ceil(1 << 30)
+                enough_gib
+            );
+        } else if executors < wanted {
+            tracing::warn!(
+                "the address space has room for {executors} plugin executors instead of {wanted}, so \
+                 busy keyspaces can delay others: allow {enough_gib} GiB (ulimit -v), or lower \
+                 server.threads"
             );
         }
-        PluginEngine::with(&pooled(instances(kept)), Seats::new(max_executors, kept))
+        PluginEngine::with(&pooled(instances((executors, kept))), Seats::new(executors, kept))
     }
 
     /// Sets up an engine that compiles and runs nothing: it takes up no address space.
@@ -133,10 +157,15 @@ impl PluginEngine {
         })
     }
 
-    /// Sets the cluster's mapping of routing keys to slots, before any command runs. Only the first
-    /// call counts. Without one, all keys share a slot.
-    pub fn set_slot_rule(&self, slot_of: impl Fn(&[u8]) -> u32 + Send + Sync + 'static) {
+    /// Sets the mapping of a routing key and a number of slots to a slot, before any command runs. Only the
+    /// first call counts. Without one, all keys share a slot.
+    pub fn set_slot_rule(&self, slot_of: impl Fn(&[u8], u32) -> u32 + Send + Sync + 'static) {
         self.slots.get_or_init(|| Box::new(slot_of));
+    }
+
+    /// The number of executors that it has room for.
+    pub fn max_executors(&self) -> usize {
+        self.seats.max
     }
 
     pub(super) fn engine(&self) -> &Engine {

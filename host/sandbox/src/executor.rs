@@ -15,7 +15,9 @@ use super::state::{Call, Entry, Job};
 use super::storage::PluginStorage;
 
 /// Linear memory that kept instances may hold together between batches.
-const MAX_KEPT_MEMORY_BYTES: usize = 32 << 20;
+pub(super) const MAX_KEPT_BYTES: usize = 32 << 20;
+/// An instance counts as at least this much, for its tables, records and place in the pool.
+pub(super) const LEAST_KEPT_BYTES: usize = 1 << 20;
 /// Work before the first pull recurs with each clean call. Beyond this it counts for scheduling, though
 /// never for a result.
 const FREE_SETUP_FUEL: u64 = 100_000;
@@ -378,8 +380,11 @@ impl Executor {
 
     /// Drops the least recently used instances until the rest are within their bounds.
     fn trim(&mut self) {
+        let bytes = |kept: &(ModuleHash, Instance)| kept.1.memory_bytes().max(LEAST_KEPT_BYTES);
+        // One that cannot stay must not displace those of other keyspaces first.
+        self.kept.pop_if(|last| bytes(last) > MAX_KEPT_BYTES);
         while self.kept.len() > self.seat.kept_instances()
-            || self.kept_memory_bytes() > MAX_KEPT_MEMORY_BYTES
+            || self.kept.iter().map(bytes).sum::<usize>() > MAX_KEPT_BYTES
         {
             self.kept.remove(0);
         }

@@ -17,7 +17,7 @@ use super::engine::SlotRule;
 use super::error::{FailureKind, HostError, Stop};
 use super::fuel::{self, charge};
 use super::limits::{MAX_LOG_LINE_BYTES, MAX_MESSAGE_BYTES, MAX_RESPONSE_BYTES};
-use super::state::{GuestState, Phase};
+use super::state::{Call, GuestState, Phase};
 use super::storage::ScanRange;
 
 type Guest<'a> = Caller<'a, GuestState>;
@@ -43,6 +43,7 @@ pub(super) fn link(linker: &mut Linker<GuestState>, slots: SlotRule) -> wasmtime
         .func_wrap(module, "context", context)?
         .func_wrap(module, abi::KEY, routing_key)?
         .func_wrap(module, abi::CALLER, caller)?
+        .func_wrap(module, abi::CONFIG, config)?
         .func_wrap(module, abi::IN_SLOT, move |guest: Guest<'_>, key: u32, len: u32| {
             in_slot(guest, &slots, key, len)
         })?
@@ -441,16 +442,26 @@ fn context(mut guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64> {
     Ok(deliver(&mut memory[buffer], &context))
 }
 
-fn routing_key(mut guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64> {
+/// Delivers bytes that belong to the running call. Absent ones read as empty.
+fn part_of_call(
+    mut guest: Guest<'_>,
+    what: &str,
+    (buf, cap): (u32, u32),
+    part: impl FnOnce(&Call) -> Option<&[u8]>,
+) -> wasmtime::Result<i64> {
     let fuel = guest.get_fuel()?;
     let (memory, state) = parts(&mut guest)?;
-    state.running(abi::KEY)?;
-    let buffer = window(memory, abi::KEY, buf, cap)?;
-    let key = state.call().and_then(|call| call.key.as_deref()).unwrap_or_default();
-    let left = fuel::pay(fuel, fuel::CALL + fuel::moved(key.len()), state)?;
-    let size = deliver(&mut memory[buffer], key);
+    state.running(what)?;
+    let buffer = window(memory, what, buf, cap)?;
+    let bytes = state.call().and_then(part).unwrap_or_default();
+    let left = fuel::pay(fuel, fuel::CALL + fuel::moved(bytes.len()), state)?;
+    let size = deliver(&mut memory[buffer], bytes);
     guest.set_fuel(left)?;
     Ok(size)
+}
+
+fn routing_key(guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64> {
+    part_of_call(guest, abi::KEY, (buf, cap), |call| call.key.as_deref())
 }
 
 fn in_slot(mut guest: Guest<'_>, slots: &SlotRule, key: u32, len: u32) -> wasmtime::Result<u32> {
@@ -459,22 +470,20 @@ fn in_slot(mut guest: Guest<'_>, slots: &SlotRule, key: u32, len: u32) -> wasmti
     state.running(abi::IN_SLOT)?;
     let key = key_window(memory, key, len)?;
     let left = fuel::pay(fuel, fuel::CALL + fuel::moved(key.len()), state)?;
-    let own = state.call().map(|call| call.slot);
-    let is_inside = slots.get().is_none_or(|slot_of| own == Some(slot_of(&memory[key])));
+    let is_inside = slots.get().zip(state.call()).is_none_or(|(slot_of, call)| {
+        slot_of(&memory[key], call.environment.slots) == call.relative_slot()
+    });
     guest.set_fuel(left)?;
     Ok(is_inside.into())
 }
 
-fn caller(mut guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64> {
-    let fuel = guest.get_fuel()?;
-    let (memory, state) = parts(&mut guest)?;
-    state.running(abi::CALLER)?;
-    let buffer = window(memory, abi::CALLER, buf, cap)?;
-    let name = state.call().and_then(|call| call.caller.as_deref()).unwrap_or_default();
-    let left = fuel::pay(fuel, fuel::CALL + fuel::moved(name.len()), state)?;
-    let size = if name.is_empty() { abi::NONE } else { deliver(&mut memory[buffer], name) };
-    guest.set_fuel(left)?;
-    Ok(size)
+fn config(guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64> {
+    part_of_call(guest, abi::CONFIG, (buf, cap), |call| call.environment.config.as_deref())
+}
+
+fn caller(guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64> {
+    let size = part_of_call(guest, abi::CALLER, (buf, cap), |call| call.caller.as_deref())?;
+    Ok(if size == 0 { abi::NONE } else { size })
 }
 
 fn log(mut guest: Guest<'_>, level: u32, ptr: u32, len: u32) -> wasmtime::Result<()> {
@@ -485,7 +494,7 @@ fn log(mut guest: Guest<'_>, level: u32, ptr: u32, len: u32) -> wasmtime::Result
     }
     charge(&mut guest, fuel::CALL + fuel::moved(line.len()))?;
     let (memory, state) = parts(&mut guest)?;
-    let slot = state.call().map(|call| call.slot);
+    let slot = state.call().map(Call::relative_slot);
     state.log.write(level, slot, &clip(&memory[line], MAX_LOG_LINE_BYTES));
     Ok(())
 }

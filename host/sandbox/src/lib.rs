@@ -66,6 +66,7 @@ mod artifact;
 mod call_graph;
 mod check;
 mod engine;
+mod environment;
 mod error;
 mod executor;
 mod frame;
@@ -100,6 +101,7 @@ pub use check::{
     MAX_MODULE_BYTES, ModuleInfo, check as check_module, check_wanted, interface_faults,
 };
 pub use engine::PluginEngine;
+pub use environment::Environment;
 pub use error::{FailureKind, HostError, ModuleError, PluginFailure, PluginResult, StorageError};
 pub use executor::{BatchOutcome, Executor, QueryOutcome, QueryResult, Reuse, SingleOutcome};
 pub use idle::idle_module;

@@ -14,6 +14,7 @@ use raft_kv_common::bounds::Bound;
 use wasmtime::{Memory, ResourceLimiter};
 
 use super::abi;
+use super::environment::Environment;
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult, Stop};
 use super::limits::{
     Limits, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, MAX_TABLE_ELEMENTS, MAX_WRITES, MAX_WRITTEN_BYTES,
@@ -27,8 +28,10 @@ use super::storage::{Detached, PluginStorage, ScanId};
 /// One command or query, as the plugin gets it.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// The slot it runs in.
+    /// The storage's slot that it runs in, one of its keyspace's.
     pub slot: u32,
+    /// Its keyspace.
+    pub environment: Environment,
     /// The log index of its entry; for a query the applied index of the state that it reads.
     pub index: u64,
     /// Replicated time in milliseconds since 1970-01-01 UTC.
@@ -49,6 +52,11 @@ pub struct Call {
 }
 
 impl Call {
+    /// The slot as the plugin sees it.
+    pub(super) fn relative_slot(&self) -> u32 {
+        self.slot - self.environment.first_slot
+    }
+
     /// The 64 bytes that `context` writes.
     pub(super) fn context(&self) -> [u8; abi::CONTEXT_BYTES] {
         let mut out = [0; abi::CONTEXT_BYTES];
@@ -63,7 +71,7 @@ impl Call {
         let mut out = [0; abi::PLACE_BYTES];
         out[0..8].copy_from_slice(&self.index.to_le_bytes());
         out[8..16].copy_from_slice(&self.time_ms.to_le_bytes());
-        out[16..20].copy_from_slice(&self.slot.to_le_bytes());
+        out[16..20].copy_from_slice(&self.relative_slot().to_le_bytes());
         out[20..24].copy_from_slice(&self.position.to_le_bytes());
         out
     }

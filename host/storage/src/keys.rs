@@ -1,7 +1,7 @@
 //! What the stored keys look like.
 //!
 //! ```text
-//! slot (2 bytes, big endian, below 0x4000) | space (1 byte) | the plugin's key
+//! slot (2 bytes, big endian, below 0xFE00) | space (1 byte) | the plugin's key
 //! 0xFFFF | kind (1 byte) | group (8 bytes, big endian)
 //! 0xFFFF | 'm' | 0 (8 bytes) | the key of a row of the cluster's state
 //! ```

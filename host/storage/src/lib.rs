@@ -10,6 +10,7 @@
 
 #![deny(unsafe_code)]
 
+mod byte_count;
 mod db;
 mod fence;
 mod flushes;
@@ -25,6 +26,7 @@ mod view;
 mod write_buffer;
 mod write_set;
 
+pub use byte_count::ByteCount;
 pub use db::{Storage, StorageError, StorageOptions};
 pub use fence::Fence;
 pub use garbage::Garbage;

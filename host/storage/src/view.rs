@@ -102,7 +102,7 @@ impl OwnedSnapshot {
     }
 
     /// Iterates within `bounds`, which `options` must have as well.
-    fn iterate(&self, bounds: &ScanBounds, mut options: ReadOptions) -> RowIterator<'_> {
+    pub(super) fn iterate(&self, bounds: &ScanBounds, mut options: ReadOptions) -> RowIterator<'_> {
         options.set_snapshot(&self.snapshot);
         RowIterator::new(self.storage.db.raw_iterator_opt(options), Some(&self.buffered), bounds)
     }

@@ -6,7 +6,7 @@
 //! ```text
 //! machine NAME                          the type of the state machine
 //! row SLOT KEY VALUE|-                  the test itself changed what is stored
-//! apply|query|migrate SLOT INDEX TIME POSITION SEED INPUT ROUTING-KEY CALLER|- GENERATION
+//! apply|query|migrate SLOT INDEX TIME POSITION SEED INPUT ROUTING-KEY CALLER|- GENERATION CONFIG
 //! ok RESPONSE  or  failed CODE MESSAGE  what that came to
 //! wrote KEY VALUE|-                     each key that it wrote, in order
 //! done
@@ -43,6 +43,7 @@ pub(super) struct Ran<'a> {
     pub(super) input: &'a [u8],
     pub(super) key: &'a [u8],
     pub(super) caller: Option<&'a str>,
+    pub(super) config: &'a [u8],
 }
 
 impl Record {
@@ -87,8 +88,10 @@ impl Record {
         let (seed, input, key) = (hex(&ran.seed), hex(ran.input), hex(ran.key));
         let caller = ran.caller.map_or_else(|| "-".to_owned(), |name| hex(name.as_bytes()));
         let mut lines = format!(
-            "{} {slot} {log_index} {time_ms} {position} {seed} {input} {key} {caller} {}\n",
-            ran.what, ran.generation
+            "{} {slot} {log_index} {time_ms} {position} {seed} {input} {key} {caller} {} {}\n",
+            ran.what,
+            ran.generation,
+            hex(ran.config)
         );
         lines += &match result {
             Ok(response) => format!("ok {}\n", hex(response)),

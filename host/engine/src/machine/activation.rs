@@ -11,12 +11,12 @@ mod trial;
 use std::{any::Any, ops::ControlFlow, sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use raft_lite::{Entry, GroupId};
+use raft_lite::{Entry, GroupId, Tenant};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    Machine, OverlayStorage, Shard, ShardChange, ShardPlugin, executors::ExecutorPool, limits_of,
-    plugins::Readiness,
+    Machine, OverlayStorage, Shard, ShardChange, ShardPlugin, environment_of,
+    executors::ExecutorPool, limits_of, plugins::Readiness,
 };
 use crate::{
     storage::{
@@ -166,6 +166,21 @@ pub enum NotCarriedOver {
         /// The slot.
         slot: u32,
     },
+    /// It does too much in a single slot.
+    #[error(
+        "`migrate` of {by} {does} in slot {slot} alone, allowed are {limit}, and a slot cannot be \
+         split: carry values over as they are used, or in steps by commands"
+    )]
+    SlotTooLarge {
+        /// Name and version of the plugin that carries over.
+        by: String,
+        /// The slot.
+        slot: u32,
+        /// What it does too much of.
+        does: &'static str,
+        /// How much it may.
+        limit: u64,
+    },
     /// It does too much for one entry.
     #[error(
         "`migrate` of {by} {does} in this shard, allowed are {limit}: split the shard first, or \
@@ -204,7 +219,7 @@ impl Machine {
         let module = self.plugins.module(&after.plugin)?;
         let from = shard.module().ok_or("it has no plugin")?;
         let view = ReadView::Latest(Arc::clone(&self.storage));
-        let before = shard.record.allowance;
+        let before = &shard.record.shard;
         let switch = Switch { record: after, before, from, to: &module, state, entropy, force };
         let mut overlay = Overlay::new(view.clone());
         let carried = match switch.carry_over(&self.appliers, &view, &mut overlay)? {
@@ -245,6 +260,25 @@ impl Machine {
         }
     }
 
+    /// Why a module could run no command within an allowance, if so.
+    ///
+    /// # Errors
+    /// If this node cannot try it.
+    pub fn try_limits(
+        &self,
+        module: &PluginModule,
+        allowance: Allowance,
+    ) -> Result<Option<NotCarriedOver>, AnyError> {
+        let (limits, plugin) = (limits_of(allowance), module.to_string());
+        if let Err(failure) =
+            self.long_readers.run(|executor| executor.try_start(module, &limits))?
+        {
+            return Ok(Some(NotCarriedOver::NeverStarts { plugin, failure }));
+        }
+        let failure = self.long_readers.run(|executor| executor.try_first_call(module, &limits))?;
+        Ok(failure.map(|failure| NotCarriedOver::TakesNoCommand { plugin, failure }))
+    }
+
     /// What switching a shard to a plugin would do, tried on the present state.
     ///
     /// # Errors
@@ -254,6 +288,7 @@ impl Machine {
         group: GroupId,
         plugin: &PluginId,
         allowance: Allowance,
+        config: Bytes,
         force: bool,
     ) -> Result<Trial, AnyError> {
         let module = self.plugins.module(plugin)?;
@@ -264,21 +299,14 @@ impl Machine {
             return Err("the shard's plugin is being changed".into());
         }
         let from = shard.module().ok_or("it has no plugin")?;
-        let limits = limits_of(allowance);
-        let started = self.long_readers.run(|executor| executor.try_start(&module, &limits))?;
-        if let Err(failure) = started {
-            return Ok(NotCarriedOver::NeverStarts { plugin: module.to_string(), failure }.into());
+        match self.try_limits(&module, allowance)? {
+            Some(NotCarriedOver::TakesNoCommand { .. }) if force => {}
+            Some(refusal) => return Ok(refusal.into()),
+            None => {}
         }
-        if !force
-            && let Some(failure) =
-                self.long_readers.run(|executor| executor.try_first_call(&module, &limits))?
-        {
-            let plugin = module.to_string();
-            return Ok(NotCarriedOver::TakesNoCommand { plugin, failure }.into());
-        }
-        let record = ShardDescriptor { allowance, ..shard.record.shard.clone() };
+        let record = ShardDescriptor { allowance, config, ..shard.record.shard.clone() };
         let view = ReadView::Snapshot(snapshot);
-        let (before, state) = (shard.record.allowance, shard.applied());
+        let (before, state) = (&shard.record.shard, shard.applied());
         let switch =
             Switch { record: &record, before, from, to: &module, state, entropy: None, force };
         switch.trial(&self.long_readers, &view)
@@ -288,8 +316,8 @@ impl Machine {
 /// A switch of a shard from one plugin to another.
 struct Switch<'a> {
     record: &'a ShardDescriptor,
-    /// The allowance of `from`.
-    before: Allowance,
+    /// The shard as `from` runs it.
+    before: &'a ShardDescriptor,
     from: &'a PluginModule,
     to: &'a PluginModule,
     /// That of the entry which switches.
@@ -320,17 +348,18 @@ impl Switch<'_> {
         let Accounting::V1 = migration.module.info().manifest.accounting;
         for (position, slot) in slots_with_data(self.record, view).enumerate() {
             let slot = slot?;
+            let shown = self.record.keyspace.relative(slot);
             let call = self.call(slot, position, migration.request.clone());
             let (by, left) = (migration.module.to_string(), MAX_FUEL.saturating_sub(done.fuel));
             let fuel =
                 match self.migrate_slot(executors, &migration, (call, left), view, overlay)? {
                     Ok(fuel) => fuel,
                     Err(failure) if failure.kind != FailureKind::OutOfFuel => {
-                        return Ok(Err(NotCarriedOver::Failed { by, slot: slot.0, failure }));
+                        return Ok(Err(NotCarriedOver::Failed { by, slot: shown, failure }));
                     }
                     // A split would gain this slot only the fuel that the earlier ones used.
                     Err(_) if done.fuel < MAX_FUEL / 10 => {
-                        return Ok(Err(NotCarriedOver::Endless { by, slot: slot.0 }));
+                        return Ok(Err(NotCarriedOver::Endless { by, slot: shown }));
                     }
                     Err(_) => {
                         let (does, limit) = ("uses more fuel", MAX_FUEL);
@@ -338,11 +367,14 @@ impl Switch<'_> {
                     }
                 };
             let (rows, bytes) = overlay.written(slot);
+            if let Some((does, limit)) = excess(rows, bytes) {
+                return Ok(Err(NotCarriedOver::SlotTooLarge { by, slot: shown, does, limit }));
+            }
             done.slots += 1;
             done.rows += rows;
             done.bytes += bytes;
             done.fuel += fuel;
-            if let Some((does, limit)) = excess(&done) {
+            if let Some((does, limit)) = excess(done.rows, done.bytes) {
                 return Ok(Err(NotCarriedOver::TooMuch { by, does, limit }));
             }
         }
@@ -355,7 +387,7 @@ impl Switch<'_> {
         &self,
         executors: &ExecutorPool,
         migration: &Migration<'_>,
-        (call, fuel_per_command): (Call, u64),
+        (mut call, fuel_per_command): (Call, u64),
         view: &ReadView,
         overlay: &mut Overlay,
     ) -> Result<Result<u64, PluginFailure>, AnyError> {
@@ -363,12 +395,16 @@ impl Switch<'_> {
         let mut limits = Limits { fuel_per_command, ..limits_of(self.record.allowance) };
         if module.hash() == self.from.hash() {
             // The version that goes runs `migrate`, and may need more than the one that comes.
-            limits.memory_bytes = limits.memory_bytes.max(limits_of(self.before).memory_bytes);
+            limits.memory_bytes =
+                limits.memory_bytes.max(limits_of(self.before.allowance).memory_bytes);
+            // It may not understand the other version's configuration.
+            call.environment = environment_of(self.before);
         }
+        let tenant = Tenant(self.record.keyspace.id.0);
         let taken = std::mem::replace(overlay, Overlay::new(view.clone()));
         let storage = Box::new(OverlayStorage(taken));
-        let BatchOutcome { mut results, storage, fuel, .. } =
-            executors.run(|executor| executor.migrate(module, &limits, call, storage))?;
+        let BatchOutcome { mut results, storage, fuel, .. } = executors
+            .run_for(tenant, |executor| executor.migrate(module, &limits, call, storage))?;
         let storage: Box<dyn Any> = storage;
         let storage = storage.downcast::<OverlayStorage>();
         *overlay = storage.expect("the executor gives back what it was given").0;
@@ -383,6 +419,7 @@ impl Switch<'_> {
         let (index, position) = (self.state.applied.index, position as u32);
         Call {
             slot: slot.0,
+            environment: environment_of(self.record),
             index: self.record.shown_index(index),
             time_ms: self.state.time_ms,
             position,
@@ -416,10 +453,10 @@ pub(super) fn slots_with_data(
 }
 
 /// What a migration has done too much of, and how much it may.
-fn excess(done: &CarriedOver) -> Option<(&'static str, u64)> {
+fn excess(rows: u64, bytes: u64) -> Option<(&'static str, u64)> {
     match () {
-        () if done.rows > MAX_ROWS => Some(("writes more rows", MAX_ROWS)),
-        () if done.bytes > MAX_BYTES => Some(("writes more bytes", MAX_BYTES)),
+        () if rows > MAX_ROWS => Some(("writes more rows", MAX_ROWS)),
+        () if bytes > MAX_BYTES => Some(("writes more bytes", MAX_BYTES)),
         () => None,
     }
 }

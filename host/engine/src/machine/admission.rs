@@ -12,6 +12,7 @@ use raft_lite::{
 use super::{
     Machine, Shard,
     apply::{change_members, in_service, is_membership},
+    environment_of,
     sessions::{Admission, BatchRows, MAX_ENTRY_BYTES},
 };
 use crate::{
@@ -199,6 +200,7 @@ fn call(record: &ShardRecord, state: &ApplyState, position: usize, command: &Com
     let (index, position) = (state.applied.index.0, position as u32);
     Call {
         slot: command.slot,
+        environment: environment_of(record),
         index: record.shown_index(state.applied.index),
         time_ms: state.time_ms,
         position,

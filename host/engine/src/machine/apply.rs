@@ -11,7 +11,7 @@ use bytes::Bytes;
 use raft_lite::{
     ApplyError, ChangeScope, CommandFailure, CommandOutcome, Effects, Entry, EntryKind, Epoch,
     GroupDescriptor, GroupEntries, GroupId, Index, MembershipChange, Rejection, ReplicaId,
-    SnapshotMeta, SnapshotReply, StateMachine, Stopped,
+    SnapshotMeta, SnapshotReply, StateMachine, Stopped, Tenant,
 };
 
 use super::{
@@ -137,6 +137,10 @@ impl StateMachine for Machine {
 
     fn is_watched(&self, group: GroupId) -> bool {
         group == META_GROUP
+    }
+
+    fn tenant(&self, group: GroupId) -> Tenant {
+        self.shard(group).map_or(Tenant::DEFAULT, |shard| shard.tenant())
     }
 
     fn expensive_groups(&self) -> Vec<GroupId> {
@@ -302,7 +306,7 @@ impl Machine {
         let started = Instant::now();
         let outcome = self
             .appliers
-            .run(|executor| executor.apply(module, limits, calls, overlay))
+            .run_for(shard.tenant(), |executor| executor.apply(module, limits, calls, overlay))
             .map_err(|error| fail(&error))?;
         let BatchOutcome { results, output_bytes, storage, fuel, memory_bytes } = outcome;
         meter.count_commands(&results, fuel, started.elapsed());

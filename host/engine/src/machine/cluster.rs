@@ -248,11 +248,14 @@ impl Machine {
         self.storage.wipe(&record.slots)?;
         let mut writes = WriteSet::new();
         writes.put_record(&record);
-        writes.put_apply_state(record.group, &ApplyState { time_ms, ..ApplyState::INITIAL });
+        let state = ApplyState { time_ms, ..ApplyState::INITIAL };
+        writes.put_apply_state(record.group, &state);
         self.storage.write(writes)?;
         self.storage.flush()?;
         let descriptor = record.group_descriptor(INITIAL_POSITION);
-        self.add(record)?;
+        let shard = self.shard_of(record, state)?;
+        shard.note_empty();
+        self.replicas.put(shard);
         Ok(descriptor)
     }
 

@@ -94,6 +94,7 @@ fn involves_others(entry: &Entry) -> bool {
                 | ShardChange::SetTime { .. }
                 | ShardChange::Prepare { .. }
                 | ShardChange::Cancel { .. }
+                | ShardChange::Close { .. }
                 | ShardChange::Unfreeze { .. }
                 | ShardChange::Restore { step: RestoreStep::Open, .. })
         )

@@ -14,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::{
     compiler::{CompileError, Compiler, Job},
     meter::PluginMeter,
+    shipped_plugin,
 };
 use crate::{
     storage::{PluginId, draft_of, write_durably},
@@ -24,9 +25,6 @@ use crate::{
 /// long as it took.
 const TRY_AGAIN_AFTER: Duration = Duration::from_millis(500);
 const TRY_AGAIN_TIMES: u32 = 10;
-
-/// The key-value store, the plugin of every cluster that names no other.
-pub const DEFAULT_PLUGIN: &[u8] = include_bytes!("../../../../plugins/dist/kv.wasm");
 
 /// Why a plugin can not be used.
 #[derive(Debug, thiserror::Error)]
@@ -66,6 +64,14 @@ pub enum PluginFileError {
     /// The sandbox can not be set up.
     #[error(transparent)]
     Engine(#[from] HostError),
+}
+
+/// The executors that a node's threads use.
+#[derive(Clone, Copy, Debug)]
+pub struct ExecutorCounts {
+    pub(super) required: usize,
+    /// For the threads of the keyspaces other than `default`, which otherwise share the appliers' executors.
+    pub(super) optional: usize,
 }
 
 /// The folder of plugin modules, what was compiled of them, and what was counted of each.
@@ -112,14 +118,14 @@ impl PluginStore {
     /// most so many executors at once.
     pub fn open(
         folder: PathBuf,
-        max_executors: usize,
+        executors: ExecutorCounts,
         compiler: Compiler,
     ) -> Result<Self, PluginFileError> {
         fs::create_dir_all(&folder)
             .map_err(|source| PluginFileError::Io { path: folder.clone(), source })?;
         Ok(PluginStore {
             folder,
-            engine: PluginEngine::new(max_executors)?,
+            engine: PluginEngine::with_optional(executors.required, executors.optional)?,
             compiler,
             compiling: Mutex::default(),
             loaded: Mutex::default(),
@@ -133,10 +139,12 @@ impl PluginStore {
         self
     }
 
-    /// Sets the number of the cluster's slots, which decides the results of `in_slot`.
+    /// Sets the number of slots of the keyspace `default` for `in_slot`: its shards' records say 0.
     #[must_use]
-    pub fn with_slots(self, slots: u32) -> Self {
-        self.engine.set_slot_rule(move |key| raft_kv_topology::slot_of(key, slots).0);
+    pub fn with_slots(self, default_slots: u32) -> Self {
+        self.engine.set_slot_rule(move |key, slots| {
+            raft_kv_topology::slot_of(key, if slots == 0 { default_slots } else { slots }).0
+        });
         self
     }
 
@@ -228,15 +236,13 @@ impl PluginStore {
         Ok(module)
     }
 
-    /// The embedded module, if it is meant: its file is gone or damaged.
+    /// A shipped module, if one is meant: its file is gone or damaged.
     fn put_back(&self, id: &PluginId) -> Option<Vec<u8>> {
         let path = self.path(id);
-        if ModuleHash::of(DEFAULT_PLUGIN).0 != *id {
-            return None;
-        }
+        let module = shipped_plugin(id)?;
         tracing::warn!("the plugin file {} was gone or damaged, and is put back", path.display());
-        self.write(id, DEFAULT_PLUGIN).ok()?;
-        Some(DEFAULT_PLUGIN.to_vec())
+        self.write(id, module).ok()?;
+        Some(module.to_vec())
     }
 
     /// A module that was compiled earlier, if it still fits.

@@ -13,7 +13,7 @@ use raft_lite::{GroupId, Index};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    Machine, Shard, ShardPlugin,
+    Machine, Shard, ShardPlugin, environment_of,
     query_storage::{QueryStorage, ScanTimeOver, ScanTimes},
 };
 use crate::{
@@ -149,6 +149,11 @@ impl ShardReader {
         self.shard.takes_key()
     }
 
+    /// The shard's keyspace, as budgets know it.
+    pub fn tenant(&self) -> raft_lite::Tenant {
+        self.shard.tenant()
+    }
+
     /// The shard's replicated time in this state, in milliseconds since 1970.
     pub fn time_ms(&self) -> u64 {
         self.applied.time_ms
@@ -211,7 +216,7 @@ impl ShardReader {
         let run = |executor: &mut Executor| executor.query(module, limits, fuel, calls, storage);
         let outcome = match inline {
             true => self.machine.inline_readers.run(|reader| run(&mut reader.executor)),
-            false => self.machine.long_readers.run(run),
+            false => self.machine.long_readers.run_for(self.shard.tenant(), run),
         };
         if outcome.as_ref().is_err_and(is_incomplete) {
             if !inline {
@@ -245,6 +250,7 @@ impl ShardReader {
 pub(super) fn call_of(shard: &Shard, applied: &ApplyState, query: Query) -> Call {
     Call {
         slot: query.slot.0,
+        environment: environment_of(&shard.record),
         index: shard.record.shown_index(applied.applied.index),
         time_ms: applied.time_ms,
         position: 0,

@@ -4,9 +4,11 @@ mod bounds;
 mod conformance;
 mod flushes;
 mod keys;
+mod keyspaces;
 mod latest;
 mod meta_rows;
 mod refound;
+mod shipped;
 mod structural;
 mod tombstones;
 
@@ -40,7 +42,7 @@ fn open(folder: &Path) -> (Arc<Machine>, Arc<PluginStore>) {
     let storage = Storage::open(&folder.join("state"), options).unwrap();
     let plugins =
         PluginStore::open(folder.join("plugins"), THREADS.executors(), Compiler::Here).unwrap();
-    let plugins = Arc::new(plugins);
+    let plugins = Arc::new(plugins.with_slots(10));
     let snapshots = Arc::new(SnapshotFolders::open(folder.join("snapshots")).unwrap());
     let machine =
         Machine::open(Arc::new(storage), Arc::clone(&plugins), snapshots, THREADS, GroupId(0));

@@ -385,13 +385,20 @@ fn kept_instance_gets_half_of_the_memory() {
 }
 
 #[test]
-fn kept_instances_are_few() {
+fn kept_instances_are_bounded_by_their_bytes() {
     let mut executor = executor();
-    for i in 0..20 {
-        let module = each(&format!("(drop (i32.const {i}))"));
-        apply_to(&mut executor, &module, &[b""], TestStorage::default());
-        assert!(executor.kept_memory_bytes() <= 4 * (64 << 10));
+    let mut kept_pages_after = |number: usize, pages: usize| {
+        let memory = format!(r#"(memory (export "memory") {pages})"#);
+        let module = each_with(&memory, &format!("(drop (i32.const {number}))"));
+        let limits = crate::Limits { memory_bytes: 128 << 20, ..limits() };
+        executor.apply(&module, &limits, vec![call("")], Box::new(TestStorage::default())).unwrap();
+        executor.kept_memory_bytes() >> 16
+    };
+    for number in 1..=34 {
+        assert_eq!(kept_pages_after(number, 1), number.min(32));
     }
+    assert_eq!(kept_pages_after(0, 513), 32, "one that is too large displaces none");
+    assert_eq!(kept_pages_after(0, 480), 480 + 2);
 }
 
 #[test]

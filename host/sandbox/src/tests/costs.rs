@@ -1,7 +1,7 @@
 //! Fuel, to the unit: a replica that counts differently fails different commands.
 
 use super::support::*;
-use crate::{Executor, Limits, PluginModule, Reuse};
+use crate::{Call, Environment, Executor, Limits, PluginModule, Reuse};
 
 /// The least fuel that a command with this body succeeds with, on a storage with two rows.
 fn needs(body: &str) -> u64 {
@@ -132,4 +132,19 @@ fn scans_cost_by_the_row() {
 fn asking_for_the_caller_costs_one_host_call() {
     let asks = |import| format!("(drop (call {import} (i32.const 0) (i32.const 64)))");
     assert_eq!(needs(&asks("$caller")), needs(&asks("$routing_key")));
+}
+
+#[test]
+fn the_configuration_costs_one_host_call_and_its_bytes() {
+    let body = "(drop (call $config (i32.const 0) (i32.const 4096)))";
+    costs(body, 3 + 50);
+    let fuel = |len: usize| {
+        let calls =
+            vec![Call { environment: Environment::configured(vec![1; len].into()), ..call("") }];
+        executor()
+            .apply(&each(body), &limits(), calls, Box::new(TestStorage::default()))
+            .unwrap()
+            .fuel
+    };
+    assert_eq!(fuel(4096) - fuel(0), 4096 / 8);
 }

@@ -8,8 +8,8 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 
 use crate::{
-    Call, Executor, Limits, MemoryStorage, PluginEngine, PluginFailure, PluginModule, PluginResult,
-    PluginStorage, QueryResult, Reuse, RowFn, ScanId, ScanRange, Seed, StorageError,
+    Call, Environment, Executor, Limits, MemoryStorage, PluginEngine, PluginFailure, PluginModule,
+    PluginResult, PluginStorage, QueryResult, Reuse, RowFn, ScanId, ScanRange, Seed, StorageError,
 };
 
 pub(super) const SLOT: u32 = 7;
@@ -31,6 +31,7 @@ pub(super) const IMPORTS: &str = r#"
   (import "raftkv_v1" "log" (func $log (param i32 i32 i32)))
   (import "raftkv_v1" "abort" (func $abort (param i32 i32)))
   (import "raftkv_v1" "key" (func $routing_key (param i32 i32) (result i64)))
+  (import "raftkv_v1" "config" (func $config (param i32 i32) (result i64)))
   (import "raftkv_v1" "caller" (func $caller (param i32 i32) (result i64)))
 "#;
 
@@ -92,6 +93,7 @@ pub(super) fn call(payload: impl AsRef<[u8]>) -> Call {
     let payload = Bytes::copy_from_slice(payload.as_ref());
     Call {
         slot: SLOT,
+        environment: Environment::default(),
         index: 9,
         time_ms: 1_700_000_000_000,
         position: 0,

@@ -2,6 +2,7 @@
 //!
 //! Exit codes: see [`EXIT_CODES`].
 
+mod config;
 mod report;
 
 use std::{
@@ -17,7 +18,7 @@ use std::{
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use raft_kv::{
     author::{
-        bench, commands, compare, determinism, pitfalls,
+        bench, compare, determinism, pitfalls,
         project::{self, ProjectError},
         toolchain::{self, BuildError},
     },
@@ -31,6 +32,8 @@ use raft_kv::{
     },
 };
 use raft_kv_text::{escape, escape_lines, to_stderr};
+
+use config::Configuration;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -82,6 +85,8 @@ enum Action {
         /// The project's folder
         #[arg(default_value = ".")]
         dir: PathBuf,
+        #[command(flatten)]
+        config: Configuration,
     },
     /// Say whether a node would take a module, and if not why and what to do
     Check {
@@ -103,6 +108,8 @@ struct Try {
     /// Commands, one a line, as text or as hex:00ff
     #[arg(long, default_value = "commands.txt")]
     commands: PathBuf,
+    #[command(flatten)]
+    config: Configuration,
     /// Run them in many ways and compare: kept and fresh instances, differing batches
     #[arg(long)]
     determinism: bool,
@@ -115,7 +122,7 @@ struct Try {
         value_name = "DIR",
         num_args = 0..=1,
         default_missing_value = ".",
-        conflicts_with = "determinism"
+        conflicts_with_all = ["determinism", "config", "config_file"]
     )]
     compare: Option<PathBuf>,
     /// The Rust type of the module's state machine, if the tests use several
@@ -141,6 +148,8 @@ struct Measure {
     /// Queries in such a file; the commands unless given
     #[arg(long)]
     queries: Option<PathBuf>,
+    #[command(flatten)]
+    config: Configuration,
     /// How long each of the measurements takes, such as 500ms; a number alone is seconds
     #[arg(long, visible_alias = "seconds", default_value = "2s", value_parser = measuring_time)]
     duration: Duration,
@@ -230,13 +239,13 @@ fn run(action: Action) -> Result<(), Failure> {
             project::write_sdk(&dir)?;
             say(&format!("wrote the SDK to {}", dir.display()))
         }
-        Action::Build { dir } => build(&dir),
+        Action::Build { dir, config } => build(&dir, &config),
         Action::Check { module } => check(&module).map(drop),
         Action::Test(Try { module, compare: Some(dir), machine, .. }) => {
             compared(&module, &dir, machine.as_deref())
         }
-        Action::Test(Try { module, commands, determinism, seed, .. }) => {
-            test(&module, &commands, determinism.then_some(seed))
+        Action::Test(Try { module, commands, config, determinism, seed, .. }) => {
+            test(&module, &commands, &config, determinism.then_some(seed))
         }
         Action::Bench(measure) => measured(&measure),
     }
@@ -255,13 +264,13 @@ fn new(name: &str, dir: Option<PathBuf>, sdk: Option<PathBuf>) -> Result<(), Fai
     ))
 }
 
-fn build(dir: &Path) -> Result<(), Failure> {
+fn build(dir: &Path, config: &Configuration) -> Result<(), Failure> {
     let path = toolchain::build(dir)?;
     if !check(&path)?.reuses_instances() {
         return Ok(());
     }
     say("the module asks for instance reuse: testing its determinism with commands.txt")?;
-    let tested = test(&path, &dir.join("commands.txt"), Some(1));
+    let tested = test(&path, &dir.join("commands.txt"), config, Some(1));
     let aside = path.with_extension("wasm.rejected");
     if tested.is_err() && fs::rename(&path, &aside).is_ok() {
         say(&format!("do not upload this module; it was moved to {}", aside.display()))?;
@@ -312,6 +321,7 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
         ("migrate", if info.has_migrate { "yes" } else { "no" }.to_owned()),
         ("routing key", used(info.takes_key)),
         ("caller", used(info.takes_caller)),
+        ("config", used(info.takes_config)),
         ("cluster", level),
         ("source hash", sources),
         ("module hash", module.hash().to_string()),
@@ -340,10 +350,15 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
     Ok(module)
 }
 
-fn test(path: &Path, commands: &Path, seed: Option<u64>) -> Result<(), Failure> {
+fn test(
+    path: &Path,
+    commands: &Path,
+    config: &Configuration,
+    seed: Option<u64>,
+) -> Result<(), Failure> {
     let engine = engine()?;
     let (_, module) = load(path, &engine)?;
-    let read = commands::read(commands).map_err(|error| Failure::Usage(error.to_string()))?;
+    let read = config.commands(commands)?;
     let Some(seed) = seed else {
         show_plugin_log();
         for (command, came) in read.iter().zip(determinism::run_once(&engine, &module, &read)?) {
@@ -424,7 +439,7 @@ fn compared(path: &Path, dir: &Path, machine: Option<&str>) -> Result<(), Failur
 fn measured(measure: &Measure) -> Result<(), Failure> {
     let engine = engine()?;
     let (_, module) = load(&measure.module, &engine)?;
-    let read = |path: &Path| commands::read(path).map_err(|e| Failure::Usage(e.to_string()));
+    let read = |path: &Path| measure.config.commands(path);
     let commands = read(&measure.commands)?;
     let queries = measure.queries.as_deref().map(read).transpose()?;
     let plan = bench::Plan {

@@ -10,7 +10,7 @@ const SHOWN_BYTES: usize = 96;
 /// A row that a migration changes. Bytes outside printable ASCII are escaped, and `…` marks a cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowSample {
-    /// The row's slot.
+    /// The row's slot, counted from the first of its keyspace.
     pub slot: u32,
     /// Its key.
     pub key: String,
@@ -30,8 +30,9 @@ pub(super) fn samples(
     let mut samples = Vec::new();
     for slot in shard.slots.iter().flat_map(|range| range.slots()) {
         stored.begin(slot);
+        let shown = shard.keyspace.relative(slot);
         for (key, after) in migrated.writes(slot) {
-            samples.extend(stored.get(key, |before| sample(slot.0, key, before, after))?);
+            samples.extend(stored.get(key, |before| sample(shown, key, before, after))?);
             if samples.len() == MAX_SAMPLES {
                 return Ok(samples);
             }

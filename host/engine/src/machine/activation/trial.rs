@@ -50,8 +50,9 @@ impl Switch<'_> {
             carried => carried,
         };
         let samples = samples(self.record, view, &overlay)?;
-        if let Some(first) = samples.first().filter(|_| may_repeat)
-            && (self.is_patch() || self.repeats(executors, view, Slot(first.slot), &overlay)?)
+        let first = samples.first().map(|row| Slot(self.record.keyspace.first.0 + row.slot));
+        if let Some(first) = first.filter(|_| may_repeat)
+            && (self.is_patch() || self.repeats(executors, view, first, &overlay)?)
         {
             outcome = Err(NotCarriedOver::Repeated { from, to });
         }

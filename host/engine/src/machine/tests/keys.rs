@@ -33,7 +33,13 @@ fn switched_to(module: &str) -> Fixture {
     let module = wat::parse_str(module).unwrap();
     let plugin = fixture.machine.plugins().add(&module, Path::new("keyed")).unwrap();
     let allowance = Allowance::default();
-    let activate = ShardChange::Activate { plugin, allowance, force: true, restores: None };
+    let activate = ShardChange::Activate {
+        plugin,
+        allowance,
+        force: true,
+        config: Bytes::new(),
+        restores: None,
+    };
     let (kind, structural) = (EntryKind::Structural as i32, activate.encode());
     let activation = Entry { kind, structural, ..entry(6, 1, Vec::new()) };
     assert!(matches!(fixture.apply(vec![activation])[..], [CommandOutcome::Applied(_)]));

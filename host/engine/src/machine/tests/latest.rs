@@ -69,8 +69,16 @@ fn a_plugin_switch_between_read_and_verify_voids_the_reply() {
     let plugin = fixture.machine.plugins().add(&module, Path::new("a test")).unwrap();
     let before = read(&fixture, GROUP).unwrap();
     let allowance = Allowance::default();
-    fixture
-        .changed(GROUP, &ShardChange::Activate { plugin, allowance, force: true, restores: None });
+    fixture.changed(
+        GROUP,
+        &ShardChange::Activate {
+            plugin,
+            allowance,
+            force: true,
+            config: Bytes::new(),
+            restores: None,
+        },
+    );
     assert_eq!(before.verify(), None);
 }
 

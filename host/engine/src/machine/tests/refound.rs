@@ -182,6 +182,7 @@ fn an_uncommitted_activation_reaches_the_new_group_only_if_a_write_follows_it() 
         plugin: heir.plugin,
         allowance: Allowance { fuel, ..Allowance::default() },
         force: false,
+        config: Bytes::new(),
         restores: None,
     };
     let entries = [

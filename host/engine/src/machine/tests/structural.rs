@@ -327,7 +327,13 @@ fn fresh_instances_outlast_a_change_of_limits_and_a_merge() {
     let limit = |group, fuel, fresh_instances| {
         let plugin = fixture.record(group).plugin;
         let allowance = Allowance { fuel, memory_bytes: 0, fresh_instances };
-        let change = ShardChange::Activate { plugin, allowance, force: false, restores: None };
+        let change = ShardChange::Activate {
+            plugin,
+            allowance,
+            force: false,
+            config: Bytes::new(),
+            restores: None,
+        };
         fixture.changed(group, &change);
     };
     let is_fresh = |group| {

@@ -9,6 +9,7 @@ pub fn level_of_module(info: &ModuleInfo) -> (FeatureLevel, &'static str) {
     let features = [
         // Whether the module uses it, its level, and its name in a refusal.
         (info.manifest.layout.is_some(), FeatureLevel::PLATFORM, "a plugin with a layout number"),
+        (info.takes_config, FeatureLevel::PLATFORM, "a plugin that imports `config`"),
         (info.checks_slots, FeatureLevel::PLATFORM, "a plugin that imports `in_slot`"),
         (info.startup.has_initialisers(), FeatureLevel::PLATFORM, "a plugin with an initialiser"),
         (info.takes_caller, FeatureLevel::TRUST, "a plugin that imports `caller`"),

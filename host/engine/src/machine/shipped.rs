@@ -1,0 +1,19 @@
+//! The plugins that ship with the node. A module is stored and compiled only when a keyspace first uses it.
+
+use crate::{storage::PluginId, wasm::ModuleHash};
+
+/// The key-value store, the plugin of every cluster that names no other.
+pub static DEFAULT_PLUGIN: &[u8] = include_bytes!("../../../../plugins/dist/kv.wasm");
+
+/// The name and the module of each.
+pub static SHIPPED_PLUGINS: [(&str, &[u8]); 4] = [
+    ("kv", DEFAULT_PLUGIN),
+    ("lock", include_bytes!("../../../../plugins/dist/lock.wasm")),
+    ("queue", include_bytes!("../../../../plugins/dist/queue.wasm")),
+    ("ledger", include_bytes!("../../../../plugins/dist/ledger.wasm")),
+];
+
+/// The shipped module with this hash.
+pub fn shipped_plugin(id: &PluginId) -> Option<&'static [u8]> {
+    SHIPPED_PLUGINS.iter().map(|(_, module)| *module).find(|module| ModuleHash::of(module).0 == *id)
+}

@@ -1,0 +1,57 @@
+//! The committed modules in `plugins/dist` against the sources that they were built from.
+
+use std::process;
+
+use super::*;
+use crate::wasm::{ModuleHash, check_module};
+
+const ADVICE: &str = "run `make plugins` and commit plugins/dist";
+
+/// The SHA-256 of each version's module. A cluster refuses a second module under a version that it has,
+/// so the line of a released version never changes.
+const MODULES: [(&str, &str); 6] = [
+    // Released with commit fc02a1d.
+    ("kv 0.3.0", "8accf5b66043e4abcd8bc7ee50109705958ff3372a5544e750f2b316b5476d2b"),
+    // Released with commit 0d2f02e8.
+    ("kv 0.3.1", "fd01d4719f4bab0e17e9771a55fcecef605fa3973c11f5d93a50e7a89a54f847"),
+    ("kv 0.4.0", "9dffa358608eb85c53e5c2af317960d6d01fc32a6fc2ac1d39ea97741ff7ead3"),
+    ("lock 0.1.1", "ca4139c825cc8aee40c7d9512e71c2ec22b3af5b23ffe0467d7297dd1422cbc3"),
+    ("queue 0.1.1", "31c75f10c4c2c21cf2c5c4669d9b4fd37c372ac586feb74c909352876139da8e"),
+    ("ledger 0.1.1", "f2c2d1ff776143f8f1df552c65d439789b47a1f083203455f91389c658c73ce9"),
+];
+
+#[test]
+fn each_shipped_module_is_built_from_these_sources() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    for (name, module) in SHIPPED_PLUGINS {
+        let (manifest, folder) =
+            (check_module(module).unwrap().manifest, format!("plugins/{name}"));
+        let mut script = process::Command::new(root.join("scripts/plugin-source-hash.sh"));
+        let sources = String::from_utf8(script.arg(&folder).output().unwrap().stdout).unwrap();
+        let built_from = ModuleHash(manifest.source_hash.unwrap()).to_string();
+        assert_eq!(built_from, sources.trim(), "{name} is out of date: {ADVICE}");
+        assert_eq!((&*manifest.name, manifest.abi()), (name, "1"));
+        let package = std::fs::read_to_string(root.join(folder).join("Cargo.toml")).unwrap();
+        assert!(package.contains(&format!("\nversion = \"{}\"", manifest.version)), "{name}");
+    }
+}
+
+#[test]
+fn a_version_has_only_one_module() {
+    for (name, module) in SHIPPED_PLUGINS {
+        let version = format!("{name} {}", check_module(module).unwrap().manifest.version);
+        let listed: Vec<_> = MODULES.into_iter().filter(|(listed, _)| *listed == version).collect();
+        assert_eq!(
+            listed,
+            [(&*version, &*ModuleHash::of(module).to_string())],
+            "the module has changed: raise the version in plugins/{name}/Cargo.toml, {ADVICE}, and \
+             add a line to MODULES; replace a line only if its version was never released"
+        );
+    }
+}
+
+#[test]
+fn the_key_value_store_has_no_import_that_requires_a_feature_level() {
+    let info = check_module(DEFAULT_PLUGIN).unwrap();
+    assert!(!info.takes_config && !info.checks_slots && !info.takes_caller);
+}

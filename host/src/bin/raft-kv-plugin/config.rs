@@ -1,0 +1,53 @@
+//! The flags that give the plugin a configuration.
+
+use std::{
+    fs::File,
+    io::Read,
+    path::{Path, PathBuf},
+};
+
+use bytes::Bytes;
+use clap::Args;
+use raft_kv::author::commands::{self, Command};
+use raft_kv_proto::keyspace::MAX_CONFIG_BYTES;
+
+use super::Failure;
+
+#[derive(Debug, Args)]
+pub struct Configuration {
+    /// The configuration that the plugin reads when it runs here, at most 4 KiB; empty unless given
+    #[arg(long, value_name = "TEXT")]
+    config: Option<String>,
+    /// A file with that configuration, taken byte for byte
+    #[arg(long, value_name = "FILE", conflicts_with = "config")]
+    config_file: Option<PathBuf>,
+}
+
+impl Configuration {
+    /// Reads a file of commands, which are to run with this configuration.
+    pub(super) fn commands(&self, path: &Path) -> Result<Vec<Command>, Failure> {
+        let config = self.bytes()?;
+        let read = commands::read(path).map_err(|error| Failure::Usage(error.to_string()))?;
+        Ok(read.into_iter().map(|command| Command { config: config.clone(), ..command }).collect())
+    }
+
+    fn bytes(&self) -> Result<Bytes, Failure> {
+        let mut bytes = self.config.clone().unwrap_or_default().into_bytes();
+        if let Some(path) = &self.config_file {
+            File::open(path)
+                .and_then(|file| file.take(MAX_CONFIG_BYTES as u64 + 1).read_to_end(&mut bytes))
+                .map_err(|error| {
+                    Failure::Usage(format!(
+                        "cannot read the configuration {}: {error}",
+                        path.display()
+                    ))
+                })?;
+        }
+        if bytes.len() > MAX_CONFIG_BYTES {
+            return Err(Failure::Usage(format!(
+                "the configuration is too long: a node accepts at most {MAX_CONFIG_BYTES} bytes"
+            )));
+        }
+        Ok(bytes.into())
+    }
+}

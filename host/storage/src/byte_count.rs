@@ -1,0 +1,79 @@
+//! Counts the plugin's data in some slots by reading it, a part at a time.
+
+use std::time::{Duration, Instant};
+
+use raft_kv_topology::SlotRange;
+
+use super::{OwnedSnapshot, ScanBounds, StorageError, iterator::bounded, keys};
+
+/// A count of keys and values, uncompressed. It holds no snapshot between its parts.
+#[derive(Debug, Default)]
+pub struct ByteCount {
+    bytes: u64,
+    /// The stored key at which it goes on.
+    next: Vec<u8>,
+}
+
+impl ByteCount {
+    /// Counts on for about `time`, and at least one row. Gives the total once it is complete. Each call has
+    /// the same `ranges`, in ascending order.
+    pub fn advance(
+        &mut self,
+        snapshot: &OwnedSnapshot,
+        ranges: &[SlotRange],
+        time: Duration,
+    ) -> Result<Option<u64>, StorageError> {
+        let mut began = None;
+        for range in ranges {
+            let mut bounds = ScanBounds::whole_range(*range);
+            bounds.start = bounds.start.max(self.next.clone());
+            if bounds.start >= bounds.end {
+                continue;
+            }
+            let mut options = bounded([&bounds.start, &bounds.end]);
+            options.fill_cache(false);
+            let mut rows = snapshot.iterate(&bounds, options);
+            while let Some((key, value)) = rows.row()? {
+                match began {
+                    None => began = Some(Instant::now()),
+                    Some(began) if began.elapsed() < time => {}
+                    Some(_) => {
+                        self.next = key.to_vec();
+                        return Ok(None);
+                    }
+                }
+                if keys::is_data(key) {
+                    self.bytes += (key.len() - keys::DATA_PREFIX_LEN + value.len()) as u64;
+                }
+                rows.advance();
+            }
+        }
+        Ok(Some(self.bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{MAX_SLOTS, Slot, Storage, StorageOptions, WriteSet};
+
+    #[test]
+    fn a_count_in_parts_has_each_row_of_its_slots_once_and_no_session() {
+        let folder = tempfile::tempdir().unwrap();
+        let storage = Arc::new(Storage::open(folder.path(), StorageOptions::default()).unwrap());
+        for slot in [1, 2, 3, MAX_SLOTS - 1].map(Slot) {
+            storage.flush().unwrap();
+            let mut writes = WriteSet::new();
+            writes.put_row(slot, b"key", &[0; 97]);
+            writes.put_session((slot, 7), b"session");
+            storage.write(writes).unwrap();
+        }
+        let ranges = [(1, 3), (4, MAX_SLOTS)]
+            .map(|(start, end)| SlotRange { start: Slot(start), end: Slot(end) });
+        let (snapshot, mut count) = (OwnedSnapshot::new(storage), ByteCount::default());
+        let parts = [(); 6].map(|()| count.advance(&snapshot, &ranges, Duration::ZERO).unwrap());
+        assert_eq!(parts, [None, None, None, None, None, Some(300)]);
+    }
+}
