@@ -2,20 +2,18 @@
 //!
 //! Bytes that are not UTF-8 go into `key_base64` or `value_base64`, as in the HTTP API.
 
-use std::time::Instant;
+use std::{mem, time::Instant};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use raft_kv_client::{
-    Error as ClientError, Operation, Outcome, RaftKVClient, ScanStream, Versioned,
-};
+use raft_kv_client::{Operation, Outcome, RaftKVClient, ScanStream, Versioned};
 use raft_kv_proto::TokenBucket;
 use serde::Serialize;
 
 use crate::{
-    error::Result,
+    error::{Error, Result},
     options::{Options, Stage, wait_until},
-    patience::{Patience, persist},
+    patience::Patience,
 };
 
 /// A batch ends at this many keys, or at this many bytes of keys and values.
@@ -86,7 +84,7 @@ impl Export {
     /// The next lines, each with its line break; `None` after the last.
     ///
     /// # Errors
-    /// [`Error::Cluster`](crate::Error::Cluster), also if a shard runs another plugin than the key-value store.
+    /// [`Error::Cluster`], also if a shard runs another plugin than the key-value store.
     pub async fn next_lines(&mut self) -> Result<Option<Vec<u8>>> {
         let (keys, bytes) = self.next_keys().await?;
         if keys.is_empty() {
@@ -94,11 +92,9 @@ impl Export {
         }
         wait_until(self.pace.reserve(bytes, Instant::now())).await;
         // A scan has no TTLs. A get has the TTL together with the value that it belongs to.
-        let (client, gets) = (&self.client, keys.iter().map(Operation::get).collect::<Vec<_>>());
-        let outcomes = persist(&self.options, || all_of(client, gets.clone())).await?;
         let mut lines = Vec::new();
-        for (key, outcome) in keys.iter().zip(outcomes) {
-            if let Outcome::Get(Some(found)) = outcome {
+        for (key, found) in keys.iter().zip(self.get_all(&keys).await?) {
+            if let Some(found) = found {
                 write_line(&mut lines, key, &found);
             }
         }
@@ -118,6 +114,7 @@ impl Export {
                     bytes += pair.key.len() + pair.value.len();
                     self.after = pair.key.clone();
                     keys.push(pair.key);
+                    patience = Patience::new(&self.options);
                 }
                 Some(Err(error)) => {
                     patience.after(error.into()).await?;
@@ -127,11 +124,33 @@ impl Export {
         }
         Ok((keys, bytes))
     }
-}
 
-/// The outcomes of a batch, if none of its operations fails.
-async fn all_of(client: &RaftKVClient, batch: Vec<Operation>) -> Result<Vec<Outcome>, ClientError> {
-    client.batch(batch).await?.into_iter().collect()
+    /// Repeats only the gets that fail: a rate quota may never admit a whole batch.
+    async fn get_all(&self, keys: &[Bytes]) -> Result<Vec<Option<Versioned>>> {
+        let (mut found, mut open) = (vec![None; keys.len()], Vec::from_iter(0..keys.len()));
+        let mut patience = Patience::new(&self.options);
+        loop {
+            let gets: Vec<Operation> = open.iter().map(|at| Operation::get(&keys[*at])).collect();
+            let answer = self.client.batch(gets).await;
+            let outcomes = answer.unwrap_or_else(|error| vec![Err(error); open.len()]);
+            let mut failure = None;
+            for (at, outcome) in mem::take(&mut open).into_iter().zip(outcomes) {
+                match outcome {
+                    Ok(Outcome::Get(value)) => {
+                        found[at] = value;
+                        patience = Patience::new(&self.options);
+                    }
+                    Ok(_) => return Err(Error::bad_response("a get with another outcome")),
+                    Err(error) => {
+                        open.push(at);
+                        failure.get_or_insert(error);
+                    }
+                }
+            }
+            let Some(error) = failure else { return Ok(found) };
+            patience.after(error.into()).await?;
+        }
+    }
 }
 
 #[cfg(test)]

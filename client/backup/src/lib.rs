@@ -47,7 +47,8 @@ pub use error::{Error, Result};
 pub use export::Export;
 pub use import::{Cause, Import, ImportFormat, Imported, Place, Span, Stopped, import};
 pub use manifest::{
-    Checksum, FORMAT, FileSum, KeyspaceSettings, Manifest, Module, Part, SlotSum, Totals,
+    Checksum, FORMAT, FileSum, KEYSPACE_FORMAT, KeyspaceSettings, Manifest, Module, Part, SlotSum,
+    Totals,
 };
 pub use options::{Options, Progress, Stage};
 pub use restore::{abort_restore, restore};

@@ -17,12 +17,10 @@ use crate::{
     set::is_set,
 };
 
-/// The newest backup format that this crate writes and reads.
-///
-/// Format 2 adds the keyspace and the plugins' configuration. A backup of `default` without quotas and
-/// configuration keeps format 1, which programs without keyspaces read.
-pub const FORMAT: u32 = 2;
-const OLDEST_FORMAT: u32 = 1;
+/// The format of a backup of `default` without quotas and configuration. Programs without keyspaces read it.
+pub const FORMAT: u32 = 1;
+/// The format of any other backup, and of a set.
+pub const KEYSPACE_FORMAT: u32 = 2;
 
 const FILE: &str = "manifest.json";
 /// The most slots that a keyspace can have.
@@ -40,7 +38,7 @@ pub struct Checksum(pub u64);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Manifest {
-    /// At most [`FORMAT`].
+    /// [`FORMAT`] or [`KEYSPACE_FORMAT`].
     pub format: u32,
     /// The checksum of the rest of the manifest. It names the backup.
     pub id: Checksum,
@@ -200,8 +198,8 @@ impl Manifest {
 
     fn least_format(&self) -> u32 {
         match self.keyspace.is_implied() && self.parts.iter().all(|part| part.config.is_empty()) {
-            true => OLDEST_FORMAT,
-            false => FORMAT,
+            true => FORMAT,
+            false => KEYSPACE_FORMAT,
         }
     }
 
@@ -270,9 +268,9 @@ pub(crate) fn read_json<T: de::DeserializeOwned>(path: &Path) -> Result<T> {
     };
     let malformed = |error| Error::damaged(path, format!("is malformed ({error})"));
     let Format { format } = serde_json::from_str(&text).map_err(malformed)?;
-    if !(OLDEST_FORMAT..=FORMAT).contains(&format) {
+    if !(FORMAT..=KEYSPACE_FORMAT).contains(&format) {
         let problem = format!(
-            "has format {format}, and this program reads {OLDEST_FORMAT} to {FORMAT}: use a newer one"
+            "has format {format}, and this program reads {FORMAT} to {KEYSPACE_FORMAT}: use a newer one"
         );
         return Err(Error::damaged(path, problem));
     }

@@ -5,12 +5,13 @@
 //! for others: its nodes may not know those calls.
 
 use raft_kv_client::{
-    Admin, ClusterShard, ClusterState, Error as ClientError, OperationState, RaftKVClient,
+    Admin, ClusterKeyspace, ClusterShard, ClusterState, Error as ClientError, OperationState,
+    RaftKVClient,
 };
 use raft_kv_proto::{
     FeatureLevel,
     keyspace::DEFAULT_KEYSPACE,
-    v1::{ReadShardRequest, ShardContent, SlotRange},
+    v1::{ReadShardRequest, SlotRange},
 };
 
 use crate::{
@@ -35,15 +36,23 @@ impl Scope {
             Some(name) => name.to_owned(),
             None => persist(options, || client.current_keyspace()).await?.name,
         };
-        Self::named(client, &name, options).await
+        Self::wait_for(client, &name, options).await
     }
 
-    /// Waits for a keyspace that is being created.
+    /// A client that names this keyspace keeps the id that it is bound to.
     pub(crate) async fn named(
         client: &RaftKVClient,
         name: &str,
         options: &Options,
     ) -> Result<Self> {
+        match client.keyspace_name() == Some(name) {
+            true => Self::wait_for(client, name, options).await,
+            false => Self::wait_for(&client.keyspace(name), name, options).await,
+        }
+    }
+
+    /// The client's keyspace, once it is no longer being created.
+    async fn wait_for(client: &RaftKVClient, name: &str, options: &Options) -> Result<Self> {
         let mut patience = Patience::new(options);
         loop {
             match Self::look_up(client, name).await {
@@ -66,7 +75,6 @@ impl Scope {
     }
 
     async fn look_up(client: &RaftKVClient, name: &str) -> Result<Self> {
-        let client = client.keyspace(name);
         let admin = client.admin();
         let cluster = admin.cluster().await?;
         if let Err(refusal) = level_of(&cluster).require(FeatureLevel::PLATFORM, "a keyspace") {
@@ -78,18 +86,18 @@ impl Scope {
             return Ok(Scope { admin, cluster, keyspace, slots });
         }
         let found = admin.keyspace(name).await?;
-        let changing = || {
+        // Ids rise, so a lower one comes from a node that is behind.
+        if found.state != "serving" || found.id < client.current_keyspace().await?.id {
             let message = format!("keyspace {name} is being created or deleted");
-            Err(ClientError::Unavailable { message }.into())
-        };
-        if found.state != "serving" {
-            return changing();
+            return Err(ClientError::Unavailable { message }.into());
         }
-        if client.current_keyspace().await?.id != found.id {
-            // The client knew an earlier keyspace of this name, and forgets it when a call is refused.
-            let content = ShardContent::Position.into();
-            drop(admin.read_shard(ReadShardRequest { content, ..Default::default() }).await);
-            return changing();
+        if found.id > client.current_keyspace().await?.id {
+            // After a refused call, `client.keyspace(name)` gives a new handle.
+            drop(admin.read_shard(ReadShardRequest::default()).await);
+            return Err(Error::Refused(format!(
+                "this client's keyspace {name} was deleted, and another one has its name: select \
+                 the keyspace again to use that one"
+            )));
         }
         check_owned(&cluster, name, &found.unowned_slots)?;
         let (max_rate, max_bytes) = (found.max_rate, found.max_bytes);
@@ -108,16 +116,37 @@ impl Scope {
     }
 }
 
-/// The names of the keyspaces that serve, in order. A cluster below feature level 3 has only `default`.
+/// The names of the keyspaces that serve, in order, as far as the node asked knows. A cluster below
+/// feature level 3 has only `default`.
 ///
 /// # Errors
 /// [`Error::Cluster`].
 pub async fn keyspace_names(client: &RaftKVClient, options: &Options) -> Result<Vec<String>> {
     let admin = client.admin();
+    names_from(&admin, options, || admin.keyspaces()).await
+}
+
+/// [`keyspace_names`], confirmed by the meta group.
+pub(crate) async fn confirmed_names(
+    client: &RaftKVClient,
+    options: &Options,
+) -> Result<Vec<String>> {
+    let admin = client.admin();
+    names_from(&admin, options, || admin.keyspaces_linearizable()).await
+}
+
+async fn names_from<F>(
+    admin: &Admin,
+    options: &Options,
+    list: impl FnMut() -> F,
+) -> Result<Vec<String>>
+where
+    F: Future<Output = Result<Vec<ClusterKeyspace>, ClientError>>,
+{
     if level_of(&persist(options, || admin.cluster()).await?) < FeatureLevel::PLATFORM {
         return Ok(vec![DEFAULT_KEYSPACE.to_owned()]);
     }
-    let all = persist(options, || admin.keyspaces()).await?;
+    let all = persist(options, list).await?;
     let serving = all.into_iter().filter(|keyspace| keyspace.state == "serving");
     let mut names: Vec<String> = serving.map(|keyspace| keyspace.keyspace).collect();
     names.sort_unstable();

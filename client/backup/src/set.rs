@@ -17,7 +17,7 @@ use crate::{
     manifest::Manifest,
     options::Options,
     restore::{is_pending, restore_verified},
-    scope::keyspace_names,
+    scope::confirmed_names,
     verify::{compare, verify},
 };
 pub use index::is_set;
@@ -48,7 +48,7 @@ pub async fn create_all(
         Some(base) => backups_in(base).await?,
         None => Vec::new(),
     };
-    let names = keyspace_names(client, options).await?;
+    let names = confirmed_names(client, options).await?;
     if names.iter().any(|name| check_keyspace_name(name).is_err()) {
         return Err(Error::bad_response("with a malformed name of a keyspace"));
     }
@@ -60,7 +60,7 @@ pub async fn create_all(
         let (base, own) = (base.map(|(_, base)| base.as_path()), folder.join(&name));
         match create(&client.keyspace(&name), &own, base, options).await {
             Ok(manifest) => manifests.push(manifest),
-            Err(error) if keyspace_names(client, options).await?.contains(&name) => {
+            Err(error) if confirmed_names(client, options).await?.contains(&name) => {
                 failure.get_or_insert(Error::in_keyspace(&name)(error));
             }
             // The keyspace was deleted. The index will not name its files, so they do no harm if they stay.

@@ -14,6 +14,7 @@ use crate::{
     endpoint::Endpoint,
     error::{Error, Result},
     rpc::{OpenEnded, admin},
+    views::ClusterKeyspace,
 };
 
 /// These calls wait this much longer than other requests. A node that is cut off from its shard gives
@@ -46,6 +47,15 @@ impl ShardStream {
 }
 
 impl Admin {
+    /// [`Admin::keyspaces`], but never from a node that is cut off from the meta group and may miss some.
+    pub async fn keyspaces_linearizable(&self) -> Result<Vec<ClusterKeyspace>> {
+        let request = v1::ListKeyspacesRequest { linearizable: true, ..Default::default() };
+        let list = |channel, request| async move { admin(channel).list_keyspaces(request).await };
+        let time = self.cluster.request_timeout + EXTRA_TIME;
+        let answer = self.cluster.call_within(time, request, list).await?.answer;
+        Ok(answer.keyspaces.into_iter().map(ClusterKeyspace::from).collect())
+    }
+
     /// Opens a linearizable snapshot of the shard that owns a slot, at a node with a replica of it.
     pub async fn read_shard(
         &self,

@@ -175,7 +175,7 @@ impl Admin {
     }
 
     async fn list_keyspaces(&self, name: &str) -> Result<Vec<ClusterKeyspace>> {
-        let request = v1::ListKeyspacesRequest { keyspace: name.to_owned() };
+        let request = v1::ListKeyspacesRequest { keyspace: name.to_owned(), linearizable: false };
         let list = |channel, request| async move { admin(channel).list_keyspaces(request).await };
         let answer = self.cluster.call(request, list).await.map_err(explain)?.answer;
         Ok(answer.keyspaces.into_iter().map(ClusterKeyspace::from).collect())

@@ -1,16 +1,17 @@
 //! Backups, restores, exports and imports of keyspaces.
 
-use std::{fs, path::PathBuf, pin::pin};
+use std::{fs, path::PathBuf, pin::pin, time::Duration};
 
 use raft_kv_backup::{Error as BackupError, Manifest, Options, Stage};
 use raft_kv_client::{Activation, Change, Error, Operation, RaftKVClient};
 use raft_kv_proto::v1::{
-    ReadShardRequest, RestoreRowsRequest, RestoreShardRequest, restore_shard_request::Step,
+    ListKeyspacesRequest, ReadShardRequest, RestoreRowsRequest, RestoreShardRequest,
+    restore_shard_request::Step,
 };
-use raft_kv_tests::{Node, NodeOptions, cli, grpc};
+use raft_kv_tests::{ClusterOptions, Node, NodeOptions, cli, grpc};
 use serde_json::json;
 use tempfile::TempDir;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 
 /// A folder for backups. `~` stands for it in a command.
 struct Shell(TempDir);
@@ -124,6 +125,7 @@ async fn a_backup_brings_its_rows_and_settings_into_a_new_or_an_empty_keyspace()
     assert_eq!(shell.keys(&node, "old"), shell.keys(&node, "default"));
     let lines = shell.ok(&node, "--keyspace shop export").stdout;
     fs::write(shell.path("lines"), &lines).unwrap();
+    shell.ok(&node, "keyspace quota old --max-rate 100");
     shell.ok(&node, "--keyspace old import ~/lines");
     assert_eq!(shell.ok(&node, "--keyspace old export").stdout, lines);
     shell.ok(&node, "backup compare ~/default");
@@ -190,11 +192,47 @@ async fn unfinished_backups_and_restores_stay_in_their_keyspace_even_if_its_slot
     let ended = backing_up.await;
     assert!(matches!(ended, Err(BackupError::Cluster(Error::NotFound { .. }))), "{ended:?}");
 
-    // The client still knows the deleted `first`.
-    shell.ok(&node, "keyspace delete first");
-    shell.ok(&node, "keyspace create first --slots 64");
-    raft_kv_backup::restore(&client.keyspace("first"), &folder, &Options::new()).await.unwrap();
-    assert_eq!(shell.keys(&node, "first"), shell.keys(&node, "second"));
+    let again = raft_kv_backup::create(&shop, &shell.path("again"), None, &options).await;
+    for stale in [again, raft_kv_backup::restore(&shop, &folder, &options).await] {
+        assert!(stale.unwrap_err().to_string().contains("keyspace shop was deleted"));
+    }
+    raft_kv_backup::restore(&client.keyspace("shop"), &folder, &options).await.unwrap();
+    assert_eq!(shell.keys(&node, "shop"), shell.keys(&node, "second"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_activates_a_plugin_below_feature_level_3_and_creates_no_keyspace() {
+    let (shell, node) = (Shell::new(), small_node().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "2").start());
+    for words in ["put key value", "backup create ~/all --all-keyspaces", "delete key"] {
+        shell.ok(&node, words);
+    }
+    let kv = shell.manifest("all/default").plugins.remove(0);
+    let other = Activation::new(kv.name, kv.version).limits(70_000_000, 0);
+    node.client().await.admin().change(Change::ActivatePlugin(other)).await.unwrap();
+    shell.fails(&node, "--keyspace copy restore ~/all/default", 3, "requires feature level 3");
+    shell.ok(&node, "restore ~/all");
+    assert_eq!(shell.ok(&node, "get key").text(), "value\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_the_meta_group_gives_no_list_for_a_backup_of_all_keyspaces() {
+    let impatient = small_node().env("RAFT_KV_LIMITS_REQUEST_TIMEOUT_MS", "1000");
+    let mut cluster = ClusterOptions::new().node(impatient).start();
+    cluster.kill(1);
+    cluster.kill(2);
+    let mut admin = grpc::admin(cluster.node(0).channel().await);
+    let list = |linearizable| ListKeyspacesRequest { linearizable, ..Default::default() };
+    assert_eq!(admin.list_keyspaces(list(false)).await.unwrap().get_ref().keyspaces.len(), 1);
+    // A leader's lease outlasts its majority for a moment.
+    let refusal = async {
+        loop {
+            if let Err(status) = admin.list_keyspaces(list(true)).await {
+                break status;
+            }
+        }
+    };
+    let refusal = timeout(Duration::from_secs(60), refusal).await.unwrap();
+    assert!(refusal.message().contains("which keyspaces exist"), "{refusal}");
 }
 
 #[test]

@@ -55,12 +55,16 @@ impl<'a> Sender<'a> {
         let bytes: usize = batch.iter().map(Record::bytes).sum();
         wait_until(self.pace.reserve(bytes, Instant::now())).await;
         let mut states = vec![State::NotWritten; batch.len()];
-        let mut patience = Patience::new(self.options);
+        let (mut patience, mut most) = (Patience::new(self.options), 0);
         while let Err((place, error)) = self.attempt(batch, &mut states).await {
+            let more = states.iter().filter(|state| **state == State::Written).count();
+            // Under a rate quota a batch may need many attempts.
+            if more > most {
+                (patience, most) = (Patience::new(self.options), more);
+            }
             if patience.after(error.clone().into()).await.is_err() {
                 let written = spans(self.written, batch, &states, State::Written);
                 let unknown = spans(None, batch, &states, State::Unknown);
-                let more = states.iter().filter(|state| **state == State::Written).count();
                 let (keys, cause) = (self.keys + more as u64, Cause::Cluster(error));
                 return Err(Box::new(Stopped { place, cause, keys, written, unknown }));
             }

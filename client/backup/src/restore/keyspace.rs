@@ -36,7 +36,7 @@ impl<'a> Restore<'a> {
         check_level(manifest, level_of(&persist(options, || admin.cluster()).await?))?;
         upload_modules(&admin, folder, manifest, options).await?;
         admin.create_keyspace(new_keyspace(name, manifest)).await?;
-        let scope = Scope::named(client, name, options).await?;
+        let scope = Scope::named(&client.keyspace(name), name, options).await?;
         let restore = Restore { scope, folder, manifest, options };
         // Only now is it known which nodes would hold the rows.
         if let Err(error) = restore.check_fit().await {

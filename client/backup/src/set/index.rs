@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     error::{Error, Result},
     files,
-    manifest::{Checksum, FORMAT, Manifest, read_json},
+    manifest::{Checksum, KEYSPACE_FORMAT, Manifest, read_json},
 };
 
 const FILE: &str = "keyspaces.json";
@@ -36,7 +36,7 @@ pub fn is_set(folder: &Path) -> bool {
 pub(super) fn write(folder: &Path, manifests: &[Manifest]) -> Result<()> {
     let entry = |manifest: &Manifest| (manifest.keyspace.name.clone(), manifest.id);
     let keyspaces = manifests.iter().map(entry).collect();
-    let index = Index { format: FORMAT, checksum: checksum_of(&keyspaces), keyspaces };
+    let index = Index { format: KEYSPACE_FORMAT, checksum: checksum_of(&keyspaces), keyspaces };
     let text = serde_json::to_vec_pretty(&index).expect("an index has only plain fields");
     files::publish(folder, FILE, &text)
 }

@@ -185,7 +185,8 @@ impl<'a> BackupFront<'a> {
         {
             return Err(refusal);
         }
-        let module = self.admin.admission.run_long(move || plugins.bytes(&id)).await?;
+        let tenant = Tenant(current_keyspace().0);
+        let module = self.admin.admission.run_long_for(tenant, move || plugins.bytes(&id)).await?;
         module.map(Bytes::from).map_err(|error| ServiceError::ShardUnavailable {
             shard: String::new(),
             reason: format!(
