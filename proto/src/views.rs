@@ -1,4 +1,4 @@
-//! The one definition of how nodes, shards and operations are shown.
+//! The one definition of how nodes, keyspaces, shards and operations are shown.
 //!
 //! The node derives its structs from it, with their JSON, OpenAPI schema and gRPC message. The client
 //! derives its structs, with the command line's JSON. A new field is added here and in `admin.proto`,
@@ -7,7 +7,8 @@
 /// Passes the views to a macro.
 ///
 /// A struct has its name in the node, and after `as` that of its message and of the client's struct.
-/// A field has the client's type after `as` where it differs. Types are resolved by the reader.
+/// A field has the client's type after `as` where it differs. The reader resolves types, and the
+/// functions that `serde` attributes name.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! cluster_views {
@@ -45,14 +46,50 @@ macro_rules! cluster_views {
                 pub version: String,
             }
 
+            /// A keyspace.
+            #[derive(Clone, Debug)]
+            pub struct KeyspaceView as ClusterKeyspace {
+                /// Its name.
+                pub keyspace: String,
+                /// Its id, which is never reused; 0 for `default`.
+                pub id: u64,
+                /// `creating`, `serving` or `deleting`.
+                pub state: &'static str as String,
+                /// Number of slots.
+                pub slots: u32,
+                /// Slots that no shard owns.
+                pub unowned_slots: Vec<Slots> as Vec<SlotRange>,
+                /// The names of its shards.
+                pub shards: Vec<String>,
+                /// The plugin of a new shard.
+                pub plugin: Plugin as Option<PluginInfo>,
+                /// That plugin's configuration. JSON shows bytes that are not UTF-8 as U+FFFD.
+                #[serde(serialize_with = "as_text")]
+                pub config: PluginConfig as Bytes,
+                /// Fuel for each command.
+                pub fuel: u64,
+                /// Bytes of memory that an instance may have.
+                pub memory_bytes: u64,
+                /// The estimated size of one copy of its data.
+                pub bytes: u64,
+                /// Operations a second that each node accepts for it; 0 for no limit.
+                pub max_rate: u64,
+                /// The size above which it refuses writes; 0 for no limit.
+                pub max_bytes: u64,
+                /// Whether it refuses writes because of `max_bytes`.
+                pub full: bool,
+            }
+
             /// A shard.
             #[derive(Clone, Debug)]
             pub struct ShardView as ClusterShard {
                 /// Its name.
                 pub shard_id: String,
+                /// The name of its keyspace; empty from a release without keyspaces.
+                pub keyspace: String,
                 /// Its Raft group.
                 pub group: u64,
-                /// Its slots.
+                /// Its slots, counted from the first of its keyspace.
                 pub slots: Vec<Slots> as Vec<SlotRange>,
                 /// Version of its slots and replicas.
                 pub epoch: u64,
@@ -89,7 +126,7 @@ macro_rules! cluster_views {
                 pub id: u64,
                 /// `create`, `split`, `migrate`, `merge`, `delete`, `add_replica`, `remove_replica`,
                 /// `remove_node`, `add_node`, `add_plugin`, `activate_plugin`, `roll_back_plugin`, `rebuild` (a
-                /// replica) or `rebuild_shard`.
+                /// replica), `rebuild_shard`, `create_keyspace` or `delete_keyspace`.
                 pub kind: String,
                 /// What it does, in a few words.
                 pub description: String,

@@ -1,5 +1,6 @@
 //! Operations as both ways in carry them out: begun, and then waited for.
 
+pub(super) mod keyspace;
 mod row;
 pub(super) mod table;
 

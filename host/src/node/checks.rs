@@ -1,7 +1,8 @@
 //! Checks of a node's settings, before anything is touched.
 
+use raft_kv_topology::MAX_KEYSPACE_SLOTS;
+
 use super::{DEFAULT_SHARDS, DEFAULT_SLOTS, NodeConfig, NodeError};
-use crate::storage::MAX_SLOTS;
 
 /// Checks what can be checked without touching anything.
 ///
@@ -27,8 +28,8 @@ pub fn check(config: &NodeConfig) -> Result<(), NodeError> {
         }
     }
     let slots = config.initial.slots.unwrap_or(DEFAULT_SLOTS);
-    if !(1..=MAX_SLOTS).contains(&slots) {
-        return fail(format!("--slots {slots}: must be 1 to {MAX_SLOTS}"));
+    if !(1..=MAX_KEYSPACE_SLOTS).contains(&slots) {
+        return fail(format!("--slots {slots}: must be 1 to {MAX_KEYSPACE_SLOTS}"));
     }
     let shards = config.initial.shards.unwrap_or(DEFAULT_SHARDS.min(slots));
     if !(1..=slots).contains(&shards) {

@@ -7,6 +7,7 @@ use raft_kv_proto::{
     v1::{self, JoinRequest, JoinResponse},
 };
 use raft_kv_tls::TlsError;
+use raft_kv_topology::MAX_KEYSPACE_SLOTS;
 use tonic::Code;
 
 use super::{
@@ -19,7 +20,6 @@ use crate::{
     ingress::Listener,
     meta::FolderNoted,
     network::{Introduction, PROTOCOL, Route, describe_status, is_loopback, join_cluster},
-    storage::MAX_SLOTS,
 };
 
 /// Between two attempts.
@@ -109,7 +109,7 @@ async fn ask(
 }
 
 fn identity(config: &NodeConfig, folder: u64, answer: JoinResponse) -> Result<Identity, NodeError> {
-    if answer.cluster_id.is_empty() || !(1..=MAX_SLOTS).contains(&answer.slots) {
+    if answer.cluster_id.is_empty() || !(1..=MAX_KEYSPACE_SLOTS).contains(&answer.slots) {
         return Err(NodeError::Config("--join: the answer makes no sense".to_owned()));
     }
     let member = |member: v1::Member| MemberRecord {

@@ -26,12 +26,12 @@ pub use self::{
     check::{Finding, Inspection, ReplicaSummary, Severity, check},
     migrate::{MigratedShard, Migration, migrate},
     recover::{Action, RecoverOptions, recover},
-    report::{LostSlots, Outcome, RecoveredShard, Recovery},
+    report::{LostSlots, Outcome, RecoveredKeyspace, RecoveredShard, Recovery},
 };
 use super::IdentityError;
 use crate::{
     machine::{OpenError, read_log},
-    storage::{ShardRecord, SlotRange, StorageError},
+    storage::{ShardDescriptor, ShardRecord, SlotRange, StorageError},
 };
 
 /// Why a tool cannot do its work.
@@ -119,6 +119,11 @@ impl Logs {
         }
         read_log(self.store()?, group, (after, last), each)
     }
+}
+
+/// A shard's slots, counted from the first of its keyspace.
+fn own_slots_text(shard: &ShardDescriptor) -> String {
+    slots_text(&shard.keyspace.relative_ranges(&shard.slots))
 }
 
 /// Ranges of slots as `status` shows them.

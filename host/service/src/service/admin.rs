@@ -1,7 +1,7 @@
 //! The admin front: owns what operators ask of a node and of the cluster.
 //!
 //! It validates and begins operations, lets nodes join, and builds the views, readiness and metrics.
-//! It has no state of its own.
+//! It has no durable state of its own.
 
 mod activation;
 mod backup;
@@ -9,10 +9,13 @@ mod checksum;
 mod cluster;
 mod join;
 mod join_token;
+mod keyspace;
+mod placement;
 mod readiness;
 mod restore;
 mod scrape;
 mod set_time;
+mod shipped;
 mod status;
 mod survey;
 mod target_disk;
@@ -35,7 +38,9 @@ use crate::{machine::Machine, metrics::Metrics, network::Network};
 pub use activation::{ShardTrial, canary_of};
 pub use backup::{BackupFront, ShardStream};
 pub use checksum::Checksum;
-pub use cluster::{ClusterView, FailedReplica, NodeView, OperationView, ShardView, split_request};
+pub use cluster::{
+    ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView, ShardView, split_request,
+};
 pub use join_token::{JoinProof, NewJoinToken};
 pub use readiness::UnavailableShard;
 pub use set_time::TimeChange;
@@ -57,6 +62,7 @@ pub struct AdminFront {
     agent: Arc<NodeAgent>,
     /// Whether this node has reached another since its start, or needed none.
     has_had_contact: AtomicBool,
+    full_nodes: placement::FullNodes,
 }
 
 impl AdminFront {
@@ -80,6 +86,7 @@ impl AdminFront {
             plugins,
             agent,
             has_had_contact: AtomicBool::new(false),
+            full_nodes: placement::FullNodes::default(),
         }
     }
 

@@ -2,6 +2,8 @@
 //! cluster knows, removes forgotten ones, and describes them.
 
 mod level;
+mod limits;
+mod shipped;
 mod upload;
 mod view;
 
@@ -13,22 +15,23 @@ use std::{
 
 use bytes::Bytes;
 use raft_kv_common::beat::next_beat;
-use tokio::task;
+use tokio::{sync::Mutex, task};
 
 use super::{
     LocalNode, NodeInfo, ServiceError, admission::Admission, meta_watch::MetaWatch,
     router::RequestRouter,
 };
 use crate::{
-    machine::{Machine, PluginFileError, PluginMeter},
+    machine::{Machine, PluginFileError, PluginMeter, shipped_plugin},
     meta::{Change, HavePlugin, MetaState, PluginDescription, PutPlugin},
     metrics::{Metrics, PluginFigures},
     network::Network,
     storage::{PluginId, node_number},
-    wasm::{ModuleHash, PluginModule},
+    wasm::{ModuleHash, ModuleInfo, PluginModule},
 };
 
 pub use level::level_of_module;
+pub(super) use shipped::Shipped;
 use upload::Uploads;
 use view::view_of;
 pub use view::{ActiveShard, Plugin, PluginView};
@@ -51,6 +54,8 @@ pub struct PluginKeeper {
     admission: Arc<Admission>,
     router: Arc<RequestRouter>,
     uploads: Uploads,
+    /// Held while limits are tried, so that concurrent requests take one thread.
+    trying: Arc<Mutex<()>>,
     metrics: Arc<Metrics>,
 }
 
@@ -64,6 +69,7 @@ impl PluginKeeper {
             meta: Arc::clone(&router.meta),
             admission: Arc::clone(&router.admission),
             uploads: Uploads::new(router.admission.limits.uploads),
+            trying: Arc::default(),
             router,
             metrics: Arc::clone(&node.metrics),
         }
@@ -238,12 +244,19 @@ impl PluginKeeper {
         }
     }
 
-    /// A plugin, compiled, from its file or from another node. The outer error says why no module arrived.
+    /// A plugin, compiled, from the program, its file or another node. The outer error says why no
+    /// module arrived.
     async fn get_plugin(
         &self,
         copy: &MetaState,
         id: &PluginId,
     ) -> Result<Result<PluginModule, Refused>, String> {
+        if let Some(module) =
+            shipped_plugin(id).filter(|_| !copy.has_plugin(&self.info.node_id, id))
+        {
+            // It is new here; the store would report its file as lost.
+            return Ok(self.add_module(Bytes::from_static(module)).await);
+        }
         let (plugins, wanted) = (Arc::clone(self.machine.plugins()), *id);
         let own = task::spawn_blocking(move || plugins.module_with_file(&wanted)).await;
         match own.map_err(|error| error.to_string())?.map_err(Refused::from) {
@@ -293,10 +306,13 @@ impl From<PluginFileError> for Refused {
 
 /// What a module of so many bytes says of itself, for the cluster to know.
 pub fn describe_plugin(module: &PluginModule, bytes: usize) -> PluginDescription {
-    let info = module.info();
+    describe_module(module.hash(), module.info(), bytes)
+}
+
+fn describe_module(hash: ModuleHash, info: &ModuleInfo, bytes: usize) -> PluginDescription {
     let hex = |hash: [u8; 32]| ModuleHash(hash).to_string();
     PluginDescription {
-        plugin: Bytes::copy_from_slice(&module.hash().0),
+        plugin: Bytes::copy_from_slice(&hash.0),
         name: info.manifest.name.clone(),
         version: info.manifest.version.clone(),
         bytes: bytes as u64,

@@ -2,6 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use raft_kv_topology::KeyspaceId;
+
+use crate::meta::MetaState;
+
 /// Defines views. `pub struct View as Message` also implements `From<View> for v1::Message`, field by
 /// field of the same name, so a field that only one side has does not compile.
 ///
@@ -44,6 +48,16 @@ macro_rules! views {
 }
 
 pub(super) use views;
+
+/// A keyspace's name; `#` and its id if this node's copy of meta does not have it.
+pub(super) fn keyspace_name(copy: &MetaState, id: KeyspaceId) -> String {
+    copy.keyspace(id).map_or_else(|| format!("#{}", id.0), |entry| entry.name)
+}
+
+/// As [`keyspace_name`], but empty for `default`.
+pub(super) fn name_unless_default(copy: &MetaState, id: KeyspaceId) -> String {
+    if id == KeyspaceId::DEFAULT { String::new() } else { keyspace_name(copy, id) }
+}
 
 /// Converts a view's field into a message's.
 pub(super) trait IntoField<T> {

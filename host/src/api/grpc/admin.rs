@@ -15,18 +15,19 @@ use tonic::{Request, Response, Status, metadata::MetadataMap, service::Routes};
 
 use super::{
     super::{
-        audit, idempotency, log_level,
-        operation::{self, DEFAULT_WAIT, LONGEST_WAIT},
+        Parts, audit, idempotency, log_level,
+        operation::{self, DEFAULT_WAIT, LONGEST_WAIT, keyspace},
     },
     options,
     status::{name_oversized, oversized_message, oversized_module, status_of},
     until,
 };
 use crate::{
+    ingress::Auth,
     meta::{RebuildShardRequest, RollBackRequest},
     service::{
         AdminFront, BackupFront, Caller, MAX_MODULE_BYTES, NewJoinToken, OperationId,
-        OperationRequest, TimeChange, with_deadline, with_request_id,
+        OperationRequest, TimeChange, current_keyspace, with_deadline, with_request_id,
     },
 };
 
@@ -34,8 +35,9 @@ use crate::{
 const MESSAGE_BYTES: usize = MAX_MODULE_BYTES + (1 << 20);
 
 /// The routes of the service. Routes that are added later do not pass its middleware.
-pub(super) fn routes(admin: Arc<AdminFront>) -> Routes {
-    let server = AdminServer::new(AdminApi { admin });
+pub(super) fn routes(parts: &Parts) -> Routes {
+    let server =
+        AdminServer::new(AdminApi { admin: Arc::clone(&parts.admin), auth: parts.auth.clone() });
     let server = server.max_decoding_message_size(MESSAGE_BYTES);
     let router = Routes::new(server).into_axum_router();
     let router = router.route_layer(middleware::from_fn(name_limit));
@@ -71,6 +73,7 @@ async fn keep_request_id(request: axum::extract::Request, next: Next) -> axum::r
 
 struct AdminApi {
     admin: Arc<AdminFront>,
+    auth: Auth,
 }
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -213,6 +216,41 @@ impl Admin for AdminApi {
         Ok(Response::new(v1::CreateJoinTokenResponse { token, valid_for_ms, replaces_member }))
     }
 
+    async fn create_keyspace(
+        &self,
+        request: Request<v1::CreateKeyspaceRequest>,
+    ) -> Answer<v1::CreateKeyspaceResponse> {
+        let own = own_ids(&request);
+        let request = request.into_inner();
+        let (timeout_ms, request_id) = (request.timeout_ms, own(request.request_id));
+        let warnings = keyspace::warnings(&self.admin, &self.auth, &request);
+        let operation = self.carry_out(keyspace::creation(request), timeout_ms, request_id).await?;
+        Ok(Response::new(v1::CreateKeyspaceResponse { operation: Some(operation), warnings }))
+    }
+
+    async fn list_keyspaces(
+        &self,
+        request: Request<v1::ListKeyspacesRequest>,
+    ) -> Answer<v1::ListKeyspacesResponse> {
+        if request.get_ref().linearizable {
+            self.admin.confirm_keyspaces().await.map_err(status_of)?;
+        }
+        let views = match request.get_ref().keyspace.as_str() {
+            "" => self.admin.keyspace_views().await,
+            name => vec![self.admin.keyspace_view(name).await.map_err(status_of)?],
+        };
+        let keyspaces = views.into_iter().map(Into::into).collect();
+        Ok(Response::new(v1::ListKeyspacesResponse { keyspaces }))
+    }
+
+    async fn set_keyspace_quota(
+        &self,
+        request: Request<v1::SetKeyspaceQuotaRequest>,
+    ) -> Answer<v1::SetKeyspaceQuotaResponse> {
+        keyspace::set_quota(&self.admin, request.into_inner()).await.map_err(status_of)?;
+        Ok(Response::new(v1::SetKeyspaceQuotaResponse {}))
+    }
+
     async fn upload_plugin(
         &self,
         request: Request<v1::UploadPluginRequest>,
@@ -258,8 +296,8 @@ impl Admin for AdminApi {
         let own = own_ids(&request);
         let v1::RollBackPluginRequest { name, shards, force, timeout_ms, request_id } =
             request.into_inner();
-        let request =
-            OperationRequest::RollBackPlugin(RollBackRequest { plugin: name, shards, force });
+        let request = RollBackRequest { plugin: name, shards, force, keyspace: current_keyspace() };
+        let request = OperationRequest::RollBackPlugin(request);
         self.carry_out(request, timeout_ms, own(request_id)).await.map(answer)
     }
 
@@ -332,7 +370,7 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ReadShardRequest>,
     ) -> Answer<Self::ReadShardStream> {
-        let request = request.into_inner();
+        let request = backup::in_named_keyspace(request)?;
         audit::describe(&format!("slot {}, {}", request.slot, request.content().as_str_name()));
         let shard = BackupFront::of(&self.admin).read_shard(request).await.map_err(status_of)?;
         Ok(Response::new(backup::responses(shard)))
@@ -343,7 +381,8 @@ impl Admin for AdminApi {
         request: Request<v1::DownloadPluginRequest>,
     ) -> Answer<v1::DownloadPluginResponse> {
         audit::describe(&format!("plugin {}", request.get_ref().sha256));
-        let module = BackupFront::of(&self.admin).download_plugin(&request.get_ref().sha256).await;
+        let (sha256, caller) = (&request.get_ref().sha256, request.extensions().get().copied());
+        let module = BackupFront::of(&self.admin).download_plugin(sha256, caller).await;
         Ok(Response::new(v1::DownloadPluginResponse { module: module.map_err(status_of)? }))
     }
 
@@ -351,7 +390,7 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::RestoreShardRequest>,
     ) -> Answer<v1::RestoreShardResponse> {
-        let request = request.into_inner();
+        let request = backup::in_named_keyspace(request)?;
         let (group, step) = (request.group, request.step().as_str_name());
         audit::describe(&format!("group {group}, backup {:016x}, {step}", request.backup));
         let (front, encoded) = (BackupFront::of(&self.admin), request.encode_to_vec());
@@ -366,11 +405,12 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::RestoreRowsRequest>,
     ) -> Answer<v1::RestoreRowsResponse> {
-        let request = request.into_inner();
+        let request = backup::in_named_keyspace(request)?;
         audit::describe_block(request.backup, request.slot, request.rows.len());
         let (front, rows) = (BackupFront::of(&self.admin), request.rows.clone());
-        let arguments: [&[u8]; 3] =
-            [&request.backup.to_le_bytes(), &request.slot.to_le_bytes(), &rows];
+        let keyspace = current_keyspace().0.to_le_bytes();
+        let arguments: [&[u8]; 4] =
+            [&keyspace, &request.backup.to_le_bytes(), &request.slot.to_le_bytes(), &rows];
         self.admin
             .once("restore rows", &arguments, front.restore_rows(request))
             .await

@@ -1,10 +1,11 @@
-//! `/admin`: the cluster's nodes, shards, plugins and operations.
+//! `/admin`: the cluster's nodes, keyspaces, shards, plugins and operations.
 //!
 //! What changes something is answered when it is done, or with 202 when its time is up
 //! and it goes on.
 
 mod answer;
 mod join_token;
+mod keyspace;
 mod level;
 mod plugin;
 mod request;
@@ -62,7 +63,7 @@ static DETACHED_TRANSFERS: Semaphore = Semaphore::const_new(1024);
 struct Description;
 
 pub(super) fn add_to(routes: Routes) -> Routes {
-    let routes = join_token::add_to(level::add_to(routes));
+    let routes = keyspace::add_to(join_token::add_to(level::add_to(routes)));
     operation::table::add_to(plugin::add_to(routes))
         .describe::<Description>()
         .serve(Get, "/admin/cluster", cluster)

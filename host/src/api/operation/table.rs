@@ -8,18 +8,18 @@ use serde::Deserialize;
 use super::row::operations;
 use crate::{
     meta::{
-        CreateRequest, DeleteRequest, MergeRequest, MoveRequest, Movement, RemoveNodeRequest,
-        Request,
+        CreateRequest, DeleteKeyspaceRequest, DeleteRequest, MergeRequest, MoveRequest, Movement,
+        RemoveNodeRequest, Request,
     },
-    service::{OperationView, split_request},
+    service::{OperationView, current_keyspace, split_request},
 };
 
 operations! {
-    /// Creates a shard.
+    /// Creates a shard in the request's keyspace.
     create_shard {
         grpc: CreateShardRequest { shard, nodes } -> OperationResponse,
         rest: post "/admin/shard", body: CreateShard { shard_id: shard, nodes },
-        begins: Request::Create(CreateRequest { shard, nodes }),
+        begins: Request::Create(CreateRequest { shard, nodes, keyspace: current_keyspace() }),
     }
 
     /// Deletes a shard.
@@ -67,6 +67,13 @@ operations! {
         begins: Request::Move(MoveRequest { shard, movement: Movement::Remove { from: node } }),
     }
 
+    /// Deletes a keyspace and its shards.
+    delete_keyspace {
+        grpc: DeleteKeyspaceRequest { keyspace: name, force } -> OperationResponse,
+        rest: delete "/admin/keyspace/{name}", path: OfKeyspace { name }, query: Force { force },
+        begins: Request::DeleteKeyspace(DeleteKeyspaceRequest { name, force }),
+    }
+
     /// Moves all replicas off a node and removes it.
     remove_node {
         grpc: RemoveNodeRequest { node_id: node } -> OperationResponse,
@@ -90,6 +97,12 @@ struct OfReplica {
 
 #[derive(Deserialize, utoipa::IntoParams)]
 #[into_params(parameter_in = Path)]
+struct OfKeyspace {
+    name: String,
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Path)]
 struct OfNode {
     node: String,
 }
@@ -97,7 +110,7 @@ struct OfNode {
 #[derive(Deserialize, utoipa::IntoParams)]
 #[into_params(parameter_in = Query)]
 struct Force {
-    /// Deletes the shard even if it has keys.
+    /// Deletes it even if it holds data.
     #[serde(default)]
     force: bool,
 }

@@ -12,12 +12,13 @@ use std::{
 };
 
 use raft_kv_common::files::entries_of;
+use raft_kv_topology::KeyspaceId;
 use raft_lite::{LogPosition, LogState, LogStore, Startup};
 use serde::Serialize;
 
-use super::{Logs, OfflineError, slots_text};
+use super::{Logs, OfflineError, own_slots_text, slots_text};
 use crate::{
-    machine::DEFAULT_PLUGIN,
+    machine::SHIPPED_PLUGINS,
     meta::{META_GROUP, MetaState},
     node::{
         IdentityError,
@@ -25,7 +26,7 @@ use crate::{
         origin,
     },
     service::COPY_FILE,
-    storage::{ShardRecord, Slot, SlotRange, Storage, node_number, overlap, without},
+    storage::{ShardRecord, Storage, node_number, overlap, without},
     wasm::ModuleHash,
 };
 
@@ -56,7 +57,7 @@ pub struct Inspection {
 pub struct ReplicaSummary {
     /// Its shard's name.
     pub shard: String,
-    /// Its slots, as `start..end` with commas between.
+    /// Its slots within its keyspace, as `start..end` with commas between.
     pub slots: String,
     /// The index up to which its state is on disk.
     pub applied: u64,
@@ -215,10 +216,15 @@ impl Inspection {
                 self.damage("record", message, REPLACE);
             }
             let Some(Identity { node_id, slots, .. }) = identity else { continue };
-            let beyond = without(&record.slots, &[SlotRange { start: Slot(0), end: Slot(*slots) }]);
+            let keyspace = record.keyspace.or_slots(*slots);
+            let beyond = without(&record.slots, &[keyspace.range()]);
             if !beyond.is_empty() {
                 let (name, beyond) = (&record.name, slots_text(&beyond));
-                let message = format!("{name} owns slots {beyond}, but the cluster has {slots}");
+                let bound = match keyspace.id {
+                    KeyspaceId::DEFAULT => format!("the cluster has {slots}"),
+                    _ => format!("its keyspace has {}", slots_text(&[keyspace.range()])),
+                };
+                let message = format!("{name} owns slots {beyond}, but {bound}");
                 self.damage("record", message, REPLACE);
             }
             let node = record.membership.node_of(record.local.replica);
@@ -233,7 +239,7 @@ impl Inspection {
 
     fn check_replica(&mut self, record: &ShardRecord, storage: &Storage, logs: &Logs) {
         let name = &record.name;
-        let (shard, slots) = (name.clone(), slots_text(&record.slots));
+        let (shard, slots) = (name.clone(), own_slots_text(record));
         let mut summary = ReplicaSummary { shard, slots, ..ReplicaSummary::default() };
         match storage.verify(&record.slots) {
             Ok(rows) => summary.rows = Some(rows),
@@ -270,7 +276,7 @@ impl Inspection {
         for record in records.iter().filter(|record| record.group != META_GROUP) {
             modules.insert(ModuleHash(record.plugin).to_string(), Some(&record.name));
         }
-        let embedded = ModuleHash::of(DEFAULT_PLUGIN).to_string();
+        let embedded = SHIPPED_PLUGINS.map(|(_, module)| ModuleHash::of(module).to_string());
         for (hash, shard) in modules {
             let fault = match fs::read(folder.join(format!("{hash}.wasm"))) {
                 Ok(bytes) if ModuleHash::of(&bytes).to_string() == hash => continue,
@@ -279,7 +285,7 @@ impl Inspection {
                 Err(error) => format!("cannot be read: {error}"),
             };
             let user = shard.map(|shard| format!("; {shard} runs it")).unwrap_or_default();
-            let advice = match hash == embedded {
+            let advice = match embedded.contains(&hash) {
                 true => "start the node, which puts the built-in module back",
                 false => PUT_BACK,
             };

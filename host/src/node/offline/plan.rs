@@ -1,12 +1,14 @@
 //! Which survivor's data each slot continues with, and the cluster that is made of them. The plan is
 //! a function of the inventories alone, so each survivor makes the same one by itself.
 //!
+//! - Only the replicas of surviving [`keyspaces`] count.
 //! - A slot goes to the replica with the highest epoch that owns it, then to the most up-to-date log.
 //! - Uncommitted entries raise no epoch if another survivor shows that they were overwritten.
 //! - A shard stays deleted only if a survivor knows that its deletion was committed.
 //! - Each chosen replica becomes a new group with one voter. No data moves between folders.
 //! - Every number that must not go back continues far beyond what any survivor knows.
 
+mod keyspaces;
 #[cfg(test)]
 mod tests;
 
@@ -15,10 +17,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use raft_kv_topology::{INDEXES_SKIPPED, LastKnown};
+use raft_kv_topology::{INDEXES_SKIPPED, KeyspaceId, LastKnown, MAX_SLOTS};
 use raft_lite::{Epoch, GroupId, Membership, ReplicaId};
 use xxhash_rust::xxh3::xxh3_128;
 
+use self::keyspaces::Keyspaces;
 use super::survivor::{Claim, Position, Replica, Survivor};
 use crate::{
     meta::{
@@ -31,7 +34,7 @@ use crate::{
     },
 };
 
-/// The lost nodes may have made shards and begun operations that no survivor heard of.
+/// The lost nodes may have made keyspaces and shards, and begun operations that no survivor heard of.
 const IDS_SKIPPED: u64 = 1 << 20;
 
 /// The new cluster.
@@ -44,6 +47,8 @@ pub(super) struct Plan<'a> {
     pub(super) pieces: Vec<Piece<'a>>,
     /// Slots of shards that were deleted, of which a survivor still has a replica.
     pub(super) deleted: Vec<SlotRange>,
+    /// Remarks on the keyspaces that do not continue as they were.
+    pub(super) notes: Vec<(KeyspaceId, String)>,
 }
 
 /// A shard of the new cluster, and the replica that it begins with.
@@ -71,8 +76,10 @@ impl<'a> Plan<'a> {
         let unknown =
             || MetaState { slots: survivors[0].slots, balancer: true, ..MetaState::default() };
         let before = known.max_by_key(|meta| meta.0.version).map_or_else(unknown, |m| m.0.clone());
-        let (pieces, deleted) = choose(survivors, &before);
-        let mut plan = Plan { survivors, after: before.clone(), before, pieces, deleted };
+        let keyspaces = keyspaces::surviving(survivors);
+        let (pieces, deleted) = choose(survivors, &before, &keyspaces);
+        let mut plan =
+            Plan { survivors, after: before.clone(), before, pieces, deleted, notes: Vec::new() };
         // A survivor's copy of the cluster's state may be older than what its shards hold.
         let levels = survivors.iter().map(|survivor| FeatureLevel::from_wire(survivor.level));
         plan.after.level = levels.fold(plan.before.level, Ord::max);
@@ -89,8 +96,12 @@ impl<'a> Plan<'a> {
         for piece in &mut plan.pieces {
             let shard = &mut piece.shard;
             shard.previous = shard.previous.filter(|id| plan.after.plugins.contains_key(id));
+            if shard.previous.is_none() {
+                shard.previous_config.clear();
+            }
             plan.after.shards.insert(shard.group, shard.clone());
         }
+        plan.enter_keyspaces(&keyspaces);
         plan
     }
 
@@ -208,6 +219,14 @@ impl<'a> Plan<'a> {
         newest.is_some_and(|newest| self.lost_voters(newest).into_iter().all(is_minority))
     }
 
+    /// Whether the lost nodes could have created a keyspace by themselves.
+    pub(super) fn may_lack_keyspaces(&self) -> bool {
+        let newest = self.replicas_of(META_GROUP).max_by_key(|replica| replica.reached);
+        let is_majority = |(lost, all): (usize, usize)| 2 * lost > all;
+        self.after.level >= FeatureLevel::PLATFORM
+            && newest.is_none_or(|newest| self.lost_voters(newest).into_iter().any(is_majority))
+    }
+
     /// Why acknowledged writes may be missing in a piece; `None` if none can be.
     ///
     /// If the lost voters were no majority, each committed entry is in a survivor's log, and so in the
@@ -221,7 +240,9 @@ impl<'a> Plan<'a> {
             return Some("it is kept, though its deletion may have been committed".to_owned());
         }
         let is_newer = |known: &ShardDescriptor| {
-            known.epoch > record.epoch && overlap(&known.slots, &piece.shard.slots)
+            known.keyspace.id == record.keyspace.id
+                && known.epoch > record.epoch
+                && overlap(&known.slots, &piece.shard.slots)
         };
         if self.before.shards.values().any(is_newer)
             || self.replicas_of(record.group).any(|other| other.last > replica.reached)
@@ -253,14 +274,20 @@ fn place_on(shard: &mut ShardDescriptor, survivor: &Survivor, replica: ReplicaId
 }
 
 /// The chosen replicas with their slots, in the order of these; and the slots of deleted shards.
-fn choose<'a>(survivors: &'a [Survivor], before: &MetaState) -> (Vec<Piece<'a>>, Vec<SlotRange>) {
+fn choose<'a>(
+    survivors: &'a [Survivor],
+    before: &MetaState,
+    keyspaces: &Keyspaces,
+) -> (Vec<Piece<'a>>, Vec<SlotRange>) {
     let (mut pieces, mut deleted) = (Vec::<Piece<'a>>::new(), Vec::new());
-    let (unowned, mut places) = (before.unowned(), BTreeMap::new());
+    let mut places = BTreeMap::new();
     let surely_ended = surely_ended(survivors);
-    for (slot, best) in (0..).map(Slot).zip(best_replicas(survivors)) {
+    for (slot, best) in (0..).map(Slot).zip(best_replicas(survivors, keyspaces)) {
         let Some(((.., Reverse(place)), replica)) = best else { continue };
         let (record, range) = (&replica.record.0, SlotRange { start: slot, end: Slot(slot.0 + 1) });
-        let has_ended = before.has_ended(record.group) && overlap(&unowned, &[range]);
+        let keyspace = record.keyspace.id;
+        let has_ended = before.has_ended(record.group)
+            && !before.shards_of(keyspace).any(|shard| shard.owns(slot));
         let may_be_deleted = has_ended || record.phase == Phase::Retired;
         if may_be_deleted && surely_ended.contains(&record.group) {
             deleted.push(range);
@@ -271,7 +298,7 @@ fn choose<'a>(survivors: &'a [Survivor], before: &MetaState) -> (Vec<Piece<'a>>,
             pieces.push(Piece { survivor: &survivors[place], replica, shard, may_be_deleted });
             pieces.len() - 1
         });
-        pieces[piece].may_be_deleted |= may_be_deleted;
+        pieces[piece].may_be_deleted |= may_be_deleted || keyspaces::has_deleted(before, keyspace);
         pieces[piece].shard.slots.push(range);
     }
     for Piece { shard, .. } in &mut pieces {
@@ -286,26 +313,32 @@ fn surely_ended(survivors: &[Survivor]) -> BTreeSet<GroupId> {
     let retired = claims.map(|claim| &claim.shard.0).filter(|shard| shard.phase == Phase::Retired);
     let mut ended: BTreeSet<GroupId> = retired.map(|shard| shard.group).collect();
     for survivor in survivors {
-        let Some(meta) = survivor.committed_meta.as_ref().or(survivor.meta.as_ref()) else {
-            continue;
-        };
+        let Some(meta) = survivor.committed_state() else { continue };
         let groups = survivors.iter().flat_map(|other| &other.replicas).map(Replica::group);
-        ended.extend(groups.filter(|group| meta.0.has_ended(*group)));
+        ended.extend(groups.filter(|group| meta.has_ended(*group)));
     }
     ended
 }
 
 /// For each slot, the best replica that owns it.
-fn best_replicas(survivors: &[Survivor]) -> Vec<Option<(Rank, &Replica)>> {
-    let mut best: Vec<Option<(Rank, &Replica)>> = vec![None; survivors[0].slots as usize];
+fn best_replicas<'a>(
+    survivors: &'a [Survivor],
+    keyspaces: &Keyspaces,
+) -> Vec<Option<(Rank, &'a Replica)>> {
+    let mut best: Vec<Option<(Rank, &Replica)>> = vec![None; MAX_SLOTS as usize];
     for (place, survivor) in survivors.iter().enumerate() {
         let mut committed: BTreeMap<Slot, &Claim> = BTreeMap::new();
         for claim in &survivor.committed {
             committed.extend(slots_of(&claim.shard.0).map(|slot| (slot, claim)));
         }
         for replica in &survivor.replicas {
+            let keyspace = replica.record.0.keyspace.or_slots(survivor.slots);
+            if keyspace.id != KeyspaceId::DEFAULT && !keyspaces.contains_key(&keyspace.id) {
+                continue;
+            }
             let is_overtaken = is_overtaken(survivors, survivor, replica);
-            for slot in slots_of(&replica.record.0) {
+            let SlotRange { start, end } = keyspace.range();
+            for slot in slots_of(&replica.record.0).filter(|slot| (start..end).contains(slot)) {
                 let claim = committed.get(&slot);
                 let claim = claim.filter(|claim| is_overtaken || was_unfrozen(survivors, claim));
                 let (epoch, reached) = match claim {

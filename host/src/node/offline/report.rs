@@ -5,13 +5,18 @@ use std::{
     path::PathBuf,
 };
 
+use raft_kv_topology::{Keyspace, KeyspaceId};
 use serde::Serialize;
 
 use super::{
+    own_slots_text,
     plan::{Piece, Plan},
     slots_text,
 };
-use crate::storage::without;
+use crate::{
+    meta::KeyspaceState,
+    storage::{SlotRange, normalized, without},
+};
 
 /// The plan of a recovery, and how far it was carried out.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -27,11 +32,14 @@ pub struct Recovery {
     pub survivors: Vec<String>,
     /// The other nodes of the old one.
     pub lost_nodes: Vec<String>,
+    /// The keyspaces of the new cluster, other than `default`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub keyspaces: Vec<RecoveredKeyspace>,
     /// The shards of the new cluster.
     pub shards: Vec<RecoveredShard>,
     /// Slots of which no survivor has a replica; they have no owner afterwards.
     pub lost_slots: Vec<LostSlots>,
-    /// Slots that had no owner, or whose shard was being deleted; empty if there are none.
+    /// Slots of `default` that had no owner, or whose shard was being deleted; empty if there are none.
     pub unowned_slots: String,
     /// Operations that were under way, and are not continued.
     pub dropped_operations: Vec<String>,
@@ -68,12 +76,26 @@ pub enum Outcome {
     },
 }
 
+/// A keyspace of the new cluster.
+#[derive(Clone, Debug, Serialize)]
+pub struct RecoveredKeyspace {
+    /// Its name.
+    pub keyspace: String,
+    /// As [`Recovery::unowned_slots`].
+    pub unowned_slots: String,
+    /// How it differs from before, in sentences.
+    pub notes: Vec<String>,
+}
+
 /// A shard of the new cluster. Indexes are those of the old group's log.
 #[derive(Clone, Debug, Serialize)]
 pub struct RecoveredShard {
     /// Its name.
     pub shard: String,
-    /// Its slots, as `start..end` with commas between.
+    /// Its keyspace, unless that is `default`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<String>,
+    /// Its slots within the keyspace, as `start..end` with commas between.
     pub slots: String,
     /// The survivor whose replica it continues with.
     pub node: String,
@@ -96,7 +118,10 @@ pub struct RecoveredShard {
 pub struct LostSlots {
     /// The shard that had them last, if that is known.
     pub shard: Option<String>,
-    /// The slots, as `start..end` with commas between.
+    /// Their keyspace, unless that is `default`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<String>,
+    /// The slots within the keyspace, as `start..end` with commas between.
     pub slots: String,
 }
 
@@ -105,7 +130,8 @@ impl Recovery {
         let Plan { before, after, .. } = plan;
         let shard = |piece: &Piece<'_>| RecoveredShard {
             shard: piece.shard.name.clone(),
-            slots: slots_text(&piece.shard.slots),
+            keyspace: name_of(plan, piece.shard.keyspace.id),
+            slots: own_slots_text(&piece.shard),
             node: piece.survivor.node_id.clone(),
             applied: piece.replica.applied,
             committed: piece.replica.committed,
@@ -115,22 +141,30 @@ impl Recovery {
             unusable: plan.unusable(piece),
         };
         let shards: Vec<RecoveredShard> = plan.pieces.iter().map(shard).collect();
-        let ownerless = after.unowned();
-        let mut left = without(&ownerless, &plan.deleted);
-        let mut lost_slots = Vec::new();
-        for known in before.user_shards() {
-            let others = without(&left, &known.slots);
-            let slots = slots_text(&without(&left, &others));
-            if !slots.is_empty() {
-                lost_slots.push(LostSlots { shard: Some(known.name.clone()), slots });
+        let (mut lost_slots, mut keyspaces, mut unowned_slots) =
+            (Vec::new(), Vec::new(), String::new());
+        for entry in after.all_keyspaces() {
+            let id = entry.keyspace.id;
+            let (lost, unowned) = ownerless_slots(plan, entry.keyspace);
+            lost_slots.extend(lost);
+            if id == KeyspaceId::DEFAULT {
+                unowned_slots = unowned;
+                continue;
             }
-            left = others;
+            let notes = plan
+                .notes
+                .iter()
+                .filter(|(of, _)| *of == id)
+                .map(|(_, note)| note.clone())
+                .collect();
+            keyspaces.push(RecoveredKeyspace {
+                keyspace: entry.name,
+                unowned_slots: unowned,
+                notes,
+            });
         }
-        if before.shards.is_empty() && !left.is_empty() {
-            lost_slots.push(LostSlots { shard: None, slots: slots_text(&left) });
-            left.clear();
-        }
-        left.extend(&plan.deleted);
+        let is_all_owned =
+            after.all_keyspaces().all(|entry| after.unowned_in(entry.keyspace.id).is_empty());
         let running = before.operations.values().filter(|operation| operation.is_running());
         let lost_nodes = before.nodes.keys().filter(|node| !after.nodes.contains_key(*node));
         Recovery {
@@ -139,11 +173,14 @@ impl Recovery {
             old_cluster_id: plan.survivors[0].cluster_id.clone(),
             survivors: after.nodes.keys().cloned().collect(),
             lost_nodes: lost_nodes.cloned().collect(),
-            unowned_slots: slots_text(&crate::storage::normalized(left)),
+            unowned_slots,
+            keyspaces,
             dropped_operations: running.map(|found| found.kind.request().to_string()).collect(),
             balancer: after.balancer,
             // A shard may have been made of unowned slots on nodes that are all lost.
-            complete: ownerless.is_empty() && shards.iter().all(|shard| shard.risk.is_none()),
+            complete: is_all_owned
+                && !plan.may_lack_keyspaces()
+                && shards.iter().all(|shard| shard.risk.is_none()),
             needs_force: !lost_slots.is_empty() || shards.iter().any(|s| s.unusable.is_some()),
             shards,
             lost_slots,
@@ -156,7 +193,8 @@ impl Recovery {
         for shard in &self.shards {
             write!(f, "{shard}")?;
         }
-        for LostSlots { shard, slots } in &self.lost_slots {
+        for LostSlots { shard, keyspace, slots } in &self.lost_slots {
+            let slots = slots_in(keyspace.as_deref(), slots);
             let shard = shard.as_deref().unwrap_or("unknown shards");
             writeln!(
                 f,
@@ -166,11 +204,29 @@ impl Recovery {
         if !self.unowned_slots.is_empty() {
             writeln!(f, "slots {} had no shard, or it was being deleted", self.unowned_slots)?;
         }
+        for RecoveredKeyspace { keyspace, unowned_slots, notes } in &self.keyspaces {
+            if !unowned_slots.is_empty() {
+                let slots = slots_in(Some(keyspace), unowned_slots);
+                writeln!(f, "slots {slots} had no shard, or it was being deleted")?;
+            }
+            for note in notes {
+                writeln!(f, "keyspace {keyspace}: {note}")?;
+            }
+        }
         for operation in &self.dropped_operations {
             writeln!(f, "not continued: {operation}")?;
         }
         if !self.balancer {
             writeln!(f, "The balancer is off: replication is restored only after `balancer on`.")?;
+        }
+        let is_explained = self.needs_force
+            || !self.unowned_slots.is_empty()
+            || self.shards.iter().any(|shard| shard.risk.is_some());
+        if !self.complete && !is_explained {
+            writeln!(
+                f,
+                "The lost nodes may have had a keyspace or a shard that no survivor knows."
+            )?;
         }
         match self.complete {
             true => writeln!(f, "Nothing acknowledged can be missing."),
@@ -179,9 +235,45 @@ impl Recovery {
     }
 }
 
+fn name_of(plan: &Plan<'_>, id: KeyspaceId) -> Option<String> {
+    let row = plan.after.keyspaces.get(&id).filter(|_| id != KeyspaceId::DEFAULT);
+    row.map(|row| row.name.clone())
+}
+
+fn slots_in(keyspace: Option<&str>, slots: &str) -> String {
+    keyspace.map_or_else(|| slots.to_owned(), |name| format!("{slots} of keyspace {name}"))
+}
+
+/// A keyspace's slots without a shard afterwards: those whose data is lost, and those that had none.
+fn ownerless_slots(plan: &Plan<'_>, keyspace: Keyspace) -> (Vec<LostSlots>, String) {
+    let (before, id) = (&plan.before, keyspace.id);
+    let text = |slots: &[SlotRange]| slots_text(&keyspace.relative_ranges(slots));
+    let ownerless = plan.after.unowned_in(id);
+    let mut left = without(&ownerless, &plan.deleted);
+    let deleted = without(&ownerless, &left);
+    let mut lost = Vec::new();
+    let mut lose = |shard: Option<String>, slots: &[SlotRange]| {
+        if !slots.is_empty() {
+            lost.push(LostSlots { shard, keyspace: name_of(plan, id), slots: text(slots) });
+        }
+    };
+    for known in before.shards_of(id) {
+        let others = without(&left, &known.slots);
+        lose(Some(known.name.clone()), &without(&left, &others));
+        left = others;
+    }
+    let knows_its_shards = !before.shards.is_empty()
+        && before.keyspace(id).is_some_and(|row| row.state != KeyspaceState::Creating);
+    if !knows_its_shards {
+        lose(None, &std::mem::take(&mut left));
+    }
+    (lost, text(&normalized(left.into_iter().chain(deleted))))
+}
+
 impl Display for RecoveredShard {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let RecoveredShard { shard, slots, node, applied, committed, last, kept, .. } = self;
+        let slots = slots_in(self.keyspace.as_deref(), slots);
         writeln!(
             f,
             "{shard} (slots {slots}) from {node}: applied {applied}, committed {committed}, last {last}"

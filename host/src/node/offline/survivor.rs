@@ -5,13 +5,14 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use prost::Message;
+use raft_kv_topology::MAX_KEYSPACE_SLOTS;
 use raft_lite::{GroupId, LogPosition};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
 use super::OfflineError;
 use crate::{
     meta::{MetaState, PluginDescription},
-    storage::{MAX_SLOTS, ShardDescriptor, ShardRecord},
+    storage::{ShardDescriptor, ShardRecord},
 };
 
 /// A data folder after all its logs were applied.
@@ -23,6 +24,7 @@ pub(super) struct Survivor {
     pub(super) node_id: String,
     pub(super) address: String,
     pub(super) folder: u64,
+    /// Those of the keyspace `default`.
     pub(super) slots: u32,
     /// The feature level that the folder may hold, by its format.
     pub(super) level: u32,
@@ -140,7 +142,7 @@ impl Survivor {
         let text = text.map_err(|error| refused(error.to_string()))?;
         let survivor: Survivor =
             serde_json::from_str(&text).map_err(|error| refused(error.to_string()))?;
-        match (1..=MAX_SLOTS).contains(&survivor.slots) {
+        match (1..=MAX_KEYSPACE_SLOTS).contains(&survivor.slots) {
             true => Ok(survivor),
             false => Err(refused(format!("it names {} slots", survivor.slots))),
         }
@@ -154,6 +156,11 @@ impl Survivor {
     pub(super) fn is_same(&self, other: &Survivor) -> bool {
         let Survivor { nonce, clock_ms, .. } = *other;
         Survivor { nonce, clock_ms, ..self.clone() }.to_json() == other.to_json()
+    }
+
+    /// The newest state of the cluster that it knows to be committed.
+    pub(super) fn committed_state(&self) -> Option<&MetaState> {
+        self.committed_meta.as_ref().or(self.meta.as_ref()).map(|meta| &meta.0)
     }
 
     /// Its replica of a group.

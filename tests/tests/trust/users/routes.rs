@@ -42,7 +42,7 @@ pub(super) const KEYS: [&str; 18] = [
     "/raftkv.v1.StateMachine/Query",
     "/raftkv.v1.StateMachine/Pipeline",
 ];
-const MONITOR: [&str; 17] = [
+const MONITOR: [&str; 20] = [
     "GET /status",
     "GET /metrics",
     "GET /admin/cluster",
@@ -50,6 +50,8 @@ const MONITOR: [&str; 17] = [
     "GET /admin/level",
     "GET /admin/shard",
     "GET /admin/shard/{shard}",
+    "GET /admin/keyspace",
+    "GET /admin/keyspace/{name}",
     "GET /admin/node",
     "GET /admin/node/{node}",
     "GET /admin/operation",
@@ -58,6 +60,7 @@ const MONITOR: [&str; 17] = [
     "GET /admin/plugin/{name}",
     "/raftkv.v1.Admin/Status",
     "/raftkv.v1.Admin/Cluster",
+    "/raftkv.v1.Admin/ListKeyspaces",
     "/raftkv.v1.Admin/ListPlugins",
     "/raftkv.v1.Admin/Operation",
 ];

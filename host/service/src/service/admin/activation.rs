@@ -1,12 +1,16 @@
 //! Requests to activate a plugin, and their dry runs.
 
+use std::collections::BTreeSet;
+
+use raft_kv_controller::Call;
 use raft_kv_proto::v1::{ChangedRow, SwitchTrial};
 use serde::Serialize;
 
 use super::AdminFront;
 use crate::{
-    meta::{Activation, Canary},
-    service::ServiceError,
+    meta::{Activation, Canary, Request},
+    service::{ServiceError, router::AdminCall},
+    storage::{PluginId, ShardDescriptor},
 };
 
 /// How long a canary is watched unless the request says otherwise.
@@ -54,24 +58,64 @@ pub struct RowSample {
 }
 
 impl AdminFront {
+    /// Uploads an activation's plugin, if it is a shipped one that the cluster does not know yet.
+    pub(super) async fn prepare_activation(
+        &self,
+        call: &AdminCall<'_>,
+        activation: &Activation,
+    ) -> Result<(), ServiceError> {
+        let Some(shipped) = self.plugins.shipped_only(&activation.plugin, &activation.version)
+        else {
+            return Ok(());
+        };
+        self.catch_up_briefly().await;
+        self.rehearse(Request::ActivatePlugin(activation.clone()), Some(shipped))?;
+        self.upload_once(call, shipped, (!activation.force).then(|| activation.allowance())).await
+    }
+
+    /// The plugin of a dry run. A shipped one is uploaded, because the shards' leaders have to run it.
+    async fn plugin_to_try(
+        &self,
+        name: &str,
+        version: &str,
+        shards: &[&ShardDescriptor],
+    ) -> Result<PluginId, ServiceError> {
+        let Some(shipped) = self.plugins.shipped_only(name, version) else {
+            return Ok(self.meta.copy().plugin_named(name, version)?.0);
+        };
+        self.plugins.upload_shipped(shipped, None).await?;
+        let mut nodes: BTreeSet<&str> =
+            shards.iter().flat_map(|shard| shard.nodes.values()).map(String::as_str).collect();
+        nodes.retain(|node| self.routing.is_reachable(node));
+        self.plugins.await_plugin(name, version, &Vec::from_iter(nodes)).await
+    }
+
     /// What an activation would do to each shard, tried on its present state.
     ///
     /// # Errors
-    /// If there is no such plugin or shard.
+    /// If there is no such plugin, or no such shard in the keyspace.
     pub async fn try_activation(
         &self,
         activation: Activation,
     ) -> Result<Vec<ShardTrial>, ServiceError> {
+        let Activation { keyspace, plugin, version, shards, canary, config, .. } = &activation;
+        Request::ActivatePlugin(activation.clone()).check_level(self.meta.level())?;
         let copy = self.meta.copy().clone();
-        let (plugin, _) = copy.plugin_named(&activation.plugin, &activation.version)?;
-        for name in &activation.shards {
-            copy.shard_named(name)?;
+        let canary = canary.iter().map(|canary| &canary.shard);
+        for name in shards.iter().chain(canary.filter(|name| copy.shard_named(name).is_ok())) {
+            copy.shard_in(*keyspace, name)?;
         }
         activation.check_limits()?;
+        let shards: Vec<&ShardDescriptor> = copy.shards_among(*keyspace, shards).collect();
+        let plugin = self.plugin_to_try(plugin, version, &shards).await?;
         let (allowance, force) = (activation.allowance(), activation.force);
         let mut trials = Vec::new();
-        for shard in copy.shards_of(&activation.shards) {
-            let tried = self.agent.try_switch(shard, &plugin, allowance, force).await?;
+        for shard in shards {
+            let config = config.as_ref().unwrap_or(&shard.config).clone();
+            let tried = self
+                .agent
+                .try_switch(shard, Call::try_switch(shard.group, &plugin, allowance, config, force))
+                .await?;
             let SwitchTrial { refusal, slots, rows, bytes, fuel, micros, samples } = tried;
             let row =
                 |ChangedRow { slot, key, before, after }| RowSample { slot, key, before, after };

@@ -9,10 +9,13 @@ use std::{
 
 use raft_kv_controller::{Observed, Rebuilds};
 use raft_kv_proto::v1::{ReplicaReport, TransferOrder};
+use raft_kv_topology::{Keyspace, KeyspaceId};
 use raft_lite::{GroupId, NodeId};
 
 use super::{
     AdminFront,
+    keyspace::check_name,
+    placement::no_room,
     readiness::{UnavailableShard, why_unavailable},
     status::Slots,
 };
@@ -22,12 +25,17 @@ use crate::{
         OperationSummary, Origin, PutNode, REPLICAS, RebuildShardRequest, Request, SplitRequest,
         check_node_id,
     },
-    service::{ServiceError, agent::survey, caller, plugins::Plugin, router::AdminCall},
-    storage::{ShardDescriptor, ShardRecord, node_number},
+    service::{
+        ServiceError, agent::survey, caller, plugins::Plugin, router::AdminCall,
+        view::keyspace_name,
+    },
+    storage::{PluginId, ShardDescriptor, ShardRecord, node_number},
     wasm::ModuleHash,
 };
 
-pub use view::{ClusterView, FailedReplica, NodeView, OperationView, ShardView};
+pub use view::{
+    ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView, PluginConfig, ShardView,
+};
 
 /// Within this a node hears of an operation that was begun elsewhere.
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
@@ -89,8 +97,12 @@ impl AdminFront {
         Ok(ClusterView {
             cluster_id: self.info.cluster_id.clone(),
             version: copy.version,
+            // Clients that know no keyspaces back `default` up by these two.
             slots: self.info.slots,
-            unowned_slots: copy.unowned().iter().map(Slots::of).collect(),
+            unowned_slots: Slots::within(
+                Keyspace::default(),
+                &copy.unowned_in(KeyspaceId::DEFAULT),
+            ),
             balancer: copy.balancer,
             level,
             nodes: copy.nodes.iter().map(node).collect(),
@@ -122,8 +134,9 @@ impl AdminFront {
         let leader = leader.and_then(|node| shard.nodes.get(&node)).cloned();
         ShardView {
             shard_id: shard.name.clone(),
+            keyspace: keyspace_name(copy, shard.keyspace.id),
             group: shard.group.0,
-            slots: shard.slots.iter().map(Slots::of).collect(),
+            slots: Slots::within(shard.keyspace, &shard.slots),
             epoch: shard.epoch.0,
             state: match (shard.is_frozen(), &leader) {
                 (true, _) => "frozen",
@@ -136,20 +149,20 @@ impl AdminFront {
             learners: shard.node_ids(&shard.membership.learners),
             bytes: replicas.iter().map(|(_, report)| report.bytes).max().unwrap_or(0),
             applied_index: replicas.iter().map(|(_, r)| r.applied_index).max().unwrap_or(0),
-            plugin: self.plugin_of(copy, shard),
+            plugin: self.plugin_of(copy, &shard.plugin),
             operation: copy.operation_on(shard.group).map(|operation| operation.id.0),
             failed: replicas.iter().filter_map(failed).collect(),
         }
     }
 
-    /// What a shard's plugin calls itself, as far as this node or the cluster knows.
-    fn plugin_of(&self, copy: &MetaState, shard: &ShardDescriptor) -> Plugin {
-        let known = copy.plugins.get(&shard.plugin).map(|entry| Plugin {
+    /// What a plugin calls itself, as far as this node or the cluster knows.
+    pub(super) fn plugin_of(&self, copy: &MetaState, id: &PluginId) -> Plugin {
+        let known = copy.plugins.get(id).map(|entry| Plugin {
             name: entry.description.name.clone(),
             version: entry.description.version.clone(),
-            sha256: ModuleHash(shard.plugin).to_string(),
+            sha256: ModuleHash(*id).to_string(),
         });
-        let own = || self.machine.plugin(&shard.plugin).as_ref().map(Plugin::of);
+        let own = || self.machine.plugin(id).as_ref().map(Plugin::of);
         known.or_else(own).unwrap_or_default()
     }
 
@@ -164,8 +177,9 @@ impl AdminFront {
         request: Request,
         request_id: u64,
     ) -> Result<OperationId, ServiceError> {
+        // The request as it came: its defaults may resolve differently for a retry.
         let call = AdminCall::new(&self.router, "begin", &[&request.encode()]);
-        call.apply(check_begin(self, request, request_id).await).await
+        call.apply(check_begin(self, &call, request, request_id).await).await
     }
 
     /// Registers a node that is to join. This is one step and leaves no record, so the view has no id.
@@ -283,6 +297,7 @@ impl AdminFront {
 
 async fn check_begin(
     admin: &AdminFront,
+    call: &AdminCall<'_>,
     mut request: Request,
     request_id: u64,
 ) -> Result<Change, ServiceError> {
@@ -290,6 +305,7 @@ async fn check_begin(
         let message = format!("{META_NAME} keeps the cluster itself, and is looked after by it");
         return Err(ServiceError::invalid("shard_id", "a shard", &message));
     }
+    request.check_level(admin.meta.level())?;
     let is_known = |operation: &Operation| operation.request_id == request_id;
     let is_repeated = request_id != 0 && admin.meta.copy().operations.values().any(is_known);
     if !is_repeated {
@@ -301,6 +317,13 @@ async fn check_begin(
         }
         Request::RebuildShard(RebuildShardRequest { shard, from, force }) if !is_repeated => {
             admin.try_rebuild(shard, from, *force).await?;
+        }
+        Request::CreateKeyspace(creation) if !is_repeated => {
+            admin.prepare_keyspace(call, creation).await?
+        }
+        Request::DeleteKeyspace(deletion) => check_name(&deletion.name)?,
+        Request::ActivatePlugin(activation) if !is_repeated => {
+            admin.prepare_activation(call, activation).await?
         }
         _ => {}
     }
@@ -314,9 +337,7 @@ async fn nodes_of_new(admin: &AdminFront) -> Result<Vec<String>, ServiceError> {
     observed.note_reports(&admin.agent.reports().await, now);
     let nodes = observed.nodes_of_new(&admin.meta.copy(), REPLICAS, now);
     match nodes.is_empty() {
-        true => Err(ServiceError::Conflict {
-            message: "no node has room for another shard: make room, or add a node".to_owned(),
-        }),
+        true => Err(no_room()),
         false => Ok(nodes),
     }
 }

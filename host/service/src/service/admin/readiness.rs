@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use raft_kv_proto::v1::ReplicaReport;
+use raft_kv_proto::{keyspace::DEFAULT_KEYSPACE, v1::ReplicaReport};
 use raft_lite::{GroupId, NodeId, Role};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -13,6 +13,7 @@ use utoipa::ToSchema;
 use super::{AdminFront, cluster::ShardView};
 use crate::{
     meta::META_GROUP,
+    service::view::name_unless_default,
     storage::{Phase, ShardDescriptor},
 };
 
@@ -32,6 +33,9 @@ pub(super) const STATES: [&str; 6] =
 pub struct UnavailableShard {
     /// Its name.
     pub shard_id: String,
+    /// The name of its keyspace, unless that is `default`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub keyspace: String,
     /// `no_leader` or `frozen`; from `/readyz` also `applying`, `not_started`, `quarantined` or
     /// `unreachable`.
     pub state: &'static str,
@@ -42,7 +46,14 @@ pub struct UnavailableShard {
 impl UnavailableShard {
     pub(super) fn of(view: &ShardView) -> Option<Self> {
         let reason = view.reason.clone()?;
-        Some(UnavailableShard { shard_id: view.shard_id.clone(), state: view.state, reason })
+        let keyspace =
+            if view.keyspace == DEFAULT_KEYSPACE { String::new() } else { view.keyspace.clone() };
+        Some(UnavailableShard {
+            shard_id: view.shard_id.clone(),
+            keyspace,
+            state: view.state,
+            reason,
+        })
     }
 }
 
@@ -83,6 +94,7 @@ fn why_frozen(record: &ShardDescriptor) -> Option<&'static str> {
     match record.phase {
         Phase::Creating { .. } => Some("is frozen: it is being created"),
         Phase::Frozen(_) => Some("is frozen: it is being merged into another shard"),
+        Phase::Closed { .. } => Some("is frozen: its keyspace is being deleted"),
         Phase::Retired => Some("is frozen: it is being deleted"),
         Phase::Restoring { .. } => Some(
             "is frozen: a backup is being restored into it; if that was interrupted, run `restore` \
@@ -145,7 +157,8 @@ impl AdminFront {
         let unavailable = table.shards().iter().filter_map(|route| {
             let (state, reason) = self.trouble_of(route.group)?;
             let reason = format!("shard {} {reason}", route.name);
-            Some(UnavailableShard { shard_id: route.name.to_string(), state, reason })
+            let keyspace = name_unless_default(&self.meta.copy(), route.keyspace);
+            Some(UnavailableShard { shard_id: route.name.to_string(), keyspace, state, reason })
         });
         unavailable.collect()
     }

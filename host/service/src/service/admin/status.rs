@@ -1,11 +1,16 @@
 //! What the node knows of itself and its shards.
 
+use raft_kv_topology::Keyspace;
 use raft_lite::{ClockStatus, Role};
 
 use super::AdminFront;
 use crate::{
     machine::Shard,
-    service::{NodeInfo, plugins::Plugin, view::views},
+    service::{
+        NodeInfo,
+        plugins::Plugin,
+        view::{name_unless_default, views},
+    },
     storage::{SlotRange, folder_bytes},
 };
 
@@ -25,7 +30,7 @@ views! {
         pub feature_level: u32,
         /// Seconds since it started.
         pub uptime_seconds: u64,
-        /// Number of slots the key space is cut into.
+        /// Number of slots of the keyspace `default`.
         pub slots: u32,
         /// Bytes its data takes up on disk.
         pub disk_usage_bytes: u64,
@@ -67,9 +72,14 @@ views! {
     pub struct ShardStatus as ShardStatus {
         /// The shard's name.
         pub name: String,
+        not_in_message {
+            /// The name of its keyspace, unless that is `default`.
+            #[serde(skip_serializing_if = "String::is_empty")]
+            pub keyspace: String,
+        }
         /// Its Raft group.
         pub group: u64,
-        /// Its slots.
+        /// Its slots, counted from the first of its keyspace.
         pub slots: Vec<Slots>,
         /// The node that leads; empty if none is known.
         pub leader: String,
@@ -113,8 +123,10 @@ views! {
 }
 
 impl Slots {
-    pub(super) fn of(range: &SlotRange) -> Self {
-        Slots { start: range.start.0, end: range.end.0 }
+    /// Absolute ranges, counted from the first slot of their keyspace.
+    pub(super) fn within(keyspace: Keyspace, ranges: &[SlotRange]) -> Vec<Self> {
+        let relative = keyspace.relative_ranges(ranges).into_iter();
+        relative.map(|range| Slots { start: range.start.0, end: range.end.0 }).collect()
     }
 }
 
@@ -175,10 +187,12 @@ impl AdminFront {
         };
         let leader = raft.as_ref().and_then(|raft| raft.leader).filter(|_| reason.is_none());
         let behind_ms = self.raft.time_behind(record.group).as_millis() as u64;
+        let keyspace = name_unless_default(&self.meta.copy(), record.keyspace.id);
         ShardStatus {
             name: record.name.clone(),
+            keyspace,
             group: record.group.0,
-            slots: record.slots.iter().map(Slots::of).collect(),
+            slots: Slots::within(record.keyspace, &record.slots),
             leader: leader.and_then(|leader| record.node_of(leader)).unwrap_or_default().to_owned(),
             role,
             term: raft.as_ref().map_or(0, |raft| raft.term.0),

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Time for the nodes to report on their disks and shards.
-const REPORT_WITHIN: Duration = Duration::from_millis(500);
+pub(super) const REPORT_WITHIN: Duration = Duration::from_millis(500);
 
 impl AdminFront {
     /// Refuses a new replica on a node that reports too little room for it. A silent node passes: the

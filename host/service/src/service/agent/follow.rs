@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     machine::{Refusal, ShardChange},
-    meta::{Change, EndShard, FeatureLevel, MetaState, Observe, PutNode},
+    meta::{Change, EndShard, FeatureLevel, META_GROUP, MetaState, Observe, PutNode, Table},
     storage::{Frozen, Phase, ShardDescriptor, ShardRecord, write_durably},
 };
 
@@ -34,6 +34,7 @@ impl NodeAgent {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
         let (mut nodes, mut only_here) = (BTreeMap::new(), BTreeSet::new());
         let (mut level, mut removed) = (FeatureLevel::OLDEST, BTreeMap::<String, u64>::new());
+        let mut keyspaces = Table::default();
         // A copy that was stored is one of a member.
         let mut was_member = self.meta.copy().version > 0;
         loop {
@@ -56,8 +57,11 @@ impl NodeAgent {
             // The next start has to know what would be lost with the data folder.
             let alone: BTreeSet<GroupId> =
                 copy.only_on(self.info.number).map(|shard| shard.group).collect();
-            if is_news || alone != only_here || copy.level != level {
-                (only_here, level) = (alone, copy.level);
+            // Without a replica of meta, only the copy has the keyspaces' names after a restart.
+            let lacks_names =
+                self.machine.shard(META_GROUP).is_none() && copy.keyspaces != keyspaces;
+            if is_news || lacks_names || alone != only_here || copy.level != level {
+                (only_here, level, keyspaces) = (alone, copy.level, copy.keyspaces.clone());
                 // Who has just joined may follow a node that has not heard of it yet.
                 let is_member = copy.version > 0 && copy.nodes.contains_key(&self.info.node_id);
                 if is_member || was_member {
@@ -135,7 +139,7 @@ impl NodeAgent {
     async fn announce(&self, copy: &MetaState, walk: &mut Walk) {
         let is_news = |record: &ShardRecord| {
             let known = copy.shards.get(&record.group);
-            known.is_none_or(|known| known.epoch < record.epoch) && !copy.has_ended(record.group)
+            known.is_none_or(|known| known.epoch < record.epoch) && !copy.is_gone(record)
         };
         let replicas = self.machine.replicas();
         let mut news: Vec<&ShardRecord> =
@@ -183,7 +187,7 @@ impl NodeAgent {
         for record in records() {
             let (group, replica) = (record.group, record.local.replica);
             let is_over =
-                copy.has_ended(group) && copy.is_of_no_use(record, self.info.number, records());
+                copy.is_gone(record) && copy.is_of_no_use(record, self.info.number, records());
             if is_over {
                 // A full inbox drops the request.
                 walk.note_pending();
@@ -201,7 +205,7 @@ impl NodeAgent {
     }
 
     /// Ends merges that hold up shards which this node leads: those that freeze one for too long, since
-    /// whoever began them may be gone, and those that are over and left their target prepared. Opens new
+    /// whoever began them may be gone, and those that are over and left their target prepared. Opens
     /// shards that were left closed. By itself: nothing here may wait for the cluster's own group.
     pub async fn end_merges(self: Arc<Self>) {
         let mut records = self.machine.changes();
@@ -236,7 +240,7 @@ impl NodeAgent {
                 Phase::Serving | Phase::Retired | Phase::Restoring { .. } => continue,
                 _ if !self.raft.leads_settled(record.group) => continue,
                 Phase::Prepared { merge } => copy.is_over(merge),
-                frozen @ (Phase::Creating { .. } | Phase::Frozen(_)) => {
+                frozen @ (Phase::Creating { .. } | Phase::Closed { .. } | Phase::Frozen(_)) => {
                     let before = since.get(&record.group).filter(|(known, _)| *known == frozen);
                     let (_, at) = before.copied().unwrap_or((frozen, now));
                     frozen_since.insert(record.group, (frozen, at));
@@ -261,7 +265,7 @@ impl NodeAgent {
                 let _ = self.change_shard(group, record.epoch, &cancel, PATIENCE).await;
                 return;
             }
-            Phase::Creating { creation: merge } => {
+            Phase::Creating { creation: merge } | Phase::Closed { deletion: merge } => {
                 if copy.is_left_closed(record) {
                     change_now(self, group, ShardChange::Unfreeze { merge }).await;
                 }

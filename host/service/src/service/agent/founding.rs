@@ -49,7 +49,12 @@ pub(super) async fn found_here(agent: &NodeAgent, order: FoundOrder) -> Result<(
                 let taken_ms = began.elapsed().as_millis() as u64;
                 machine.refound_shard(record, old, time_ms + taken_ms)
             }
-            None => machine.found_shard(record, time_ms),
+            None => {
+                // The node may still be fetching it, and a replica without its module would halt.
+                let module = machine.plugins().module(&record.plugin);
+                module.map_err(|error| format!("it does not have the plugin yet: {error}"))?;
+                machine.found_shard(record, time_ms)
+            }
         };
         failpoint::hit_here("founded");
         founded.map(|descriptor| raft.add_replica(descriptor)).map_err(|error| error.to_string())

@@ -284,6 +284,12 @@ impl NodeAgent {
         let table = self.routing.table();
         let route = table.group(record.group);
         let tally = shard.tally();
+        let has_quota = self
+            .meta
+            .copy()
+            .keyspaces
+            .get(&record.keyspace.id)
+            .is_some_and(|row| row.quota.max_bytes != 0);
         // Read after the status: a fence's index is noted before the replica halts.
         let differed_at = self.machine.fences().differed_at(record.group, record.local.replica);
         ReplicaReport {
@@ -292,6 +298,7 @@ impl NodeAgent {
             leader: self.raft.leader(record.group).map_or(0, |node| node.0),
             applied_index: shard.applied().applied.index.0,
             bytes: self.machine.storage().approximate_bytes(&record.slots),
+            data_bytes: self.machine.data_bytes(shard, has_quota),
             operations: route.map_or(0, |route| route.metrics.answered()),
             disputed: status.as_ref().is_some_and(|status| status.disputed),
             halted: status.and_then(|status| status.halted).unwrap_or_default(),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use raft_kv_proto::v1::{ChangedRow, SwitchTrial, TrySwitchOrder};
-use raft_lite::{GroupId, RequestError};
+use raft_lite::{GroupId, RequestError, Tenant};
 
 use super::NodeAgent;
 use crate::{
@@ -65,13 +65,16 @@ impl NodeAgent {
         let machine = Arc::clone(&self.machine);
         let work = move || {
             failpoint::hit_here("trial");
-            let tried = machine.try_switch(group, &plugin, allowance, order.force);
+            let tried = machine.try_switch(group, &plugin, allowance, order.config, order.force);
             tried.map_err(|error| error.to_string())
         };
-        let tried = self.admission.run_long(work).await.map_err(|error| match error {
-            ServiceError::ResourceExhausted { .. } => RequestError::Overloaded,
-            error => RequestError::Unavailable(error.to_string()),
-        });
+        let tried =
+            self.admission.run_long_for(Tenant(route.keyspace.0), work).await.map_err(|error| {
+                match error {
+                    ServiceError::ResourceExhausted { .. } => RequestError::Overloaded,
+                    error => RequestError::Unavailable(error.to_string()),
+                }
+            });
         let trial = tried?.map_err(RequestError::Unavailable)?;
         let refusal = trial.outcome.as_ref().err().map(ToString::to_string).unwrap_or_default();
         let CarriedOver { slots, rows, bytes, fuel, micros } = trial.outcome.unwrap_or_default();
@@ -96,7 +99,8 @@ fn why_needed(plugin: &PluginId, replicas: &[(Option<&str>, ShardDescriptor)]) -
     }
     let has_child_ahead = |parent: &ShardDescriptor| {
         replicas.iter().any(|(_, child)| {
-            child.group > parent.group
+            child.keyspace.id == parent.keyspace.id
+                && child.group > parent.group
                 && child.epoch > parent.epoch
                 && child.activated_at > parent.activated_at
                 && overlap(&child.slots, &parent.slots)

@@ -14,7 +14,7 @@ use crate::{
     machine::ShardChange,
     meta::MetaState,
     service::{CallOptions, ServiceError},
-    storage::{Allowance, PluginId, ShardDescriptor, node_number},
+    storage::{ShardDescriptor, node_number},
 };
 
 impl NodeAgent {
@@ -28,15 +28,13 @@ impl NodeAgent {
         reports_within(self, ANSWER_WITHIN).await
     }
 
-    /// What switching a shard would do, tried at its leader.
+    /// Performs a [`Call::try_switch`] of this shard.
     pub(in crate::service) async fn try_switch(
         &self,
         shard: &ShardDescriptor,
-        plugin: &PluginId,
-        allowance: Allowance,
-        force: bool,
+        trial: Call,
     ) -> Result<SwitchTrial, ServiceError> {
-        let tried = self.perform(Call::try_switch(shard.group, plugin, allowance, force)).await;
+        let tried = self.perform(trial).await;
         match tried.and_then(Answer::into_response) {
             Ok(response) => Ok(response.trial.unwrap_or_default()),
             Err(error) => Err(ServiceError::ShardUnavailable {

@@ -15,17 +15,17 @@ use tokio::{
     task,
 };
 
-use super::{PluginKeeper, Refused, view::Plugin};
+use super::{PluginKeeper, Refused, Shipped, view::Plugin};
 use crate::{
     bounds::Bound,
     machine::PluginFileError,
-    meta::{AddPlugin, Begin, Change, OperationId, Origin, Request},
+    meta::{AddPlugin, Begin, Change, OperationId, Origin, PluginDescription, Request},
     service::{
         CallOptions, ServiceError,
         admission::timed,
         router::{AdminCall, Claim},
     },
-    storage::PluginId,
+    storage::{Allowance, PluginId},
     wasm::{MAX_MODULE_BYTES, PluginModule},
 };
 
@@ -85,24 +85,79 @@ impl PluginKeeper {
             let message = Bound::ModuleBytes.refusal(&message);
             return Err(ServiceError::invalid("module", &limit, &message));
         }
-        if self.metrics.disks().is_nearly_full {
-            let node = &self.info.node_id;
-            let message = format!("the disk of node {node} is nearly full: make room first");
-            return Err(ServiceError::Conflict { message });
-        }
+        self.check_disk()?;
         let Ok(_place) = self.uploads.places.try_acquire() else {
             return Err(ServiceError::of_bound(Bound::Uploads));
         };
         self.admission.pacer.begin(self.admission.deadline(CallOptions::default())).await;
         let turn = self.uploads.turn.lock().await;
-        self.settle_unconfirmed(&turn).await?;
-        let compiled = self.add_module(module.clone()).await.map_err(|error| match error {
+        let compiled = self.compile(&turn, module.clone()).await?;
+        self.confirm(&compiled, module.len()).await?;
+        drop(turn);
+        let plugin = Plugin::of(&compiled);
+        let (name, version) = (plugin.name.clone(), plugin.version.clone());
+        let request = Request::AddPlugin(AddPlugin { plugin: name, version });
+        let begin = Begin::new(request, request_id, &Origin::Operator);
+        Ok((Change::Begin(begin), plugin))
+    }
+
+    /// Makes a shipped plugin known to the cluster, unless it does not start within `limits`. Concurrent
+    /// calls wait for the first. They take no place, since they hold no module in memory.
+    pub(in crate::service) async fn upload_shipped(
+        &self,
+        shipped: &Shipped,
+        limits: Option<Allowance>,
+    ) -> Result<(), ServiceError> {
+        let (needed, feature) = shipped.level;
+        self.meta.level().require(needed, feature)?;
+        let PluginDescription { name, version, .. } = &shipped.description;
+        let turn = self.uploads.turn.lock().await;
+        if self.shipped_only(name, version).is_some() {
+            self.check_disk()?;
+            let compiled = self.compile(&turn, shipped.module.clone()).await?;
+            if let Some(allowance) = limits {
+                self.try_limits(compiled.hash().0, allowance).await?;
+            }
+            match self.confirm(&compiled, shipped.module.len()).await {
+                // Another module has taken the name and version meanwhile.
+                Err(ServiceError::Conflict { .. }) => {}
+                outcome => return outcome,
+            }
+        }
+        drop(turn);
+        match limits {
+            Some(allowance) => self.check_limits(name, version, allowance).await,
+            None => Ok(()),
+        }
+    }
+
+    fn check_disk(&self) -> Result<(), ServiceError> {
+        if self.metrics.disks().is_nearly_full {
+            let node = &self.info.node_id;
+            let message = format!("the disk of node {node} is nearly full: make room first");
+            return Err(ServiceError::Conflict { message });
+        }
+        Ok(())
+    }
+
+    /// Compiles an upload's module, which is unconfirmed then.
+    async fn compile(
+        &self,
+        turn: &MutexGuard<'_, ()>,
+        module: Bytes,
+    ) -> Result<PluginModule, ServiceError> {
+        self.settle_unconfirmed(turn).await?;
+        self.add_module(module).await.map_err(|error| match error {
             Refused::Module(reason) => {
                 ServiceError::invalid("module", "a module that a node can run", &reason)
             }
             Refused::Node(reason) => ServiceError::Internal(reason),
-        })?;
-        let made_known = self.make_plugin_known(&compiled, module.len()).await;
+        })
+    }
+
+    /// Makes an unconfirmed module known to the cluster, or removes it if that is refused.
+    async fn confirm(&self, compiled: &PluginModule, bytes: usize) -> Result<(), ServiceError> {
+        let made_known = self.make_plugin_known(compiled, bytes).await;
         let id = compiled.hash().0;
         let is_refused = matches!(made_known, Err(ServiceError::Conflict { .. }));
         if is_refused {
@@ -111,13 +166,7 @@ impl PluginKeeper {
         if is_refused || made_known.is_ok() {
             self.uploads.unconfirmed.lock().remove(&id);
         }
-        made_known?;
-        drop(turn);
-        let plugin = Plugin::of(&compiled);
-        let (name, version) = (plugin.name.clone(), plugin.version.clone());
-        let request = Request::AddPlugin(AddPlugin { plugin: name, version });
-        let begin = Begin::new(request, request_id, &Origin::Operator);
-        Ok((Change::Begin(begin), plugin))
+        made_known
     }
 
     /// Checks, stores and compiles a module, as long as somebody waits for that.

@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::{
     machine::limits_of,
     meta::{MetaState, PluginDescription, PluginEntry},
-    service::view::{IntoField, views},
+    service::view::{IntoField, name_unless_default, views},
     storage::{PluginId, ShardDescriptor},
     wasm::{ModuleHash, PluginModule},
 };
@@ -65,6 +65,9 @@ views! {
 pub struct ActiveShard {
     /// Its name.
     pub shard_id: String,
+    /// The name of its keyspace, unless that is `default`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub keyspace: String,
     /// The index from which on it does, as plugins see indexes.
     pub index: u64,
     /// Fuel for each command.
@@ -77,15 +80,23 @@ pub struct ActiveShard {
 
 impl IntoField<v1::ActiveShard> for ActiveShard {
     fn into_field(self) -> v1::ActiveShard {
-        let ActiveShard { shard_id: shard, index, fuel, memory_bytes, fresh_instances } = self;
+        let ActiveShard {
+            shard_id: shard,
+            keyspace: _,
+            index,
+            fuel,
+            memory_bytes,
+            fresh_instances,
+        } = self;
         v1::ActiveShard { shard, index, fuel, memory_bytes, fresh_instances }
     }
 }
 
-fn active_shard(shard: &ShardDescriptor) -> ActiveShard {
+fn active_shard(copy: &MetaState, shard: &ShardDescriptor) -> ActiveShard {
     let limits = limits_of(shard.allowance);
     ActiveShard {
         shard_id: shard.name.clone(),
+        keyspace: name_unless_default(copy, shard.keyspace.id),
         index: shard.activated_at,
         fuel: limits.fuel_per_command,
         memory_bytes: limits.memory_bytes as u64,
@@ -113,7 +124,7 @@ pub(super) fn view_of(
         uploaded_unix_ms: entry.uploaded_ms,
         nodes: copy.holders_of(id),
         refusals: entry.refusals.clone(),
-        active: active.map(active_shard).collect(),
+        active: active.map(|shard| active_shard(copy, shard)).collect(),
         previous: previous.map(|shard| shard.name.clone()).collect(),
         manifest: module.map(|module| PluginManifest {
             layout: module.info().manifest.layout,

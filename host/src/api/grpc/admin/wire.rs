@@ -2,7 +2,9 @@
 
 use raft_kv_proto::v1;
 
-use crate::service::{Activation, PluginView, RebuildPreview, ShardTrial, canary_of};
+use crate::service::{
+    Activation, PluginView, RebuildPreview, ShardTrial, canary_of, current_keyspace,
+};
 
 pub(super) fn preview(preview: RebuildPreview) -> v1::RebuildShardResponse {
     v1::RebuildShardResponse {
@@ -28,6 +30,8 @@ pub(super) fn activation(request: v1::ActivatePluginRequest) -> Activation {
         fuel: request.fuel,
         memory_bytes: request.memory_bytes,
         force: request.force,
+        keyspace: current_keyspace(),
+        config: request.config,
     }
 }
 

@@ -27,6 +27,7 @@ use crate::{
     meta::RollBackRequest,
     service::{
         Activation, MAX_MODULE_BYTES, OperationRequest, OperationView, ServiceError, canary_of,
+        current_keyspace,
     },
 };
 
@@ -73,7 +74,7 @@ fn shards_schema() -> utoipa::openapi::schema::OneOfBuilder {
     OneOfBuilder::new()
         .item(text().enum_values(Some(["all"])))
         .item(ArrayBuilder::new().items(text()).min_items(Some(1)))
-        .description(Some("The shards; all of them by default."))
+        .description(Some("The shards; by default all of the request's keyspace."))
 }
 
 /// A number of seconds, or a duration such as `90s` or `5m`.
@@ -118,6 +119,8 @@ struct Activate {
     /// Memory of an instance; 0 for the default.
     #[serde(default, deserialize_with = "json::whole")]
     memory_bytes: Option<u64>,
+    /// The plugin's configuration, at most 4 KiB. If absent, each shard keeps its own.
+    config: Option<String>,
     #[serde(default)]
     force: bool,
 }
@@ -196,8 +199,11 @@ async fn activate(
         fuel: body.fuel.unwrap_or(0),
         memory_bytes: body.memory_bytes.unwrap_or(0),
         force: body.force,
+        keyspace: current_keyspace(),
+        config: body.config.map(Into::into),
     };
     if body.dry_run {
+        crate::api::audit::describe(&format!("dry run: {activation}"));
         let trials = admin.try_activation(activation).await?;
         return Ok(Json(ActivateAnswer::DryRun(Trials { trials })).into_response());
     }
@@ -219,7 +225,7 @@ async fn roll_back(
     terms: Terms,
     Sent(RollBack { shards: Shards(shards), force }): Sent<RollBack>,
 ) -> Answer {
-    let request = RollBackRequest { plugin: name, shards, force };
+    let request = RollBackRequest { plugin: name, shards, force, keyspace: current_keyspace() };
     carry_out(&admin, OperationRequest::RollBackPlugin(request), terms).await
 }
 

@@ -8,7 +8,7 @@ use raft_lite::{
 use super::*;
 use crate::{
     node::identity::DataFolder,
-    storage::{ApplyState, ShardDescriptor, StorageOptions, WriteSet},
+    storage::{ApplyState, ShardDescriptor, Slot, SlotRange, StorageOptions, WriteSet},
 };
 
 fn record(group: u64, start: u32, end: u32) -> ShardRecord {

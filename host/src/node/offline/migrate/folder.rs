@@ -8,6 +8,7 @@ use std::{
 };
 
 use raft_kv_backup::PartWriter;
+use raft_kv_topology::MAX_KEYSPACE_SLOTS;
 use serde::Deserialize;
 use tempfile::TempDir;
 
@@ -15,7 +16,7 @@ use super::{super::Logs, OfflineError, refuse};
 use crate::{
     meta::FeatureLevel,
     node::identity::{self, IDENTITY_FILE, IdentityError, MIGRATED_FORMAT},
-    storage::{MAX_SLOTS, SlotRange, Storage},
+    storage::{SlotRange, Storage},
 };
 
 #[derive(Deserialize)]
@@ -109,8 +110,10 @@ fn read_identity(folder: &Path) -> Result<Identity, OfflineError> {
     let identity: Identity = serde_json::from_slice(json)
         .map_err(|error| damaged(format!("it is not a node's JSON in UTF-8: {error}")))?;
     match identity.format {
-        MIGRATED_FORMAT if (1..=MAX_SLOTS).contains(&identity.slots) => Ok(identity),
-        MIGRATED_FORMAT => Err(damaged(format!("slots has to be from 1 to {MAX_SLOTS}")).into()),
+        MIGRATED_FORMAT if (1..=MAX_KEYSPACE_SLOTS).contains(&identity.slots) => Ok(identity),
+        MIGRATED_FORMAT => {
+            Err(damaged(format!("slots has to be from 1 to {MAX_KEYSPACE_SLOTS}")).into())
+        }
         found if FeatureLevel::of_stored_format(found).is_some() => refuse(format!(
             "{} has format {found} and needs no migration: start the node on it",
             folder.display()

@@ -1,5 +1,7 @@
 //! Plans for survivors whose replicas disagree.
 
+mod keyspaces;
+
 use raft_lite::Index;
 
 use super::*;

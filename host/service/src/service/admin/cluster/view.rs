@@ -1,10 +1,13 @@
-//! How the cluster is shown: nodes, shards and operations.
+//! How the cluster is shown: nodes, keyspaces, shards and operations.
+
+use bytes::Bytes;
+use serde::Serializer;
 
 use crate::service::{
     admin::{readiness::UnavailableShard, status::Slots},
     agent::LevelView,
     plugins::Plugin,
-    view::views,
+    view::{IntoField, views},
 };
 
 raft_kv_proto::cluster_views!(views);
@@ -24,6 +27,21 @@ views! {
     }
 }
 
+/// A plugin's configuration.
+#[derive(Clone, Debug, utoipa::ToSchema)]
+#[schema(value_type = String)]
+pub struct PluginConfig(pub Bytes);
+
+impl IntoField<Bytes> for PluginConfig {
+    fn into_field(self) -> Bytes {
+        self.0
+    }
+}
+
+fn as_text<S: Serializer>(config: &PluginConfig, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&String::from_utf8_lossy(&config.0))
+}
+
 fn is_zero(id: &u64) -> bool {
     *id == 0
 }
@@ -36,9 +54,9 @@ views! {
         pub cluster_id: String,
         /// Version of the routing table.
         pub version: u64,
-        /// Number of slots.
+        /// Number of slots of the keyspace `default`.
         pub slots: u32,
-        /// Slots that no shard owns.
+        /// Slots of `default` that no shard owns.
         pub unowned_slots: Vec<Slots>,
         /// Whether the balancer begins operations by itself.
         pub balancer: bool,
@@ -46,7 +64,7 @@ views! {
         pub level: LevelView,
         /// Its nodes, in the order of their ids.
         pub nodes: Vec<NodeView>,
-        /// Its shards, in the order of their groups.
+        /// The shards of all keyspaces, in the order of their groups.
         pub shards: Vec<ShardView>,
         not_in_message {
             /// The shards that cannot serve, in the same order.

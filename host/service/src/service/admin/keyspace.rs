@@ -1,0 +1,200 @@
+//! Keyspaces: the defaults and checks of a new one, quotas, and views.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use prost::Message;
+use raft_kv_proto::{FeatureLevel, keyspace::check_keyspace_name};
+use raft_kv_topology::KeyspaceId;
+use raft_lite::GroupId;
+use tokio::time::timeout;
+
+use super::{
+    AdminFront,
+    cluster::{KeyspaceView, PluginConfig},
+    status::Slots,
+};
+use crate::{
+    machine::limits_of,
+    meta::{Change, CreateKeyspaceRequest, KeyspaceEntry, MetaState, Request, SetQuota},
+    service::{ServiceError, plugins::Shipped, router::AdminCall},
+    storage::{ShardDescriptor, normalized, without},
+};
+
+const DEFAULT_PLUGIN_NAME: &str = "kv";
+/// Leaves a keyspace room to split, and the cluster room for about 4,000 keyspaces.
+const DEFAULT_SLOTS: u32 = 16;
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
+
+pub(super) fn check_name(name: &str) -> Result<(), ServiceError> {
+    check_keyspace_name(name)
+        .map_err(|message| ServiceError::invalid("keyspace", "a keyspace's name", &message))
+}
+
+impl AdminFront {
+    /// Fills in a creation's defaults and nodes, and makes sure that its plugin is known and starts.
+    pub(super) async fn prepare_keyspace(
+        &self,
+        call: &AdminCall<'_>,
+        creation: &mut CreateKeyspaceRequest,
+    ) -> Result<(), ServiceError> {
+        let asked = creation.clone();
+        let shipped = match self.complete(creation).await {
+            Ok(shipped) => shipped,
+            // The refusal may rest on an old copy of meta.
+            Err(_) => {
+                self.catch_up_briefly().await;
+                *creation = asked;
+                self.complete(creation).await?
+            }
+        };
+        let CreateKeyspaceRequest { plugin, version, allowance, .. } = &*creation;
+        match shipped {
+            Some(shipped) => self.upload_once(call, shipped, Some(*allowance)).await,
+            None => self.plugins.check_limits(plugin, version, *allowance).await,
+        }
+    }
+
+    /// The warning for a creation that gets a later patch of its plugin than it names.
+    pub fn version_warning(&self, plugin: &str, version: &str) -> Option<String> {
+        let plugin = if plugin.is_empty() { DEFAULT_PLUGIN_NAME } else { plugin };
+        let later = self.plugins.later_patch(plugin, version)?;
+        Some(format!(
+            "{plugin} {version} is not uploaded, so the keyspace runs the later patch {later}"
+        ))
+    }
+
+    /// Completes and checks a creation. Returns its plugin if that has yet to be uploaded.
+    async fn complete(
+        &self,
+        creation: &mut CreateKeyspaceRequest,
+    ) -> Result<Option<&'static Shipped>, ServiceError> {
+        check_name(&creation.name)?;
+        if creation.plugin.is_empty() {
+            DEFAULT_PLUGIN_NAME.clone_into(&mut creation.plugin);
+        }
+        creation.version = self.plugins.resolve_version(&creation.plugin, &creation.version)?;
+        creation.shards = creation.shards.max(1);
+        if creation.slots == 0 {
+            creation.slots = DEFAULT_SLOTS.max(creation.shards);
+        }
+        creation.nodes = self.nodes_of_keyspace().await?;
+        let shipped = self.plugins.shipped_only(&creation.plugin, &creation.version);
+        self.rehearse(Request::CreateKeyspace(creation.clone()), shipped)?;
+        Ok(shipped)
+    }
+
+    /// Brings the copy of meta up to date if meta answers. Views have to work without it.
+    pub(super) async fn catch_up_briefly(&self) {
+        if self.meta.level() >= FeatureLevel::PLATFORM {
+            let _ = timeout(CATCH_UP_WITHIN, self.router.catch_up_with_meta()).await;
+        }
+    }
+
+    /// Brings the copy of meta up to date, so that later views have every keyspace that exists now.
+    ///
+    /// # Errors
+    /// If meta does not answer.
+    pub async fn confirm_keyspaces(&self) -> Result<(), ServiceError> {
+        match self.meta.level() >= FeatureLevel::PLATFORM {
+            true => self.router.catch_up_with_meta().await,
+            false => Ok(()),
+        }
+    }
+
+    /// Changes the quotas that are given; 0 lifts one.
+    ///
+    /// # Errors
+    /// If there is no such keyspace, no quota is given, or the feature level is below 3.
+    pub async fn set_quota(
+        &self,
+        name: &str,
+        max_rate: Option<u64>,
+        max_bytes: Option<u64>,
+    ) -> Result<(), ServiceError> {
+        let quota = SetQuota { keyspace: 0, max_rate, max_bytes };
+        let call =
+            AdminCall::new(&self.router, "quota", &[name.as_bytes(), &quota.encode_to_vec()]);
+        let checked = async {
+            check_name(name)?;
+            if max_rate.is_none() && max_bytes.is_none() {
+                let message = "no quota is given: set max_rate, max_bytes or both; 0 is no limit";
+                return Err(ServiceError::invalid("max_rate", "at least one quota", message));
+            }
+            self.router.catch_up_with_meta().await?;
+            self.meta.level().require(FeatureLevel::PLATFORM, "a quota")?;
+            let keyspace = self.meta.copy().keyspace_named(name)?.keyspace.id.0;
+            Ok(Change::SetQuota(SetQuota { keyspace, ..quota }))
+        };
+        call.apply(checked.await).await?;
+        Ok(())
+    }
+
+    /// All keyspaces, in the order of their ids. Asks all nodes: not for a hot path.
+    pub async fn keyspace_views(&self) -> Vec<KeyspaceView> {
+        let (sizes, ()) = tokio::join!(self.shard_sizes(), self.catch_up_briefly());
+        let copy = self.meta.copy().clone();
+        let mut shards: BTreeMap<KeyspaceId, Vec<&ShardDescriptor>> = BTreeMap::new();
+        for shard in copy.user_shards() {
+            shards.entry(shard.keyspace.id).or_default().push(shard);
+        }
+        let view = |entry: KeyspaceEntry| {
+            let own = shards.remove(&entry.keyspace.id).unwrap_or_default();
+            self.view_of(&copy, entry, &own, &sizes)
+        };
+        copy.all_keyspaces().map(view).collect()
+    }
+
+    /// One of [`Self::keyspace_views`].
+    ///
+    /// # Errors
+    /// If there is no such keyspace.
+    pub async fn keyspace_view(&self, name: &str) -> Result<KeyspaceView, ServiceError> {
+        check_name(name)?;
+        let (sizes, ()) = tokio::join!(self.shard_sizes(), self.catch_up_briefly());
+        let copy = self.meta.copy().clone();
+        let entry = copy.keyspace_named(name)?;
+        let shards: Vec<&ShardDescriptor> = copy.shards_of(entry.keyspace.id).collect();
+        Ok(self.view_of(&copy, entry, &shards, &sizes))
+    }
+
+    /// The bytes of each group's largest replica: counted, or else estimated from its files.
+    async fn shard_sizes(&self) -> BTreeMap<GroupId, u64> {
+        let mut sizes = BTreeMap::new();
+        for replica in self.agent.reports().await.into_values().flat_map(|node| node.replicas) {
+            let Ok(shard) = ShardDescriptor::decode(&replica.record) else { continue };
+            let size = sizes.entry(shard.group).or_default();
+            *size = (replica.data_bytes, replica.bytes).max(*size);
+        }
+        sizes
+            .into_iter()
+            .map(|(group, (counted, on_disk))| (group, counted.unwrap_or(on_disk)))
+            .collect()
+    }
+
+    fn view_of(
+        &self,
+        copy: &MetaState,
+        entry: KeyspaceEntry,
+        shards: &[&ShardDescriptor],
+        sizes: &BTreeMap<GroupId, u64>,
+    ) -> KeyspaceView {
+        let (keyspace, limits) = (entry.keyspace, limits_of(entry.allowance));
+        let owned = normalized(shards.iter().flat_map(|shard| shard.slots.iter().copied()));
+        KeyspaceView {
+            keyspace: entry.name,
+            id: keyspace.id.0,
+            state: entry.state.name(),
+            slots: keyspace.slots,
+            unowned_slots: Slots::within(keyspace, &without(&[keyspace.range()], &owned)),
+            shards: shards.iter().map(|shard| shard.name.clone()).collect(),
+            plugin: self.plugin_of(copy, &entry.plugin),
+            config: PluginConfig(entry.config),
+            fuel: limits.fuel_per_command,
+            memory_bytes: limits.memory_bytes as u64,
+            bytes: shards.iter().filter_map(|shard| sizes.get(&shard.group)).sum(),
+            max_rate: entry.quota.max_rate,
+            max_bytes: entry.quota.max_bytes,
+            full: entry.is_full,
+        }
+    }
+}

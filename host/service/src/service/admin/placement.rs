@@ -1,0 +1,60 @@
+//! The nodes for a new keyspace's shards.
+//!
+//! A survey of the cluster costs time for each replica, so creations that follow each other share one.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use tokio::sync::Mutex;
+
+use super::{AdminFront, target_disk::REPORT_WITHIN};
+use crate::{
+    meta::REPLICAS,
+    service::{ServiceError, agent::reports_within},
+};
+
+/// A survey is repeated after this time.
+const SURVEY_LASTS: Duration = Duration::from_secs(5);
+
+/// The nodes that reported a nearly full disk in the last survey, and its time.
+#[derive(Default)]
+pub(super) struct FullNodes(Mutex<Option<(BTreeSet<String>, Instant)>>);
+
+impl AdminFront {
+    /// The reachable nodes with room that have the fewest replicas.
+    pub(super) async fn nodes_of_keyspace(&self) -> Result<Vec<String>, ServiceError> {
+        let mut last = self.full_nodes.0.lock().await;
+        let (full, at) = match last.take().filter(|(_, at)| at.elapsed() < SURVEY_LASTS) {
+            Some(recent) => recent,
+            None => {
+                let mut reports = reports_within(&self.agent, REPORT_WITHIN).await;
+                reports.retain(|_, report| report.disk_full);
+                (reports.into_keys().collect(), Instant::now())
+            }
+        };
+        let copy = self.meta.copy().clone();
+        let able = copy.nodes.iter().filter(|(node, entry)| {
+            !entry.draining && !full.contains(*node) && self.routing.is_reachable(node)
+        });
+        let mut nodes: Vec<String> = able.map(|(node, _)| node.clone()).collect();
+        if nodes.is_empty() {
+            // The survey is not kept, so that a request succeeds as soon as there is room.
+            return Err(no_room());
+        }
+        *last = Some((full, at));
+        let replicas = copy.replica_counts();
+        // Chance among equals spreads concurrent creations, and the first leaders.
+        nodes.sort_by_cached_key(|node| {
+            (replicas.get(node.as_str()).copied().unwrap_or(0), rand::random::<u32>())
+        });
+        nodes.truncate(REPLICAS);
+        Ok(nodes)
+    }
+}
+
+pub(super) fn no_room() -> ServiceError {
+    let message = "no node has room for another shard: make room, or add a node".to_owned();
+    ServiceError::Conflict { message }
+}

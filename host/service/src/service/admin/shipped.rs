@@ -1,0 +1,44 @@
+//! Requests that are the first to use a shipped plugin. Only a valid one uploads it, and only once.
+
+use super::AdminFront;
+use crate::{
+    meta::{Begin, Change, MetaState, Origin, PluginEntry, Request},
+    service::{
+        ServiceError,
+        plugins::Shipped,
+        router::{AdminCall, Claim},
+    },
+    storage::Allowance,
+};
+
+impl AdminFront {
+    /// Runs meta's checks of a request on a copy of its state, as if `shipped` were uploaded.
+    pub(super) fn rehearse(
+        &self,
+        request: Request,
+        shipped: Option<&Shipped>,
+    ) -> Result<(), ServiceError> {
+        let mut state = MetaState::clone(&self.meta.copy());
+        if let Some(shipped) = shipped {
+            let entry = PluginEntry::held_by(shipped.description.clone(), [].into());
+            state.plugins.insert(entry.id(), entry);
+        }
+        let begin = Change::Begin(Begin::new(request, 0, &Origin::Operator));
+        state.apply(&begin.to_bytes(), self.routing.unix_ms()).checked()?;
+        Ok(())
+    }
+
+    /// Uploads a plugin unless the call has its outcome already: a retry must not bring back a module
+    /// that was deleted since.
+    pub(super) async fn upload_once(
+        &self,
+        call: &AdminCall<'_>,
+        shipped: &Shipped,
+        limits: Option<Allowance>,
+    ) -> Result<(), ServiceError> {
+        match call.claim(Ok(())).await? {
+            Claim::Pending(()) => self.plugins.upload_shipped(shipped, limits).await,
+            Claim::Done(_, ()) => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Checks that a plugin starts within the fuel and memory of a request, before any shard runs it.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{task::spawn_blocking, time::timeout};
+
+use super::PluginKeeper;
+use crate::{
+    meta::{META_NAME, MetaState},
+    service::{ServiceError, caller},
+    storage::{Allowance, PluginId},
+};
+
+/// Time for nodes to fetch and compile a module.
+const SPREAD_WITHIN: Duration = Duration::from_secs(60);
+
+impl PluginKeeper {
+    /// Waits until these nodes have a plugin that meta knows.
+    pub(in crate::service) async fn await_plugin(
+        &self,
+        name: &str,
+        version: &str,
+        nodes: &[&str],
+    ) -> Result<PluginId, ServiceError> {
+        let is_settled = |copy: &Arc<MetaState>| {
+            copy.plugin_named(name, version).is_ok_and(|(id, entry)| {
+                nodes
+                    .iter()
+                    .all(|node| copy.has_plugin(node, &id) || entry.refusals.contains_key(*node))
+            })
+        };
+        let mut copies = self.meta.subscribe();
+        if timeout(caller::in_time(SPREAD_WITHIN), copies.wait_for(is_settled)).await.is_err() {
+            let reason = format!("plugin {name} {version} has not reached all nodes yet");
+            return Err(ServiceError::ShardUnavailable { shard: META_NAME.to_owned(), reason });
+        }
+        let copy = self.meta.copy().clone();
+        let (id, entry) = copy.plugin_named(name, version)?;
+        match nodes.iter().find_map(|node| entry.refusals.get_key_value(*node)) {
+            None => Ok(id),
+            Some((node, reason)) => Err(ServiceError::Conflict {
+                message: format!("node {node} cannot run plugin {name} {version}: {reason}"),
+            }),
+        }
+    }
+
+    /// Tries a plugin that meta knows. The allowance has to be within the ceilings.
+    pub(in crate::service) async fn check_limits(
+        &self,
+        name: &str,
+        version: &str,
+        allowance: Allowance,
+    ) -> Result<(), ServiceError> {
+        let id = self.await_plugin(name, version, &[&self.info.node_id]).await?;
+        self.try_limits(id, allowance).await
+    }
+
+    /// Tries a module that is stored here.
+    pub(super) async fn try_limits(
+        &self,
+        id: PluginId,
+        allowance: Allowance,
+    ) -> Result<(), ServiceError> {
+        let turn = Arc::clone(&self.trying).lock_owned().await;
+        let machine = Arc::clone(&self.machine);
+        let work = move || {
+            let _turn = turn;
+            let module = machine.plugins().module(&id).map_err(|error| error.to_string())?;
+            machine.try_limits(&module, allowance).map_err(|error| error.to_string())
+        };
+        match spawn_blocking(work).await.unwrap_or_else(|error| Err(error.to_string())) {
+            Ok(None) => Ok(()),
+            Ok(Some(refusal)) => Err(ServiceError::Conflict { message: refusal.to_string() }),
+            Err(reason) => Err(ServiceError::Internal(reason)),
+        }
+    }
+}

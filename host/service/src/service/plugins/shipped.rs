@@ -1,0 +1,121 @@
+//! The plugins that ship with the node. The cluster learns of one when a request first uses it.
+//!
+//! A module that the cluster knows always wins over a shipped one of the same name and version.
+
+use std::{collections::BTreeSet, sync::LazyLock};
+
+use bytes::Bytes;
+use raft_kv_proto::FeatureLevel;
+use semver::Version;
+
+use super::{PluginKeeper, describe_module, level_of_module};
+use crate::{
+    machine::SHIPPED_PLUGINS,
+    meta::PluginDescription,
+    service::ServiceError,
+    wasm::{ModuleHash, check_module},
+};
+
+/// An error lists at most this many names or versions.
+const MOST_LISTED: usize = 32;
+/// An error repeats at most this many characters of a name or version.
+const MOST_SHOWN: usize = 80;
+
+static SHIPPED: LazyLock<Vec<Shipped>> = LazyLock::new(|| {
+    let read = |(_, module): &(&str, &'static [u8])| {
+        let info = check_module(module).expect("a shipped module is valid");
+        let description = describe_module(ModuleHash::of(module), &info, module.len());
+        Shipped { description, level: level_of_module(&info), module: Bytes::from_static(module) }
+    };
+    tokio::task::block_in_place(|| SHIPPED_PLUGINS.iter().map(read).collect())
+});
+
+/// A module in the node's program.
+pub(in crate::service) struct Shipped {
+    pub description: PluginDescription,
+    /// See [`level_of_module`].
+    pub(super) level: (FeatureLevel, &'static str),
+    pub(super) module: Bytes,
+}
+
+impl PluginKeeper {
+    /// The shipped plugin of this name and version, unless the cluster knows one.
+    pub(in crate::service) fn shipped_only(
+        &self,
+        name: &str,
+        version: &str,
+    ) -> Option<&'static Shipped> {
+        if self.meta.copy().plugin_named(name, version).is_ok() {
+            return None;
+        }
+        SHIPPED
+            .iter()
+            .find(|one| one.description.name == name && one.description.version == version)
+    }
+
+    /// The shipped version that a new keyspace gets instead of an earlier patch that is not uploaded.
+    /// Requests that were written for an earlier release thus keep working.
+    pub(in crate::service) fn later_patch(
+        &self,
+        name: &str,
+        version: &str,
+    ) -> Option<&'static str> {
+        let asked = Version::parse(version).ok().filter(|asked| asked.pre.is_empty())?;
+        let shipped = &SHIPPED.iter().find(|one| one.description.name == name)?.description.version;
+        let Version { major, minor, patch, .. } = Version::parse(shipped).ok()?;
+        let is_later = (major, minor) == (asked.major, asked.minor) && patch > asked.patch;
+        (is_later && self.meta.copy().plugin_named(name, version).is_err()).then_some(shipped)
+    }
+
+    /// Checks that a plugin is uploaded or shipped. Returns `version` or its [`Self::later_patch`], or
+    /// the highest if it is empty.
+    pub(in crate::service) fn resolve_version(
+        &self,
+        name: &str,
+        version: &str,
+    ) -> Result<String, ServiceError> {
+        let copy = self.meta.copy().clone();
+        let uploaded = copy.plugins.values().map(|entry| &entry.description);
+        let all = uploaded.chain(SHIPPED.iter().map(|shipped| &shipped.description));
+        let known: Vec<(&str, &str)> = all.map(|one| (&*one.name, &*one.version)).collect();
+        resolve(&known, name, self.later_patch(name, version).unwrap_or(version)).map(str::to_owned)
+    }
+}
+
+fn resolve<'a>(
+    known: &[(&'a str, &'a str)],
+    name: &str,
+    version: &str,
+) -> Result<&'a str, ServiceError> {
+    let named = known.iter().filter(|(other, _)| *other == name);
+    let versions: BTreeSet<&str> = named.map(|(_, version)| *version).collect();
+    if versions.is_empty() {
+        return Err(unknown("plugin", name, &known.iter().map(|(name, _)| *name).collect()));
+    }
+    let found = match version {
+        "" => versions.iter().max_by_key(|version| Version::parse(version).ok()),
+        _ => versions.get(version),
+    };
+    found.copied().ok_or_else(|| unknown("version", version, &versions))
+}
+
+fn unknown(field: &str, asked: &str, known: &BTreeSet<&str>) -> ServiceError {
+    let asked: String = asked.chars().take(MOST_SHOWN).collect();
+    let more = (known.len() > MOST_LISTED).then_some("…");
+    let list = Vec::from_iter(known.iter().copied().take(MOST_LISTED).chain(more)).join(", ");
+    let message = format!("there is no {field} {asked:?}: upload the module, or use one of {list}");
+    ServiceError::invalid(field, &format!("one of {list}"), &message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_version_is_the_highest_by_semver() {
+        let known = [("a", "0.9.0"), ("a", "0.10.0"), ("a", "0.10.0-rc.1"), ("b", "1.0.0")];
+        assert_eq!(resolve(&known, "a", ""), Ok("0.10.0"));
+        assert_eq!(resolve(&known, "a", "0.9.0"), Ok("0.9.0"));
+        assert!(resolve(&known, "a", "1.0.0").is_err());
+    }
+}

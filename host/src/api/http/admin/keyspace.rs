@@ -1,0 +1,156 @@
+//! `/admin/keyspace`. Deletion is a row of the table of operations.
+
+use axum::{Json, extract::State, response::IntoResponse};
+use raft_kv_proto::v1;
+use serde::{Deserialize, Serialize};
+use utoipa::openapi::path::HttpMethod::{Get, Post};
+
+use super::{
+    awaited,
+    request::{InPath, Sent, Terms, Wait},
+};
+use crate::{
+    api::{
+        http::{Answer, AtAdmin, Fronts, Routes, json},
+        operation::keyspace::{creation, set_quota, warnings},
+    },
+    service::{KeyspaceView, OperationView},
+};
+
+#[derive(utoipa::OpenApi)]
+#[openapi(paths(keyspaces, create_keyspace, keyspace, set_keyspace_quota))]
+struct Description;
+
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes
+        .describe::<Description>()
+        .serve(Get, "/admin/keyspace", keyspaces)
+        .serve(Post, "/admin/keyspace", create_keyspace)
+        .serve(Get, "/admin/keyspace/{name}", keyspace)
+        .serve(Post, "/admin/keyspace/{name}/quota", set_keyspace_quota)
+}
+
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+struct CreateKeyspace {
+    /// Its name.
+    #[schema(pattern = "^[a-z0-9][a-z0-9_-]{0,47}$")]
+    keyspace: String,
+    /// An uploaded plugin, or one that ships with the node; `kv` by default.
+    plugin: Option<String>,
+    /// The highest by default.
+    version: Option<String>,
+    /// The number of slots, which never changes; 0 for 16, or for `shards` if that is more.
+    #[serde(default, deserialize_with = "json::whole")]
+    slots: Option<u32>,
+    /// 0 for one.
+    #[serde(default, deserialize_with = "json::whole")]
+    shards: Option<u32>,
+    /// The plugin's configuration, at most 4 KiB.
+    config: Option<String>,
+    /// Fuel for each command; 0 for the default.
+    #[serde(default, deserialize_with = "json::whole")]
+    fuel: Option<u64>,
+    /// Memory of an instance; 0 for the default.
+    #[serde(default, deserialize_with = "json::whole")]
+    memory_bytes: Option<u64>,
+    /// Operations a second that each node accepts for it; 0 for no limit.
+    #[serde(default, deserialize_with = "json::whole")]
+    max_rate: Option<u64>,
+    /// The size above which it refuses writes; 0 for no limit.
+    #[serde(default, deserialize_with = "json::whole")]
+    max_bytes: Option<u64>,
+}
+
+/// An absent quota is unchanged.
+#[derive(Debug, Deserialize, Serialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+struct QuotaChange {
+    /// Operations a second that each node accepts for it; 0 for no limit.
+    #[serde(default, deserialize_with = "json::whole", skip_serializing_if = "Option::is_none")]
+    max_rate: Option<u64>,
+    /// The size above which it refuses writes; 0 for no limit.
+    #[serde(default, deserialize_with = "json::whole", skip_serializing_if = "Option::is_none")]
+    max_bytes: Option<u64>,
+}
+
+#[derive(Serialize, utoipa::ToSchema)]
+struct KeyspaceList {
+    keyspaces: Vec<KeyspaceView>,
+}
+
+/// The operation that creates a keyspace.
+#[derive(Serialize, utoipa::ToSchema)]
+struct KeyspaceCreation {
+    #[serde(flatten)]
+    operation: OperationView,
+    /// For people, such as the users who already have roles under this name.
+    warnings: Vec<String>,
+}
+
+/// Lists the keyspaces.
+#[utoipa::path(
+    get, path = "/admin/keyspace", tag = "admin",
+    responses((status = 200, body = KeyspaceList))
+)]
+async fn keyspaces(State(admin): AtAdmin) -> Answer {
+    Ok(Json(KeyspaceList { keyspaces: admin.keyspace_views().await }).into_response())
+}
+
+/// Shows a keyspace.
+#[utoipa::path(
+    get, path = "/admin/keyspace/{name}", tag = "admin",
+    params(("name" = String, Path)),
+    responses((status = 200, body = KeyspaceView))
+)]
+async fn keyspace(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
+    Ok(Json(admin.keyspace_view(&name).await?).into_response())
+}
+
+/// Creates a keyspace and its shards.
+#[utoipa::path(
+    post, path = "/admin/keyspace", tag = "admin",
+    params(Terms),
+    request_body = CreateKeyspace,
+    responses((status = 200, body = KeyspaceCreation), (status = 202, body = KeyspaceCreation))
+)]
+async fn create_keyspace(
+    State(Fronts(parts)): State<Fronts>,
+    terms: Terms,
+    Sent(body): Sent<CreateKeyspace>,
+) -> Answer {
+    let message = v1::CreateKeyspaceRequest {
+        keyspace: body.keyspace,
+        plugin: body.plugin.unwrap_or_default(),
+        version: body.version.unwrap_or_default(),
+        slots: body.slots.unwrap_or(0),
+        shards: body.shards.unwrap_or(0),
+        config: body.config.unwrap_or_default().into(),
+        fuel: body.fuel.unwrap_or(0),
+        memory_bytes: body.memory_bytes.unwrap_or(0),
+        max_rate: body.max_rate.unwrap_or(0),
+        max_bytes: body.max_bytes.unwrap_or(0),
+        ..Default::default()
+    };
+    let warnings = warnings(&parts.admin, &parts.auth, &message);
+    let (status, operation) = awaited(&parts.admin, creation(message), terms).await?;
+    Ok((status, Json(KeyspaceCreation { operation, warnings })).into_response())
+}
+
+/// Changes a keyspace's quotas. This is one step, which `timeout` does not limit.
+#[utoipa::path(
+    post, path = "/admin/keyspace/{name}/quota", tag = "admin",
+    params(("name" = String, Path), Wait),
+    request_body = QuotaChange,
+    responses((status = 200, body = QuotaChange))
+)]
+async fn set_keyspace_quota(
+    State(admin): AtAdmin,
+    InPath(keyspace): InPath<String>,
+    _: Wait,
+    Sent(change): Sent<QuotaChange>,
+) -> Answer {
+    let QuotaChange { max_rate, max_bytes } = change;
+    set_quota(&admin, v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes }).await?;
+    Ok(Json(change).into_response())
+}

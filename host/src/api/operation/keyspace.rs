@@ -1,0 +1,67 @@
+//! The parts of the calls for keyspaces that gRPC and HTTP share.
+
+use raft_kv_proto::v1;
+
+use crate::{
+    ingress::{Auth, audit},
+    meta::{CreateKeyspaceRequest, Quota, Request},
+    service::{AdminFront, ServiceError},
+    storage::Allowance,
+};
+
+/// A warning names at most this many users.
+const MOST_USERS: usize = 20;
+
+/// The request in a message. The service fills in the defaults and the nodes.
+pub(in crate::api) fn creation(message: v1::CreateKeyspaceRequest) -> Request {
+    let v1::CreateKeyspaceRequest { fuel, memory_bytes, max_rate, max_bytes, .. } = message;
+    Request::CreateKeyspace(CreateKeyspaceRequest {
+        name: message.keyspace,
+        plugin: message.plugin,
+        version: message.version,
+        slots: message.slots,
+        shards: message.shards,
+        nodes: Vec::new(),
+        allowance: Allowance { fuel, memory_bytes, ..Allowance::default() },
+        config: message.config,
+        quota: Quota { max_rate, max_bytes },
+    })
+}
+
+/// The warnings for a new keyspace.
+pub(in crate::api) fn warnings(
+    admin: &AdminFront,
+    auth: &Auth,
+    message: &v1::CreateKeyspaceRequest,
+) -> Vec<String> {
+    let version = admin.version_warning(&message.plugin, &message.version);
+    version.into_iter().chain(roles_warning(auth, &message.keyspace)).collect()
+}
+
+/// Roles go by name, so those of an earlier keyspace apply to a new one.
+fn roles_warning(auth: &Auth, name: &str) -> Option<String> {
+    let mut users = auth.users_of_keyspace(name);
+    if users.is_empty() {
+        return None;
+    }
+    if users.len() > MOST_USERS {
+        let more = users.split_off(MOST_USERS).len();
+        users.push(format!("and {more} more"));
+    }
+    Some(format!(
+        "these users already have roles in keyspace {name}: {}; if the roles were meant for an \
+         earlier keyspace of this name, remove them from the users file",
+        users.join(", ")
+    ))
+}
+
+/// Changes the quotas that are given.
+pub(in crate::api) async fn set_quota(
+    admin: &AdminFront,
+    v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes }: v1::SetKeyspaceQuotaRequest,
+) -> Result<(), ServiceError> {
+    let [rate, bytes] = [max_rate, max_bytes]
+        .map(|quota| quota.map_or("unchanged".to_owned(), |most| most.to_string()));
+    audit::describe(&format!("keyspace {keyspace}, max_rate {rate}, max_bytes {bytes}"));
+    admin.set_quota(&keyspace, max_rate, max_bytes).await
+}
