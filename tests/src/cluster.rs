@@ -10,7 +10,7 @@ use raft_kv_client::RaftKVClient;
 use raft_kv_proto::v1::{ChecksumRequest, StatusRequest, StatusResponse};
 
 use crate::{
-    grpc, http,
+    compiled, grpc, http,
     node::{Node, NodeOptions},
     proxy::Proxy,
     view::ClusterView,
@@ -57,14 +57,19 @@ impl ClusterOptions {
         self
     }
 
-    /// Starts the cluster and waits until all nodes are ready and connected.
+    /// Starts the cluster and waits until all nodes are ready and connected. They may be given the compiled
+    /// default plugin, so a test of the first start uses [`ClusterOptions::create`].
     ///
     /// # Panics
     /// If they do not get ready.
     pub fn start(self) -> Cluster {
         let mut cluster = self.create();
-        cluster.launch_all();
+        for place in 0..cluster.size() {
+            cluster.launch(place);
+            compiled::give(cluster.node_mut(place)).expect("the folder is writable");
+        }
         cluster.wait_until_ready();
+        compiled::keep(cluster.node(0)).expect("the folder of the tests is writable");
         cluster.wait_for_connections();
         cluster
     }

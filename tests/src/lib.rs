@@ -24,6 +24,7 @@
 mod binaries;
 pub mod cli;
 mod cluster;
+mod compiled;
 pub mod docs;
 pub mod files;
 pub mod grpc;

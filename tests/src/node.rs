@@ -451,6 +451,11 @@ impl Node {
         println!("--- end ---");
     }
 
+    /// Whether it runs this build with its embedded plugin, in a folder that the test did not choose.
+    pub(crate) fn has_default_module(&self) -> bool {
+        matches!(self.options, NodeOptions { plugin: None, program: None, data_dir: None, .. })
+    }
+
     fn plugin_file(&self, plugin: &Plugin) -> PathBuf {
         match plugin {
             Plugin::File(file) => file.clone(),
