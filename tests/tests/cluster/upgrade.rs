@@ -1,6 +1,7 @@
 //! Upgrades: the feature level, data folders of older releases, and stops that no client notices.
 
 mod format_2;
+mod keyspaces;
 mod last_release;
 mod levels;
 mod recorded;

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{
-    WITHIN, cluster_command, format_of,
+    WITHIN, cluster_command, format_of, keyspaces,
     recorded::{hashes, run},
     unpack,
 };
@@ -73,7 +73,7 @@ fn receive(node: &Node) -> Vec<Value> {
 }
 
 #[test]
-fn a_data_folder_is_replayed_with_its_sessions_and_raised() {
+fn a_data_folder_is_replayed_with_its_sessions_raised_and_given_keyspaces() {
     let record = Record::new();
     let mut node = record.replay("data");
     let assert_whole = |node: &Node| {
@@ -86,11 +86,14 @@ fn a_data_folder_is_replayed_with_its_sessions_and_raised() {
         assert_eq!(run(node, "scan  --output json"), record.text("pairs.json"));
     };
     assert_whole(&node);
+    keyspaces::assert_refused(&node);
     assert_eq!(format_of(&node), 10);
     assert_eq!(cluster_command(&node, "raise-level").text(), "feature level 3\n");
     run(&node, "shard merge --sources shard_0,shard_2 --target shard_0");
+    keyspaces::create(&node, "once");
     node.kill();
     node.restart();
+    keyspaces::check(&node, "once");
     assert_whole(&node);
 }
 

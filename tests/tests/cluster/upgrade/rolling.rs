@@ -10,8 +10,8 @@ use raft_kv_tests::{
 use tempfile::TempDir;
 
 use super::{
-    HOLD, SETTLE, WITHIN, cluster_command, format_of, restart, strict_load, wait_for_level,
-    wait_for_reason,
+    HOLD, SETTLE, WITHIN, cluster_command, format_of, keyspaces, restart, strict_load,
+    wait_for_level, wait_for_reason,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -114,6 +114,7 @@ async fn roll(cluster: &mut Cluster, load: &Load, installed: &Installed, to: Rel
             wait_for_reason(cluster.node(0), "node node2 runs an older release");
             let refused = cluster_command(cluster.node(0), "raise-level");
             assert!(refused.stderr.contains("node node3 runs an older release"), "{refused:?}");
+            keyspaces::assert_refused(cluster.node(0));
         }
     }
 }
@@ -131,6 +132,7 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
     for release in [Release::This, Release::Previous, Release::This] {
         roll(&mut cluster, &load, &installed, release).await;
     }
+    keyspaces::assert_refused(cluster.node(1));
     assert_eq!(cluster_command(cluster.node(1), "raise-level").text(), "feature level 3\n");
     (0..3).for_each(|place| wait_for_level(cluster.node(place), 3));
     let client = cluster.client().await;
@@ -155,7 +157,9 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
     cluster.wait_until_ready();
     client.admin().change(Change::AddReplica { shard: "shard_0".into(), node }).await.unwrap();
 
+    keyspaces::create(cluster.node(0), "load/counter");
     load.wait_for_acknowledged(300).await;
+    keyspaces::check(cluster.node(2), "load/counter");
     load.stop().await;
     println!("{:?}", load.tally());
     load.check(&client).await;
