@@ -203,10 +203,11 @@ async fn settle(client: &RaftKVClient) {
 async fn create_keyspaces(client: &RaftKVClient) {
     let admin = client.admin();
     admin.upload_plugin(Version::new(1).module()).await.unwrap();
-    for (name, plugin) in &KEYSPACES[1..] {
+    let creations = KEYSPACES[1..].iter().map(|(name, plugin)| {
         let keyspace = NewKeyspace::new(*name).plugin(*plugin).slots(SLOTS).shards(2);
-        admin.create_keyspace(keyspace).await.unwrap();
-    }
+        admin.create_keyspace(keyspace)
+    });
+    futures::future::try_join_all(creations).await.unwrap();
     admin.upload_plugin(Version::new(2).module()).await.unwrap();
 }
 

@@ -90,9 +90,8 @@ impl Transient {
     pub async fn start(endpoints: Vec<String>, admin: &Admin) -> Self {
         let life = Life::begin(&endpoints, admin).await;
         let slots = (CLUSTER_SLOTS - SLOTS * (KEYSPACES.len() as u32 + 1)) / FILLERS.len() as u32;
-        for name in FILLERS {
-            admin.create_keyspace(NewKeyspace::new(name).slots(slots)).await.unwrap();
-        }
+        let fill = |name| admin.create_keyspace(NewKeyspace::new(name).slots(slots));
+        futures::future::try_join_all(FILLERS.map(fill)).await.unwrap();
         let refused = admin.create_keyspace(NewKeyspace::new("more").slots(1)).await.unwrap_err();
         assert!(refused.to_string().contains("free"), "{refused}");
         Transient { endpoints, life }
