@@ -41,10 +41,6 @@ impl SimClock {
         self.nanos.fetch_add(drifted.unsigned_abs(), Ordering::Relaxed);
     }
 
-    pub(crate) fn wall_off(&self) -> i64 {
-        self.wall_off_millis.load(Ordering::Relaxed)
-    }
-
     pub(crate) fn set_wall_off(&self, millis: i64) {
         self.wall_off_millis.store(millis, Ordering::Relaxed);
     }

@@ -1,7 +1,5 @@
 //! What must hold after every step, one rule a file.
 
-use std::time::Duration;
-
 use raft_lite::{GroupId, NodeId};
 
 use crate::{
@@ -48,7 +46,7 @@ pub(crate) use serving_exclusivity::ServingExclusivity;
 pub(crate) use slot_agreement::SlotAgreement;
 pub(crate) use snapshots_take_nothing::check_replaced;
 pub(crate) use state_machine_safety::StateMachineSafety;
-pub(crate) use time_is_agreed::{check_time, shared_lead};
+pub(crate) use time_is_agreed::check_time;
 pub(crate) use time_stays_set::TimeStaysSet;
 pub(crate) use voters_hold_the_log::check_promoted;
 
@@ -65,7 +63,6 @@ pub(crate) struct Invariants {
     pub(crate) changes: OneChangeAnEpoch,
     pub(crate) parts: OneMergeAtATime,
     pub(crate) times: TimeStaysSet,
-    pub(crate) shared_lead: Duration,
     pub(crate) owners: NewestOwner,
     pub(crate) merges: CancelIsFinal,
     pub(crate) serving: ServingExclusivity,

@@ -407,8 +407,7 @@ impl Sim {
             let honest_majority = 2 * self.climate.lying_clocks < self.nodes.len() as u64;
             for group in node.groups() {
                 if honest_majority && self.climate.set_time == 0.0 {
-                    let latest = self.now + self.invariants.shared_lead;
-                    check_time(*id, group, node.machine.applied(group).time_ms, latest);
+                    check_time(*id, group, node.machine.applied(group).time_ms, self.now);
                 }
                 elected =
                     self.invariants.check_running(*id, node, group).then_some(*id).or(elected);

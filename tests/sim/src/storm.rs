@@ -6,7 +6,7 @@ use raft_kv_topology::{Allowance, Phase, ShardChange, node_number};
 use raft_lite::NodeId;
 use rand::Rng;
 
-use crate::{Climate, Sim, clock::FIRST_UNIX_MILLIS, invariants::shared_lead, name_of, pick};
+use crate::{Climate, Sim, clock::FIRST_UNIX_MILLIS, name_of, pick};
 
 impl Sim {
     /// A random storm, of a random kind, around clients at work.
@@ -67,19 +67,13 @@ impl Sim {
             if self.chance(0.01) {
                 let (node, millis) = (self.random_node(), self.rng.random_range(-100_000..100_000));
                 if (1..=climate.lying_clocks).any(|liar| node_number(&name_of(liar)) == node) {
-                    self.set_wall_off(node, millis);
+                    self.nodes[&node].clock.set_wall_off(millis);
                 }
             }
             if self.chance(climate.disturb) {
                 self.disturb();
             }
         }
-    }
-
-    fn set_wall_off(&mut self, node: NodeId, millis: i64) {
-        self.nodes[&node].clock.set_wall_off(millis);
-        let lead = shared_lead(self.nodes.values().map(|node| node.clock.wall_off()).collect());
-        self.invariants.shared_lead = self.invariants.shared_lead.max(lead);
     }
 
     /// Begins operations on shards, and changes them as operators do.
