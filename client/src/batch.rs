@@ -56,6 +56,8 @@ struct Batch<'a> {
     cluster: &'a Arc<Cluster>,
     entries: Vec<Entry>,
     tickets: Vec<Ticket>,
+    /// The longest pause that the last call's answers asked for.
+    advised: Duration,
 }
 
 /// Sends a batch, whose writes carry what makes them take effect once, until each operation has a
@@ -72,7 +74,7 @@ pub(crate) async fn send(
     let deadline = Instant::now() + cluster.request_timeout;
     let left = || deadline.saturating_duration_since(Instant::now());
     let entries = request.operations.into_iter().map(Entry::new).collect();
-    let mut batch = Batch { cluster, entries, tickets: Vec::new() };
+    let mut batch = Batch { cluster, entries, tickets: Vec::new(), advised: Duration::ZERO };
     let mut places = next_call(&batch.entries);
     batch.call(&places, cluster.bind(left()).await?).await?;
     let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
@@ -80,6 +82,7 @@ pub(crate) async fn send(
         let is_retry = places.iter().any(|place| !batch.entries[*place].is_final);
         let wait =
             if is_retry { cluster.budget.pause(backoff.pause(), left()) } else { Duration::ZERO };
+        let wait = wait.max(std::mem::take(&mut batch.advised).min(cluster.request_timeout));
         if !has_time_after(wait, left(), cluster.request_timeout) {
             break;
         }
@@ -115,6 +118,9 @@ impl Batch<'_> {
             match read(result) {
                 Ok(outcome) => (entry.result, entry.is_final) = (Some(Ok(outcome)), true),
                 Err(failure) => {
+                    if let Kind::Throttled(pause) = failure.kind {
+                        self.advised = self.advised.max(pause);
+                    }
                     let is_unknown = called.doubtful || matches!(failure.kind, Kind::Unknown);
                     entry.is_doubtful |= is_unknown && entry.class() != Class::Read;
                     self.tickets.extend(entry.note_failure(failure, self.cluster));
@@ -154,7 +160,7 @@ impl Entry {
         let is_without_effect = failure.is_without_effect();
         let Failure { error, kind } = failure;
         self.is_final = match kind {
-            Kind::NotLeader(_) | Kind::Stale(_) | Kind::Unknown => false,
+            Kind::NotLeader(_) | Kind::Stale(_) | Kind::Throttled(_) | Kind::Unknown => false,
             // With a new number it could take effect twice.
             Kind::Expired(_) => self.is_doubtful,
             Kind::NoKeyspace => {

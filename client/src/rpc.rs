@@ -7,7 +7,7 @@ use std::{
 
 use raft_kv_proto::{
     ClusterId, DIRECT_METADATA, Token,
-    keyspace::MAKES_ROOM_METADATA,
+    keyspace::{DEFAULT_KEYSPACE, KEYSPACE_METADATA, MAKES_ROOM_METADATA},
     v1::{
         RoutingRequest, admin_client::AdminClient, kv_client::KvClient,
         state_machine_client::StateMachineClient,
@@ -69,7 +69,9 @@ impl Interceptor for Heading {
                 .metadata_mut()
                 .insert(MAKES_ROOM_METADATA, AsciiMetadataValue::from_static("1"));
         }
-        self.keyspace.add_to(request.metadata_mut());
+        if !request.metadata().contains_key(KEYSPACE_METADATA) {
+            self.keyspace.add_to(request.metadata_mut());
+        }
         self.cluster.call(self.token.call(request)?)
     }
 }
@@ -81,7 +83,12 @@ pub(crate) async fn is_there(connection: Connection) -> bool {
 
 /// Whether a node answers at all, be it with an error, unless it says that it stands still.
 pub(crate) async fn is_working(connection: Connection) -> bool {
-    let answer = machine(connection).routing(RoutingRequest {}).await;
+    // For a keyspace that it does not know, a healthy node would wait for meta.
+    let mut request = Request::new(RoutingRequest {});
+    request
+        .metadata_mut()
+        .insert(KEYSPACE_METADATA, AsciiMetadataValue::from_static(DEFAULT_KEYSPACE));
+    let answer = machine(connection).routing(request).await;
     !answer.is_err_and(|status| status.code() == Code::Unavailable)
 }
 

@@ -36,6 +36,7 @@ pub struct Parts {
     pub agent: Arc<NodeAgent>,
     pub admin: Arc<AdminFront>,
     pub throttle: Throttle,
+    pub auth: Auth,
     /// A node without a certificate joins through this one only with a token.
     pub requires_join_token: bool,
 }

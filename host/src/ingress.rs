@@ -11,6 +11,7 @@ mod class;
 mod conform;
 mod connection;
 mod follow;
+mod keyspace;
 mod limits;
 mod refusal;
 mod same_cluster;
@@ -21,8 +22,9 @@ mod tls;
 mod traced;
 
 pub use auth::Auth;
-pub(crate) use class::is_grpc;
+pub(crate) use class::{acts_on_keyspace, is_grpc};
 pub(crate) use connection::{Claim, Listener, accept};
+pub(crate) use keyspace::call_of;
 pub use limits::{
     ServerLimits,
     throttle::{CallerLimits, Quota, TRACKED_CALLERS},

@@ -46,7 +46,7 @@ pub use backoff::Backoff;
 pub use cluster::{CLUSTER_METADATA, ClusterId};
 pub use codec::{MAX_MESSAGE_ITEMS, decode_message, encode_message, has_too_many_items};
 pub use detail::{detail_of, never_connected, status_with_detail};
-pub use raft_kv_formats::{FeatureLevel, LevelTooLow, routing_key, rows, slot_of};
+pub use raft_kv_formats::{FeatureLevel, LevelTooLow, keyspace, routing_key, rows, slot_of};
 pub use token::Token;
 pub use token_bucket::TokenBucket;
 

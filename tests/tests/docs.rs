@@ -22,9 +22,9 @@ const PAGE_WITHIN: Duration = Duration::from_secs(120);
 /// The pages whose `console` blocks are only parsed, with the reason.
 const ONLY_PARSED: [(&str, &str); 4] = [
     ("plugins/counter/README.md", "needs a node with this plugin, and so a compiler for wasm32"),
-    ("plugins/ledger/README.md", "likewise, and its output has times"),
-    ("plugins/lock/README.md", "likewise, and its output has times"),
-    ("plugins/queue/README.md", "likewise, and its output has times"),
+    ("plugins/ledger/README.md", "its output has times; plugins/README.md runs this plugin"),
+    ("plugins/lock/README.md", "likewise"),
+    ("plugins/queue/README.md", "likewise"),
 ];
 
 /// Makes a test of each page's `console` blocks, and the list `RUN` of these pages.
@@ -50,11 +50,13 @@ run_pages! {
     the_examples_of_http_work: "docs/http.md",
     the_examples_of_imports_work: "docs/operate/import.md",
     the_examples_of_joining_work: "docs/operate/joining.md",
+    the_examples_of_keyspaces_work: "docs/keyspaces.md",
     the_examples_of_the_load_generator_work: "docs/load-tool.md",
     the_examples_of_limits_per_caller_work: "docs/operate/limits.md",
     the_examples_of_logs_work: "docs/operate/logs.md",
     the_examples_of_metrics_work: "docs/metrics.md",
     the_examples_of_operations_work: "docs/operations.md",
+    the_examples_of_the_shipped_plugins_work: "plugins/README.md",
     the_examples_of_upgrades_work: "docs/operate/upgrade.md",
     the_examples_of_settings_work: "docs/settings.md",
     the_examples_of_users_work: "docs/operate/users.md",

@@ -151,10 +151,17 @@ impl Args {
 }
 
 impl Command {
-    /// The variable must not change which roles are granted, nor conflict with a flag.
+    /// The variable must not change which roles are granted or where a backup goes, nor conflict with a flag.
     fn ignores_keyspace_variable(&self) -> bool {
         self.is_offline()
-            || matches!(self, Self::Backup(BackupCommand::Create { all_keyspaces: true, .. }))
+            || matches!(
+                self,
+                Self::Backup(
+                    BackupCommand::Create { all_keyspaces: true, .. }
+                        | BackupCommand::Compare { .. }
+                )
+            )
+            || matches!(self, Self::Restore(restore) if !restore.abort)
     }
 
     /// Whether it works on keys, so that scripts take the exit code 1 for a missing key.

@@ -6,6 +6,7 @@
 //! A shard costs at most 25 lines, so that a node with 1,000 shards stays under 30,000. For that
 //! reason no histogram has a `shard` label.
 
+mod keyspace;
 mod node;
 mod operations;
 mod page;
@@ -22,6 +23,7 @@ use std::{
 use parking_lot::Mutex;
 use prometheus::TextEncoder;
 
+pub use keyspace::{KeyspaceCounts, KeyspaceFigures};
 pub use node::{NodeFigures, PeerFigures, ReplicaFigures, StorageFigures};
 use operations::Operations;
 pub use operations::{Cause, OperationKind, ShardMetrics};

@@ -46,15 +46,10 @@ pub use crate::{
     wasm::MAX_MODULE_BYTES,
 };
 pub use access::Caller;
-pub use admin::{
-    AdminFront, BackupFront, Checksum, ClusterView, FailedReplica, JoinProof, MemberStatus,
-    NewJoinToken, NodeStatus, NodeView, OperationView, RebuildPreview, ReplicaView, ShardStatus,
-    ShardStream, ShardTrial, ShardView, Slots, TimeChange, UnavailableShard, canary_of,
-    split_request,
-};
+pub use admin::*;
 pub use admission::{Admission, Answers, Pacer, RequestLimits, Share, heavy_cpu_percent};
 pub use agent::{COPY_FILE, LevelKeeper, LevelView, NodeAgent, keep_level, transfer_leaderships};
-pub use caller::{request_id_of, with_deadline, with_request_id};
+pub use caller::{current_keyspace, request_id_of, with_deadline, with_keyspace, with_request_id};
 pub use error::{FailureKind, ServiceError};
 pub use kv::{
     AtomicReply, AtomicRequest, Compare, Condition, Expected, KvFront, KvKind, Number, Operation,
@@ -65,10 +60,11 @@ pub use plugins::{
     ActiveShard, Plugin, PluginKeeper, PluginView, describe_plugin, level_of_module,
 };
 pub use raft_kv_controller::BalancerConfig;
+pub use raft_kv_topology::KeyspaceId;
 pub use router::{
     Request, RequestKind, RequestRouter, RequestTerms, ShardRequests, propose_together,
 };
-pub use routing::{LeaderRoute, Routing, RoutingTable};
+pub use routing::{KeyspaceRoute, LeaderRoute, Routing, RoutingTable};
 
 /// The plugin's response to one command or query.
 type Reply = Result<Bytes, ServiceError>;
@@ -92,6 +88,10 @@ pub struct CallOptions {
     pub deadline: Option<Instant>,
     /// The authenticated user; none if the node has no users, or asks on its own behalf.
     pub caller: Option<Caller>,
+    /// The keyspace, resolved once for the request and all its retries.
+    pub keyspace: KeyspaceId,
+    /// The caller says that its commands free space, so they pass the byte quota and a nearly full disk.
+    pub makes_room: bool,
 }
 
 /// How a write is to be dealt with.
@@ -128,7 +128,7 @@ pub struct NodeInfo {
     pub cluster_id: String,
     /// Where it is reached: `host:port`.
     pub address: String,
-    /// Number of slots of the cluster.
+    /// Number of slots of the keyspace `default`.
     pub slots: u32,
     /// What the cluster's first shards ran.
     pub default_plugin: PluginId,

@@ -43,7 +43,7 @@ use tonic_health::{
 use super::Doors;
 use crate::{
     bounds::Bound,
-    ingress::{Paused, status},
+    ingress::{self, Paused, status},
     network::{Introduction, MAX_FRAME_BYTES},
     service::{Answers, CallOptions},
 };
@@ -77,7 +77,7 @@ pub(super) fn router(
     });
     let pipelines =
         pipeline::Pipelines { front: Arc::clone(&parts.kv), paused, silence: limits.silence };
-    let admin = admin::routes(Arc::clone(&parts.admin));
+    let admin = admin::routes(&parts);
     let raft = raft::RaftApi { network: Some(network), parts: Some(parts), introduction };
     let raft = raft_server(raft);
     let routes = standard::add_to(admin, health, closing)?
@@ -161,9 +161,10 @@ fn raft_server(api: raft::RaftApi) -> RaftServer<raft::RaftApi> {
         .max_encoding_message_size(MAX_FRAME_BYTES)
 }
 
-/// What a call's metadata asks for, with the caller that the gate has attached.
+/// What a call's metadata asks for, with the options that the entrance has attached.
 fn call_of<T>(request: &tonic::Request<T>) -> CallOptions {
-    CallOptions { caller: request.extensions().get().copied(), ..options(request.metadata()) }
+    let CallOptions { direct, deadline, .. } = options(request.metadata());
+    CallOptions { direct, deadline, ..ingress::call_of(request.extensions()) }
 }
 
 /// What a call's metadata asks for.
@@ -172,7 +173,7 @@ fn options(metadata: &MetadataMap) -> CallOptions {
         metadata.get("grpc-timeout").and_then(|timeout| timeout_of(timeout.to_str().ok()?));
     let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let direct = metadata.get(DIRECT_METADATA).is_some_and(|value| value == "1" || value == "true");
-    CallOptions { direct, deadline, caller: None }
+    CallOptions { direct, deadline, ..CallOptions::default() }
 }
 
 /// Runs `work` until the caller's deadline, and drops it then.

@@ -19,6 +19,7 @@ use tonic::Code;
 
 use super::{
     class::{Audit, Class, Framing},
+    keyspace::Selection,
     stack::Answering,
 };
 use crate::service::Caller;
@@ -65,6 +66,7 @@ fn cut(text: &str) -> String {
 pub(super) struct Line {
     log: Arc<AuditLog>,
     user: Option<String>,
+    keyspace: Selection,
     is_refused: bool,
     caller: SocketAddr,
     call: String,
@@ -93,6 +95,7 @@ impl Line {
         Some(Line {
             log: Arc::clone(log),
             user: None,
+            keyspace: Selection::default(),
             is_refused: false,
             caller,
             call: if is_grpc {
@@ -111,7 +114,8 @@ impl Line {
     }
 
     /// Names the user that the checks have found. On a node without users, a certificate's name stands in.
-    pub(super) fn identify(&mut self, extensions: &Extensions) {
+    pub(super) fn identify(&mut self, extensions: &Extensions, keyspace: &Selection) {
+        self.keyspace = keyspace.clone();
         self.user = match extensions.get() {
             Some(Identity::Client(name)) if !self.log.has_users => Some(cut(name)),
             _ => extensions.get::<Caller>().map(|user| user.name().to_owned()),
@@ -186,12 +190,16 @@ impl Line {
     fn write(&self, status: &str) {
         let detail = self.detail.lock();
         let target = self.target.as_ref().and_then(Target::describe).map(|text| cut(&text));
+        let mut text = target.unwrap_or_else(|| detail.text.clone());
+        if !self.keyspace.is_default() {
+            text = format!("keyspace {}: {text}", self.keyspace.name());
+        }
         let record = Record {
             user: self.user.as_deref(),
             caller: self.caller,
             call: &self.call,
             request_id: self.request_id.as_deref(),
-            detail: target.as_deref().unwrap_or(&detail.text),
+            detail: &text,
             status,
             duration_ms: self.started.elapsed().as_millis() as u64,
         };

@@ -19,6 +19,7 @@ use http::Request;
 use super::{
     audit::AuditLog,
     class::{Class, Kind, Need},
+    keyspace::Selection,
     refusal::Refusal,
     stack::Answering,
 };
@@ -62,6 +63,11 @@ impl Auth {
         self.file.is_some() == self.users.is_some()
     }
 
+    /// The users who have roles or their home in a keyspace of this name, sorted.
+    pub(crate) fn users_of_keyspace(&self, name: &str) -> Vec<String> {
+        self.users.as_ref().map(|users| users.of_keyspace(name)).unwrap_or_default()
+    }
+
     pub(crate) fn audit(&self) -> &Arc<AuditLog> {
         &self.audit
     }
@@ -70,9 +76,10 @@ impl Auth {
         &self,
         class: Class,
         head: &mut Request<()>,
+        keyspace: &mut Selection,
     ) -> Result<Option<Pass>, Refusal> {
         let Some(users) = &self.users else { return Ok(None) };
-        Ok(admit(users, class.need, head).inspect_err(counters::count_refusal)?)
+        Ok(admit(users, class, head, keyspace).inspect_err(counters::count_refusal)?)
     }
 }
 
@@ -86,20 +93,22 @@ pub(super) fn guard(class: Class, pass: Option<Pass>, answer: Answering) -> Answ
 /// Checks a request and attaches its caller. There is no pass for a path that needs no user.
 fn admit(
     users: &Arc<Users>,
-    need: Need,
+    class: Class,
     request: &mut Request<()>,
+    keyspace: &mut Selection,
 ) -> Result<Option<Pass>, ServiceError> {
-    let role = match need {
-        Need::Nothing => return Ok(None),
-        Need::User => None,
-        Need::Role(role) => Some(role),
-    };
+    if class.need == Need::Nothing {
+        return Ok(None);
+    }
     let credential = Credential::of(request.headers(), request.extensions())?;
     // Read first, so that a reload during the checks is noticed later.
     let generation = users.generation();
     let caller: Caller = users.authenticate(&credential)?;
     // The audit log also names a user who lacks the role.
     request.extensions_mut().insert(caller);
-    role.map_or(Ok(()), |role| caller.check_role(role))?;
-    Ok(Some(Pass { users: Arc::clone(users), credential, caller, role, generation }))
+    keyspace.or_home_of(class, caller);
+    let (users, need, keyspace) = (Arc::clone(users), class.need, keyspace.clone());
+    let pass = Pass { users, credential, caller, need, keyspace, generation };
+    pass.check_roles()?;
+    Ok(Some(pass))
 }

@@ -15,6 +15,7 @@ pub(super) struct Class {
     pub(super) is_grpc: bool,
     pub(super) is_head: bool,
     pub(super) need: Need,
+    pub(super) scope: Scope,
     pub(super) kind: Kind,
     pub(super) framing: Framing,
     pub(super) audit: Option<Audit>,
@@ -26,10 +27,20 @@ pub(super) struct Class {
 pub(super) enum Need {
     /// Health probes, and the peer protocol, which knows nodes by their certificates.
     Nothing,
-    /// Any user.
+    /// Any user; for a keyspace other than `default`, one of its users or a monitor.
     User,
-    /// A user with this role. `Read` stands for the paths whose keys the service checks.
+    /// A user with this role on the whole cluster.
     Role(Role),
+    /// A user with this role in the request's keyspace. `Read` stands for the paths whose keys the
+    /// service checks.
+    RoleInKeyspace(Role),
+}
+
+/// Whether a request acts on one keyspace, which the entrance then selects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    Cluster,
+    Keyspace,
 }
 
 /// Selects the limits that apply.
@@ -82,11 +93,16 @@ impl Class {
             is_grpc: is_grpc(request.headers()),
             is_head: method == Method::HEAD,
             need: Need::Role(Role::Admin),
+            scope: Scope::Cluster,
             kind: Kind::Ordinary,
             framing: Framing::Bytes,
             audit: None,
             trace: None,
         };
+        if let Some((_, path)) = split_keyspace(request.uri().path()) {
+            let class = segments(path).map(|(first, rest)| unlisted.http(method, first, rest));
+            return class.filter(|class| class.scope == Scope::Keyspace).unwrap_or(unlisted);
+        }
         let Some((first, rest)) = segments(request.uri().path()) else { return unlisted };
         if first.starts_with("raftkv.v1.") {
             Class { framing: Framing::OneMessage, ..unlisted }.grpc(first, rest)
@@ -107,17 +123,23 @@ impl Class {
         let is_known = is_read || matches!(*method, Method::PUT | Method::POST | Method::DELETE);
         let traced = |route| Class { trace: is_known.then_some(Trace::Route(route)), ..self };
         match (first, rest) {
-            ("kv", Some(_)) => traced("/kv/{key}").role(Role::Read),
-            ("kv", None) => traced("/kv").role(Role::Read),
-            ("kv-atomic", None) => traced("/kv-atomic").role(Role::Read),
-            ("apply", Some(_)) => traced("/apply/{key}").role(Role::Read),
-            ("query", Some(_)) => traced("/query/{key}").role(Role::Read),
+            ("kv", Some(_)) => traced("/kv/{key}").role_in_keyspace(Role::Read),
+            ("kv", None) => traced("/kv").role_in_keyspace(Role::Read),
+            ("kv-atomic", None) => traced("/kv-atomic").role_in_keyspace(Role::Read),
+            ("apply", Some(_)) => traced("/apply/{key}").role_in_keyspace(Role::Read),
+            ("query", Some(_)) => traced("/query/{key}").role_in_keyspace(Role::Read),
             ("healthz" | "readyz", None) => {
                 Class { kind: Kind::Probe, need: Need::Nothing, ..self }
             }
             ("metrics", None) => Class { kind: Kind::Metrics, ..self }.role(Role::Monitor),
             ("status", None) => self.role(Role::Monitor),
             ("openapi.json", None) => Class { need: Need::User, ..self },
+            ("admin", Some("shard")) if !is_read => {
+                traced("/admin/{call}").in_keyspace().audited(Audit::Change)
+            }
+            ("admin", Some(call)) if method == Method::POST && is_switch(call) => {
+                traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Change)
+            }
             ("admin", Some(call)) => traced("/admin/{call}")
                 .role(if is_read && is_view(call) { Role::Monitor } else { Role::Admin })
                 .audited(if is_read { Audit::Read } else { Audit::Change }),
@@ -134,21 +156,31 @@ impl Class {
                 "raftkv.v1.Kv",
                 "Put" | "Get" | "Delete" | "Increment" | "Atomic" | "Scan" | "Batch",
             )
-            | ("raftkv.v1.StateMachine", "Apply" | "Query") => traced.role(Role::Read),
+            | ("raftkv.v1.StateMachine", "Apply" | "Query") => traced.role_in_keyspace(Role::Read),
             ("raftkv.v1.StateMachine", "Pipeline") => {
-                Class { kind: Kind::Pipeline, framing: Framing::Messages, ..self }.role(Role::Read)
+                Class { kind: Kind::Pipeline, framing: Framing::Messages, ..self }
+                    .role_in_keyspace(Role::Read)
             }
             ("raftkv.v1.StateMachine", "Routing") => {
-                Class { kind: Kind::Routing, need: Need::User, ..traced }
+                Class { kind: Kind::Routing, need: Need::User, ..traced }.in_keyspace()
             }
             ("raftkv.v1.Kv" | "raftkv.v1.StateMachine", _) => traced,
-            ("raftkv.v1.Admin", "Status" | "Cluster" | "ListPlugins" | "Operation") => {
-                traced.role(Role::Monitor).audited(Audit::Read)
-            }
+            (
+                "raftkv.v1.Admin",
+                "Status" | "Cluster" | "ListKeyspaces" | "ListPlugins" | "Operation",
+            ) => traced.role(Role::Monitor).audited(Audit::Read),
             ("raftkv.v1.Admin", "LogLevel" | "Checksum") => traced.audited(Audit::Read),
-            ("raftkv.v1.Admin", "ReadShard") => traced.role(Role::Backup).audited(Audit::Stream),
+            ("raftkv.v1.Admin", "ReadShard") => {
+                traced.role_in_keyspace(Role::Backup).audited(Audit::Stream)
+            }
             ("raftkv.v1.Admin", "DownloadPlugin") => {
-                traced.role(Role::Backup).audited(Audit::Change)
+                traced.role_in_keyspace(Role::Backup).audited(Audit::Change)
+            }
+            ("raftkv.v1.Admin", "ActivatePlugin" | "RollBackPlugin") => {
+                traced.role_in_keyspace(Role::Admin).audited(Audit::Change)
+            }
+            ("raftkv.v1.Admin", "CreateShard" | "RestoreShard" | "RestoreRows") => {
+                traced.in_keyspace().audited(Audit::Change)
             }
             ("raftkv.v1.Admin", _) => traced.audited(Audit::Change),
             ("raftkv.v1.Raft", _) => open(Kind::Node),
@@ -164,6 +196,14 @@ impl Class {
 
     fn role(self, role: Role) -> Self {
         Class { need: Need::Role(role), ..self }
+    }
+
+    fn in_keyspace(self) -> Self {
+        Class { scope: Scope::Keyspace, ..self }
+    }
+
+    fn role_in_keyspace(self, role: Role) -> Self {
+        Class { need: Need::RoleInKeyspace(role), ..self }.in_keyspace()
     }
 
     fn audited(self, audit: Audit) -> Self {
@@ -183,6 +223,24 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
         && !subtype.eq_ignore_ascii_case(b"+json")
 }
 
+/// Whether a route is also served below `/ks/{keyspace}`.
+pub(crate) fn acts_on_keyspace(method: &str, path: &str) -> bool {
+    let request = Request::builder().method(method).uri(path).body(());
+    request.is_ok_and(|request| Class::of(&request).scope == Scope::Keyspace)
+}
+
+/// The name in a path that begins with `/ks/{keyspace}/`, and the path behind it.
+pub(super) fn split_keyspace(path: &str) -> Option<(&str, &str)> {
+    let rest = path.strip_prefix("/ks/")?;
+    Some(rest.split_at(rest.find('/')?))
+}
+
+/// Whether a path below `/admin/` activates a plugin or rolls it back.
+fn is_switch(path: &str) -> bool {
+    let call = path.strip_prefix("plugin/").and_then(|rest| rest.split_once('/'));
+    matches!(call, Some((_, "activate" | "rollback")))
+}
+
 /// A path's first segment, and the rest if there is a slash behind it.
 fn segments(path: &str) -> Option<(&str, Option<&str>)> {
     let path = path.strip_prefix('/')?;
@@ -194,9 +252,16 @@ fn is_view(path: &str) -> bool {
     match path.split_once('/') {
         None => matches!(
             path,
-            "cluster" | "balancer" | "level" | "shard" | "node" | "operation" | "plugin"
+            "cluster"
+                | "balancer"
+                | "level"
+                | "keyspace"
+                | "shard"
+                | "node"
+                | "operation"
+                | "plugin"
         ),
-        Some(("shard" | "node" | "operation" | "plugin", item)) => !item.contains('/'),
+        Some(("keyspace" | "shard" | "node" | "operation" | "plugin", item)) => !item.contains('/'),
         Some(_) => false,
     }
 }
@@ -226,6 +291,9 @@ mod tests {
             "*",
             "/",
             "/new",
+            "/ks/a/healthz",
+            "/ks/a/raftkv.v1.Raft/Join",
+            "/ks/a/ks/b/kv/c",
             "//healthz",
             "/healthz/../metrics",
             "/%68ealthz",

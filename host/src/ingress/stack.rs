@@ -23,6 +23,7 @@ use super::{
     class::Class,
     conform,
     connection::Guest,
+    keyspace::Selection,
     limits::{
         ServerLimits,
         intake::{Room, Ticket},
@@ -37,7 +38,7 @@ use super::{
 };
 use crate::{
     network::{Introduction, Network},
-    service::{Admission, Routing},
+    service::{Admission, RequestRouter, Routing},
 };
 
 pub(super) type Answer = Result<Response, Infallible>;
@@ -71,6 +72,7 @@ pub(crate) enum Stage {
 pub(crate) struct Member {
     pub(crate) network: Arc<Network>,
     pub(crate) routing: Arc<Routing>,
+    pub(crate) router: Arc<RequestRouter>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) throttle: Throttle,
 }
@@ -113,9 +115,10 @@ impl Visitor {
         let mut head = Request::from_parts(head, ());
         let class = Class::of(&head);
         let mut line = Line::begin(self.entrance.auth.audit(), class, &head, self.address);
-        let checked = self.check(class, &mut head);
+        let mut keyspace = Selection::default();
+        let checked = self.check(class, &mut head, &mut keyspace);
         if let Some(line) = &mut line {
-            line.identify(head.extensions());
+            line.identify(head.extensions(), &keyspace);
         }
         let (pass, charge, ticket) = match checked {
             Ok(admitted) => admitted,
@@ -134,7 +137,9 @@ impl Visitor {
             }
         };
         let request = head.map(|()| Body::new(GuardedRequest::new(body, pass.clone())));
-        let handle = |request| traced::serve(class, request, |request| handlers.call(request));
+        let member = self.entrance.stage.member();
+        let select = |request| keyspace.serve(class, member, request, handlers);
+        let handle = |request| traced::serve(class, request, select);
         let receive = |request| self.entrance.room.serve(class, ticket, request, handle);
         let answer = auth::guard(class, pass, charge.serve(request, receive));
         match line {
@@ -147,13 +152,15 @@ impl Visitor {
         &self,
         class: Class,
         head: &mut Request<()>,
+        keyspace: &mut Selection,
     ) -> Result<(Option<Pass>, Charge, Ticket), Refusal> {
         let Entrance { stage, auth, hosts, room, .. } = &*self.entrance;
         self.arrival.check(class, head)?;
         self.guest.check(class, head)?;
         hosts.check(class, head)?;
         stage.member().map_or(Ok(()), |member| same_cluster::check(&member.routing, head))?;
-        let pass = auth.check(class, head)?;
+        *keyspace = Selection::of(class, head)?;
+        let pass = auth.check(class, head, keyspace)?;
         self.guest.note_admitted(class);
         let charge = self.throttle.check(class, head)?;
         conform::check(class, head)?;

@@ -41,6 +41,7 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
         agent,
         admin: Arc::new(admin),
         throttle,
+        auth: config.auth.clone(),
         requires_join_token,
     }
 }

@@ -51,6 +51,7 @@ pub(super) async fn serve(
     let member = Member {
         network: Arc::clone(&doors.network),
         routing: Arc::clone(&parts.routing),
+        router: Arc::clone(&parts.router),
         admission: Arc::clone(&parts.admission),
         throttle: parts.throttle.clone(),
     };

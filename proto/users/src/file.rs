@@ -7,6 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use raft_kv_formats::keyspace::check_keyspace_name;
 use serde::{Deserialize, Serialize};
 
 use crate::token::{TokenHash, without_tokens};
@@ -32,10 +33,10 @@ pub struct User {
     /// The common names of client certificates.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub certificates: BTreeSet<String>,
-    /// Prefixes of the keys that the user may read; the empty one covers all keys.
+    /// Prefixes of the keys of `default` that the user may read; the empty one covers all keys.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub read: BTreeSet<String>,
-    /// Prefixes of the keys that the user may read and write.
+    /// Prefixes of the keys of `default` that the user may read and write.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub write: BTreeSet<String>,
     /// Whether the user may see the cluster's status and metrics.
@@ -45,6 +46,30 @@ pub struct User {
     #[serde(skip_serializing_if = "Not::not")]
     pub backup: bool,
     /// Whether the user may do everything.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub admin: bool,
+    /// The keyspace of the user's requests that name none. It grants nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
+    /// Roles in single keyspaces, by their names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub keyspaces: BTreeMap<String, Grants>,
+}
+
+/// A user's roles in one keyspace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Grants {
+    /// Prefixes of the keys that the user may read.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub read: BTreeSet<String>,
+    /// Prefixes of the keys that the user may read and write.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub write: BTreeSet<String>,
+    /// Whether the user may take backups of it.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub backup: bool,
+    /// Whether the user has all roles in it, and may activate plugins there.
     #[serde(skip_serializing_if = "Not::not")]
     pub admin: bool,
 }
@@ -109,6 +134,10 @@ impl UserFile {
                     without_tokens(name)
                 ));
             }
+            for keyspace in user.home.iter().chain(user.keyspaces.keys()) {
+                check_keyspace_name(keyspace)
+                    .map_err(|rule| format!("the user {name}: {}", without_tokens(&rule)))?;
+            }
             for token in &user.tokens {
                 if let Some(other) = tokens.insert(token, name).filter(|other| *other != name) {
                     return Err(format!("the users {other} and {name} have the same token"));
@@ -158,6 +187,8 @@ mod tests {
             tokens: vec![TokenHash::of(b"a")],
             write: [String::new(), "\"\n".to_owned()].into(),
             monitor: true,
+            home: Some("a".to_owned()),
+            keyspaces: [("a".to_owned(), Grants { admin: true, ..Grants::default() })].into(),
             ..User::default()
         };
         let users = [("a.b@c".to_owned(), user), ("idle".to_owned(), User::default())].into();
@@ -177,6 +208,7 @@ mod tests {
             (format!("[users.a]\ntokens = [\"{token}\"]"), "line 2: a token is stored as its hash"),
             (format!("[users.a]\ntokens = \"{token}\""), "line 2: invalid type"),
             (twice(&format!("tokens = [\"{hash}\"]")), "a and b have the same token"),
+            ("[users.a.keyspaces.B]".to_owned(), "the user a: \"B\": a keyspace's name"),
             (twice("certificates = [\"c\"]"), "a and b both have the certificate name"),
             (twice("certificates = [\"\"]"), "empty certificate name"),
         ] {

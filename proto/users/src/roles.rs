@@ -1,8 +1,10 @@
 //! What a user may do.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use crate::User;
+use raft_kv_formats::keyspace::DEFAULT_KEYSPACE;
+
+use crate::{Grants, User};
 
 /// A kind of access. `Admin` includes all others. `Write` includes `Read`, since the answer to a write
 /// tells about the old value. `Backup` includes `Monitor`, since a backup starts from the cluster's status.
@@ -35,9 +37,17 @@ impl fmt::Display for Role {
 /// A user's roles, prepared for checks. The default allows nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Roles {
+    keyspaces: BTreeMap<String, InKeyspace>,
+    home: Option<Arc<str>>,
+    monitor: bool,
+    backup: bool,
+    admin: bool,
+}
+
+#[derive(Clone, Debug)]
+struct InKeyspace {
     readable: Prefixes,
     writable: Prefixes,
-    monitor: bool,
     backup: bool,
     admin: bool,
 }
@@ -45,31 +55,61 @@ pub struct Roles {
 impl Roles {
     /// The roles of a user of the file.
     pub fn of(user: &User) -> Self {
+        let mut keyspaces = user.keyspaces.clone();
+        let default = keyspaces.entry(DEFAULT_KEYSPACE.to_owned()).or_default();
+        default.read.extend(user.read.iter().cloned());
+        default.write.extend(user.write.iter().cloned());
+        let prepare = |(name, Grants { read, write, backup, admin })| {
+            let readable = Prefixes::new(read.iter().chain(&write));
+            (name, InKeyspace { readable, writable: Prefixes::new(write.iter()), backup, admin })
+        };
         Roles {
-            readable: Prefixes::new(user.read.iter().chain(&user.write)),
-            writable: Prefixes::new(user.write.iter()),
-            monitor: user.monitor,
+            // Backups and activations follow the cluster's shards and operations.
+            monitor: user.monitor || keyspaces.values().any(|one| one.backup || one.admin),
+            keyspaces: keyspaces.into_iter().map(prepare).collect(),
+            home: user.home.as_deref().map(Arc::from),
             backup: user.backup,
             admin: user.admin,
         }
     }
 
-    /// Whether the user has a role on `key`, and so on every key that begins with it. Only `Read`
-    /// and `Write` depend on the key.
-    pub fn allow(&self, role: Role, key: &[u8]) -> bool {
+    /// The keyspace of the user's requests that name none.
+    pub fn home(&self) -> Option<&Arc<str>> {
+        self.home.as_ref()
+    }
+
+    /// Whether they name a keyspace, for a role or as the home.
+    pub fn name(&self, keyspace: &str) -> bool {
+        self.keyspaces.contains_key(keyspace) || self.home.as_deref() == Some(keyspace)
+    }
+
+    /// Whether the user has a role on the whole cluster.
+    pub fn allow_everywhere(&self, role: Role) -> bool {
         self.admin
             || match role {
-                Role::Read => self.readable.cover(key),
-                Role::Write => self.writable.cover(key),
                 Role::Monitor => self.monitor || self.backup,
                 Role::Backup => self.backup,
-                Role::Admin => false,
+                Role::Read | Role::Write | Role::Admin => false,
             }
     }
 
-    /// Whether there is a key that the user may read.
-    pub fn allow_some_key(&self) -> bool {
-        self.admin || !self.readable.0.is_empty()
+    /// Whether the user has a role on a key of a keyspace, and so on every key that begins with it.
+    /// Only `Read` and `Write` depend on the key.
+    pub fn allow(&self, keyspace: &str, role: Role, key: &[u8]) -> bool {
+        let allow = |roles: &InKeyspace| match role {
+            _ if roles.admin => true,
+            Role::Read => roles.readable.cover(key),
+            Role::Write => roles.writable.cover(key),
+            Role::Backup => roles.backup,
+            Role::Monitor | Role::Admin => false,
+        };
+        self.allow_everywhere(role) || self.keyspaces.get(keyspace).is_some_and(allow)
+    }
+
+    /// Whether a keyspace has a key that the user may read.
+    pub fn allow_some_key(&self, keyspace: &str) -> bool {
+        let roles = self.keyspaces.get(keyspace);
+        self.admin || roles.is_some_and(|roles| roles.admin || !roles.readable.0.is_empty())
     }
 }
 
@@ -122,7 +162,8 @@ mod tests {
             (User { backup: true, ..nothing() }, &[Monitor, Backup]),
             (User { admin: true, ..nothing() }, &all),
         ] {
-            let allowed = all.into_iter().filter(|role| Roles::of(&user).allow(*role, b"a/1"));
+            let allowed =
+                all.into_iter().filter(|role| Roles::of(&user).allow("default", *role, b"a/1"));
             assert_eq!(allowed.collect::<Vec<_>>(), expected);
         }
     }

@@ -69,7 +69,9 @@ async fn connect(endpoints: &[String]) -> RaftKVClient {
 fn is_done<T>(result: Result<T, Error>) -> bool {
     match result {
         Ok(_) => true,
-        Err(error @ (Error::Conflict { .. } | Error::NotFound { .. } | Error::RolledBack { .. })) => {
+        Err(
+            error @ (Error::Conflict { .. } | Error::NotFound { .. } | Error::RolledBack { .. }),
+        ) => {
             println!("  {error}");
             false
         }

@@ -83,6 +83,11 @@ async fn a_client_stays_with_the_first_keyspace_of_its_name() {
     for name in ["b", "default"] {
         assert_eq!(first.keyspace(name).get("k").await.unwrap(), None);
     }
+    first.admin().create_keyspace(NewKeyspace::new("slow").max_rate(20)).await.unwrap();
+    let slow = first.keyspace("slow");
+    let results = slow.batch((0..30).map(|n| Operation::put("k", n.to_string()))).await.unwrap();
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    assert_eq!(slow.get("k").await.unwrap().unwrap(), "29");
     for name in ["", "A", "a\n"] {
         let refused = first.keyspace(name).put("k", "v").await;
         assert!(matches!(refused, Err(Error::InvalidArgument { .. })), "{refused:?}");
@@ -107,6 +112,7 @@ async fn the_programs_manage_and_use_keyspaces() {
     check_load(&node);
     check_quotas(&node).await;
     for (line, code, cause) in [
+        ("--keyspace default shard delete a.0 --force", 2, "belongs to keyspace a"),
         ("keyspace create a", 3, "already"),
         ("keyspace create Big", 2, "lower-case"),
         ("keyspace create b --slots 0", 2, "--slots"),

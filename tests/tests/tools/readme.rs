@@ -3,8 +3,8 @@
 use std::{fs, process::Command, time::Duration};
 
 use raft_kv_tests::{
-    Cluster, Node,
-    docs::{PLUGIN_SECTION, Page, run},
+    Node,
+    docs::{Page, run},
 };
 
 use crate::stdout_of;
@@ -14,11 +14,9 @@ const WITHIN: Duration = Duration::from_secs(480);
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
-fn the_plugin_of_the_readme_is_built_activated_and_called_on_three_nodes() {
-    let mut steps = Page::read("README.md").steps();
-    steps.retain(|step| step.section == PLUGIN_SECTION);
-    let cluster = Cluster::start();
-    run(&steps, cluster.node(0).address(), WITHIN);
+fn the_plugin_of_the_readme_runs_beside_the_key_of_the_quick_start() {
+    let node = Node::start();
+    run(&Page::read("README.md").steps(), node.address(), WITHIN);
 }
 
 /// The HTTP page's only block in a language, with the node's address in place of the default one.

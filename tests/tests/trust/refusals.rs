@@ -155,6 +155,14 @@ async fn misdirected_and_oversized_requests_get_their_refusals() {
             .with("raftkv-cluster", "other")
             .json(421, "other_cluster")
             .grpc(Code::FailedPrecondition, "OtherCluster"),
+        Row::put("there is no keyspace other")
+            .with("raftkv-keyspace", "other")
+            .json(404, "unknown_keyspace")
+            .grpc(Code::NotFound, "NotFound"),
+        Row::put("a keyspace's name has")
+            .with("raftkv-keyspace", "Other")
+            .json(400, "invalid_argument")
+            .grpc(Code::InvalidArgument, "InvalidArgument"),
         Row::put("-bytes)")
             .json(413, "invalid_argument")
             .grpc(Code::InvalidArgument, "InvalidArgument")

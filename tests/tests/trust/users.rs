@@ -6,6 +6,7 @@ mod backup;
 mod file;
 mod import;
 mod keys;
+mod keyspaces;
 mod limits;
 mod programs;
 mod requests;

@@ -108,6 +108,26 @@ pub enum ShardChange {
     RemoveReplica(Replica),
 }
 
+impl ShardCommand {
+    /// The existing shard that it changes; for a merge, the target.
+    pub fn changed_shard(&self) -> Option<&str> {
+        match self {
+            Self::List | Self::Show { .. } | Self::Change(ShardChange::Create { .. }) => None,
+            Self::TransferLeader(Replica { shard, .. })
+            | Self::SetTime { shard, .. }
+            | Self::Change(
+                ShardChange::Delete { shard, .. }
+                | ShardChange::Rebuild { shard, .. }
+                | ShardChange::Migrate { shard, .. }
+                | ShardChange::Split { shard, .. }
+                | ShardChange::Merge { target: shard, .. }
+                | ShardChange::AddReplica(Replica { shard, .. })
+                | ShardChange::RemoveReplica(Replica { shard, .. }),
+            ) => Some(shard),
+        }
+    }
+}
+
 impl From<ShardChange> for Change {
     fn from(command: ShardChange) -> Self {
         match command {

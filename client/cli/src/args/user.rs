@@ -28,6 +28,9 @@ pub enum UserCommand {
     /// List the users and their roles.
     List,
     /// Give a user more roles or certificate names.
+    ///
+    /// With --keyspace the roles hold in that keyspace alone. Without it, --read and --write hold in
+    /// `default`, and the others in the whole cluster.
     Grant(Rights),
     /// Take roles or certificate names from a user.
     Revoke(Rights),
@@ -60,9 +63,14 @@ pub struct Rights {
     /// Take backups, and so read all data; includes --monitor.
     #[arg(long)]
     pub backup: bool,
-    /// Do everything, with all keys.
+    /// Do everything; with --keyspace, use all its keys, back it up and activate plugins in it.
     #[arg(long)]
     pub admin: bool,
+    #[arg(from_global)]
+    pub keyspace: Option<String>,
+    /// Send the user's requests that name no keyspace to this one.
+    #[arg(long, value_name = "KEYSPACE")]
+    pub home: Option<String>,
     /// Be recognised by a client certificate with this common name. Can be repeated.
     #[arg(long, value_name = "NAME")]
     pub certificate: Vec<String>,

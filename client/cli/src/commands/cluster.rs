@@ -34,6 +34,16 @@ impl<W: Write> Session<'_, W> {
     }
 
     pub(super) async fn shard(self, command: ShardCommand) -> Result<(), Failure> {
+        if let Some((name, selected)) = command.changed_shard().zip(self.keyspace.as_deref()) {
+            let ClusterState { shards, .. } = self.cluster().await?;
+            let own = shards.iter().find(|shard| shard.shard_id == name).map(text::keyspace::of);
+            if let Some(own) = own.filter(|own| *own != selected) {
+                return Err(Failure::BadUsage(format!(
+                    "shard {name} belongs to keyspace {own}, and {selected} is selected: give \
+                     --keyspace {own}"
+                )));
+            }
+        }
         match command {
             ShardCommand::List => self.list_shards().await,
             ShardCommand::Show { shard } => self.show_shard(shard).await,

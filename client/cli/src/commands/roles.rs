@@ -34,6 +34,9 @@ impl Need {
                     "{command} needs the role {role}, which this user lacks: an operator can add \
                      it with `raft-kv-client user grant NAME --{role}`"
                 );
+                if role == Role::Backup {
+                    message.push_str(", or with --keyspace for one keyspace");
+                }
             }
             (Need::OnKeys(command, role), Some(message)) => {
                 *message = format!("{command} needs the role {role} on its keys, and {message}");

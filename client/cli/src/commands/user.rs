@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeSet, io::Write, path::Path};
 
-use raft_kv_users::{Editor, Role, Roles, TokenHash, User, UserFile, generate_token};
+use raft_kv_users::{
+    DEFAULT_KEYSPACE, Editor, Grants, Role, Roles, TokenHash, User, UserFile, generate_token,
+};
 use serde_json::{Value, json};
 
 use super::{note, write_json};
@@ -106,6 +108,7 @@ fn edit(path: &Path, command: UserCommand) -> Result<Option<Edited>, Failure> {
             token = Some(generate_token());
         }
     }
+    user.keyspaces.retain(|_, grants| *grants != Grants::default());
     user.tokens.extend(token.iter().map(|token| TokenHash::of(token.as_bytes())));
     editor.file.users.insert(name.clone(), user);
     Ok(Some((name, editor, token)))
@@ -113,55 +116,92 @@ fn edit(path: &Path, command: UserCommand) -> Result<Option<Edited>, Failure> {
 
 fn not_empty(rights: Rights) -> Result<Rights, Failure> {
     let lists = [&rights.read, &rights.write, &rights.certificate];
-    let flags = [rights.monitor, rights.backup, rights.admin];
+    let flags = [rights.monitor, rights.backup, rights.admin, rights.home.is_some()];
     if lists.iter().all(|list| list.is_empty()) && !flags.contains(&true) {
-        return Err(usage("give --read, --write, --monitor, --backup, --admin or --certificate"));
+        return Err(usage(
+            "give --read, --write, --monitor, --backup, --admin, --home or --certificate",
+        ));
     }
     Ok(rights)
 }
 
+/// The roles of a user that a command changes.
+struct Held<'a> {
+    read: &'a mut BTreeSet<String>,
+    write: &'a mut BTreeSet<String>,
+    backup: &'a mut bool,
+    admin: &'a mut bool,
+}
+
+fn held<'a>(user: &'a mut User, keyspace: Option<&str>) -> Held<'a> {
+    let User { read, write, backup, admin, keyspaces, .. } = user;
+    let Some(keyspace) = keyspace else { return Held { read, write, backup, admin } };
+    let Grants { read, write, backup, admin } = keyspaces.entry(keyspace.to_owned()).or_default();
+    Held { read, write, backup, admin }
+}
+
 fn grant(user: &mut User, rights: Rights) {
-    user.read.extend(rights.read);
-    user.write.extend(rights.write);
+    let Held { read, write, backup, admin } = held(user, rights.keyspace.as_deref());
+    read.extend(rights.read);
+    write.extend(rights.write);
+    *backup |= rights.backup;
+    *admin |= rights.admin;
     user.certificates.extend(rights.certificate);
     user.monitor |= rights.monitor;
-    user.backup |= rights.backup;
-    user.admin |= rights.admin;
+    user.home = rights.home.or(user.home.take());
 }
 
 /// Fails unless the access is really gone afterwards: a typing error or a wider role must not pass for
 /// a revocation.
 fn revoke(user: &mut User, rights: &Rights) -> Result<(), Failure> {
-    let name = &rights.name;
+    let (name, keyspace) = (&rights.name, rights.keyspace.as_deref());
     let missing = |what: &str| usage(format!("{name} does not have {what}: see `user list`"));
-    for (kind, held, revoked) in [
-        ("read", &mut user.read, &rights.read),
-        ("write", &mut user.write, &rights.write),
-        ("certificate", &mut user.certificates, &rights.certificate),
-    ] {
+    let remove = |kind: &str, held: &mut BTreeSet<String>, revoked: &[String]| {
         if let Some(item) = revoked.iter().find(|item| !held.contains(*item)) {
             return Err(missing(&format!("{kind} {item:?}")));
         }
         held.retain(|item| !revoked.contains(item));
+        Ok(())
+    };
+    let clear = |role: &str, held: &mut bool, is_revoked: bool| {
+        if is_revoked && !std::mem::take(held) { Err(missing(role)) } else { Ok(()) }
+    };
+    let Held { read, write, backup, admin } = held(user, keyspace);
+    remove("read", read, &rights.read)?;
+    remove("write", write, &rights.write)?;
+    clear("backup", backup, rights.backup)?;
+    clear("admin", admin, rights.admin)?;
+    remove("certificate", &mut user.certificates, &rights.certificate)?;
+    clear("monitor", &mut user.monitor, rights.monitor)?;
+    if let Some(home) = &rights.home
+        && user.home.take().as_ref() != Some(home)
+    {
+        return Err(missing(&format!("the home {home:?}")));
     }
-    for (role, held, is_revoked) in [
-        ("monitor", &mut user.monitor, rights.monitor),
-        ("backup", &mut user.backup, rights.backup),
-        ("admin", &mut user.admin, rights.admin),
-    ] {
-        if is_revoked && !std::mem::take(held) {
-            return Err(missing(role));
-        }
-    }
+    check_revoked(user, rights)
+}
+
+fn check_revoked(user: &User, rights: &Rights) -> Result<(), Failure> {
+    let (name, roles) = (&rights.name, Roles::of(user));
     if rights.monitor && user.backup {
         return Err(usage(format!("the role backup of {name} includes monitor: revoke it too")));
     }
-    let roles = Roles::of(user);
+    let still = |what: String| {
+        Err(usage(format!("{name} could still {what} through a wider role: revoke that one too")))
+    };
+    if rights.monitor && user.keyspaces.values().any(|one| one.backup || one.admin) {
+        return still("monitor".to_owned());
+    }
+    let keyspace = rights.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
+    for (role, is_revoked) in [(Role::Backup, rights.backup), (Role::Admin, rights.admin)] {
+        if is_revoked && rights.keyspace.is_some() && roles.allow(keyspace, role, b"") {
+            return still(format!("act as {role} of {keyspace}"));
+        }
+    }
     for (role, prefixes) in [(Role::Read, &rights.read), (Role::Write, &rights.write)] {
-        if let Some(prefix) = prefixes.iter().find(|prefix| roles.allow(role, prefix.as_bytes())) {
-            return Err(usage(format!(
-                "{name} could still {role} {prefix:?} through a wider role: revoke that one too"
-            )));
+        let is_allowed = |prefix: &&String| roles.allow(keyspace, role, prefix.as_bytes());
+        if let Some(prefix) = prefixes.iter().find(is_allowed) {
+            return still(format!("{role} {prefix:?}"));
         }
     }
     Ok(())
@@ -183,11 +223,18 @@ fn line(name: &str, user: &User) -> String {
     words.extend(user.monitor.then(|| "monitor".to_owned()));
     words.extend(user.backup.then(|| "backup".to_owned()));
     words.extend(user.admin.then(|| "admin".to_owned()));
+    words.extend(user.home.iter().map(|home| format!("home {home}")));
+    for (keyspace, grants) in &user.keyspaces {
+        let mut roles = [each("read", &grants.read), each("write", &grants.write)].concat();
+        roles.extend(grants.backup.then(|| "backup".to_owned()));
+        roles.extend(grants.admin.then(|| "admin".to_owned()));
+        words.extend(roles.iter().map(|role| format!("{role} in {keyspace}")));
+    }
     format!("{name}: {}", words.join(", "))
 }
 
 fn object(name: &str, user: &User) -> Value {
-    json!({
+    let mut object = json!({
         "user": name,
         "tokens": user.tokens.len(),
         "certificates": user.certificates,
@@ -196,7 +243,14 @@ fn object(name: &str, user: &User) -> Value {
         "monitor": user.monitor,
         "backup": user.backup,
         "admin": user.admin,
-    })
+    });
+    if let Some(home) = &user.home {
+        object["home"] = json!(home);
+    }
+    if !user.keyspaces.is_empty() {
+        object["keyspaces"] = json!(user.keyspaces);
+    }
+    object
 }
 
 fn usage(message: impl ToString) -> Failure {

@@ -6,6 +6,7 @@ use raft_kv_proto::FeatureLevel;
 use raft_lite::{Activity, ClockStatus, Fill, Footprint, GroupStatus, Role};
 
 use super::{
+    keyspace::{self, KeyspaceFigures},
     page::{Family, Page},
     plugin::{self, PluginFigures},
 };
@@ -35,6 +36,8 @@ pub struct NodeFigures {
     pub meta: Option<GroupStatus>,
     /// The other nodes.
     pub peers: Vec<PeerFigures>,
+    /// The keyspaces that serve.
+    pub keyspaces: Vec<KeyspaceFigures>,
     /// The plugins that ran here.
     pub plugins: Vec<PluginFigures>,
     /// The node's clocks, compared with the others'.
@@ -113,6 +116,7 @@ impl NodeFigures {
         self.write_queues(page);
         self.storage.write(page);
         self.write_peers(page);
+        keyspace::write(page, &self.keyspaces);
         plugin::write(page, &self.plugins);
     }
 

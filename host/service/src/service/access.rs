@@ -7,6 +7,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use raft_kv_proto::keyspace::DEFAULT_KEYSPACE;
 use raft_kv_users::{Role, Roles};
 use sha2::{Digest, Sha256};
 
@@ -46,33 +47,61 @@ impl Caller {
         self.0.roles.store(Arc::new(roles));
     }
 
-    /// Checks a role that does not depend on a key. For `Read` and `Write`, any prefix will do.
+    /// The keyspace of the user's requests that name none, if it is not `default`.
+    pub fn home(self) -> Option<Arc<str>> {
+        self.0.roles.load().home().cloned()
+    }
+
+    /// Whether the file of users names a keyspace for this user.
+    pub fn is_user_of(self, keyspace: &str) -> bool {
+        self.0.roles.load().name(keyspace)
+    }
+
+    /// Checks a role on the whole cluster.
     ///
     /// # Errors
     /// [`ServiceError::PermissionDenied`].
     pub fn check_role(self, role: Role) -> Result<(), ServiceError> {
-        let roles = self.0.roles.load();
-        match role {
-            Role::Read | Role::Write if roles.allow_some_key() => Ok(()),
-            // The gate does not know which of the two a request will need.
-            Role::Read | Role::Write => Err(self.lacks(Role::Read, "or write on any key")),
-            _ if roles.allow(role, b"") => Ok(()),
-            _ => Err(self.lacks(role, "that this request needs")),
+        match self.0.roles.load().allow_everywhere(role) {
+            true => Ok(()),
+            false => Err(self.lacks(DEFAULT_KEYSPACE, role, "that this request needs")),
         }
     }
 
-    pub(super) fn check_key(self, role: Role, key: &[u8]) -> Result<(), ServiceError> {
-        self.check(role, key, || format!("on the key \"{}\"", shown(key)))
+    /// Checks a role in a keyspace. For `Read` and `Write`, any prefix will do.
+    ///
+    /// # Errors
+    /// [`ServiceError::PermissionDenied`].
+    pub fn check_role_in(self, keyspace: &str, role: Role) -> Result<(), ServiceError> {
+        match role {
+            Role::Read | Role::Write if self.0.roles.load().allow_some_key(keyspace) => Ok(()),
+            // The gate does not know which of the two a request will need.
+            Role::Read | Role::Write => {
+                Err(self.lacks(keyspace, Role::Read, "or write on any key"))
+            }
+            _ => self.check(keyspace, role, b"", || "that this request needs".to_owned()),
+        }
+    }
+
+    pub(super) fn check_key(
+        self,
+        keyspace: &str,
+        role: Role,
+        key: &[u8],
+    ) -> Result<(), ServiceError> {
+        self.check(keyspace, role, key, || format!("on the key \"{}\"", shown(key)))
     }
 
     /// A scan has to lie within one of the user's prefixes: it is refused, not filtered.
-    pub(super) fn check_scan(self, prefix: &[u8]) -> Result<(), ServiceError> {
-        self.check(Role::Read, prefix, || format!("on all keys with prefix \"{}\"", shown(prefix)))
+    pub(super) fn check_scan(self, keyspace: &str, prefix: &[u8]) -> Result<(), ServiceError> {
+        self.check(keyspace, Role::Read, prefix, || {
+            format!("on all keys with prefix \"{}\"", shown(prefix))
+        })
     }
 
     /// Only its plugin knows the keys of an opaque command or query, whatever its routing key is.
-    pub(super) fn check_opaque(self, role: Role) -> Result<(), ServiceError> {
-        self.check(role, b"", || "on all keys, which a call of a plugin needs".to_owned())
+    pub(super) fn check_opaque(self, keyspace: &str, role: Role) -> Result<(), ServiceError> {
+        self.check(keyspace, role, b"", || "on all keys, which a call of a plugin needs".to_owned())
     }
 
     /// The id under which a session of this user is stored. It keeps one user from replaying or
@@ -92,17 +121,26 @@ impl Caller {
 
     fn check(
         self,
+        keyspace: &str,
         role: Role,
         key: &[u8],
         scope: impl FnOnce() -> String,
     ) -> Result<(), ServiceError> {
-        if self.0.roles.load().allow(role, key) { Ok(()) } else { Err(self.lacks(role, &scope())) }
+        if self.0.roles.load().allow(keyspace, role, key) {
+            Ok(())
+        } else {
+            Err(self.lacks(keyspace, role, &scope()))
+        }
     }
 
-    fn lacks(self, role: Role, scope: &str) -> ServiceError {
+    fn lacks(self, keyspace: &str, role: Role, scope: &str) -> ServiceError {
+        let (place, flag) = match keyspace {
+            DEFAULT_KEYSPACE => Default::default(),
+            name => (format!("in keyspace {name}, "), format!(" --keyspace {name}")),
+        };
         let message = format!(
-            "user {} lacks the role {role} {scope}: an operator can add it with \
-             `raft-kv-client user grant`",
+            "{place}user {} lacks the role {role} {scope}: an operator can add it with \
+             `raft-kv-client user grant{flag}`",
             self.name()
         );
         ServiceError::PermissionDenied { user: self.name(), role, message }

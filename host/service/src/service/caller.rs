@@ -1,13 +1,13 @@
-//! The deadline and the request id of an admin call.
+//! The deadline, the request id and the keyspace of an admin call.
 //!
-//! Admin calls share their code with the node's own tasks, which have no caller. So both belong to the
+//! Admin calls share their code with the node's own tasks, which have no caller. So these belong to the
 //! task that serves the call, and are not passed along. Tasks that it spawns do not inherit them.
 
 use std::time::{Duration, Instant};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{CallOptions, Caller};
+use super::{CallOptions, Caller, KeyspaceId};
 
 /// A wait leaves a quarter of the caller's time for the answer to arrive, and at most this.
 const LONGEST_MARGIN: Duration = Duration::from_secs(1);
@@ -15,6 +15,17 @@ const LONGEST_MARGIN: Duration = Duration::from_secs(1);
 tokio::task_local! {
     static DEADLINE: Option<Instant>;
     static REQUEST_ID: u64;
+    static KEYSPACE: KeyspaceId;
+}
+
+/// Runs an admin call that acts on one keyspace.
+pub async fn with_keyspace<T>(keyspace: KeyspaceId, call: impl Future<Output = T>) -> T {
+    KEYSPACE.scope(keyspace, call).await
+}
+
+/// The keyspace of the admin call that this task serves; `default` if it has none.
+pub fn current_keyspace() -> KeyspaceId {
+    KEYSPACE.try_with(|keyspace| *keyspace).unwrap_or_default()
 }
 
 /// The request id for a user's idempotency key. The derivation must not change between versions.

@@ -91,6 +91,25 @@ pub enum ServiceError {
         /// What it would be called.
         name: String,
     },
+    /// The request's keyspace does not take requests. Nothing happened.
+    #[error("{message}")]
+    NoKeyspace {
+        /// Its name; empty if that is no longer known.
+        name: String,
+        /// Whether it is unknown, unfinished or deleted.
+        message: String,
+    },
+    /// The keyspace is above its byte quota. Nothing happened.
+    #[error(
+        "keyspace {name} is above its quota of {max_bytes} bytes, and takes reads and deletes only: \
+         remove data, or raise the quota with `raft-kv-client keyspace quota` (keyspace-bytes)"
+    )]
+    KeyspaceFull {
+        /// Its name.
+        name: String,
+        /// Its quota.
+        max_bytes: u64,
+    },
     /// It can not be as things are. Nothing happened.
     #[error("{message}")]
     Conflict {
@@ -111,7 +130,7 @@ pub enum ServiceError {
     /// happened.
     #[error(
         "shard {shard} runs the plugin {plugin}, not the key-value store: \
-         use the StateMachine service"
+         use the StateMachine service (`call`, /apply, /query), or a keyspace that runs kv"
     )]
     OtherPlugin {
         /// The shard.
@@ -125,7 +144,7 @@ pub enum ServiceError {
         /// What is used up.
         resource: String,
     },
-    /// The caller is at one of its own limits. Nothing happened.
+    /// The caller is at one of its own limits, or its keyspace at its rate quota. Nothing happened.
     #[error("{limit}, and has to wait {retry_after_ms} ms")]
     CallerLimit {
         /// Names the caller and the limit.

@@ -1,11 +1,12 @@
 //! The request router: carries commands and queries for any plugin to their shards' leaders, and
-//! the answers back. It owns the retries; it has no state of its own.
+//! the answers back. It owns the retries.
 
 mod admin_call;
 mod authorize;
 mod for_plugin;
 mod idempotency;
 mod idle_time;
+mod keyspace;
 mod meta;
 mod older_plugin;
 mod propose;
@@ -16,6 +17,7 @@ mod together;
 use std::sync::Arc;
 
 use raft_lite::MultiRaft;
+use tokio::sync::Mutex;
 
 use super::{LocalNode, NodeInfo, admission::Admission, meta_watch::MetaWatch, routing::Routing};
 use crate::{machine::Machine, network::Network};
@@ -32,6 +34,7 @@ pub struct RequestRouter {
     network: Arc<Network>,
     machine: Arc<Machine>,
     info: NodeInfo,
+    question: Mutex<keyspace::Question>,
     pub(super) meta: Arc<MetaWatch>,
     pub(super) routing: Arc<Routing>,
     pub(super) admission: Arc<Admission>,
@@ -50,6 +53,7 @@ impl RequestRouter {
             network: Arc::clone(&node.network),
             machine: Arc::clone(&node.machine),
             info: node.info.clone(),
+            question: Mutex::default(),
             meta,
             routing,
             admission,

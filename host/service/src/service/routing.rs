@@ -1,10 +1,11 @@
 //! Routing: owns the routing table, which says where a key lives and which node may lead there.
 //!
 //! The table is made of the node's copy of the cluster's state and of the records of its
-//! own replicas, which are often newer. It is rebuilt when a shard changes, or a shard's module is loaded;
+//! own replicas, which are often newer. It is rebuilt when a shard or a keyspace changes, or a shard's module is loaded;
 //! requests keep the one they began with.
 
 mod fuel_window;
+mod keyspaces;
 mod leaders;
 mod time;
 
@@ -17,7 +18,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
-use raft_kv_topology::KV_PLUGIN;
+use raft_kv_topology::{KV_PLUGIN, KeyspaceId};
 use raft_lite::{Epoch, GroupId, MultiRaft, NodeId, RequestError};
 
 use super::{LocalNode, NodeInfo, ServiceError, meta_watch::MetaWatch};
@@ -26,11 +27,13 @@ use crate::{
     meta::{META_GROUP, META_NAME, Table},
     metrics::{Metrics, OperationKind, ShardMetrics},
     network::Network,
-    storage::{PluginId, ShardDescriptor, Slot, SlotRange, slot_of},
+    storage::{PluginId, ShardDescriptor, Slot, SlotRange},
 };
 
 pub(super) use fuel_window::EXPENSIVE_FUEL;
 use fuel_window::FuelWindow;
+pub use keyspaces::KeyspaceRoute;
+use keyspaces::Keyspaces;
 
 /// Slots and the shards that own them.
 pub struct RoutingTable {
@@ -41,6 +44,7 @@ pub struct RoutingTable {
     /// In the order of their groups.
     shards: Vec<Arc<ShardRoute>>,
     meta: Option<Arc<ShardRoute>>,
+    keyspaces: Arc<Keyspaces>,
     /// Whether every shard runs the key-value store.
     is_all_kv: bool,
 }
@@ -50,6 +54,8 @@ pub struct RoutingTable {
 pub struct ShardRoute {
     /// Its Raft group.
     pub group: GroupId,
+    /// Its keyspace, which never changes.
+    pub keyspace: KeyspaceId,
     /// Its name.
     pub name: Arc<str>,
     /// Its epoch, as far as this node knows.
@@ -86,7 +92,7 @@ pub struct ShardRoute {
 pub struct LeaderRoute {
     /// Its name.
     pub shard: String,
-    /// Its slots.
+    /// Its slots, counted from the first of its keyspace.
     pub slots: Vec<SlotRange>,
     /// Id and address of the leader's node, if known.
     pub leader: Option<(String, String)>,
@@ -131,20 +137,30 @@ impl Routing {
         routing
     }
 
-    /// Version of the routing table, all shards and their leaders, as far as this node
-    /// knows.
-    pub fn leaders(&self) -> (u64, Vec<LeaderRoute>) {
+    /// Version of the routing table, a keyspace, and its shards with their leaders, as far as this
+    /// node knows.
+    pub fn leaders(
+        &self,
+        id: KeyspaceId,
+    ) -> Result<(u64, Arc<KeyspaceRoute>, Vec<LeaderRoute>), ServiceError> {
+        let table = self.table();
+        let space = table.keyspace(id)?;
         let leader = |route: &Arc<ShardRoute>| {
             let leader = self.leader_of(route).and_then(|node| self.node_at(node));
             LeaderRoute {
                 shard: route.name.to_string(),
-                slots: route.slots.to_vec(),
+                slots: space.keyspace.relative_ranges(&route.slots),
                 leader,
                 session_ahead_ms: route.session_ahead_ms,
             }
         };
-        let table = self.table();
-        (table.version(), table.shards().iter().map(leader).collect())
+        let shards = table.shards().iter().filter(|route| route.keyspace == id);
+        Ok((table.version(), Arc::clone(space), shards.map(leader).collect()))
+    }
+
+    /// The keyspace that serves under a name, as far as this node knows.
+    pub fn keyspace_named(&self, name: &str) -> Option<KeyspaceId> {
+        self.table.read().keyspaces.by_name.get(name).copied()
     }
 
     /// Where all nodes of the cluster are reached, as far as this node knows.
@@ -152,7 +168,7 @@ impl Routing {
         self.meta.copy().nodes.values().map(|node| node.address.clone()).collect()
     }
 
-    /// The cluster's id, and its number of slots.
+    /// The cluster's id, and the number of slots of `default`.
     pub fn cluster(&self) -> (&str, u32) {
         (&self.info.cluster_id, self.info.slots)
     }
@@ -186,7 +202,11 @@ impl Routing {
         let before = self.table();
         let is_as_it_was =
             |(id, was_loaded): (&PluginId, &bool)| self.machine.plugin(id).is_some() == *was_loaded;
-        if records == sources.records && sources.loaded.iter().all(is_as_it_was) {
+        let keyspaces = before.keyspaces.after(&copy);
+        if keyspaces.is_none()
+            && records == sources.records
+            && sources.loaded.iter().all(is_as_it_was)
+        {
             before.version.store(copy.version, Ordering::Relaxed);
             sources.records = records;
             return;
@@ -211,6 +231,7 @@ impl Routing {
             let name = record.name.as_str();
             Arc::new(ShardRoute {
                 group: record.group,
+                keyspace: record.keyspace.id,
                 epoch: record.epoch,
                 slots: record.slots.as_slice().into(),
                 nodes: record.nodes.keys().copied().collect(),
@@ -233,7 +254,8 @@ impl Routing {
         let of_users = records.values().filter(|record| record.group != META_GROUP);
         let shards: Vec<Arc<ShardRoute>> = of_users.map(route).collect();
         self.metrics.keep_shards(&shards.iter().map(|route| &*route.name).collect());
-        let table = RoutingTable::new(copy.version, self.info.slots, shards, meta);
+        let keyspaces = keyspaces.map_or_else(|| Arc::clone(&before.keyspaces), Arc::new);
+        let table = RoutingTable::new(copy.version, keyspaces, shards, meta);
         *self.table.write() = Arc::new(table);
         let loaded = modules.iter().map(|(id, module)| (*id, module.is_some())).collect();
         *sources = Sources { records, loaded };
@@ -282,16 +304,17 @@ impl ShardRoute {
 impl RoutingTable {
     /// A table that knows of no shards.
     pub fn empty(slots: u32) -> Self {
-        Self::new(0, slots, Vec::new(), None)
+        Self::new(0, Arc::new(Keyspaces::new(slots)), Vec::new(), None)
     }
 
     fn new(
         version: u64,
-        slots: u32,
+        keyspaces: Arc<Keyspaces>,
         shards: Vec<Arc<ShardRoute>>,
         meta: Option<Arc<ShardRoute>>,
     ) -> Self {
-        let mut by_slot = vec![None; slots as usize];
+        let ends = shards.iter().flat_map(|route| route.slots.iter()).map(|range| range.end.0);
+        let mut by_slot = vec![None; ends.max().unwrap_or(0) as usize];
         for (place, route) in (0..).zip(&shards) {
             for slot in route.slots.iter().flat_map(|range| range.slots()) {
                 if let Some(owner) = by_slot.get_mut(slot.0 as usize) {
@@ -300,7 +323,14 @@ impl RoutingTable {
             }
         }
         let is_all_kv = shards.iter().all(|route| route.check_is_kv().is_ok());
-        RoutingTable { is_all_kv, version: AtomicU64::new(version), by_slot, shards, meta }
+        RoutingTable {
+            is_all_kv,
+            version: AtomicU64::new(version),
+            by_slot,
+            shards,
+            meta,
+            keyspaces,
+        }
     }
 
     /// Grows with each change that the whole cluster knows of.
@@ -308,9 +338,18 @@ impl RoutingTable {
         self.version.load(Ordering::Relaxed)
     }
 
-    /// Number of slots the key space is cut into.
-    pub fn slots(&self) -> u32 {
-        self.by_slot.len() as u32
+    /// A keyspace that a request has resolved, unless it was deleted since.
+    #[inline]
+    pub fn keyspace(&self, id: KeyspaceId) -> Result<&Arc<KeyspaceRoute>, ServiceError> {
+        self.keyspaces.by_id.get(&id).ok_or_else(|| ServiceError::NoKeyspace {
+            name: String::new(),
+            message: format!("the request's keyspace (id {}) was deleted", id.0),
+        })
+    }
+
+    /// All keyspaces that serve, in the order of their ids.
+    pub fn keyspaces(&self) -> impl Iterator<Item = &Arc<KeyspaceRoute>> {
+        self.keyspaces.by_id.values()
     }
 
     /// All shards, in the order of their groups.
@@ -340,19 +379,24 @@ impl RoutingTable {
     }
 
     /// The slot of a key and the shard that owns it.
-    pub fn route(&self, key: &[u8]) -> Result<(Slot, &Arc<ShardRoute>), ServiceError> {
-        let slot = slot_of(key, self.slots());
-        Ok((slot, self.owner(slot)?))
+    pub fn route(
+        &self,
+        id: KeyspaceId,
+        key: &[u8],
+    ) -> Result<(Slot, &Arc<ShardRoute>), ServiceError> {
+        let slot = self.keyspace(id)?.keyspace.slot_of(key);
+        Ok((slot, self.owner(id, slot)?))
     }
 
     /// The shard that carries out a request in a slot. Another plugin would make something else of a
     /// command of the key-value store, so its shard refuses one.
     pub(super) fn owner_for(
         &self,
+        id: KeyspaceId,
         slot: Slot,
         operation: OperationKind,
     ) -> Result<&Arc<ShardRoute>, ServiceError> {
-        let route = self.owner(slot)?;
+        let route = self.owner(id, slot)?;
         if !self.is_all_kv && !matches!(operation, OperationKind::Apply | OperationKind::Query) {
             route.check_is_kv()?;
         }
@@ -360,8 +404,8 @@ impl RoutingTable {
     }
 
     /// The shard that owns a slot, if it is open to clients.
-    pub fn owner(&self, slot: Slot) -> Result<&Arc<ShardRoute>, ServiceError> {
-        let route = self.holder(slot)?;
+    pub fn owner(&self, id: KeyspaceId, slot: Slot) -> Result<&Arc<ShardRoute>, ServiceError> {
+        let route = self.holder(id, slot)?;
         if route.is_restoring {
             let reason = "a backup is being restored into it".to_owned();
             return Err(ServiceError::ShardUnavailable { shard: route.name.to_string(), reason });
@@ -369,16 +413,25 @@ impl RoutingTable {
         Ok(route)
     }
 
-    /// The shard that owns a slot, even if it is being restored.
+    /// The shard that owns a slot, even if it is being restored. Slots are reused, so this is the
+    /// one lookup from a slot to a shard, and it compares the keyspace.
     #[inline]
-    pub(super) fn holder(&self, slot: Slot) -> Result<&Arc<ShardRoute>, ServiceError> {
+    pub(super) fn holder(
+        &self,
+        id: KeyspaceId,
+        slot: Slot,
+    ) -> Result<&Arc<ShardRoute>, ServiceError> {
         let owner = self.by_slot.get(slot.0 as usize).copied().flatten();
-        owner.map(|place| &self.shards[place as usize]).ok_or_else(|| {
-            ServiceError::ShardUnavailable {
+        match owner.map(|place| &self.shards[place as usize]) {
+            Some(route) if route.keyspace == id => Ok(route),
+            _ => Err(ServiceError::ShardUnavailable {
                 shard: String::new(),
-                reason: format!("no shard owns slot {}", slot.0),
-            }
-        })
+                reason: format!(
+                    "no shard owns slot {}",
+                    self.keyspace(id)?.keyspace.relative(slot)
+                ),
+            }),
+        }
     }
 }
 
@@ -386,10 +439,13 @@ impl RoutingTable {
 mod tests {
     use super::*;
 
+    const ID: KeyspaceId = KeyspaceId::DEFAULT;
+
     /// A table whose only slot belongs to a shard with this plugin.
     fn table(plugin: &str) -> RoutingTable {
         let route = ShardRoute {
             group: GroupId(1),
+            keyspace: ID,
             name: "shard_0".into(),
             epoch: Epoch(1),
             slots: Arc::new([SlotRange { start: Slot(0), end: Slot(1) }]),
@@ -405,17 +461,24 @@ mod tests {
             fuel_window: Arc::default(),
             moved_on_ms: Arc::default(),
         };
-        RoutingTable::new(1, 1, vec![Arc::new(route)], None)
+        RoutingTable::new(1, Arc::new(Keyspaces::new(1)), vec![Arc::new(route)], None)
+    }
+
+    #[test]
+    fn a_retry_does_not_follow_its_slot_into_another_keyspace() {
+        let table = table(KV_PLUGIN);
+        let refused = table.owner_for(KeyspaceId(7), Slot(0), OperationKind::Put);
+        assert!(matches!(refused, Err(ServiceError::NoKeyspace { .. })), "{refused:?}");
     }
 
     #[test]
     fn a_slot_that_went_to_another_plugin_takes_no_request_of_the_store() {
         let (before, after) = (table(KV_PLUGIN), table("other"));
         for operation in [OperationKind::Put, OperationKind::Get] {
-            assert!(before.owner_for(Slot(0), operation).is_ok());
-            let refused = after.owner_for(Slot(0), operation);
+            assert!(before.owner_for(ID, Slot(0), operation).is_ok());
+            let refused = after.owner_for(ID, Slot(0), operation);
             assert!(matches!(refused, Err(ServiceError::OtherPlugin { .. })), "{refused:?}");
         }
-        assert!(after.owner_for(Slot(0), OperationKind::Apply).is_ok());
+        assert!(after.owner_for(ID, Slot(0), OperationKind::Apply).is_ok());
     }
 }

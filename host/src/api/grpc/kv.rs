@@ -96,12 +96,12 @@ impl Kv for KvApi {
         &self,
         request: Request<v1::ScanRequest>,
     ) -> Result<Response<Self::ScanStream>, Status> {
-        let CallOptions { deadline, caller, .. } = call_of(&request);
+        let CallOptions { deadline, caller, keyspace, .. } = call_of(&request);
         let request = request.into_inner();
         let consistency = consistency(request.consistency).map_err(status_of)?;
         let limit = (request.limit != 0).then_some(request.limit);
         let (prefix, after) = (request.prefix, request.cursor);
-        let request = ScanRequest { prefix, after, limit, consistency, deadline, caller };
+        let request = ScanRequest { keyspace, prefix, after, limit, consistency, deadline, caller };
         let kv = Arc::clone(&self.kv);
         let scanner = until(deadline, self.kv.scan(request)).await?.map_err(status_of)?;
         let (pages, receiver) = mpsc::channel(1);

@@ -34,10 +34,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, metadata::MetadataMap};
 
 use super::{
-    atomic,
+    atomic, call_of,
     framing::{self, Messages},
     kv::{consistency, delete, expected, get, get_response, increment, increment_response, once},
-    options,
     status::{node_unavailable, operation_error},
     until,
 };
@@ -92,8 +91,8 @@ pub(super) async fn serve(State(pipelines): State<Pipelines>, request: Request) 
     let (frames, receiver) = mpsc::channel(FRAMES_WAITING);
     let outlet = Outlet { frames, held: front.admission().answers().clone(), paused, silence };
     let charges = Charges::of(&head.extensions);
-    let caller = head.extensions.get().copied();
-    let options = CallOptions { caller, ..options(&MetadataMap::from_headers(head.headers)) };
+    let metadata = MetadataMap::from_headers(head.headers);
+    let options = call_of(&tonic::Request::from_parts(metadata, head.extensions, ()));
     tokio::spawn(run_pipeline(
         Pipeline { front, options, parent, outlet, charges, excess_bytes: Arc::default() },
         requests,
@@ -180,7 +179,7 @@ impl Chunk {
         let limited = self.timeout_ms.filter(|_| timeout_ms != 0);
         self.timeout_ms = limited.map(|longest| longest.max(timeout_ms));
         let (kind, request) = match admitted {
-            Ok(()) => parse(&pipeline.front, request),
+            Ok(()) => parse(pipeline, request),
             Err(refusal) => (Kind::Query, Err(refusal)),
         };
         self.tags.push((tag, kind));
@@ -312,7 +311,7 @@ fn start_chunk(pipeline: &Pipeline, chunk: Chunk, under_way: &mut UnderWay) -> A
     let deadline = deadline.into_iter().chain(pipeline.options.deadline).min();
     let options = CallOptions { deadline, ..pipeline.options };
     let tags = Arc::new(tags);
-    let (refused, groups) = front.router().group_by_shard(requests, options.caller);
+    let (refused, groups) = front.router().group_by_shard(requests, options);
     let mut answers: Answers =
         refused.into_iter().map(|(place, error)| answer(&tags[place], Err(error))).collect();
     answers.reserve(groups.iter().map(ShardRequests::queries).sum());
@@ -359,7 +358,7 @@ enum Kind {
 }
 
 fn parse(
-    front: &KvFront,
+    Pipeline { front, options, .. }: &Pipeline,
     request: Option<ProtoRequest>,
 ) -> (Kind, Result<service::Request, ServiceError>) {
     let kv = |operation: Operation| (Kind::Kv(operation.kind()), front.request_of(&operation));
@@ -380,9 +379,10 @@ fn parse(
             Err(error) => (Kind::Kv(KvKind::Get), Err(error)),
         },
         Some(ProtoRequest::Atomic(request)) => match atomic::request(request) {
-            Ok((request, once)) => {
-                (Kind::Atomic(request.kinds()), front.atomic_request(&request, once))
-            }
+            Ok((request, once)) => (
+                Kind::Atomic(request.kinds()),
+                front.atomic_request(options.keyspace, &request, once),
+            ),
             Err(error) => (Kind::Atomic(Vec::new()), Err(error)),
         },
         Some(ProtoRequest::Apply(v1::ApplyRequest { key, command, once: sent })) => {

@@ -53,18 +53,21 @@ impl StateMachine for StateMachineApi {
 
     async fn routing(
         &self,
-        _request: Request<v1::RoutingRequest>,
+        request: Request<v1::RoutingRequest>,
     ) -> Result<Response<v1::RoutingResponse>, Status> {
         if self.routing.stands_still() {
             // Clients ask for this to see whether a node that is slow is worth waiting for.
             return Err(node_unavailable("the node stands still".to_owned()));
         }
-        let (cluster_id, slots) = self.routing.cluster();
-        let (version, leaders) = self.routing.leaders();
+        let (cluster_id, _) = self.routing.cluster();
+        let (version, space, leaders) =
+            self.routing.leaders(call_of(&request).keyspace).map_err(status_of)?;
         Ok(Response::new(v1::RoutingResponse {
             cluster_id: cluster_id.to_owned(),
             version,
-            slots,
+            keyspace: space.name.to_string(),
+            keyspace_id: space.keyspace.id.0,
+            slots: space.keyspace.slots,
             shards: leaders.into_iter().map(shard_route).collect(),
             unix_ms: self.routing.agreed_unix_ms().unwrap_or_default(),
             nodes: self.routing.node_addresses(),

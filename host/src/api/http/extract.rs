@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use axum::extract::{FromRequestParts, Query};
 use bytes::Bytes;
-use http::{Extensions, HeaderMap, HeaderName, Uri, request::Parts};
+use http::{HeaderMap, HeaderName, Uri, request::Parts};
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, de::DeserializeOwned};
 use utoipa::openapi::{
@@ -14,6 +14,7 @@ use utoipa::openapi::{
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::error::ApiError;
+pub(super) use crate::ingress::call_of;
 use crate::{
     api::idempotency,
     service::{CallOptions, Consistency, RequestRouter, WriteOptions},
@@ -23,12 +24,6 @@ use crate::{
 pub(super) const KEY_HEADER: HeaderName = HeaderName::from_static("raftkv-key");
 /// Characters of a client's text that an error repeats.
 const SHOWN_CHARACTERS: usize = 64;
-
-/// The options of a request, with the caller that the gate has attached. Requests over HTTP are
-/// forwarded to wherever they belong.
-pub(super) fn call_of(extensions: &Extensions) -> CallOptions {
-    CallOptions { caller: extensions.get().copied(), ..CallOptions::default() }
-}
 
 /// Describes a parameter whose value is a string.
 pub(super) fn text_parameter(name: &str, place: ParameterIn, description: &str) -> Parameter {
@@ -149,7 +144,10 @@ impl IdempotencyKey {
         router: &RequestRouter,
         key: &[u8],
     ) -> Result<WriteOptions, ApiError> {
-        let once = self.0.as_ref().map(|token| router.once_of_token(key, token.as_bytes()));
+        let once = self
+            .0
+            .as_ref()
+            .map(|token| router.once_of_token(self.1.keyspace, key, token.as_bytes()));
         Ok(WriteOptions { call: self.1, once: once.transpose()? })
     }
 

@@ -4,10 +4,16 @@ use std::sync::LazyLock;
 
 use axum::response::{IntoResponse, Response};
 use http::header;
+use raft_kv_proto::keyspace::KEYSPACE_METADATA;
 use serde_json::{Value, json};
-use utoipa::openapi::path::HttpMethod::Get;
+use utoipa::openapi::path::{HttpMethod::Get, ParameterIn};
 
-use super::{error::ErrorBody, extract::IdempotencyKey, routes::Routes};
+use super::{
+    error::ErrorBody,
+    extract::{IdempotencyKey, text_parameter},
+    routes::Routes,
+};
+use crate::ingress::acts_on_keyspace;
 
 #[derive(utoipa::OpenApi)]
 #[openapi(
@@ -43,6 +49,17 @@ fn document() -> Value {
     {
         let key = <IdempotencyKey as utoipa::IntoParams>::into_params(|| None);
         change.parameters.get_or_insert_default().extend(key);
+    }
+    let meaning = "The keyspace; by default the user's home, or `default`. The path may instead \
+                   begin with `/ks/{keyspace}`.";
+    let keyspace = text_parameter(KEYSPACE_METADATA, ParameterIn::Header, meaning);
+    for (path, item) in &mut description.paths.paths {
+        let operations = [&mut item.get, &mut item.post, &mut item.put, &mut item.delete];
+        for (method, operation) in ["GET", "POST", "PUT", "DELETE"].into_iter().zip(operations) {
+            if let Some(operation) = operation.as_mut().filter(|_| acts_on_keyspace(method, path)) {
+                operation.parameters.get_or_insert_default().push(keyspace.clone());
+            }
+        }
     }
     let mut document = json!(description);
     for operation in members(&mut document["paths"]).flat_map(members) {

@@ -23,13 +23,11 @@ use super::{
 };
 use crate::{
     bounds::Bound,
-    service::{KvFront, Pair, ScanRequest},
+    service::{CallOptions, KeyspaceId, KvFront, Pair, ScanRequest},
 };
 
 const PREFIX_HEADER: HeaderName = HeaderName::from_static("raftkv-prefix");
 const CURSOR_HEADER: HeaderName = HeaderName::from_static("raftkv-cursor");
-/// The beginning of every cursor, so that a key which is sent as one is refused.
-const CURSOR_MARK: &str = "c1_";
 /// Pairs of a page unless said otherwise.
 const DEFAULT_LIMIT: u64 = 1000;
 /// Bytes of keys and values after which a page ends, with a cursor.
@@ -62,7 +60,8 @@ struct KeyRange {
 impl KeyRange {
     fn of(head: &Parts) -> Result<Self, ApiError> {
         let cursor = bytes_parameter(head, "cursor", CURSOR_HEADER)?;
-        let after = if cursor.is_empty() { cursor } else { key_of_cursor(&cursor)? };
+        let keyspace = call_of(&head.extensions).keyspace;
+        let after = if cursor.is_empty() { cursor } else { key_of_cursor(keyspace, &cursor)? };
         Ok(KeyRange { prefix: bytes_parameter(head, "prefix", PREFIX_HEADER)?, after })
     }
 }
@@ -116,8 +115,9 @@ async fn scan(State(kv): AtKv, request: Request) -> Answer {
     let Limit { limit } = parameters(&head.uri)?;
     let limit = Some(page_pairs(limit, kv.admission().limits().scan_pairs)?);
     let consistency = Freshness::of(&head.uri)?;
-    let caller = call_of(&head.extensions).caller;
-    let request = ScanRequest { prefix, after, limit, consistency, deadline: None, caller };
+    let CallOptions { caller, keyspace, .. } = call_of(&head.extensions);
+    let request =
+        ScanRequest { keyspace, prefix, after, limit, consistency, deadline: None, caller };
     let deadline = Instant::now() + kv.admission().limits().timeout;
     let mut scanner = kv.scan(request).await?;
     let mut pairs = Vec::new();
@@ -134,10 +134,11 @@ async fn scan(State(kv): AtKv, request: Request) -> Answer {
         }
     }
     let after = scanner.cursor();
+    let cursor = (!after.is_empty()).then(|| cursor_of(keyspace, &after));
     drop(scanner);
     let encode = move |kv: &KvFront| {
         let _share = share;
-        kv.admission().answers().hold(page_json(pairs, &after))
+        kv.admission().answers().hold(page_json(pairs, cursor))
     };
     let text = if bytes <= SMALL_PAGE_BYTES { encode(&kv) } else { blocking(kv, encode).await? };
     Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
@@ -154,13 +155,12 @@ fn page_pairs(asked: Option<u64>, most: u64) -> Result<u64, ApiError> {
     }
 }
 
-fn page_json(pairs: Vec<Pair>, after: &[u8]) -> Bytes {
+fn page_json(pairs: Vec<Pair>, cursor: Option<String>) -> Bytes {
     let shown = |pair: Pair| {
         let (key, key_base64) = text_or_base64(pair.key);
         let (value, value_base64) = text_or_base64(pair.value);
         PagePair { key, key_base64, value, value_base64, version: pair.version.to_string() }
     };
-    let cursor = (!after.is_empty()).then(|| cursor_of(after));
     let page = Page { cursor, pairs: pairs.into_iter().map(shown).collect() };
     serde_json::to_vec(&page).expect("strings and lists always serialize").into()
 }
@@ -188,16 +188,27 @@ pub(super) fn text_or_base64(bytes: Bytes) -> (Option<Text>, Option<String>) {
     }
 }
 
-/// A cursor has no character that URL encoding would change.
-fn cursor_of(key: &[u8]) -> String {
-    format!("{CURSOR_MARK}{}", BASE64_URL_SAFE_NO_PAD.encode(key))
+/// The beginning of a keyspace's cursors. A key, or a cursor of another keyspace, lacks it.
+fn cursor_mark(keyspace: KeyspaceId) -> String {
+    match keyspace {
+        KeyspaceId::DEFAULT => "c1_".to_owned(),
+        KeyspaceId(id) => format!("c2_{id}_"),
+    }
 }
 
-fn key_of_cursor(cursor: &[u8]) -> Result<Bytes, ApiError> {
-    let encoded = cursor.strip_prefix(CURSOR_MARK.as_bytes());
+/// A cursor has no character that URL encoding would change.
+fn cursor_of(keyspace: KeyspaceId, key: &[u8]) -> String {
+    cursor_mark(keyspace) + &BASE64_URL_SAFE_NO_PAD.encode(key)
+}
+
+fn key_of_cursor(keyspace: KeyspaceId, cursor: &[u8]) -> Result<Bytes, ApiError> {
+    let encoded = cursor.strip_prefix(cursor_mark(keyspace).as_bytes());
     let key = encoded.and_then(|encoded| BASE64_URL_SAFE_NO_PAD.decode(encoded).ok());
     key.map(Bytes::from).ok_or_else(|| {
-        ApiError::bad_request("the cursor is invalid: send that of the previous page unchanged")
+        ApiError::bad_request(
+            "the cursor is invalid, or is of another keyspace: send that of the previous page \
+             unchanged",
+        )
     })
 }
 
@@ -208,7 +219,10 @@ pub fn recode_scan_url(url: &[u8]) -> Option<Vec<u8>> {
     parameters::<Limit>(&head.uri).ok()?;
     let KeyRange { prefix, after } = KeyRange::of(&head).ok()?;
     let prefix = percent_encoding::percent_encode(&prefix, percent_encoding::NON_ALPHANUMERIC);
-    Some(format!("/kv?prefix={prefix}&cursor={}", cursor_of(&after)).into_bytes())
+    Some(
+        format!("/kv?prefix={prefix}&cursor={}", cursor_of(KeyspaceId::DEFAULT, &after))
+            .into_bytes(),
+    )
 }
 
 /// A parameter that may hold any bytes, from the query or from its header.
@@ -234,7 +248,7 @@ mod tests {
     #[test]
     fn a_prefix_and_a_cursor_hold_any_bytes() {
         let key: Vec<u8> = (0..=255).collect();
-        let cursor = cursor_of(&key);
+        let cursor = cursor_of(KeyspaceId::DEFAULT, &key);
         assert!(cursor.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)));
         let request = Request::get(format!("/kv?limit=3&prefix=%ff%26+&cursor={cursor}"));
         let range = KeyRange::of(&request.body(()).unwrap().into_parts().0).unwrap();

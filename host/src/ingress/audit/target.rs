@@ -45,6 +45,7 @@ impl Target {
             "CreateShard" | "DeleteShard" | "MigrateShard" | "SplitShard" | "RebuildShard"
             | "MergeShards" | "AddReplica" | "RemoveReplica" | "TransferLeader"
             | "SetShardTime" | "Checksum" => Kind::Named("shard"),
+            "CreateKeyspace" | "DeleteKeyspace" | "SetKeyspaceQuota" => Kind::Named("keyspace"),
             "AddNode" | "RemoveNode" | "CreateJoinToken" => Kind::Named("node"),
             "ActivatePlugin" | "RollBackPlugin" | "DeletePlugin" | "DownloadPlugin" => {
                 Kind::Named("plugin")

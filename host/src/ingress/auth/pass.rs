@@ -25,7 +25,7 @@ use super::{
     users::{Credential, Users, unauthenticated},
 };
 use crate::{
-    ingress::{is_grpc, status::status_of},
+    ingress::{class::Need, is_grpc, keyspace::Selection, status::status_of},
     service::{Caller, ServiceError},
 };
 
@@ -35,7 +35,8 @@ pub(crate) struct Pass {
     pub(super) users: Arc<Users>,
     pub(super) credential: Credential,
     pub(super) caller: Caller,
-    pub(super) role: Option<Role>,
+    pub(super) need: Need,
+    pub(super) keyspace: Selection,
     /// The generation of `users` for which the decision holds.
     pub(super) generation: u64,
 }
@@ -55,7 +56,19 @@ impl Pass {
         if self.users.authenticate(&self.credential)? != self.caller {
             return Err(unauthenticated("the credential now belongs to another user: call again"));
         }
-        self.role.map_or(Ok(()), |role| self.caller.check_role(role))
+        self.check_roles()
+    }
+
+    pub(super) fn check_roles(&self) -> Result<(), ServiceError> {
+        let (caller, keyspace) = (self.caller, self.keyspace.name());
+        match self.need {
+            Need::Role(role) => caller.check_role(role),
+            Need::RoleInKeyspace(role) => caller.check_role_in(keyspace, role),
+            Need::User if !self.keyspace.is_default() && !caller.is_user_of(keyspace) => caller
+                .check_role(Role::Monitor)
+                .or_else(|_| caller.check_role_in(keyspace, Role::Read)),
+            Need::User | Need::Nothing => Ok(()),
+        }
     }
 }
 

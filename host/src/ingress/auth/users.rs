@@ -86,6 +86,14 @@ impl Users {
         self.generation.fetch_add(1, Ordering::Release);
     }
 
+    pub(super) fn of_keyspace(&self, keyspace: &str) -> Vec<String> {
+        let by_name = self.by_name.lock();
+        let users = by_name.values().filter(|user| user.is_user_of(keyspace));
+        let mut names: Vec<String> = users.map(|user| user.name().to_owned()).collect();
+        names.sort();
+        names
+    }
+
     pub(super) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }

@@ -122,6 +122,10 @@ impl From<ServiceError> for ApiError {
             ServiceError::Unauthenticated { .. } => (StatusCode::UNAUTHORIZED, "unauthenticated"),
             ServiceError::PermissionDenied { .. } => (StatusCode::FORBIDDEN, "permission_denied"),
             ServiceError::NotFound { .. } => (StatusCode::NOT_FOUND, "not_found"),
+            ServiceError::NoKeyspace { .. } => (StatusCode::NOT_FOUND, "unknown_keyspace"),
+            ServiceError::KeyspaceFull { .. } => {
+                (StatusCode::INSUFFICIENT_STORAGE, "quota_exceeded")
+            }
             ServiceError::Conflict { .. } => (StatusCode::CONFLICT, "conflict"),
             ServiceError::Plugin { kind: FailureKind::Failed, code, .. } => match *code {
                 failure::VERSION_MISMATCH => (StatusCode::PRECONDITION_FAILED, "version_mismatch"),

@@ -155,6 +155,10 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
         ServiceError::NotFound { what, name } => {
             (Code::NotFound, Detail::NotFound(v1::NotFound { what, name }))
         }
+        ServiceError::NoKeyspace { name, .. } => {
+            (Code::NotFound, Detail::NotFound(v1::NotFound { what: "keyspace".to_owned(), name }))
+        }
+        ServiceError::KeyspaceFull { .. } => exhausted("keyspace-bytes".to_owned(), 0),
         ServiceError::Conflict { message } => {
             (Code::FailedPrecondition, Detail::Conflict(v1::Conflict { message }))
         }

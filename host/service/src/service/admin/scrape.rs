@@ -1,15 +1,18 @@
 //! Collects the node's state for `/metrics`.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use raft_lite::{Fill, NodeId};
-use tokio::sync::Semaphore;
 
 use super::{AdminFront, readiness::STATES};
 use crate::{
     machine::session_cache_items,
     meta::{META_GROUP, MetaState, REPLICAS},
-    metrics::{NodeFigures, PeerFigures, ReplicaFigures, StorageFigures},
+    metrics::{KeyspaceFigures, NodeFigures, PeerFigures, ReplicaFigures, StorageFigures},
+    service::RoutingTable,
     storage::{ShardDescriptor, folder_bytes, node_number},
 };
 
@@ -48,19 +51,17 @@ impl AdminFront {
             replicas: replicas.collect(),
             meta: self.raft.status(META_GROUP),
             peers,
+            keyspaces: self.keyspace_figures(&table),
             plugins: self.plugins.plugin_figures(),
             clock: self.raft.clock_status(),
             footprint: self.raft.footprint(),
             activity: self.raft.activity(),
-            request_bytes: fill_of(
-                &self.admission.request_room,
-                self.admission.limits.node_request_bytes,
-            ),
+            request_bytes: self.admission.request_room.fill(),
             answer_bytes: Fill {
                 used: self.admission.answers.bytes(),
                 limit: self.admission.limits.answer_bytes,
             },
-            long_reads: fill_of(&self.admission.long_reads, self.admission.limits.long_reads),
+            long_reads: self.admission.long_reads.fill(),
             storage: StorageFigures {
                 disk_usage_bytes: folder_bytes(&self.info.data_folder),
                 memory_bytes: self.machine.storage().memory_bytes(),
@@ -73,6 +74,30 @@ impl AdminFront {
             },
         };
         self.metrics.text(&figures)
+    }
+
+    fn keyspace_figures(&self, table: &RoutingTable) -> Vec<KeyspaceFigures> {
+        let figures = table.keyspaces().map(|space| {
+            let figures = KeyspaceFigures {
+                name: Arc::clone(&space.name),
+                counts: Arc::clone(&space.counts),
+                max_bytes: space.quota.max_bytes,
+                is_full: space.is_full,
+                ..KeyspaceFigures::default()
+            };
+            (space.keyspace.id, figures)
+        });
+        let mut figures: BTreeMap<_, _> = figures.collect();
+        for route in table.shards() {
+            let Some(keyspace) = figures.get_mut(&route.keyspace) else { continue };
+            keyspace.shards.push(Arc::clone(&route.name));
+            if let Some(shard) = self.machine.shard(route.group) {
+                let counted = self.machine.data_bytes(&shard, keyspace.max_bytes != 0);
+                keyspace.bytes += counted
+                    .unwrap_or_else(|| self.machine.storage().approximate_bytes(&route.slots));
+            }
+        }
+        figures.into_values().collect()
     }
 
     /// The number of shards that lack a voter, or have one that is unreachable or quarantined here.
@@ -91,9 +116,4 @@ impl AdminFront {
         };
         copy.user_shards().filter(|shard| is_short(shard)).count()
     }
-}
-
-fn fill_of(room: &Semaphore, limit: usize) -> Fill {
-    let limit = limit.min(Semaphore::MAX_PERMITS);
-    Fill { used: limit.saturating_sub(room.available_permits()), limit }
 }

@@ -22,6 +22,7 @@ fn cause_of(error: &ServiceError) -> Cause {
     match error {
         ServiceError::InvalidArgument { .. }
         | ServiceError::NotOpen { .. }
+        | ServiceError::NoKeyspace { .. }
         | ServiceError::OtherPlugin { .. } => Cause::InvalidArgument,
         ServiceError::PermissionDenied { .. } => Cause::PermissionDenied,
         ServiceError::NotLeader { .. } => Cause::NotLeader,
@@ -31,9 +32,9 @@ fn cause_of(error: &ServiceError) -> Cause {
         }
         ServiceError::Plugin { kind: FailureKind::Failed, .. } => Cause::PluginRefused,
         ServiceError::Plugin { .. } => Cause::PluginFault,
-        ServiceError::ResourceExhausted { .. } | ServiceError::CallerLimit { .. } => {
-            Cause::ResourceExhausted
-        }
+        ServiceError::ResourceExhausted { .. }
+        | ServiceError::CallerLimit { .. }
+        | ServiceError::KeyspaceFull { .. } => Cause::ResourceExhausted,
         ServiceError::DiskFull { .. } => Cause::DiskFull,
         ServiceError::OutcomeUnknown { .. } => Cause::OutcomeUnknown,
         ServiceError::Internal(_) => Cause::Internal,

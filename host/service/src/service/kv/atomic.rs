@@ -16,7 +16,7 @@ use crate::{
     bounds::Bound,
     metrics::OperationKind,
     service::{
-        Consistency, Once, ServiceError, WriteOptions,
+        Consistency, KeyspaceId, Once, ServiceError, WriteOptions,
         admission::check_length,
         router::{Request, RequestKind, RequestTerms},
     },
@@ -151,7 +151,8 @@ impl KvFront {
         options: WriteOptions,
     ) -> Result<AtomicReply, ServiceError> {
         let kinds = request.kinds();
-        let (key, payload) = self.admission.admitted(self.atomic_command(&request))?;
+        let (key, payload) =
+            self.admission.admitted(self.atomic_command(options.call.keyspace, &request))?;
         let response = self.write(&key, payload, options, OperationKind::Atomic).await?;
         AtomicReply::read(&response, &kinds)
     }
@@ -159,16 +160,21 @@ impl KvFront {
     /// An atomic request as the shard's plugin is asked for it.
     pub fn atomic_request(
         &self,
+        keyspace: KeyspaceId,
         request: &AtomicRequest,
         once: Option<Once>,
     ) -> Result<Request, ServiceError> {
-        let (key, payload) = self.atomic_command(request)?;
+        let (key, payload) = self.atomic_command(keyspace, request)?;
         let (kind, operation) = (RequestKind::Apply, OperationKind::Atomic);
         Ok(Request { key, payload, terms: RequestTerms { kind, once, operation } })
     }
 
     /// Checks an atomic request. Gives its routing key and its command.
-    fn atomic_command(&self, request: &AtomicRequest) -> Result<(Bytes, Bytes), ServiceError> {
+    fn atomic_command(
+        &self,
+        keyspace: KeyspaceId,
+        request: &AtomicRequest,
+    ) -> Result<(Bytes, Bytes), ServiceError> {
         let count = request.compares.len() + request.operations.len();
         let limit = self.admission.limits.batch_operations;
         if request.operations.is_empty() || count > limit {
@@ -194,29 +200,31 @@ impl KvFront {
         // As one command it may be as large as the largest put.
         let most_bytes = self.admission.limits.key_bytes + self.admission.limits.value_bytes;
         check_length("operations", bytes, most_bytes, Bound::ValueBytes)?;
-        let key = check_together(request)?;
+        let table = self.routing.table();
+        let key = check_together(request, table.keyspace(keyspace)?.keyspace.slots)?;
         let payload = request.encode();
         if payload.is_err() {
             // A shard with another plugin is reported first, and the router will not get to see it.
-            self.routing.table().route(&key)?.1.check_is_kv()?;
+            table.route(keyspace, &key)?.1.check_is_kv()?;
         }
         Ok((key, payload?))
     }
 }
 
 /// Checks that all keys live together for good; gives one of them.
-fn check_together(request: &AtomicRequest) -> Result<Bytes, ServiceError> {
+fn check_together(request: &AtomicRequest, slots: u32) -> Result<Bytes, ServiceError> {
     let mut keys = request.keys();
     let Some(first) = keys.next() else {
         return Err(ServiceError::Internal("an atomic request without a key".to_owned()));
     };
-    match keys.find(|key| routing_key(key) != routing_key(first)) {
+    match keys.find(|key| slots > 1 && routing_key(key) != routing_key(first)) {
         None => Ok(first.clone()),
         Some(other) => {
             let (first, other) = (shown(first), shown(other));
             let message = format!(
                 "the keys \"{first}\" and \"{other}\" need not live together: an atomic request \
-                 is for keys that share a {{tag}}, such as \"{{x}}a\" and \"{{x}}b\", or for one key"
+                 is for keys that share a {{tag}}, such as \"{{x}}a\" and \"{{x}}b\", for one key, \
+                 or for any keys of a keyspace with one slot"
             );
             Err(ServiceError::invalid("operations", "keys of one routing key", &message))
         }
@@ -244,7 +252,7 @@ mod tests {
     #[test]
     fn keys_live_together_if_their_routing_key_is_the_same() {
         let check = |compares: Vec<Compare>, operations| {
-            check_together(&AtomicRequest { compares, operations })
+            check_together(&AtomicRequest { compares, operations }, 2)
         };
         assert!(check(vec![], vec![put("a"), put("a")]).is_ok());
         assert!(check(vec![exists("b{x}")], vec![put("{x}a"), put("x")]).is_ok());

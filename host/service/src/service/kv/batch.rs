@@ -273,6 +273,7 @@ fn error_of_successors(error: &ServiceError) -> Option<ServiceError> {
         | ServiceError::Frozen { .. }
         | ServiceError::NotOpen { .. }
         | ServiceError::DiskFull { .. }
+        | ServiceError::CallerLimit { .. }
         | ServiceError::ResourceExhausted { .. } => Some(error.clone()),
         _ => None,
     }

@@ -1,4 +1,4 @@
-//! Scans over all shards, in the order of their keys.
+//! Scans over all shards of a keyspace, in the order of their keys.
 //!
 //! What this node has replicas of it scans itself (`local`); the pairs of other shards come
 //! from nodes that have them, page by page, and both are merged. A prefix that holds a
@@ -26,6 +26,7 @@ use raft_kv_proto::{
     routing_key,
     v1::{ScanShardPage, ScanShardRequest, ScannedPair},
 };
+use raft_kv_topology::{Keyspace, KeyspaceId};
 use raft_lite::{GroupId, Rejection, RequestError};
 use tokio::time::{timeout, timeout_at};
 use tonic::Streaming;
@@ -37,9 +38,9 @@ use crate::{
         CallOptions, Caller, Consistency, ServiceError,
         admission::{Admission, ScanCounting, Share, check_length, timed},
         router::{MovedOn, backoff},
-        routing::ShardRoute,
+        routing::{KeyspaceRoute, Routing, ShardRoute},
     },
-    storage::{Slot, slot_of},
+    storage::Slot,
 };
 
 use local::LocalScan;
@@ -52,6 +53,8 @@ const PAGE_BYTES: usize = 1 << 20;
 /// What to scan.
 #[derive(Clone, Debug, Default)]
 pub struct ScanRequest {
+    /// The keyspace.
+    pub keyspace: KeyspaceId,
     /// What the keys begin with.
     pub prefix: Bytes,
     /// Begin after this key; empty for the first.
@@ -67,12 +70,16 @@ pub struct ScanRequest {
 }
 
 impl ScanRequest {
-    fn authorize(&self) -> Result<(), ServiceError> {
-        self.caller.map_or(Ok(()), |caller| caller.check_scan(&self.prefix))
+    /// Gives the keyspace, if it still exists and the caller may still scan it.
+    fn authorize(&self, routing: &Routing) -> Result<Arc<KeyspaceRoute>, ServiceError> {
+        let space = Arc::clone(routing.table().keyspace(self.keyspace)?);
+        self.caller.map_or(Ok(()), |caller| caller.check_scan(&space.name, &self.prefix))?;
+        Ok(space)
     }
 
     fn options(&self) -> CallOptions {
-        CallOptions { direct: false, deadline: self.deadline, caller: self.caller }
+        let ScanRequest { deadline, caller, keyspace, .. } = *self;
+        CallOptions { deadline, caller, keyspace, ..CallOptions::default() }
     }
 
     /// The time left, rounded up; 0 if there is no deadline, or if it is too far off to be sent.
@@ -208,8 +215,9 @@ impl Part {
             Source::Here(scan) => {
                 let lost = || ServiceError::Internal("a scan lost its place".to_owned());
                 let mut local = scan.take().ok_or_else(lost)?;
+                let tenant = local.tenant();
                 let read = move || local.next_page().map(|page| (local, page));
-                let (read, took) = admission.run_long(|| timed(read)).await?;
+                let (read, took) = admission.run_long_for(tenant, || timed(read)).await?;
                 let (local, page) = read?;
                 if page.is_empty() {
                     fruitless = took;
@@ -248,7 +256,8 @@ impl KvFront {
         for (field, key) in [("prefix", &request.prefix), ("cursor", &request.after)] {
             self.admission.admitted(check_length(field, key.len(), limit, Bound::KeyBytes))?;
         }
-        self.admission.admitted(request.authorize())?;
+        let space = self.admission.admitted(request.authorize(&self.routing))?;
+        self.admission.admitted(space.admit(false, Instant::now))?;
         let left = request.limit.unwrap_or(u64::MAX);
         let mut counting = ScanCounting::default();
         counting.start_step();
@@ -265,7 +274,7 @@ impl KvFront {
     ) -> Result<(Scanner, Vec<Pair>), ServiceError> {
         scanner.counting.start_step();
         let page = self.next_page(&mut scanner).await;
-        let page = page.and_then(|page| scanner.request.authorize().map(|()| page));
+        let page = page.and_then(|page| scanner.request.authorize(&self.routing).map(|_| page));
         scanner.counting.end_step(&self.admission, page.as_ref().err());
         if scanner.is_done() {
             scanner.counting.finish(None);
@@ -344,13 +353,14 @@ impl KvFront {
     /// The shards that a scan runs over, each with the slots in question.
     fn routes_of(&self, request: &ScanRequest) -> Result<Vec<Routed>, ServiceError> {
         let table = self.routing.table();
-        let slots: Vec<Slot> = match tagged_slot(&request.prefix, table.slots()) {
+        let keyspace = table.keyspace(request.keyspace)?.keyspace;
+        let slots: Vec<Slot> = match tagged_slot(&request.prefix, keyspace) {
             Some(slot) => vec![slot],
-            None => (0..table.slots()).map(Slot).collect(),
+            None => keyspace.range().slots().collect(),
         };
         let mut routes: BTreeMap<GroupId, Routed> = BTreeMap::new();
         for slot in slots {
-            let route = table.owner(slot)?;
+            let route = table.owner(keyspace.id, slot)?;
             let new = || (Arc::clone(route), Vec::new());
             routes.entry(route.group).or_insert_with(new).1.push(slot);
         }
@@ -443,6 +453,7 @@ impl KvFront {
             deadline: (asked.timeout_ms != 0)
                 .then(|| Instant::now() + Duration::from_millis(asked.timeout_ms.into())),
             caller: None,
+            keyspace: route.keyspace,
         };
         // Each slot holds a chunk, so repeated ones would multiply the scan's memory.
         let distinct: BTreeSet<u32> = asked.slots.into_iter().collect();
@@ -481,7 +492,7 @@ impl KvFront {
 }
 
 /// The one slot that a prefix's keys lie in, if it holds a whole tag.
-fn tagged_slot(prefix: &[u8], slots: u32) -> Option<Slot> {
+fn tagged_slot(prefix: &[u8], keyspace: Keyspace) -> Option<Slot> {
     let tagged = routing_key(prefix).len() < prefix.len();
-    tagged.then(|| slot_of(prefix, slots))
+    tagged.then(|| keyspace.slot_of(prefix))
 }

@@ -7,27 +7,31 @@ use raft_kv_users::Role;
 use super::{RequestKind, RequestTerms};
 use crate::{
     metrics::OperationKind,
-    service::{Caller, ServiceError},
+    service::{CallOptions, Caller, ServiceError},
 };
 
 /// Checks a request. Returns its terms, in which the session is the caller's own.
 #[inline]
 pub(super) fn authorize(
-    caller: Option<Caller>,
-    key: &[u8],
-    payload: &[u8],
+    options: &CallOptions,
+    keyspace: &str,
+    (key, payload): (&[u8], &[u8]),
     mut terms: RequestTerms,
 ) -> Result<RequestTerms, ServiceError> {
-    let Some(caller) = caller else { return Ok(terms) };
+    let Some(caller) = options.caller else { return Ok(terms) };
+    if options.makes_room {
+        // Not a keyspace's own admin, whom the quota is meant to bind.
+        caller.check_role(Role::Admin)?;
+    }
     let role = if terms.kind == RequestKind::Apply { Role::Write } else { Role::Read };
     match terms.operation {
         // The node has encoded these itself, with `key` as their only key.
         OperationKind::Put
         | OperationKind::Get
         | OperationKind::Delete
-        | OperationKind::Increment => caller.check_key(role, key)?,
-        OperationKind::Atomic => check_atomic(caller, payload)?,
-        _ => caller.check_opaque(role)?,
+        | OperationKind::Increment => caller.check_key(keyspace, role, key)?,
+        OperationKind::Atomic => check_atomic(caller, keyspace, payload)?,
+        _ => caller.check_opaque(keyspace, role)?,
     }
     // Session 0 stays, and is refused later.
     if let Some(once) = terms.once.as_mut().filter(|once| once.session != 0) {
@@ -37,18 +41,20 @@ pub(super) fn authorize(
 }
 
 /// Keys that share a `{tag}` need not share a prefix, so each is checked.
-fn check_atomic(caller: Caller, payload: &[u8]) -> Result<(), ServiceError> {
+fn check_atomic(caller: Caller, keyspace: &str, payload: &[u8]) -> Result<(), ServiceError> {
     let Ok(Command::Atomic(atomic)) = Command::decode(payload) else {
-        return caller.check_opaque(Role::Write);
+        return caller.check_opaque(keyspace, Role::Write);
     };
-    atomic.compares().try_for_each(|compare| caller.check_key(Role::Read, compare.key))?;
+    atomic
+        .compares()
+        .try_for_each(|compare| caller.check_key(keyspace, Role::Read, compare.key))?;
     atomic.operations().try_for_each(|operation| match operation {
-        AtomicOperation::Get { key } => caller.check_key(Role::Read, key),
+        AtomicOperation::Get { key } => caller.check_key(keyspace, Role::Read, key),
         AtomicOperation::Write(
             Command::Put(Put { key, .. })
             | Command::Delete { key, .. }
             | Command::Increment { key, .. },
-        ) => caller.check_key(Role::Write, key),
-        AtomicOperation::Write(Command::Atomic(_)) => caller.check_opaque(Role::Write),
+        ) => caller.check_key(keyspace, Role::Write, key),
+        AtomicOperation::Write(Command::Atomic(_)) => caller.check_opaque(keyspace, Role::Write),
     })
 }

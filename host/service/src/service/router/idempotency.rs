@@ -3,7 +3,7 @@
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::RequestRouter;
-use crate::service::{Once, ServiceError};
+use crate::service::{KeyspaceId, Once, ServiceError};
 
 /// How long a token is remembered, in milliseconds. A write may stay open for an hour at most, by
 /// the clock of whichever node checks it.
@@ -15,10 +15,15 @@ impl RequestRouter {
     ///
     /// # Errors
     /// If the key is invalid, or no shard owns it.
-    pub fn once_of_token(&self, key: &[u8], token: &[u8]) -> Result<Once, ServiceError> {
+    pub fn once_of_token(
+        &self,
+        keyspace: KeyspaceId,
+        key: &[u8],
+        token: &[u8],
+    ) -> Result<Once, ServiceError> {
         self.admission.check_key(key)?;
         let table = self.routing.table();
-        let (_, route) = table.route(key)?;
+        let (_, route) = table.route(keyspace, key)?;
         let hash = xxh3_128_with_seed(key, xxh3_64(token));
         Ok(Once {
             session: ((hash >> 64) as u64).max(1),

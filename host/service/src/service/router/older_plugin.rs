@@ -8,13 +8,19 @@ use raft_kv_plugin_kv::protocol::failure;
 use super::RequestRouter;
 use crate::{
     metrics::OperationKind,
-    service::{FailureKind, ServiceError},
+    service::{FailureKind, KeyspaceId, ServiceError},
     storage::Slot,
 };
 
 impl RequestRouter {
     /// Makes of the refusal of an older key-value store an error that says what to do.
-    pub(super) fn explain(&self, error: &mut ServiceError, slot: Slot, operation: OperationKind) {
+    pub(super) fn explain(
+        &self,
+        error: &mut ServiceError,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        operation: OperationKind,
+    ) {
         let ServiceError::Plugin { kind: FailureKind::Failed, code: failure::MALFORMED, message } =
             &*error
         else {
@@ -24,7 +30,7 @@ impl RequestRouter {
             return;
         }
         let Some(what) = newer_ability(operation) else { return };
-        let (shard, version) = self.store_of(slot);
+        let (shard, version) = self.store_of(keyspace, slot);
         *error = ServiceError::Conflict {
             message: format!(
                 "shard {shard} runs {version}, which cannot {what} ({message}): activate a newer \
@@ -34,9 +40,9 @@ impl RequestRouter {
     }
 
     /// The name of a slot's shard, and what its plugin is.
-    fn store_of(&self, slot: Slot) -> (String, String) {
+    fn store_of(&self, keyspace: KeyspaceId, slot: Slot) -> (String, String) {
         let older = || "an older version of kv".to_owned();
-        let Ok(route) = self.routing.table().owner(slot).cloned() else {
+        let Ok(route) = self.routing.table().owner(keyspace, slot).cloned() else {
             return (String::new(), older());
         };
         let here = self.machine.shard(route.group).and_then(|shard| shard.module().cloned());

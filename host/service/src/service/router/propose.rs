@@ -46,7 +46,7 @@ const SHORTEST_ATTEMPT: Duration = Duration::from_millis(50);
 const FINGERPRINT: u32 = 2 << 24;
 
 /// Whether a command only removes, so that it is taken even while a disk is nearly full.
-fn removes(operation: &OperationKind) -> bool {
+pub(super) fn removes(operation: &OperationKind) -> bool {
     *operation == OperationKind::Delete
 }
 
@@ -198,7 +198,7 @@ impl RequestRouter {
         options: CallOptions,
     ) -> Answered {
         let _reserved = self.admission.answers.reserve(output_bytes);
-        let makes_room = operations.iter().all(removes);
+        let makes_room = options.makes_room || operations.iter().all(removes);
         let (group, until) = (route.group, self.admission.deadline(options));
         let _room = match route.fuel_window.enter(fuel, until).await {
             Ok(room) => room,

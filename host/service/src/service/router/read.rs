@@ -184,9 +184,8 @@ impl RequestRouter {
             return Ok(answers);
         }
         let owned = queries.clone();
-        let answers = Box::pin(self.admission.run_long(move || reader.query(&owned, false)))
-            .await?
-            .map_err(of_query)?;
+        let run = self.admission.run_long_for(reader.tenant(), move || reader.query(&owned, false));
+        let answers = Box::pin(run).await?.map_err(of_query)?;
         self.admission.large_reads.note(&queries, &answers.replies);
         Ok(answers)
     }
@@ -310,7 +309,7 @@ impl RequestRouter {
         };
         let requests: Vec<Command> = order.queries.into_iter().map(request).collect();
         let deadline = Instant::now() + Duration::from_millis(order.timeout_ms.into());
-        let options = CallOptions { direct: false, deadline: Some(deadline), caller: None };
+        let options = CallOptions { deadline: Some(deadline), ..CallOptions::default() };
         let replies =
             self.read_here(route, &requests, self.was_large(&requests), consistency, options).await;
         // It does not wait for room: that would keep a stream from the other node's orders.

@@ -8,25 +8,24 @@ use std::{
 };
 
 use bytes::Bytes;
-use raft_lite::{Command, GroupId};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use raft_lite::{Budget, Command, GroupId, Permit, Tenant};
 
 use super::{
     RequestRouter,
     authorize::authorize,
     for_plugin::{name_caller, name_protocol},
-    propose::{Asked, backoff, command, has_time_for_retry},
+    propose::{Asked, backoff, command, has_time_for_retry, removes},
     together::propose_together,
 };
 use crate::{
     bounds::Bound,
     metrics::OperationKind,
     service::{
-        CallOptions, Caller, Consistency, Once, Reply, ServiceError, WriteOptions,
+        CallOptions, Consistency, KeyspaceId, Once, Reply, ServiceError, WriteOptions,
         admission::{Counting, check_length},
-        routing::ShardRoute,
+        routing::{RoutingTable, ShardRoute},
     },
-    storage::{Slot, slot_of},
+    storage::Slot,
 };
 
 /// A command or a query of a batch or pipeline, until it is routed with the others.
@@ -137,13 +136,13 @@ impl RequestRouter {
         terms: RequestTerms,
         options: CallOptions,
     ) -> Reply {
-        let terms = self.admission.admitted(authorize(options.caller, key, &payload, terms))?;
-        let RequestTerms { kind, once, operation } = terms;
-        let slot = slot_of(key, self.info.slots);
-        let route = {
+        let (terms, slot, route) = {
             let table = self.routing.table();
-            Arc::clone(self.admission.admitted(table.owner_for(slot, operation))?)
+            let routed = route_request(&table, (key, &payload), terms, &options, Instant::now);
+            let (terms, slot, route) = self.admission.admitted(routed)?;
+            (terms, slot, Arc::clone(route))
         };
+        let RequestTerms { kind, once, operation } = terms;
         self.admission.admitted(self.check_once(once, &route, || self.routing.unix_ms()))?;
         let runs = [(operation, 1)];
         let counting = Counting::start(&self.admission, &route, &runs);
@@ -174,7 +173,7 @@ impl RequestRouter {
     ) -> Vec<Reply> {
         let mut replies: Vec<Option<Reply>> = Vec::new();
         replies.resize_with(requests.len(), || None);
-        let (refused, groups) = self.group_by_shard(requests, options.caller);
+        let (refused, groups) = self.group_by_shard(requests, options);
         for (place, error) in refused {
             replies[place] = Some(Err(error));
         }
@@ -197,20 +196,21 @@ impl RequestRouter {
     pub fn group_by_shard(
         &self,
         requests: Vec<Result<Request, ServiceError>>,
-        caller: Option<Caller>,
+        options: CallOptions,
     ) -> (Vec<(usize, ServiceError)>, Vec<ShardRequests>) {
         let mut refused = Vec::new();
         let mut groups: BTreeMap<(u8, bool, GroupId), ShardRequests> = BTreeMap::new();
         let table = self.routing.table();
         let cluster_ms = LazyCell::new(|| self.routing.unix_ms());
+        // One time for all, so that no request overtakes one that the rate quota has refused.
+        let now = LazyCell::new(Instant::now);
         // A node leads about a third of the shards.
         let usual = requests.len().min(1 + 4 * requests.len() / table.shards().len().max(1));
         for (place, request) in requests.into_iter().enumerate() {
             let routed = request.and_then(|Request { key, payload, terms }| {
-                let terms = authorize(caller, &key, &payload, terms)?;
+                let (terms, slot, route) =
+                    route_request(&table, (&key, &payload), terms, &options, || *now)?;
                 let RequestTerms { kind, once, operation } = terms;
-                let slot = slot_of(&key, self.info.slots);
-                let route = table.owner_for(slot, operation)?;
                 self.check_once(once, route, || *cluster_ms)?;
                 let order = match kind {
                     RequestKind::Apply => 0,
@@ -278,7 +278,7 @@ impl RequestRouter {
     ) -> Result<Vec<Reply>, ServiceError> {
         let options = CallOptions { deadline: Some(self.admission.deadline(options)), ..options };
         let Asked { commands, operations } = asked;
-        let _room = room_for(commands, &self.admission.request_room)?;
+        let _room = room_for(commands, &self.admission.request_room, Tenant(route.keyspace.0))?;
         let first = self.run_once(kind, route, asked, options).await;
         let is_passing = match &first {
             Ok(replies) => replies.iter().any(is_passing),
@@ -291,7 +291,7 @@ impl RequestRouter {
         };
         if is_passing {
             match options.direct {
-                true => self.name_owners(commands, &mut replies),
+                true => self.name_owners(route.keyspace, commands, &mut replies),
                 false => Box::pin(self.run_again(kind, asked, &mut replies, options)).await,
             }
         }
@@ -302,7 +302,7 @@ impl RequestRouter {
                     let own = self.routing.own_time_of(route).filter(|_| !*is_over);
                     *unix_ms = own.unwrap_or_else(|| self.routing.time_of(route));
                 }
-                Err(error) => self.explain(error, Slot(command.slot), *operation),
+                Err(error) => self.explain(error, route.keyspace, Slot(command.slot), *operation),
                 Ok(_) => {}
             }
         }
@@ -333,7 +333,11 @@ impl RequestRouter {
             let mut groups: BTreeMap<GroupId, (Arc<ShardRoute>, Vec<usize>)> = BTreeMap::new();
             let mut refused = Vec::new();
             for place in (0..commands.len()).filter(|place| is_passing(&replies[*place])) {
-                match table.owner_for(Slot(commands[place].slot), operations[place]) {
+                match table.owner_for(
+                    options.keyspace,
+                    Slot(commands[place].slot),
+                    operations[place],
+                ) {
                     Ok(route) if route.takes_key() && commands[place].key.is_none() => {
                         refused.push((place, ServiceError::key_not_kept(&route.name)));
                     }
@@ -367,11 +371,11 @@ impl RequestRouter {
     }
 
     /// Tells clients that go to the leaders themselves where to go.
-    fn name_owners(&self, commands: &[Command], replies: &mut [Reply]) {
+    fn name_owners(&self, keyspace: KeyspaceId, commands: &[Command], replies: &mut [Reply]) {
         let table = self.routing.table();
         for (command, reply) in commands.iter().zip(replies) {
             if let Err(ServiceError::StaleRouting { version, owner, leader, .. }) = reply
-                && let Ok(route) = table.owner(Slot(command.slot))
+                && let Ok(route) = table.owner(keyspace, Slot(command.slot))
             {
                 *version = table.version();
                 *owner = route.name.to_string();
@@ -430,6 +434,24 @@ impl RequestRouter {
     }
 }
 
+/// Checks a request against its caller's roles and its keyspace's quotas, and finds its shard.
+#[inline]
+fn route_request<'a>(
+    table: &'a RoutingTable,
+    (key, payload): (&[u8], &[u8]),
+    terms: RequestTerms,
+    options: &CallOptions,
+    now: impl FnOnce() -> Instant,
+) -> Result<(RequestTerms, Slot, &'a Arc<ShardRoute>), ServiceError> {
+    let space = table.keyspace(options.keyspace)?;
+    let terms = authorize(options, &space.name, (key, payload), terms)?;
+    let slot = space.keyspace.slot_of(key);
+    let route = table.owner_for(options.keyspace, slot, terms.operation)?;
+    let makes_room = options.makes_room || removes(&terms.operation);
+    space.admit(terms.kind == RequestKind::Apply && !makes_room, now)?;
+    Ok((terms, slot, route))
+}
+
 /// The memory that requests take, roughly.
 fn memory_of(commands: &[Command]) -> usize {
     let bytes =
@@ -438,12 +460,13 @@ fn memory_of(commands: &[Command]) -> usize {
 }
 
 /// Room for requests, which may have to wait for a leader.
-fn room_for<'a>(
+fn room_for(
     commands: &[Command],
-    room: &'a Semaphore,
-) -> Result<SemaphorePermit<'a>, ServiceError> {
-    let room = room.try_acquire_many(u32::try_from(memory_of(commands)).unwrap_or(u32::MAX));
-    room.map_err(|_| ServiceError::of_bound(Bound::NodeRequestBytes))
+    room: &Arc<Budget>,
+    tenant: Tenant,
+) -> Result<Permit, ServiceError> {
+    let room = room.take_for(tenant, memory_of(commands));
+    room.ok_or_else(|| ServiceError::of_bound(Bound::NodeRequestBytes))
 }
 
 fn is_passing(reply: &Reply) -> bool {
@@ -461,12 +484,12 @@ mod tests {
     #[test]
     fn requests_beyond_node_request_bytes_are_refused_until_others_end() {
         let requests = [request(None, Bytes::from(vec![0; 1000]))];
-        let room = Semaphore::new(2000);
-        let first = room_for(&requests, &room).unwrap();
-        let refused = room_for(&requests, &room).unwrap_err();
+        let room = Budget::new(2000);
+        let first = room_for(&requests, &room, Tenant::DEFAULT).unwrap();
+        let refused = room_for(&requests, &room, Tenant::DEFAULT).unwrap_err();
         assert!(refused.to_string().contains("(node-request-bytes)"), "{refused}");
         drop(first);
-        assert!(room_for(&requests, &room).is_ok());
+        assert!(room_for(&requests, &room, Tenant::DEFAULT).is_ok());
     }
 
     #[test]

@@ -1,0 +1,60 @@
+//! The metrics of keyspaces: six lines for each, and one for each shard outside `default`.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use raft_kv_proto::keyspace::DEFAULT_KEYSPACE;
+
+use super::page::Page;
+
+/// A keyspace's operations on this node, by the decision of its quotas.
+#[derive(Debug, Default)]
+pub struct KeyspaceCounts {
+    pub(crate) admitted: AtomicU64,
+    pub(crate) over_rate: AtomicU64,
+    pub(crate) over_bytes: AtomicU64,
+}
+
+/// A keyspace at the time of a scrape.
+#[derive(Debug, Default)]
+pub struct KeyspaceFigures {
+    pub(crate) name: Arc<str>,
+    pub(crate) counts: Arc<KeyspaceCounts>,
+    pub(crate) shards: Vec<Arc<str>>,
+    /// Of the replicas on this node.
+    pub(crate) bytes: u64,
+    pub(crate) max_bytes: u64,
+    pub(crate) is_full: bool,
+}
+
+pub(super) fn write(page: &mut Page, keyspaces: &[KeyspaceFigures]) {
+    let help = "Operations that this node received for a keyspace, by the decision of its quotas";
+    let mut family = page.counter("raftkv_keyspace_operations_total", help);
+    for KeyspaceFigures { name, counts, .. } in keyspaces {
+        for (result, count) in [
+            ("admitted", &counts.admitted),
+            ("over_bytes", &counts.over_bytes),
+            ("over_rate", &counts.over_rate),
+        ] {
+            family.sample(&[("keyspace", name), ("result", result)], count.load(Relaxed));
+        }
+    }
+    let mut gauge = |name, help, value: fn(&KeyspaceFigures) -> u64| {
+        let mut family = page.gauge(name, help);
+        keyspaces.iter().for_each(|one| family.sample(&[("keyspace", &one.name)], value(one)));
+    };
+    let help = "Estimated size of a keyspace's replicas on this node";
+    gauge("raftkv_keyspace_bytes", help, |one| one.bytes);
+    gauge("raftkv_keyspace_max_bytes", "A keyspace's byte quota; 0 for none", |one| one.max_bytes);
+    let help = "1 if a keyspace refuses writes because of its byte quota";
+    gauge("raftkv_keyspace_full", help, |one| one.is_full.into());
+    let help = "Always 1; the labels name the keyspace of a shard that is not in default";
+    let mut family = page.gauge("raftkv_keyspace_shard_info", help);
+    for one in keyspaces.iter().filter(|one| &*one.name != DEFAULT_KEYSPACE) {
+        for shard in &one.shards {
+            family.sample(&[("keyspace", &one.name), ("shard", shard)], 1);
+        }
+    }
+}

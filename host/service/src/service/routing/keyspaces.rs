@@ -1,0 +1,122 @@
+//! The keyspaces that take requests, and their quotas on this node.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use raft_kv_proto::{TokenBucket, keyspace::DEFAULT_KEYSPACE};
+use raft_kv_topology::{Keyspace, KeyspaceId};
+
+use crate::{
+    meta::{KeyspaceEntry, KeyspaceState, MetaState, Quota, Table},
+    metrics::KeyspaceCounts,
+    service::ServiceError,
+};
+
+/// An idle keyspace saves up the operations of this time.
+const BURST: Duration = Duration::from_secs(1);
+
+/// A keyspace, as requests find it.
+#[derive(Debug)]
+pub struct KeyspaceRoute {
+    /// Its id and its slots.
+    pub keyspace: Keyspace,
+    /// Its name.
+    pub name: Arc<str>,
+    pub(in crate::service) quota: Quota,
+    pub(in crate::service) is_full: bool,
+    pub(in crate::service) counts: Arc<KeyspaceCounts>,
+    /// None without a rate quota.
+    rate: Option<Mutex<TokenBucket>>,
+}
+
+impl KeyspaceRoute {
+    fn of(entry: &KeyspaceEntry, counts: Arc<KeyspaceCounts>) -> Self {
+        let KeyspaceEntry { keyspace, quota, is_full, .. } = *entry;
+        let rate = (quota.max_rate != 0)
+            .then(|| Mutex::new(TokenBucket::full(quota.max_rate, BURST, Instant::now())));
+        KeyspaceRoute { keyspace, name: entry.name.as_str().into(), quota, is_full, counts, rate }
+    }
+
+    /// Charges one operation to the quotas, or refuses it. `may_grow`: it may add data.
+    #[inline]
+    pub(in crate::service) fn admit(
+        &self,
+        may_grow: bool,
+        now: impl FnOnce() -> Instant,
+    ) -> Result<(), ServiceError> {
+        let (name, Quota { max_rate, max_bytes }) = (&self.name, self.quota);
+        if self.is_full && may_grow {
+            self.counts.over_bytes.fetch_add(1, Relaxed);
+            return Err(ServiceError::KeyspaceFull { name: name.to_string(), max_bytes });
+        }
+        if let Some(rate) = &self.rate {
+            let (mut rate, now) = (rate.lock(), now());
+            if let Some(wait) = rate.wait_for(1, now) {
+                self.counts.over_rate.fetch_add(1, Relaxed);
+                let limit = format!(
+                    "keyspace {name} is at its quota of {max_rate} operations a second \
+                     (keyspace-rate)"
+                );
+                let retry_after_ms = wait.as_nanos().div_ceil(1_000_000) as u64;
+                return Err(ServiceError::CallerLimit { limit, retry_after_ms });
+            }
+            rate.take(1, now);
+        }
+        self.counts.admitted.fetch_add(1, Relaxed);
+        Ok(())
+    }
+}
+
+/// The routes of all keyspaces that serve. `default` is always among them.
+pub(super) struct Keyspaces {
+    /// Meta's rows that they were made of.
+    rows: Table<KeyspaceId, KeyspaceEntry>,
+    pub(super) by_id: BTreeMap<KeyspaceId, Arc<KeyspaceRoute>>,
+    pub(super) by_name: BTreeMap<Arc<str>, KeyspaceId>,
+}
+
+impl Keyspaces {
+    /// Only `default`, which has this number of slots.
+    pub(super) fn new(slots: u32) -> Self {
+        let default = KeyspaceRoute {
+            keyspace: Keyspace::default().or_slots(slots),
+            name: DEFAULT_KEYSPACE.into(),
+            quota: Quota::default(),
+            is_full: false,
+            counts: Arc::default(),
+            rate: None,
+        };
+        Self::of(Table::default(), [(KeyspaceId::DEFAULT, Arc::new(default))].into())
+    }
+
+    fn of(
+        rows: Table<KeyspaceId, KeyspaceEntry>,
+        by_id: BTreeMap<KeyspaceId, Arc<KeyspaceRoute>>,
+    ) -> Self {
+        let by_name = by_id.iter().map(|(id, route)| (Arc::clone(&route.name), *id)).collect();
+        Keyspaces { rows, by_id, by_name }
+    }
+
+    /// The routes after a change of meta's rows; none if the rows are the same.
+    pub(super) fn after(&self, meta: &MetaState) -> Option<Self> {
+        if meta.keyspaces == self.rows {
+            return None;
+        }
+        let serving = meta.all_keyspaces().filter(|entry| entry.state == KeyspaceState::Serving);
+        let routes = serving.map(|entry| {
+            let route = match self.by_id.get(&entry.keyspace.id) {
+                Some(known) if (known.quota, known.is_full) == (entry.quota, entry.is_full) => {
+                    Arc::clone(known)
+                }
+                Some(known) => Arc::new(KeyspaceRoute::of(&entry, Arc::clone(&known.counts))),
+                None => Arc::new(KeyspaceRoute::of(&entry, Arc::default())),
+            };
+            (entry.keyspace.id, route)
+        });
+        Some(Self::of(meta.keyspaces.clone(), routes.collect()))
+    }
+}

@@ -1,0 +1,147 @@
+//! Selects a request's keyspace. Roles go by its name; behind the entrance only its id counts.
+//!
+//! Handlers see the path without `/ks/{keyspace}`. A request for `default` allocates nothing here.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use futures::{FutureExt, future::Either};
+use http::{Extensions, HeaderMap, HeaderName, Request, Uri};
+use raft_kv_proto::keyspace::{
+    DEFAULT_KEYSPACE, KEYSPACE_ID_METADATA, KEYSPACE_METADATA, MAKES_ROOM_METADATA,
+    check_keyspace_name,
+};
+
+use super::{
+    class::{Class, Scope, split_keyspace},
+    refusal::Refusal,
+    stack::{Answering, Handlers, Member},
+};
+use crate::service::{CallOptions, Caller, KeyspaceId, ServiceError, with_keyspace};
+
+static NAME: HeaderName = HeaderName::from_static(KEYSPACE_METADATA);
+static ID: HeaderName = HeaderName::from_static(KEYSPACE_ID_METADATA);
+static MAKES_ROOM: HeaderName = HeaderName::from_static(MAKES_ROOM_METADATA);
+
+/// Marks a request whose caller says that it frees space.
+#[derive(Clone)]
+struct MakesRoom;
+
+/// The options that the entrance has attached to a request.
+pub(crate) fn call_of(extensions: &Extensions) -> CallOptions {
+    CallOptions {
+        caller: extensions.get().copied(),
+        keyspace: extensions.get().copied().unwrap_or_default(),
+        makes_room: extensions.get::<MakesRoom>().is_some(),
+        ..CallOptions::default()
+    }
+}
+
+/// The keyspace that a request asks for.
+#[derive(Clone, Default)]
+pub(super) struct Selection {
+    name: Option<Arc<str>>,
+    id: Option<KeyspaceId>,
+}
+
+impl Selection {
+    /// Reads the path and the headers of a request that acts on a keyspace.
+    pub(super) fn of(class: Class, head: &mut Request<()>) -> Result<Self, ServiceError> {
+        if class.scope == Scope::Cluster {
+            return Ok(Self::default());
+        }
+        let in_path = take_prefix(head)?;
+        let name = match (in_path, single(head.headers(), &NAME)?) {
+            (Some(path), Some(header)) if *path != *header => {
+                return Err(invalid(&NAME, "absent, or the keyspace that the path names"));
+            }
+            (path, header) => path.or_else(|| header.map(Arc::from)),
+        };
+        let checked = name.as_deref().map_or(Ok(()), check_keyspace_name);
+        checked
+            .map_err(|message| ServiceError::invalid("keyspace", "a keyspace's name", &message))?;
+        let id = single(head.headers(), &ID)?.map(|id| id.parse().map(KeyspaceId)).transpose();
+        let id = id.map_err(|_| invalid(&ID, "a keyspace's id, in decimal"))?;
+        match single(head.headers(), &MAKES_ROOM)? {
+            None | Some("0" | "false") => {}
+            Some("1" | "true") => _ = head.extensions_mut().insert(MakesRoom),
+            Some(_) => return Err(invalid(&MAKES_ROOM, "1 or 0")),
+        }
+        Ok(Selection { name, id })
+    }
+
+    /// Takes the user's home keyspace, if the request needs a keyspace and names none.
+    pub(super) fn or_home_of(&mut self, class: Class, caller: Caller) {
+        if self.name.is_none() && class.scope != Scope::Cluster {
+            self.name = caller.home();
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or(DEFAULT_KEYSPACE)
+    }
+
+    pub(super) fn is_default(&self) -> bool {
+        self.name() == DEFAULT_KEYSPACE
+    }
+
+    /// Gives a request its keyspace's id, and passes it to the handlers.
+    pub(super) fn serve<H: Handlers>(
+        self,
+        class: Class,
+        member: Option<&Member>,
+        mut request: Request<Body>,
+        handlers: &mut H,
+    ) -> Either<H::Future, Answering> {
+        let fits = |id: &KeyspaceId| self.id.is_none_or(|expected| expected == *id);
+        let Some(member) = member.filter(|_| !(self.is_default() && fits(&KeyspaceId::DEFAULT)))
+        else {
+            return Either::Left(handlers.call(request));
+        };
+        let known = member.routing.keyspace_named(self.name()).filter(fits);
+        let (router, mut handlers) = (Arc::clone(&member.router), handlers.clone());
+        let serving = async move {
+            let found = match known {
+                Some(id) => Ok(id),
+                None => Box::pin(router.find_keyspace(self.name(), self.id)).await,
+            };
+            match found {
+                Ok(id) => {
+                    request.extensions_mut().insert(id);
+                    with_keyspace(id, handlers.call(request)).await
+                }
+                Err(error) => {
+                    let (response, draining) = Refusal::from(error).answer(class, request);
+                    draining.await;
+                    Ok(response)
+                }
+            }
+        };
+        Either::Right(serving.boxed())
+    }
+}
+
+/// Removes `/ks/{keyspace}` from the path, and returns the name.
+fn take_prefix(head: &mut Request<()>) -> Result<Option<Arc<str>>, ServiceError> {
+    let uri = head.uri();
+    let split = uri.path_and_query().and_then(|target| split_keyspace(target.as_str()));
+    let Some((name, rest)) = split else { return Ok(None) };
+    let (name, mut parts) = (Arc::from(name), uri.clone().into_parts());
+    let broken = |error: http::Error| ServiceError::Internal(error.to_string());
+    parts.path_and_query = Some(rest.parse().map_err(http::Error::from).map_err(broken)?);
+    *head.uri_mut() = Uri::from_parts(parts).map_err(http::Error::from).map_err(broken)?;
+    Ok(Some(name))
+}
+
+fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, ServiceError> {
+    let mut values = headers.get_all(name).iter().map(|value| value.to_str());
+    match (values.next(), values.next()) {
+        (None, _) => Ok(None),
+        (Some(Ok(text)), None) => Ok(Some(text)),
+        _ => Err(invalid(name, "sent once, in ASCII")),
+    }
+}
+
+fn invalid(header: &HeaderName, limit: &str) -> ServiceError {
+    ServiceError::invalid(header.as_str(), limit, &format!("the header {header} has to be {limit}"))
+}

@@ -1,0 +1,11 @@
+//! Many state machines in one cluster.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod admin;
+mod backup;
+mod chaos;
+mod clients;
+mod fairness;
+mod plugins;
+mod requests;
