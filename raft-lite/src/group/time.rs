@@ -103,7 +103,9 @@ impl GroupTime {
         // A new group has no time to go on from.
         let first = || applied.time.is_zero().then(|| clocks.estimate(now));
         // Without this a group that starts before most nodes do would lag by the whole outage.
-        let restarted = || clocks.unanimous(now).filter(|_| self.known.is_none());
+        // A sole voter, as of a shard that is being created, leads however few nodes it hears.
+        let may_follow = || self.known.is_none() && !replica.node.raft.prs().is_singleton();
+        let restarted = || clocks.unanimous(now).filter(|_| may_follow());
         let agreed = clocks.agreed(now).or_else(restarted).or_else(first);
         let time = if planted("wall clock of leader") {
             clocks.own()
