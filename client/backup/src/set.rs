@@ -61,6 +61,8 @@ pub async fn create_all(
         match create(&client.keyspace(&name), &own, base, options).await {
             Ok(manifest) => manifests.push(manifest),
             Err(error) if confirmed_names(client, options).await?.contains(&name) => {
+                // An empty folder would pass for a backup.
+                drop(blocking(move || fs::remove_dir(own)).await);
                 failure.get_or_insert(Error::in_keyspace(&name)(error));
             }
             // The keyspace was deleted. The index will not name its files, so they do no harm if they stay.

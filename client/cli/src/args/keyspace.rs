@@ -55,7 +55,7 @@ pub struct CreateKeyspace {
     pub version: Option<String>,
     /// The number of slots, which never changes; with 1, an atomic batch takes any keys (default:
     /// 16, or --shards if that is more).
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16_384))]
     pub slots: Option<u32>,
     /// The initial number of shards.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]

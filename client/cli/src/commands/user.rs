@@ -1,7 +1,8 @@
 //! `user`: edits the file of users. It contacts no node; nodes notice the change themselves.
 
-use std::{collections::BTreeSet, io::Write, path::Path};
+use std::{collections::BTreeSet, env, io::Write, path::Path};
 
+use raft_kv_client::variables;
 use raft_kv_users::{
     DEFAULT_KEYSPACE, Editor, Grants, Role, Roles, TokenHash, User, UserFile, generate_token,
 };
@@ -52,8 +53,19 @@ pub(super) fn run(users: Users, output: Output, out: &mut impl Write) -> Result<
 }
 
 /// Points out the prefixes that look like patterns or lists. They are granted, since keys can begin like that.
+/// Also points out roles that look as if they were meant for one keyspace.
 fn hints(rights: &Rights) -> Vec<String> {
     let mut hints = Vec::new();
+    let has_roles =
+        rights.admin || rights.backup || !rights.read.is_empty() || !rights.write.is_empty();
+    let meant = rights.home.clone().or_else(|| env::var(variables::KEYSPACE).ok());
+    let meant = meant.filter(|name| !name.is_empty() && name != DEFAULT_KEYSPACE);
+    if let Some(meant) = meant.filter(|_| has_roles && rights.keyspace.is_none()) {
+        hints.push(format!(
+            "--admin and --backup cover the whole cluster, and prefixes are those of default: if you \
+             meant {meant:?} alone, revoke these roles and grant them with --keyspace"
+        ));
+    }
     for (role, prefixes) in [(Role::Read, &rights.read), (Role::Write, &rights.write)] {
         for prefix in prefixes.iter().filter(|prefix| prefix.contains(['*', ','])) {
             let meant = prefix.split(',').map(|part| part.split('*').next().unwrap_or(part).trim());

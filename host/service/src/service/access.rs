@@ -64,7 +64,7 @@ impl Caller {
     pub fn check_role(self, role: Role) -> Result<(), ServiceError> {
         match self.0.roles.load().allow_everywhere(role) {
             true => Ok(()),
-            false => Err(self.lacks(DEFAULT_KEYSPACE, role, "that this request needs")),
+            false => Err(self.lacks(DEFAULT_KEYSPACE, role, "on the whole cluster")),
         }
     }
 
@@ -77,7 +77,11 @@ impl Caller {
             Role::Read | Role::Write if self.0.roles.load().allow_some_key(keyspace) => Ok(()),
             // The gate does not know which of the two a request will need.
             Role::Read | Role::Write => {
-                Err(self.lacks(keyspace, Role::Read, "or write on any key"))
+                let scope = match keyspace {
+                    DEFAULT_KEYSPACE => "or write on any key of the keyspace default",
+                    _ => "or write on any key",
+                };
+                Err(self.lacks(keyspace, Role::Read, scope))
             }
             _ => self.check(keyspace, role, b"", || "that this request needs".to_owned()),
         }

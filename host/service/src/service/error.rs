@@ -101,8 +101,9 @@ pub enum ServiceError {
     },
     /// The keyspace is above its byte quota. Nothing happened.
     #[error(
-        "keyspace {name} is above its quota of {max_bytes} bytes, and takes reads and deletes only: \
-         remove data, or raise the quota with `raft-kv-client keyspace quota` (keyspace-bytes)"
+        "keyspace {name} is above its quota of {max_bytes} bytes, and takes only reads and plain \
+         deletes: raise the quota with `raft-kv-client keyspace quota`, or remove data, in a plugin \
+         with `call --makes-room` (keyspace-bytes)"
     )]
     KeyspaceFull {
         /// Its name.

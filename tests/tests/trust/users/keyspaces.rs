@@ -11,6 +11,7 @@ async fn a_role_holds_in_its_keyspace_alone() {
     let old = users.edit("add old --write=");
     let tenant = users.edit("add tenant --keyspace shop --write a --home shop");
     let owner = users.edit("add owner --keyspace shop --admin");
+    assert!(users.run("add wide --home shop --admin").stderr.contains("the whole cluster"));
     let node = users.node().start();
     let created = send(&node, &users.root, "POST /admin/keyspace", r#"{"keyspace": "shop"}"#);
     assert!(created.status == 200 && created.text().contains("tenant"), "{}", created.text());
