@@ -3,24 +3,58 @@
 use std::sync::Once;
 
 use crate::imports::{self, Backend};
+use crate::wake::{self, AFTER_FAILURE};
 use crate::{
-    Buffer, Context, Failure, Layout, Migrate, Migration, QueryContext, Response, StateMachine,
-    codes,
+    Buffer, Context, Failure, Layout, Migrate, Migration, Response, StateMachine, Wake, codes,
 };
 
+/// The macro's options, as constants, so that a module has no code for those that it does not use.
+pub trait Options {
+    /// The option `layout`.
+    const LAYOUT: Option<Layout>;
+}
+
 /// What the export `apply` does.
-pub fn apply<M: StateMachine>() {
+pub fn apply<M: StateMachine, O: Options>() {
     run_batch(imports::exchange_placed, |command, place| {
-        M::apply(&Context::new(Backend::new(), Some(place)), command)
+        let mut context = Context::new(Backend::new(), Some(place));
+        prepare::<O>(&mut context)?;
+        M::apply(&context, command)
     });
+}
+
+/// The same with the option `wake`.
+pub fn apply_or_wake<M: StateMachine + Wake, O: Options>() {
+    run_batch(imports::exchange_placed, |command, place| {
+        let mut context = Context::new(Backend::new(), Some(place));
+        // The length spares nearly all commands a call of the host.
+        if command.len() <= AFTER_FAILURE.len() && imports::is_wake() {
+            match O::LAYOUT {
+                Some(layout) => layout.wake::<M>(&mut context, command)?,
+                None => wake::dispatch::<M>(&context, command)?,
+            }
+            return Ok(Response::empty());
+        }
+        prepare::<O>(&mut context)?;
+        M::apply(&context, command)
+    });
+}
+
+#[inline(always)]
+fn prepare<O: Options>(context: &mut Context<'_>) -> Result<(), Failure> {
+    O::LAYOUT.map_or(Ok(()), |layout| layout.prepare(context))
 }
 
 /// What the export `query` does. Where a query stands is asked for when it matters, because the host
 /// takes it that the answer then depends on the time.
-pub fn query<M: StateMachine>() {
+pub fn query<M: StateMachine, O: Options>() {
     let next =
         |answer: &[u8], request: &mut Vec<u8>| imports::exchange(answer, request).then_some(());
-    run_batch(next, |request, ()| M::query(&QueryContext::new(Backend::new(), None), request));
+    run_batch(next, |request, ()| {
+        let mut context = Context::new(Backend::new(), None);
+        prepare::<O>(&mut context)?;
+        M::query(&context, request)
+    });
 }
 
 /// What the export `migrate` does.

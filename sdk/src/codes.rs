@@ -21,3 +21,6 @@ pub const UNWRITABLE: u32 = 1_000_005;
 
 /// The [`Layout`](crate::Layout) has no step or takeover for the stored data.
 pub const NO_MIGRATION: u32 = 1_000_006;
+
+/// A [gradual step](crate::Step::gradual) is unfinished, and this version or switch cannot continue it.
+pub const CONVERTING: u32 = 1_000_007;

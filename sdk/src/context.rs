@@ -10,11 +10,12 @@
 use std::cell::{Cell, OnceCell};
 use std::ops::Deref;
 
+use crate::gradual::View;
 #[cfg(target_arch = "wasm32")]
-use crate::imports::Backend;
+pub(crate) use crate::imports::Backend;
 #[cfg(not(target_arch = "wasm32"))]
-use crate::native::Backend;
-use crate::{Buffer, Random, Scan, Values};
+pub(crate) use crate::native::Backend;
+use crate::{Buffer, Random, Scan, Values, values};
 
 /// Where a command stands in its shard's log, the same on every replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +60,8 @@ pub struct QueryContext<'h> {
     other_key: Cell<Option<Buffer>>,
     /// How many generators [`random`](Self::random) has made.
     generators: Cell<u32>,
+    /// Set while a gradual step converts the slot.
+    view: Option<Box<dyn View + Send>>,
 }
 
 impl<'h> QueryContext<'h> {
@@ -68,6 +71,7 @@ impl<'h> QueryContext<'h> {
             place: place.map_or_else(OnceCell::new, OnceCell::from),
             other_key: Cell::new(None),
             generators: Cell::new(0),
+            view: None,
         }
     }
 
@@ -75,8 +79,15 @@ impl<'h> QueryContext<'h> {
         &self.backend
     }
 
+    pub(crate) fn scan_next(&self, handle: u32, max_bytes: usize, rows: &mut Vec<u8>) {
+        match &self.view {
+            None => self.backend.scan_next(handle, max_bytes, rows),
+            Some(view) => view.scan_next(&self.backend, handle, rows),
+        }
+    }
+
     /// The routing key that the client sent with the command or query, whole, with its `{tag}` if it
-    /// has one. It is empty in a migration, which covers all keys of a slot.
+    /// has one. It is empty in a migration and in a [`Wake`](crate::Wake), which cover all keys of a slot.
     ///
     /// Many routing keys share a slot and its storage. Store under this key, or use the `per_key`
     /// collections of [`storage`](crate::storage), to keep their data apart.
@@ -108,6 +119,11 @@ impl<'h> QueryContext<'h> {
             "with_key: the key \"{}\" is outside this command's slot; give both keys the same {{tag}}",
             key.escape_ascii()
         );
+        self.with_own_key(key, work)
+    }
+
+    /// The same for a key that is known to be in the slot.
+    pub(crate) fn with_own_key<R>(&self, key: &[u8], work: impl FnOnce() -> R) -> R {
         let before = self.other_key.replace(Some(key.into()));
         let result = work();
         self.other_key.set(before);
@@ -124,8 +140,8 @@ impl<'h> QueryContext<'h> {
     /// The name of the user who sent the command or query: 1 to 64 ASCII characters, the same on every
     /// replica. The node takes it from the user's token or certificate, so a client cannot choose it.
     ///
-    /// `None` must get the least rights. It stands for a node without users, a migration, and a scan of
-    /// the `Kv` service.
+    /// `None` must get the least rights. It stands for a node without users, a migration, a timer,
+    /// and a scan of the `Kv` service.
     ///
     /// Only the commands of a plugin that calls this carry their callers in the log. Such a plugin
     /// requires a cluster at feature level 2.
@@ -146,6 +162,13 @@ impl<'h> QueryContext<'h> {
         config
     }
 
+    /// The shard's limit on the fuel of one command, by which a wake can size its work. A plugin that
+    /// calls this requires a cluster at feature level 3.
+    #[must_use]
+    pub fn fuel_limit(&self) -> u64 {
+        self.backend.fuel_limit()
+    }
+
     /// The value of `key`, if it has one.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Buffer> {
@@ -156,19 +179,29 @@ impl<'h> QueryContext<'h> {
     /// Appends the value of `key` to `buffer` and says whether there is one.
     #[inline]
     pub fn get_into(&self, key: &[u8], buffer: &mut Buffer) -> bool {
-        self.backend.get(key, buffer)
+        match &self.view {
+            None => self.backend.get(key, buffer),
+            Some(view) => view.get(&self.backend, key, buffer),
+        }
     }
 
     /// Whether `key` has a value. Cheaper than [`get`](Self::get): the value is not moved.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
-        self.backend.contains(key)
+        let is_marker = key.is_empty() && self.view.is_some();
+        !is_marker && self.backend.contains(key)
     }
 
     /// The values of many keys, in the order asked, with one call of the host.
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Values {
         let mut found = Buffer::new();
-        self.backend.get_many(keys.iter().map(AsRef::as_ref), &mut found);
+        let keys = keys.iter().map(AsRef::as_ref);
+        match &self.view {
+            None => self.backend.get_many(keys, &mut found),
+            Some(view) => keys.for_each(|key| {
+                values::append(&mut found, |value| view.get(&self.backend, key, value));
+            }),
+        }
         Values::new(found)
     }
 
@@ -253,19 +286,49 @@ impl<'h> Context<'h> {
         Self(QueryContext::new(backend, place))
     }
 
+    pub(crate) fn set_view(&mut self, view: impl View + Send + 'static) {
+        self.0.view = Some(Box::new(view));
+    }
+
     /// Sets `key` to `value`.
     ///
     /// A key longer than [`MAX_KEY_LEN`](crate::MAX_KEY_LEN) or a value longer than
     /// [`MAX_VALUE_LEN`](crate::MAX_VALUE_LEN) ends the command as a `bad call`.
     #[inline]
     pub fn put(&self, key: &[u8], value: &[u8]) {
-        self.backend().put(key, value);
+        match &self.view {
+            None => self.backend.put(key, value),
+            Some(view) => view.write(&self.backend, key, Some(value)),
+        }
     }
 
     /// Removes `key`; nothing happens if it has no value.
     #[inline]
     pub fn delete(&self, key: &[u8]) {
-        self.backend().delete(key);
+        match &self.view {
+            None => self.backend.delete(key),
+            Some(view) => view.write(&self.backend, key, None),
+        }
+    }
+
+    /// Asks for a [wake](crate::Wake) of the slot at this replicated time, unless an earlier one is
+    /// pending: a slot has one wake time. [`Timers`](crate::Timers) make many of it.
+    ///
+    /// A node refuses a module that calls this without `plugin!(Machine, wake)`.
+    #[inline]
+    pub fn wake_at(&self, time_ms: u64) {
+        self.backend.wake_at(time_ms);
+    }
+
+    /// Sends an event to the watchers of a topic, if the command succeeds. A migration's events are
+    /// dropped. A plugin that calls this requires a cluster at feature level 3.
+    ///
+    /// The command ends as a `bad call` if the topic exceeds [`MAX_TOPIC_LEN`](crate::MAX_TOPIC_LEN) or
+    /// the data [`MAX_VALUE_LEN`](crate::MAX_VALUE_LEN). It also fails if all its events exceed
+    /// [`MAX_EMITTED_LEN`](crate::MAX_EMITTED_LEN).
+    #[inline]
+    pub fn emit(&self, topic: &[u8], data: &[u8]) {
+        self.backend.emit(topic, data);
     }
 }
 

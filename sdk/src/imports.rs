@@ -39,6 +39,10 @@ mod raw {
         pub fn caller(buf: *mut u8, cap: usize) -> i64;
         pub fn config(buf: *mut u8, cap: usize) -> i64;
         pub fn in_slot(key: *const u8, key_len: usize) -> u32;
+        pub safe fn wake_at(time_ms: u64);
+        pub safe fn fuel_limit() -> u64;
+        pub safe fn is_wake() -> u32;
+        pub fn emit(topic: *const u8, topic_len: usize, data: *const u8, data_len: usize);
         pub fn log(level: u32, ptr: *const u8, len: usize);
         pub fn abort(ptr: *const u8, len: usize) -> !;
     }
@@ -169,6 +173,19 @@ impl Backend<'_> {
         unsafe { raw::in_slot(key.as_ptr(), key.len()) != 0 }
     }
 
+    pub fn fuel_limit(&self) -> u64 {
+        raw::fuel_limit()
+    }
+
+    pub fn wake_at(&self, time_ms: u64) {
+        raw::wake_at(time_ms);
+    }
+
+    pub fn emit(&self, topic: &[u8], data: &[u8]) {
+        // SAFETY: both are slices.
+        unsafe { raw::emit(topic.as_ptr(), topic.len(), data.as_ptr(), data.len()) }
+    }
+
     pub fn log(&self, level: Level, message: &str) {
         // SAFETY: `message` is a slice.
         unsafe { raw::log(level as u32, message.as_ptr(), message.len()) }
@@ -224,6 +241,11 @@ fn turn(mut response: &[u8], command: &mut Vec<u8>, place: *mut u8) -> bool {
         // for `place`.
         unsafe { raw::exchange(response.as_ptr(), response.len(), buf, cap, place) }
     })
+}
+
+/// Whether the running command is a wake.
+pub fn is_wake() -> bool {
+    raw::is_wake() != 0
 }
 
 /// Makes the running command fail.

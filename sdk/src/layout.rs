@@ -1,7 +1,8 @@
 //! Numbered data layouts, and the steps between them.
 
+use crate::gradual::{self, Converting, Marker};
 use crate::machine::request_value;
-use crate::{Context, Failure, Migration, codes};
+use crate::{Context, ConvertFn, Failure, Migration, Wake, codes, wake};
 
 /// Rewrites the rows of one slot. A failure refuses the switch for the whole shard.
 pub type StepFn = fn(&Context<'_>) -> Result<(), Failure>;
@@ -48,8 +49,21 @@ pub struct Layout {
 #[derive(Clone, Copy, Debug)]
 pub struct Step {
     layout: u32,
-    up: StepFn,
-    down: StepFn,
+    change: Change,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Atomic {
+        up: StepFn,
+        down: StepFn,
+    },
+    Gradual {
+        up: ConvertFn,
+        down: ConvertFn,
+        /// A pointer, so that a module imports `wake_at` only if it has such a step.
+        begin: fn(&Context<'_>, u32) -> Result<(), Failure>,
+    },
 }
 
 impl Step {
@@ -57,7 +71,59 @@ impl Step {
     /// cannot be undone returns a failure.
     #[must_use]
     pub const fn new(layout: u32, up: StepFn, down: StepFn) -> Self {
-        Self { layout, up, down }
+        Self { layout, change: Change::Atomic { up, down } }
+    }
+
+    /// A step for slots of any size: `up` converts the values row by row, in the background. Keys stay as
+    /// they are. It requires `plugin!(Machine, wake, ..)`, and [`Timers`](crate::Timers) or an
+    /// `impl Wake for Machine {}`.
+    ///
+    /// From the switch on, the plugin sees only the new layout: a row that is still old is converted
+    /// when it is read. Until a slot is done,
+    ///
+    /// - a further change of the layout is refused;
+    /// - the empty key is reserved, and a value has 16 bytes less room;
+    /// - a row for which `up` fails stops the conversion and panics its readers. Overwrite or delete it,
+    ///   roll back, or activate a version with the same layout and a corrected `up`.
+    ///
+    /// `down` runs within the switch and its limits, since the older version cannot read new rows. So
+    /// does `up` if a later step follows in the same switch.
+    ///
+    /// ```
+    /// use raft_kv_sdk::{Failure, Layout, Step, storage::Map};
+    ///
+    /// const PRICES: Map<String, u64> = Map::per_key("prices");
+    /// const LAYOUT: Layout = Layout::new(2, &[Step::gradual(
+    ///     2,
+    ///     |row| PRICES.convert(row, |euros: u32| Ok(u64::from(euros) * 100)),
+    ///     |_| Err(Failure::new(1, "cents would be lost")),
+    /// )]);
+    /// ```
+    #[must_use]
+    pub const fn gradual(layout: u32, up: ConvertFn, down: ConvertFn) -> Self {
+        Self { layout, change: Change::Gradual { up, down, begin: gradual::begin } }
+    }
+
+    /// Runs the step for a module whose own layout is `newest`.
+    fn up(&self, context: &Context<'_>, newest: u32) -> Result<(), Failure> {
+        match self.change {
+            Change::Atomic { up, .. } => up(context),
+            Change::Gradual { begin, .. } if self.layout == newest => begin(context, newest),
+            Change::Gradual { up, .. } => {
+                let advice = format!("activate a version with layout {} first", self.layout);
+                gradual::convert_at_once(context, up, &advice)
+            }
+        }
+    }
+
+    fn down(&self, context: &Context<'_>) -> Result<(), Failure> {
+        match self.change {
+            Change::Atomic { down, .. } => down(context),
+            Change::Gradual { down, .. } => {
+                let advice = "to go back, release the old form as a new layout with a gradual step";
+                gradual::convert_at_once(context, down, advice)
+            }
+        }
     }
 }
 
@@ -92,14 +158,66 @@ impl Layout {
     pub(crate) fn migrate(&self, context: &Context<'_>, request: &[u8]) -> Result<(), Failure> {
         let unknown = || Failure::new(codes::MALFORMED, "the host's request to migrate is unknown");
         let migration = Migration::parse(request).ok_or_else(unknown)?;
+        if !migration.is_upgrade {
+            self.converting(context)?;
+        } else if let Some(marker) = Marker::load(context) {
+            return Err(marker.refusal(context, "try again when that has finished"));
+        }
         if migration.from_name != migration.to_name {
             return self.takeover(migration.from_name)?(context, &migration);
         }
         let layout = |key| request_value(request, key)?.parse::<u32>().ok();
         let (from, to) = layout("from-layout").zip(layout("to-layout")).ok_or_else(unknown)?;
         // At most one of the two ranges has anything in it.
-        (from..to).try_for_each(|lower| (self.step_after(lower)?.up)(context))?;
-        (to..from).rev().try_for_each(|lower| (self.step_after(lower)?.down)(context))
+        (from..to).try_for_each(|lower| self.step_after(lower)?.up(context, self.number))?;
+        (to..from).rev().try_for_each(|lower| self.step_after(lower)?.down(context))
+    }
+
+    /// Makes the context of a command or query show this layout, if the slot is still being converted.
+    pub(crate) fn prepare(&self, context: &mut Context<'_>) -> Result<(), Failure> {
+        if let Some(converting) = self.converting(context)? {
+            context.set_view(converting);
+        }
+        Ok(())
+    }
+
+    /// Gives a wake to the slot's conversion, or else to the plugin.
+    pub(crate) fn wake<M: Wake>(
+        &self,
+        context: &mut Context<'_>,
+        payload: &[u8],
+    ) -> Result<(), Failure> {
+        match self.converting(context)? {
+            Some(converting) => gradual::wake::<M>(context, converting, payload),
+            None => wake::dispatch::<M>(context, payload),
+        }
+    }
+
+    pub(crate) const fn has_gradual_step(&self) -> bool {
+        let mut steps = self.steps;
+        while let [Step { change: Change::Atomic { .. }, .. }, rest @ ..] = steps {
+            steps = rest;
+        }
+        !steps.is_empty()
+    }
+
+    /// The slot's unfinished conversion. A layout without a gradual step has to look too: no migration
+    /// runs before a version that has dropped the step but kept the number.
+    fn converting(&self, context: &Context<'_>) -> Result<Option<Converting>, Failure> {
+        if self.number == 1 {
+            return Ok(None);
+        }
+        let Some(marker) = Marker::load(context) else { return Ok(None) };
+        match self.steps.last() {
+            Some(&Step { layout, change: Change::Gradual { up, .. } })
+                if layout == marker.layout =>
+            {
+                Ok(Some(Converting { marker, up }))
+            }
+            _ => {
+                Err(marker.refusal(context, "activate a version that ends with that gradual step"))
+            }
+        }
     }
 
     fn step_after(&self, lower: u32) -> Result<&Step, Failure> {

@@ -51,6 +51,7 @@
 //! - [`StateMachine`], [`Response`], [`Failure`]: what a plugin is; [`Layout`] and [`Step`], how its
 //!   stored data changes between versions.
 //! - [`Context`], [`QueryContext`], [`Scan`]: what it may do.
+//! - [`Timers`], or [`Wake`] below them: work at a later time. [`Event`]: messages for watchers.
 //! - [`plugin!`]: makes it a module.
 //! - [`TypedMachine`], [`Typed`]: commands that are types instead of bytes, in JSON (feature `json`),
 //!   protocol buffers (feature `prost`), or a format of one's own.
@@ -68,7 +69,9 @@ mod allocator;
 mod buffer;
 pub mod codes;
 mod context;
+mod event;
 mod formats;
+mod gradual;
 mod layout;
 mod limits;
 mod logging;
@@ -77,8 +80,10 @@ mod module;
 mod random;
 mod scan;
 pub mod storage;
+mod timers;
 mod typed;
 mod values;
+mod wake;
 
 #[cfg(target_arch = "wasm32")]
 mod batch;
@@ -91,22 +96,29 @@ pub mod testing;
 
 pub use buffer::Buffer;
 pub use context::{Context, Level, Place, QueryContext};
+pub use event::Event;
 #[cfg(feature = "json")]
 pub use formats::Json;
 #[cfg(feature = "prost")]
 pub use formats::Prost;
+pub use gradual::ConvertFn;
 pub use layout::{Layout, Step, StepFn, TakeoverFn};
-pub use limits::{MAX_CALLER_LEN, MAX_CONFIG_LEN, MAX_KEY_LEN, MAX_OPEN_SCANS, MAX_VALUE_LEN};
+pub use limits::{
+    MAX_CALLER_LEN, MAX_CONFIG_LEN, MAX_EMITTED_LEN, MAX_KEY_LEN, MAX_OPEN_SCANS, MAX_TOPIC_LEN,
+    MAX_VALUE_LEN,
+};
 pub use machine::{Failure, Migrate, Migration, Response, StateMachine};
 pub use random::Random;
 pub use scan::{Row, Rows, Scan, ScanRange};
+pub use timers::Timers;
 pub use typed::{Decode, Encode, Typed, TypedMachine};
 pub use values::Values;
+pub use wake::Wake;
 
 /// What the [`plugin!`] macro expands to. Not for use by hand; it may change with every release.
 #[doc(hidden)]
 pub mod __private {
     #[cfg(target_arch = "wasm32")]
-    pub use crate::batch::{apply, migrate, migrate_layout, query};
+    pub use crate::batch::{Options, apply, apply_or_wake, migrate, migrate_layout, query};
     pub use crate::module::Section;
 }

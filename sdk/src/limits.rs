@@ -14,3 +14,9 @@ pub const MAX_CALLER_LEN: usize = 64;
 
 /// The longest configuration, in bytes.
 pub const MAX_CONFIG_LEN: usize = 4096;
+
+/// The longest topic of an event, in bytes.
+pub const MAX_TOPIC_LEN: usize = 65_536;
+
+/// The most bytes of one command's events: 12 MiB. Each counts 24 more than its topic and data.
+pub const MAX_EMITTED_LEN: usize = 12 * 1024 * 1024;

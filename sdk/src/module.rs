@@ -9,6 +9,7 @@ use crate::Layout;
 ///
 /// | option | meaning |
 /// |---|---|
+/// | `wake` | the type implements [`Timers`](crate::Timers) or [`Wake`](crate::Wake). A node refuses a module that asks for wakes without it |
 /// | `name: "counter"` | 1–64 characters of `a-z`, `0-9`, `-` and `_`; the crate's name unless given |
 /// | `layout: LAYOUT` | the [`Layout`](crate::Layout) of its data, with the steps from older ones |
 /// | `migrate` | in place of `layout`: its [`Migrate`](crate::Migrate) runs at every change of version |
@@ -20,8 +21,27 @@ use crate::Layout;
 /// Natively this only checks the options; a crate can be tested as it is.
 #[macro_export]
 macro_rules! plugin {
-    ($machine:ty $(, name: $name:expr)?, migrate $(, instances: $instances:ident)? $(,)?) => {
-        $crate::plugin!($machine $(, name: $name)? $(, instances: $instances)?);
+    ($machine:ty, wake $(, $($options:tt)*)?) => {
+        $crate::__module!(apply_or_wake, true, $machine $(, $($options)*)?);
+        const _: () = {
+            const fn takes_wakes<M: $crate::Wake>() {}
+            takes_wakes::<$machine>();
+        };
+    };
+    ($machine:ty $(, $($options:tt)*)?) => {
+        $crate::__module!(apply, false, $machine $(, $($options)*)?);
+    };
+}
+
+/// The rest of [`plugin!`], given the function behind the export `apply` and whether it takes wakes.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __module {
+    (
+        $apply:ident, $wakes:literal, $machine:ty $(, name: $name:expr)?, migrate
+        $(, instances: $instances:ident)? $(,)?
+    ) => {
+        $crate::__module!($apply, $wakes, $machine $(, name: $name)? $(, instances: $instances)?);
         const _: () = {
             // SAFETY: this is the name that the ABI reserves for this function.
             #[cfg(target_arch = "wasm32")]
@@ -37,15 +57,18 @@ macro_rules! plugin {
         };
     };
     (
-        $machine:ty $(, name: $name:expr)? $(, layout: $layout:expr)?
+        $apply:ident, $wakes:literal, $machine:ty $(, name: $name:expr)? $(, layout: $layout:expr)?
         $(, instances: $instances:ident)? $(,)?
     ) => {
         const _: () = {
+            const RAFTKV_LAYOUT: ::core::option::Option<$crate::Layout> =
+                [$(::core::option::Option::Some($layout),)? ::core::option::Option::None][0];
             const RAFTKV_SECTION: $crate::__private::Section = $crate::__private::Section::new(
                 [$($name,)? ::core::env!("CARGO_PKG_NAME")][0],
                 ::core::env!("CARGO_PKG_VERSION"),
-                [$(::core::option::Option::Some($layout),)? ::core::option::Option::None][0],
+                RAFTKV_LAYOUT,
             )
+            .check_wakes(RAFTKV_LAYOUT, $wakes)
             $(.instances(::core::stringify!($instances)))?
             .source_hash(::core::option_env!("RAFTKV_SOURCE_HASH"));
             const _: usize = RAFTKV_SECTION.size();
@@ -56,18 +79,25 @@ macro_rules! plugin {
             #[unsafe(link_section = "raftkv")]
             static SECTION: [u8; RAFTKV_SECTION.size()] = RAFTKV_SECTION.bytes();
 
+            #[cfg(target_arch = "wasm32")]
+            struct RaftkvOptions;
+            #[cfg(target_arch = "wasm32")]
+            impl $crate::__private::Options for RaftkvOptions {
+                const LAYOUT: ::core::option::Option<$crate::Layout> = RAFTKV_LAYOUT;
+            }
+
             // SAFETY: these are the names that the ABI reserves for these functions.
             #[cfg(target_arch = "wasm32")]
             #[unsafe(no_mangle)]
             extern "C" fn apply() {
-                $crate::__private::apply::<$machine>();
+                $crate::__private::$apply::<$machine, RaftkvOptions>();
             }
 
             // SAFETY: as above.
             #[cfg(target_arch = "wasm32")]
             #[unsafe(no_mangle)]
             extern "C" fn query() {
-                $crate::__private::query::<$machine>();
+                $crate::__private::query::<$machine, RaftkvOptions>();
             }
 
             $(
@@ -85,6 +115,11 @@ macro_rules! plugin {
             #[cfg(not(target_arch = "wasm32"))]
             const _: () = is_a_state_machine::<$machine>();
         };
+    };
+    ($($unknown:tt)*) => {
+        ::core::compile_error!(
+            "the options of plugin! are, in this order: wake, name: NAME, layout: LAYOUT or migrate, instances: reuse"
+        );
     };
 }
 
@@ -117,6 +152,15 @@ impl Section {
             at += 1;
         }
         section.text("\n")
+    }
+
+    /// Refuses a layout that needs wakes in a module that takes none.
+    pub const fn check_wakes(self, layout: Option<Layout>, takes_wakes: bool) -> Self {
+        assert!(
+            takes_wakes || !matches!(layout, Some(layout) if layout.has_gradual_step()),
+            "a gradual step requires `plugin!(Machine, wake, ..)`, and `Timers` or an empty `impl Wake`"
+        );
+        self
     }
 
     /// Adds the line `instances`.
@@ -195,6 +239,14 @@ mod tests {
             &FULL.bytes::<{ FULL.size() }>(),
             b"name=a\nversion=1.0.0\nabi=1.1\nlayout=120\ntakes-over=kv,b\ninstances=reuse\nsource-hash=ab\n"
         );
+    }
+
+    #[test]
+    #[should_panic(expected = "a gradual step requires `plugin!(Machine, wake")]
+    fn a_gradual_step_without_wakes_is_refused() {
+        const LAYOUT: Layout =
+            Layout::new(2, &[crate::Step::gradual(2, |_| Ok(None), |_| Ok(None))]);
+        Section::new("a", "1.0.0", Some(LAYOUT)).check_wakes(Some(LAYOUT), false);
     }
 
     #[test]

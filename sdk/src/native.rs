@@ -3,11 +3,14 @@
 
 use std::cell::RefCell;
 
-use crate::values::ABSENT;
+use crate::values;
 use crate::{
     Context, Failure, Level, Migrate, Migration, Place, QueryContext, Response, ScanRange,
-    StateMachine,
+    StateMachine, Wake,
 };
+
+/// The fuel of one command on a shard that sets no limit.
+pub(crate) const DEFAULT_FUEL_LIMIT: u64 = 100_000_000;
 
 /// What a command is given when it runs natively: the ABI's imports as a trait.
 ///
@@ -68,6 +71,17 @@ pub trait Host {
     /// Closes a scan.
     fn scan_close(&mut self, handle: u32);
 
+    /// The shard's limit on the fuel of one command.
+    fn fuel_limit(&self) -> u64 {
+        DEFAULT_FUEL_LIMIT
+    }
+
+    /// Lowers the slot's wake time. A host that never calls [`wake`] ignores it.
+    fn wake_at(&mut self, _time_ms: u64) {}
+
+    /// Takes an event of the running command. A host without watchers ignores it.
+    fn emit(&mut self, _topic: &[u8], _data: &[u8]) {}
+
     /// A line for the log of the node.
     fn log(&mut self, level: Level, message: &str);
 }
@@ -75,6 +89,12 @@ pub trait Host {
 /// Runs one command. What it wrote is the host's to keep or, if it failed, to drop.
 pub fn apply<M: StateMachine>(host: &mut dyn Host, command: &[u8]) -> Result<Response, Failure> {
     M::apply(&Context::new(Backend::new(host), None), command)
+}
+
+/// Runs one wake, whose payload is empty, or the byte 1 after a failed one. The host clears the slot's
+/// wake time first, and undoes that with the writes if the wake fails.
+pub fn wake<M: Wake>(host: &mut dyn Host, payload: &[u8]) -> Result<(), Failure> {
+    crate::wake::dispatch::<M>(&Context::new(Backend::new(host), None), payload)
 }
 
 /// Answers one query. It does not call [`Host::put`] or [`Host::delete`].
@@ -131,14 +151,7 @@ impl<'h> Backend<'h> {
 
     pub(crate) fn get_many<'k>(&self, keys: impl Iterator<Item = &'k [u8]>, values: &mut Vec<u8>) {
         let mut host = self.0.borrow_mut();
-        for key in keys {
-            let at = values.len();
-            values.extend_from_slice(&ABSENT.to_le_bytes());
-            if host.get(key, values) {
-                let len = len_prefix(&values[at + 4..]);
-                values[at..at + 4].copy_from_slice(&len);
-            }
-        }
+        keys.for_each(|key| values::append(values, |value| host.get(key, value)));
     }
 
     pub(crate) fn put(&self, key: &[u8], value: &[u8]) {
@@ -187,6 +200,18 @@ impl<'h> Backend<'h> {
 
     pub(crate) fn is_in_slot(&self, key: &[u8]) -> bool {
         self.0.borrow().is_in_slot(key)
+    }
+
+    pub(crate) fn fuel_limit(&self) -> u64 {
+        self.0.borrow().fuel_limit()
+    }
+
+    pub(crate) fn wake_at(&self, time_ms: u64) {
+        self.0.borrow_mut().wake_at(time_ms);
+    }
+
+    pub(crate) fn emit(&self, topic: &[u8], data: &[u8]) {
+        self.0.borrow_mut().emit(topic, data);
     }
 
     pub(crate) fn log(&self, level: Level, message: &str) {

@@ -19,7 +19,7 @@ const LAST_CHUNK: usize = 64 * 1024;
 const ASSUMED_ROW: usize = 512;
 
 /// Bytes of a row before its key: the lengths of key and value.
-const ROW_HEADER: usize = 8;
+pub(crate) const ROW_HEADER: usize = 8;
 
 /// A scan about to begin. Each limit narrows it: `scan().prefix(p).after(k)` gives the keys that
 /// begin with `p` and come after `k`.
@@ -197,7 +197,7 @@ impl Rows<'_, '_> {
         let max_bytes = self.next_chunk_bytes();
         (self.at, self.taken) = (0, 0);
         self.chunk.clear();
-        self.context.backend().scan_next(handle, max_bytes, &mut self.chunk);
+        self.context.scan_next(handle, max_bytes, &mut self.chunk);
         self.ask = LAST_CHUNK.min(2 * self.ask);
         if self.chunk.is_empty() {
             self.close();

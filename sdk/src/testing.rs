@@ -7,26 +7,26 @@
 //! `raft-kv-plugin test --compare` runs the same tests and then all that they did again, with the built
 //! module in the real sandbox: both must give the same results.
 
+mod command;
+mod events;
 mod record;
 mod slot;
+mod wakes;
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
-use std::ops::Bound;
-use std::vec::IntoIter;
 
+use self::command::{Command, Effects, seed};
+pub use self::events::Emitted;
 use self::record::{Ran, Record};
-use crate::native::{self, Backend, Host, append_row, row_len};
+use crate::native::{Backend, DEFAULT_FUEL_LIMIT};
 use crate::{
-    Context, Decode, Encode, Failure, Layout, Level, MAX_CALLER_LEN, MAX_CONFIG_LEN, MAX_KEY_LEN,
-    MAX_OPEN_SCANS, MAX_VALUE_LEN, Migrate, Migration, Place, Response, ScanRange, StateMachine,
-    Typed, TypedMachine,
+    Context, Decode, Encode, Failure, Layout, Level, MAX_CALLER_LEN, MAX_CONFIG_LEN, Migrate,
+    Migration, Place, Response, StateMachine, Typed, TypedMachine,
 };
 
 /// The keys and values of one slot.
 pub type KeySpace = BTreeMap<Vec<u8>, Vec<u8>>;
-
-type OwnedRow = (Vec<u8>, Vec<u8>);
 
 /// A test host does not know the name or the version of its plugin.
 const UNNAMED: Migration<'static> =
@@ -58,8 +58,15 @@ pub struct TestHost<M> {
     config: Vec<u8>,
     log_index: u64,
     generation: u64,
+    fuel_limit: u64,
     time_ms: u64,
     logs: Vec<(Level, String)>,
+    events: Vec<Emitted>,
+    wake_times: BTreeMap<u32, u64>,
+    /// For each slot whose last wake failed, the time of the next attempt.
+    retry_times: BTreeMap<u32, u64>,
+    /// That of the last migration that succeeded.
+    layout: Layout,
     record: Option<Record>,
     machine: PhantomData<fn() -> M>,
 }
@@ -77,8 +84,13 @@ impl<M: StateMachine> TestHost<M> {
             config: Vec::new(),
             log_index: 0,
             generation: 0,
+            fuel_limit: DEFAULT_FUEL_LIMIT,
             time_ms: 0,
             logs: Vec::new(),
+            events: Vec::new(),
+            wake_times: BTreeMap::new(),
+            retry_times: BTreeMap::new(),
+            layout: Layout::new(1, &[]),
             record: Record::begin(std::any::type_name::<M>()),
             machine: PhantomData,
         }
@@ -87,7 +99,7 @@ impl<M: StateMachine> TestHost<M> {
     /// Applies one command, alone in its log entry, and gives its response or failure.
     pub fn apply(&mut self, command: &[u8]) -> Result<Vec<u8>, Failure> {
         self.log_index += 1;
-        self.run("apply", 0, command, |host| native::apply::<M>(host, command))
+        self.run("apply", 0, command, |context| M::apply(context, command))
     }
 
     /// Applies many commands that share one log entry, as the real host merges them.
@@ -97,14 +109,14 @@ impl<M: StateMachine> TestHost<M> {
         positioned
             .map(|(position, command)| {
                 let command = command.as_ref();
-                self.run("apply", position, command, |host| native::apply::<M>(host, command))
+                self.run("apply", position, command, |context| M::apply(context, command))
             })
             .collect()
     }
 
     /// Answers one query.
     pub fn query(&mut self, request: &[u8]) -> Result<Vec<u8>, Failure> {
-        self.run("query", 0, request, |host| native::query::<M>(host, request))
+        self.run("query", 0, request, |context| M::query(context, request))
     }
 
     /// Sets the routing key of the commands and queries that follow. The slot stays the same, as it
@@ -141,6 +153,15 @@ impl<M: StateMachine> TestHost<M> {
         self.config = config.to_vec();
     }
 
+    /// Sets the [limit](crate::QueryContext::fuel_limit) that the plugin is told, 100,000,000 at first.
+    /// The test host counts no fuel.
+    pub fn set_fuel_limit(&mut self, fuel: u64) {
+        self.fuel_limit = fuel;
+        if let Some(record) = &mut self.record {
+            record.note_fuel_limit(fuel);
+        }
+    }
+
     /// Sends what follows to another slot.
     pub fn set_slot(&mut self, slot: u32) {
         self.slot = slot;
@@ -151,7 +172,8 @@ impl<M: StateMachine> TestHost<M> {
         self.time_ms = time_ms;
     }
 
-    /// Lets the replicated time go on by `ms` milliseconds.
+    /// Lets the replicated time go on by `ms` milliseconds. Wakes are left waiting, as on a busy node;
+    /// [`run_for_ms`](Self::run_for_ms) sends them.
     pub fn advance_ms(&mut self, ms: u64) {
         self.time_ms += ms;
     }
@@ -194,9 +216,15 @@ impl<M: StateMachine> TestHost<M> {
     }
 
     /// Runs the steps from layout `from` to layout `to` on the slot in use, up or down, as a switch
-    /// between two versions does. A failure leaves the slot as it was.
+    /// between two versions does. A failure leaves the slot as it was. A
+    /// [gradual step](crate::Step::gradual) only begins, and wakes advance it.
     pub fn migrate_layout(&mut self, layout: &Layout, from: u32, to: u32) -> Result<(), Failure> {
-        let request = Migration { is_upgrade: from <= to, ..UNNAMED }.request();
+        if from == to {
+            self.log_index += 1;
+            self.layout = *layout;
+            return Ok(());
+        }
+        let request = Migration { is_upgrade: from < to, ..UNNAMED }.request();
         self.carry_over(layout, &format!("{request}from-layout={from}\nto-layout={to}\n"))
     }
 
@@ -212,11 +240,13 @@ impl<M: StateMachine> TestHost<M> {
 
     fn carry_over(&mut self, layout: &Layout, request: &str) -> Result<(), Failure> {
         self.log_index += 1;
-        let migrate = |host: &mut dyn Host| {
-            layout.migrate(&Context::new(Backend::new(host), None), request.as_bytes())?;
+        let migrate = |context: &mut Context<'_>| {
+            layout.migrate(context, request.as_bytes())?;
             Ok(Response::empty())
         };
-        self.run("migrate", 0, request.as_bytes(), migrate).map(drop)
+        self.run("migrate", 0, request.as_bytes(), migrate)?;
+        self.layout = *layout;
+        Ok(())
     }
 
     fn run(
@@ -224,7 +254,7 @@ impl<M: StateMachine> TestHost<M> {
         what: &'static str,
         position: u32,
         input: &[u8],
-        work: impl FnOnce(&mut dyn Host) -> Result<Response, Failure>,
+        work: impl FnOnce(&mut Context<'_>) -> Result<Response, Failure>,
     ) -> Result<Vec<u8>, Failure> {
         let place =
             Place { log_index: self.log_index, time_ms: self.time_ms, slot: self.slot, position };
@@ -232,42 +262,39 @@ impl<M: StateMachine> TestHost<M> {
         if let Some(record) = &mut self.record {
             record.note(self.slot, stored);
         }
-        let key: &[u8] = if what == "migrate" { &[] } else { &self.key };
-        let caller = self.caller.as_deref().filter(|_| what != "migrate");
-        let mut command = Command {
+        let has_client = matches!(what, "apply" | "query");
+        let ran = Ran {
+            what,
             place,
-            key,
-            caller,
-            config: &self.config,
             generation: self.generation,
-            stored,
-            undo: Vec::new(),
-            read: Vec::new(),
-            scans: BTreeMap::new(),
-            next_scan: 0,
-            logs: &mut self.logs,
+            fuel_limit: self.fuel_limit,
+            seed: seed(place),
+            input,
+            key: if has_client { &self.key } else { &[] },
+            caller: self.caller.as_deref().filter(|_| has_client),
+            config: &self.config,
         };
-        let result = work(&mut command).map(Response::into_vec);
-        let mut written = BTreeMap::new();
-        if result.is_err() {
+        let mut command = Command::new(&ran, stored, &mut self.logs);
+        let result = {
+            let mut context = Context::new(Backend::new(&mut command), None);
+            let prepared = if has_client { self.layout.prepare(&mut context) } else { Ok(()) };
+            prepared.and_then(|()| work(&mut context)).map(Response::into_vec)
+        };
+        let effects = if result.is_ok() {
+            command.commit()
+        } else {
             command.undo();
-        } else if self.record.is_some() {
-            let value = |key: &Vec<u8>| command.stored.get(key).cloned();
-            written = command.undo.iter().map(|(key, _)| (key.clone(), value(key))).collect();
-        }
+            Effects::default()
+        };
         if let Some(record) = &mut self.record {
-            let ran = Ran {
-                what,
-                place,
-                generation: self.generation,
-                seed: seed(place),
-                input,
-                key,
-                caller,
-                config: &self.config,
-            };
-            record.ran(&ran, &result, &written);
+            record.ran(&ran, &result, &effects);
         }
+        let pending =
+            self.wake_times.remove(&self.slot).filter(|_| what != "wake" || result.is_err());
+        if let Some(time_ms) = pending.into_iter().chain(effects.wake_ms).min() {
+            self.wake_times.insert(self.slot, time_ms);
+        }
+        self.events.extend(effects.events);
         result
     }
 }
@@ -279,7 +306,9 @@ impl<M: StateMachine + Migrate> TestHost<M> {
         self.log_index += 1;
         let request = migration.request();
         let request = request.as_bytes();
-        self.run("migrate", 0, request, |host| native::migrate::<M>(host, migration)).map(drop)
+        let migrate =
+            |context: &mut Context<'_>| M::migrate(context, migration).map(|()| Response::empty());
+        self.run("migrate", 0, request, migrate).map(drop)
     }
 }
 
@@ -322,138 +351,5 @@ fn read<F: Decode<T>, T>(bytes: &[u8]) -> T {
 impl<M: StateMachine> Default for TestHost<M> {
     fn default() -> Self {
         Self::new()
-    }
-}
-
-/// Bytes that look random and differ for every command (SplitMix64 over its coordinates).
-fn seed(Place { slot, log_index, position, .. }: Place) -> [u8; 32] {
-    let mut state = log_index.rotate_left(32) ^ (u64::from(slot) << 32 | u64::from(position));
-    let mut bytes = [0; 32];
-    for part in bytes.chunks_exact_mut(8) {
-        state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = (state ^ (state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        part.copy_from_slice(&(mixed ^ (mixed >> 31)).to_le_bytes());
-    }
-    bytes
-}
-
-/// One running command: it writes in place and keeps what it needs to take that back.
-struct Command<'a> {
-    place: Place,
-    key: &'a [u8],
-    caller: Option<&'a str>,
-    config: &'a [u8],
-    generation: u64,
-    stored: &'a mut KeySpace,
-    /// Each key written and its value before, in the order of the writes.
-    undo: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// The keys of the rows that it has scanned.
-    read: Vec<u8>,
-    /// The rows still to come of each open scan.
-    scans: BTreeMap<u32, IntoIter<OwnedRow>>,
-    next_scan: u32,
-    logs: &'a mut Vec<(Level, String)>,
-}
-
-impl Command<'_> {
-    fn undo(self) {
-        for (key, before) in self.undo.into_iter().rev() {
-            match before {
-                Some(value) => self.stored.insert(key, value),
-                None => self.stored.remove(&key),
-            };
-        }
-    }
-}
-
-fn check_key(key: &[u8]) {
-    assert!(key.len() <= MAX_KEY_LEN, "bad call: a key of {} bytes", key.len());
-}
-
-impl Host for Command<'_> {
-    fn place(&self) -> Place {
-        self.place
-    }
-
-    fn generation(&self) -> u64 {
-        self.generation
-    }
-
-    fn seed(&self) -> [u8; 32] {
-        seed(self.place)
-    }
-
-    fn key(&self) -> &[u8] {
-        self.key
-    }
-
-    fn caller(&self) -> Option<&str> {
-        self.caller
-    }
-
-    fn plugin_config(&self) -> &[u8] {
-        self.config
-    }
-
-    fn is_in_slot(&self, key: &[u8]) -> bool {
-        slot::shares_slot(self.key, &self.read, key)
-    }
-
-    fn get(&mut self, key: &[u8], value: &mut Vec<u8>) -> bool {
-        check_key(key);
-        let found = self.stored.get(key);
-        value.extend_from_slice(found.map_or(&[], Vec::as_slice));
-        found.is_some()
-    }
-
-    fn put(&mut self, key: &[u8], value: &[u8]) {
-        check_key(key);
-        assert!(value.len() <= MAX_VALUE_LEN, "bad call: a value of {} bytes", value.len());
-        let before = self.stored.insert(key.to_vec(), value.to_vec());
-        self.undo.push((key.to_vec(), before));
-    }
-
-    fn delete(&mut self, key: &[u8]) {
-        check_key(key);
-        let before = self.stored.remove(key);
-        self.undo.push((key.to_vec(), before));
-    }
-
-    fn scan_open(&mut self, range: &ScanRange<'_>) -> u32 {
-        check_key(range.start);
-        check_key(range.end.unwrap_or_default());
-        assert!(self.scans.len() < MAX_OPEN_SCANS, "bad call: more than {MAX_OPEN_SCANS} scans");
-        let end = range.end.map_or(Bound::Unbounded, Bound::Excluded);
-        let within = self.stored.range::<[u8], _>((Bound::Included(range.start), end));
-        let mut rows: Vec<_> = within.map(|(key, value)| (key.clone(), value.clone())).collect();
-        if range.reverse {
-            rows.reverse();
-        }
-        let handle = self.next_scan;
-        self.next_scan += 1;
-        self.scans.insert(handle, rows.into_iter());
-        handle
-    }
-
-    fn scan_next(&mut self, handle: u32, max_bytes: usize, rows: &mut Vec<u8>) {
-        let scan = self.scans.get_mut(&handle).expect("bad call: an unknown scan");
-        let start = rows.len();
-        while let Some((key, value)) = scan.as_slice().first() {
-            if rows.len() > start && rows.len() - start + row_len(key, value) > max_bytes {
-                return;
-            }
-            append_row(rows, key, value);
-            append_row(&mut self.read, key, &[]);
-            scan.next();
-        }
-    }
-
-    fn scan_close(&mut self, handle: u32) {
-        self.scans.remove(&handle).expect("bad call: an unknown scan");
-    }
-
-    fn log(&mut self, level: Level, message: &str) {
-        self.logs.push((level, message.to_owned()));
     }
 }

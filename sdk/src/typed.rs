@@ -8,7 +8,9 @@
 
 use std::marker::PhantomData;
 
-use crate::{Context, Failure, Migrate, Migration, QueryContext, Response, StateMachine, codes};
+use crate::{
+    Context, Failure, Migrate, Migration, QueryContext, Response, StateMachine, Wake, codes,
+};
 
 /// Reads `T` from bytes in some format.
 pub trait Decode<T> {
@@ -121,6 +123,16 @@ impl<M: TypedMachine> StateMachine for Typed<M> {
 impl<M: Migrate> Migrate for Typed<M> {
     fn migrate(context: &Context<'_>, migration: &Migration<'_>) -> Result<(), Failure> {
         M::migrate(context, migration)
+    }
+}
+
+impl<M: Wake> Wake for Typed<M> {
+    fn wake(context: &Context<'_>) -> Result<(), Failure> {
+        M::wake(context)
+    }
+
+    fn wake_after_failure(context: &Context<'_>) -> Result<(), Failure> {
+        M::wake_after_failure(context)
     }
 }
 

@@ -31,3 +31,13 @@ impl Values {
         })
     }
 }
+
+/// Appends one result of `get_many`. `get` appends the value and says whether there is one.
+pub(crate) fn append(values: &mut Vec<u8>, get: impl FnOnce(&mut Vec<u8>) -> bool) {
+    let start = values.len() + 4;
+    values.extend_from_slice(&ABSENT.to_le_bytes());
+    if get(values) {
+        let len = (values.len() - start) as u32;
+        values[start - 4..start].copy_from_slice(&len.to_le_bytes());
+    }
+}

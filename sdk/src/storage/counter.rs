@@ -1,7 +1,7 @@
 //! A number.
 
 use super::space::{Kind, Space};
-use crate::{Context, Failure, QueryContext, codes};
+use crate::{Context, Failure, QueryContext, Row, codes};
 
 /// Log indexes have 43 bits, so ids stay below 2^53, where JSON numbers are exact.
 const IDS_PER_INDEX: u64 = 1 << 10;
@@ -78,5 +78,15 @@ impl Counter {
         })?;
         self.set(context, changed)?;
         Ok(changed)
+    }
+
+    /// For a [gradual step](crate::Step::gradual): the changed value of a stored row if it is
+    /// this counter, for any routing key, and else `None`.
+    pub fn convert(
+        &self,
+        row: Row<'_>,
+        change: impl FnOnce(u64) -> Result<u64, Failure>,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        self.space.convert(row, change)
     }
 }

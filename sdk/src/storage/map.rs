@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 
 use super::space::{Kind, Space};
 use super::{Key, KeyBytes, Range, Value};
-use crate::{Context, Failure, QueryContext};
+use crate::{Context, Failure, QueryContext, Row};
 
 /// A map from `K` to `V`, sorted by key. Its layout and its failures are those of
 /// [`storage`](crate::storage).
@@ -81,5 +81,15 @@ impl<K: Key, V: Value> Map<K, V> {
     /// A scan in the order of the keys, to be narrowed and iterated over.
     pub fn scan<'c, 'h>(&self, context: &'c QueryContext<'h>) -> Range<'c, 'h, K, V> {
         Range::new(self.space, context)
+    }
+
+    /// For a [gradual step](crate::Step::gradual): the changed value of a stored row if it is
+    /// an entry of this map, for any routing key, and else `None`.
+    pub fn convert<A: Value, B: Value>(
+        &self,
+        row: Row<'_>,
+        change: impl FnOnce(A) -> Result<B, Failure>,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        self.space.convert(row, change)
     }
 }

@@ -53,6 +53,9 @@
 //! | [`Agenda`] | `0x05`, name | `u64` time, and perhaps the item, before which there is nothing |
 //! | [`Agenda`] | `0x05`, name, `u64` time, item | nothing |
 //! | any, `per_key` | `0x06`, routing key, then as above | as above |
+//! | [`Timers`](crate::Timers) | the `Map` `raftkv:timers`: routing key, name | `u64` time, `u64` delay of the last retry |
+//! | `Timers` | the `Agenda` `raftkv:timers`, of routing key and name | as above |
+//! | `Timers` | `0x07`, `raftkv:timers` | after a failure, the `u8` number of timers to fire one by one |
 //!
 //! Names and routing keys are encoded as [`Key`]s, so that none is the beginning of another.
 //! Two collections of one kind must have different names; of different kinds, they may share one. A
@@ -85,3 +88,5 @@ pub use range::{Entries, Range};
 pub(crate) use space::has_rows;
 pub use space::routing_keys;
 pub use value::Value;
+
+pub use crate::timers::is_timer_row;

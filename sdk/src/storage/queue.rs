@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 
 use super::Value;
 use super::space::{Kind, Space};
-use crate::{Buffer, Context, Failure, QueryContext};
+use crate::{Buffer, Context, Failure, QueryContext, Row};
 
 /// A queue of `V`: what went in first comes out first. Each call reads and writes a fixed number of
 /// rows, however long the queue is. Its layout and its failures are those of
@@ -93,5 +93,18 @@ impl<V: Value> Queue<V> {
 
     fn key(&self, context: &QueryContext<'_>, position: u64) -> Result<Buffer, Failure> {
         self.space.key(context, &position)
+    }
+
+    /// For a [gradual step](crate::Step::gradual): the changed value of a stored row if it is
+    /// an item of this queue, for any routing key, and else `None`.
+    pub fn convert<A: Value, B: Value>(
+        &self,
+        row: Row<'_>,
+        change: impl FnOnce(A) -> Result<B, Failure>,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        if self.space.strip_prefix(row.key).is_some_and(<[u8]>::is_empty) {
+            return Ok(None);
+        }
+        self.space.convert(row, change)
     }
 }

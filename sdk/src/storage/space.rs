@@ -1,7 +1,7 @@
 //! Where a collection keeps its rows: the keys that begin with its kind and its name.
 
 use super::{Key, KeyBytes, Value};
-use crate::{Buffer, Context, Failure, MAX_KEY_LEN, MAX_VALUE_LEN, QueryContext, codes};
+use crate::{Buffer, Context, Failure, MAX_KEY_LEN, MAX_VALUE_LEN, QueryContext, Row, codes};
 
 /// The first byte of a collection's keys.
 #[derive(Clone, Copy, Debug)]
@@ -122,6 +122,34 @@ impl Space {
         key: &[u8],
         value: &impl Value,
     ) -> Result<(), Failure> {
+        context.put(key, &self.write_value(value)?);
+        Ok(())
+    }
+
+    /// The rest of a stored key after the collection's prefix, for any routing key.
+    pub(super) fn strip_prefix<'k>(&self, mut key: &'k [u8]) -> Option<&'k [u8]> {
+        if self.scope.is_some() {
+            key = key.strip_prefix(&[PER_KEY])?;
+            Vec::<u8>::decode_key(&mut key)?;
+        }
+        key = key.strip_prefix(&[self.kind as u8])?;
+        (Vec::<u8>::decode_key(&mut key)? == self.name.as_bytes()).then_some(key)
+    }
+
+    /// The changed value of a stored row, if it is one of the collection.
+    pub(super) fn convert<A: Value, B: Value>(
+        &self,
+        row: Row<'_>,
+        change: impl FnOnce(A) -> Result<B, Failure>,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        if self.strip_prefix(row.key).is_none() {
+            return Ok(None);
+        }
+        Ok(Some(self.write_value(&change(self.read_value(row.value)?)?)?.to_vec()))
+    }
+
+    #[inline]
+    fn write_value(&self, value: &impl Value) -> Result<Buffer, Failure> {
         let mut bytes = Buffer::new();
         value.encode_value(&mut bytes).map_err(|problem| {
             Failure::new(codes::UNWRITABLE, format!("a value of `{}`: {problem}", self.name))
@@ -130,8 +158,7 @@ impl Space {
             let message = format!("a value of `{}` has {} bytes, too many", self.name, bytes.len());
             return Err(Failure::new(codes::TOO_LONG, message));
         }
-        context.put(key, &bytes);
-        Ok(())
+        Ok(bytes)
     }
 
     /// Reads what follows the prefix in a stored key.

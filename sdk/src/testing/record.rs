@@ -6,9 +6,12 @@
 //! ```text
 //! machine NAME                          the type of the state machine
 //! row SLOT KEY VALUE|-                  the test itself changed what is stored
-//! apply|query|migrate SLOT INDEX TIME POSITION SEED INPUT ROUTING-KEY CALLER|- GENERATION CONFIG
+//! fuel LIMIT                            it set the fuel limit of the calls that follow
+//! apply|query|migrate|wake SLOT INDEX TIME POSITION SEED INPUT ROUTING-KEY CALLER|- GENERATION CONFIG
 //! ok RESPONSE  or  failed CODE MESSAGE  what that came to
 //! wrote KEY VALUE|-                     each key that it wrote, in order
+//! emitted TOPIC DATA                    each event, in order
+//! armed TIME                            the earliest wake that it asked for, if any
 //! done
 //! ```
 //!
@@ -21,7 +24,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use super::KeySpace;
+use super::{Effects, KeySpace};
 use crate::{Failure, Place};
 
 /// The environment variable with the folder that records go to; without it there are none.
@@ -39,6 +42,7 @@ pub(super) struct Ran<'a> {
     pub(super) what: &'static str,
     pub(super) place: Place,
     pub(super) generation: u64,
+    pub(super) fuel_limit: u64,
     pub(super) seed: [u8; 32],
     pub(super) input: &'a [u8],
     pub(super) key: &'a [u8],
@@ -77,12 +81,16 @@ impl Record {
         self.write(&lines);
     }
 
-    /// Notes what ran, what it came to, and what is stored under the keys it wrote.
+    pub(super) fn note_fuel_limit(&mut self, fuel: u64) {
+        self.write(&format!("fuel {fuel}\n"));
+    }
+
+    /// Notes what ran, its result and its effects.
     pub(super) fn ran(
         &mut self,
         ran: &Ran<'_>,
         result: &Result<Vec<u8>, Failure>,
-        written: &BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+        effects: &Effects,
     ) {
         let Place { log_index, time_ms, slot, position } = ran.place;
         let (seed, input, key) = (hex(&ran.seed), hex(ran.input), hex(ran.key));
@@ -100,13 +108,19 @@ impl Record {
             }
         };
         let known = self.known.entry(slot).or_default();
-        for (key, value) in written {
+        for (key, value) in &effects.written {
             let shown = value.as_deref().map_or_else(|| "-".to_owned(), hex);
             lines += &format!("wrote {} {shown}\n", hex(key));
             match value {
                 Some(value) => known.insert(key.clone(), value.clone()),
                 None => known.remove(key),
             };
+        }
+        for event in &effects.events {
+            lines += &format!("emitted {} {}\n", hex(&event.topic), hex(&event.data));
+        }
+        if let Some(time_ms) = effects.wake_ms {
+            lines += &format!("armed {time_ms}\n");
         }
         self.write(&(lines + "done\n"));
     }

@@ -5,7 +5,7 @@
 
 pub(super) fn shares_slot(own_key: &[u8], read: &[u8], key: &[u8]) -> bool {
     let was_read = |part: &[u8]| part.is_empty() || read.windows(part.len()).any(|at| at == part);
-    // A migration has no key. Stored keys escape their zero bytes.
+    // A migration or wake has no key. Stored keys escape their zero bytes.
     own_key.is_empty()
         || tag(own_key) == tag(key)
         || tag(key).split(|byte| *byte == 0).all(was_read)
