@@ -8,4 +8,4 @@ pub mod protocol;
 
 pub use machine::KeyValue;
 
-raft_kv_sdk::plugin!(KeyValue, name: "kv", instances: reuse);
+raft_kv_sdk::plugin!(KeyValue, wake, name: "kv", instances: reuse);

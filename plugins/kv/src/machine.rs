@@ -31,10 +31,13 @@ mod number;
 mod row;
 
 use raft_kv_sdk::{
-    Buffer, Context, Failure, MAX_KEY_LEN, MAX_VALUE_LEN, QueryContext, Response, StateMachine,
+    Buffer, Context, Failure, MAX_KEY_LEN, MAX_TOPIC_LEN, MAX_VALUE_LEN, QueryContext, Response,
+    StateMachine, Wake,
 };
 
-use crate::protocol::{Command, Malformed, PageWriter, Put, Query, Scan, failure, version};
+use crate::protocol::{
+    Command, EventKind, Malformed, PageWriter, Put, Query, Scan, failure, version,
+};
 use expiry::Expiry;
 use row::{MAX_HEADER_LEN, Row, Value};
 
@@ -68,6 +71,12 @@ impl StateMachine for KeyValue {
     }
 }
 
+impl Wake for KeyValue {
+    fn wake(context: &Context<'_>) -> Result<(), Failure> {
+        expiry::sweep(context)
+    }
+}
+
 #[inline(never)]
 fn apply_any(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
     let mut expiry = Expiry::default();
@@ -75,12 +84,12 @@ fn apply_any(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure>
         Command::Atomic(atomic) => atomic::run(context, &mut expiry, &atomic),
         command => write(context, &mut expiry, &command),
     }?;
-    expiry.finish(context)?;
+    expiry.finish(context);
     Ok(response)
 }
 
 /// Carries out a command that writes one key.
-#[inline]
+#[inline(always)]
 fn write(
     context: &Context<'_>,
     expiry: &mut Expiry,
@@ -125,7 +134,7 @@ fn next_version(context: &Context<'_>) -> Result<u64, Failure> {
     version::pack(context.log_index(), context.position()).ok_or_else(entry_too_long)
 }
 
-/// Stores a value, and leaves alone what else is stored under its key.
+/// Stores a value and emits it, and leaves alone what else is stored under its key.
 #[inline(always)]
 fn store(context: &Context<'_>, key: &[u8], value: &Value<'_>) {
     let mut stored = Buffer::new();
@@ -135,6 +144,18 @@ fn store(context: &Context<'_>, key: &[u8], value: &Value<'_>) {
     }
     value.write(&mut stored);
     context.put(key, &stored);
+    // The kind replaces the header's last byte, which saves a copy of the value.
+    let kind_at = stored.len() - value.bytes.len() - 1;
+    stored[kind_at] = EventKind::Put as u8;
+    emit(context, key, &stored[kind_at..]);
+}
+
+/// Only a raw command can write a key that is too long for a topic. Such a key has no events.
+#[inline(always)]
+fn emit(context: &Context<'_>, key: &[u8], data: &[u8]) {
+    if key.len() <= MAX_TOPIC_LEN {
+        context.emit(key, data);
+    }
 }
 
 /// Removes a key's value, and leaves alone what else is stored under the key. `row` is what is
@@ -200,8 +221,10 @@ fn delete(
             context.delete(key);
             true
         }
-        _ => false,
+        _ => return Ok([0].into()),
     };
+    let kind = if existed { EventKind::Delete } else { EventKind::Expire };
+    emit(context, key, &[kind as u8]);
     Ok([u8::from(existed)].into())
 }
 

@@ -148,15 +148,16 @@ fn an_empty_command_holds_and_a_malformed_one_fails() {
 }
 
 #[test]
-fn long_keys_count_towards_what_a_command_reads_of_expired_values() {
+fn a_command_emits_each_of_its_writes_and_leaves_expired_values_to_wakes() {
     let mut store = Store::new();
     for number in 0..200_u8 {
         put_for(&mut store, &[number; 60_000], b"", 1_000);
     }
     store.advance_ms(2_000);
+    store.take_events();
     let put = Put { key: b"k", value: b"", expected: None, ttl_ms: Some(1_000) };
     let puts: Vec<_> = (0..100).map(|_| AtomicOperation::Write(Command::Put(put))).collect();
     run(&mut store, &[], &puts).expect("it succeeds");
     let left = store.stored().keys().filter(|key| key.len() == 60_000).count();
-    assert_eq!(left, 60, "16 MiB are the keys of 140 values, read twice");
+    assert_eq!((left, store.events().len()), (200, 100));
 }

@@ -5,7 +5,8 @@ mod common;
 use std::collections::BTreeSet;
 
 use common::{
-    ALL, Store, delete, entry, get, keys, put, put_command, put_expecting, put_for, scan_page,
+    ALL, Store, activate, delete, entry, get, keys, put, put_command, put_expecting, put_for,
+    run_for, scan_page,
 };
 use raft_kv_plugin_kv::protocol::{
     Command, Put, Query, Scan, ScanPage, decode_expiring, decode_get, failure, version,
@@ -61,8 +62,8 @@ fn the_last_put_alone_decides_how_long_a_value_lives() {
     assert_eq!(ttl_of(&mut store, b"k"), None);
     put_for(&mut store, b"l", b"short", SECOND);
     put_for(&mut store, b"l", b"long", 10 * SECOND);
-    store.advance_ms(5 * SECOND);
-    // Whoever puts next finds the entries of what was replaced.
+    // A wake finds the entry of the value that was replaced.
+    run_for(&mut store, 5 * SECOND);
     put_for(&mut store, b"m", b"", SECOND);
     assert_eq!(keys(&mut store), [b"k", b"l", b"m"]);
     store.advance_ms(5 * SECOND);
@@ -82,68 +83,56 @@ fn a_time_to_live_without_end_is_no_overflow() {
 }
 
 #[test]
-fn puts_remove_what_is_over_a_few_at_a_time() {
+fn close_deadlines_share_a_wake_and_a_distant_one_costs_few() {
     let mut store = Store::new();
-    for number in 0..20_u8 {
+    for number in 1..=20_u8 {
         put_for(&mut store, &[b'k', number], b"v", SECOND + u64::from(number));
     }
-    assert_eq!(store.stored().len(), 61, "values, entries, pointers and the head");
-    store.advance_ms(2 * SECOND);
-    put_for(&mut store, b"x", b"", SECOND);
-    assert_eq!(store.stored().len(), 61 - 6 + 3);
-    assert!(!store.stored().contains_key(&b"k\x00"[..]), "the oldest goes first");
-    put(&mut store, b"y", b"");
-    assert_eq!(store.stored().len(), 61 - 6 + 4, "who has no time to live does not pay");
-    for _ in 0..9 {
-        put_for(&mut store, b"x", b"", SECOND);
+    put_for(&mut store, b"distant", b"v", 9_999 * SECOND);
+    put_for(&mut store, b"never", b"v", u64::MAX);
+    let mut wakes = Vec::new();
+    while let Some(time_ms) = store.wake_time_ms() {
+        let ahead_ms = time_ms - store.time_ms();
+        run_for(&mut store, ahead_ms);
+        wakes.push((time_ms, store.stored().len()));
     }
-    let left: Vec<Vec<u8>> = store.stored().keys().cloned().collect();
-    let now = 2 * SECOND;
-    let (head, pointer) = (entry(u64::MAX, b""), entry(u64::MAX, b"x"));
-    assert_eq!(left, [b"x".to_vec(), b"y".to_vec(), entry(now + SECOND, b"x"), head, pointer]);
-}
-
-/// Where the next put begins to look.
-fn progress(store: &mut Store) -> Option<u64> {
-    let stored = store.stored().get(&entry(u64::MAX, b""))?;
-    Some(u64::from_le_bytes(*stored[16..].first_chunk().expect("a time")))
+    assert_eq!(wakes, [(1_250, 6), (60 * SECOND, 6), (9_999 * SECOND, 3), (10_020 * SECOND, 3)]);
 }
 
 #[test]
-fn the_index_is_gone_through_from_where_the_last_put_ended() {
-    let mut store = Store::new();
-    for number in 0..20_u8 {
-        put_for(&mut store, &[b'k', number], b"v", SECOND + u64::from(number));
+fn a_wake_is_bounded_by_rows_bytes_and_fuel_and_removes_at_least_one_value() {
+    for (key_len, value_len, fuel, removed) in [
+        (2, 1, 100_000_000, 493),
+        (2, 1, 100_000, 4),
+        (2, 1, 1, 1),
+        (1 << 16, 1, 100_000_000, 1),
+        (2, 8 << 20, 100_000_000, 1),
+    ] {
+        let mut store = Store::new();
+        store.set_fuel_limit(fuel);
+        for number in 0..removed + 2_u16 {
+            let key = number.to_be_bytes().repeat(key_len / 2);
+            put_for(&mut store, &key, &vec![0; value_len], SECOND);
+        }
+        store.advance_ms(SECOND);
+        store.wake().expect("a wake succeeds");
+        assert_eq!(store.stored().len(), 7, "{key_len} and {value_len} bytes, {fuel} fuel");
+        run_for(&mut store, 0);
+        assert!(store.stored().is_empty());
     }
-    assert_eq!(progress(&mut store), Some(SECOND), "the first deadline");
-    store.advance_ms(9 * SECOND);
-    put_for(&mut store, b"x", b"", SECOND);
-    assert_eq!(progress(&mut store), Some(SECOND + 2), "two are gone");
-    for _ in 0..10 {
-        put_for(&mut store, b"x", b"", SECOND);
-    }
-    assert_eq!(progress(&mut store), Some(9 * SECOND), "all are");
-    // Also where nothing is over, and a key was deleted before its time.
-    put_for(&mut store, b"keeps the head", b"", 9 * SECOND);
-    delete(&mut store, b"x");
-    store.advance_ms(99);
-    put_for(&mut store, b"x", b"", SECOND);
-    assert_eq!(progress(&mut store), Some(9 * SECOND), "that would not be worth a write");
-    store.advance_ms(1);
-    put_for(&mut store, b"x", b"", SECOND);
-    assert_eq!(progress(&mut store), Some(9 * SECOND + 100));
 }
 
 /// What is removed leaves marks in a real store, which a scan has to pass until that is compacted.
 #[test]
-fn no_put_passes_what_those_before_it_removed_however_many_end_at_once() {
+fn no_wake_passes_what_those_before_it_removed_however_many_end_at_once() {
     let mut store = Store::new();
     for number in 0..400_u16 {
         put_for(&mut store, &number.to_be_bytes(), b"v", SECOND);
     }
     store.advance_ms(2 * SECOND);
     let (mut marks, mut passed) = (BTreeSet::<Vec<u8>>::new(), 0);
-    for _ in 0..210 {
+    store.set_fuel_limit(100_000);
+    for _ in 0..100 {
         let next = match store.stored().get(&entry(u64::MAX, b"")) {
             Some(stored) => {
                 let (time, key) = stored[16..].split_first_chunk().expect("a time");
@@ -153,17 +142,18 @@ fn no_put_passes_what_those_before_it_removed_however_many_end_at_once() {
         };
         passed += marks.range(next..entry(2 * SECOND + 1, b"")).count();
         let before: Vec<Vec<u8>> = store.stored().keys().cloned().collect();
-        put_for(&mut store, b"x", b"", SECOND);
+        store.wake().expect("a wake succeeds");
         marks.extend(before.into_iter().filter(|key| !store.stored().contains_key(key)));
     }
-    assert_eq!(store.stored().len(), 4, "all are gone");
+    assert!(store.stored().is_empty());
     assert_eq!(passed, 0);
 }
 
 #[test]
 fn any_number_of_users_values_in_the_index_does_not_hold_it_up() {
     let mut store = Store::new();
-    // As many as one put looks at, then one whose key is too short for an entry, and many at one time.
+    store.set_fuel_limit(1);
+    // More than one wake looks at, then one whose key is too short for an entry, and many at one time.
     for number in 0..64 {
         put(&mut store, &entry(0, &[number]), b"mine");
     }
@@ -172,12 +162,10 @@ fn any_number_of_users_values_in_the_index_does_not_hold_it_up() {
         put(&mut store, &entry(SECOND, &[number]), b"mine");
     }
     put_for(&mut store, b"k", b"v", 2 * SECOND);
-    store.advance_ms(3 * SECOND);
-    for _ in 0..5 {
-        put_for(&mut store, b"x", b"", SECOND);
-    }
+    activate(&mut store);
+    run_for(&mut store, 100 * SECOND);
     assert!(!store.stored().contains_key(&b"k"[..]));
-    assert_eq!(keys(&mut store).len(), 266, "all of the user's are there");
+    assert_eq!(keys(&mut store).len(), 265, "all of the user's are there");
 }
 
 #[test]
@@ -188,8 +176,7 @@ fn progress_of_a_time_that_was_set_back_does_not_count() {
     store.stored().insert(entry(u64::MAX, b""), ahead);
     assert!(keys(&mut store).is_empty());
     put_for(&mut store, b"early", b"", SECOND);
-    store.advance_ms(20 * SECOND);
-    put_for(&mut store, b"x", b"", SECOND);
+    run_for(&mut store, SECOND);
     assert!(!store.stored().contains_key(&b"early"[..]));
 }
 
@@ -199,9 +186,12 @@ fn a_users_value_where_progress_is_kept_stays() {
     let key = entry(u64::MAX, b"");
     put(&mut store, &key, b"mine");
     put_for(&mut store, b"k", b"v", SECOND);
-    store.advance_ms(2 * SECOND);
-    put_for(&mut store, b"x", b"", SECOND);
-    assert!(!store.stored().contains_key(&b"k"[..]));
+    store.set_fuel_limit(1);
+    for number in 0..20 {
+        put_for(&mut store, &[number], b"v", u64::from(1 + number % 3) * SECOND);
+    }
+    run_for(&mut store, 3 * SECOND);
+    assert_eq!((store.stored().len(), store.wake_time_ms()), (1, None));
     assert_eq!(get(&mut store, &key).map(|(_, value)| value), Some(b"mine".to_vec()));
     assert!(delete(&mut store, &key));
     put_for(&mut store, b"x", b"", SECOND);
@@ -262,12 +252,12 @@ fn a_user_may_have_the_very_keys_of_the_index() {
     assert_eq!(ttl_of(&mut store, &key), Some(3 * SECOND));
     assert_eq!(get(&mut store, &key), Some((own, b"for a while".to_vec())));
     store.advance_ms(SECOND);
-    put_for(&mut store, b"x", b"", 10 * SECOND);
+    run_for(&mut store, 0);
     assert!(!store.stored().contains_key(&b"k"[..]), "removed by its entry");
     assert_eq!(get(&mut store, &key), Some((own, b"for a while".to_vec())));
     store.advance_ms(2 * SECOND);
     assert_eq!(get(&mut store, &key), None);
-    put_for(&mut store, b"x", b"", 10 * SECOND);
+    run_for(&mut store, 0);
     assert!(!store.stored().contains_key(&key));
 }
 
@@ -296,6 +286,7 @@ fn values_of_version_0_1_0_that_look_like_entries_are_values() {
     let stored = [&version::pack(9, 1).expect("it fits").to_le_bytes()[..], b"old"].concat();
     store.stored().insert(key.clone(), stored);
     store.advance_ms(2 * SECOND);
+    activate(&mut store);
     put_for(&mut store, b"x", b"", SECOND);
     assert_eq!(get(&mut store, &key).map(|(_, value)| value), Some(b"old".to_vec()));
     assert!(!is_expiring(&mut store, 2 * SECOND + 1));
@@ -350,6 +341,8 @@ fn a_failed_put_leaves_nothing_in_the_index() {
     assert_eq!(store.stored().len(), 1);
     put_for(&mut store, &long[1..], b"w", SECOND);
     assert_eq!(store.stored().len(), 5);
+    run_for(&mut store, SECOND);
+    assert_eq!(store.stored().len(), 1, "a key that is too long for a topic expires too");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 mod common;
 
-use common::{Store, delete, get, put, put_for};
+use common::{Store, delete, get, put, put_for, run_for};
 use raft_kv_plugin_kv::protocol::{
     Command, Incremented, Query, decode_get, decode_increment, failure,
 };
@@ -88,7 +88,6 @@ fn a_number_that_was_incremented_is_removed_by_the_entry_of_its_put() {
     let mut store = Store::new();
     put_for(&mut store, b"n", b"5", 1_000);
     assert_eq!(increment(&mut store, b"n", 1), Ok(6));
-    store.advance_ms(1_000);
-    put_for(&mut store, b"x", b"", 1);
+    run_for(&mut store, 1_000);
     assert!(!store.stored().contains_key(&b"n"[..]));
 }

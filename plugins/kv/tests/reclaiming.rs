@@ -4,7 +4,7 @@ mod common;
 
 use std::collections::BTreeMap;
 
-use common::{Store, delete, entry, get, keys, put, put_for};
+use common::{Store, activate, delete, entry, get, keys, put, put_for, run_for};
 use raft_kv_plugin_kv::protocol::{Atomic, AtomicOperation, Command, Put};
 
 const MONTH: u64 = 30 * 24 * 3_600_000;
@@ -25,10 +25,6 @@ fn old_progress(store: &mut Store) {
     store.stored().insert(entry(u64::MAX, b""), ending(1, 0, b""));
 }
 
-fn delete_absent(store: &mut Store, times: usize) {
-    assert!((0..times).all(|_| !delete(store, b"absent")));
-}
-
 #[test]
 fn refreshes_add_no_rows_even_between_puts_without_a_ttl() {
     let mut store = Store::new();
@@ -45,24 +41,11 @@ fn refreshes_add_no_rows_even_between_puts_without_a_ttl() {
 }
 
 #[test]
-fn a_delete_of_any_key_removes_32_expired_values() {
-    let mut store = Store::new();
-    for key in 0..64 {
-        put_for(&mut store, &[key], b"v", 10);
-    }
-    store.advance_ms(10);
-    delete_absent(&mut store, 1);
-    assert_eq!(store.stored().len(), 3 * 32 + 1);
-    delete_absent(&mut store, 1);
-    assert!(store.stored().is_empty());
-}
-
-#[test]
 fn the_surplus_entries_of_version_0_3_go_before_their_deadlines() {
     let mut store = Store::new();
     (0..320).for_each(|refresh| old_put(&mut store, b"k", MONTH + refresh));
     old_progress(&mut store);
-    delete_absent(&mut store, 11);
+    activate(&mut store);
     assert_eq!(store.stored().len(), 4);
     assert_eq!(get(&mut store, b"k"), Some((9 << 20, b"1".to_vec())));
     assert!(delete(&mut store, b"k"));
@@ -70,14 +53,20 @@ fn the_surplus_entries_of_version_0_3_go_before_their_deadlines() {
 }
 
 #[test]
-fn an_index_from_before_version_0_3_is_found_by_a_delete_or_a_minute_after_a_put() {
-    for is_deleted in [true, false] {
+fn an_index_from_before_version_0_3_is_found_at_once_or_a_minute_after_a_put_that_came_first() {
+    for is_overtaken in [true, false] {
         let mut store = Store::new();
         (1..9).for_each(|ends_ms| old_put(&mut store, b"old", ends_ms));
-        put_for(&mut store, b"new", b"v", MONTH);
-        store.advance_ms(if is_deleted { 0 } else { 60_000 });
-        delete(&mut store, if is_deleted { b"old" } else { b"any" });
+        old_put(&mut store, b"later", MONTH);
+        store.advance_ms(10);
+        if is_overtaken {
+            put_for(&mut store, b"new", b"v", 1000);
+        }
+        activate(&mut store);
+        run_for(&mut store, if is_overtaken { 60_250 } else { 0 });
         assert_eq!(store.stored().len(), 4);
+        run_for(&mut store, MONTH);
+        assert!(store.stored().is_empty());
     }
 }
 
@@ -89,6 +78,7 @@ fn what_version_0_3_leaves_after_a_rollback_is_reclaimed() {
     store.stored().retain(|key, _| key != b"deleted" && *key != entry(MONTH, b"deleted"));
     old_put(&mut store, b"refreshed", 2 * MONTH);
     old_progress(&mut store);
+    activate(&mut store);
     assert!(delete(&mut store, b"refreshed"));
     assert!(store.stored().is_empty());
 }
@@ -103,6 +93,7 @@ fn write_at_random(store: &mut Store, all: &[Vec<u8>], seed: u64, check: impl Fn
     };
     let mut model: BTreeMap<Vec<u8>, u64> =
         keys(store).into_iter().map(|key| (key, MONTH)).collect();
+    store.set_fuel_limit(200_000);
     for now_ms in (0..400).map(|step| step * 200) {
         store.set_time_ms(now_ms);
         model.retain(|_, ends_ms| *ends_ms > now_ms);
@@ -129,6 +120,9 @@ fn write_at_random(store: &mut Store, all: &[Vec<u8>], seed: u64, check: impl Fn
         }
         let atomic = Command::Atomic(Atomic::new(&[], &operations).expect("it is well-formed"));
         store.apply(&if count == 1 { last } else { atomic.encode() }).expect("it succeeds");
+        if below(2) == 0 {
+            store.wake().expect("a wake succeeds, early or late");
+        }
         assert!(keys(store).iter().eq(model.keys()), "seed {seed} at {now_ms} ms");
         check(store);
     }

@@ -1,19 +1,22 @@
 //! What the commands and queries of [`protocol`](crate::protocol) mean.
 //!
-//! A lease that has ended is as good as none. It stays stored until its lock is taken again, or until
-//! another command of the slot clears it away: every acquisition clears a few, found by the time they
-//! ended at, so that locks taken once do not stay for good.
+//! A lease that has ended is as good as none. A wake at its end removes it, and that write wakes the
+//! queries that wait for the lock.
 //!
 //! The leases form an array without gaps, so `held` reads them by position. A scan by name would have
 //! to skip the tombstone of every released lock.
 
 use raft_kv_sdk::storage::{Agenda, Counter, Map};
-use raft_kv_sdk::{Context, Failure, Json, QueryContext, TypedMachine, debug};
+use raft_kv_sdk::{Context, Failure, Json, QueryContext, TypedMachine, Wake};
 
-use crate::protocol::{Answer, Command, Held, Lease, MAX_NAME_LEN, MAX_TTL_MS, Query, failure};
+use crate::protocol::{
+    Answer, Change, Command, Held, Lease, MAX_NAME_LEN, MAX_TTL_MS, Query, failure,
+};
 
-/// How many ended leases one acquisition clears away.
-const CLEARED_AT_ONCE: usize = 8;
+/// The most leases that one wake ends.
+const ENDED_AT_ONCE: u64 = 64;
+/// The fuel that a wake allows for each, enough for the longest names.
+const LEASE_FUEL: u64 = 2_000_000;
 
 /// How many leases one query looks at.
 const MAX_LOOKED_AT: usize = 1_000;
@@ -61,6 +64,19 @@ impl TypedMachine for Locks {
     }
 }
 
+impl Wake for Locks {
+    fn wake(context: &Context<'_>) -> Result<(), Failure> {
+        let most = (context.fuel_limit() / LEASE_FUEL).clamp(1, ENDED_AT_ONCE);
+        for (_, lock) in BY_END.due(context, most as usize)? {
+            remove(context, &lock, Change::Expired)?;
+        }
+        if let Some((expires_ms, _)) = BY_END.first(context)? {
+            context.wake_at(expires_ms);
+        }
+        Ok(())
+    }
+}
+
 fn acquire(
     context: &Context<'_>,
     lock: &str,
@@ -74,9 +90,11 @@ fn acquire(
         let message = format!("{owner} holds the lock `{lock}` until {expires_ms}");
         return Err(Failure::new(failure::HELD, message));
     }
-    clear_ended(context)?;
+    // The wake for the previous lease may be late.
+    remove(context, lock, Change::Expired)?;
     let lease = Lease { owner, token: LAST_TOKEN.next_id(context)?, expires_ms };
     store(context, lock, &lease)?;
+    context.emit_event(lock, &Change::Acquired(lease.clone()))?;
     Ok(lease)
 }
 
@@ -89,7 +107,7 @@ fn renew(context: &Context<'_>, lock: &str, token: u64, ttl_ms: u64) -> Result<L
 
 fn release(context: &Context<'_>, lock: &str, token: u64) -> Result<(), Failure> {
     held_by(context, lock, token)?;
-    remove(context, lock)
+    remove(context, lock, Change::Released)
 }
 
 /// Lists from the last position down. A lease only ever moves down, so it cannot escape the cursor.
@@ -141,13 +159,16 @@ fn store(context: &Context<'_>, lock: &str, lease: &Lease) -> Result<(), Failure
         None => COUNT.add(context, 1)? - 1,
     };
     put(context, position, Held { lock: lock.to_owned(), lease: lease.clone() })?;
+    context.wake_at(lease.expires_ms);
     BY_END.insert(context, lease.expires_ms, lock)
 }
 
-/// Removes the lease of `lock`. The last lease fills the gap.
-fn remove(context: &Context<'_>, lock: &str) -> Result<(), Failure> {
+/// Removes the lease of `lock`, if it has one, and emits the reason. The last lease fills the gap.
+fn remove(context: &Context<'_>, lock: &str, reason: fn(Lease) -> Change) -> Result<(), Failure> {
     let Some(position) = POSITIONS.get(context, lock)? else { return Ok(()) };
-    BY_END.remove(context, get(context, position)?.lease.expires_ms, lock)?;
+    let lease = get(context, position)?.lease;
+    BY_END.remove(context, lease.expires_ms, lock)?;
+    context.emit_event(lock, &reason(lease))?;
     let last = COUNT.subtract(context, 1)?;
     if position != last {
         put(context, position, get(context, last)?)?;
@@ -164,14 +185,6 @@ fn get(context: &QueryContext<'_>, position: u64) -> Result<Held, Failure> {
 fn put(context: &Context<'_>, position: u64, entry: Held) -> Result<(), Failure> {
     POSITIONS.put(context, entry.lock.as_str(), &position)?;
     LEASES.put(context, &position, &Json(entry))
-}
-
-fn clear_ended(context: &Context<'_>) -> Result<(), Failure> {
-    for (_, lock) in BY_END.due(context, CLEARED_AT_ONCE)? {
-        debug!(context, "the lease of the lock `{lock}` has ended");
-        remove(context, &lock)?;
-    }
-    Ok(())
 }
 
 fn end(context: &Context<'_>, ttl_ms: u64) -> Result<u64, Failure> {

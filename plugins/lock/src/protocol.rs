@@ -96,6 +96,22 @@ pub enum Answer {
     },
 }
 
+/// An event, whose topic is the lock's name. In JSON, the lease with `"event": "acquired"` and so on.
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[serde(tag = "event", rename_all = "snake_case")]
+pub enum Change {
+    /// The lease began.
+    Acquired(Lease),
+    /// Its holder released it.
+    Released(Lease),
+    /// It was not renewed in time.
+    Expired(Lease),
+}
+
+impl raft_kv_sdk::Event for Change {
+    type Format = raft_kv_sdk::Json;
+}
+
 /// The codes that commands and queries fail with, beside those of the SDK.
 pub mod failure {
     /// Somebody holds the lock; the message says who and until when.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft_kv_plugin_lock::Locks;
 use raft_kv_plugin_lock::protocol::{
-    Answer, Command, Lease, MAX_NAME_LEN, MAX_TTL_MS, Query, failure,
+    Answer, Change, Command, Lease, MAX_NAME_LEN, MAX_TTL_MS, Query, failure,
 };
 use raft_kv_sdk::testing::TestHost;
 use raft_kv_sdk::{Failure, Random, Typed, codes};
@@ -189,10 +189,10 @@ fn ended_leases_do_not_stay() {
     let mut host = Host::new();
     for number in 0..100 {
         acquire(&mut host, &format!("lock-{number}"), "ann", 1).expect("it is free");
-        host.advance_ms(1);
     }
-    // The last lease, its position, its row in the agenda, where that begins, and the two counters.
-    assert_eq!(host.stored().len(), 6);
+    host.run_for_ms(1).expect("wakes succeed");
+    assert_eq!(host.stored().len(), 3, "the agenda's beginning and the two counters");
+    assert_eq!(host.wake_time_ms(), None);
 }
 
 /// Any commands at all, against a model: who holds a lock is whom the model says, and tokens go up.
@@ -205,6 +205,9 @@ fn a_lock_never_has_two_holders_and_tokens_go_up() {
         let mut tokens = BTreeSet::from([0]);
         for _ in 0..300 {
             host.advance_ms(random.below(20));
+            if random.below(3) == 0 {
+                host.wake().expect("a wake succeeds, early or late");
+            }
             let now = host.time_ms();
             model.retain(|_, lease| lease.expires_ms > now);
             let lock = ["a", "b", "c"][random.below(3) as usize].to_owned();
@@ -263,4 +266,32 @@ fn renewals_add_no_rows() {
         renew(&mut host, "a", token, MAX_TTL_MS).expect("it is held");
     }
     assert_eq!(host.stored().len(), rows);
+}
+
+#[test]
+fn each_lease_has_one_event_for_its_beginning_and_one_for_its_end() {
+    let mut host = Host::new();
+    let ann = acquire(&mut host, "door", "ann", 10).expect("it is free");
+    let renewed = renew(&mut host, "door", ann.token, 20).expect("it is held");
+    host.run_for_ms(30).expect("wakes succeed");
+    let bob = acquire(&mut host, "door", "bob", 10).expect("it is free");
+    // This acquisition overtakes the wake.
+    host.advance_ms(15);
+    let cy = acquire(&mut host, "door", "cy", 10).expect("it has ended");
+    release(&mut host, "door", cy.token).expect("it is held");
+    host.run_for_ms(100).expect("wakes succeed");
+    let events = host.take_events();
+    assert!(events.iter().all(|event| event.topic == b"door"));
+    assert_eq!(events[1].data, br#"{"event":"expired","owner":"ann","token":1,"expires_ms":20}"#);
+    let seen: Vec<(u64, Change)> =
+        events.iter().map(|event| (event.place.time_ms, event.decode())).collect();
+    let expected = [
+        (0, Change::Acquired(ann)),
+        (20, Change::Expired(renewed)),
+        (30, Change::Acquired(bob.clone())),
+        (45, Change::Expired(bob)),
+        (45, Change::Acquired(cy.clone())),
+        (45, Change::Released(cy)),
+    ];
+    assert_eq!(seen, expected);
 }

@@ -10,4 +10,4 @@ pub mod protocol;
 
 pub use machine::Messages;
 
-raft_kv_sdk::plugin!(raft_kv_sdk::Typed<Messages>, name: "queue");
+raft_kv_sdk::plugin!(raft_kv_sdk::Typed<Messages>, wake, name: "queue");

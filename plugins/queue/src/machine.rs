@@ -2,15 +2,18 @@
 //!
 //! Every message is in the heap by the time it becomes visible at, a new one by the time it was sent.
 //! So the first entry is the next message to deliver, whether it is new or comes again.
-//! Nothing has to happen at the deadline itself.
+//!
+//! While all of a queue's messages are hidden, it has a timer for the first. The timer's removal is the
+//! write that wakes waiting queries.
 
 use raft_kv_sdk::storage::{Counter, Map};
-use raft_kv_sdk::{Context, Failure, Json, QueryContext, TypedMachine};
+use raft_kv_sdk::{Context, Failure, Json, QueryContext, Timers, TypedMachine};
 use serde::{Deserialize, Serialize};
 
 use crate::heap;
 use crate::protocol::{
-    Command, MAX_BODY_LEN, MAX_RECEIVED, MAX_VISIBILITY_MS, Message, Query, Reply, Status, failure,
+    Change, Command, MAX_BODY_LEN, MAX_RECEIVED, MAX_VISIBILITY_MS, Message, Query, Reply, Status,
+    failure,
 };
 
 /// A message as it is stored.
@@ -26,6 +29,9 @@ const MESSAGES: Map<u64, Json<Stored>> = Map::per_key("messages");
 /// The id of the message sent last.
 const LAST_ID: Counter = Counter::per_key("last-id");
 
+/// The name of the timer; a longer one would not fit beside the longest routing key.
+const TIMER: &str = "due";
+
 /// The state machine.
 pub struct Messages;
 
@@ -37,14 +43,19 @@ impl TypedMachine for Messages {
     type Answer = Status;
 
     fn apply(context: &Context<'_>, command: Command) -> Result<Reply, Failure> {
-        match command {
+        let timer_ms = Self::timer(context, TIMER)?;
+        let was_ready =
+            timer_ms.is_none() && next_ms(context)?.is_some_and(|ms| ms <= context.time_ms());
+        let reply = match command {
             Command::Send { body, delay_ms } => send(context, body, delay_ms),
             Command::Receive { visibility_ms, max } => receive(context, visibility_ms, max),
             Command::Ack { id, delivery } => ack(context, id, delivery),
             Command::Extend { id, delivery, visibility_ms } => {
                 extend(context, id, delivery, visibility_ms)
             }
-        }
+        }?;
+        announce(context, timer_ms, was_ready)?;
+        Ok(reply)
     }
 
     fn query(context: &QueryContext<'_>, query: Query) -> Result<Status, Failure> {
@@ -52,6 +63,32 @@ impl TypedMachine for Messages {
             Query::Status => status(context),
         }
     }
+}
+
+impl Timers for Messages {
+    fn on_timer(context: &Context<'_>, _: &str) -> Result<(), Failure> {
+        announce(context, None, false)
+    }
+}
+
+/// Brings the timer up to date, and emits if the queue has become ready. It writes nothing if the timer
+/// is right, so that an empty `receive` wakes no other receiver.
+fn announce(context: &Context<'_>, timer_ms: Option<u64>, was_ready: bool) -> Result<(), Failure> {
+    let next_ms = next_ms(context)?;
+    let hidden_until_ms = next_ms.filter(|ms| *ms > context.time_ms());
+    if next_ms.is_some() && hidden_until_ms.is_none() && !was_ready {
+        context.emit_event(context.key(), &Change::Ready)?;
+    }
+    match hidden_until_ms {
+        unchanged if unchanged == timer_ms => Ok(()),
+        Some(time_ms) => Messages::set_timer(context, TIMER, time_ms),
+        None => Messages::cancel_timer(context, TIMER).map(drop),
+    }
+}
+
+/// When the first message is or becomes visible.
+fn next_ms(context: &QueryContext<'_>) -> Result<Option<u64>, Failure> {
+    Ok(heap::first(context)?.map(|(visible_ms, _)| visible_ms))
 }
 
 fn send(context: &Context<'_>, body: String, delay_ms: u64) -> Result<Reply, Failure> {
@@ -105,7 +142,7 @@ fn extend(
 fn status(context: &QueryContext<'_>) -> Result<Status, Failure> {
     Ok(Status {
         messages: heap::len(context)?,
-        next_ms: heap::first(context)?.map(|(visible_ms, _)| visible_ms),
+        next_ms: next_ms(context)?,
         now_ms: context.time_ms(),
     })
 }

@@ -99,6 +99,18 @@ pub struct Status {
     pub now_ms: u64,
 }
 
+/// An event, whose topic is the queue's name. In JSON, `{"event": "ready"}`.
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[serde(tag = "event", rename_all = "snake_case")]
+pub enum Change {
+    /// A message is visible, and none was before.
+    Ready,
+}
+
+impl raft_kv_sdk::Event for Change {
+    type Format = raft_kv_sdk::Json;
+}
+
 /// The codes that commands fail with, beside those of the SDK.
 pub mod failure {
     /// The message is not there: it was acknowledged, or never sent.

@@ -296,7 +296,34 @@ fn deliveries_and_extensions_add_no_rows() {
     for delivery in 1..100 {
         receive(&mut host, MAX_VISIBILITY_MS, 1);
         host.send(&Command::Extend { id, delivery, visibility_ms: 10 }).expect("it is the latest");
-        host.advance_ms(10);
+        host.run_for_ms(10).expect("wakes succeed");
     }
-    assert_eq!(host.stored().len(), rows);
+    assert_eq!(host.stored().len(), rows + 1, "the slot's timers remember their beginning");
+}
+
+#[test]
+fn a_queue_emits_whenever_it_becomes_ready_and_an_empty_receive_writes_nothing() {
+    for queue in [b"mail".to_vec(), vec![b'q'; 1 << 16]] {
+        let mut host = Host::new();
+        host.set_key(&queue[..]);
+        send_later(&mut host, "delayed", 10);
+        let before = host.stored().clone();
+        assert_eq!(receive(&mut host, 100, 1), []);
+        assert_eq!(*host.stored(), before);
+        host.run_for_ms(20).expect("wakes succeed");
+        assert_ne!(*host.stored(), before, "only a write wakes waiting queries");
+        send(&mut host, "ready already");
+        receive(&mut host, 30, 1);
+        receive(&mut host, 40, 1);
+        ack(&mut host, 1, 1).expect("it was received");
+        host.run_for_ms(50).expect("wakes succeed");
+        receive(&mut host, 40, 1);
+        extend(&mut host, 2, 2, 0).expect("it is the latest");
+        ack(&mut host, 2, 2).expect("it is the latest");
+        host.run_for_ms(100).expect("wakes succeed");
+        send(&mut host, "new");
+        let events = host.take_events();
+        assert!(events.iter().all(|one| one.topic == queue && one.data == br#"{"event":"ready"}"#));
+        assert_eq!(Vec::from_iter(events.iter().map(|one| one.place.time_ms)), [10, 60, 70, 170]);
+    }
 }

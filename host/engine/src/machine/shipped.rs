@@ -5,9 +5,13 @@ use crate::{storage::PluginId, wasm::ModuleHash};
 /// The key-value store, the plugin of every cluster that names no other.
 pub static DEFAULT_PLUGIN: &[u8] = include_bytes!("../../../../plugins/dist/kv.wasm");
 
-/// The name and the module of each.
-pub static SHIPPED_PLUGINS: [(&str, &[u8]); 4] = [
+/// The key-value store without events and timers, for a cluster below feature level 3. It is never rebuilt.
+pub static BASE_PLUGIN: &[u8] = include_bytes!("../../../../plugins/dist/kv-0.4.0.wasm");
+
+/// The name and the module of each, a plugin's newest version first.
+pub static SHIPPED_PLUGINS: [(&str, &[u8]); 5] = [
     ("kv", DEFAULT_PLUGIN),
+    ("kv", BASE_PLUGIN),
     ("lock", include_bytes!("../../../../plugins/dist/lock.wasm")),
     ("queue", include_bytes!("../../../../plugins/dist/queue.wasm")),
     ("ledger", include_bytes!("../../../../plugins/dist/ledger.wasm")),

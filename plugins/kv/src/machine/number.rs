@@ -39,9 +39,7 @@ pub(super) fn increment(
     // The index has its time already.
     let ends_ms = found.and_then(|value| value.ends_ms);
     super::store(context, key, &Value { version, ends_ms, bytes: &text });
-    let mut response = version.to_le_bytes().to_vec();
-    response.extend_from_slice(&after.to_le_bytes());
-    Ok(response.into())
+    Ok([version.to_le_bytes(), after.to_le_bytes()].as_flattened().into())
 }
 
 /// The number that a value is.

@@ -133,14 +133,13 @@ fn compare<'a>(reader: &mut Reader<'a>) -> Result<Compare<'a>, Malformed> {
     Ok(Compare { key, condition })
 }
 
+#[inline(always)]
 fn operation<'a>(reader: &mut Reader<'a>) -> Result<AtomicOperation<'a>, Malformed> {
     let len = reader.u32("length of an operation")?;
     let bytes = reader.bytes(len, "operation")?;
     match bytes {
         [GET, key @ ..] => Ok(AtomicOperation::Get { key }),
-        // None within another: looked at before it is decoded, so that depth costs nothing.
-        [tag @ super::request::ATOMIC, ..] => Err(Malformed::UnknownTag(*tag)),
-        bytes => Command::decode(bytes).map(AtomicOperation::Write),
+        bytes => Command::decode_single(bytes).map(AtomicOperation::Write),
     }
 }
 

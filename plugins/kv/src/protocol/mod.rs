@@ -30,6 +30,7 @@
 //! first flag of each, and no version whose highest bit is set.
 
 mod atomic;
+mod event;
 mod malformed;
 mod reader;
 mod request;
@@ -39,6 +40,7 @@ mod tests;
 pub mod version;
 
 pub use atomic::{Atomic, AtomicOperation, AtomicOutcome, Compare, Condition, decode_atomic};
+pub use event::{EventKind, decode_event};
 pub use malformed::Malformed;
 pub use request::{Command, Put, Query, Scan};
 pub(crate) use response::HAS_TIME;

@@ -7,7 +7,7 @@ const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const COMPARE_AND_DELETE: u8 = 3;
 const INCREMENT: u8 = 4;
-pub(super) const ATOMIC: u8 = 5;
+const ATOMIC: u8 = 5;
 pub(super) const GET: u8 = 16;
 const SCAN: u8 = 17;
 const EXPIRING: u8 = 18;
@@ -167,6 +167,15 @@ impl<'a> Command<'a> {
     /// The command that `bytes` stand for.
     #[inline]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+        match bytes {
+            [ATOMIC, rest @ ..] => Atomic::decode(Reader::new(rest)).map(Self::Atomic),
+            _ => Self::decode_single(bytes),
+        }
+    }
+
+    /// Any command but an atomic one. It is inlined, because fuel limits the length of an atomic command.
+    #[inline(always)]
+    pub(super) fn decode_single(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
         match reader.u8("tag")? {
             PUT => {
@@ -193,7 +202,6 @@ impl<'a> Command<'a> {
                 let delta = reader.i64("number to add")?;
                 Ok(Self::Increment { key: reader.rest(), delta })
             }
-            ATOMIC => Ok(Self::Atomic(Atomic::decode(reader)?)),
             tag => Err(Malformed::UnknownTag(tag)),
         }
     }

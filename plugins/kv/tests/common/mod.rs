@@ -64,3 +64,14 @@ pub fn keys(store: &mut Store) -> Vec<Vec<u8>> {
 pub fn entry(ends_ms: u64, key: &[u8]) -> Vec<u8> {
     [&[0xff; 8], &ends_ms.to_be_bytes()[..], key].concat()
 }
+
+/// Lets time pass, with the wakes that the store asks for.
+pub fn run_for(store: &mut Store, ms: u64) {
+    store.run_for_ms(ms).expect("wakes succeed");
+}
+
+/// The wake that follows an activation, and those that it asks for at once.
+pub fn activate(store: &mut Store) {
+    store.wake().expect("a wake succeeds");
+    run_for(store, 0);
+}

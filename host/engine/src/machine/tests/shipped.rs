@@ -9,21 +9,22 @@ const ADVICE: &str = "run `make plugins` and commit plugins/dist";
 
 /// The SHA-256 of each version's module. A cluster refuses a second module under a version that it has,
 /// so the line of a released version never changes.
-const MODULES: [(&str, &str); 6] = [
+const MODULES: [(&str, &str); 7] = [
     // Released with commit fc02a1d.
     ("kv 0.3.0", "8accf5b66043e4abcd8bc7ee50109705958ff3372a5544e750f2b316b5476d2b"),
     // Released with commit 0d2f02e8.
     ("kv 0.3.1", "fd01d4719f4bab0e17e9771a55fcecef605fa3973c11f5d93a50e7a89a54f847"),
     ("kv 0.4.0", "9dffa358608eb85c53e5c2af317960d6d01fc32a6fc2ac1d39ea97741ff7ead3"),
-    ("lock 0.1.1", "ca4139c825cc8aee40c7d9512e71c2ec22b3af5b23ffe0467d7297dd1422cbc3"),
-    ("queue 0.1.1", "31c75f10c4c2c21cf2c5c4669d9b4fd37c372ac586feb74c909352876139da8e"),
-    ("ledger 0.1.1", "f2c2d1ff776143f8f1df552c65d439789b47a1f083203455f91389c658c73ce9"),
+    ("kv 0.5.0", "6a7ef73af64cdb56e240b3cc1a1a8a51beeda1b389114e86f5443a1cb2017ec3"),
+    ("lock 0.1.2", "a9c854e336995de3f3bd9cea0bb6153dbbac66da166f68983e7f62c96b4fad1f"),
+    ("queue 0.1.2", "3287ea89f0b9d5d549bca8568c9ac028555bc50380587beb743a6ac0060aeabe"),
+    ("ledger 0.1.1", "f0b873b308ebf8ad2591432a9abac943bfd6d514630ddcab3e398485173f73b1"),
 ];
 
 #[test]
 fn each_shipped_module_is_built_from_these_sources() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    for (name, module) in SHIPPED_PLUGINS {
+    for (name, module) in SHIPPED_PLUGINS.into_iter().filter(|(_, one)| *one != BASE_PLUGIN) {
         let (manifest, folder) =
             (check_module(module).unwrap().manifest, format!("plugins/{name}"));
         let mut script = process::Command::new(root.join("scripts/plugin-source-hash.sh"));
@@ -51,7 +52,8 @@ fn a_version_has_only_one_module() {
 }
 
 #[test]
-fn the_key_value_store_has_no_import_that_requires_a_feature_level() {
-    let info = check_module(DEFAULT_PLUGIN).unwrap();
+fn the_base_plugin_has_no_import_that_requires_a_feature_level() {
+    let info = check_module(BASE_PLUGIN).unwrap();
     assert!(!info.takes_config && !info.checks_slots && !info.takes_caller);
+    assert!(!info.takes_wakes && !info.emits);
 }

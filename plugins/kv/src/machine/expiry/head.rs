@@ -4,11 +4,12 @@
 //! has no head.
 //!
 //! Earlier versions kept neither a count nor pointers. So a *census* walks once over an index that they
-//! may have written to, a few rows with each write:
+//! may have written to, some rows with each wake:
 //! - Version 0.3 kept its progress in this row. It takes a head for progress in the future and replaces it
 //!   with its first TTL, so a census also follows a rollback.
-//! - Older versions left no such sign. A new head gets its census after [`CENSUS_AFTER_MS`], so that a slot
-//!   which is emptied again and again does not pass its tombstones each time.
+//! - Older versions left no such sign. So a wake that finds no head begins a census. A new head gets its
+//!   census no sooner than [`CENSUS_AFTER_MS`], so that a slot whose few values expire one by one does not
+//!   pass its tombstones each time.
 
 use raft_kv_sdk::{Buffer, Context};
 
@@ -24,6 +25,14 @@ pub(super) enum Census {
     DueAt(u64),
     Running,
     Done,
+}
+
+/// The content of the head's row.
+pub(super) enum Found {
+    Head(Head),
+    Nothing,
+    /// No head can be stored while it is there.
+    UsersValue,
 }
 
 /// Stored as `next_ms`, `entries` and `census` in little-endian `u64`s, and then `next_key`.
@@ -47,14 +56,14 @@ impl Head {
         Self { entries: 0, census: Census::Running, next_ms: 0, next_key: Buffer::new() }
     }
 
-    /// `None` if the slot has none. While a user's value is in its row, each command begins a census.
-    pub(super) fn read(context: &Context<'_>) -> Option<Self> {
+    pub(super) fn read(context: &Context<'_>) -> Found {
         let head = match Hidden::read(context, FIRST_KEY) {
-            Some(Hidden { ends_ms: None, .. }) => return None,
+            None => return Found::UsersValue,
+            Some(Hidden { ends_ms: None, .. }) => return Found::Nothing,
             Some(Hidden { ends_ms: MARK, bytes, .. }) => Self::decode(&bytes),
-            _ => None,
+            Some(_) => None,
         };
-        Some(head.unwrap_or_else(Self::uncounted))
+        Found::Head(head.unwrap_or_else(Self::uncounted))
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {

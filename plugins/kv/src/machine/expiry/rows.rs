@@ -147,12 +147,12 @@ pub(super) fn between<'c, 'h>(
     context: &'c QueryContext<'h>,
     from: Place<'_>,
     until_ms: u64,
-) -> raft_kv_sdk::Rows<'c, 'h> {
+) -> raft_kv_sdk::Scan<'c, 'h> {
     // The shortest key about the empty key comes first, and none shorter is an entry.
     let range = context.scan().prefix(&PREFIX).start(&key_at(from));
     match until_ms.checked_add(1) {
-        Some(end_ms) => range.end(&key_at((end_ms, FIRST_KEY))).rows(),
-        None => range.rows(),
+        Some(end_ms) => range.end(&key_at((end_ms, FIRST_KEY))),
+        None => range,
     }
 }
 
