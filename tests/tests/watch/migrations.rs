@@ -1,0 +1,127 @@
+//! The SDK's gradual steps and named timers, in built modules on a node.
+
+use std::{fs, ops::Range, path::Path, process::Command, time::Duration};
+
+use raft_kv_tests::{Node, NodeOptions, binary, cli, wait_for, workspace};
+
+const LIMIT: Duration = Duration::from_secs(300);
+/// The rows of one call, well within its fuel.
+const PAGE: u64 = 5000;
+
+/// Versions 1.0.0 to 3.0.0 of `fixtures/prices.rs`; none without a compiler for wasm32.
+fn build_versions() -> Option<Vec<Vec<u8>>> {
+    // The project stays, because a new one may have to compile the standard library.
+    let project = Path::new(env!("CARGO_TARGET_TMPDIR")).join("prices");
+    fs::create_dir_all(project.join("src")).unwrap();
+    let lock = fs::File::create(project.join("lock")).unwrap();
+    lock.lock().unwrap();
+    let build = |layout: u32, options: &str| {
+        let manifest = format!(
+            "package = {{ name = 'prices', version = '{layout}.0.0', edition = '2024' }}\n\
+             lib.crate-type = ['cdylib']\ndependencies.raft-kv-sdk.path = '{}'\n[workspace]\n",
+            workspace().join("sdk").display()
+        );
+        fs::write(project.join("Cargo.toml"), manifest).unwrap();
+        let source = include_str!("../../fixtures/prices.rs");
+        let export = format!("raft_kv_sdk::plugin!(Shop, {options} layout: LAYOUT_{layout});");
+        fs::write(project.join("src/lib.rs"), [source, &export].concat()).unwrap();
+        let mut tool = Command::new(binary("raft-kv-plugin"));
+        let output = tool.arg("build").current_dir(&project).output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let (code, error) = build(1, "");
+    if code == 3 {
+        assert!(error.contains("rustup target add wasm32-unknown-unknown"), "{error}");
+        return None;
+    }
+    assert!(code == 1 && error.contains("plugin!(Machine, wake)"), "{error}");
+    let modules = (1..=3).map(|layout| {
+        let (code, error) = build(layout, "wake,");
+        assert_eq!(code, 0, "{error}");
+        fs::read(project.join("target/prices.wasm")).unwrap()
+    });
+    Some(modules.collect())
+}
+
+fn client(node: &Node, line: &str) -> Result<(), String> {
+    let ran = cli::run(&node.endpoint(), line.split(' '));
+    if ran.code == 0 { Ok(()) } else { Err(ran.text() + &ran.stderr) }
+}
+
+fn post(node: &Node, target: &str, body: &[u8]) -> String {
+    let response = node.http().request("POST", target, body).unwrap();
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.text()
+}
+
+fn pages(items: Range<u64>, price: u64) -> impl Iterator<Item = String> {
+    let end = items.end;
+    items.step_by(PAGE as usize).map(move |from| format!("{from},{},{price}", end.min(from + PAGE)))
+}
+
+fn set(node: &Node, items: Range<u64>, price: u64) {
+    for page in pages(items, price) {
+        post(node, "/apply/shop", page.as_bytes());
+    }
+}
+
+fn count(node: &Node, items: Range<u64>, price: u64) -> u64 {
+    let count = |page: String| post(node, "/query/shop", page.as_bytes()).parse::<u64>().unwrap();
+    pages(items, price).map(count).sum()
+}
+
+fn wait_for_line(node: &Node, words: &str) {
+    wait_for(words, LIMIT, || node.stderr().contains(words).then_some(()));
+}
+
+/// Converts one slot from euros to cents, with a kill in the middle. All items but the first and the
+/// last cost 3 euros then.
+fn convert_with_a_restart(versions: &[Vec<u8>], items: u64) -> Node {
+    let mut node = NodeOptions::new().shards(1).plugin_module(versions[0].clone()).start();
+    for module in &versions[1..] {
+        post(&node, "/admin/plugin", module);
+    }
+    let (middle, last) = (items / 2, items - 1);
+    set(&node, 0..items, 3);
+    // Its conversion overflows, which holds the cursor there.
+    set(&node, middle..middle + 1, u64::MAX);
+    client(&node, "plugin activate prices 2.0.0").unwrap();
+    set(&node, last..items, 700);
+    assert_eq!(count(&node, 0..middle, 300), middle);
+    wait_for_line(&node, "the next row failed");
+
+    node.kill();
+    node.restart();
+    assert_eq!(count(&node, 0..middle, 300) + count(&node, middle + 1..last, 300), items - 2);
+    let refusal = client(&node, "plugin activate prices 3.0.0").unwrap_err();
+    assert!(refusal.contains("is still being converted to layout 2"), "{refusal}");
+
+    // The first timer panics. Neither it nor the conversion holds up the second.
+    post(&node, "/apply/shop", b"0");
+    post(&node, "/apply/shop", b"501");
+    wait_for("the second timer", LIMIT, || (count(&node, 0..1, 500) == 1).then_some(()));
+    wait_for_line(&node, "failed, and is retried in 1 s");
+
+    set(&node, middle..middle + 1, 300);
+    wait_for_line(&node, "is converted to layout 2");
+    assert_eq!((count(&node, 1..last, 300), count(&node, last..items, 700)), (items - 2, 1));
+    node
+}
+
+#[test]
+fn a_gradual_step_serves_survives_a_kill_and_is_rolled_back() {
+    let Some(versions) = build_versions() else { return };
+    let node = convert_with_a_restart(&versions, 4096);
+    client(&node, "plugin rollback prices").unwrap();
+    assert_eq!([3, 5, 7].map(|euros| count(&node, 0..4096, euros)), [4094, 1, 1]);
+}
+
+#[test]
+#[ignore = "long: converts 600,000 rows"]
+fn a_gradual_step_converts_a_slot_above_the_limit_of_a_switch() {
+    let node = convert_with_a_restart(&build_versions().unwrap(), 600_000);
+    let refusal = client(&node, "plugin rollback prices").unwrap_err();
+    assert!(refusal.contains("release the old form as a new layout"), "{refusal}");
+    client(&node, "plugin activate prices 3.0.0").unwrap();
+    assert_eq!(count(&node, 0..600_000, 300), 599_998);
+}
