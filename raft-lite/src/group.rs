@@ -290,6 +290,7 @@ impl Group {
         self.reads.ask(&mut self.replica, round.now);
         let answers = self.followers.reads.take_due(&mut self.replica, state_machine);
         self.send(answers, round);
+        self.followers.reads.announce_commit(&mut self.replica, state_machine);
         self.farewell.send(round);
         let hard_state = self.replica.hard_state();
         let ballot_changed =

@@ -239,6 +239,12 @@ pub trait StateMachine: Send + Sync {
         false
     }
 
+    /// Whether a follower of a group that is led here acts on its state without a read. It then hears of
+    /// each commit at once, and not with the next entry or heartbeat. Does not block.
+    fn announces_commits(&self, _group: GroupId) -> bool {
+        false
+    }
+
     /// The tenant of a group, which never changes. Asked when its replica starts. All tenants but the
     /// default one share [`TENANT_THREADS`](crate::TENANT_THREADS) more threads for each applier.
     fn tenant(&self, _group: GroupId) -> Tenant {

@@ -22,6 +22,10 @@ const MOST_WAITING: usize = 4096;
 pub(super) struct FollowerReads {
     /// Each has the index that must be applied before it leaves.
     waiting: Vec<eraftpb::Message>,
+    /// The last commit that was announced by a message of its own.
+    announced: u64,
+    /// The commit that is announced once it is applied.
+    unannounced: Option<u64>,
 }
 
 impl FollowerReads {
@@ -58,17 +62,37 @@ impl FollowerReads {
         due
     }
 
+    /// Tells followers with watchers of the log's last commit. Earlier commits travel with later entries.
+    pub(super) fn announce_commit(
+        &mut self,
+        replica: &mut Replica,
+        state_machine: &dyn StateMachine,
+    ) {
+        let log = &replica.node.raft.raft_log;
+        let is_wanted = replica.is_leader()
+            && state_machine.announces_commits(replica.group())
+            && !replica.is_suspended()
+            && log.committed > self.announced
+            && log.committed == log.last_index();
+        self.unannounced = is_wanted.then_some(log.committed);
+        if let Some(index) = self.unannounced.take_if(|index| *index <= log.applied) {
+            self.announced = index;
+            replica.node.raft.bcast_append();
+        }
+    }
+
     /// Has the applier wake the group if an answer waits. [`FollowerReads::has_due`] must follow: the
     /// applier publishes its index before it looks at the flag, so one of the two sees the other.
     pub(super) fn ask_for_wake(&self, shared: &GroupShared) {
-        if !self.waiting.is_empty() {
+        if !self.waiting.is_empty() || self.unannounced.is_some() {
             shared.wants_wake.store(true, Ordering::SeqCst);
             fence(Ordering::SeqCst);
         }
     }
 
     pub(super) fn has_due(&self, shared: &GroupShared) -> bool {
-        self.waiting.iter().any(|answer| answer.index <= shared.applied().0)
+        let answers = self.waiting.iter().map(|answer| answer.index);
+        answers.chain(self.unannounced).any(|index| index <= shared.applied().0)
     }
 }
 
