@@ -11,7 +11,7 @@
 //! 2. [`Routing`]: the routing table and the leaders.
 //! 3. [`Admission`]: limits and budgets.
 //! 4. [`RequestRouter`]: commands and queries for any plugin.
-//! 5. [`KvFront`], [`PluginKeeper`] and [`NodeAgent`], which do not know each other.
+//! 5. [`KvFront`], [`WatchFront`], [`WaitFront`], [`PluginKeeper`] and [`NodeAgent`], which do not know each other.
 //! 6. [`AdminFront`]: operations and views.
 
 mod access;
@@ -26,6 +26,9 @@ mod plugins;
 mod router;
 mod routing;
 mod view;
+mod waiting;
+mod wakes;
+mod watch;
 
 use std::{path::PathBuf, sync::Arc, time::Instant};
 
@@ -65,6 +68,11 @@ pub use router::{
     Request, RequestKind, RequestRouter, RequestTerms, ShardRequests, propose_together,
 };
 pub use routing::{KeyspaceRoute, LeaderRoute, Routing, RoutingTable};
+pub use waiting::*;
+pub use wakes::*;
+pub use watch::{
+    DEFAULT_PROGRESS, EventKind, WatchBatch, WatchEvent, WatchFront, WatchRequest, Watcher,
+};
 
 /// The plugin's response to one command or query.
 type Reply = Result<Bytes, ServiceError>;

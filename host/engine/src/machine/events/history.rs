@@ -1,0 +1,162 @@
+//! The recorded stretches of one keyspace, joined where one continues another.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use super::{EventPage, EventRead, Position, Stretch};
+use crate::{
+    storage::{Slot, SlotRange},
+    wasm::Events,
+};
+
+/// The memory of a chunk besides its events, with the spare room of its queues.
+const CHUNK_OVERHEAD: usize = 96;
+/// One read searches about this many bytes.
+const SEARCHED_BYTES: usize = 512 << 10;
+/// Segments that are kept without events after another took their place.
+const MAX_SPENT_SEGMENTS: usize = 256;
+
+/// The packed events of one stretch.
+struct Chunk {
+    to: Position,
+    events: Arc<[u8]>,
+}
+
+impl Chunk {
+    fn bytes(&self) -> usize {
+        CHUNK_OVERHEAD + self.events.len()
+    }
+}
+
+/// Invariant: `chunks` has all events of `slots` from `floor` to `end`, in order.
+struct Segment {
+    slots: Box<[SlotRange]>,
+    floor: Position,
+    end: Position,
+    is_kv: bool,
+    has_data: bool,
+    is_replaced: bool,
+    chunks: VecDeque<Chunk>,
+}
+
+impl Segment {
+    fn is_continued_by(&self, stretch: &Stretch<'_>) -> bool {
+        (self.end, &*self.slots, self.is_kv, self.has_data)
+            == (stretch.from, stretch.slots, stretch.is_kv, stretch.has_data)
+    }
+
+    /// The first slots of a read, as far as this segment answers it.
+    fn covers(&self, read: &EventRead) -> Option<SlotRange> {
+        if !(self.floor..self.end).contains(&read.from) || (read.with_data && !self.has_data) {
+            return None;
+        }
+        let own = self.slots.iter().find(|own| own.contains(read.slots.start))?;
+        Some(SlotRange { end: own.end.min(read.slots.end), ..read.slots })
+    }
+}
+
+#[derive(Default)]
+pub(super) struct History {
+    /// By their age.
+    segments: BTreeMap<u64, Segment>,
+    /// The newest segment for each first slot, of the node's own events and of copies.
+    newest: BTreeMap<(Slot, bool), u64>,
+    /// The segment of each chunk, the oldest chunk first.
+    arrivals: VecDeque<u64>,
+    bytes: usize,
+}
+
+impl History {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the bytes that it added.
+    pub(super) fn append(&mut self, stretch: &Stretch<'_>, events: Option<Arc<[u8]>>) -> usize {
+        let Some(first) = stretch.slots.first() else { return 0 };
+        let key = (first.start, stretch.is_copy);
+        let continued =
+            self.newest.get(&key).filter(|id| self.segments[id].is_continued_by(stretch));
+        let id = continued.copied().unwrap_or_else(|| self.begin_segment(key, stretch));
+        let segment = self.segments.get_mut(&id).expect("a newest segment is kept");
+        segment.end = stretch.to;
+        let Some(events) = events else { return 0 };
+        let chunk = Chunk { to: stretch.to, events };
+        let added = chunk.bytes();
+        segment.chunks.push_back(chunk);
+        self.arrivals.push_back(id);
+        self.bytes += added;
+        added
+    }
+
+    fn begin_segment(&mut self, key: (Slot, bool), stretch: &Stretch<'_>) -> u64 {
+        let id = self.segments.last_key_value().map_or(0, |(last, _)| last + 1);
+        if let Some(before) = self.newest.insert(key, id).and_then(|id| self.segments.get_mut(&id))
+        {
+            before.is_replaced = true;
+        }
+        let is_spent = |segment: &Segment| segment.is_replaced && segment.chunks.is_empty();
+        let mut spent = self.segments.values().filter(|segment| is_spent(segment)).count();
+        self.segments.retain(|_, segment| {
+            let goes = spent > MAX_SPENT_SEGMENTS && is_spent(segment);
+            spent -= usize::from(goes);
+            !goes
+        });
+        let segment = Segment {
+            slots: stretch.slots.into(),
+            floor: stretch.from,
+            end: stretch.from,
+            is_kv: stretch.is_kv,
+            has_data: stretch.has_data,
+            is_replaced: false,
+            chunks: VecDeque::new(),
+        };
+        self.segments.insert(id, segment);
+        id
+    }
+
+    /// Drops the oldest chunks until `wanted` bytes are free, or none is left. Returns the bytes freed.
+    pub(super) fn evict(&mut self, wanted: usize) -> usize {
+        let mut freed = 0;
+        while freed < wanted
+            && let Some(id) = self.arrivals.pop_front()
+        {
+            let segment = self.segments.get_mut(&id).expect("a segment with chunks is kept");
+            let chunk = segment.chunks.pop_front().expect("each arrival has a chunk");
+            segment.floor = chunk.to;
+            freed += chunk.bytes();
+            trim(&mut segment.chunks);
+        }
+        trim(&mut self.arrivals);
+        self.bytes -= freed;
+        freed
+    }
+
+    /// An empty page for a read, and the chunks that have its events.
+    pub(super) fn find(&self, read: &EventRead) -> Option<(EventPage, Vec<Arc<[u8]>>)> {
+        let mut segments = self.segments.values().rev();
+        let (segment, slots) =
+            segments.find_map(|segment| Some((segment, segment.covers(read)?)))?;
+        let mut page =
+            EventPage { slots, to: segment.end, is_kv: segment.is_kv, events: Events::default() };
+        let (mut chunks, mut bytes) = (Vec::new(), 0);
+        let first = segment.chunks.partition_point(|chunk| chunk.to <= read.from);
+        for chunk in segment.chunks.range(first..) {
+            chunks.push(Arc::clone(&chunk.events));
+            bytes += chunk.bytes();
+            if bytes >= SEARCHED_BYTES {
+                page.to = chunk.to;
+                break;
+            }
+        }
+        Some((page, chunks))
+    }
+}
+
+fn trim<T>(queue: &mut VecDeque<T>) {
+    if queue.capacity() > 4 * queue.len() {
+        queue.shrink_to(2 * queue.len());
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads of events: what a reader asks for, and the page that it gets.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft_kv_topology::KeyspaceId;
+
+use crate::{
+    storage::{Slot, SlotRange},
+    wasm::{Event, Events},
+};
+
+/// The place before a command in a slot's history. It is the same on every replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Position {
+    /// The log index that the command is shown.
+    pub index: u64,
+    /// The command's number in its entry.
+    pub place: u32,
+}
+
+impl Position {
+    /// The place before an entry's first command.
+    pub fn before_entry(index: u64) -> Self {
+        Position { index, place: 0 }
+    }
+}
+
+/// A selection of topics.
+#[derive(Clone, Debug)]
+pub struct EventFilter {
+    /// One topic, or the beginning of many.
+    pub topic: Bytes,
+    /// Whether `topic` is a prefix.
+    pub is_prefix: bool,
+}
+
+impl EventFilter {
+    /// Every topic.
+    pub fn all() -> Self {
+        EventFilter { topic: Bytes::new(), is_prefix: true }
+    }
+
+    #[inline]
+    fn matches(&self, topic: &[u8]) -> bool {
+        if self.is_prefix { topic.starts_with(&self.topic) } else { topic == self.topic }
+    }
+}
+
+/// A request for the events from a position on.
+#[derive(Clone, Debug)]
+pub struct EventRead {
+    /// The keyspace of the slots.
+    pub keyspace: KeyspaceId,
+    /// The slots. A page may cover only the first ones.
+    pub slots: SlotRange,
+    /// The first position.
+    pub from: Position,
+    /// The topics.
+    pub filter: EventFilter,
+    /// Whether all data is required. Otherwise an event has the first byte of it.
+    pub with_data: bool,
+}
+
+/// All selected events of some slots, from the position that was asked for.
+#[derive(Debug)]
+pub struct EventPage {
+    /// The slots that it covers.
+    pub slots: SlotRange,
+    /// The position at which the next page begins; above that of this one.
+    pub to: Position,
+    /// Whether the key-value store emitted them.
+    pub is_kv: bool,
+    /// The events, in the order of the log.
+    pub events: Events,
+}
+
+impl EventPage {
+    /// A page ends with the command that takes it to this many bytes.
+    pub const FULL_BYTES: usize = 128 << 10;
+
+    /// Copies the selected events, so that a slow reader holds no memory of the store.
+    pub(super) fn fill(&mut self, chunks: &[Arc<[u8]>], read: &EventRead) {
+        let mut last = read.from;
+        for event in chunks.iter().flat_map(|chunk| Event::all(chunk)) {
+            let position = Position { index: event.index, place: event.position };
+            if position < read.from
+                || !self.slots.contains(Slot(event.slot))
+                || !read.filter.matches(event.topic)
+            {
+                continue;
+            }
+            if position > last && self.events.as_bytes().len() >= Self::FULL_BYTES {
+                self.to = position;
+                return;
+            }
+            last = position;
+            self.events.push(if read.with_data { event } else { without_data(event) });
+        }
+    }
+}
+
+/// Keeps the first byte of the data, in which a plugin can name the event's kind.
+pub(super) fn without_data(event: Event<'_>) -> Event<'_> {
+    Event { data: event.data.get(..1).unwrap_or_default(), ..event }
+}
