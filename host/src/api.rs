@@ -8,6 +8,7 @@ mod http;
 mod idempotency;
 mod log_level;
 mod operation;
+mod watch;
 
 use std::{io, sync::Arc};
 
@@ -15,15 +16,18 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 
 use crate::{
     ingress::{Auth, Paused, ServerLimits, Throttle, audit},
+    metrics::WatchFigures,
     network::{Introduction, Network},
     service::{
         AdminFront, Admission, KvFront, MetaWatch, NodeAgent, PluginKeeper, RequestRouter, Routing,
+        WaitFront, WatchFront,
     },
 };
 
 pub use self::http::recode_scan_url;
 pub(crate) use grpc::set_health;
 use grpc::{Closing, Shortcut};
+pub(crate) use watch::Outbox;
 
 /// The parts of the service. The server gives each handler those that it needs.
 pub struct Parts {
@@ -32,6 +36,9 @@ pub struct Parts {
     pub admission: Arc<Admission>,
     pub router: Arc<RequestRouter>,
     pub kv: Arc<KvFront>,
+    pub watches: Arc<WatchFront>,
+    pub waits: Arc<WaitFront>,
+    pub outbox: Outbox,
     pub plugins: Arc<PluginKeeper>,
     pub agent: Arc<NodeAgent>,
     pub admin: Arc<AdminFront>,
@@ -39,6 +46,17 @@ pub struct Parts {
     pub auth: Auth,
     /// A node without a certificate joins through this one only with a token.
     pub requires_join_token: bool,
+}
+
+impl Parts {
+    fn watch_figures(&self) -> WatchFigures {
+        WatchFigures {
+            watchers: self.watches.watchers(),
+            events: self.watches.events_sent(),
+            compactions: self.watches.compactions(),
+            unsent_bytes: self.outbox.bytes(),
+        }
+    }
 }
 
 /// What is behind the ways in.

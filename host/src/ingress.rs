@@ -22,6 +22,7 @@ mod tls;
 mod traced;
 
 pub use auth::Auth;
+pub(crate) use auth::Pass;
 pub(crate) use class::{acts_on_keyspace, is_grpc};
 pub(crate) use connection::{Claim, Listener, accept};
 pub(crate) use keyspace::call_of;

@@ -113,6 +113,8 @@ pub struct NodeLimits {
     pub server: ServerLimits,
     /// The limits per caller.
     pub callers: CallerLimits,
+    /// Bytes of recent events that are kept for watches.
+    pub event_bytes: usize,
 }
 
 /// A node's traffic with other nodes.
@@ -225,9 +227,9 @@ impl Node {
         let info = node_info(&config, &identity, default_plugin);
         let local = LocalNode { raft, network, machine, levels, metrics, info };
         let parts = Arc::new(assembly::construct(&local, copy, &config));
+        let mut following = assembly::start_following(&local, &parts);
         let LocalNode { raft, network, .. } = local;
         let introduction = founding::introduction(&folder, &identity);
-        let mut following = assembly::start_following(&parts);
         following.spawn(origin::keep_renewing(config.data_dir.clone()));
         following.spawn(network.keep_memory());
         following.spawn(network.keep_searching());
@@ -344,9 +346,10 @@ fn open_machine(
     let fresh_from = GroupId(identity.noted.map_or(u64::MAX, |noted| noted.fresh_from));
     let machine = Machine::open(Arc::clone(storage), store, folders, threads, fresh_from)?;
     let machine = Arc::new(machine.with_scan_time(config.limits.requests.scan_time));
+    machine.events().set_budget(config.limits.event_bytes);
     let is_founded = machine.is_founded()?;
     if !is_founded {
-        founding::store_plugin(&plugins, plugin)?;
+        founding::store_plugin(&plugins, plugin, identity)?;
     }
     let plugin = plugin_id(&identity.plugin);
     let records = founding::first_records(identity, plugin);

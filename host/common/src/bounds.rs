@@ -29,6 +29,10 @@ pub enum Bound {
     MaxConnections,
     /// Requests at once.
     MaxRequests,
+    /// Watches and waiting queries at once.
+    MaxWatches,
+    /// Long messages of watches that wait to be sent.
+    WatchBytes,
     /// Checks or watches of gRPC's health service at once.
     HealthCalls,
     /// TLS handshakes under way.
@@ -85,7 +89,7 @@ pub enum Bound {
 
 impl Bound {
     /// All of them.
-    pub const ALL: [Bound; 35] = [
+    pub const ALL: [Bound; 37] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
@@ -95,6 +99,8 @@ impl Bound {
         Bound::PluginLog,
         Bound::MaxConnections,
         Bound::MaxRequests,
+        Bound::MaxWatches,
+        Bound::WatchBytes,
         Bound::TlsHandshakes,
         Bound::HealthCalls,
         Bound::MaxIncomingBytes,
@@ -135,6 +141,8 @@ impl Bound {
             Bound::PluginLog => "plugin-log",
             Bound::MaxConnections => "max-connections",
             Bound::MaxRequests => "max-requests",
+            Bound::MaxWatches => "max-watches",
+            Bound::WatchBytes => "watch-bytes",
             Bound::TlsHandshakes => "tls-handshakes",
             Bound::HealthCalls => "health-calls",
             Bound::MaxIncomingBytes => "max-incoming-bytes",

@@ -11,6 +11,7 @@ mod node;
 mod operations;
 mod page;
 mod plugin;
+mod watch;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,6 +30,7 @@ use operations::Operations;
 pub use operations::{Cause, OperationKind, ShardMetrics};
 use page::Page;
 pub use plugin::PluginFigures;
+pub use watch::WatchFigures;
 
 /// The Raft log's engine registers metrics with this prefix. They describe its internals, and some
 /// break Prometheus's naming rules.

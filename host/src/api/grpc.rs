@@ -9,6 +9,7 @@ mod raft;
 mod shortcut;
 mod standard;
 mod state_machine;
+mod watch;
 
 use std::{
     io,
@@ -74,11 +75,13 @@ pub(super) fn router(
     let state_machine = StateMachineServer::new(state_machine::StateMachineApi {
         router: Arc::clone(&parts.router),
         routing: Arc::clone(&parts.routing),
+        waits: Arc::clone(&parts.waits),
     });
     let pipelines =
         pipeline::Pipelines { front: Arc::clone(&parts.kv), paused, silence: limits.silence };
     let admin = admin::routes(&parts);
-    let raft = raft::RaftApi { network: Some(network), parts: Some(parts), introduction };
+    let raft =
+        raft::RaftApi { network: Some(network), parts: Some(Arc::clone(&parts)), introduction };
     let raft = raft_server(raft);
     let routes = standard::add_to(admin, health, closing)?
         .add_service(kv.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX))
@@ -98,6 +101,7 @@ pub(super) fn router(
         async move { response }
     };
     let router = routes.into_axum_router().layer(middleware::map_response(finish));
+    let router = watch::add_to(router, &parts);
     Ok(router.route(PIPELINE, post(pipeline::serve).with_state(pipelines)))
 }
 
@@ -178,14 +182,15 @@ fn options(metadata: &MetadataMap) -> CallOptions {
 
 /// Runs `work` until the caller's deadline, and drops it then.
 async fn until<T>(deadline: Option<Instant>, work: impl Future<Output = T>) -> Result<T, Status> {
-    let late = || {
-        Status::deadline_exceeded(Bound::RequestTimeout.refusal("the caller's deadline has passed"))
-    };
     match deadline {
         None => Ok(work.await),
-        Some(deadline) if Instant::now() >= deadline => Err(late()),
-        Some(deadline) => timeout_at(deadline.into(), work).await.map_err(|_| late()),
+        Some(deadline) if Instant::now() >= deadline => Err(past_deadline()),
+        Some(deadline) => timeout_at(deadline.into(), work).await.map_err(|_| past_deadline()),
     }
+}
+
+fn past_deadline() -> Status {
+    Status::deadline_exceeded(Bound::RequestTimeout.refusal("the caller's deadline has passed"))
 }
 
 /// How long a caller waits, as gRPC writes it: at most eight digits and a unit.

@@ -13,6 +13,7 @@ mod readiness;
 mod routes;
 mod scan;
 mod state_machine;
+mod watch;
 
 use std::sync::Arc;
 
@@ -83,8 +84,14 @@ fn routes() -> Routes {
         .serve(Get, "/healthz", healthz)
         .serve(Get, "/readyz", readiness::readyz)
         .serve(Get, "/metrics", metrics);
-    let modules: [fn(Routes) -> Routes; 5] =
-        [kv::add_to, scan::add_to, atomic::add_to, state_machine::add_to, admin::add_to];
+    let modules: [fn(Routes) -> Routes; 6] = [
+        kv::add_to,
+        scan::add_to,
+        atomic::add_to,
+        state_machine::add_to,
+        watch::add_to,
+        admin::add_to,
+    ];
     modules.into_iter().fold(log_level::add_to(routes), |routes, add_to| add_to(routes))
 }
 
@@ -105,6 +112,7 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
         .route("/apply/{*key}", any(not_ready))
         .route("/query/", any(not_ready))
         .route("/query/{*key}", any(not_ready))
+        .route("/watch", get(not_ready))
         .route("/openapi.json", get(openapi::describe_api))
         .route("/status", get(not_ready))
         .route("/admin/{*path}", any(not_ready))
@@ -154,8 +162,8 @@ async fn status(State(admin): AtAdmin) -> Result<Response, ApiError> {
 
 /// This node's metrics, in Prometheus's text format.
 #[utoipa::path(get, path = "/metrics", tag = "node", responses((status = 200, body = String)))]
-async fn metrics(State(admin): AtAdmin) -> Result<Response, ApiError> {
-    let text = blocking(admin, AdminFront::metrics_text).await?;
+async fn metrics(State(Fronts(parts)): State<Fronts>) -> Result<Response, ApiError> {
+    let text = blocking(parts, |parts| parts.admin.metrics_text(parts.watch_figures())).await?;
     let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     Ok((content_type, text).into_response())
 }

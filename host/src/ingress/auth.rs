@@ -24,8 +24,9 @@ use super::{
     stack::Answering,
 };
 use crate::service::{Caller, ServiceError};
+pub(super) use pass::GuardedRequest;
 use pass::GuardedResponse;
-pub(super) use pass::{GuardedRequest, Pass};
+pub(crate) use pass::Pass;
 use users::{Credential, Users};
 
 /// A node's users and its audit log. The default has no users, and lets every request in.
@@ -85,9 +86,20 @@ impl Auth {
 
 /// Cuts an answer off when its pass is revoked.
 pub(super) fn guard(class: Class, pass: Option<Pass>, answer: Answering) -> Answering {
-    // A pipeline ends with its requests, once those under way are answered.
-    let Some(pass) = pass.filter(|_| class.kind != Kind::Pipeline) else { return answer };
-    Box::pin(async move { Ok(GuardedResponse::wrap(answer.await?, pass)) })
+    let Some(mut pass) = pass else { return answer };
+    match class.kind {
+        // A pipeline ends with its requests, once those under way are answered. A watch has the pass in
+        // its extensions, and ends between two messages.
+        Kind::Pipeline | Kind::Watch => answer,
+        Kind::Wait => Box::pin(async move {
+            let response = answer.await?;
+            Ok(match pass.renew() {
+                Ok(()) => response,
+                Err(error) => Refusal::from(error).into_response(class),
+            })
+        }),
+        _ => Box::pin(async move { Ok(GuardedResponse::wrap(answer.await?, pass)) }),
+    }
 }
 
 /// Checks a request and attaches its caller. There is no pass for a path that needs no user.
@@ -110,5 +122,8 @@ fn admit(
     let (users, need, keyspace) = (Arc::clone(users), class.need, keyspace.clone());
     let pass = Pass { users, credential, caller, need, keyspace, generation };
     pass.check_roles()?;
+    if class.kind == Kind::Watch {
+        request.extensions_mut().insert(pass.clone());
+    }
     Ok(Some(pass))
 }

@@ -4,6 +4,7 @@
 //! call is audited as a change.
 
 use http::{HeaderMap, Method, Request, header};
+use percent_encoding::percent_decode_str;
 use raft_kv_users::Role;
 
 const GRPC_TYPE: &[u8] = b"application/grpc";
@@ -49,6 +50,10 @@ pub(super) enum Kind {
     Ordinary,
     /// The stream that clients keep open for requests to come.
     Pipeline,
+    /// A stream of events.
+    Watch,
+    /// A query that waits for a change.
+    Wait,
     /// A request for the routing table.
     Routing,
     /// Orchestrators ask for these without a certificate.
@@ -88,7 +93,7 @@ pub(super) enum Trace {
 
 impl Class {
     pub(super) fn of<B>(request: &Request<B>) -> Self {
-        let method = request.method();
+        let (method, query) = (request.method(), request.uri().query());
         let unlisted = Class {
             is_grpc: is_grpc(request.headers()),
             is_head: method == Method::HEAD,
@@ -100,7 +105,8 @@ impl Class {
             trace: None,
         };
         if let Some((_, path)) = split_keyspace(request.uri().path()) {
-            let class = segments(path).map(|(first, rest)| unlisted.http(method, first, rest));
+            let class =
+                segments(path).map(|(first, rest)| unlisted.http(method, first, rest, query));
             return class.filter(|class| class.scope == Scope::Keyspace).unwrap_or(unlisted);
         }
         let Some((first, rest)) = segments(request.uri().path()) else { return unlisted };
@@ -109,7 +115,7 @@ impl Class {
         } else if first.starts_with("grpc.") {
             Class { framing: Framing::Messages, ..unlisted }.grpc(first, rest)
         } else {
-            unlisted.http(method, first, rest)
+            unlisted.http(method, first, rest, query)
         }
     }
 
@@ -118,7 +124,7 @@ impl Class {
         matches!(self.kind, Kind::Probe | Kind::Metrics)
     }
 
-    fn http(self, method: &Method, first: &str, rest: Option<&str>) -> Self {
+    fn http(self, method: &Method, first: &str, rest: Option<&str>, query: Option<&str>) -> Self {
         let is_read = matches!(*method, Method::GET | Method::HEAD);
         let is_known = is_read || matches!(*method, Method::PUT | Method::POST | Method::DELETE);
         let traced = |route| Class { trace: is_known.then_some(Trace::Route(route)), ..self };
@@ -127,6 +133,8 @@ impl Class {
             ("kv", None) => traced("/kv").role_in_keyspace(Role::Read),
             ("kv-atomic", None) => traced("/kv-atomic").role_in_keyspace(Role::Read),
             ("apply", Some(_)) => traced("/apply/{key}").role_in_keyspace(Role::Read),
+            ("watch", None) => traced("/watch").lasting(Kind::Watch),
+            ("query", Some(_)) if query.is_some_and(is_long_poll) => self.lasting(Kind::Wait),
             ("query", Some(_)) => traced("/query/{key}").role_in_keyspace(Role::Read),
             ("healthz" | "readyz", None) => {
                 Class { kind: Kind::Probe, need: Need::Nothing, ..self }
@@ -161,6 +169,8 @@ impl Class {
                 Class { kind: Kind::Pipeline, framing: Framing::Messages, ..self }
                     .role_in_keyspace(Role::Read)
             }
+            ("raftkv.v1.Kv" | "raftkv.v1.StateMachine", "Watch") => traced.lasting(Kind::Watch),
+            ("raftkv.v1.StateMachine", "Wait") => self.lasting(Kind::Wait),
             ("raftkv.v1.StateMachine", "Routing") => {
                 Class { kind: Kind::Routing, need: Need::User, ..traced }.in_keyspace()
             }
@@ -206,6 +216,10 @@ impl Class {
         Class { need: Need::RoleInKeyspace(role), ..self }.in_keyspace()
     }
 
+    fn lasting(self, kind: Kind) -> Self {
+        Class { kind, ..self }.role_in_keyspace(Role::Read)
+    }
+
     fn audited(self, audit: Audit) -> Self {
         Class { audit: Some(audit), ..self }
     }
@@ -233,6 +247,14 @@ pub(crate) fn acts_on_keyspace(method: &str, path: &str) -> bool {
 pub(super) fn split_keyspace(path: &str) -> Option<(&str, &str)> {
     let rest = path.strip_prefix("/ks/")?;
     Some(rest.split_at(rest.find('/')?))
+}
+
+/// Whether a query string asks to wait.
+fn is_long_poll(query: &str) -> bool {
+    let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
+    names.any(|name| {
+        matches!(&*percent_decode_str(name).decode_utf8_lossy(), "after_index" | "wait")
+    })
 }
 
 /// Whether a path below `/admin/` activates a plugin or rolls it back.
@@ -285,6 +307,16 @@ mod tests {
     }
 
     #[test]
+    fn a_long_poll_is_recognised_however_its_parameters_are_written() {
+        for path in ["/query/k?wait=1s", "/ks/a/query/?stale=false&%61fter_index=1"] {
+            assert_eq!(of(path).kind, Kind::Wait, "{path}");
+        }
+        for path in ["/query/wait", "/query/k?stale=wait", "/admin/operation/1?wait=1s"] {
+            assert_eq!(of(path).kind, Kind::Ordinary, "{path}");
+        }
+    }
+
+    #[test]
     fn a_path_that_is_not_listed_needs_the_admin_role() {
         for path in [
             "",
@@ -300,7 +332,7 @@ mod tests {
             "/admin/backup",
             "/admin/shard/a/data",
             "/raftkv.v1.Admin/Backup",
-            "/raftkv.v1.Kv/Watch",
+            "/raftkv.v1.Kv/New",
             "/raftkv.v1.Raft",
             "/raftkv.v1.Rafts/Join",
         ] {

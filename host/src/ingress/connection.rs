@@ -12,6 +12,7 @@ mod replay;
 mod untaken;
 
 use std::{
+    future::pending,
     pin::pin,
     sync::Arc,
     time::{Duration, Instant},
@@ -77,6 +78,8 @@ const MAX_LOCAL_RESETS: usize = 16 << 10;
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Within this a client has done its TLS handshake and said so much, or something else.
 const PREFACE_WITHIN: Duration = Duration::from_secs(5);
+/// When the node stops, a client has this long to read the end of its watches.
+const WATCHES_END_WITHIN: Duration = Duration::from_millis(500);
 /// The pause after a connection could not be accepted.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// Connections get one in so many of the process's file handles.
@@ -191,7 +194,9 @@ impl Server {
             return self.serve_link(stream, &arrival, claim).await;
         }
         let throttle = member.map(|member| member.throttle.watch(caller.ip())).unwrap_or_default();
-        let visitor = Arc::new(Visitor { entrance, address: caller, arrival, guest, throttle });
+        let (address, watches) = (caller, Arc::default());
+        let visitor = Arc::new(Visitor { entrance, address, arrival, guest, throttle, watches });
+        let delays_stop = delays_stop(stopping.clone(), &visitor);
         let untaken = Arc::new(Untaken::default());
         let (stream, unanswered) = http_stream(first, stream, Arc::clone(&untaken));
         let (serving, counted) = (Arc::clone(&visitor), Arc::clone(&untaken));
@@ -218,6 +223,7 @@ impl Server {
                 unanswered.explain(error).await;
             },
             () = visitor.throttle.is_surplus() => tracing::debug!("{caller} has too many connections"),
+            () = delays_stop => tracing::debug!("{caller} did not read the end of a watch"),
             () = untaken.stalls(silence, room_is_short) => {
                 Bound::Silence.reached();
                 tracing::debug!("a client that takes no answers was cut off");
@@ -237,6 +243,15 @@ impl Server {
                 refuse_link(stream, node_unavailable(introduction.hindrance())).await;
             }
         }
+    }
+}
+
+/// Resolves if the node stops and a watch of this connection does not end.
+async fn delays_stop(mut stopping: watch::Receiver<()>, visitor: &Visitor) {
+    let _ = stopping.changed().await;
+    sleep(WATCHES_END_WITHIN).await;
+    if !visitor.has_watches() {
+        pending().await
     }
 }
 

@@ -11,6 +11,7 @@ use raft_kv_proto::keyspace::{
     DEFAULT_KEYSPACE, KEYSPACE_ID_METADATA, KEYSPACE_METADATA, MAKES_ROOM_METADATA,
     check_keyspace_name,
 };
+use raft_lite::Tenant;
 
 use super::{
     class::{Class, Scope, split_keyspace},
@@ -83,6 +84,14 @@ impl Selection {
 
     pub(super) fn is_default(&self) -> bool {
         self.name() == DEFAULT_KEYSPACE
+    }
+
+    /// The keyspace's share of `max-watches`. Watches do not end by themselves, so `default` is held to a
+    /// share as soon as another keyspace exists, and not only once that asks.
+    pub(super) fn tenant(&self, member: Option<&Member>) -> Tenant {
+        let shared = member.filter(|member| member.routing.table().keyspaces().nth(1).is_some());
+        let id = shared.and_then(|member| member.routing.keyspace_named(self.name()));
+        id.map_or(Tenant::DEFAULT, |KeyspaceId(id)| Tenant(id + 1))
     }
 
     /// Gives a request its keyspace's id, and passes it to the handlers.

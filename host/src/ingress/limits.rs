@@ -16,6 +16,8 @@ pub struct ServerLimits {
     pub connections: usize,
     /// Requests at once, those of other nodes not counted.
     pub requests: usize,
+    /// Watches and waiting queries at once. They do not count as requests.
+    pub watches: usize,
     /// Bytes of requests that have not come whole.
     pub incoming_bytes: usize,
     /// Pipelines that are not read for now. Each can hold the bytes of an HTTP/2 stream's window.
@@ -32,6 +34,7 @@ impl Default for ServerLimits {
         ServerLimits {
             connections: 16_384,
             requests: 16_384,
+            watches: 32_768,
             incoming_bytes: 256 << 20,
             paused_pipelines: 256,
             silence: Duration::from_secs(30),

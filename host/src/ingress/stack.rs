@@ -15,12 +15,14 @@ use axum::{
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use http::Request;
+use http_body::Frame;
+use http_body_util::BodyExt;
 use tower::Service;
 
 use super::{
     audit::Line,
     auth::{self, Auth, GuardedRequest, Pass},
-    class::Class,
+    class::{Class, Kind},
     conform,
     connection::Guest,
     keyspace::Selection,
@@ -43,6 +45,18 @@ use crate::{
 
 pub(super) type Answer = Result<Response, Infallible>;
 pub(super) type Answering = BoxFuture<'static, Answer>;
+
+/// Keeps `held` until the body of the answer has ended.
+pub(super) fn holding(
+    held: impl Send + 'static,
+    answer: impl Future<Output = Answer> + Send + 'static,
+) -> Answering {
+    let keep = move |frame: Frame<Bytes>| {
+        let _held = &held;
+        frame
+    };
+    Box::pin(async move { Ok(answer.await?.map(|body| Body::new(body.map_frame(keep)))) })
+}
 
 /// The service behind the entrance. It has to be ready at all times.
 pub(crate) trait Handlers:
@@ -104,9 +118,15 @@ pub(super) struct Visitor {
     pub(super) arrival: Arrival,
     pub(super) guest: Guest,
     pub(super) throttle: Watched,
+    /// Each open watch holds a clone.
+    pub(super) watches: Arc<()>,
 }
 
 impl Visitor {
+    pub(super) fn has_watches(&self) -> bool {
+        Arc::strong_count(&self.watches) > 1
+    }
+
     pub(super) fn serve<B>(&self, request: Request<B>, handlers: &mut impl Handlers) -> Answering
     where
         B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin + Send + 'static,
@@ -144,6 +164,7 @@ impl Visitor {
         let answer = auth::guard(class, pass, charge.serve(request, receive));
         match line {
             Some(line) => line.around(answer),
+            None if class.kind == Kind::Watch => holding(Arc::clone(&self.watches), answer),
             None => answer,
         }
     }
@@ -164,7 +185,7 @@ impl Visitor {
         self.guest.note_admitted(class);
         let charge = self.throttle.check(class, head)?;
         conform::check(class, head)?;
-        let ticket = room.check(class, self.address.ip())?;
+        let ticket = room.check(class, self.address.ip(), || keyspace.tenant(stage.member()))?;
         Ok((pass, charge, ticket))
     }
 }

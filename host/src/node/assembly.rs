@@ -6,12 +6,12 @@ use tokio::task::JoinSet;
 
 use super::NodeConfig;
 use crate::{
-    api::Parts,
+    api::{Outbox, Parts},
     ingress::Throttle,
     meta::MetaState,
     service::{
         AdminFront, Admission, KvFront, LocalNode, MetaWatch, NodeAgent, PluginKeeper,
-        RequestRouter, Routing, keep_level,
+        RequestRouter, Routing, WaitFront, WakeScheduler, WatchFront, keep_level,
     },
     supervisor::supervise,
 };
@@ -25,6 +25,14 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
         RequestRouter::new(node, Arc::clone(&meta), Arc::clone(&routing), Arc::clone(&admission));
     let router = Arc::new(router);
     let kv = Arc::new(KvFront::new(node, Arc::clone(&router)));
+    let watches = WatchFront::new(
+        Arc::clone(&router),
+        node,
+        Arc::clone(&routing),
+        Arc::clone(&admission),
+        Arc::clone(&meta),
+    );
+    let waits = Arc::new(WaitFront::new(Arc::clone(&router)));
     let plugins = Arc::new(PluginKeeper::new(node, Arc::clone(&router)));
     let agent = Arc::new(NodeAgent::new(node, Arc::clone(&router), config.balancer));
     let admin =
@@ -37,6 +45,9 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
         admission,
         router,
         kv,
+        watches,
+        waits,
+        outbox: Outbox::new(config.limits.requests.answer_bytes, config.limits.server.silence),
         plugins,
         agent,
         admin: Arc::new(admin),
@@ -47,7 +58,7 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
 }
 
 /// Starts what a node does by itself; it ends when the set is dropped.
-pub(super) fn start_following(parts: &Parts) -> JoinSet<()> {
+pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     keep(&mut tasks, "meta", &parts.meta, MetaWatch::follow_meta);
     keep(&mut tasks, "routing", &parts.agent, NodeAgent::keep_table);
@@ -56,6 +67,8 @@ pub(super) fn start_following(parts: &Parts) -> JoinSet<()> {
     keep(&mut tasks, "plugins", &parts.plugins, PluginKeeper::keep_plugins);
     keep(&mut tasks, "level", &parts.agent, keep_level);
     keep(&mut tasks, "controller", &parts.agent, NodeAgent::control);
+    keep(&mut tasks, "watches", &parts.watches, WatchFront::run);
+    keep(&mut tasks, "wakes", &Arc::new(WakeScheduler::new(node)), WakeScheduler::run);
     tasks
 }
 

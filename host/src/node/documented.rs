@@ -4,15 +4,16 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use super::{Quota, ServerLimits, TRACKED_CALLERS};
 use crate::{
+    api::Outbox,
     bounds::{self, Bound},
     ingress::{MAX_HANDSHAKES, MAX_HEALTH_CALLS},
-    machine::{CompileLimits, MAX_KEPT_BYTES, MAX_OUTCOMES},
+    machine::{CompileLimits, DEFAULT_EVENT_BYTES, MAX_KEPT_BYTES, MAX_OUTCOMES},
     meta::{MAX_JOIN_TOKENS, MAX_RECEIPT_BYTES, MAX_REMOVED_NODES},
     metrics::{Metrics, NodeFigures},
     service::{RequestLimits, heavy_cpu_percent},
     wasm::{
-        Limits, MAX_ENTRY_COST, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES, MAX_RESPONSE_BYTES, MAX_WRITES,
-        MAX_WRITTEN_BYTES,
+        Limits, MAX_EMITTED_BYTES, MAX_ENTRY_COST, MAX_MODULE_BYTES, MAX_OUTPUT_BYTES,
+        MAX_RESPONSE_BYTES, MAX_WRITES, MAX_WRITTEN_BYTES,
     },
 };
 
@@ -43,6 +44,9 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("tracked-callers", count(TRACKED_CALLERS as u64)),
         ("max-connections", count(server.connections as u64)),
         ("max-requests", count(server.requests as u64)),
+        ("max-watches", count(server.watches as u64)),
+        ("watch-bytes", bytes(Outbox::new(limits.answer_bytes, server.silence).limit() as u64)),
+        ("event-bytes", bytes(DEFAULT_EVENT_BYTES as u64)),
         ("health-calls", count(MAX_HEALTH_CALLS as u64)),
         ("tls-handshakes", count(MAX_HANDSHAKES as u64)),
         ("admin-receipts", bytes(MAX_RECEIPT_BYTES as u64)),
@@ -70,6 +74,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("response-bytes", bytes(MAX_RESPONSE_BYTES as u64)),
         ("written-bytes", bytes(MAX_WRITTEN_BYTES as u64)),
         ("command-writes", count(MAX_WRITES as u64)),
+        ("command-events", bytes(MAX_EMITTED_BYTES as u64)),
         ("fuel", count(plugin.fuel_per_command)),
         ("memory-bytes", bytes(plugin.memory_bytes as u64)),
         ("session-results", count(MAX_OUTCOMES as u64)),

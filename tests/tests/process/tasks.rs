@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_kv_tests::{ClusterOptions, NodeOptions, wait_for};
 
 /// Each node has these.
-const TASKS: [&str; 10] = [
+const TASKS: [&str; 12] = [
     "dial",
     "disk",
     "reclaim",
@@ -16,6 +16,8 @@ const TASKS: [&str; 10] = [
     "merges",
     "plugins",
     "controller",
+    "watches",
+    "wakes",
 ];
 /// Whoever drives an operation has this one.
 const OPERATION: &str = "operation";

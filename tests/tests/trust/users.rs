@@ -14,6 +14,7 @@ mod revocation;
 mod routes;
 mod strangers;
 mod variables;
+mod watches;
 
 use std::{path::PathBuf, time::Duration};
 

@@ -9,6 +9,7 @@ use super::{
     keyspace::{self, KeyspaceFigures},
     page::{Family, Page},
     plugin::{self, PluginFigures},
+    watch::WatchFigures,
 };
 
 /// The state of a node.
@@ -52,6 +53,10 @@ pub struct NodeFigures {
     pub answer_bytes: Fill,
     /// Reads on threads of their own.
     pub long_reads: Fill,
+    /// Bytes of the events that are kept for watches.
+    pub event_bytes: usize,
+    /// The watches.
+    pub watches: WatchFigures,
     /// The use of disk and memory.
     pub storage: StorageFigures,
 }
@@ -114,6 +119,7 @@ impl NodeFigures {
         self.write_raft(page);
         self.write_rounds(page);
         self.write_queues(page);
+        self.watches.write(page);
         self.storage.write(page);
         self.write_peers(page);
         keyspace::write(page, &self.keyspaces);
@@ -234,6 +240,8 @@ impl NodeFigures {
         each(page.gauge("raftkv_queue_limit_items", help), &items, |fill| fill.limit);
         let help = "Bytes of answers that wait to be sent, bounded by answer-bytes";
         page.gauge("raftkv_answer_bytes", help).set(self.answer_bytes.used);
+        let help = "Bytes of the events that are kept for watches, bounded by event-bytes";
+        page.gauge("raftkv_event_bytes", help).set(self.event_bytes);
     }
 
     fn write_peers(&self, page: &mut Page) {

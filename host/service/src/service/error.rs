@@ -139,6 +139,19 @@ pub enum ServiceError {
         /// What its plugin calls itself.
         plugin: String,
     },
+    /// A watch cannot continue without a gap.
+    #[error(
+        "the events of {} after the watch's position are no longer kept: watch without a token, \
+         and read the state again",
+        named(.shard)
+    )]
+    Compacted {
+        /// The shard.
+        shard: String,
+    },
+    /// The keyspace or its plugin does not provide the events that a watch asks for.
+    #[error("{0}")]
+    NoEvents(String),
     /// Too much is waiting. Nothing happened.
     #[error("the node has too much to do: {resource}; try again later")]
     ResourceExhausted {
@@ -257,6 +270,8 @@ impl ServiceError {
             Bound::PluginLog => "a plugin logs too much",
             Bound::MaxConnections => "there are too many connections",
             Bound::MaxRequests => "there are too many requests at once",
+            Bound::MaxWatches => "it, or the keyspace, has too many watches and waiting queries",
+            Bound::WatchBytes => "this watch was not read while others waited for its memory",
             Bound::HealthCalls => "there are too many calls of the health service at once",
             Bound::TlsHandshakes => "there are too many TLS handshakes at once",
             Bound::MaxIncomingBytes => "too much is on its way in",

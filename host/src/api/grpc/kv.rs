@@ -5,7 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::{FutureExt, StreamExt, future, stream::BoxStream};
+use futures::{
+    FutureExt, StreamExt, future,
+    stream::{BoxStream, Empty},
+};
 use raft_kv_proto::v1::{
     self, kv_server::Kv, operation::Operation as ProtoOperation, operation_result::Result as Proto,
 };
@@ -114,6 +117,15 @@ impl Kv for KvApi {
         });
         let responses = ReceiverStream::new(receiver).map(|(response, _share)| Ok(response));
         Ok(Response::new(responses.chain(failure).boxed()))
+    }
+
+    type WatchStream = Empty<Result<v1::WatchResponse, Status>>;
+
+    async fn watch(
+        &self,
+        _request: Request<v1::WatchRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        unreachable!("the router gives this method to `watch::serve`")
     }
 
     async fn batch(

@@ -152,6 +152,22 @@ impl Raft for RaftApi {
         Ok(Response::new(pages.boxed()))
     }
 
+    async fn read_events(
+        &self,
+        request: Request<v1::ReadEventsRequest>,
+    ) -> Result<Response<v1::ReadEventsResponse>, Status> {
+        let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
+        let mut request = request.into_inner();
+        self.network()?.check_order(request.hello.take())?;
+        claim.confirm();
+        let parts = self.parts()?;
+        tokio::select! {
+            biased;
+            response = parts.watches.serve_peer(request) => Ok(Response::new(response)),
+            () = parts.admission.stopped() => Err(node_unavailable("the node is stopping".to_owned())),
+        }
+    }
+
     type FetchPluginStream = Chunks;
 
     async fn fetch_plugin(

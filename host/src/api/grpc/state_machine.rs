@@ -1,7 +1,8 @@
-//! `raftkv.v1.StateMachine`, except for its pipeline.
+//! `raftkv.v1.StateMachine`, except for its pipeline and its watch.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::stream::Empty;
 use raft_kv_proto::v1::{self, state_machine_server::StateMachine};
 use tonic::{Request, Response, Status, Streaming};
@@ -10,12 +11,14 @@ use super::{
     call_of,
     kv::{consistency, once},
     status::{node_unavailable, status_of},
+    watch::interval,
 };
-use crate::service::{LeaderRoute, RequestRouter, Routing, SlotRange, WriteOptions};
+use crate::service::{LeaderRoute, RequestRouter, Routing, SlotRange, WaitFront, WriteOptions};
 
 pub(super) struct StateMachineApi {
     pub(super) router: Arc<RequestRouter>,
     pub(super) routing: Arc<Routing>,
+    pub(super) waits: Arc<WaitFront>,
 }
 
 #[tonic::async_trait]
@@ -40,6 +43,28 @@ impl StateMachine for StateMachineApi {
         let freshness = consistency(freshness).map_err(status_of)?;
         let response = self.router.query(&key, request, freshness, call).await;
         Ok(Response::new(v1::QueryResponse { response: response.map_err(status_of)? }))
+    }
+
+    async fn wait(
+        &self,
+        request: Request<v1::WaitRequest>,
+    ) -> Result<Response<v1::WaitResponse>, Status> {
+        let call = call_of(&request);
+        let v1::WaitRequest { key, request, after_index, wait_ms } = request.into_inner();
+        // The fields share the buffer of their message, which unknown fields can make far longer.
+        let [key, request] = [key, request].map(|field| Bytes::copy_from_slice(&field));
+        let answer = self.waits.wait(&key, request, after_index, interval(wait_ms), call).await;
+        let (response, index) = answer.map_err(status_of)?;
+        Ok(Response::new(v1::WaitResponse { response, index }))
+    }
+
+    type WatchStream = Empty<Result<v1::WatchTopicResponse, Status>>;
+
+    async fn watch(
+        &self,
+        _request: Request<v1::WatchTopicRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        unreachable!("the router gives this method to `watch::serve`")
     }
 
     type PipelineStream = Empty<Result<v1::PipelineResponse, Status>>;

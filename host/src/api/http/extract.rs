@@ -1,6 +1,6 @@
 //! Parts of requests that several endpoints share. Each reads and describes itself.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, time::Duration};
 
 use axum::extract::{FromRequestParts, Query};
 use bytes::Bytes;
@@ -56,6 +56,20 @@ pub(super) fn parameters<T: DeserializeOwned>(uri: &Uri) -> Result<T, ApiError> 
     let parameters = Query::try_from_uri(uri);
     let Query(found) = parameters.map_err(|error| ApiError::bad_request(error.body_text()))?;
     Ok(found)
+}
+
+/// A query parameter that may hold any bytes. As in forms, '+' stands for a space.
+pub(super) fn query_bytes(uri: &Uri, name: &str) -> Result<Option<Bytes>, ApiError> {
+    let pair = query_pairs(uri).find(|(found, _)| found == name);
+    pair.map(|(_, value)| decode(&value.replace('+', " "), name)).transpose()
+}
+
+/// The value of the parameter `name`, as a duration with a unit.
+pub(super) fn duration(name: &str, text: &str) -> Result<Duration, ApiError> {
+    raft_kv_client::duration::parse(text).map_err(|_| {
+        let text = shortened(text);
+        ApiError::bad_request(format!("{name} is {text:?}: write a duration such as 500ms or 30s"))
+    })
 }
 
 /// The value of a header that may come once.

@@ -18,7 +18,7 @@ use utoipa::openapi::path::{HttpMethod::Get, Parameter, ParameterIn};
 use super::{
     Answer, AtKv, blocking,
     error::ApiError,
-    extract::{Freshness, call_of, decode, parameters, query_pairs, single_header, text_parameter},
+    extract::{Freshness, call_of, decode, parameters, query_bytes, single_header, text_parameter},
     routes::Routes,
 };
 use crate::{
@@ -227,11 +227,9 @@ pub fn recode_scan_url(url: &[u8]) -> Option<Vec<u8>> {
 
 /// A parameter that may hold any bytes, from the query or from its header.
 fn bytes_parameter(head: &Parts, name: &str, header: HeaderName) -> Result<Bytes, ApiError> {
-    let in_query = query_pairs(&head.uri).find(|(found, _)| found == name);
-    match (in_query, single_header(&head.headers, header)?) {
+    match (query_bytes(&head.uri, name)?, single_header(&head.headers, header)?) {
         (None, None) => Ok(Bytes::new()),
-        // As in forms, '+' stands for a space.
-        (Some((_, value)), None) => decode(&value.replace('+', " "), name),
+        (Some(value), None) => Ok(value),
         (None, Some(value)) => decode(value, name),
         (Some(_), Some(_)) => Err(ApiError::bad_request(format!(
             "there is a {name} in the query and one in the header raftkv-{name}: send one of them"

@@ -26,7 +26,7 @@ use addresses::{Addresses, addresses, allowed_hosts};
 use clap::Parser;
 use raft_kv::{
     logging::{LogFilter, LogFormat},
-    machine::{CompileLimits, Compiler},
+    machine::{CompileLimits, Compiler, DEFAULT_EVENT_BYTES},
     node::{
         DEFAULT_SHARDS, DEFAULT_SLOTS, DEFAULT_SNAPSHOT_RATE, InitialShards, NodeConfig,
         NodeLimits, PeerSettings, ServerLimits, usual_log_bytes, usual_storage,
@@ -295,7 +295,8 @@ fn timeout(sources: &mut Sources, key: &str, default: Duration) -> Result<Durati
 
 fn node_limits(sources: &mut Sources) -> Result<NodeLimits, String> {
     let (requests, server) = (limits(sources)?, server(sources)?);
-    Ok(NodeLimits { requests, server, callers: caller_limits::read(sources)? })
+    let event_bytes = sources.positive("limits.event-bytes", DEFAULT_EVENT_BYTES)?;
+    Ok(NodeLimits { requests, server, callers: caller_limits::read(sources)?, event_bytes })
 }
 
 fn server(sources: &mut Sources) -> Result<ServerLimits, String> {
@@ -303,6 +304,7 @@ fn server(sources: &mut Sources) -> Result<ServerLimits, String> {
     let limits = ServerLimits {
         connections: sources.positive("server.max-connections", default.connections)?,
         requests: sources.positive("server.max-requests", default.requests)?,
+        watches: sources.positive("server.max-watches", default.watches)?,
         incoming_bytes: sources.get("server.max-incoming-bytes", default.incoming_bytes)?,
         paused_pipelines: sources
             .positive("server.max-paused-pipelines", default.paused_pipelines)?,

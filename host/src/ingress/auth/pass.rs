@@ -43,10 +43,10 @@ pub(crate) struct Pass {
 
 impl Pass {
     /// Decides again if the users have changed.
-    fn renew(&mut self) -> Result<(), Status> {
+    pub(crate) fn renew(&mut self) -> Result<(), ServiceError> {
         let generation = self.users.generation();
         if generation != self.generation {
-            self.check().inspect_err(counters::count_refusal).map_err(status_of)?;
+            self.check().inspect_err(counters::count_refusal)?;
             self.generation = generation;
         }
         Ok(())
@@ -99,8 +99,8 @@ where
         let GuardedRequest { body, pass } = self.get_mut();
         let frame = ready!(Pin::new(body).poll_frame(context));
         // The end counts too: a request can be held back by its last, empty piece.
-        if let Some(Err(status)) = pass.as_mut().map(Pass::renew) {
-            return Poll::Ready(Some(Err(status.into())));
+        if let Some(Err(error)) = pass.as_mut().map(Pass::renew) {
+            return Poll::Ready(Some(Err(status_of(error).into())));
         }
         Poll::Ready(frame.map(|frame| frame.map_err(Into::into)))
     }
@@ -151,9 +151,9 @@ impl HttpBody for GuardedResponse {
         let frame = ready!(Pin::new(&mut this.body).poll_frame(context));
         if matches!(&frame, Some(Ok(frame)) if frame.is_data())
             && std::mem::replace(&mut this.has_begun, true)
-            && let Err(status) = this.pass.renew()
+            && let Err(error) = this.pass.renew()
         {
-            return Poll::Ready(Some(this.end_with(status)));
+            return Poll::Ready(Some(this.end_with(status_of(error))));
         }
         Poll::Ready(frame)
     }

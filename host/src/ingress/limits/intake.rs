@@ -5,6 +5,7 @@
 //! its way, or comes too slowly, is given up. Operators are let in whatever clients do, and so are short
 //! requests of other nodes. Any client can pose as a node, so those have no more time than others.
 //! Calls of the health service need no credentials, so they take none of the clients' places.
+//! Watches and waiting queries last long, so they have places of their own.
 
 mod unread;
 
@@ -21,6 +22,7 @@ use axum::{
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use http::{Method, Request, Version, header};
+use raft_lite::{Budget, Tenant};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{sleep, timeout},
@@ -37,7 +39,7 @@ use crate::{
     ingress::{
         class::{Class, Framing, Kind},
         refusal::{Refusal, drain, status::status_of},
-        stack::{Answer, Answering},
+        stack::{Answer, Answering, holding},
     },
     service::{Pacer, ServiceError},
 };
@@ -61,6 +63,8 @@ pub(crate) const MAX_HEALTH_CALLS: usize = 1024;
 pub(crate) struct Room {
     requests: Arc<Semaphore>,
     pipelines: Arc<Semaphore>,
+    /// The places of watches and waiting queries.
+    lasting: Arc<Budget>,
     checks: Turns,
     watches: Arc<Watches>,
     bytes: Semaphore,
@@ -72,11 +76,14 @@ pub(crate) struct Room {
     pacer: Option<Arc<Pacer>>,
 }
 
+/// A permit that a request shares with its body.
+type Place = Arc<dyn Send + Sync>;
+
 /// The room that an admitted request has.
 pub(crate) enum Ticket {
     /// It takes none of the clients' places.
     Free,
-    Place(OwnedSemaphorePermit),
+    Place(Place),
     Watch(Watch),
 }
 
@@ -91,6 +98,7 @@ impl Room {
         Arc::new(Room {
             requests: Arc::new(semaphore(limits.requests)),
             pipelines: Arc::new(semaphore(pipelines)),
+            lasting: Budget::new(limits.watches),
             checks: Turns::new(MAX_HEALTH_CALLS),
             watches,
             bytes: semaphore(limits.incoming_bytes),
@@ -101,7 +109,12 @@ impl Room {
         })
     }
 
-    pub(in crate::ingress) fn check(&self, class: Class, from: IpAddr) -> Result<Ticket, Refusal> {
+    pub(in crate::ingress) fn check(
+        &self,
+        class: Class,
+        from: IpAddr,
+        tenant: impl FnOnce() -> Tenant,
+    ) -> Result<Ticket, Refusal> {
         let (places, bound) = match class.kind {
             Kind::Probe | Kind::Metrics | Kind::HealthCheck | Kind::Node => {
                 return Ok(Ticket::Free);
@@ -110,10 +123,15 @@ impl Room {
                 let watch = self.watches.begin(Source::of(from));
                 return Ok(Ticket::Watch(watch.ok_or(self.watches.bound)?));
             }
+            Kind::Watch | Kind::Wait => {
+                let place = self.lasting.take_for(tenant(), 1).ok_or(Bound::MaxWatches)?;
+                return Ok(Ticket::Place(Arc::new(place)));
+            }
             Kind::Pipeline => (&self.pipelines, Bound::MaxConnections),
             Kind::Ordinary | Kind::Routing => (&self.requests, Bound::MaxRequests),
         };
-        Arc::clone(places).try_acquire_owned().map(Ticket::Place).map_err(|_| bound.into())
+        let place = Arc::clone(places).try_acquire_owned().map_err(|_| bound)?;
+        Ok(Ticket::Place(Arc::new(place)))
     }
 
     /// Gives `next` the request, with a body that is bounded in bytes and time.
@@ -137,7 +155,7 @@ impl Room {
         }
         let (place, watch) = match ticket {
             Ticket::Free => (None, None),
-            Ticket::Place(place) => (Some(Arc::new(place)), None),
+            Ticket::Place(place) => (Some(place), None),
             Ticket::Watch(watch) => (None, Some(watch)),
         };
         let is_withheld = request.headers().contains_key(header::EXPECT);
@@ -166,6 +184,9 @@ impl Room {
         }
         if let Some(watch) = watch {
             return Box::pin(watch_health(watch, self.watches.bound, answer, class));
+        }
+        if class.kind == Kind::Watch {
+            return holding(place, answer);
         }
         Box::pin(async move {
             let _place = place;
@@ -216,7 +237,7 @@ enum Sequel {
 struct Arriving {
     /// None over HTTP/2, where a body that is not read uses up the window of other requests.
     paced_since: Option<Instant>,
-    place: Option<Arc<OwnedSemaphorePermit>>,
+    place: Option<Place>,
     room: Arc<Room>,
     /// None if the body is one message.
     messages: Option<Messages>,

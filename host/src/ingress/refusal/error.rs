@@ -74,7 +74,7 @@ impl ApiError {
         ))
     }
 
-    fn into_body(self) -> ErrorBody {
+    pub(crate) fn into_body(self) -> ErrorBody {
         let ApiError { code, message, plugin_code, .. } = self;
         ErrorBody { error: ErrorFields { code, message, plugin_code } }
     }
@@ -139,6 +139,8 @@ impl From<ServiceError> for ApiError {
             ServiceError::DiskFull { .. } => {
                 (StatusCode::INSUFFICIENT_STORAGE, "resource_exhausted")
             }
+            ServiceError::Compacted { .. } => (StatusCode::GONE, "compacted"),
+            ServiceError::NoEvents(_) => (StatusCode::CONFLICT, "no_events"),
             ServiceError::AnswerNotKept => (StatusCode::GONE, "answer_not_kept"),
             ServiceError::OutcomeUnknown { .. } => (StatusCode::GATEWAY_TIMEOUT, "outcome_unknown"),
             ServiceError::Internal(_) => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),

@@ -72,7 +72,7 @@ pub(crate) fn complete(headers: &mut HeaderMap) {
 }
 
 /// Replaces the status of a message above the decoder's limit. That is an invalid argument to our
-/// users; tonic calls it out of range, which no handler here ever answers.
+/// users; tonic calls it out of range, which no handler behind tonic answers.
 pub(crate) fn name_oversized(headers: &mut HeaderMap, named: impl FnOnce() -> Status) {
     let code = headers.get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
     if code == Some(Code::OutOfRange) {
@@ -118,15 +118,7 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
             let detail = v1::InvalidArgument { field, limit, unix_ms: 0 };
             (Code::InvalidArgument, Detail::InvalidArgument(detail))
         }
-        ServiceError::NotOpen { unix_ms, is_over } => {
-            let limit = match is_over {
-                true => "a time not yet passed",
-                false => "a time within the next hour",
-            };
-            let (field, limit) = ("not_after_ms".to_owned(), limit.to_owned());
-            let detail = v1::InvalidArgument { field, limit, unix_ms };
-            (Code::InvalidArgument, Detail::InvalidArgument(detail))
-        }
+        ServiceError::NotOpen { unix_ms, is_over } => not_open(unix_ms, is_over),
         ServiceError::NotLeader { shard, leader, .. } => {
             let (leader, address) = leader.unwrap_or_default();
             let detail = v1::NotLeader { shard, leader, address };
@@ -159,7 +151,10 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
             (Code::NotFound, Detail::NotFound(v1::NotFound { what: "keyspace".to_owned(), name }))
         }
         ServiceError::KeyspaceFull { .. } => exhausted("keyspace-bytes".to_owned(), 0),
-        ServiceError::Conflict { message } => {
+        ServiceError::Compacted { shard } => {
+            (Code::OutOfRange, Detail::Compacted(v1::Compacted { shard }))
+        }
+        ServiceError::Conflict { message } | ServiceError::NoEvents(message) => {
             (Code::FailedPrecondition, Detail::Conflict(v1::Conflict { message }))
         }
         ServiceError::Plugin { kind, code, message } => {
@@ -185,6 +180,12 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
         }
         ServiceError::Internal(_) => (Code::Internal, Detail::InternalError(v1::InternalError {})),
     }
+}
+
+fn not_open(unix_ms: u64, is_over: bool) -> (Code, Detail) {
+    let limit = if is_over { "a time not yet passed" } else { "a time within the next hour" };
+    let (field, limit) = ("not_after_ms".to_owned(), limit.to_owned());
+    (Code::InvalidArgument, Detail::InvalidArgument(v1::InvalidArgument { field, limit, unix_ms }))
 }
 
 fn exhausted(resource: String, retry_after_ms: u64) -> (Code, Detail) {

@@ -56,12 +56,14 @@ max-connections = MAX
 max-requests = MAX
 max-incoming-bytes = MAX
 max-paused-pipelines = MAX
+max-watches = MAX
 silence-ms = MAX
 [limits]
 batch-operations = MAX
 scan-pairs = MAX
 scan-time-ms = MAX
 answer-bytes = MAX
+event-bytes = MAX
 node-request-bytes = MAX
 uploads = MAX
 request-timeout-ms = MAX
@@ -99,6 +101,7 @@ const SMALLEST: &str = r#"
 [server]
 threads = 1
 max-paused-pipelines = 1
+max-watches = 1
 [limits]
 key-bytes = 1
 value-bytes = 1
@@ -106,6 +109,7 @@ batch-operations = 1
 scan-pairs = 1
 long-reads = 1
 answer-bytes = 1
+event-bytes = 1
 uploads = 1
 plugin-log = 1
 heavy-cpu-percent = 1

@@ -38,6 +38,9 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
     let scan = v1::ScanRequest { prefix: key(), ..Default::default() };
     let apply = v1::ApplyRequest { key: key(), ..Default::default() };
     let query = v1::QueryRequest { key: key(), ..Default::default() };
+    let watch = v1::WatchRequest { key: key(), ..Default::default() };
+    let topic = v1::WatchTopicRequest { topic: key(), ..Default::default() };
+    let wait = v1::WaitRequest { key: key(), ..Default::default() };
     let operations = vec![v1::Operation { operation: Some(Wire::Put(put.clone())) }];
     let atomic = v1::AtomicRequest { operations: operations.clone(), ..Default::default() };
     let batch = kv.batch(signed(token, v1::BatchRequest { operations })).await.unwrap();
@@ -60,6 +63,9 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
         ("/raftkv.v1.StateMachine/Apply", code(machine.apply(signed(token, apply)).await)),
         ("/raftkv.v1.StateMachine/Query", code(machine.query(signed(token, query)).await)),
         ("/raftkv.v1.StateMachine/Pipeline", pipeline),
+        ("/raftkv.v1.Kv/Watch", code(kv.watch(signed(token, watch)).await)),
+        ("/raftkv.v1.StateMachine/Watch", code(machine.watch(signed(token, topic)).await)),
+        ("/raftkv.v1.StateMachine/Wait", code(machine.wait(signed(token, wait)).await)),
     ]
 }
 
@@ -77,7 +83,9 @@ async fn every_route_with_keys_refuses_a_key_outside_the_users_prefixes() {
         for route in KEYS.into_iter().filter(|route| !route.starts_with('/')) {
             let is_atomic = route == "POST /kv-atomic";
             let body = if is_atomic { r#"{"operations":[{"get":{"key":"b"}}]}"# } else { "" };
-            let answer = send(&node, token, &route.replace("{key}", "b"), body);
+            // The body of a watch never ends.
+            let target = route.replace("{key}", "b").replace("GET /watch", "HEAD /watch?key=b");
+            let answer = send(&node, token, &target, body);
             assert_eq!(answer.status == 403, is_denied, "{route}: {}", answer.text());
             tried.insert(route);
         }

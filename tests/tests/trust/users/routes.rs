@@ -22,7 +22,7 @@ const ANY_USER: [&str; 4] = [
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
 ];
 /// Their keys are checked one by one, so `keys` has to try each of them.
-pub(super) const KEYS: [&str; 18] = [
+pub(super) const KEYS: [&str; 22] = [
     "GET /kv",
     "GET /kv/{key}",
     "PUT /kv/{key}",
@@ -31,6 +31,7 @@ pub(super) const KEYS: [&str; 18] = [
     "POST /kv-atomic",
     "POST /apply/{key}",
     "POST /query/{key}",
+    "GET /watch",
     "/raftkv.v1.Kv/Put",
     "/raftkv.v1.Kv/Get",
     "/raftkv.v1.Kv/Delete",
@@ -38,9 +39,12 @@ pub(super) const KEYS: [&str; 18] = [
     "/raftkv.v1.Kv/Atomic",
     "/raftkv.v1.Kv/Scan",
     "/raftkv.v1.Kv/Batch",
+    "/raftkv.v1.Kv/Watch",
     "/raftkv.v1.StateMachine/Apply",
     "/raftkv.v1.StateMachine/Query",
     "/raftkv.v1.StateMachine/Pipeline",
+    "/raftkv.v1.StateMachine/Wait",
+    "/raftkv.v1.StateMachine/Watch",
 ];
 const MONITOR: [&str; 20] = [
     "GET /status",

@@ -11,14 +11,16 @@ use super::{AdminFront, readiness::STATES};
 use crate::{
     machine::session_cache_items,
     meta::{META_GROUP, MetaState, REPLICAS},
-    metrics::{KeyspaceFigures, NodeFigures, PeerFigures, ReplicaFigures, StorageFigures},
+    metrics::{
+        KeyspaceFigures, NodeFigures, PeerFigures, ReplicaFigures, StorageFigures, WatchFigures,
+    },
     service::RoutingTable,
     storage::{ShardDescriptor, folder_bytes, node_number},
 };
 
 impl AdminFront {
     /// All metrics as Prometheus text. Reads the data folder: not for a hot path.
-    pub fn metrics_text(&self) -> String {
+    pub fn metrics_text(&self, watches: WatchFigures) -> String {
         let copy = self.meta.copy().clone();
         let table = self.routing.table();
         let replicas = table.shards().iter().filter_map(|route| {
@@ -62,6 +64,8 @@ impl AdminFront {
                 limit: self.admission.limits.answer_bytes,
             },
             long_reads: self.admission.long_reads.fill(),
+            event_bytes: self.machine.events().bytes(),
+            watches,
             storage: StorageFigures {
                 disk_usage_bytes: folder_bytes(&self.info.data_folder),
                 memory_bytes: self.machine.storage().memory_bytes(),

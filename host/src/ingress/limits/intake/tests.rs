@@ -20,6 +20,7 @@ fn room(bytes: usize) -> Arc<Room> {
     Arc::new(Room {
         requests,
         pipelines,
+        lasting: Budget::new(9),
         checks: Turns::new(9),
         watches: Watches::new(9, Bound::HealthCalls),
         bytes,
@@ -173,7 +174,7 @@ fn intake(connections: usize) -> impl Fn(Request<Body>) -> Answering {
     let room = Room::new(limits, None);
     move |request| {
         let class = Class::of(&request);
-        match room.check(class, [127, 0, 0, 1].into()) {
+        match room.check(class, [127, 0, 0, 1].into(), || Tenant::DEFAULT) {
             Ok(ticket) => room.serve(class, ticket, request, |it| router.clone().oneshot(it)),
             Err(refusal) => {
                 let (response, draining) = refusal.answer(class, request);
