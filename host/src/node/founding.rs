@@ -14,7 +14,9 @@ use super::{
 };
 use crate::{
     ingress::Listener,
-    machine::{DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id},
+    machine::{
+        BASE_PLUGIN, DEFAULT_PLUGIN, PluginFileError, PluginStore, plugin_id, shipped_plugin,
+    },
     meta::{
         FeatureLevel, FolderId, FolderNoted, META_GROUP, META_NAME, META_REPLICAS, MetaState,
         NodeEntry, OperationId, PluginEntry, REPLICAS,
@@ -157,7 +159,7 @@ fn join(folder: &mut DataFolder, me: &Member, born: &Born) -> Result<(), NodeErr
         cluster_id: born.cluster_id.clone(),
         slots: born.founding.slots,
         shards: born.founding.shards,
-        plugin: born.founding.plugin.clone(),
+        plugin: plugin_at_level(born),
         members: born.founding.members.iter().map(member).map(own).collect(),
         first_level: born.level.to_wire(),
         came_back,
@@ -171,6 +173,16 @@ fn join(folder: &mut DataFolder, me: &Member, born: &Born) -> Result<(), NodeErr
         arriving: None,
     })?;
     Ok(())
+}
+
+/// The hash of a new cluster's plugin. One member's hold lowers the level for all, so they agree on the
+/// default plugin first, and each replaces it once the level is known.
+fn plugin_at_level(born: &Born) -> String {
+    let is_default = born.founding.plugin == ModuleHash::of(DEFAULT_PLUGIN).to_string();
+    if is_default && born.level < FeatureLevel::PLATFORM {
+        return ModuleHash::of(BASE_PLUGIN).to_string();
+    }
+    born.founding.plugin.clone()
 }
 
 /// How this node introduces itself once it belongs to a cluster.
@@ -298,11 +310,13 @@ impl<'a> PluginFile<'a> {
 pub(super) fn store_plugin(
     plugins: &PluginStore,
     file: Option<&PluginFile<'_>>,
+    identity: &Identity,
 ) -> Result<PluginId, NodeError> {
-    match file {
-        None => Ok(plugins.add(DEFAULT_PLUGIN, Path::new("the embedded key-value store"))?),
-        Some(file) => Ok(plugins.add(&file.bytes, file.path)?),
-    }
+    let (module, path) = match (shipped_plugin(&plugin_id(&identity.plugin)), file) {
+        (None, Some(file)) => (&file.bytes[..], file.path),
+        (shipped, _) => (shipped.unwrap_or(DEFAULT_PLUGIN), Path::new("the embedded plugin")),
+    };
+    Ok(plugins.add(module, path)?)
 }
 
 /// What a new cluster knows of its plugin: every member has it.

@@ -387,8 +387,9 @@ fn check(
     let mut theirs = Founding::from_wire(answer.founding.unwrap_or_default());
     let is_me = |known: &Member| (&known.node_id, &known.address) == (&me.node_id, &me.address);
     if !answer.cluster_id.is_empty() && theirs.members.iter().any(is_me) {
-        // A node that joined later knows what the cluster was then, not at its birth.
-        if !theirs.agrees_with(founding) {
+        // A node that joined later knows what the cluster was then, not at its birth. The plugin is no
+        // sign of that: the default one depends on the level.
+        if !theirs.agrees_with(&Founding { plugin: theirs.plugin.clone(), ..founding.clone() }) {
             let Founding { slots, plugin, .. } = theirs;
             theirs = Founding { slots, plugin, ..founding.clone() };
         }
