@@ -38,9 +38,10 @@ nextest() { # nextest FILTER CARGO-OPTION...
 long_form() { # long_form CARGO-OPTION...
     commit=$(git rev-parse HEAD 2>/dev/null | cut -c 1-7)
     filter=
-    case $((0x${commit:-0} % 3)) in
+    case $((0x${commit:-0} % 4)) in
         0) name=chaos settings='RAFTKV_TEST_CHAOS=80' ;;
         1) name=keyspaces filter=chaos:: settings='RAFTKV_TEST_CHAOS=80' ;;
+        2) name=watch filter=chaos:: settings='RAFTKV_TEST_CHAOS=60' ;;
         # A minute is too short to compare latencies.
         *) name=hostile settings='RAFTKV_TEST_HOSTILE_SECONDS=60 RAFTKV_TEST_ANY_LATENCY=1' ;;
     esac

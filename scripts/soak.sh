@@ -6,6 +6,7 @@
 #   disasters  real nodes are killed, stall and lose their disks (tests/tests/disasters.rs)
 #   chaos      shards split, merge and move while real nodes are killed (tests/tests/chaos.rs)
 #   keyspaces  the same with five plugins, swaps and deleted keyspaces (tests/tests/keyspaces/chaos.rs)
+#   watch      50 watchers through faults, shard changes and swaps (tests/tests/watch/chaos.rs)
 #   sim        the simulator, one seed after the other, from SEED on
 #
 # Exit codes: 0 passed, 1 failed, 2 bad usage.
@@ -13,7 +14,7 @@ set -eu
 
 cd "$(dirname "$0")/.."
 usage() {
-    echo "usage: scripts/soak.sh disasters|chaos|keyspaces|sim SECONDS [SEED]" >&2
+    echo "usage: scripts/soak.sh disasters|chaos|keyspaces|watch|sim SECONDS [SEED]" >&2
     exit 2
 }
 
@@ -29,10 +30,10 @@ trap 'rm -f "$log"' EXIT
 result=passed
 
 case $name in
-    disasters | chaos | keyspaces)
+    disasters | chaos | keyspaces | watch)
         variable=RAFTKV_TEST_CHAOS filter=''
         [ "$name" != disasters ] || variable=RAFTKV_TEST_DISASTERS
-        [ "$name" != keyspaces ] || filter=chaos::
+        case $name in keyspaces | watch) filter=chaos:: ;; esac
         env "$variable=$seconds" "RAFTKV_TEST_SEED=$seed" \
             cargo test --release --workspace --exclude raft-lite-sim --locked --test "$name" -- --nocapture "$filter" \
             >"$log" 2>&1 || result=failed

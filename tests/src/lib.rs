@@ -7,7 +7,7 @@
 //! link between two of them. A [`WallClock`] makes a node's time wrong, and a [`Resolver`] its DNS
 //! slow. [`Load`] writes without pause and knows afterwards what must be there; [`History`] knows whether what clients saw is
 //! linearizable, and [`Registers`] are clients that see much. [`docs`] runs the examples of the
-//! documentation.
+//! documentation, and [`chaos`] injects random faults.
 //!
 //! The programs are built once for each test process, with the profile of the
 //! running test. Environment:
@@ -22,6 +22,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod binaries;
+pub mod chaos;
 pub mod cli;
 mod cluster;
 mod compiled;

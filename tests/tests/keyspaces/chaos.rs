@@ -17,11 +17,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_client::{
-    Activation, Change, ClusterShard, Error, NewKeyspace, OperationState, RaftKVClient,
-};
+use raft_kv_client::{Activation, Change, NewKeyspace, OperationState, RaftKVClient};
 use raft_kv_tests::{
-    Cluster, ClusterOptions, Load, LoadOptions, Metrics, NodeOptions, Signal, eventually, generator,
+    ClusterOptions, Load, LoadOptions, NodeOptions,
+    chaos::{
+        self, BRIEFLY, ENDS_WITHIN, FaultKind, Reshape, assert_no_replica_failed, inject_faults,
+        is_done,
+    },
+    eventually, generator,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::sleep;
@@ -34,7 +37,6 @@ const NODES: usize = 4;
 /// Of every keyspace, so that a key has the same relative slot in all of them.
 const SLOTS: u32 = 8;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const ENDS_WITHIN: Duration = Duration::from_secs(120);
 /// The lasting keyspaces and their plugins. Those that share a plugin get the same keys.
 const KEYSPACES: [(&str, &str); 7] = [
     ("default", "kv"),
@@ -48,35 +50,24 @@ const KEYSPACES: [(&str, &str); 7] = [
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
-    Split,
-    Merge,
-    Move,
+    Reshape(Reshape),
     Swap,
     Configure,
     Recreate,
 }
 
-const STEPS: [Step; 6] =
-    [Step::Split, Step::Merge, Step::Move, Step::Swap, Step::Configure, Step::Recreate];
+const STEPS: [Step; 6] = [
+    Step::Reshape(Reshape::Split),
+    Step::Reshape(Reshape::Merge),
+    Step::Reshape(Reshape::Move),
+    Step::Swap,
+    Step::Configure,
+    Step::Recreate,
+];
 
 async fn connect(endpoints: &[String]) -> RaftKVClient {
     let builder = RaftKVClient::builder().endpoints(endpoints);
     builder.request_timeout(REQUEST_TIMEOUT).connect().await.unwrap()
-}
-
-/// Whether a change was made. A fault or the balancer may get in its way.
-#[track_caller]
-fn is_done<T>(result: Result<T, Error>) -> bool {
-    match result {
-        Ok(_) => true,
-        Err(
-            error @ (Error::Conflict { .. } | Error::NotFound { .. } | Error::RolledBack { .. }),
-        ) => {
-            println!("  {error}");
-            false
-        }
-        Err(error) => panic!("{error:?}"),
-    }
 }
 
 struct Operator {
@@ -91,10 +82,10 @@ impl Operator {
         let (keyspace, _) = *KEYSPACES.choose(&mut self.rng).unwrap();
         let admin = self.client.admin();
         let is_done = match step {
-            Step::Split | Step::Merge | Step::Move => {
+            Step::Reshape(kind) => {
                 let mut shards = admin.cluster().await.unwrap().shards;
                 shards.retain(|shard| shard.keyspace == keyspace);
-                let Some(change) = self.change(step, &shards) else { return };
+                let Some(change) = kind.choose(&shards, NODES, &mut self.rng) else { return };
                 println!("{change:?}");
                 is_done(admin.change(change).await)
             }
@@ -118,67 +109,6 @@ impl Operator {
         };
         if is_done {
             *self.done.entry(step).or_default() += 1;
-        }
-    }
-
-    /// A change of one keyspace's shards, if they allow one of this kind.
-    fn change(&mut self, step: Step, shards: &[ClusterShard]) -> Option<Change> {
-        let chosen = shards.choose(&mut self.rng)?;
-        let shard = chosen.shard_id.clone();
-        let slots: u32 = chosen.slots.iter().map(|range| range.end - range.start).sum();
-        match step {
-            Step::Split if slots > 1 && shards.len() < 4 => {
-                let new_shards = vec![shard.clone(), format!("part_{}", self.rng.random::<u32>())];
-                Some(Change::SplitShard { shard, new_shards })
-            }
-            Step::Merge => {
-                let other = shards.iter().find(|other| other.shard_id != shard)?;
-                let sources = vec![other.shard_id.clone(), shard.clone()];
-                Some(Change::MergeShards { sources, target: shard })
-            }
-            Step::Move => {
-                let from = chosen.replicas.choose(&mut self.rng)?.clone();
-                let mut nodes = (1..=NODES).map(|number| format!("node{number}"));
-                let to = nodes.find(|node| !chosen.replicas.contains(node))?;
-                Some(Change::MigrateShard { shard, from, to })
-            }
-            _ => None,
-        }
-    }
-}
-
-/// Kills and pauses one node at a time. Returns the number of faults.
-async fn inject_faults(cluster: &mut Cluster, mut rng: StdRng, is_over: &Cell<bool>) -> u32 {
-    let mut faults = 0;
-    while faults < 2 || !is_over.get() {
-        sleep(Duration::from_millis(rng.random_range(200..2000))).await;
-        let place = rng.random_range(0..NODES);
-        let time = Duration::from_millis(rng.random_range(200..2000));
-        assert_no_replica_failed(cluster);
-        if faults % 2 == 0 {
-            println!("node{} is killed for {time:?}", place + 1);
-            cluster.kill(place);
-            sleep(time).await;
-            cluster.restart(place);
-        } else {
-            println!("node{} is paused for {time:?}", place + 1);
-            cluster.node(place).signal(Signal::STOP);
-            sleep(time).await;
-            cluster.node(place).signal(Signal::CONT);
-        }
-        let is_back = async || cluster.node(place).is_ready().then_some(());
-        eventually("the node to come back", ENDS_WITHIN, is_back).await;
-        faults += 1;
-    }
-    faults
-}
-
-/// The cluster would rebuild such a replica, and so hide it from the comparison at the end.
-fn assert_no_replica_failed(cluster: &Cluster) {
-    for place in 0..NODES {
-        let metrics = Metrics::of(cluster.node(place));
-        for metric in ["raftkv_replicas_fenced_total", "raftkv_replicas_quarantined"] {
-            assert_eq!(metrics.sum(metric, &[]), 0.0, "{metric} of node{}", place + 1);
         }
     }
 }
@@ -215,7 +145,6 @@ async fn create_keyspaces(client: &RaftKVClient) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_plugins_keep_their_invariants_and_nothing_crosses_keyspaces() {
-    let seconds = std::env::var("RAFTKV_TEST_CHAOS").map_or(10, |text| text.parse().unwrap());
     let mut rng = generator();
     let node = NodeOptions::new().default_plugin().shards(2).arg("--slots").arg(SLOTS.to_string());
     let node = node.arg("--replace-after").arg("600");
@@ -230,9 +159,10 @@ async fn five_plugins_keep_their_invariants_and_nothing_crosses_keyspaces() {
     let mut callers = Callers::start(&client);
 
     let is_over = Cell::new(false);
-    let faults = inject_faults(&mut cluster, StdRng::from_rng(&mut rng), &is_over);
+    let plan = [(FaultKind::Kill, BRIEFLY), (FaultKind::Pause, BRIEFLY)];
+    let faults = inject_faults(&mut cluster, &plan, StdRng::from_rng(&mut rng), &is_over);
     let mut operator = Operator { rng, client: client.clone(), transient, done: BTreeMap::new() };
-    let end = Instant::now() + Duration::from_secs(seconds);
+    let end = Instant::now() + chaos::duration(10);
     let changes = async {
         while Instant::now() < end || operator.done.len() < STEPS.len() {
             assert!(end.elapsed() < ENDS_WITHIN, "only these succeeded: {:?}", operator.done);
@@ -260,5 +190,6 @@ async fn five_plugins_keep_their_invariants_and_nothing_crosses_keyspaces() {
     cluster.assert_replicas_identical().await;
     assert_no_replica_failed(&cluster);
     let writes = loads.map(|load| load.tally().acknowledged);
+    let faults = faults.len();
     println!("in all: {faults} faults, {:?}, writes {writes:?}, rounds {rounds:?}", operator.done);
 }

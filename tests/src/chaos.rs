@@ -1,0 +1,153 @@
+//! Random faults of nodes and random changes of shards, for tests that run both under load.
+
+use std::{
+    cell::Cell,
+    ops::Range,
+    time::{Duration, Instant},
+};
+
+use raft_kv_client::{Change, ClusterShard, Error};
+use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use tokio::time::sleep;
+
+use crate::{Cluster, Metrics, Signal, eventually};
+
+/// The limit of any wait during or after the faults.
+pub const ENDS_WITHIN: Duration = Duration::from_secs(120);
+/// The milliseconds of a short fault, and of the time between two faults.
+pub const BRIEFLY: Range<u64> = 200..2000;
+/// Of one keyspace.
+const MAX_SHARDS: usize = 4;
+
+/// The length of a run: the seconds in `RAFTKV_TEST_CHAOS`, or `default_seconds`.
+pub fn duration(default_seconds: u64) -> Duration {
+    let given = std::env::var("RAFTKV_TEST_CHAOS");
+    Duration::from_secs(given.map_or(default_seconds, |text| text.parse().unwrap()))
+}
+
+/// Whether a change was made. A fault or the balancer may get in its way.
+#[track_caller]
+pub fn is_done<T>(result: Result<T, Error>) -> bool {
+    match result {
+        Ok(_) => true,
+        Err(
+            error @ (Error::Conflict { .. } | Error::NotFound { .. } | Error::RolledBack { .. }),
+        ) => {
+            println!("  {error}");
+            false
+        }
+        Err(error) => panic!("{error:?}"),
+    }
+}
+
+/// A kind of change to shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reshape {
+    Split,
+    Merge,
+    Move,
+}
+
+impl Reshape {
+    /// A change of one keyspace's shards, if they allow one of this kind.
+    pub fn choose(self, shards: &[ClusterShard], nodes: usize, rng: &mut StdRng) -> Option<Change> {
+        let chosen = shards.choose(rng)?;
+        let shard = chosen.shard_id.clone();
+        let slots: u32 = chosen.slots.iter().map(|range| range.end - range.start).sum();
+        match self {
+            Self::Split => (slots > 1 && shards.len() < MAX_SHARDS).then(|| {
+                let new_shards = vec![shard.clone(), format!("part_{}", rng.random::<u32>())];
+                Change::SplitShard { shard, new_shards }
+            }),
+            Self::Merge => {
+                let other = shards.iter().find(|other| other.shard_id != shard)?;
+                let sources = vec![other.shard_id.clone(), shard.clone()];
+                Some(Change::MergeShards { sources, target: shard })
+            }
+            Self::Move => {
+                let from = chosen.replicas.choose(rng)?.clone();
+                let mut nodes = (1..=nodes).map(|number| format!("node{number}"));
+                let to = nodes.find(|node| !chosen.replicas.contains(node))?;
+                Some(Change::MigrateShard { shard, from, to })
+            }
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultKind {
+    Kill,
+    Pause,
+    /// From the other nodes, but not from clients. Requires a cluster with proxies.
+    Partition,
+}
+
+/// The record of a fault.
+#[derive(Clone, Debug)]
+pub struct Fault {
+    pub kind: FaultKind,
+    pub node: String,
+    /// Until the node was ready again.
+    pub time: Range<Instant>,
+    /// If the node installed a snapshot before the next fault: when that was noticed.
+    pub snapshot_by: Option<Instant>,
+}
+
+/// Disturbs one node at a time, until `is_over` and all of `plan` has happened. The plan is repeated, and
+/// holds each fault's kind and the range of its milliseconds.
+pub async fn inject_faults(
+    cluster: &mut Cluster,
+    plan: &[(FaultKind, Range<u64>)],
+    mut rng: StdRng,
+    is_over: &Cell<bool>,
+) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    sleep(Duration::from_millis(rng.random_range(BRIEFLY))).await;
+    while faults.len() < plan.len() || !is_over.get() {
+        let (kind, millis) = plan[faults.len() % plan.len()].clone();
+        let place = rng.random_range(0..cluster.size());
+        let node = format!("node{}", place + 1);
+        let length = Duration::from_millis(rng.random_range(millis));
+        assert_no_replica_failed(cluster);
+        let installed = if kind == FaultKind::Kill { 0.0 } else { snapshots(cluster, place) };
+        println!("{kind:?} {node} for {length:?}");
+        let start = Instant::now();
+        disturb(cluster, place, kind, length).await;
+        let time = start..Instant::now();
+        sleep(Duration::from_millis(rng.random_range(BRIEFLY))).await;
+        let snapshot_by = (snapshots(cluster, place) > installed).then(Instant::now);
+        faults.push(Fault { kind, node, time, snapshot_by });
+    }
+    faults
+}
+
+async fn disturb(cluster: &mut Cluster, place: usize, kind: FaultKind, length: Duration) {
+    match kind {
+        FaultKind::Kill => cluster.kill(place),
+        FaultKind::Pause => cluster.node(place).signal(Signal::STOP),
+        FaultKind::Partition => cluster.isolate(place),
+    }
+    sleep(length).await;
+    match kind {
+        FaultKind::Kill => cluster.restart(place),
+        FaultKind::Pause => cluster.node(place).signal(Signal::CONT),
+        FaultKind::Partition => cluster.heal(),
+    }
+    let is_back = async || cluster.node(place).is_ready().then_some(());
+    eventually("the node to come back", ENDS_WITHIN, is_back).await;
+}
+
+fn snapshots(cluster: &Cluster, place: usize) -> f64 {
+    Metrics::of(cluster.node(place)).sum("raftkv_snapshots_total", &[r#"kind="install""#])
+}
+
+/// The cluster would rebuild such a replica, and so hide it from the comparison at the end.
+pub fn assert_no_replica_failed(cluster: &Cluster) {
+    for place in 0..cluster.size() {
+        let metrics = Metrics::of(cluster.node(place));
+        for metric in ["raftkv_replicas_fenced_total", "raftkv_replicas_quarantined"] {
+            assert_eq!(metrics.sum(metric, &[]), 0.0, "{metric} of node{}", place + 1);
+        }
+    }
+}
+
