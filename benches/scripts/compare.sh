@@ -18,7 +18,7 @@
 #   COMPARE_DIR               an existing folder for the data (default FOLDER)
 #   COMPARE_FIGURES           names from compare/figures.sh, or "all": adds a table of them
 #   COMPARE_ONLY_FIGURES      if not empty, nothing else is measured
-#   COMPARE_IDLE_SECONDS      how long idle shards must keep their leaders, and are then measured (default 15)
+#   COMPARE_IDLE_SECONDS      how long idle shards must keep their leaders, and they and idle watches are measured (default 15)
 #   COMPARE_KILLS             leaders to kill (default 10)
 #   COMPARE_PROFILE           the build profile of the programs, for the page
 #
@@ -68,6 +68,7 @@ done
 work=$(mktemp -d "$(realpath "$data")/compare.XXXXXX")
 . "$scripts/clusters.sh"
 . "$scripts/compare/peers.sh"
+. "$scripts/compare/watch.sh"
 trap 'stop_nodes; rm -rf -- "$work"' EXIT
 trap 'exit 130' INT TERM
 
@@ -178,7 +179,7 @@ write_method() {
 Machine: $(nproc) cores of ${model:-$(uname -m)}, $(awk '/^MemTotal/ { printf "%.0f", $2 / 1048576 }' /proc/meminfo) GiB of memory, ${system:-Linux}, file system $(df --output=fstype "$work" | tail -n 1).
 The load programs and all servers share this machine and one disk.
 
-$(printf -- '- %s\n' "${notes[@]}")
+$(printf -- '- %s\n' "${notes[@]}" | awk '!seen[$0]++')
 
 The systems were measured in turn, in closed loops of $seconds s; rounds: $rounds. Figures are medians over the
 rounds, and a ratio is the median of each round's ratio. CPU is the time of all server processes per operation.
@@ -189,6 +190,7 @@ PAGE
 write_figures() {
     local figure shown=()
     for figure in $figures; do
+        [[ $figure != watch ]] || continue
         # The tables of the full comparison hold these already.
         [[ -z $only_figures && $figure =~ ^(unary-put|unary-get|client|nats|ledger)$ ]] || shown+=("$figure")
     done
@@ -246,6 +248,7 @@ measure_other_figures
     write_method
     [[ -n $only_figures ]] || write_tables
     write_figures
+    if wanted watch; then python3 -B "$scripts/watch_tables.py" "$work/watch" "$work/idle-watch"; fi
 } >"$work/report"
 cat "$work/report"
 if [[ -n $page ]]; then

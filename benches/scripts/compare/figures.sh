@@ -2,7 +2,7 @@
 # The measurements behind the table of single figures, for benches/scripts/compare.sh, which sources this file. Rates go to
 # $work/rows through `measure`; other figures go to $work/probes, as lines of name, value and errors.
 
-all_figures="unary-put unary-get client nats batches cpu ledger idle-shards many-shards failover idle-node"
+all_figures="unary-put unary-get client nats batches cpu ledger idle-shards many-shards failover idle-node watch"
 
 wanted() { # wanted FIGURE...: whether one of them was asked for
     local figure
@@ -162,7 +162,7 @@ figure_idle_node() {
     done
 }
 
-# The figures that need clusters of their own. The last four have the machine to themselves.
+# The figures that need clusters of their own. The last five have the machine to themselves.
 measure_other_figures() {
     if wanted batches; then figure_batches; fi
     if wanted cpu; then figure_cpu; fi
@@ -172,4 +172,5 @@ measure_other_figures() {
     if wanted many-shards; then figure_many_shards; fi
     if wanted failover; then figure_failover; fi
     if wanted idle-node; then figure_idle_node; fi
+    if wanted watch; then figure_watch; fi
 }

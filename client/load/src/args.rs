@@ -1,5 +1,7 @@
 //! What can be asked for on the command line.
 
+mod watching;
+
 use std::time::Duration;
 
 use clap::{ArgMatches, Parser, ValueEnum, parser::ValueSource};
@@ -13,6 +15,7 @@ use crate::{
     cluster::MAX_TXN_OPERATIONS,
     phase::{DataSet, Distribution, Phase},
 };
+use watching::Watching;
 
 const AFTER_HELP: &str = "\
 Without --rate, each caller sends a call, waits for its answer, and sends the next one \
@@ -23,8 +26,8 @@ count if they begin within the duration; failed calls have no latency.
 
 Durations are written as a whole number with ms, s, m, h or d; a number alone is seconds.
 
-Exit codes: 0 done; 2 bad usage; 3 no endpoint answers, the keyspace does not exist, or \
-every operation of a phase failed; 4 the transfers did not conserve money.";
+Exit codes: 0 done; 2 bad usage; 3 no endpoint answers, the keyspace does not exist, a watch \
+cannot begin, or every operation of a phase failed; 4 the transfers did not conserve money.";
 
 /// The longest duration, so that clocks do not overflow.
 const LONGEST: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -143,6 +146,9 @@ pub struct Args {
     pub route: Route,
 
     #[command(flatten)]
+    pub watching: Watching,
+
+    #[command(flatten)]
     pub report: Reporting,
 }
 
@@ -194,6 +200,7 @@ struct Skew {
 impl Args {
     /// Why these arguments make no sense together, if so.
     pub fn check(&self) -> Result<(), String> {
+        self.watching.check(self)?;
         if self.target == Target::Nats {
             self.check_nats()?;
         }

@@ -20,6 +20,7 @@ mod nats;
 #[path = "cluster/no_nats.rs"]
 mod nats;
 mod unary;
+mod watches;
 
 use std::{error::Error, pin::Pin, time::Duration};
 
@@ -30,6 +31,7 @@ use tokio::time::timeout;
 pub use channels::Unreachable;
 pub use leaders::NoLeaders;
 pub use library::client;
+pub use watches::{CannotWatch, Watch, next_response, open_watches};
 
 use crate::{
     args::{Args, Route, Target, Via},

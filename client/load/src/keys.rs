@@ -19,6 +19,8 @@ use crate::{
     phase::{DataSet, Distribution, Phase},
 };
 
+/// The keys of [`DataSet::Keys`] begin with this.
+pub const KEY_PREFIX: &[u8; 4] = b"key-";
 /// The keys of YCSB's records begin with this.
 pub const RECORD_PREFIX: &[u8; 4] = b"user";
 
@@ -28,7 +30,7 @@ const SCRAMBLED_RANKS: u64 = 10_000_000_000;
 
 /// The key of a number in [`DataSet::Keys`].
 pub fn key(number: u64) -> Bytes {
-    name(b"key-", number)
+    name(KEY_PREFIX, number)
 }
 
 /// The key of a record. Hashing spreads inserts over the key space, as YCSB does by default.

@@ -14,13 +14,14 @@ use tokio::{
 
 use crate::{
     args::Args,
-    cluster::{Answer, CannotLoad, Cluster, Connection},
+    cluster::{Answer, CannotLoad, Cluster, Connection, Watch},
     cpu,
     keys::Population,
     phase::Phase,
     progress, report,
     schedule::Schedule,
     tally::Tally,
+    watchers::Watchers,
     workload::{Call, Calls, Operation, Workload},
 };
 
@@ -58,6 +59,7 @@ struct Caller {
     by_kind: bool,
     window: Window,
     tally: Arc<Mutex<Tally>>,
+    watchers: Option<Arc<Watchers>>,
 }
 
 /// Runs all callers through a phase; gives what they counted together.
@@ -66,12 +68,20 @@ pub async fn run_phase(
     phase: Phase,
     cluster: &Cluster,
     population: &Arc<Population>,
+    watches: Vec<Watch>,
 ) -> Tally {
     let workload = Workload::new(args, phase, population);
     // One for all callers of a connection: a histogram for each would crowd the
     // caches, and one for all would be fought over.
     let tallies: Vec<Arc<Mutex<Tally>>> =
         (0..cluster.connections()).map(|_| Arc::new(Mutex::new(Tally::new()))).collect();
+    let mut following = JoinSet::new();
+    let watchers = (!watches.is_empty()).then(|| Watchers::new(args.warm_up(), args.duration));
+    if let Some(watchers) = &watchers {
+        for watch in watches {
+            following.spawn(Arc::clone(watchers).follow(watch));
+        }
+    }
     let begin = Instant::now();
     let start = begin + args.warm_up();
     let window = Window { start, end: start + args.duration };
@@ -88,6 +98,7 @@ pub async fn run_phase(
             by_kind: phase.mix(args.read_ratio).has_both(),
             window,
             tally: Arc::clone(&tallies[caller % tallies.len()]),
+            watchers: watchers.clone(),
         };
         callers.spawn(caller.run());
     }
@@ -99,6 +110,9 @@ pub async fn run_phase(
 
     let mut sum = sum_of(&tallies);
     sum.server_cpu = cpu_time;
+    if let Some(watchers) = watchers {
+        sum.deliveries = Some(watchers.finish(args.watching.fan_out(), args.timeout).await);
+    }
     for (waited, calls) in schedule.iter().flat_map(|schedule| schedule.unsent()) {
         sum.record_unsent(waited, calls);
     }
@@ -180,7 +194,19 @@ impl Caller {
     async fn send(&mut self, call: Call) -> Answer {
         let connection = &mut self.connection;
         match call {
-            Call::Single(operation) => connection.single(operation).await,
+            Call::Single(mut operation) => {
+                let stamped = match (&self.watchers, &mut operation) {
+                    (Some(watchers), Operation::Put { value, .. }) => {
+                        Some((watchers, watchers.stamp(value)))
+                    }
+                    _ => None,
+                };
+                let answer = connection.single(operation).await;
+                if let Some((watchers, stamp)) = stamped.filter(|_| answer.done > 0) {
+                    watchers.acknowledge(stamp);
+                }
+                answer
+            }
             Call::Batch(operations) => connection.batch(operations).await,
             Call::Insert { number, put } => {
                 let answer = connection.single(put).await;

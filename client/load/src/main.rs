@@ -4,7 +4,8 @@
 //! a `schedule` says (an open loop). `args` says what can be asked for, `phase` defines the
 //! workloads, `workload` and `keys` choose the calls, `cluster` sends them, `load` runs the
 //! callers, `tally` counts the outcomes and `report` writes the figures. `ledger` prepares and
-//! audits the transfer workload. Figures go to stdout, everything else to stderr.
+//! audits the transfer workload, and `watchers` time the events of puts. Figures go to stdout,
+//! everything else to stderr.
 //!
 //! Every call has a deadline, so that a run ends whatever the cluster does.
 
@@ -19,6 +20,7 @@ mod progress;
 mod report;
 mod schedule;
 mod tally;
+mod watchers;
 mod workload;
 
 use std::{
@@ -32,7 +34,7 @@ use raft_kv_text::{Escaping, escape, escape_json, to_stderr};
 use tokio::runtime::Builder;
 
 use args::{Args, Output};
-use cluster::{CannotLoad, Cluster, NoLeaders, Unreachable};
+use cluster::{CannotLoad, CannotWatch, Cluster, NoLeaders, Unreachable};
 use keys::Population;
 use ledger::{Audit, Ledger, LedgerError};
 use phase::DataSet;
@@ -57,6 +59,8 @@ enum Failure {
     Keyspace(raft_kv_client::Error),
     #[error(transparent)]
     CannotLoad(#[from] CannotLoad),
+    #[error(transparent)]
+    CannotWatch(#[from] CannotWatch),
     #[error(transparent)]
     NoLeaders(#[from] NoLeaders),
     #[error(transparent)]
@@ -158,7 +162,8 @@ async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
             }
         }
         cluster.begin_phase().await?;
-        let tally = load::run_phase(args, *phase, &cluster, &population).await;
+        let watches = cluster::open_watches(args, &cluster.endpoints).await?;
+        let tally = load::run_phase(args, *phase, &cluster, &population, watches).await;
         let figures = Figures::new(*phase, args.duration, tally);
         if args.report.output == Output::Text {
             out.write_all(report::row(&figures).as_bytes())?;

@@ -13,6 +13,7 @@ use crate::{
     ledger::Audit,
     phase::{DataSet, Distribution, Phase},
     tally::Tally,
+    watchers::Deliveries,
 };
 
 /// The columns of the table. They have a fixed width, for rows to be written as
@@ -136,7 +137,7 @@ pub fn heading(setup: &Setup<'_>) -> String {
     let pace = args.rate.map(|rate| format!("open loop at {rate} operations a second, "));
     let keyspace = args.keyspace.name.as_ref().map(|name| format!(", keyspace {name}"));
     format!(
-        "{}{} at {}{}\nconcurrency {}, connections {}, {}{call}, {}\n\
+        "{}{} at {}{}\nconcurrency {}, connections {}, {}{call}, {}\n{}\
          {} a phase after {} of warm-up; latencies of calls in milliseconds\n\n{}",
         args.target.name(),
         way(args),
@@ -146,10 +147,22 @@ pub fn heading(setup: &Setup<'_>) -> String {
         setup.connections,
         pace.unwrap_or_default(),
         data(args),
+        watchers(args),
         duration::format(args.duration),
         duration::format(args.warm_up()),
         line(COLUMNS.map(str::to_owned)),
     )
+}
+
+/// The heading's line about watchers, if there are any.
+fn watchers(args: &Args) -> String {
+    match args.watching.watchers {
+        0 => String::new(),
+        count => format!(
+            "watchers {count} ({} keys); `event` is timed from a put's start, `lag` from its acknowledgement\n",
+            args.watching.scope.name()
+        ),
+    }
 }
 
 /// The data set, and how the phases choose from it.
@@ -197,6 +210,16 @@ pub fn row(figures: &Figures) -> String {
     for (kind, of_kind) in &tally.kinds {
         let (name, latency) = (format!("  {}", kind.name()), Latency::of(&of_kind.latencies));
         text.push_str(&row_of(name, of_kind.latencies.len(), of_kind.failed, latency.as_ref()));
+    }
+    if let Some(seen) = &tally.deliveries {
+        for (name, delays) in [("  event", &seen.after_start), ("  lag", &seen.after_ack)] {
+            let latency = Latency::of(delays);
+            text.push_str(&row_of(name.to_owned(), seen.in_time, seen.missing(), latency.as_ref()));
+        }
+        if let Some(reason) = seen.ended.first() {
+            let _ =
+                writeln!(text, "  {} watches ended early: {}", seen.ended.len(), escape(reason));
+        }
     }
     // Writing to a string cannot fail.
     for (kind, errors) in &tally.errors {
@@ -271,6 +294,8 @@ pub fn json(setup: &Setup<'_>, phases: &[Figures], audit: Option<Audit>) -> Valu
         "keys": args.keys,
         "value_size": args.value_size(),
         "rate": args.rate,
+        "watchers": args.watching.watchers,
+        "watch": (args.watching.watchers > 0).then(|| args.watching.scope.name()),
         "zipf_exponent": args.zipf_exponent(),
         "read_ratio": args.read_ratio,
         "seed": args.seed,
@@ -306,6 +331,20 @@ fn phase_json(figures: &Figures) -> Value {
         "latency_ms": figures.latency.as_ref().map(Latency::json),
         "kinds": kinds.collect::<Map<_, _>>(),
         "server_cpu_us": figures.server_cpu_micros(),
+        "watch": figures.tally.deliveries.as_ref().map(|seen| watch_json(seen, figures.time)),
+    })
+}
+
+fn watch_json(seen: &Deliveries, time: Duration) -> Value {
+    json!({
+        "events": seen.after_start.len(),
+        "expected": seen.expected,
+        "missing": seen.missing(),
+        "events_per_second": seen.in_time as f64 / time.as_secs_f64(),
+        "after_start_ms": Latency::of(&seen.after_start).as_ref().map(Latency::json),
+        "after_ack_ms": Latency::of(&seen.after_ack).as_ref().map(Latency::json),
+        "ended": seen.ended.len(),
+        "error": seen.ended.first(),
     })
 }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use hdrhistogram::Histogram;
 
-use crate::{cluster::Answer, phase::Kind};
+use crate::{cluster::Answer, phase::Kind, watchers::Deliveries};
 
 /// Longer latencies count as this one, in microseconds.
 const LONGEST_MICROS: u64 = 3600 * 1_000_000;
@@ -23,6 +23,8 @@ pub struct Tally {
     pub kinds: BTreeMap<Kind, OfKind>,
     /// The CPU time that the servers used meanwhile, if it was measured.
     pub server_cpu: Option<Duration>,
+    /// The events of the calls, if there were watchers.
+    pub deliveries: Option<Deliveries>,
     /// Operations that succeeded.
     pub operations: u64,
     /// Gets among them of keys that do not exist.
@@ -56,6 +58,7 @@ impl Tally {
             unsent: 0,
             kinds: BTreeMap::new(),
             server_cpu: None,
+            deliveries: None,
             operations: 0,
             missing: 0,
             errors: BTreeMap::new(),
@@ -121,12 +124,12 @@ impl Tally {
     }
 }
 
-fn histogram() -> Histogram<u64> {
+pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LONGEST_MICROS, DIGITS)
         .expect("the bounds are in order and the digits are few")
 }
 
-fn micros(latency: Duration) -> u64 {
+pub fn micros(latency: Duration) -> u64 {
     u64::try_from(latency.as_micros()).unwrap_or(u64::MAX)
 }
 

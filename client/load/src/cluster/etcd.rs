@@ -4,11 +4,15 @@
 use std::{error::Error as _, pin::pin, time::Duration};
 
 use bytes::Bytes;
-use etcd_client::{Client, ConnectOptions, Error, GetOptions, KvClient, Txn, TxnOp, TxnOpResponse};
+use etcd_client::{
+    Client, ConnectOptions, Error, GetOptions, KvClient, Txn, TxnOp, TxnOpResponse, WatchClient,
+    WatchOptions,
+};
+use futures::StreamExt;
 use raft_kv_client::{Endpoint, duration};
 
-use super::{Answer, Broken, channels::Unreachable, root, within};
-use crate::{args::Args, keys::RECORD_PREFIX, workload::Operation};
+use super::{Answer, Broken, Watch, channels::Unreachable, root, within};
+use crate::{args::Args, keys::RECORD_PREFIX, watchers::Stamp, workload::Operation};
 
 /// Operations in a transaction at most, unless etcd is configured otherwise
 /// (`--max-txn-ops`).
@@ -18,6 +22,7 @@ pub const MAX_TXN_OPERATIONS: usize = 128;
 #[derive(Clone)]
 pub struct Etcd {
     client: KvClient,
+    watches: WatchClient,
     timeout: Duration,
 }
 
@@ -43,8 +48,9 @@ impl Etcd {
         let answer = tokio::time::timeout(args.timeout, status.status()).await;
         match answer {
             Ok(Ok(_)) => {
+                let watches = client.watch_client().max_decoding_message_size(usize::MAX);
                 let client = client.kv_client().max_decoding_message_size(usize::MAX);
-                Ok(Self { client, timeout: args.timeout })
+                Ok(Self { client, watches, timeout: args.timeout })
             }
             Ok(Err(error)) => Err(unreachable(root(&error))),
             Err(_) => {
@@ -84,6 +90,24 @@ impl Etcd {
             Ok(Answer::scanned(response.kvs().len()))
         });
         within(self.timeout, 1, call).await
+    }
+
+    /// Watches a prefix.
+    pub async fn watch(&self, prefix: Bytes) -> Result<Watch, String> {
+        let options = WatchOptions::new().with_prefix();
+        let responses = self.watches.clone().watch(prefix, Some(options)).await;
+        let stamps = responses.map_err(|error| root(&error))?.map(|response| {
+            let response = response.map_err(|error| root(&error))?;
+            if response.canceled() {
+                return Err(format!("etcd cancelled the watch: {}", response.cancel_reason()));
+            }
+            Ok(response
+                .events()
+                .iter()
+                .filter_map(|event| Stamp::read(event.kv()?.value()))
+                .collect())
+        });
+        Ok(stamps.boxed())
     }
 
     /// Carries out many operations with one call.

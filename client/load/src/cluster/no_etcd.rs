@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use raft_kv_client::Endpoint;
 
-use super::{Answer, channels::Unreachable};
+use super::{Answer, Watch, channels::Unreachable};
 use crate::{args::Args, workload::Operation};
 
 /// Operations in a transaction at most.
@@ -25,6 +25,10 @@ impl Etcd {
     }
 
     pub async fn scan(&mut self, _: Bytes, _: u64) -> Answer {
+        match self.0 {}
+    }
+
+    pub async fn watch(&self, _: Bytes) -> Result<Watch, String> {
         match self.0 {}
     }
 

@@ -4,6 +4,7 @@
 use std::{error::Error, pin::pin, time::Duration};
 
 use bytes::Bytes;
+use futures::StreamExt;
 use raft_kv_proto::{
     ClusterId, Token, detail_of,
     keyspace::{KEYSPACE_ID_METADATA, KEYSPACE_METADATA},
@@ -19,8 +20,8 @@ use tonic::{
     transport::Channel,
 };
 
-use super::{Answer, Broken, root, within};
-use crate::{args::Args, keys::RECORD_PREFIX, workload::Operation};
+use super::{Answer, Broken, Watch, root, within};
+use crate::{args::Args, keys::RECORD_PREFIX, watchers::Stamp, workload::Operation};
 
 /// The metadata of each call: the cluster and keyspace that it is meant for, and the user's token.
 #[derive(Clone, Debug)]
@@ -111,6 +112,21 @@ impl Unary {
             Ok(Answer::scanned(read))
         });
         within(self.timeout, 1, call).await
+    }
+
+    /// Watches a prefix.
+    pub async fn watch(&self, prefix: Bytes) -> Result<Watch, String> {
+        let reason = |status: Status| {
+            let Broken { kind, message } = status.into();
+            format!("{message} ({kind})")
+        };
+        let request = v1::WatchRequest { key: prefix, prefix: true, ..Default::default() };
+        let responses = self.client.clone().watch(request).await.map_err(reason)?.into_inner();
+        let stamps = responses.map(move |response| {
+            let events = response.map_err(reason)?.events;
+            Ok(events.iter().filter_map(|event| Stamp::read(&event.value)).collect())
+        });
+        Ok(stamps.boxed())
     }
 
     /// Runs a command of the cluster's plugin.
