@@ -42,6 +42,11 @@ const DETOURS_OF_EQUAL_LENGTH: u32 = 4;
 /// Longer timeouts are cut to this, which clocks, timers and `grpc-timeout` can all express.
 pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
 
+/// The pauses between the requests of a watch or a lock, which outlast an outage.
+pub(crate) fn patient_backoff() -> Backoff {
+    Backoff::new(SHORTEST_PAUSE, LONG_PAUSE)
+}
+
 /// Who is asked, and so how long an attempt may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {

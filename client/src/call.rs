@@ -12,7 +12,7 @@
 mod binding;
 
 use std::{
-    future::Future,
+    future::{Future, pending},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -85,6 +85,8 @@ pub(crate) enum Probe {
     Prompt,
     /// In any time: the call should not be begun twice. Keep-alive finds a dead connection.
     Patient,
+    /// Not at all: the call is meant to wait, and many may. Keep-alive finds a dead connection.
+    Never,
 }
 
 impl Probe {
@@ -95,6 +97,7 @@ impl Probe {
             let has_passed = match self {
                 Probe::Prompt => is_there(node.channel(heading.clone())).await,
                 Probe::Patient => is_working(node.channel(heading.clone())).await,
+                Probe::Never => pending().await,
             };
             if !has_passed {
                 return;
@@ -147,6 +150,11 @@ impl Cluster {
     /// Takes note of where all nodes are.
     pub fn learn<'a>(&self, addresses: impl Iterator<Item = &'a str>) {
         self.pool.learn(addresses);
+    }
+
+    /// Sends the next call to another node than this one, if there is any.
+    pub fn leave(&self, node: &Node) {
+        self.pool.leave(node, Instant::now());
     }
 
     /// Has a request for one key carried out.
@@ -412,16 +420,31 @@ impl Cluster {
     }
 
     /// [`Cluster::call_within`] that gives a node up when `probe` fails.
-    pub async fn call_probing<Q, A, S, F>(
+    pub fn call_probing<Q, A, S, F>(
         self: &Arc<Self>,
         probe: Probe,
         time: Duration,
         request: Q,
         send: S,
-    ) -> Result<Called<A>>
+    ) -> impl Future<Output = Result<Called<A>>>
     where
         Q: Clone,
         S: Fn(Connection, Q) -> F,
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let send = move |node: &Node, heading| send(node.channel(heading), request.clone());
+        self.call_nodes(probe, time, send)
+    }
+
+    /// [`Cluster::call_probing`] for a caller that chooses its connection to each node.
+    pub async fn call_nodes<A, S, F>(
+        self: &Arc<Self>,
+        probe: Probe,
+        time: Duration,
+        send: S,
+    ) -> Result<Called<A>>
+    where
+        S: Fn(&Node, Heading) -> F,
         F: Future<Output = Result<Response<A>, Status>>,
     {
         let now = Instant::now();
@@ -433,7 +456,7 @@ impl Cluster {
         }
         let mut node = self.pool.preferred(now);
         loop {
-            let answer = send(node.channel(self.heading_until(by)), request.clone());
+            let answer = send(&node, self.heading_until(by));
             let failure = match self.answer(&node, by, probe, answer).await {
                 Ok(answer) => {
                     self.budget.earn();

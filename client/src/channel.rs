@@ -4,6 +4,8 @@
 //! The cluster's id is learned from the endpoints that were given, and no other address is used
 //! before. Each request names it, so that a node of another cluster refuses the request.
 
+mod long_calls;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -18,6 +20,9 @@ use raft_kv_proto::{ClusterId, Token};
 use raft_kv_tls::{Connector, TlsError};
 use tokio::time::timeout_at;
 use tonic::transport::{Channel, Endpoint as Transport};
+
+use long_calls::LongCalls;
+pub(crate) use long_calls::Seat;
 
 use crate::{
     endpoint::Endpoint,
@@ -50,16 +55,22 @@ pub(crate) struct Node {
     pub direct: Pipeline,
     /// For requests that the node forwards to the shard's leader.
     pub forwarding: Pipeline,
+    pub long_calls: LongCalls,
     pub health: Arc<Health>,
     transport: Channel,
 }
 
 impl Node {
-    fn new(endpoint: Endpoint, transport: Channel, health: Health) -> Arc<Self> {
+    fn new(
+        endpoint: Endpoint,
+        transport: Channel,
+        long_calls: LongCalls,
+        health: Health,
+    ) -> Arc<Self> {
         let health = Arc::new(health);
         let direct = Pipeline::new(true, &transport, &health);
         let forwarding = Pipeline::new(false, &transport, &health);
-        Arc::new(Self { endpoint, direct, forwarding, health, transport })
+        Arc::new(Self { endpoint, direct, forwarding, long_calls, health, transport })
     }
 
     /// For calls with this metadata.
@@ -98,7 +109,7 @@ impl Pool {
         let transports = endpoints.iter().map(transport).collect::<Result<Vec<_>>>()?;
         let lazy = |transport: &Transport| connector.lazy_channel(transport.clone());
         let mut channels: Vec<Channel> = transports.iter().map(lazy).collect();
-        let connected = first_to_connect(&connector, transports).await;
+        let connected = first_to_connect(&connector, transports.clone()).await;
         let (preferred, channel) = connected.map_err(|(place, error)| {
             if let Some(refusal) = TlsError::handshake_behind(&error) {
                 return Error::Tls { message: format!("{}: {refusal}", endpoints[place]) };
@@ -108,8 +119,10 @@ impl Pool {
         })?;
         channels[preferred] = channel;
         let (born, cluster) = (Instant::now(), ClusterId::default());
-        let nodes = endpoints.into_iter().zip(channels);
-        let node = |(endpoint, channel)| Node::new(endpoint, channel, Health::new(born));
+        let nodes = endpoints.into_iter().zip(channels).zip(transports);
+        let node = |((endpoint, channel), transport)| {
+            Node::new(endpoint, channel, LongCalls::new(&connector, transport), Health::new(born))
+        };
         let nodes: Vec<_> = nodes.map(node).collect();
         Ok(Self {
             cluster,
@@ -174,6 +187,14 @@ impl Pool {
         }
     }
 
+    /// [`Pool::avoid`], also if `failed` only stands in for a preferred node that rests.
+    pub fn leave(&self, failed: &Node, now: Instant) {
+        if self.preferred(now).endpoint == failed.endpoint {
+            self.prefer(failed);
+        }
+        self.avoid(failed);
+    }
+
     /// Takes note of the cluster's nodes, as one of them said. Those that were learned and
     /// are none any more are forgotten; those given stay, since what stands behind them may
     /// have changed.
@@ -230,7 +251,8 @@ impl Pool {
             return Ok(node);
         }
         let channel = self.connector.lazy_channel(transport(&endpoint)?);
-        let node = Node::new(endpoint, channel, Health::unproven(self.born));
+        let long_calls = LongCalls::new(&self.connector, transport(&endpoint)?);
+        let node = Node::new(endpoint, channel, long_calls, Health::unproven(self.born));
         if nodes.len() == self.given + LEARNED_NODES {
             // The one learned first; whoever uses it keeps it.
             nodes.remove(self.given);

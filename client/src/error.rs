@@ -4,7 +4,7 @@
 //! status made on this side, because the connection failed, has a source; one
 //! that a node sent has none.
 
-use std::{error::Error as StdError, fmt, sync::Arc, time::Duration};
+use std::{error::Error as StdError, fmt, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use raft_kv_proto::{
     detail_of,
@@ -173,7 +173,7 @@ pub enum Error {
         /// What it answered.
         message: String,
     },
-    /// A key-value operation met a shard that runs another plugin; nothing was done.
+    /// A key-value operation or a lock met a shard that runs another plugin; nothing was done.
     #[error("{message}")]
     OtherPlugin {
         /// The shard and its plugin.
@@ -208,6 +208,23 @@ pub enum Error {
     QuotaExceeded {
         /// The keyspace and its quota.
         message: String,
+    },
+    /// The events after a watch's position are no longer kept.
+    #[error(
+        "the events of shard {shard} after the watch's position are no longer kept: watch without \
+         a token, and read the state again"
+    )]
+    Compacted {
+        /// The shard whose events are missing.
+        shard: String,
+    },
+    /// A lock was still held at the end of the wait.
+    #[error("the lock {name:?} is held by {owner:?}: try again, or wait longer")]
+    LockHeld {
+        /// The lock's name.
+        name: String,
+        /// Its holder.
+        owner: String,
     },
 }
 
@@ -279,6 +296,7 @@ impl Error {
                 Self::InvalidArgument { field: "request".to_owned(), message }
             }
             (Some(Detail::NotFound(_)), _) | (None, Code::NotFound) => Self::NotFound { message },
+            (Some(Detail::Compacted(compacted)), _) => Self::Compacted { shard: compacted.shard },
             (Some(Detail::Conflict(_)), _) => Self::Conflict { message },
             (Some(Detail::StaleRouting(_) | Detail::ShardUnavailable(_)), _)
             | (Some(Detail::OutcomeUnknown(_) | Detail::NodeUnavailable(_)), _)
@@ -314,6 +332,20 @@ impl Error {
         )
     }
 
+    pub(crate) fn invalid(field: &str, message: impl Into<String>) -> Self {
+        Self::InvalidArgument { field: field.to_owned(), message: message.into() }
+    }
+
+    /// This error as that of a call that older releases lack.
+    pub(crate) fn of_feature(self, feature: &str) -> Self {
+        match self {
+            Self::Unsupported { .. } => {
+                Self::Unsupported { message: format!("{feature} require a newer release") }
+            }
+            other => other,
+        }
+    }
+
     /// This error as that of a comparison: the plugin's refusal because of the version
     /// has a name of its own.
     pub(crate) fn of_comparison(self) -> Self {
@@ -342,6 +374,18 @@ pub(crate) fn check_size(bytes: usize) -> Result<()> {
     let message =
         format!("its keys and values have {bytes} bytes, the limit is {MAX_REQUEST_BYTES}");
     Err(Error::InvalidArgument { field: "request".to_owned(), message })
+}
+
+pub(crate) fn check_duration(
+    field: &str,
+    given: Duration,
+    allowed: RangeInclusive<Duration>,
+) -> Result<()> {
+    if allowed.contains(&given) {
+        return Ok(());
+    }
+    let [given, least, most] = [given, *allowed.start(), *allowed.end()].map(duration::format);
+    Err(Error::invalid(field, format!("it is {given}, and must be {least} to {most}")))
 }
 
 /// The first cause of an error.

@@ -24,6 +24,11 @@
 //! A client works on one keyspace: the one of [`ClientBuilder::keyspace`], else the user's home
 //! keyspace, else `default`. [`RaftKVClient::keyspace`] gives a client of another one.
 //!
+//! # Waiting for changes
+//! [`RaftKVClient::watch`] follows keys, and [`RaftKVClient::wait`] is a long poll on any plugin.
+//! [`RaftKVClient::lock`] and [`RaftKVClient::election`] build on it. They wait on connections of
+//! their own, so they hold up no other request.
+//!
 //! # Routing
 //! The client holds one HTTP/2 connection to each node it has asked. It learns
 //! from the nodes which of them leads which shard, and sends each request for a
@@ -75,6 +80,7 @@ mod failure;
 mod handles;
 mod health;
 mod keyspace;
+mod lock;
 mod operation;
 mod pipeline;
 mod proxy;
@@ -89,6 +95,8 @@ mod value;
 #[cfg(feature = "clap")]
 pub mod variables;
 mod views;
+mod wait;
+mod watch;
 
 pub use admin::{
     Activation, ActivationPreview, Admin, Change, ClusterState, CreatedKeyspace, JoinToken,
@@ -101,7 +109,9 @@ pub use credentials::{CredentialError, CredentialFlags, Credentials};
 pub use endpoint::{Endpoint, IntoEndpoints};
 pub use error::{Error, Result};
 pub use keyspace::KeyspaceInfo;
+pub use lock::{Election, Lease, Lock, LockOptions, Observer};
 pub use operation::{Operation, Outcome, PutOptions};
+pub use raft_kv_proto::keyspace::EventMode;
 pub use raft_kv_proto::v1::{
     ActiveShard, ClockStatus, FailedReplica, LevelStatus, LogLevelResponse, PluginInfo,
     PluginManifest, PluginView, RowSample, ShardReplica, ShardStatus, ShardTrial, SlotRange,
@@ -112,6 +122,7 @@ pub use scan::{Scan, ScanStream};
 pub use ttl::{InvalidTtl, parse_ttl};
 pub use value::{IntoBytes, KeyValue, Version, Versioned};
 pub use views::{ClusterKeyspace, ClusterNode, ClusterOperation, ClusterShard, OperationState};
+pub use watch::{Event, EventKind, Watch, WatchOptions};
 
 /// Compiles the code in the guide.
 #[cfg(doctest)]

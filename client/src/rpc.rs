@@ -57,6 +57,13 @@ impl Heading {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpenEnded;
 
+/// A request that is marked as [`OpenEnded`].
+pub(crate) fn open_ended<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.extensions_mut().insert(OpenEnded);
+    request
+}
+
 impl Interceptor for Heading {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(until) = self.until

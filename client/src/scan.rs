@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use raft_kv_proto::v1::{self, ScanRequest, ScanResponse};
 use tokio::time::timeout;
-use tonic::{Code, Request, Streaming};
+use tonic::{Code, Streaming};
 
 use crate::{
     call::Cluster,
@@ -18,7 +18,7 @@ use crate::{
     error::{Error, Result},
     failure::is_keyspace_missing,
     operation::consistency,
-    rpc::{OpenEnded, kv},
+    rpc::{kv, open_ended},
     value::{IntoBytes, KeyValue},
 };
 
@@ -152,9 +152,7 @@ impl Pages {
     async fn open(&mut self) -> Result<Call> {
         self.request.limit = self.remaining.unwrap_or(0);
         let scan = |channel, request: ScanRequest| async move {
-            let mut request = Request::new(request);
-            request.extensions_mut().insert(OpenEnded);
-            kv(channel).scan(request).await
+            kv(channel).scan(open_ended(request)).await
         };
         let request = self.request.clone();
         let time = self.cluster.bind(self.cluster.request_timeout).await?;

@@ -5,9 +5,11 @@ mod begin;
 mod certs;
 mod cluster;
 mod keyspace;
+mod lock;
 mod log_level;
 mod plugin;
 mod user;
+mod watch;
 
 use std::{
     ffi::OsString,
@@ -32,9 +34,11 @@ pub use cluster::{
     ShardCommand,
 };
 pub use keyspace::{Config, CreateKeyspace, KeyspaceCommand, Quotas};
+pub use lock::Lock;
 pub use log_level::LogLevel;
 pub use plugin::{Activate, Call, PluginCommand};
 pub use user::{Rights, UserCommand, Users};
+pub use watch::Watch;
 
 /// The name of the program, which differs from that of its package.
 pub const PROGRAM: &str = "raft-kv-client";
@@ -174,6 +178,7 @@ impl Command {
                 | Self::Increment { .. }
                 | Self::Atomic { .. }
                 | Self::Scan { .. }
+                | Self::Watch(_)
                 | Self::Call(_)
         )
     }
@@ -255,6 +260,17 @@ pub enum Command {
         #[arg(long)]
         stale: bool,
     },
+    /// Print the changes of a key or a prefix, or a plugin's events, as they happen.
+    ///
+    /// Each line has a kind, a key and a value, separated by tabs and escaped as by `scan`. If a
+    /// node fails, the watch continues on another, and neither loses nor repeats an event.
+    Watch(Watch),
+    /// Run a command while holding a lock, and exit with its exit code.
+    ///
+    /// The lock is in the keyspace `locks` unless another is selected. The command gets the fencing
+    /// token in RAFT_KV_FENCING_TOKEN. If the lock is lost, the command is stopped and the exit
+    /// code is 3.
+    Lock(Lock),
     /// Send a command or query to the plugin of a key's shard, and print the response.
     Call(Call),
     /// Show the cluster's nodes, shards and recent operations.

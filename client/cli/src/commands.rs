@@ -9,12 +9,14 @@ mod endpoints;
 mod keys;
 mod keyspace;
 mod level;
+mod lock;
 mod log_level;
 mod manual;
 mod plugin;
 mod roles;
 mod top;
 mod user;
+mod watch;
 
 use std::{
     ffi::OsString,
@@ -88,6 +90,8 @@ async fn dispatch(args: Args, progress: &Progress, out: &mut impl Write) -> Resu
         Command::Increment { key, by } => session.increment(key.bytes()?, by).await,
         Command::Atomic { lines } => session.atomic(lines).await,
         Command::Scan { prefix, limit, stale } => session.scan(prefix, limit, stale).await,
+        Command::Watch(watch) => session.watch(watch).await,
+        Command::Lock(lock) => session.lock(lock).await,
         Command::Status { node: true } => session.node_status().await,
         Command::Status { node: false } => {
             session.cluster_status(without_endpoints, &args.endpoints).await
@@ -141,6 +145,7 @@ fn is_verbatim(command: &Command) -> bool {
         Command::Get { .. }
             | Command::Call(_)
             | Command::Scan { .. }
+            | Command::Watch(_)
             | Command::Export(_)
             | Command::Top(_)
             | Command::Completions { .. }

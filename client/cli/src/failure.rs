@@ -35,6 +35,18 @@ pub enum Failure {
         .0.id, .0.description, text::cluster::current_step(.0), .0.id
     )]
     StillRunning(Box<ClusterOperation>),
+    #[error("{0}")]
+    NoLockPlugin(String),
+    #[error(
+        "the lock {0:?} was lost, so the command was stopped: check the cluster with \
+         `raft-kv-client status`, or give a longer --ttl"
+    )]
+    LockLost(String),
+    #[error("cannot run {}", .0.display())]
+    CannotRun(PathBuf, #[source] io::Error),
+    /// The program passes the code on, without a message.
+    #[error("the command exited with {0}")]
+    CommandExited(u8),
     #[error(transparent)]
     Client(#[from] Error),
     #[error(transparent)]
@@ -55,6 +67,9 @@ pub enum Exit {
     NotServed = 3,
     Refused = 4,
     Denied = 5,
+    /// This and the next are those of shells, for the command of `lock`.
+    CannotRun = 126,
+    NoSuchProgram = 127,
 }
 
 impl Failure {
@@ -75,6 +90,12 @@ impl Failure {
             Self::ConditionFailed { .. } => (Exit::Refused, "condition_failed"),
             Self::StillRunning(_) => (Exit::NotServed, "still_running"),
             Self::Output(_) | Self::Cut(_) => (Exit::NotServed, "output_failed"),
+            Self::NoLockPlugin(_) => (Exit::NotServed, "other_plugin"),
+            Self::LockLost(_) => (Exit::NotServed, "lock_lost"),
+            Self::CannotRun(_, error) if error.kind() == io::ErrorKind::NotFound => {
+                (Exit::NoSuchProgram, "command_failed")
+            }
+            Self::CannotRun(..) | Self::CommandExited(_) => (Exit::CannotRun, "command_failed"),
             Self::Client(error) => class_of(error),
             Self::Backup(error) => class_of_backup(error),
             Self::Import(stopped) => match &stopped.cause {
@@ -181,6 +202,8 @@ fn class_of(error: &Error) -> (Exit, &'static str) {
         Error::Unavailable { .. } => (Exit::NotServed, "unavailable"),
         Error::ResourceExhausted { .. } => (Exit::NotServed, "resource_exhausted"),
         Error::QuotaExceeded { .. } => (Exit::NotServed, "quota_exceeded"),
+        Error::Compacted { .. } => (Exit::NotServed, "compacted"),
+        Error::LockHeld { .. } => (Exit::Refused, "lock_held"),
         Error::Timeout { .. } => (Exit::NotServed, "timeout"),
         _ => (Exit::NotServed, "internal"),
     }

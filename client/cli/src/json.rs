@@ -97,7 +97,7 @@ pub fn of(view: &impl Serialize) -> Value {
 }
 
 /// Adds the field `name` to an object, or `name_base64` if the bytes are not UTF-8.
-fn with_bytes(mut object: Value, name: &str, bytes: &[u8]) -> Value {
+pub fn with_bytes(mut object: Value, name: &str, bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => object[name] = text.into(),
         Err(_) => object[format!("{name}_base64")] = BASE64_STANDARD.encode(bytes).into(),

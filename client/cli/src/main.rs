@@ -7,6 +7,7 @@
 mod args;
 mod commands;
 mod failure;
+mod job;
 mod json;
 mod progress;
 mod text;
@@ -58,6 +59,7 @@ async fn main() -> ExitCode {
     }
     match result.and(delivered.map_err(Failure::from)) {
         Ok(()) => ExitCode::SUCCESS,
+        Err(Failure::CommandExited(code)) => ExitCode::from(code),
         Err(Failure::Output(error)) if needs_whole_output => report(&Failure::Cut(error), output),
         Err(failure) if failure.is_broken_pipe() => ExitCode::SUCCESS,
         Err(failure) => report(&failure, output),

@@ -37,6 +37,7 @@ mod begins;
 mod proxy;
 mod services;
 mod store;
+mod watches;
 
 pub use admin::{Course, Operations};
 pub use proxy::Proxy;
@@ -87,6 +88,7 @@ pub struct Node {
     stands_still: AtomicBool,
     /// Whether each number is a keyspace with that id. Otherwise names are ignored.
     pub has_keyspaces: AtomicBool,
+    pub watches: watches::Watches,
 }
 
 impl Node {

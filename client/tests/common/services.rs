@@ -109,6 +109,13 @@ impl Kv for Node {
         Ok(Response::new(tokio_stream::iter(pages)))
     }
 
+    type WatchStream = ReceiverStream<Result<v1::WatchResponse, Status>>;
+
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> Answer<Self::WatchStream> {
+        self.begin()?;
+        Ok(Response::new(self.watches.open(request.into_inner().token)))
+    }
+
     async fn batch(&self, request: Request<v1::BatchRequest>) -> Answer<v1::BatchResponse> {
         use operation_result::Result as Wire;
         self.begin()?;
@@ -171,6 +178,18 @@ impl StateMachine for Machine {
             table.keyspace_id = table.keyspace.parse().unwrap();
         }
         routing.map(Response::new).ok_or_else(|| Status::unimplemented("no routing"))
+    }
+
+    /// As a release without waiting queries.
+    async fn wait(&self, _: Request<v1::WaitRequest>) -> Answer<v1::WaitResponse> {
+        Err(Status::unimplemented(""))
+    }
+
+    type WatchStream = ReceiverStream<Result<v1::WatchTopicResponse, Status>>;
+
+    /// As a release without watches.
+    async fn watch(&self, _: Request<v1::WatchTopicRequest>) -> Answer<Self::WatchStream> {
+        Err(Status::unimplemented(""))
     }
 
     type PipelineStream = ReceiverStream<Result<v1::PipelineResponse, Status>>;

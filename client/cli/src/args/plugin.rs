@@ -96,6 +96,14 @@ pub struct Call {
     /// Allow the query to read stale state, which works without a leader.
     #[arg(long, requires = "query")]
     pub stale: bool,
+    /// Run the query once the key's slot has changed after this index, and report the next index;
+    /// 0 answers at once.
+    #[arg(long, value_name = "N", requires = "query", conflicts_with_all = ["stale", "makes_room"])]
+    pub after_index: Option<u64>,
+    /// Run it after this time even without a change; at most 5m.
+    #[arg(long, value_name = "DURATION", value_parser = wait, default_value = "30s")]
+    #[arg(requires = "after_index", conflicts_with_all = ["stale", "makes_room"])]
+    pub wait: Duration,
     /// Let a command that removes data pass the byte quota and a nearly full disk; for admins.
     #[arg(long, conflicts_with = "query")]
     pub makes_room: bool,

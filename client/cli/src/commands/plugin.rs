@@ -4,7 +4,7 @@ use std::{fs, io::Write, time::Duration};
 
 use raft_kv_client::{Activation, ActivationPreview, Change, ShardTrial};
 
-use super::{Session, cluster::now, payload, write_json};
+use super::{Session, cluster::now, note, payload, write_json};
 use crate::{
     Failure,
     args::{Activate, Call, Output, PluginCommand},
@@ -111,18 +111,36 @@ impl<W: Write> Session<'_, W> {
         let key = call.key.bytes()?;
         let command = payload(call.command, call.literal)?;
         let client = self.builder.connect().await?;
-        let response = match (call.query, call.stale) {
-            (true, true) => client.query_stale(&key, command).await?,
-            (true, false) => client.query(&key, command).await?,
-            (false, _) if call.makes_room => client.apply_making_room(&key, command).await?,
-            (false, _) => client.apply(&key, command).await?,
+        let mut index = None;
+        let response = match call.after_index {
+            Some(after_index) => {
+                self.progress.say("waiting for a change".to_owned());
+                let (response, next) = client.wait(&key, command, after_index, call.wait).await?;
+                index = Some(next);
+                response
+            }
+            None if call.stale => client.query_stale(&key, command).await?,
+            None if call.query => client.query(&key, command).await?,
+            None if call.makes_room => client.apply_making_room(&key, command).await?,
+            None => client.apply(&key, command).await?,
         };
         match self.output {
             Output::Text => {
                 self.out.write_all(&response)?;
                 self.out.write_all(b"\n")?;
+                if let Some(index) = index {
+                    self.out.flush()?;
+                    self.progress.clear();
+                    note(&format!("wait for the next change with --after-index {index}"));
+                }
             }
-            Output::Json => write_json(self.out, &json::plugin::response(&key, &response))?,
+            Output::Json => {
+                let mut object = json::plugin::response(&key, &response);
+                if let Some(index) = index {
+                    object["index"] = index.into();
+                }
+                write_json(self.out, &object)?;
+            }
         }
         Ok(())
     }

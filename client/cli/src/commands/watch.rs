@@ -1,0 +1,103 @@
+//! `watch`: prints events as they come.
+
+use std::{
+    future::pending,
+    io::{self, Write},
+};
+
+use raft_kv_client::{Event, EventKind, KeyValue};
+use raft_kv_text::escape_bytes;
+use serde_json::json;
+use tokio::io::{Interest, unix::AsyncFd};
+
+use super::{Session, write_json};
+use crate::{
+    Failure,
+    args::{Output, Watch},
+    json::with_bytes,
+};
+
+impl<W: Write> Session<'_, W> {
+    pub(super) async fn watch(mut self, asked: Watch) -> Result<(), Failure> {
+        tokio::select! {
+            result = self.follow(&asked) => result,
+            () = stdout_closed() => Ok(()),
+        }
+    }
+
+    async fn follow(&mut self, asked: &Watch) -> Result<(), Failure> {
+        let options = asked.options()?;
+        let client = self.builder.clone().connect().await?;
+        let (pairs, mut watch) = match asked.list {
+            true => client.list_and_watch_with(options).await?,
+            false => (Vec::new(), client.watch_with(options).await?),
+        };
+        self.progress.clear();
+        for pair in pairs {
+            self.write_event(asked, None, &pair)?;
+        }
+        let mut left = asked.count.unwrap_or(u64::MAX);
+        loop {
+            if asked.print_tokens {
+                self.write_token(watch.token())?;
+            }
+            self.out.flush()?;
+            if left == 0 {
+                return Ok(());
+            }
+            for Event { kind, key, value, version, .. } in watch.next_or_progress().await? {
+                // A token stands for its whole batch.
+                if left > 0 || asked.print_tokens {
+                    self.write_event(asked, Some(kind), &KeyValue { key, value, version })?;
+                }
+                left = left.saturating_sub(1);
+            }
+        }
+    }
+
+    /// Writes an event, or without a kind a listed pair.
+    fn write_event(
+        &mut self,
+        asked: &Watch,
+        kind: Option<EventKind>,
+        pair: &KeyValue,
+    ) -> io::Result<()> {
+        let (kind, key_field, value_field) = match kind {
+            None => ("list", "key", Some("value")),
+            Some(EventKind::Put) => ("put", "key", Some("value")),
+            Some(EventKind::Delete) => ("delete", "key", None),
+            Some(EventKind::Expire) => ("expire", "key", None),
+            Some(_) => ("event", "topic", Some("data")),
+        };
+        let value_field = value_field.filter(|_| !asked.keys_only);
+        if self.output == Output::Json {
+            let mut object = json!({ "kind": kind, "version": pair.version.to_string() });
+            if let Some(field) = value_field {
+                object = with_bytes(object, field, &pair.value);
+            }
+            return write_json(self.out, &with_bytes(object, key_field, &pair.key));
+        }
+        let key = if asked.hex { hex::encode(&pair.key) } else { escape_bytes(&pair.key) };
+        match value_field {
+            Some(_) => writeln!(self.out, "{kind}\t{key}\t{}", escape_bytes(&pair.value)),
+            None => writeln!(self.out, "{kind}\t{key}"),
+        }
+    }
+
+    fn write_token(&mut self, token: &str) -> io::Result<()> {
+        match self.output {
+            Output::Text => writeln!(self.out, "token\t{}", escape_bytes(token.as_bytes())),
+            Output::Json => write_json(self.out, &json!({ "kind": "token", "token": token })),
+        }
+    }
+}
+
+/// Resolves when stdout is a pipe without a reader. The next write would tell, but may never come.
+async fn stdout_closed() {
+    // SAFETY: the descriptor of stdout is never closed or replaced.
+    match unsafe { AsyncFd::register_with_interest(io::stdout(), Interest::ERROR) } {
+        Ok(stdout) if stdout.ready(Interest::ERROR).await.is_ok() => {}
+        // A file cannot be polled.
+        _ => pending().await,
+    }
+}

@@ -1,0 +1,57 @@
+//! Waiting queries: long polls on any plugin.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raft_kv_proto::v1::WaitRequest;
+
+use crate::{
+    call::Probe,
+    channel::Node,
+    client::RaftKVClient,
+    error::{Result, check_duration, check_size},
+    rpc::{Heading, machine},
+    value::IntoBytes,
+};
+
+/// The limit of `WaitRequest.wait_ms`.
+const LONGEST_WAIT: Duration = Duration::from_secs(300);
+
+impl RaftKVClient {
+    /// Runs a [`query`](Self::query) once the slot of `key` has changed after `after_index`, or
+    /// `wait` is over. Gives the response, and the index to pass next time. With the index 0 it
+    /// answers at once. The request timeout is added to `wait`.
+    ///
+    /// The response may equal the previous one: keys share slots, and the wait can run out.
+    ///
+    /// # Errors
+    /// Those of a query, and [`InvalidArgument`](crate::Error::InvalidArgument) if `wait` exceeds
+    /// five minutes.
+    pub async fn wait(
+        &self,
+        key: impl IntoBytes,
+        request: impl IntoBytes,
+        after_index: u64,
+        wait: Duration,
+    ) -> Result<(Bytes, u64)> {
+        let (key, request) = (key.into_bytes(), request.into_bytes());
+        check_duration("wait", wait, Duration::ZERO..=LONGEST_WAIT)?;
+        check_size(key.len() + request.len())?;
+        let time = self.cluster.bind(self.cluster.request_timeout).await?;
+        let (probe, wait) = match after_index {
+            0 => (Probe::Prompt, Duration::ZERO),
+            _ => (Probe::Never, wait),
+        };
+        let start = Instant::now();
+        let send = |node: &Node, heading: Heading| {
+            // A retry waits for the rest of the time. To a node, 0 means its default.
+            let wait_ms = wait.saturating_sub(start.elapsed()).as_millis().max(1) as u32;
+            let (key, request, seat) = (key.clone(), request.clone(), node.long_calls.seat());
+            let request = WaitRequest { key, request, after_index, wait_ms };
+            async move { machine(heading.over(&seat)).wait(request).await }
+        };
+        let called = self.cluster.call_nodes(probe, wait + time, send).await;
+        let answer = called.map_err(|error| error.of_feature("waiting queries"))?.answer;
+        Ok((answer.response, answer.index))
+    }
+}
