@@ -82,6 +82,7 @@ fn texts_of(detail: &mut Detail) -> Vec<&mut String> {
         Detail::OutcomeUnknown(it) => vec![&mut it.reason],
         Detail::NodeUnavailable(it) => vec![&mut it.reason],
         Detail::OtherPlugin(it) => vec![&mut it.shard, &mut it.plugin],
+        Detail::Compacted(it) => vec![&mut it.shard],
         _ => Vec::new(),
     }
 }

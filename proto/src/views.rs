@@ -78,6 +78,8 @@ macro_rules! cluster_views {
                 pub max_bytes: u64,
                 /// Whether it refuses writes because of `max_bytes`.
                 pub full: bool,
+                /// The part of its events that nodes keep for watches: `values`, `keys` or `off`.
+                pub events: &'static str as String,
             }
 
             /// A shard.

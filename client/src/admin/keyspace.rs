@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raft_kv_proto::v1;
+use raft_kv_proto::{keyspace::EventMode, v1};
 
 use super::{Activation, Admin, Change, operation_in, poll_ms};
 use crate::{
@@ -90,6 +90,12 @@ impl NewKeyspace {
         self.0.max_bytes = max_bytes;
         self
     }
+
+    /// As [`Quota::events`]; [`EventMode::Values`] unless set.
+    pub fn events(mut self, events: EventMode) -> Self {
+        self.0.events = Some(events.name().to_owned());
+        self
+    }
 }
 
 /// The result of [`Admin::create_keyspace`].
@@ -108,6 +114,7 @@ pub struct CreatedKeyspace {
 pub struct Quota {
     max_rate: Option<u64>,
     max_bytes: Option<u64>,
+    events: Option<EventMode>,
 }
 
 impl Quota {
@@ -124,6 +131,11 @@ impl Quota {
     /// Sets the estimated size above which writes fail with [`Error::QuotaExceeded`]; 0 for no limit.
     pub fn max_bytes(self, max_bytes: u64) -> Self {
         Self { max_bytes: Some(max_bytes), ..self }
+    }
+
+    /// Sets the part of the keyspace's events that nodes keep in memory for watches.
+    pub fn events(self, events: EventMode) -> Self {
+        Self { events: Some(events), ..self }
     }
 }
 
@@ -184,8 +196,9 @@ impl Admin {
     /// Changes a keyspace's quotas.
     pub async fn set_keyspace_quota(&self, name: &str, quota: Quota) -> Result<()> {
         check_name(name)?;
-        let (keyspace, Quota { max_rate, max_bytes }) = (name.to_owned(), quota);
-        let request = v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes };
+        let (keyspace, Quota { max_rate, max_bytes, events }) = (name.to_owned(), quota);
+        let events = events.map(|mode| mode.name().to_owned());
+        let request = v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes, events };
         let set =
             |channel, request| async move { admin(channel).set_keyspace_quota(request).await };
         self.once(request, set).await.map(drop).map_err(explain)

@@ -27,6 +27,7 @@ mod hello;
 mod inbound;
 mod levels;
 mod link;
+mod long_polls;
 mod memory;
 mod moves;
 mod orders;
@@ -195,6 +196,8 @@ struct Peer {
     channel: OnceLock<Channel>,
     /// For scans: unread ones can take all streams of a connection, or get it closed.
     scan_channel: OnceLock<Channel>,
+    /// For calls that wait.
+    lanes: long_polls::Lanes,
     /// Forwarded proposals that were not answered yet.
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Forwarded>>>,
 }

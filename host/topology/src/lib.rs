@@ -38,8 +38,10 @@ mod slots;
 pub use keyspace::{Keyspace, KeyspaceId, MAX_KEYSPACE_SLOTS};
 pub use lineage::{Generation, INDEXES_SKIPPED, LastKnown, Lineage, MAX_RESTORED_INDEX};
 pub use ownership::unowned;
-pub use plugin_fit::{KV_PLUGIN, KV_PROTOCOL, check_caller, check_protocol};
-pub use raft_kv_formats::rows;
+pub use plugin_fit::{
+    KV_PLUGIN, KV_PROTOCOL, Protocols, WAKE_PROTOCOL, check_caller, check_protocol, wake_command,
+};
+pub use raft_kv_formats::{keyspace::EventMode, rows};
 pub use record::{
     Allowance, ApplyState, Frozen, MergeId, Phase, PluginId, ReplicaState, ShardDescriptor,
     ShardRecord, first_replica, node_number,

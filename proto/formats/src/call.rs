@@ -3,8 +3,8 @@
 use crate::peer::{
     CatchUpOrder, ChangeOrder, CommandOutcome, FenceOrder, FlushOrder, FoundOrder, LevelOrder,
     LevelReport, LookOrder, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, QueryAnswer,
-    QueryOrder, ReplicaReport, ReportOrder, SwitchTrial, TransferOrder, TrySwitchOrder,
-    order::Kind,
+    QueryOrder, ReplicaReport, ReportOrder, SlotIndexes, SwitchTrial, TransferOrder,
+    TrySwitchOrder, WaitOrder, order::Kind,
 };
 
 /// An order from one node to another, and the type of its reply.
@@ -90,3 +90,4 @@ call!(TransferOrder, Transfer);
 call!(CatchUpOrder, CatchUp);
 call!(FenceOrder, Fence);
 call!(LevelOrder, Level, required level: LevelReport);
+call!(WaitOrder, Wait, required slot: SlotIndexes);

@@ -1,4 +1,6 @@
-//! The names of keyspaces, and the metadata that selects one.
+//! The names of keyspaces, the metadata that selects one, and their setting `events`.
+
+use std::str::FromStr;
 
 /// The keyspace that a cluster is bootstrapped with.
 pub const DEFAULT_KEYSPACE: &str = "default";
@@ -31,4 +33,45 @@ pub fn check_keyspace_name(name: &str) -> Result<(), String> {
         "{shown:?}: a keyspace's name has 1 to {MAX_NAME_BYTES} lower-case letters, digits, '-' \
          or '_', and begins with a letter or a digit"
     ))
+}
+
+/// The part of a keyspace's events that nodes keep for watches. Meta stores the numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EventMode {
+    /// Keys and values, or topics and data.
+    #[default]
+    Values = 0,
+    /// Only keys or topics, and the kind of a key's change.
+    Keys = 1,
+    /// Nothing: the keyspace cannot be watched.
+    Off = 2,
+}
+
+impl EventMode {
+    const ALL: [Self; 3] = [Self::Values, Self::Keys, Self::Off];
+
+    /// Its name, for people and programs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Values => "values",
+            Self::Keys => "keys",
+            Self::Off => "off",
+        }
+    }
+
+    /// The mode with this number, if there is one.
+    pub fn from_number(number: u32) -> Option<Self> {
+        Self::ALL.into_iter().find(|mode| *mode as u32 == number)
+    }
+}
+
+impl FromStr for EventMode {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        Self::ALL.into_iter().find(|mode| mode.name() == name).ok_or_else(|| {
+            let shown: String = name.chars().take(MAX_NAME_BYTES).collect();
+            format!("events is {shown:?}, and must be values, keys or off")
+        })
+    }
 }

@@ -315,6 +315,7 @@ fn order_response() -> peer::OrderResponse {
         answers: vec![peer::QueryAnswer { outcome: outcome(Outcome::Applied(vec![1].into())) }],
         replica: Some(replica),
         trial: Some(trial),
+        slot: None,
         level: None,
     }
 }

@@ -219,7 +219,7 @@ async fn creations_race_on_all_nodes_and_a_retry_outlasts_its_defaults() {
     let quota = |max_rate, key: &str| {
         let keyspace = "locks".to_owned();
         let mut request =
-            Request::new(v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes: None });
+            Request::new(v1::SetKeyspaceQuotaRequest { keyspace, max_rate, ..Default::default() });
         request.metadata_mut().insert("idempotency-key", key.parse().unwrap());
         request
     };

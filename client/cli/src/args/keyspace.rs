@@ -4,7 +4,7 @@
 use std::{ffi::OsString, path::PathBuf};
 
 use clap::Subcommand;
-use raft_kv_client::size;
+use raft_kv_client::{EventMode, size};
 
 #[derive(Debug, Subcommand)]
 pub enum KeyspaceCommand {
@@ -25,7 +25,7 @@ pub enum KeyspaceCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Change a keyspace's quotas; one that is not given stays.
+    /// Change a keyspace's quotas, or the events that it keeps; a setting that is not given stays.
     #[command(mut_group("quotas", |group| group.required(true)))]
     Quota {
         /// The keyspace's name.
@@ -81,6 +81,9 @@ pub struct Quotas {
     /// The size above which the keyspace refuses writes, such as 10GiB; 0 for no limit.
     #[arg(long, value_name = "BYTES", value_parser = size::parse)]
     pub max_bytes: Option<u64>,
+    /// The part of its events that nodes keep for watches: values (a new keyspace's default), keys or off.
+    #[arg(long, value_name = "MODE")]
+    pub events: Option<EventMode>,
 }
 
 #[derive(Debug, clap::Args)]

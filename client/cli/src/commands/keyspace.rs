@@ -48,7 +48,8 @@ impl<W: Write> Session<'_, W> {
             .fuel(fuel)
             .memory_bytes(create.memory_bytes.unwrap_or_default())
             .max_rate(create.quotas.max_rate.unwrap_or_default())
-            .max_bytes(create.quotas.max_bytes.unwrap_or_default());
+            .max_bytes(create.quotas.max_bytes.unwrap_or_default())
+            .events(create.quotas.events.unwrap_or_default());
         let created = self.admin().await?.create_keyspace(keyspace).await;
         let CreatedKeyspace { operation, warnings, .. } = match created {
             Ok(created) => created,
@@ -65,6 +66,7 @@ impl<W: Write> Session<'_, W> {
     async fn set_quota(self, name: &str, quotas: Quotas) -> Result<(), Failure> {
         let quota = quotas.max_rate.into_iter().fold(Quota::new(), Quota::max_rate);
         let quota = quotas.max_bytes.into_iter().fold(quota, Quota::max_bytes);
+        let quota = quotas.events.into_iter().fold(quota, Quota::events);
         let admin = self.admin().await?;
         admin.set_keyspace_quota(name, quota).await?;
         let keyspace = admin.keyspace(name).await?;
@@ -72,6 +74,9 @@ impl<W: Write> Session<'_, W> {
             let size = text::size(keyspace.bytes);
             self.warn(&format!("{name} already holds {size}, so it will refuse writes"));
         }
-        self.print(&text::keyspace::quotas(&keyspace), [json::keyspace(&keyspace)])
+        self.print(
+            &text::keyspace::quotas(&keyspace, quotas.events.is_some()),
+            [json::keyspace(&keyspace)],
+        )
     }
 }

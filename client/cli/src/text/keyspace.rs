@@ -47,15 +47,17 @@ pub fn details(keyspace: &ClusterKeyspace) -> String {
         ("size", size(keyspace.bytes)),
         ("max bytes", max_bytes(keyspace).unwrap_or_default()),
         ("max rate", max_rate(keyspace).unwrap_or_default()),
+        ("events", keyspace.events.clone()),
     ];
     fields(&rows.map(|(name, value)| [name.to_owned(), or_dash(value)]))
 }
 
 /// A keyspace's quotas, in a line.
-pub fn quotas(keyspace: &ClusterKeyspace) -> String {
+pub fn quotas(keyspace: &ClusterKeyspace, with_events: bool) -> String {
     let [bytes, rate] = [max_bytes(keyspace), max_rate(keyspace)]
         .map(|limit| limit.unwrap_or_else(|| "unlimited".to_owned()));
-    format!("keyspace {}: max bytes {bytes}, max rate {rate}\n", keyspace.keyspace)
+    let events = if with_events { format!(", events {}", keyspace.events) } else { String::new() };
+    format!("keyspace {}: max bytes {bytes}, max rate {rate}{events}\n", keyspace.keyspace)
 }
 
 fn max_bytes(keyspace: &ClusterKeyspace) -> Option<String> {

@@ -317,7 +317,7 @@ impl Cluster {
             }
             Kind::Flush(_) | Kind::CatchUp(_) => {}
             Kind::Level(_) => panic!("the controller does not raise the level"),
-            Kind::Query(_) => panic!("the controller reads no data"),
+            Kind::Query(_) | Kind::Wait(_) => panic!("the controller reads no data"),
         }
         Ok(response)
     }

@@ -11,7 +11,7 @@ use std::{
 use futures::Stream;
 use raft_kv_proto::v1::{
     Hello, JoinRequest, JoinResponse, MetaCopy, Order, OrderRequest, OrderResponse, ScanShardPage,
-    ScanShardRequest, WatchMetaRequest, order::Kind, raft_client::RaftClient,
+    ScanShardRequest, WaitOrder, WatchMetaRequest, order::Kind, raft_client::RaftClient,
 };
 use raft_lite::{NodeId, RequestError};
 use tokio::time::timeout;
@@ -20,7 +20,7 @@ use tonic::{Code, Status, Streaming, transport::Channel};
 use super::{Call, Network, Peer, Route, dial, wire};
 
 /// An order takes at most so long, unless it says otherwise.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Fuel ends the trial of a migration, which can take minutes on a busy node. A trial that times out
 /// keeps running and is begun again. The connection's keep-alive detects a node that is gone.
 const TRIAL_WITHIN: Duration = Duration::from_secs(3600);
@@ -43,7 +43,10 @@ impl Peer {
         self.client_on(&self.scan_channel)
     }
 
-    fn client_on(&self, kept: &OnceLock<Channel>) -> Result<RaftClient<Channel>, RequestError> {
+    pub(super) fn client_on(
+        &self,
+        kept: &OnceLock<Channel>,
+    ) -> Result<RaftClient<Channel>, RequestError> {
         let channel = match kept.get() {
             Some(channel) => channel,
             None => {
@@ -74,8 +77,13 @@ impl Network {
         let node = peer.config.node_id.clone();
         let is_trial = matches!(order.kind, Some(Kind::TrySwitch(_)));
         let within = if is_trial { TRIAL_WITHIN } else { ANSWER_WITHIN };
+        let waits = matches!(order.kind, Some(Kind::Wait(WaitOrder { after: Some(_), .. })));
+        let place = waits.then(|| peer.lanes.take()).transpose()?;
+        let mut client = match &place {
+            Some(place) => peer.client_on(place.channel)?,
+            None => peer.client()?,
+        };
         let request = OrderRequest { hello: Some(hello), order: Some(order) };
-        let mut client = peer.client()?;
         let answer = timeout(within, client.order(request)).await;
         let late = || RequestError::OutcomeUnknown(format!("no answer from node {node} in time"));
         let answer = answer.map_err(|_| late())?;
@@ -121,7 +129,7 @@ impl Network {
         self.check_hello(&hello.unwrap_or_default()).map_err(refused)
     }
 
-    fn reach(&self, to: NodeId) -> Result<(Arc<Peer>, Hello), RequestError> {
+    pub(super) fn reach(&self, to: NodeId) -> Result<(Arc<Peer>, Hello), RequestError> {
         let peer = self.peers.read().get(&to).cloned();
         let unknown = || RequestError::Unavailable("it is not a node of the cluster".to_owned());
         let peer = peer.ok_or_else(unknown)?;
@@ -174,7 +182,7 @@ fn is_refusal(status: &Status) -> bool {
 
 /// What a call that failed says of the order: only if the node was never reached, or
 /// refused it, did nothing happen for certain.
-fn failed(node: &str, status: &Status) -> RequestError {
+pub(super) fn failed(node: &str, status: &Status) -> RequestError {
     // The detail shows that the node refused it: a broken connection can have the same code.
     if status.code() == Code::ResourceExhausted && raft_kv_proto::detail_of(status).is_some() {
         return RequestError::Overloaded;

@@ -8,7 +8,9 @@ use std::sync::{
 use parking_lot::Mutex;
 use raft_lite::RequestError;
 
-use super::{Forwarded, Peer, PeerConfig, outbox::Outbox, traffic::TrafficCounter};
+use super::{
+    Forwarded, Peer, PeerConfig, long_polls::Lanes, outbox::Outbox, traffic::TrafficCounter,
+};
 
 impl Peer {
     pub(super) fn new(config: PeerConfig) -> Self {
@@ -23,6 +25,7 @@ impl Peer {
             dialer: OnceLock::new(),
             channel: OnceLock::new(),
             scan_channel: OnceLock::new(),
+            lanes: Lanes::new(),
             waiting: Mutex::default(),
         }
     }

@@ -57,7 +57,12 @@ pub(super) fn options() -> CallOptions {
 
 /// Shortens a wait so that the caller gets its answer before the deadline.
 pub(super) fn in_time(wait: Duration) -> Duration {
-    let Some(deadline) = options().deadline else { return wait };
+    ending_before(options().deadline, wait)
+}
+
+/// The same for any deadline.
+pub(super) fn ending_before(deadline: Option<Instant>, wait: Duration) -> Duration {
+    let Some(deadline) = deadline else { return wait };
     let left = deadline.saturating_duration_since(Instant::now());
     wait.min(left - LONGEST_MARGIN.min(left / 4))
 }

@@ -11,6 +11,7 @@ mod meta;
 mod older_plugin;
 mod propose;
 mod read;
+mod slot_changes;
 mod state_machine;
 mod together;
 
@@ -24,7 +25,7 @@ use crate::{machine::Machine, network::Network};
 
 pub(super) use admin_call::{AdminCall, Claim};
 pub(super) use idle_time::MovedOn;
-pub(super) use propose::backoff;
+pub(super) use propose::{LocalProposer, backoff};
 pub use state_machine::{Request, RequestKind, RequestTerms, ShardRequests};
 pub use together::propose_together;
 

@@ -224,7 +224,8 @@ impl Admin for AdminApi {
         let request = request.into_inner();
         let (timeout_ms, request_id) = (request.timeout_ms, own(request.request_id));
         let warnings = keyspace::warnings(&self.admin, &self.auth, &request);
-        let operation = self.carry_out(keyspace::creation(request), timeout_ms, request_id).await?;
+        let creation = keyspace::creation(request).map_err(status_of)?;
+        let operation = self.carry_out(creation, timeout_ms, request_id).await?;
         Ok(Response::new(v1::CreateKeyspaceResponse { operation: Some(operation), warnings }))
     }
 

@@ -1,6 +1,6 @@
 //! The parts of the calls for keyspaces that gRPC and HTTP share.
 
-use raft_kv_proto::v1;
+use raft_kv_proto::{keyspace::EventMode, v1};
 
 use crate::{
     ingress::{Auth, audit},
@@ -13,9 +13,11 @@ use crate::{
 const MOST_USERS: usize = 20;
 
 /// The request in a message. The service fills in the defaults and the nodes.
-pub(in crate::api) fn creation(message: v1::CreateKeyspaceRequest) -> Request {
+pub(in crate::api) fn creation(
+    message: v1::CreateKeyspaceRequest,
+) -> Result<Request, ServiceError> {
     let v1::CreateKeyspaceRequest { fuel, memory_bytes, max_rate, max_bytes, .. } = message;
-    Request::CreateKeyspace(CreateKeyspaceRequest {
+    Ok(Request::CreateKeyspace(CreateKeyspaceRequest {
         name: message.keyspace,
         plugin: message.plugin,
         version: message.version,
@@ -25,7 +27,14 @@ pub(in crate::api) fn creation(message: v1::CreateKeyspaceRequest) -> Request {
         allowance: Allowance { fuel, memory_bytes, ..Allowance::default() },
         config: message.config,
         quota: Quota { max_rate, max_bytes },
-    })
+        events: event_mode(message.events.as_deref())?.unwrap_or_default(),
+    }))
+}
+
+fn event_mode(name: Option<&str>) -> Result<Option<EventMode>, ServiceError> {
+    let invalid =
+        |message: String| ServiceError::invalid("events", "values, keys or off", &message);
+    name.map(str::parse).transpose().map_err(invalid)
 }
 
 /// The warnings for a new keyspace.
@@ -55,13 +64,18 @@ fn roles_warning(auth: &Auth, name: &str) -> Option<String> {
     ))
 }
 
-/// Changes the quotas that are given.
+/// Changes the settings that are given.
 pub(in crate::api) async fn set_quota(
     admin: &AdminFront,
-    v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes }: v1::SetKeyspaceQuotaRequest,
+    message: v1::SetKeyspaceQuotaRequest,
 ) -> Result<(), ServiceError> {
+    let v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes, events } = message;
+    let events = event_mode(events.as_deref())?;
+    let mode = events.map_or("unchanged", EventMode::name);
     let [rate, bytes] = [max_rate, max_bytes]
         .map(|quota| quota.map_or("unchanged".to_owned(), |most| most.to_string()));
-    audit::describe(&format!("keyspace {keyspace}, max_rate {rate}, max_bytes {bytes}"));
-    admin.set_quota(&keyspace, max_rate, max_bytes).await
+    audit::describe(&format!(
+        "keyspace {keyspace}, max_rate {rate}, max_bytes {bytes}, events {mode}"
+    ));
+    admin.set_quota(&keyspace, max_rate, max_bytes, events).await
 }

@@ -103,7 +103,7 @@ pub enum Change {
     /// An attempt of an admin request, which takes effect unless an earlier one did. Level 3.
     #[prost(message, tag = "40")]
     Attempt(Attempt),
-    /// A keyspace gets other quotas. Level 3.
+    /// A keyspace gets other quotas, or another event mode. Level 3.
     #[prost(message, tag = "41")]
     SetQuota(SetQuota),
     /// Keyspaces have these sizes, which decide whether they are full. Level 3.

@@ -22,7 +22,8 @@ use super::{
     level::unknown_command,
 };
 use crate::{
-    Allowance, Keyspace, KeyspaceId, PluginId, ShardDescriptor, SlotRange, normalized, without,
+    Allowance, EventMode, Keyspace, KeyspaceId, PluginId, ShardDescriptor, SlotRange, normalized,
+    without,
 };
 
 /// A keyspace.
@@ -36,6 +37,7 @@ pub struct KeyspaceEntry {
     pub allowance: Allowance,
     pub config: Bytes,
     pub quota: Quota,
+    pub events: EventMode,
     /// Whether its reported size is above its quota.
     pub is_full: bool,
     pub state: KeyspaceState,
@@ -79,7 +81,7 @@ impl KeyspaceEntry {
     }
 }
 
-/// See [`Change::SetQuota`](super::Change::SetQuota). An absent quota is unchanged.
+/// See [`Change::SetQuota`](super::Change::SetQuota). An absent field is unchanged.
 #[derive(Clone, PartialEq, Message)]
 pub struct SetQuota {
     #[prost(uint64, tag = "1")]
@@ -88,6 +90,9 @@ pub struct SetQuota {
     pub max_rate: Option<u64>,
     #[prost(uint64, optional, tag = "3")]
     pub max_bytes: Option<u64>,
+    /// The number of an [`EventMode`].
+    #[prost(uint32, optional, tag = "4")]
+    pub events: Option<u32>,
 }
 
 /// See [`Change::NoteSizes`](super::Change::NoteSizes).
@@ -117,13 +122,16 @@ impl SetQuota {
             max_bytes: self.max_bytes.unwrap_or(before.max_bytes),
         };
         let row = state.keyspaces.get(&id).cloned().unwrap_or_else(default_row);
+        let events = self.events.map_or(Some(row.events), EventMode::from_number);
+        let events = events.ok_or_else(unknown_command)?;
+        let has_changed = (quota, events) != (before, row.events);
         // The next reports show whether a higher quota is exceeded too.
         let is_full = row.is_full && (1..=before.max_bytes).contains(&quota.max_bytes);
-        match (KeyspaceEntry { quota, is_full, ..row }) {
+        match (KeyspaceEntry { quota, events, is_full, ..row }) {
             row if row == default_row() => _ = state.keyspaces.remove(&id),
             row => state.keyspaces.insert(id, row),
         }
-        Ok(quota != before)
+        Ok(has_changed)
     }
 }
 
@@ -143,7 +151,7 @@ impl NoteSizes {
     }
 }
 
-/// The row of `default` holds only its quota.
+/// The row of `default` holds only its quota and its event mode.
 fn default_row() -> KeyspaceEntry {
     KeyspaceEntry { name: DEFAULT_KEYSPACE.to_owned(), ..KeyspaceEntry::default() }
 }

@@ -1,17 +1,18 @@
-//! The bytes that keyspaces and configurations add at feature level 3.
+//! The bytes that keyspaces, configurations and watches add at feature level 3.
 
 use prost::Message;
 use raft_kv_formats::{
-    FeatureLevel,
+    Call, FeatureLevel,
     peer::{self, order::Kind},
 };
 use raft_kv_golden::{Samples, check_sent, check_stored};
 use raft_kv_topology::{
-    Allowance, Keyspace, KeyspaceId, MergeId, Phase, Previous, ShardChange, ShardDescriptor, Slot,
+    Allowance, EventMode, Keyspace, KeyspaceId, MergeId, Phase, Previous, ShardChange,
+    ShardDescriptor, Slot,
     meta::{
         Activate, ActivateStep, Activation, Begin, Change, CreateKeyspace, CreateKeyspaceRequest,
         DeleteKeyspace, DeleteKeyspaceStep, Direction, KeyspaceEntry, KeyspaceState, MetaState,
-        NoteSizes, Operation, OperationId, OperationKind, Origin, Quota, SetQuota, Switch,
+        NoteSizes, Operation, OperationId, OperationKind, Origin, Quota, Request, SetQuota, Switch,
     },
 };
 use raft_lite::GroupId;
@@ -56,6 +57,7 @@ fn kinds() -> [(&'static str, OperationKind); 4] {
         allowance: LIMITS,
         config: "c".into(),
         quota: QUOTA,
+        events: EventMode::Values,
     };
     let create = CreateKeyspace {
         terms,
@@ -88,6 +90,7 @@ fn meta() -> MetaState {
         allowance: LIMITS,
         config: "c".into(),
         quota: QUOTA,
+        events: EventMode::Values,
         is_full: true,
         state,
     };
@@ -105,7 +108,7 @@ fn meta() -> MetaState {
 
 #[test]
 fn stored_bytes_stay_as_they_are() {
-    let quota = SetQuota { keyspace: 3, max_rate: Some(0), max_bytes: Some(2) };
+    let quota = SetQuota { keyspace: 3, max_rate: Some(0), max_bytes: Some(2), events: None };
     let sizes = NoteSizes { bytes: [(3, 4)].into() };
     let mut samples = Samples::from([
         ("meta", meta().encode()),
@@ -140,4 +143,46 @@ fn sent_bytes_stay_as_they_are() {
     ]);
     check_sent("sent_level_3", &samples);
     assert_eq!(meta().with_delta(&samples["meta: delta"]), Ok(later));
+}
+
+#[test]
+fn stored_event_modes_stay_as_they_are() {
+    let set = SetQuota { events: Some(EventMode::Values as u32), ..SetQuota::default() };
+    let create = CreateKeyspaceRequest { events: EventMode::Keys, ..Default::default() };
+    let begin = Begin::new(Request::CreateKeyspace(create), 0, &Origin::Operator);
+    let row = KeyspaceEntry { events: EventMode::Off, ..KeyspaceEntry::default() };
+    let meta = MetaState { keyspaces: [(row.keyspace.id, row)].into(), ..MetaState::default() };
+    let samples = Samples::from([
+        ("meta", meta.encode()),
+        ("meta: create keyspace", Change::Begin(begin).to_bytes().to_vec()),
+        ("meta: set events", Change::SetQuota(set).to_bytes().to_vec()),
+    ]);
+    check_stored("stored_events", &samples);
+}
+
+#[test]
+fn sent_waits_and_events_stay_as_they_are() {
+    let wait = peer::WaitOrder { group: 1, slot: 2, after: Some(3) };
+    let indexes = peer::SlotIndexes { applied: 5, changed: 4 };
+    let position = Some(peer::EventPosition { index: 5, place: 6 });
+    let read = peer::ReadEventsRequest {
+        hello: Some(peer::Hello::default()),
+        keyspace: 1,
+        group: 2,
+        start_slot: 3,
+        end_slot: 4,
+        from: position,
+        topic: "t".into(),
+        is_prefix: true,
+        with_data: true,
+        wait_ms: 7,
+    };
+    let page = Some(peer::EventPage { end_slot: 4, to: position, is_kv: true, events: "e".into() });
+    let samples = Samples::from([
+        ("events", peer::ReadEventsResponse { head: 8, emits: true, page }.encode_to_vec()),
+        ("order: wait", wait.into_order().encode_to_vec()),
+        ("order's response", peer::WaitOrder::respond(indexes).encode_to_vec()),
+        ("read events", read.encode_to_vec()),
+    ]);
+    check_sent("sent_events", &samples);
 }

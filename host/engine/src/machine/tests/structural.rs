@@ -1,5 +1,7 @@
 //! Changes of the shards themselves.
 
+mod signal;
+
 use super::*;
 
 const CHILD: GroupId = GroupId(2);

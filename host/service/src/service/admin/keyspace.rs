@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use prost::Message;
 use raft_kv_proto::{FeatureLevel, keyspace::check_keyspace_name};
-use raft_kv_topology::KeyspaceId;
+use raft_kv_topology::{EventMode, KeyspaceId};
 use raft_lite::GroupId;
 use tokio::time::timeout;
 
@@ -101,27 +101,30 @@ impl AdminFront {
         }
     }
 
-    /// Changes the quotas that are given; 0 lifts one.
+    /// Changes the settings that are given; 0 lifts a quota.
     ///
     /// # Errors
-    /// If there is no such keyspace, no quota is given, or the feature level is below 3.
+    /// If there is no such keyspace, nothing is given, or the feature level is below 3.
     pub async fn set_quota(
         &self,
         name: &str,
         max_rate: Option<u64>,
         max_bytes: Option<u64>,
+        events: Option<EventMode>,
     ) -> Result<(), ServiceError> {
-        let quota = SetQuota { keyspace: 0, max_rate, max_bytes };
+        let events = events.map(|mode| mode as u32);
+        let quota = SetQuota { keyspace: 0, max_rate, max_bytes, events };
         let call =
             AdminCall::new(&self.router, "quota", &[name.as_bytes(), &quota.encode_to_vec()]);
         let checked = async {
             check_name(name)?;
-            if max_rate.is_none() && max_bytes.is_none() {
-                let message = "no quota is given: set max_rate, max_bytes or both; 0 is no limit";
-                return Err(ServiceError::invalid("max_rate", "at least one quota", message));
+            if quota == SetQuota::default() {
+                let message = "nothing is given: set max_rate, max_bytes (0 is no limit) or events";
+                return Err(ServiceError::invalid("max_rate", "at least one setting", message));
             }
             self.router.catch_up_with_meta().await?;
-            self.meta.level().require(FeatureLevel::PLATFORM, "a quota")?;
+            let feature = events.map_or("a quota", |_| "the setting events");
+            self.meta.level().require(FeatureLevel::PLATFORM, feature)?;
             let keyspace = self.meta.copy().keyspace_named(name)?.keyspace.id.0;
             Ok(Change::SetQuota(SetQuota { keyspace, ..quota }))
         };
@@ -195,6 +198,7 @@ impl AdminFront {
             max_rate: entry.quota.max_rate,
             max_bytes: entry.quota.max_bytes,
             full: entry.is_full,
+            events: entry.events.name(),
         }
     }
 }

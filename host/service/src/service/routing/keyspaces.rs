@@ -8,7 +8,7 @@ use std::{
 
 use parking_lot::Mutex;
 use raft_kv_proto::{TokenBucket, keyspace::DEFAULT_KEYSPACE};
-use raft_kv_topology::{Keyspace, KeyspaceId};
+use raft_kv_topology::{EventMode, Keyspace, KeyspaceId};
 
 use crate::{
     meta::{KeyspaceEntry, KeyspaceState, MetaState, Quota, Table},
@@ -26,6 +26,8 @@ pub struct KeyspaceRoute {
     pub keyspace: Keyspace,
     /// Its name.
     pub name: Arc<str>,
+    /// The part of its events that nodes keep.
+    pub events: EventMode,
     pub(in crate::service) quota: Quota,
     pub(in crate::service) is_full: bool,
     pub(in crate::service) counts: Arc<KeyspaceCounts>,
@@ -35,10 +37,11 @@ pub struct KeyspaceRoute {
 
 impl KeyspaceRoute {
     fn of(entry: &KeyspaceEntry, counts: Arc<KeyspaceCounts>) -> Self {
-        let KeyspaceEntry { keyspace, quota, is_full, .. } = *entry;
+        let KeyspaceEntry { keyspace, quota, events, is_full, .. } = *entry;
         let rate = (quota.max_rate != 0)
             .then(|| Mutex::new(TokenBucket::full(quota.max_rate, BURST, Instant::now())));
-        KeyspaceRoute { keyspace, name: entry.name.as_str().into(), quota, is_full, counts, rate }
+        let name = entry.name.as_str().into();
+        KeyspaceRoute { keyspace, name, events, quota, is_full, counts, rate }
     }
 
     /// Charges one operation to the quotas, or refuses it. `may_grow`: it may add data.
@@ -86,6 +89,7 @@ impl Keyspaces {
             keyspace: Keyspace::default().or_slots(slots),
             name: DEFAULT_KEYSPACE.into(),
             quota: Quota::default(),
+            events: EventMode::default(),
             is_full: false,
             counts: Arc::default(),
             rate: None,
@@ -109,7 +113,10 @@ impl Keyspaces {
         let serving = meta.all_keyspaces().filter(|entry| entry.state == KeyspaceState::Serving);
         let routes = serving.map(|entry| {
             let route = match self.by_id.get(&entry.keyspace.id) {
-                Some(known) if (known.quota, known.is_full) == (entry.quota, entry.is_full) => {
+                Some(known)
+                    if (known.quota, known.events, known.is_full)
+                        == (entry.quota, entry.events, entry.is_full) =>
+                {
                     Arc::clone(known)
                 }
                 Some(known) => Arc::new(KeyspaceRoute::of(&entry, Arc::clone(&known.counts))),

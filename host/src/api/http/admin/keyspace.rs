@@ -60,9 +60,12 @@ struct CreateKeyspace {
     /// The size above which it refuses writes; 0 for no limit.
     #[serde(default, deserialize_with = "json::whole")]
     max_bytes: Option<u64>,
+    /// The part of its events that nodes keep for watches; `values` by default.
+    #[schema(pattern = "^(values|keys|off)$")]
+    events: Option<String>,
 }
 
-/// An absent quota is unchanged.
+/// An absent field is unchanged.
 #[derive(Debug, Deserialize, Serialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 struct QuotaChange {
@@ -72,6 +75,10 @@ struct QuotaChange {
     /// The size above which it refuses writes; 0 for no limit.
     #[serde(default, deserialize_with = "json::whole", skip_serializing_if = "Option::is_none")]
     max_bytes: Option<u64>,
+    /// The part of its events that nodes keep for watches.
+    #[schema(pattern = "^(values|keys|off)$")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    events: Option<String>,
 }
 
 #[derive(Serialize, utoipa::ToSchema)]
@@ -130,14 +137,15 @@ async fn create_keyspace(
         memory_bytes: body.memory_bytes.unwrap_or(0),
         max_rate: body.max_rate.unwrap_or(0),
         max_bytes: body.max_bytes.unwrap_or(0),
+        events: body.events,
         ..Default::default()
     };
     let warnings = warnings(&parts.admin, &parts.auth, &message);
-    let (status, operation) = awaited(&parts.admin, creation(message), terms).await?;
+    let (status, operation) = awaited(&parts.admin, creation(message)?, terms).await?;
     Ok((status, Json(KeyspaceCreation { operation, warnings })).into_response())
 }
 
-/// Changes a keyspace's quotas. This is one step, which `timeout` does not limit.
+/// Changes a keyspace's quotas, or the events that it keeps. This is one step, which `timeout` does not limit.
 #[utoipa::path(
     post, path = "/admin/keyspace/{name}/quota", tag = "admin",
     params(("name" = String, Path), Wait),
@@ -150,7 +158,9 @@ async fn set_keyspace_quota(
     _: Wait,
     Sent(change): Sent<QuotaChange>,
 ) -> Answer {
-    let QuotaChange { max_rate, max_bytes } = change;
-    set_quota(&admin, v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes }).await?;
+    let QuotaChange { max_rate, max_bytes, .. } = change;
+    let events = change.events.clone();
+    set_quota(&admin, v1::SetKeyspaceQuotaRequest { keyspace, max_rate, max_bytes, events })
+        .await?;
     Ok(Json(change).into_response())
 }

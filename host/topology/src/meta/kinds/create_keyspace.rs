@@ -9,8 +9,8 @@ use raft_lite::GroupId;
 
 use super::{Activation, Create, CreateStep, Request, create::check_nodes, number};
 use crate::{
-    Allowance, Keyspace, KeyspaceId, MAX_KEYSPACE_SLOTS, MAX_SLOTS, Slot, SlotRange, count,
-    flattened,
+    Allowance, EventMode, Keyspace, KeyspaceId, MAX_KEYSPACE_SLOTS, MAX_SLOTS, Slot, SlotRange,
+    count, flattened,
     meta::{
         KeyspaceEntry, KeyspaceState, MetaError, MetaState, Quota, StoredOperation, StoredRequest,
         begin::{check_new_name, conflict, invalid},
@@ -38,6 +38,7 @@ pub struct CreateKeyspaceRequest {
     pub allowance: Allowance,
     pub config: Bytes,
     pub quota: Quota,
+    pub events: EventMode,
 }
 
 /// Creates one shard with all slots of a new keyspace, and splits the others off it.
@@ -137,6 +138,7 @@ impl RequestKind for CreateKeyspaceRequest {
             config: Some(self.config.into()),
             max_rate: self.quota.max_rate,
             max_bytes: self.quota.max_bytes,
+            events: self.events as u32,
             ..StoredRequest::of(number::CREATE_KEYSPACE)
         }
     }
@@ -153,6 +155,7 @@ impl RequestKind for CreateKeyspaceRequest {
             allowance: Allowance { fuel, memory_bytes, fresh_instances: false },
             config: stored.config.unwrap_or_default().into(),
             quota: Quota { max_rate, max_bytes },
+            events: EventMode::from_number(stored.events).unwrap_or_default(),
         }
     }
 
@@ -245,6 +248,7 @@ impl CreateKeyspace {
             allowance: terms.allowance,
             config: terms.config.clone(),
             quota: terms.quota,
+            events: terms.events,
             is_full: false,
             state: KeyspaceState::Creating,
         }

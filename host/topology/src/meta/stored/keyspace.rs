@@ -3,7 +3,7 @@
 use prost::Message;
 
 use crate::{
-    Allowance, Keyspace,
+    Allowance, EventMode, Keyspace,
     meta::{KeyspaceEntry, KeyspaceState, Quota},
 };
 
@@ -33,6 +33,8 @@ pub(super) struct StoredKeyspace {
     is_full: bool,
     #[prost(uint32, tag = "12")]
     state: u32,
+    #[prost(uint32, tag = "13")]
+    events: u32,
 }
 
 impl StoredKeyspace {
@@ -49,6 +51,7 @@ impl StoredKeyspace {
             max_rate: entry.quota.max_rate,
             max_bytes: entry.quota.max_bytes,
             is_full: entry.is_full,
+            events: entry.events as u32,
             state: match entry.state {
                 KeyspaceState::Serving => 0,
                 KeyspaceState::Creating => 1,
@@ -59,7 +62,7 @@ impl StoredKeyspace {
 
     pub(super) fn read(self) -> Result<KeyspaceEntry, String> {
         let Self { id, fuel, memory_bytes, max_rate, max_bytes, .. } = self;
-        let invalid = || format!("keyspace {id} has an invalid plugin or state");
+        let invalid = || format!("keyspace {id} has an invalid plugin, event mode or state");
         Ok(KeyspaceEntry {
             keyspace: Keyspace::from_stored(id, self.first_slot, self.slots)?,
             name: self.name,
@@ -68,6 +71,7 @@ impl StoredKeyspace {
             config: self.config.into(),
             quota: Quota { max_rate, max_bytes },
             is_full: self.is_full,
+            events: EventMode::from_number(self.events).ok_or_else(invalid)?,
             state: match self.state {
                 0 => KeyspaceState::Serving,
                 1 => KeyspaceState::Creating,

@@ -53,6 +53,8 @@ pub struct StoredRequest {
     pub max_rate: u64,
     #[prost(uint64, tag = "46")]
     pub max_bytes: u64,
+    #[prost(uint32, tag = "47")]
+    pub events: u32,
 }
 
 /// An [`Operation`](crate::meta::Operation) as it is stored and sent.

@@ -1,7 +1,7 @@
 //! The rows of keyspaces, and the requests that must stay within one.
 
 use super::*;
-use crate::{Keyspace, KeyspaceId, MAX_KEYSPACE_SLOTS, MAX_SLOTS};
+use crate::{EventMode, Keyspace, KeyspaceId, MAX_KEYSPACE_SLOTS, MAX_SLOTS};
 
 fn platform() -> MetaState {
     let plugin = vec![7; 32].into();
@@ -121,7 +121,7 @@ fn below_level_3_the_new_commands_get_the_replies_of_unknown_ones() {
         check_refused(&before, request, "it asks for nothing");
     }
     let mut state = before.clone();
-    let quota = SetQuota { keyspace: 0, max_rate: Some(1), max_bytes: None };
+    let quota = SetQuota { keyspace: 0, max_rate: Some(1), max_bytes: None, events: None };
     for change in [Change::SetQuota(quota), Change::NoteSizes(NoteSizes::default())] {
         assert_eq!(state.apply(&change.to_bytes(), 7), state.apply(&Default::default(), 7));
     }
@@ -209,7 +209,9 @@ fn the_module_of_a_keyspace_without_shards_is_kept() {
 #[test]
 fn default_has_a_row_only_with_a_quota_and_a_higher_quota_makes_room_at_once() {
     let state = &mut platform();
-    let set = |max_rate, max_bytes| Change::SetQuota(SetQuota { keyspace: 0, max_rate, max_bytes });
+    let set = |max_rate, max_bytes| {
+        Change::SetQuota(SetQuota { keyspace: 0, max_rate, max_bytes, events: None })
+    };
     let size = || Change::NoteSizes(NoteSizes { bytes: [(0, 11), (9, 11)].into() });
     for (change, is_full) in [
         (set(None, Some(10)), false),
@@ -225,6 +227,26 @@ fn default_has_a_row_only_with_a_quota_and_a_higher_quota_makes_room_at_once() {
         assert_eq!(MetaState::decode(&state.encode()).as_ref(), Ok(&*state));
     }
     assert!(state.keyspaces.is_empty());
+}
+
+#[test]
+fn an_event_mode_is_stored_and_outlasts_a_change_of_quotas() {
+    let state = &mut platform();
+    let creation = CreateKeyspaceRequest { events: EventMode::Off, ..terms("a", 4) };
+    begin(state, Request::CreateKeyspace(creation)).unwrap();
+    let set =
+        |events| Change::SetQuota(SetQuota { events, max_rate: Some(0), ..SetQuota::default() });
+    assert!(tell(state, set(Some(3))).is_err());
+    for (events, mode, rows) in
+        [(Some(1), EventMode::Keys, 2), (None, EventMode::Keys, 2), (Some(0), EventMode::Values, 1)]
+    {
+        let version = state.version;
+        tell(state, set(events)).unwrap();
+        assert_eq!(state.version > version, events.is_some());
+        let modes: Vec<_> = state.all_keyspaces().map(|it| it.events).collect();
+        assert_eq!((modes, state.keyspaces.len()), (vec![mode, EventMode::Off], rows));
+        assert_eq!(MetaState::decode(&state.encode()).as_ref(), Ok(&*state));
+    }
 }
 
 #[test]

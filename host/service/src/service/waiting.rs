@@ -1,0 +1,136 @@
+//! Waiting queries: long polls for any plugin.
+//!
+//! A call waits until the shard's leader reports a change of the key's slot, and then runs an ordinary
+//! linearizable query. The index that it returns was applied before that query began. So a caller who
+//! passes it back may see a state twice, and never misses the latest one.
+
+mod polls;
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use raft_kv_proto::FeatureLevel;
+use raft_kv_users::Role;
+use raft_lite::{Budget, Permit, RequestError, Tenant};
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    CallOptions, Consistency, RequestKind, RequestRouter, ServiceError, caller::ending_before,
+};
+use crate::{bounds::Bound, storage::Slot};
+use polls::Polls;
+
+const DEFAULT_WAIT: Duration = Duration::from_secs(30);
+const LONGEST_WAIT: Duration = Duration::from_secs(300);
+/// Waiting requests may hold this fraction of `node-request-bytes`, apart from those that run.
+const ROOM_DIVISOR: usize = 4;
+/// The memory of a waiting call besides its key and request, roughly.
+const OVERHEAD_BYTES: usize = 2048;
+
+/// A node's waiting queries. See the module.
+pub struct WaitFront {
+    router: Arc<RequestRouter>,
+    room: Arc<Budget>,
+    polls: Polls,
+}
+
+impl WaitFront {
+    /// A front without waiters.
+    pub fn new(router: Arc<RequestRouter>) -> Self {
+        let room = Budget::new(router.admission.limits.node_request_bytes / ROOM_DIVISOR);
+        WaitFront { router, room, polls: Polls::default() }
+    }
+
+    /// Answers a query once the key's slot has changed after an index, or the wait is over; at once
+    /// for index 0. Returns the response, and the index for the next call.
+    ///
+    /// # Errors
+    /// Those of a query; or if the wait is too long, the slot has not reached the index, the feature
+    /// level is below 3, or the node stops.
+    pub async fn wait(
+        &self,
+        key: &[u8],
+        request: Bytes,
+        after_index: u64,
+        wait: Option<Duration>,
+        options: CallOptions,
+    ) -> Result<(Bytes, u64), ServiceError> {
+        let (admission, wait) = (&self.router.admission, wait.unwrap_or(DEFAULT_WAIT));
+        // The leader may change during the wait.
+        let options = CallOptions { direct: false, ..options };
+        let room = admission.admitted(self.admit(key, &request, wait, options))?;
+        let until = Instant::now() + ending_before(options.deadline, wait);
+        let index = tokio::select! {
+            index = self.next_index(key, after_index, until, options) => index,
+            () = admission.stopped() => {
+                let reason = RequestError::Stopping.to_string();
+                Err(ServiceError::ShardUnavailable { shard: String::new(), reason })
+            }
+        };
+        let index = admission.admitted(index)?;
+        drop(room);
+        // Boxed, so that a waiter does not hold its large future.
+        let query = Box::pin(self.router.query(key, request, Consistency::Linearizable, options));
+        Ok((query.await?, index))
+    }
+
+    fn admit(
+        &self,
+        key: &[u8],
+        request: &[u8],
+        wait: Duration,
+        options: CallOptions,
+    ) -> Result<Permit, ServiceError> {
+        let kind = RequestKind::Query(Consistency::Linearizable);
+        self.router.plugin_terms(key, request, kind, None)?;
+        if wait > LONGEST_WAIT {
+            let limit = format!("at most {LONGEST_WAIT:?}");
+            let message =
+                format!("wait is {wait:?}, and must be {limit}: call again to wait longer");
+            return Err(ServiceError::invalid("wait", &limit, &message));
+        }
+        self.router.meta.level().require(FeatureLevel::PLATFORM, "a waiting query")?;
+        let bytes = key.len() + request.len() + OVERHEAD_BYTES;
+        let room = self.room.take_for(Tenant(options.keyspace.0), bytes);
+        room.ok_or_else(|| ServiceError::of_bound(Bound::NodeRequestBytes))
+    }
+
+    /// The slot of a key, if the caller may query it now.
+    fn authorized_slot(&self, key: &[u8], options: CallOptions) -> Result<Slot, ServiceError> {
+        let table = self.router.routing.table();
+        let space = table.keyspace(options.keyspace)?;
+        if let Some(caller) = options.caller {
+            caller.check_opaque(&space.name, Role::Read)?;
+        }
+        Ok(space.keyspace.slot_of(key))
+    }
+
+    /// An applied index that covers a change above `after`, or any from `after` on when the time is up.
+    async fn next_index(
+        &self,
+        key: &[u8],
+        after: u64,
+        until: Instant,
+        options: CallOptions,
+    ) -> Result<u64, ServiceError> {
+        let slot = (options.keyspace, self.authorized_slot(key, options)?);
+        let mut known = Box::pin(self.router.poll_slot(slot, None, options.deadline)).await?;
+        if after > known.applied {
+            let limit = format!("at most {}", known.applied);
+            let message = format!(
+                "after_index is {after}, and the key's slot is only at index {}: pass the index of an \
+                 earlier answer for this key in this keyspace, or 0",
+                known.applied
+            );
+            return Err(ServiceError::invalid("after_index", &limit, &message));
+        }
+        while known.changed <= after {
+            let poll = self.polls.join(&self.router, slot, known.changed);
+            let Ok(polled) = timeout_at(until, poll).await else { break };
+            known = polled?;
+            self.authorized_slot(key, options)?;
+        }
+        // A new leader may not have applied as much yet.
+        Ok(known.applied.max(after))
+    }
+}
