@@ -82,7 +82,12 @@ RAFTKV_STATIC_ASSERT(sizeof(void *) == 4, "plugins are built for wasm32");
 #define RAFTKV_MAX_KEY_LEN UINT32_C(65567)
 #define RAFTKV_MAX_VALUE_LEN (UINT32_C(9) * 1024 * 1024)
 #define RAFTKV_MAX_RESPONSE_LEN (UINT32_C(16) * 1024 * 1024)
+#define RAFTKV_MAX_TOPIC_LEN UINT32_C(65536)
+#define RAFTKV_MAX_EVENT_DATA_LEN (UINT32_C(9) * 1024 * 1024)
 #define RAFTKV_MAX_OPEN_SCANS 16
+
+/* The topics and data of one command's events, and 24 bytes for each; more is a `memory limit`. */
+#define RAFTKV_MAX_EMITTED_LEN (UINT32_C(12) * 1024 * 1024)
 
 /* No routing key is longer. */
 #define RAFTKV_MAX_ROUTING_KEY_LEN UINT32_C(65536)
@@ -196,6 +201,23 @@ RAFTKV_IMPORT(config) int64_t raftkv_config(void *buf, uint32_t cap);
 
 /* 1 if a routing key falls into the running command's slot, else 0. It requires feature level 3. */
 RAFTKV_IMPORT(in_slot) int32_t raftkv_in_slot(const void *key, uint32_t key_len);
+
+/* Asks for a wake of this slot at a replicated time, unless it has an earlier one. The module must also
+ * call raftkv_is_wake. Not in queries. It requires feature level 3. */
+RAFTKV_IMPORT(wake_at) void raftkv_wake_at(uint64_t time_ms);
+
+/* 1 if the running command is a wake, else 0. A wake has no routing key and no caller; its payload is
+ * empty, or the byte 1 after one that failed. It may come early or twice, and clears the wake time: do what
+ * is due, and call raftkv_wake_at for the rest. It requires feature level 3. */
+RAFTKV_IMPORT(is_wake) int32_t raftkv_is_wake(void);
+
+/* Sends an event to the watchers of a topic, if the command succeeds. Not in queries; ignored in migrate.
+ * It requires feature level 3. */
+RAFTKV_IMPORT(emit)
+void raftkv_emit(const void *topic, uint32_t topic_len, const void *data, uint32_t data_len);
+
+/* The shard's setting for the fuel of one command. It requires feature level 3. */
+RAFTKV_IMPORT(fuel_limit) uint64_t raftkv_fuel_limit(void);
 
 /* A line for the log of the node, no part of the result. */
 RAFTKV_IMPORT(log) void raftkv_log(uint32_t level, const char *message, uint32_t len);

@@ -26,6 +26,14 @@ pub(super) const CALLER: &str = "caller";
 pub(super) const CONFIG: &str = "config";
 /// The import that tells whether a routing key falls into the running command's slot.
 pub(super) const IN_SLOT: &str = "in_slot";
+/// The import that lowers the slot's wake time. Only a module that has it gets wakes.
+pub(super) const WAKE_AT: &str = "wake_at";
+/// The import that tells a wake from a client's command.
+pub(super) const IS_WAKE: &str = "is_wake";
+/// The import that sends an event to watchers.
+pub(super) const EMIT: &str = "emit";
+/// The import that gives the shard's fuel setting.
+pub(super) const FUEL_LIMIT: &str = "fuel_limit";
 
 /// The initialiser of a module that is linked as a reactor.
 pub(super) const INITIALIZE: &str = "_initialize";
@@ -56,6 +64,10 @@ pub(super) const MAX_OPEN_SCANS: usize = 16;
 pub(super) const MAX_KEY_BYTES: usize = 65_535 + 32;
 /// The longest value, in bytes.
 pub(super) const MAX_VALUE_BYTES: usize = 9 << 20;
+/// The longest topic of an event, in bytes.
+pub(super) const MAX_TOPIC_BYTES: usize = 65_536;
+/// The longest data of an event, in bytes.
+pub(super) const MAX_EVENT_DATA_BYTES: usize = 9 << 20;
 /// The size of what `context` writes.
 pub(super) const CONTEXT_BYTES: usize = 64;
 /// The size of the part of it that `exchange` writes: where the command stands in the log.
@@ -79,7 +91,7 @@ const fn import(
 }
 
 /// Every import there is.
-pub(super) const IMPORTS: [ImportType; 18] = [
+pub(super) const IMPORTS: [ImportType; 22] = [
     import("next_command", &[I32, I32], &[I64]),
     import("exchange", &[I32, I32, I32, I32, I32], &[I64]),
     import("get", &[I32, I32, I32, I32], &[I64]),
@@ -96,6 +108,10 @@ pub(super) const IMPORTS: [ImportType; 18] = [
     import(CALLER, &[I32, I32], &[I64]),
     import(CONFIG, &[I32, I32], &[I64]),
     import(IN_SLOT, &[I32, I32], &[I32]),
+    import(WAKE_AT, &[I64], &[]),
+    import(IS_WAKE, &[], &[I32]),
+    import(EMIT, &[I32, I32, I32, I32], &[]),
+    import(FUEL_LIMIT, &[], &[I64]),
     import("log", &[I32, I32, I32], &[]),
     import("abort", &[I32, I32], &[]),
 ];

@@ -58,6 +58,14 @@ pub struct ModuleInfo {
     pub takes_config: bool,
     /// Whether it imports `in_slot`.
     pub checks_slots: bool,
+    /// Whether it imports `wake_at`: only then does it get wakes.
+    pub takes_wakes: bool,
+    /// Whether it imports `is_wake`.
+    pub detects_wakes: bool,
+    /// Whether it imports `emit`.
+    pub emits: bool,
+    /// Whether it imports `fuel_limit`.
+    pub takes_fuel_limit: bool,
 }
 
 /// Checks a module without compiling it.
@@ -87,6 +95,7 @@ pub fn interface_faults(bytes: &[u8]) -> Vec<String> {
     let mut checks = vec![check_manifest(&outline).map(drop)];
     checks.extend(outline.imports.iter().map(|import| check_import(&outline, *import)));
     checks.extend([
+        check_wakes(&outline),
         check_entry(&outline, abi::APPLY, true),
         check_entry(&outline, abi::QUERY, true),
         check_entry(&outline, abi::MIGRATE, false),
@@ -119,6 +128,7 @@ fn examine_wanted<'a>(
     let outline = Outline::read(bytes).map_err(invalid)?;
     let manifest = check_manifest(&outline)?;
     check_imports(&outline)?;
+    check_wakes(&outline)?;
     check_exports(&outline)?;
     check_memory(&outline)?;
     check_counts(&outline)?;
@@ -135,10 +145,14 @@ fn examine_wanted<'a>(
         initial_memory_bytes: outline.initial_memory_bytes(),
         startup: Startup::of(&outline, &stack),
         has_migrate: outline.export(abi::MIGRATE).is_some(),
-        takes_key: outline.imports.iter().any(|import| import.1 == abi::KEY),
-        takes_config: outline.imports.iter().any(|import| import.1 == abi::CONFIG),
-        checks_slots: outline.imports.iter().any(|import| import.1 == abi::IN_SLOT),
-        takes_caller: outline.imports.iter().any(|import| import.1 == abi::CALLER),
+        takes_key: imports(&outline, abi::KEY),
+        takes_config: imports(&outline, abi::CONFIG),
+        checks_slots: imports(&outline, abi::IN_SLOT),
+        takes_caller: imports(&outline, abi::CALLER),
+        takes_wakes: imports(&outline, abi::WAKE_AT),
+        detects_wakes: imports(&outline, abi::IS_WAKE),
+        emits: imports(&outline, abi::EMIT),
+        takes_fuel_limit: imports(&outline, abi::FUEL_LIMIT),
     };
     Ok(Examined { info, outline, stack })
 }
@@ -240,6 +254,17 @@ fn check_import(
             found: found.map_or("something that is not a function".to_owned(), signature),
             expected: signature(&expected),
         });
+    }
+    Ok(())
+}
+
+fn imports(outline: &Outline<'_>, name: &str) -> bool {
+    outline.imports.iter().any(|import| import.1 == name)
+}
+
+fn check_wakes(outline: &Outline<'_>) -> Result<(), ModuleError> {
+    if imports(outline, abi::WAKE_AT) && !imports(outline, abi::IS_WAKE) {
+        return Err(ModuleError::UnhandledWakes);
     }
     Ok(())
 }

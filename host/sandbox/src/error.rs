@@ -216,6 +216,13 @@ pub enum ModuleError {
         /// How the ABI has it.
         expected: String,
     },
+    /// It would take its wakes for empty commands.
+    #[error(
+        "the module imports `wake_at` but not `is_wake`, so it cannot tell a wake from a client's \
+         empty command: call `is_wake` in `apply` (in Rust, implement `Wake` and declare the plugin \
+         with `plugin!(Machine, wake)`)"
+    )]
+    UnhandledWakes,
     /// An export is missing or of another type.
     #[error("the export `{name}` {problem}")]
     Export {

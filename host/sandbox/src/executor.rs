@@ -6,6 +6,7 @@ use std::mem;
 
 use super::engine::{PluginEngine, Seat};
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult};
+use super::events::Events;
 use super::image::Image;
 use super::instance::{Ended, Instance, Visit};
 use super::limits::Limits;
@@ -27,7 +28,9 @@ pub struct BatchOutcome {
     /// One result a call, in order; fewer if those came to [`MAX_OUTPUT_BYTES`](super::MAX_OUTPUT_BYTES)
     /// or [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST).
     pub results: Vec<PluginResult>,
-    /// Bytes of the results and of what was written.
+    /// The events of the commands that succeeded.
+    pub events: Events,
+    /// Bytes of the results, the writes and the events.
     pub output_bytes: usize,
     /// The storage, with the writes of all commands that succeeded in its batch layer.
     pub storage: Box<dyn PluginStorage>,
@@ -117,12 +120,16 @@ impl Executor {
         storage: Box<dyn PluginStorage>,
     ) -> Result<BatchOutcome, HostError> {
         let mut job = Job::new(Entry::Apply, calls, storage);
+        if module.info().emits {
+            job.expect_events();
+        }
         let mut budget = Budget::full(limits);
         self.run(module, &mut budget, &mut job)?;
         let kept = self.kept.last().filter(|(hash, _)| *hash == module.hash());
         let memory_bytes = kept.map_or(0, |(_, instance)| instance.memory_bytes());
         Ok(BatchOutcome {
             results: job.results,
+            events: job.events,
             output_bytes: job.output_bytes,
             storage: job.storage,
             fuel: job.fuel,
@@ -195,9 +202,10 @@ impl Executor {
         storage: Box<dyn PluginStorage>,
     ) -> Result<BatchOutcome, HostError> {
         let mut job = Job::new(Entry::Migrate, vec![call], storage);
+        job.fuel_limit = limits.fuel_per_command;
         run_alone(module, &mut Budget::full(limits), &mut job)?;
-        let Job { results, output_bytes, storage, fuel, .. } = job;
-        Ok(BatchOutcome { results, output_bytes, storage, fuel, memory_bytes: 0 })
+        let Job { results, events, output_bytes, storage, fuel, .. } = job;
+        Ok(BatchOutcome { results, events, output_bytes, storage, fuel, memory_bytes: 0 })
     }
 
     /// Whether an instance can start within these limits.
@@ -279,6 +287,7 @@ impl Executor {
         budget: &mut Budget,
         job: &mut Job,
     ) -> Result<(), HostError> {
+        job.fuel_limit = budget.limits.fuel_per_command;
         if let Some(stand_in) = module.stand_in() {
             stand_in.run(job);
             return Ok(());

@@ -1,13 +1,17 @@
 //! The constants that decide a command's result. With other values a node would replay its log to another
 //! state, so a change needs a new version of the sandbox's `Accounting`.
 
-use super::{abi, frame, fuel, limits, read_cost};
+use super::{abi, events, frame, fuel, limits, read_cost};
 
 #[test]
 fn the_constants_of_version_1_of_the_rules_are_unchanged() {
     assert_eq!(abi::MAX_OPEN_SCANS, 16);
     assert_eq!(abi::MAX_KEY_BYTES, 65_535 + 32);
     assert_eq!(abi::MAX_VALUE_BYTES, 9 << 20);
+    assert_eq!(abi::MAX_TOPIC_BYTES, 65_536);
+    assert_eq!(abi::MAX_EVENT_DATA_BYTES, 9 << 20);
+    assert_eq!(events::HEADER_LEN, 24);
+    assert_eq!(limits::MAX_EMITTED_BYTES, 12 << 20);
     assert_eq!(fuel::CALL, 50);
     assert_eq!(fuel::READ, 200);
     assert_eq!(fuel::SEEK, 2000);

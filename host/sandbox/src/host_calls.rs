@@ -7,6 +7,8 @@
 //! Nothing here allocates on the way of a short `get`, a `put` or `delete`; a `respond` copies its
 //! bytes once, because they outlive the instance.
 
+mod notices;
+
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
@@ -47,6 +49,10 @@ pub(super) fn link(linker: &mut Linker<GuestState>, slots: SlotRule) -> wasmtime
         .func_wrap(module, abi::IN_SLOT, move |guest: Guest<'_>, key: u32, len: u32| {
             in_slot(guest, &slots, key, len)
         })?
+        .func_wrap(module, abi::WAKE_AT, notices::wake_at)?
+        .func_wrap(module, abi::IS_WAKE, notices::is_wake)?
+        .func_wrap(module, abi::EMIT, notices::emit)?
+        .func_wrap(module, abi::FUEL_LIMIT, fuel_limit)?
         .func_wrap(module, "log", log)?
         .func_wrap(module, "abort", abort)?;
     Ok(())
@@ -157,10 +163,11 @@ fn turn(mut guest: Guest<'_>, response: Option<(u32, u32)>, next: Next) -> wasmt
     let ended = state.phase == Phase::Running;
     if ended {
         state.job.fuel += limit.saturating_sub(left);
-        match response {
+        let stored = match response {
             Some(response) => state.end_with(Bytes::copy_from_slice(&memory[response])),
             None => state.end(),
-        }
+        };
+        stored.map_err(Stop::storage)?;
     } else {
         state.job.setup_fuel = limit.saturating_sub(left);
     }
@@ -182,7 +189,7 @@ fn turn(mut guest: Guest<'_>, response: Option<(u32, u32)>, next: Next) -> wasmt
                 cost += fuel::moved(abi::PLACE_BYTES);
                 state.job.asked_context = true;
             }
-            state.begin();
+            state.begin().map_err(Stop::storage)?;
             (size, fuel::pay(limit, cost, state)?)
         }
     };
@@ -484,6 +491,12 @@ fn config(guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64> {
 fn caller(guest: Guest<'_>, buf: u32, cap: u32) -> wasmtime::Result<i64> {
     let size = part_of_call(guest, abi::CALLER, (buf, cap), |call| call.caller.as_deref())?;
     Ok(if size == 0 { abi::NONE } else { size })
+}
+
+fn fuel_limit(mut guest: Guest<'_>) -> wasmtime::Result<u64> {
+    guest.data().running(abi::FUEL_LIMIT)?;
+    charge(&mut guest, fuel::CALL)?;
+    Ok(guest.data().job.fuel_limit)
 }
 
 fn log(mut guest: Guest<'_>, level: u32, ptr: u32, len: u32) -> wasmtime::Result<()> {

@@ -192,7 +192,7 @@ impl Instance {
             state.job.fuel += state.fuel_per_command.saturating_sub(left);
         }
         let Err(ended) = outcome else {
-            state.end();
+            state.end().map_err(HostError::Storage)?;
             return Ok(Visit::Returned);
         };
         match ended {

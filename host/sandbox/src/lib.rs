@@ -5,7 +5,7 @@
 //!
 //! *Architecture invariant:* only this crate uses wasmtime or parses WebAssembly. It never knows
 //! RocksDB, Raft or the network: state comes in as a [`PluginStorage`], commands as [`Call`]s, and
-//! [`PluginResult`]s go out.
+//! [`PluginResult`]s and [`Events`] go out.
 //!
 //! ```text
 //! bytes ─ check ─ instrument ─ compile ──┐
@@ -27,7 +27,7 @@
 //!    So a command cannot tell that it is the last, and what the plugin does after it was told so
 //!    reaches no result: a trap there only costs the instance.
 //! 2. *Failures are judged alone.* Whatever ends a command early on a kept instance is forgotten: its
-//!    layer, its response, the instance. It runs again as the only command of a fresh instance,
+//!    layer, its response, its events, the instance. It runs again as the only command of a fresh instance,
 //!    which has the module's initial memory and all of the limits. That run is a function of the
 //!    module, the limits, the call and the storage, the same on every replica, and only it counts.
 //!    The same goes for a trap before the first pull or between two pulls (the next command is to
@@ -37,7 +37,7 @@
 //!    succeeds on a fresh instance as well, unless setting itself up takes more than the other half.
 //!    Growth of memory beyond a limit, the module's own maximum included, ends the command instead
 //!    of returning −1, because a plugin could answer −1 in its own way and so succeed.
-//! 4. *What comes to too much ends with an entry.* Responses and writes are held until a batch is
+//! 4. *What comes to too much ends with an entry.* Responses, writes and events are held until a batch is
 //!    stored. A job takes no further command once those of one log entry, or of all, came to
 //!    [`MAX_OUTPUT_BYTES`]. What is left of an entry is rejected, and that depends on the entry alone;
 //!    the entries behind it are given anew. The same holds for [`MAX_ENTRY_COST`], which counts only
@@ -68,6 +68,7 @@ mod check;
 mod engine;
 mod environment;
 mod error;
+mod events;
 mod executor;
 mod frame;
 #[cfg(test)]
@@ -103,14 +104,15 @@ pub use check::{
 pub use engine::PluginEngine;
 pub use environment::Environment;
 pub use error::{FailureKind, HostError, ModuleError, PluginFailure, PluginResult, StorageError};
+pub use events::{Event, Events};
 pub use executor::{BatchOutcome, Executor, QueryOutcome, QueryResult, Reuse, SingleOutcome};
 pub use idle::idle_module;
 pub use limits::{
-    Limits, MAX_ENTRY_COST, MAX_LOG_LINES_PER_SECOND, MAX_MESSAGE_BYTES, MAX_OUTPUT_BYTES,
-    MAX_RESPONSE_BYTES, MAX_WRITES, MAX_WRITTEN_BYTES,
+    Limits, MAX_EMITTED_BYTES, MAX_ENTRY_COST, MAX_LOG_LINES_PER_SECOND, MAX_MESSAGE_BYTES,
+    MAX_OUTPUT_BYTES, MAX_RESPONSE_BYTES, MAX_WRITES, MAX_WRITTEN_BYTES,
 };
 pub use manifest::{Manifest, is_plugin_name};
-pub use memory::{MemoryStorage, Writes};
+pub use memory::{MemoryStorage, Sealed, Writes};
 pub use module::{ModuleHash, PluginModule, instrumentation_fault};
 pub use seed::Seed;
 pub use stand_in::{StandIn, StandInFn};

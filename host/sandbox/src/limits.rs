@@ -13,7 +13,9 @@ pub const MAX_WRITTEN_BYTES: usize = 64 << 20;
 pub const MAX_WRITES: usize = 750_000;
 /// What a put or delete adds to [`MAX_OUTPUT_BYTES`] besides its key and value: its row in the overlay.
 pub(super) const WRITE_OVERHEAD_BYTES: usize = 96;
-/// Bytes of responses, failures and writes after which a job takes no further command. Those of one
+/// Bytes of one command's packed events. They stay together, and must fit a message between nodes.
+pub const MAX_EMITTED_BYTES: usize = 12 << 20;
+/// Bytes of responses, failures, writes and events after which a job takes no further command. Those of one
 /// log entry that are left then are rejected, the same ones on every replica.
 pub const MAX_OUTPUT_BYTES: usize = 16 << 20;
 /// The cost after which the remaining commands of a log entry are rejected: the fuel of commands that

@@ -12,17 +12,31 @@ type Row = (Vec<u8>, Vec<u8>);
 /// Keys written by a command, each with its new value, or none if it was removed.
 pub type Writes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
+/// The changes of a command that succeeded.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sealed {
+    /// Its puts and deletes.
+    pub writes: Writes,
+    /// The earliest time that it gave to `wake_at`, even if its slot was to wake sooner.
+    pub wake_ms: Option<u64>,
+}
+
 /// State, the running command's layer over it, and what each command wrote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryStorage {
     /// Stored keys begin with their slot.
     state: BTreeMap<Vec<u8>, Vec<u8>>,
+    wake_times: BTreeMap<u32, u64>,
     slot: u32,
     layer: Writes,
+    /// Whether the running command has removed its slot's wake time.
+    has_cleared_wake: bool,
+    /// The wake time that it asks for.
+    wake_ms: Option<u64>,
     /// Rows still to come of each open scan, the next one last.
     scans: BTreeMap<u8, Vec<Row>>,
     /// What each command that was sealed wrote, in order.
-    sealed: Vec<Writes>,
+    sealed: Vec<Sealed>,
 }
 
 impl MemoryStorage {
@@ -33,8 +47,13 @@ impl MemoryStorage {
     }
 
     /// What each command that succeeded since the last call wrote, in order.
-    pub fn take_writes(&mut self) -> Vec<Writes> {
+    pub fn take_sealed(&mut self) -> Vec<Sealed> {
         std::mem::take(&mut self.sealed)
+    }
+
+    /// The time at which a slot is to be woken.
+    pub fn wake_time(&self, slot: u32) -> Option<u64> {
+        self.wake_times.get(&slot).copied()
     }
 
     /// All rows stored, their keys behind the slot (4 bytes, big endian).
@@ -102,11 +121,21 @@ impl PluginStorage for MemoryStorage {
                 None => self.state.remove(key),
             };
         }
-        self.sealed.push(layer);
+        if std::mem::take(&mut self.has_cleared_wake) {
+            self.wake_times.remove(&self.slot);
+        }
+        let wake_ms = self.wake_ms.take();
+        if let Some(asked) = wake_ms {
+            let stored = self.wake_times.entry(self.slot).or_insert(asked);
+            *stored = asked.min(*stored);
+        }
+        self.sealed.push(Sealed { writes: layer, wake_ms });
     }
 
     fn discard(&mut self) {
         self.layer.clear();
+        self.has_cleared_wake = false;
+        self.wake_ms = None;
     }
 
     fn get(&mut self, key: &[u8], read: &mut dyn FnMut(Option<&[u8]>)) -> Result<(), StorageError> {
@@ -125,6 +154,16 @@ impl PluginStorage for MemoryStorage {
 
     fn delete(&mut self, key: &[u8]) -> Result<(), StorageError> {
         self.layer.insert(self.stored(key), None);
+        Ok(())
+    }
+
+    fn wake_at(&mut self, time_ms: u64) -> Result<(), StorageError> {
+        self.wake_ms = Some(time_ms);
+        Ok(())
+    }
+
+    fn clear_wake(&mut self) -> Result<(), StorageError> {
+        self.has_cleared_wake = true;
         Ok(())
     }
 

@@ -1,13 +1,14 @@
 //! Native code in place of a module, so that a benchmark can tell WebAssembly's cost from the node's.
 //!
-//! It has no sandbox, no fuel and no limits. Nodes never set one, and no upload can.
+//! It has no sandbox, no fuel, no limits and no wakes. Nodes never set one, and no upload can.
 
 use super::error::PluginResult;
+use super::events::Events;
 use super::state::{Call, Entry, Job};
 use super::storage::PluginStorage;
 
 /// Runs one call, which has begun on the storage. It closes the scans that it opens.
-pub type StandInFn = fn(&Call, &mut dyn PluginStorage) -> PluginResult;
+pub type StandInFn = fn(&Call, &mut dyn PluginStorage, &mut Events) -> PluginResult;
 
 /// The functions that run instead of a module's exports. Migrations still run in the module.
 #[derive(Clone, Copy, Debug)]
@@ -26,11 +27,13 @@ impl StandIn {
         while !job.is_done() {
             let call = &job.calls[job.results.len()];
             job.storage.begin(call.slot);
-            let result = run(call, &mut *job.storage);
+            let before = job.events.as_bytes().len();
+            let result = run(call, &mut *job.storage, &mut job.events);
             if result.is_ok() && !is_query {
                 job.storage.seal();
             } else {
                 job.storage.discard();
+                job.events.remove_last(job.events.as_bytes().len() - before);
             }
             job.push(result, 0);
         }

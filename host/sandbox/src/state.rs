@@ -5,6 +5,7 @@
 //!   that comes next. Results are pushed once and never touched again.
 //! - While the phase is `Running`, the storage has a command layer open; else it has none, and no
 //!   scan is open.
+//! - `job.events` holds the events of sealed commands, and after them those of the running one.
 //! - In the phase `Over` nothing that the plugin does can reach a result any more.
 
 use std::sync::Arc;
@@ -15,10 +16,11 @@ use wasmtime::{Memory, ResourceLimiter};
 
 use super::abi;
 use super::environment::Environment;
-use super::error::{FailureKind, HostError, PluginFailure, PluginResult, Stop};
+use super::error::{FailureKind, HostError, PluginFailure, PluginResult, Stop, StorageError};
+use super::events::{Event, Events, HEADER_LEN};
 use super::limits::{
-    Limits, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, MAX_TABLE_ELEMENTS, MAX_WRITES, MAX_WRITTEN_BYTES,
-    WRITE_OVERHEAD_BYTES,
+    Limits, MAX_EMITTED_BYTES, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, MAX_TABLE_ELEMENTS, MAX_WRITES,
+    MAX_WRITTEN_BYTES, WRITE_OVERHEAD_BYTES,
 };
 use super::log::PluginLog;
 use super::read_cost::ReadCost;
@@ -49,6 +51,8 @@ pub struct Call {
     pub key: Option<Bytes>,
     /// The name of the user who sent it. An empty name counts as none.
     pub caller: Option<Bytes>,
+    /// Whether the host sent it for the slot's wake time. It then has no key and no caller.
+    pub is_wake: bool,
 }
 
 impl Call {
@@ -98,6 +102,9 @@ pub(super) struct Job {
     /// Calls from here on are not offered yet: `end`, or less while one runs alone.
     until: usize,
     pub(super) results: Vec<PluginResult>,
+    pub(super) events: Events,
+    /// The shard's fuel setting. The instance's own limit may be lower, and differs between replicas.
+    pub(super) fuel_limit: u64,
     /// A call asked for its context, so that its result may depend on the time.
     pub(super) asked_context: bool,
     pub(super) storage: Box<dyn PluginStorage>,
@@ -105,7 +112,7 @@ pub(super) struct Job {
     pub(super) fuel: u64,
     /// Fuel that the last visit used before it pulled its first call.
     pub(super) setup_fuel: u64,
-    /// Bytes that the calls have answered and written.
+    /// Bytes that the calls have answered, written and emitted.
     pub(super) output_bytes: usize,
     /// Of these what is due to the log entry of the last one.
     entry_bytes: usize,
@@ -132,6 +139,8 @@ impl Job {
             until: calls.len(),
             results,
             calls,
+            events: Events::default(),
+            fuel_limit: 0,
             asked_context: false,
             storage,
             fuel: 0,
@@ -149,6 +158,12 @@ impl Job {
 
     pub(super) fn is_done(&self) -> bool {
         self.results.len() >= self.end
+    }
+
+    /// Makes room for each command's key and payload as an event, which is enough for plain puts.
+    pub(super) fn expect_events(&mut self) {
+        let len = |call: &Call| call.key.as_ref().map_or(0, Bytes::len) + call.payload.len();
+        self.events = Events::with_room_for(self.calls.iter().map(len));
     }
 
     /// Offers one more call and no other.
@@ -172,7 +187,7 @@ impl Job {
         self.entry_cost = self.entry_cost.saturating_add(cost);
     }
 
-    /// Notes what the next call came to, and how many bytes it wrote.
+    /// Notes what the next call came to, and how many bytes it wrote and emitted.
     ///
     /// The job ends with the call whose entry has reached the limit by itself, so that the same
     /// calls of an entry run however entries were batched; or else between two entries.
@@ -234,6 +249,10 @@ pub(super) struct GuestState {
     written_bytes: usize,
     /// Its puts and deletes.
     writes: usize,
+    /// Bytes of its packed events.
+    emitted_bytes: usize,
+    /// The earliest time that it has given to `wake_at`.
+    wake_ms: Option<u64>,
     pub(super) reads: ReadCost,
 }
 
@@ -252,6 +271,8 @@ impl GuestState {
             open_scans: 0,
             written_bytes: 0,
             writes: 0,
+            emitted_bytes: 0,
+            wake_ms: None,
             reads: ReadCost::default(),
         }
     }
@@ -281,13 +302,41 @@ impl GuestState {
     }
 
     /// The next command starts.
-    pub(super) fn begin(&mut self) {
-        let Some(slot) = self.call().map(|call| call.slot) else { return };
+    pub(super) fn begin(&mut self) -> Result<(), StorageError> {
+        let Some(&Call { slot, is_wake, .. }) = self.call() else { return Ok(()) };
         self.job.storage.begin(slot);
         self.written_bytes = 0;
         self.writes = 0;
+        self.emitted_bytes = 0;
+        self.wake_ms = None;
         self.reads.reset();
         self.phase = Phase::Running;
+        if is_wake { self.job.storage.clear_wake() } else { Ok(()) }
+    }
+
+    /// Notes a wake time. The storage gets it when the command ends, so many calls cost one write.
+    pub(super) fn wake_at(&mut self, time_ms: u64) {
+        self.wake_ms = Some(self.wake_ms.map_or(time_ms, |earlier| earlier.min(time_ms)));
+    }
+
+    /// Appends an event of the running command. A migration has none.
+    #[inline]
+    pub(super) fn emit(&mut self, topic: &[u8], data: &[u8]) -> wasmtime::Result<()> {
+        let (Entry::Apply, Some(&Call { index, position, slot, .. })) =
+            (self.job.entry, self.call())
+        else {
+            return Ok(());
+        };
+        let emitted_bytes = self.emitted_bytes + HEADER_LEN + topic.len() + data.len();
+        if emitted_bytes > MAX_EMITTED_BYTES {
+            let message = format!(
+                "the command emits more than {MAX_EMITTED_BYTES} bytes of events (command-events)"
+            );
+            return Err(Stop::plugin(FailureKind::MemoryLimit, message));
+        }
+        self.emitted_bytes = emitted_bytes;
+        self.job.events.push(Event { index, position, slot, topic, data });
+        Ok(())
     }
 
     /// Counts a write of the running command. The keys and values of all its writes
@@ -312,14 +361,14 @@ impl GuestState {
         Stop::plugin(FailureKind::MemoryLimit, message)
     }
 
-    /// The running command is over: keeps its writes if it did not `fail`, and its result.
-    pub(super) fn end(&mut self) {
+    /// The running command is over: keeps its writes and events if it did not `fail`, and its result.
+    pub(super) fn end(&mut self) -> Result<(), StorageError> {
         let response = std::mem::take(&mut self.response);
-        self.end_with(response);
+        self.end_with(response)
     }
 
     /// The same, with this response and not the one it gave before.
-    pub(super) fn end_with(&mut self, response: Bytes) {
+    pub(super) fn end_with(&mut self, response: Bytes) -> Result<(), StorageError> {
         if !self.response.is_empty() {
             self.response = Bytes::new();
         }
@@ -330,14 +379,24 @@ impl GuestState {
         };
         let is_kept = result.is_ok() && self.job.entry != Entry::Query;
         if is_kept {
+            if let Some(time_ms) = self.wake_ms {
+                self.job.storage.wake_at(time_ms)?;
+            }
             self.job.storage.seal();
         } else {
-            self.job.storage.discard();
+            self.discard();
         }
         self.job.charge_entry(self.reads.total());
-        let held_bytes = self.written_bytes + self.writes * WRITE_OVERHEAD_BYTES;
+        let held_bytes =
+            self.written_bytes + self.writes * WRITE_OVERHEAD_BYTES + self.emitted_bytes;
         self.job.push(result, if is_kept { held_bytes } else { 0 });
         self.phase = Phase::Idle;
+        Ok(())
+    }
+
+    fn discard(&mut self) {
+        self.job.storage.discard();
+        self.job.events.remove_last(self.emitted_bytes);
     }
 
     /// The running command, if any, never was.
@@ -346,7 +405,7 @@ impl GuestState {
         self.response = Bytes::new();
         self.failure = None;
         if self.phase == Phase::Running {
-            self.job.storage.discard();
+            self.discard();
             self.phase = Phase::Idle;
         }
     }

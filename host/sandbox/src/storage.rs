@@ -72,6 +72,23 @@ pub trait PluginStorage: Any + Send {
     /// If the layer cannot take it.
     fn delete(&mut self, key: &[u8]) -> Result<(), StorageError>;
 
+    /// Lowers the slot's wake time in the command's layer, or sets it if there is none. The executor
+    /// calls it at most once for a command, right before `seal`.
+    ///
+    /// # Errors
+    /// If the state cannot be read, or the storage serves only queries.
+    fn wake_at(&mut self, _time_ms: u64) -> Result<(), StorageError> {
+        Err(no_wake_times())
+    }
+
+    /// Removes the slot's wake time in the command's layer, right after the `begin` of a wake.
+    ///
+    /// # Errors
+    /// If the layer cannot take it, or the storage serves only queries.
+    fn clear_wake(&mut self) -> Result<(), StorageError> {
+        Err(no_wake_times())
+    }
+
     /// Opens a scan under an id that is not in use. It does not see writes made after this call.
     ///
     /// Returns how many rows of the running command's own writes had to be copied for that, for
@@ -95,6 +112,10 @@ pub trait PluginStorage: Any + Send {
     fn is_out_of_time(&self) -> bool {
         false
     }
+}
+
+fn no_wake_times() -> StorageError {
+    StorageError::new("a command ran on a storage without wake times: a defect of the host")
 }
 
 /// Stands in between batches, when an instance has no storage.

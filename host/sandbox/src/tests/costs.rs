@@ -148,3 +148,11 @@ fn the_configuration_costs_one_host_call_and_its_bytes() {
     };
     assert_eq!(fuel(4096) - fuel(0), 4096 / 8);
 }
+
+#[test]
+fn timers_and_events_cost_one_host_call_and_their_bytes() {
+    costs("(call $wake_at (i64.const 5))", 2 + 50);
+    costs("(drop (call $is_wake))", 1 + 50);
+    costs("(drop (call $fuel_limit))", 1 + 50);
+    costs("(call $emit (i32.const 0) (i32.const 7) (i32.const 0) (i32.const 81))", 5 + 50 + 11);
+}

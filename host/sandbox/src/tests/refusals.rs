@@ -247,3 +247,19 @@ fn a_module_keeps_its_accounting_and_an_unknown_one_is_refused() {
     let message = refused(&text("accounting=2\\n"));
     assert!(message.contains("requires accounting \"2\""), "{message}");
 }
+
+#[test]
+fn a_module_that_sets_a_wake_time_must_detect_wakes() {
+    let import = |name, ty| format!(r#"(import "raftkv_v1" "{name}" (func {ty}))"#);
+    let (wake_at, is_wake) = (import("wake_at", "(param i64)"), import("is_wake", "(result i32)"));
+    refused_with(&format!("{wake_at} {EXPORTS}"), "imports `wake_at` but not `is_wake`");
+    let uses = |imports: &str| {
+        let module = compile(&format!("(module {MANIFEST} {imports} {EXPORTS})")).unwrap();
+        let info = module.info();
+        [info.takes_wakes, info.detects_wakes, info.emits, info.takes_fuel_limit].map(u8::from)
+    };
+    assert_eq!(uses(&format!("{wake_at} {is_wake}")), [1, 1, 0, 0]);
+    assert_eq!(uses(&is_wake), [0, 1, 0, 0]);
+    assert_eq!(uses(&import("emit", "(param i32 i32 i32 i32)")), [0, 0, 1, 0]);
+    assert_eq!(uses(&import("fuel_limit", "(result i64)")), [0, 0, 0, 1]);
+}

@@ -33,6 +33,10 @@ pub(super) const IMPORTS: &str = r#"
   (import "raftkv_v1" "key" (func $routing_key (param i32 i32) (result i64)))
   (import "raftkv_v1" "config" (func $config (param i32 i32) (result i64)))
   (import "raftkv_v1" "caller" (func $caller (param i32 i32) (result i64)))
+  (import "raftkv_v1" "wake_at" (func $wake_at (param i64)))
+  (import "raftkv_v1" "is_wake" (func $is_wake (result i32)))
+  (import "raftkv_v1" "emit" (func $emit (param i32 i32 i32 i32)))
+  (import "raftkv_v1" "fuel_limit" (func $fuel_limit (result i64)))
 "#;
 
 /// The custom section of a module called `test`.
@@ -102,6 +106,7 @@ pub(super) fn call(payload: impl AsRef<[u8]>) -> Call {
         payload,
         key: None,
         caller: None,
+        is_wake: false,
     }
 }
 
@@ -188,6 +193,10 @@ impl TestStorage {
         self.rows().get(&stored).map(Vec::as_slice)
     }
 
+    pub(super) fn wake_time(&self, slot: u32) -> Option<u64> {
+        self.inner.wake_time(slot)
+    }
+
     /// The storage for a read or a write of the running command.
     fn running(&mut self) -> Result<&mut MemoryStorage, StorageError> {
         assert!(self.is_open, "a command is open");
@@ -226,6 +235,14 @@ impl PluginStorage for TestStorage {
 
     fn delete(&mut self, key: &[u8]) -> Result<(), StorageError> {
         self.running()?.delete(key)
+    }
+
+    fn wake_at(&mut self, time_ms: u64) -> Result<(), StorageError> {
+        self.running()?.wake_at(time_ms)
+    }
+
+    fn clear_wake(&mut self) -> Result<(), StorageError> {
+        self.running()?.clear_wake()
     }
 
     fn scan_open(&mut self, scan: ScanId, range: ScanRange<'_>) -> Result<usize, StorageError> {

@@ -11,9 +11,35 @@ pub fn level_of_module(info: &ModuleInfo) -> (FeatureLevel, &'static str) {
         (info.manifest.layout.is_some(), FeatureLevel::PLATFORM, "a plugin with a layout number"),
         (info.takes_config, FeatureLevel::PLATFORM, "a plugin that imports `config`"),
         (info.checks_slots, FeatureLevel::PLATFORM, "a plugin that imports `in_slot`"),
+        (info.takes_wakes, FeatureLevel::PLATFORM, "a plugin that imports `wake_at`"),
+        (info.detects_wakes, FeatureLevel::PLATFORM, "a plugin that imports `is_wake`"),
+        (info.emits, FeatureLevel::PLATFORM, "a plugin that imports `emit`"),
+        (info.takes_fuel_limit, FeatureLevel::PLATFORM, "a plugin that imports `fuel_limit`"),
         (info.startup.has_initialisers(), FeatureLevel::PLATFORM, "a plugin with an initialiser"),
         (info.takes_caller, FeatureLevel::TRUST, "a plugin that imports `caller`"),
     ];
     let used = features.into_iter().filter_map(|(used, level, name)| used.then_some((level, name)));
     used.max().unwrap_or((FeatureLevel::BASE, "a plugin"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wasm::{check_module, idle_module};
+
+    #[test]
+    fn each_import_for_timers_and_events_requires_level_3() {
+        let plain = check_module(&idle_module()).unwrap();
+        assert_eq!(level_of_module(&plain).0, FeatureLevel::BASE);
+        for (info, import) in [
+            (ModuleInfo { takes_wakes: true, detects_wakes: true, ..plain.clone() }, "`wake_at`"),
+            (ModuleInfo { detects_wakes: true, ..plain.clone() }, "`is_wake`"),
+            (ModuleInfo { emits: true, ..plain.clone() }, "`emit`"),
+            (ModuleInfo { takes_fuel_limit: true, ..plain }, "`fuel_limit`"),
+        ] {
+            let (level, feature) = level_of_module(&info);
+            assert_eq!(level, FeatureLevel::PLATFORM);
+            assert!(feature.ends_with(import), "{feature}");
+        }
+    }
 }
