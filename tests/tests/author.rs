@@ -309,3 +309,43 @@ fn a_test_shows_log_lines_and_a_check_warns_of_an_export_that_takes_no_command()
     assert!(said.contains("routing key  used"), "{said}");
     assert!(said.contains("warning: `query` returns") && !said.contains("`apply`"), "{said}");
 }
+
+/// Each command asks for a wake three seconds later, which emits the configuration.
+const ALARM: &str = r#"(module (@custom "raftkv" "name=alarm\nversion=0.1.0\nabi=1\n")
+    (import "raftkv_v1" "exchange" (func $exchange (param i32 i32 i32 i32 i32) (result i64)))
+    (import "raftkv_v1" "config" (func $config (param i32 i32) (result i64)))
+    (import "raftkv_v1" "wake_at" (func $wake_at (param i64)))
+    (import "raftkv_v1" "is_wake" (func $is_wake (result i32)))
+    (import "raftkv_v1" "emit" (func $emit (param i32 i32 i32 i32)))
+    (memory (export "memory") 1) (data (i32.const 0) "bell\1b")
+    (func (export "apply") (export "query")
+      (br_if 0 (i64.lt_s (call $exchange (i32.const 0) (i32.const 0) (i32.const 64) (i32.const 64)
+        (i32.const 8)) (i64.const 0)))
+      (if (call $is_wake)
+        (then (call $emit (i32.const 0) (i32.const 5) (i32.const 64)
+          (i32.wrap_i64 (call $config (i32.const 64) (i32.const 64)))))
+        (else (call $wake_at (i64.add (i64.load (i32.const 16)) (i64.const 3000)))))))"#;
+
+#[test]
+fn wakes_run_when_they_are_due_and_events_are_shown() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("alarm.wasm"), wat::parse_str(ALARM).unwrap()).unwrap();
+    let (_, said, _) = run(folder.path(), &["check", "alarm.wasm"]);
+    assert!(said.contains("timers       used\nevents       used\n"), "{said}");
+    assert!(said.contains("`wake_at` requires feature level 3"), "{said}");
+    let test = |commands: &str, flag: &str| {
+        fs::write(folder.path().join("commands.txt"), commands).unwrap();
+        let (code, said, error) = run(folder.path(), &["test", "alarm.wasm", flag]);
+        assert_eq!(code, 0, "{error}");
+        said
+    };
+    let expected = r#""a"  answers ""; asks for a wake in 3s
+"b"  answers ""; asks for a wake in 3s
+wake at 4s  answers ""; emits "bell\x1b": "ring"
+"c"  answers ""; asks for a wake in 3s
+the next wake is due in 1ms: add a line with @wait to run it
+"#;
+    assert_eq!(test("a\nb\n@wait 1m\nc\n@wait 2999ms", "--config=ring"), expected);
+    let said = test("a\nb\n@wait 1m\nc\n@wait 3s", "--determinism");
+    assert!(said.starts_with("3 commands (0 failing) and 2 wakes (0 failing) gave the"), "{said}");
+}

@@ -198,6 +198,7 @@ impl<'a> Bench<'a> {
             payload: command.payload.clone(),
             key: self.module.info().takes_key.then(|| command.key.clone()),
             caller: command.caller.clone(),
+            is_wake: false,
         }
     }
 

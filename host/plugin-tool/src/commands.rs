@@ -1,12 +1,16 @@
 //! Files of commands, for trying a plugin: one command a line.
 //!
 //! A line `@key NAME` sets the routing key of the commands after it, `@caller NAME` their caller (`@caller`
-//! alone: none), and `@step 250ms` the replicated time that passes before each of them.
+//! alone: none), and `@step 250ms` the replicated time that passes before each of them. `@wait 10s`
+//! lets more time pass once.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use bytes::Bytes;
+use raft_kv_sandbox::{Call, Environment, Seed};
 
+/// The slot that all commands run in.
+pub(super) const SLOT: u32 = 0;
 /// The routing key until a file sets another.
 const FIRST_KEY: &[u8] = b"key";
 /// The time between two commands until a file sets another, in milliseconds.
@@ -14,7 +18,16 @@ const FIRST_STEP_MS: u64 = 1_000;
 /// Replicated time before the first command, in milliseconds since 1970.
 pub(super) const START_MS: u64 = 1_700_000_000_000;
 
-/// One command of a file.
+/// The content of a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Script {
+    /// Its commands, in order.
+    pub commands: Vec<Command>,
+    /// The replicated time at its end, in milliseconds since 1970.
+    pub end_ms: u64,
+}
+
+/// One command of a file, or a wake between them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     /// Its routing key.
@@ -27,6 +40,8 @@ pub struct Command {
     pub payload: Bytes,
     /// Its replicated time, in milliseconds since 1970.
     pub time_ms: u64,
+    /// Whether it is a wake.
+    pub is_wake: bool,
 }
 
 impl Command {
@@ -38,6 +53,30 @@ impl Command {
             config: Bytes::new(),
             payload,
             time_ms: START_MS,
+            is_wake: false,
+        }
+    }
+
+    /// The replicated time since the beginning of the file.
+    pub fn elapsed(&self) -> Duration {
+        Duration::from_millis(self.time_ms.saturating_sub(START_MS))
+    }
+
+    /// Its call, as the only command of the log entry at `index`.
+    pub(super) fn call(&self, index: u64) -> Call {
+        let Command { key, caller, config, payload, time_ms, is_wake } = self.clone();
+        Call {
+            slot: SLOT,
+            environment: Environment::configured(config),
+            index,
+            time_ms,
+            position: 0,
+            generation: 0,
+            seed: Seed::At { group: 0, index, position: 0 },
+            payload,
+            key: Some(key),
+            caller,
+            is_wake,
         }
     }
 }
@@ -79,7 +118,7 @@ pub enum CommandsError {
 ///
 /// # Errors
 /// If the file cannot be read, a line is wrong, or there is no command.
-pub fn read(path: &Path) -> Result<Vec<Command>, CommandsError> {
+pub fn read(path: &Path) -> Result<Script, CommandsError> {
     let shown = path.display().to_string();
     let text = raft_kv_text::read(path)
         .map_err(|source| CommandsError::Read { path: shown.clone(), source })?;
@@ -100,13 +139,16 @@ pub fn read(path: &Path) -> Result<Vec<Command>, CommandsError> {
         } else if let Some(name) = text.strip_prefix("@caller ") {
             caller = Some(Bytes::copy_from_slice(name.trim_start().as_bytes()));
         } else if let Some(step) = text.strip_prefix("@step ") {
-            let step = raft_kv_client::duration::parse(step.trim_start());
-            let step = step.map_err(|_| wrong("@step takes a duration such as 250ms or 5s"))?;
-            step_ms = u64::try_from(step.as_millis()).unwrap_or(u64::MAX);
+            step_ms = milliseconds(step)
+                .ok_or_else(|| wrong("@step takes a duration such as 250ms or 5s"))?;
+        } else if let Some(wait) = text.strip_prefix("@wait ") {
+            let wait_ms = milliseconds(wait)
+                .ok_or_else(|| wrong("@wait takes a duration such as 250ms or 5s"))?;
+            time_ms = time_ms.saturating_add(wait_ms);
         } else if text.starts_with('@') {
             return Err(wrong(
-                "expected @key NAME, @caller NAME or @step DURATION; write a command that begins \
-                 with @ in hex",
+                "expected @key NAME, @caller NAME, @step DURATION or @wait DURATION; write a \
+                 command that begins with @ in hex",
             ));
         } else if !text.is_empty() && !text.starts_with('#') {
             time_ms = time_ms.saturating_add(step_ms);
@@ -121,8 +163,13 @@ pub fn read(path: &Path) -> Result<Vec<Command>, CommandsError> {
     }
     match commands.is_empty() {
         true => Err(CommandsError::Empty { path: shown }),
-        false => Ok(commands),
+        false => Ok(Script { commands, end_ms: time_ms }),
     }
+}
+
+fn milliseconds(text: &str) -> Option<u64> {
+    let duration = raft_kv_client::duration::parse(text.trim_start()).ok()?;
+    Some(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 
 fn text_or_hex(text: &str) -> Result<Bytes, &'static str> {
@@ -144,7 +191,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("commands.txt");
         fs::write(&file, text).unwrap();
-        read(&file)
+        read(&file).map(|script| script.commands)
     }
 
     #[test]
@@ -170,7 +217,9 @@ mod tests {
         assert_eq!(keys, [&b"key"[..], b"alice", b"alice", &[0]]);
         let times: Vec<u64> = commands.iter().map(|command| command.time_ms - START_MS).collect();
         assert_eq!(times, [1000, 1005, 1010, 1010]);
-        for wrong in ["@key\na", "@key hex:\na", "@step soon\na", "@other\na"] {
+        for wrong in
+            ["@key\na", "@key hex:\na", "@step soon\na", "@other\na", "@wait\na", "@wait -1s\na"]
+        {
             assert!(
                 matches!(read_text(wrong), Err(CommandsError::Line { line: 1, .. })),
                 "{wrong}"

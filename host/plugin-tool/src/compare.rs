@@ -8,10 +8,10 @@ use std::{fs, path::Path};
 use bytes::Bytes;
 use raft_kv_sandbox::{
     Call, Environment, Executor, FailureKind, HostError, Limits, MAX_MESSAGE_BYTES, MemoryStorage,
-    PluginEngine, PluginFailure, PluginModule, PluginResult, QueryResult, Reuse, Seed, Writes,
+    PluginEngine, PluginFailure, PluginModule, PluginResult, QueryResult, Reuse, Seed,
 };
 
-use super::determinism::{Came, shown_bytes};
+use super::outcome::{Effects, Outcome, shown_bytes};
 
 /// The environment variable that makes test hosts write records into a folder.
 pub const RECORD_FOLDER: &str = "RAFTKV_TEST_RECORD";
@@ -51,8 +51,10 @@ pub struct Record {
 enum Step {
     /// The test changed what is stored.
     Row { slot: u32, key: Vec<u8>, value: Option<Vec<u8>> },
+    /// The test set the fuel limit of the calls that follow.
+    Fuel(u64),
     /// Something ran, and came to this.
-    Run { what: What, call: RecordedCall, came: Came },
+    Run { what: What, call: RecordedCall, came: Box<Outcome> },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +62,7 @@ enum What {
     Apply,
     Query,
     Migrate,
+    Wake,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +84,7 @@ struct RecordedCall {
 pub struct Report {
     /// Test hosts.
     pub hosts: usize,
-    /// Commands and migrations that were run again.
+    /// Commands, wakes and migrations that were run again.
     pub commands: usize,
     /// Queries that were.
     pub queries: usize,
@@ -123,6 +126,7 @@ pub fn run(
             module,
             executor: Executor::new(engine, Reuse::Keep)?,
             storage: MemoryStorage::default(),
+            limits: Limits::default(),
         };
         for step in &record.steps {
             let (what, call, natively) = match step {
@@ -130,11 +134,15 @@ pub fn run(
                     host.storage.set(*slot, key, value.clone());
                     continue;
                 }
-                Step::Run { what, call, came } => (*what, call, came),
+                Step::Fuel(limit) => {
+                    host.limits.fuel_per_command = *limit;
+                    continue;
+                }
+                Step::Run { what, call, came } => (*what, call, &**came),
             };
             match what {
                 What::Query => report.queries += 1,
-                What::Apply | What::Migrate => report.commands += 1,
+                What::Apply | What::Migrate | What::Wake => report.commands += 1,
             }
             let came = host.run(what, call)?;
             if came != *natively {
@@ -146,6 +154,7 @@ pub fn run(
                         What::Apply => "the command",
                         What::Query => "the query",
                         What::Migrate => "the migration",
+                        What::Wake => "the wake",
                     },
                     shown_bytes(&call.input),
                     call.index,
@@ -163,10 +172,11 @@ struct Host<'a> {
     module: &'a PluginModule,
     executor: Executor,
     storage: MemoryStorage,
+    limits: Limits,
 }
 
 impl Host<'_> {
-    fn run(&mut self, what: What, recorded: &RecordedCall) -> Result<Came, HostError> {
+    fn run(&mut self, what: What, recorded: &RecordedCall) -> Result<Outcome, HostError> {
         let RecordedCall {
             slot,
             index,
@@ -191,32 +201,26 @@ impl Host<'_> {
             payload: input.into(),
             key: Some(key.into()),
             caller: caller.map(Bytes::from),
+            is_wake: what == What::Wake,
         };
         let storage = Box::new(std::mem::take(&mut self.storage));
-        let (module, limits) = (self.module, Limits::default());
-        let (result, storage) = match what {
-            What::Apply | What::Migrate => {
-                let outcome = match what {
-                    What::Migrate => self.executor.migrate(module, &limits, call, storage)?,
-                    _ => self.executor.apply(module, &limits, vec![call], storage)?,
-                };
-                (outcome.results.into_iter().next(), outcome.storage)
+        let (module, limits) = (self.module, self.limits);
+        let batch = match what {
+            What::Apply | What::Wake => {
+                self.executor.apply(module, &limits, vec![call.clone()], storage)?
             }
+            What::Migrate => self.executor.migrate(module, &limits, call.clone(), storage)?,
             What::Query => {
-                let outcome = self.executor.query(module, &limits, None, vec![call], storage)?;
-                let result = outcome.results.into_iter().next().and_then(|result| match result {
-                    QueryResult::Done(result) => Some(result),
-                    QueryResult::OverBudget => None,
-                });
-                (result, outcome.storage)
+                let answered = self.executor.query_one(module, &limits, None, call, storage)?;
+                self.storage = MemoryStorage::back(answered.storage).unwrap_or_default();
+                let QueryResult::Done(result) = answered.result else {
+                    unreachable!("the query has no inline budget")
+                };
+                return Ok(Outcome { time_ms, result, effects: Effects::default() });
             }
         };
-        self.storage = MemoryStorage::back(storage).unwrap_or_default();
-        let mut writes = self.storage.take_writes();
-        let result = result.unwrap_or_else(|| Ok(Bytes::new()));
-        // A command that failed wrote nothing, and a query never does.
-        let writes = if result.is_ok() { writes.pop() } else { None };
-        Ok(Came { result, writes: writes.unwrap_or_default() })
+        let mut outcomes = Outcome::of_batch(&[call], batch, &mut self.storage);
+        Ok(outcomes.pop().expect("the first command of a batch always runs"))
     }
 }
 
@@ -236,7 +240,7 @@ struct Open {
     what: What,
     call: RecordedCall,
     result: Option<PluginResult>,
-    writes: Writes,
+    effects: Effects,
 }
 
 /// Takes one more line; `None` if it is not one that may come here.
@@ -245,15 +249,17 @@ fn take(record: &mut Record, open: &mut Option<Open>, line: &str) -> Option<()> 
     let mut fields = rest.split(' ');
     match (word, &mut *open) {
         ("machine", None) => rest.clone_into(&mut record.machine),
+        ("fuel", None) => record.steps.push(Step::Fuel(rest.parse().ok()?)),
         ("row", None) => record.steps.push(Step::Row {
             slot: fields.next()?.parse().ok()?,
             key: bytes(fields.next()?)?,
             value: value(fields.next()?)?,
         }),
-        ("apply" | "query" | "migrate", None) => {
+        ("apply" | "query" | "migrate" | "wake", None) => {
             let what = match word {
                 "apply" => What::Apply,
                 "query" => What::Query,
+                "wake" => What::Wake,
                 _ => What::Migrate,
             };
             let call = RecordedCall {
@@ -269,7 +275,7 @@ fn take(record: &mut Record, open: &mut Option<Open>, line: &str) -> Option<()> 
                 generation: fields.next().unwrap_or("0").parse().ok()?,
                 config: bytes(fields.next().unwrap_or("."))?,
             };
-            *open = Some(Open { what, call, result: None, writes: Writes::new() });
+            *open = Some(Open { what, call, result: None, effects: Effects::default() });
         }
         ("ok", Some(run)) => run.result = Some(Ok(bytes(fields.next()?)?.into())),
         ("failed", Some(run)) => {
@@ -279,11 +285,16 @@ fn take(record: &mut Record, open: &mut Option<Open>, line: &str) -> Option<()> 
         }
         ("wrote", Some(run)) => {
             let key = [&run.call.slot.to_be_bytes()[..], &bytes(fields.next()?)?].concat();
-            run.writes.insert(key, value(fields.next()?)?);
+            run.effects.writes.insert(key, value(fields.next()?)?);
         }
+        ("emitted", Some(run)) => {
+            run.effects.events.push((bytes(fields.next()?)?, bytes(fields.next()?)?));
+        }
+        ("armed", Some(run)) => run.effects.wake_ms = Some(fields.next()?.parse().ok()?),
         ("done", Some(_)) => {
-            let Open { what, call, result, writes } = open.take()?;
-            record.steps.push(Step::Run { what, call, came: Came { result: result?, writes } });
+            let Open { what, call, result, effects } = open.take()?;
+            let came = Box::new(Outcome { time_ms: call.time_ms, result: result?, effects });
+            record.steps.push(Step::Run { what, call, came });
         }
         _ => return None,
     }
@@ -342,6 +353,7 @@ mod tests {
             ("apply 3 7 0 0 SEED 61; ok 61; wrote 61 -; done", r#"writes "a" = nothing"#),
             ("apply 3 7 0 0 SEED 61; failed 4 6e6f; done", "natively it fails (code 4): no"),
             ("query 3 7 0 0 SEED 61; ok 61; done", "the query \"a\" (log index 7, slot 3)"),
+            ("fuel 9; apply 3 7 0 0 SEED 61; ok 61; done", "more than its 9 units of fuel"),
             ("migrate 3 7 0 0 SEED 61; ok 61; done", "the migration"),
         ] {
             let difference = compared(lines).difference.unwrap();
@@ -358,6 +370,26 @@ mod tests {
             "apply 3 1 0 0 SEED . 6b - 0 6162; ok 6162; done; query 3 1 0 0 SEED .; ok .; done";
         let report = run(engine(), &module, &[record(lines)]).unwrap();
         assert_eq!(report, Report { hosts: 1, commands: 1, queries: 1, difference: None });
+    }
+
+    #[test]
+    fn wakes_are_replayed_and_events_and_wake_times_compared() {
+        let module = each(
+            "(call $emit (i32.const 4096) (local.get $n) (i32.const 0) (call $is_wake))
+             (call $wake_at (i64.const 50))",
+        );
+        let same = "apply 3 1 0 0 SEED 61; ok .; emitted 61 .; armed 50; done; \
+                    wake 3 2 10 0 SEED .; ok .; emitted . 00; armed 50; done";
+        let compared = |lines: &str| run(engine(), &module, &[record(lines)]).unwrap();
+        assert_eq!(compared(same), Report { hosts: 1, commands: 2, queries: 0, difference: None });
+        for (recorded, other, words) in [
+            ("emitted 61", "emitted 62", r#"natively it answers ""; emits "b": """#),
+            ("armed 50", "armed 51", "asks for a wake in 51ms"),
+            ("emitted . 00; ", "", "the wake"),
+        ] {
+            let difference = compared(&same.replace(recorded, other)).difference.unwrap();
+            assert!(difference.contains(words), "{difference}");
+        }
     }
 
     #[test]

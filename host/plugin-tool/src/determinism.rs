@@ -2,28 +2,26 @@
 //!
 //! The same commands are run again and again, each time cut into other batches: every command on an
 //! instance of its own, which can remember nothing; then on instances that are kept, as nodes do, one
-//! by one, all at once, at random, and on one that has run them all before. What a command answers
-//! and writes has to be the same each time. It is what replicas of a shard do to a plugin.
+//! by one, all at once, at random, and on one that has run them all before. A command's result, writes,
+//! events and wake time have to be the same each time. The first run decides where the wakes are, as a
+//! leader does, and the others replay its log, as replicas do.
 
-use std::{fmt, mem, ops::Range};
+use std::{fmt, iter, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_sandbox::{
-    Call, Environment, Executor, FailureKind, HostError, Limits, MemoryStorage, PluginEngine,
-    PluginFailure, PluginModule, PluginResult, Reuse, Seed, Writes,
+    Call, Executor, HostError, Limits, MemoryStorage, PluginEngine, PluginModule, Reuse,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use super::commands::Command;
+use super::commands::{Command, Script};
+use super::outcome::Outcome;
+use super::playback::{Playback, PlaybackError, apply};
 
 /// Ways of cutting the commands at random.
 const RANDOM_CUTS: u64 = 20;
 /// Commands of a batch cut at random, at most.
 const LONGEST_BATCH: usize = 64;
-/// Rust's standard library panics with this when a module reads a clock.
-const NO_CLOCK: &str = "time not implemented on this platform";
-/// Bytes of an answer or a value that a report shows.
-const SHOWN_BYTES: usize = 120;
 
 /// What the runs came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +30,10 @@ pub struct Report {
     pub commands: usize,
     /// How many of them failed, in whatever way.
     pub failed: usize,
+    /// How many wakes ran between them.
+    pub wakes: usize,
+    /// How many of those failed.
+    pub failed_wakes: usize,
     /// How many ways they were run in.
     pub runs: usize,
     /// The first command that came out differently.
@@ -41,48 +43,16 @@ pub struct Report {
 /// A command that came out differently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// Its place among the commands, from 0.
+    /// The number of the file's commands before it.
     pub command: usize,
+    /// If it is a wake, its time since the beginning.
+    pub wake: Option<Duration>,
     /// How it was run the second time.
     pub run: String,
     /// What it came to on an instance of its own.
     pub alone: String,
     /// What it came to this time.
     pub then: String,
-}
-
-/// What a command came to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Came {
-    pub(super) result: PluginResult,
-    pub(super) writes: Writes,
-}
-
-impl fmt::Display for Came {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&shown_result(&self.result))?;
-        if !self.writes.is_empty() {
-            write!(f, "; writes {}", shown_writes(&self.writes))?;
-        }
-        Ok(())
-    }
-}
-
-/// Runs the commands once, in order, on empty storage: each one when its result is asked for.
-///
-/// # Errors
-/// If this machine cannot run the plugin.
-pub fn run_once<'a>(
-    engine: &'a PluginEngine,
-    module: &'a PluginModule,
-    commands: &'a [Command],
-) -> Result<impl Iterator<Item = Result<Came, HostError>> + 'a, HostError> {
-    let tester = Tester { engine, module, commands };
-    let (mut executor, mut storage) = (tester.executor(Reuse::Keep)?, MemoryStorage::default());
-    Ok((0..commands.len()).map(move |place| -> Result<Came, HostError> {
-        let mut came = tester.batch(&mut executor, &mut storage, place..place + 1)?;
-        Ok(came.pop().expect("the first command of a batch always runs"))
-    }))
 }
 
 /// The exports among `apply` and `query` that return without pulling a command: all their calls fail.
@@ -93,30 +63,34 @@ pub fn idle_exports(
     engine: &PluginEngine,
     module: &PluginModule,
 ) -> Result<Vec<&'static str>, HostError> {
-    let commands = [Command::new(Bytes::new())];
-    let tester = Tester { engine, module, commands: &commands };
-    tester.executor(Reuse::Never)?.idle_exports(module, &Limits::default(), &tester.call(0))
+    let call = Command::new(Bytes::new()).call(1);
+    Executor::new(engine, Reuse::Never)?.idle_exports(module, &Limits::default(), &call)
 }
 
 /// Runs the commands in many ways and compares.
 ///
 /// # Errors
-/// If this machine cannot run the plugin.
+/// If this machine cannot run the plugin, or its wakes do not end.
 pub fn test(
     engine: &PluginEngine,
     module: &PluginModule,
-    commands: &[Command],
+    script: &Script,
     seed: u64,
-) -> Result<Report, HostError> {
-    let tester = Tester { engine, module, commands };
-    let alone = tester.run(&mut tester.executor(Reuse::Never)?, &mut |_| 1)?;
+) -> Result<Report, PlaybackError> {
+    let mut playback = Playback::new(engine, module, script, Reuse::Never)?;
+    let alone: Vec<_> = iter::from_fn(|| playback.step().transpose()).collect::<Result<_, _>>()?;
+    let calls = (1..).zip(&alone).map(|(index, (command, _))| command.call(index)).collect();
+    let tester = Tester { engine, module, calls };
+    let failed = alone.iter().filter(|(_, outcome)| outcome.result.is_err());
     let mut report = Report {
-        commands: commands.len(),
-        failed: alone.iter().filter(|came| came.result.is_err()).count(),
+        commands: script.commands.len(),
+        failed: failed.clone().filter(|(command, _)| !command.is_wake).count(),
+        wakes: alone.len() - script.commands.len(),
+        failed_wakes: failed.filter(|(command, _)| command.is_wake).count(),
         runs: 1,
         difference: None,
     };
-    let mut compare = |name: &str, again: Vec<Came>| {
+    let mut compare = |name: &str, again: Vec<Outcome>| {
         report.runs += 1;
         report.difference = difference(name, &alone, &again);
         report.difference.is_some()
@@ -147,7 +121,7 @@ pub fn test(
 struct Tester<'a> {
     engine: &'a PluginEngine,
     module: &'a PluginModule,
-    commands: &'a [Command],
+    calls: Vec<Call>,
 }
 
 impl Tester<'_> {
@@ -155,7 +129,7 @@ impl Tester<'_> {
         Executor::new(self.engine, reuse)
     }
 
-    fn kept(&self, cut: &mut dyn FnMut(usize) -> usize) -> Result<Vec<Came>, HostError> {
+    fn kept(&self, cut: &mut dyn FnMut(usize) -> usize) -> Result<Vec<Outcome>, HostError> {
         self.run(&mut self.executor(Reuse::Keep)?, cut)
     }
 
@@ -164,109 +138,40 @@ impl Tester<'_> {
         &self,
         executor: &mut Executor,
         cut: &mut dyn FnMut(usize) -> usize,
-    ) -> Result<Vec<Came>, HostError> {
+    ) -> Result<Vec<Outcome>, HostError> {
         let mut storage = MemoryStorage::default();
-        let mut came = Vec::with_capacity(self.commands.len());
-        while came.len() < self.commands.len() {
-            let first = came.len();
-            let count = cut(self.commands.len() - first).max(1);
-            came.extend(self.batch(executor, &mut storage, first..first + count)?);
+        let mut outcomes = Vec::with_capacity(self.calls.len());
+        while outcomes.len() < self.calls.len() {
+            let left = &self.calls[outcomes.len()..];
+            outcomes.extend(apply(executor, self.module, &left[..cut(left.len())], &mut storage)?);
         }
-        Ok(came)
-    }
-
-    /// Runs the commands at these places as one batch; only the first ones, if they write much.
-    fn batch(
-        &self,
-        executor: &mut Executor,
-        storage: &mut MemoryStorage,
-        places: Range<usize>,
-    ) -> Result<Vec<Came>, HostError> {
-        let calls = places.map(|place| self.call(place)).collect();
-        let lent = Box::new(mem::take(storage));
-        let outcome = executor.apply(self.module, &Limits::default(), calls, lent)?;
-        *storage = MemoryStorage::back(outcome.storage).unwrap_or_default();
-        let mut writes = storage.take_writes().into_iter();
-        let came = outcome.results.into_iter().map(|result| {
-            // One that failed wrote nothing.
-            let writes = result.as_ref().ok().and_then(|_| writes.next()).unwrap_or_default();
-            Came { result, writes }
-        });
-        Ok(came.collect())
-    }
-
-    fn call(&self, place: usize) -> Call {
-        let index = place as u64 + 1;
-        let Command { key, caller, config, payload, time_ms } = self.commands[place].clone();
-        Call {
-            slot: 0,
-            environment: Environment::configured(config),
-            index,
-            time_ms,
-            position: 0,
-            generation: 0,
-            seed: Seed::At { group: 0, index, position: 0 },
-            payload,
-            key: Some(key),
-            caller,
-        }
+        Ok(outcomes)
     }
 }
 
-fn difference(run: &str, alone: &[Came], again: &[Came]) -> Option<Difference> {
-    let mut pairs = alone.iter().zip(again).enumerate();
-    let (command, (alone, then)) = pairs.find(|(_, (alone, then))| alone != then)?;
-    let only_writes = alone.result == then.result;
-    let shown = |came: &Came| match only_writes {
-        true => format!("writes {}", shown_writes(&came.writes)),
-        false => shown_result(&came.result),
-    };
-    Some(Difference { command, run: run.to_owned(), alone: shown(alone), then: shown(then) })
-}
-
-fn shown_result(result: &PluginResult) -> String {
-    let text = match result {
-        Ok(response) => format!("answers {}", shown_bytes(response)),
-        Err(PluginFailure { kind: FailureKind::Failed, code, message }) => {
-            format!("fails (code {code}): {message}")
-        }
-        Err(PluginFailure { kind, message, .. }) if message.contains(NO_CLOCK) => {
-            format!("fails ({kind}): {message}; a plugin has no clock: use context.time_ms()")
-        }
-        Err(PluginFailure { kind, message, .. }) => format!("fails ({kind}): {message}"),
-    };
-    raft_kv_text::escape(&text).into_owned()
-}
-
-fn shown_writes(writes: &Writes) -> String {
-    let shown: Vec<String> = writes
-        .iter()
-        .map(|(key, value)| {
-            let value = value.as_deref().map_or_else(|| "nothing".to_owned(), shown_bytes);
-            format!("{} = {value}", shown_bytes(&key[4..]))
-        })
-        .collect();
-    if shown.is_empty() { "nothing".to_owned() } else { shown.join(", ") }
-}
-
-/// Bytes as text where they are, with escapes, cut to what a line holds.
-#[must_use]
-pub fn shown_bytes(bytes: &[u8]) -> String {
-    let cut = &bytes[..bytes.len().min(SHOWN_BYTES)];
-    let rest = if cut.len() < bytes.len() { "…" } else { "" };
-    format!("\"{}\"{rest}", cut.escape_ascii())
+fn difference(run: &str, first: &[(Command, Outcome)], again: &[Outcome]) -> Option<Difference> {
+    let place = first.iter().zip(again).position(|((_, alone), then)| alone != then)?;
+    let ((ran, alone), then) = (&first[place], &again[place]);
+    Some(Difference {
+        command: first[..place].iter().filter(|(earlier, _)| !earlier.is_wake).count(),
+        wake: ran.is_wake.then(|| ran.elapsed()),
+        run: run.to_owned(),
+        alone: alone.shown_against(then),
+        then: then.shown_against(alone),
+    })
 }
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.wake {
+            Some(time) => write!(f, "the wake at {time:?}")?,
+            None => write!(f, "command {}", self.command + 1)?,
+        }
         write!(
             f,
-            "command {} comes out differently {}:\n  on an instance of its own it {}\n  then it {}\n\
+            " comes out differently {}:\n  on an instance of its own it {}\n  then it {}\n\
              Does the plugin keep anything in a static, or depend on how commands are batched?",
-            self.command + 1,
-            self.run,
-            self.alone,
-            self.then
+            self.run, self.alone, self.then
         )
     }
 }
@@ -278,7 +183,8 @@ mod tests {
 
     fn test_body(body: &str) -> Report {
         let commands = [&b"a"[..], b"b", b"a"].map(Bytes::from_static).map(Command::new);
-        test(engine(), &each(body), &commands, 1).unwrap()
+        let script = Script { end_ms: commands[2].time_ms, commands: commands.to_vec() };
+        test(engine(), &each(body), &script, 1).unwrap()
     }
 
     const ECHO: &str = "(call $respond (i32.const 4096) (local.get $n))";
@@ -290,12 +196,6 @@ mod tests {
         ));
         assert_eq!((report.commands, report.failed, report.difference), (3, 0, None));
         assert!(report.runs > 20);
-    }
-
-    #[test]
-    fn a_panic_about_the_clock_names_the_remedy() {
-        let failure = PluginFailure { kind: FailureKind::Panic, code: 0, message: NO_CLOCK.into() };
-        assert!(shown_result(&Err(failure)).ends_with("use context.time_ms()"));
     }
 
     /// Adds one to what it keeps in its memory.
@@ -317,6 +217,22 @@ mod tests {
         ));
         let difference = report.difference.unwrap();
         assert!(difference.then.starts_with("writes \"b\" = "), "{difference}");
+    }
+
+    #[test]
+    fn an_event_or_a_wake_time_from_memory_is_found() {
+        let emit = "(call $emit (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 1))";
+        let arm = "(call $wake_at (i64.load8_u (i32.const 0)))";
+        for (on_wake, on_command, subject, words) in [
+            ("", emit, "command 2 ", r#"then it emits "": "\x02""#),
+            ("", arm, "command 2 ", "then it asks for a wake at once (time 3 has passed)"),
+            (emit, arm, "the wake at ", r#"then it emits "": "\x02""#),
+        ] {
+            let body =
+                format!("{REMEMBER} (if (call $is_wake) (then {on_wake}) (else {on_command}))");
+            let told = test_body(&body).difference.unwrap().to_string();
+            assert!(told.starts_with(subject) && told.contains(words), "{told}");
+        }
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The author's side of plugins: what `raft-kv-plugin` does. It needs no cluster.
 //!
 //! [`project`] makes a project that builds and passes its tests at once, [`toolchain`] makes a module
-//! of one, [`determinism`] looks for plugins whose results depend on more than they may, [`compare`] does
+//! of one, [`playback`] runs a file of commands with their wakes,
+//! [`determinism`] looks for plugins whose results depend on more than they may, [`compare`] does
 //! again in the sandbox what their tests did natively, and [`mod@bench`] measures one.
 //!
 //! *Architecture invariant:* nothing here starts or calls a node. Plugins run in the node's own
@@ -13,7 +14,9 @@ pub mod bench;
 pub mod commands;
 pub mod compare;
 pub mod determinism;
+pub mod outcome;
 pub mod pitfalls;
+pub mod playback;
 pub mod project;
 #[cfg(test)]
 mod testing;

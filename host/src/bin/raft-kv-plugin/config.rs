@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use clap::Args;
-use raft_kv::author::commands::{self, Command};
+use raft_kv::author::commands::{self, Script};
 use raft_kv_proto::keyspace::MAX_CONFIG_BYTES;
 
 use super::Failure;
@@ -25,10 +25,11 @@ pub struct Configuration {
 
 impl Configuration {
     /// Reads a file of commands, which are to run with this configuration.
-    pub(super) fn commands(&self, path: &Path) -> Result<Vec<Command>, Failure> {
+    pub(super) fn commands(&self, path: &Path) -> Result<Script, Failure> {
         let config = self.bytes()?;
-        let read = commands::read(path).map_err(|error| Failure::Usage(error.to_string()))?;
-        Ok(read.into_iter().map(|command| Command { config: config.clone(), ..command }).collect())
+        let mut script = commands::read(path).map_err(|error| Failure::Usage(error.to_string()))?;
+        script.commands.iter_mut().for_each(|command| command.config = config.clone());
+        Ok(script)
     }
 
     fn bytes(&self) -> Result<Bytes, Failure> {

@@ -4,6 +4,7 @@
 
 mod config;
 mod report;
+mod trial;
 
 use std::{
     collections::BTreeSet,
@@ -23,7 +24,6 @@ use raft_kv::{
         toolchain::{self, BuildError},
     },
     client::duration::parse_or_seconds,
-    logging::EscapedFields,
     meta::FeatureLevel,
     service::level_of_module,
     wasm::{
@@ -34,6 +34,7 @@ use raft_kv::{
 use raft_kv_text::{escape, escape_lines, to_stderr};
 
 use config::Configuration;
+use trial::test;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -50,7 +51,8 @@ A file of commands has one on each line, as text or as hex:00ff. Other lines:
   # comment
   @key NAME     the routing key of the commands after it (default: key); all keys share one slot
   @caller NAME  the user who sends them; @caller alone for none (the default)
-  @step 250ms   the replicated time between them (default: 1s; bench always uses 1ms)";
+  @step 250ms   the replicated time between them (default: 1s; bench always uses 1ms)
+  @wait 10s     more time passes here; wakes run when they are due (bench runs none)";
 
 /// Makes, builds and tries plugins for RaftKV; no cluster is needed
 #[derive(Debug, Parser)]
@@ -93,7 +95,7 @@ enum Action {
         /// The module
         module: PathBuf,
     },
-    /// Run commands on an empty state and show their results, writes and log lines
+    /// Run commands on an empty state and show their results, writes, events, wakes and log lines
     #[command(after_help = COMMANDS_FILE)]
     Test(Try),
     /// Measure a module on a database in a temporary folder, as a node runs it
@@ -322,6 +324,8 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
         ("routing key", used(info.takes_key)),
         ("caller", used(info.takes_caller)),
         ("config", used(info.takes_config)),
+        ("timers", used(info.takes_wakes)),
+        ("events", used(info.emits)),
         ("cluster", level),
         ("source hash", sources),
         ("module hash", module.hash().to_string()),
@@ -348,54 +352,6 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
         ))?;
     }
     Ok(module)
-}
-
-fn test(
-    path: &Path,
-    commands: &Path,
-    config: &Configuration,
-    seed: Option<u64>,
-) -> Result<(), Failure> {
-    let engine = engine()?;
-    let (_, module) = load(path, &engine)?;
-    let read = config.commands(commands)?;
-    let Some(seed) = seed else {
-        show_plugin_log();
-        for (command, came) in read.iter().zip(determinism::run_once(&engine, &module, &read)?) {
-            let mut line = format!("{}  {}", determinism::shown_bytes(&command.payload), came?);
-            if module.info().takes_key {
-                line = format!("{} {line}", determinism::shown_bytes(&command.key));
-            }
-            if let Some(caller) = command.caller.as_ref().filter(|_| module.info().takes_caller) {
-                line = format!("as {}: {line}", determinism::shown_bytes(caller));
-            }
-            say(&line)?;
-        }
-        return Ok(());
-    };
-    let report = determinism::test(&engine, &module, &read, seed)?;
-    if let Some(difference) = report.difference {
-        return Err(Failure::Plugin(difference.to_string()));
-    }
-    say(&format!(
-        "{} ({} failing) gave the same results in {} runs",
-        counted(report.commands, "command", "commands"),
-        report.failed,
-        report.runs
-    ))?;
-    match report.failed == report.commands {
-        false => Ok(()),
-        true => Err(Failure::Plugin(format!(
-            "all commands of {} fail: that shows little; give commands that succeed",
-            commands.display()
-        ))),
-    }
-}
-
-/// Writes the plugin's log lines to stderr, each before the result of its command.
-fn show_plugin_log() {
-    let lines = tracing_subscriber::fmt().with_env_filter("plugin=debug").with_writer(io::stderr);
-    lines.fmt_fields(EscapedFields).with_ansi(false).without_time().with_target(false).init();
 }
 
 fn counted(count: usize, one: &str, many: &str) -> String {
@@ -439,7 +395,7 @@ fn compared(path: &Path, dir: &Path, machine: Option<&str>) -> Result<(), Failur
 fn measured(measure: &Measure) -> Result<(), Failure> {
     let engine = engine()?;
     let (_, module) = load(&measure.module, &engine)?;
-    let read = |path: &Path| measure.config.commands(path);
+    let read = |path: &Path| measure.config.commands(path).map(|script| script.commands);
     let commands = read(&measure.commands)?;
     let queries = measure.queries.as_deref().map(read).transpose()?;
     let plan = bench::Plan {
