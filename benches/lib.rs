@@ -223,7 +223,9 @@ mod tests {
             let expected = outcomes(&native, &batch);
             for fixture in &fixtures {
                 assert_eq!(outcomes(&*fixture.machine, &batch), expected);
+                assert_eq!(fixture.machine.events().bytes(), native.events.bytes());
             }
+            assert!(native.events.bytes() > 64 * 256, "the values are kept as events");
             let key = log.next_key();
             for (slot, request) in [get_request(&key), scan_request(&key, 30)] {
                 let expected = native.query(slot, &request);

@@ -1,17 +1,18 @@
 //! The key-value state machine compiled natively, on the node's own storage:
 //! the yardstick for plugins. It does for each command what the node does (looks
 //! whether the shard owns the slot, runs it over an overlay, folds what it wrote
-//! and answered into the state hash) but cross into WebAssembly. What the node
-//! does once a batch it leaves out.
+//! and answered into the state hash, keeps its events) but cross into WebAssembly.
+//! What the node does once a batch it leaves out.
 
 use std::{
-    ops::ControlFlow,
+    ops::{ControlFlow, RangeInclusive},
     sync::{Arc, Mutex},
 };
 
 use bytes::Bytes;
+use raft_kv_engine::{EventStore, Position, Stretch};
 use raft_kv_plugin_kv::KeyValue;
-use raft_kv_sandbox::Seed;
+use raft_kv_sandbox::{Event, Events, Seed};
 use raft_kv_sdk::{Level, Place, ScanRange, native};
 use raft_kv_storage::{
     ApplyState, LazySnapshot, Overlay, OwnedSnapshot, ReadView, ShardRecord, Slot, Storage,
@@ -29,6 +30,7 @@ use crate::{GROUP, open_storage, shard_record};
 pub struct NativeMachine {
     storage: Arc<Storage>,
     record: ShardRecord,
+    pub(crate) events: EventStore,
     /// Kept from one batch to the next for its allocations, as the node keeps its own.
     overlay: Mutex<Option<Overlay>>,
     /// The same for gets.
@@ -45,6 +47,7 @@ impl NativeMachine {
             lazy: Mutex::new(LazySnapshot::new(Arc::clone(&storage))),
             storage,
             record: shard_record(),
+            events: EventStore::default(),
             overlay: Mutex::default(),
             _folder: folder,
         }
@@ -62,9 +65,23 @@ impl NativeMachine {
     pub fn query(&self, slot: Slot, request: &[u8]) -> Vec<u8> {
         let snapshot = OwnedSnapshot::new(Arc::clone(&self.storage));
         let overlay = Overlay::new(ReadView::Snapshot(Arc::new(snapshot)));
-        let mut host = NativeHost { overlay, place: place(slot.0, 0, 0) };
+        let mut host =
+            NativeHost { overlay, place: place(slot.0, 0, 0), events: Events::default() };
         host.overlay.begin(slot);
         answer(&mut host, request)
+    }
+
+    fn record_events(&self, entries: RangeInclusive<Index>, events: &Events) {
+        let stretch = Stretch {
+            keyspace: self.record.keyspace.id,
+            slots: &self.record.slots,
+            from: Position::before_entry(entries.start().0),
+            to: Position::before_entry(entries.end().0 + 1),
+            is_kv: true,
+            has_data: true,
+            is_copy: false,
+        };
+        self.events.record(stretch, events);
     }
 }
 
@@ -86,9 +103,11 @@ impl StateMachine for NativeMachine {
         let mut kept = self.overlay.lock().expect("no batch has panicked");
         let new = || Overlay::new(ReadView::Latest(Arc::clone(&self.storage)));
         let overlay = kept.take().unwrap_or_else(new);
-        let mut host = NativeHost { overlay, place: place(0, 0, 0) };
         let mut state = ApplyState::INITIAL;
         let entries = batch.iter().flat_map(|group| &group.entries);
+        let commands = entries.clone().flat_map(|entry| &entry.commands);
+        let events = Events::with_room_for(commands.map(|command| command.payload.len()));
+        let mut host = NativeHost { overlay, place: place(0, 0, 0), events };
         let mut ran = Vec::new();
         for entry in entries.clone() {
             state.applied = entry.position;
@@ -105,6 +124,9 @@ impl StateMachine for NativeMachine {
                 host.overlay.seal();
                 ran.push(CommandOutcome::Applied(response.into()));
             }
+        }
+        if let Some(first) = entries.clone().next() {
+            self.record_events(first.position.index..=state.applied.index, &host.events);
         }
         let mut written = host.overlay.write_hashes().iter().copied();
         let mut ran = ran.into_iter();
@@ -185,6 +207,7 @@ fn place(slot: u32, log_index: u64, position: u32) -> Place {
 struct NativeHost {
     overlay: Overlay,
     place: Place,
+    events: Events,
 }
 
 impl native::Host for NativeHost {
@@ -236,6 +259,15 @@ impl native::Host for NativeHost {
 
     fn scan_close(&mut self, handle: u32) {
         self.overlay.scan_close(handle as u8);
+    }
+
+    fn wake_at(&mut self, time_ms: u64) {
+        self.overlay.wake_at(time_ms).expect("the database can be read");
+    }
+
+    fn emit(&mut self, topic: &[u8], data: &[u8]) {
+        let Place { log_index: index, position, slot, .. } = self.place;
+        self.events.push(Event { index, position, slot, topic, data });
     }
 
     fn log(&mut self, _level: Level, _message: &str) {}

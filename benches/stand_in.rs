@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use raft_kv_plugin_kv::KeyValue;
-use raft_kv_sandbox::{Call, PluginResult, PluginStorage, ScanId, StandIn};
+use raft_kv_sandbox::{Call, Event, Events, PluginResult, PluginStorage, ScanId, StandIn};
 use raft_kv_sdk::{Level, Place, ScanRange, native};
 
 use crate::native::rows_up_to;
@@ -11,19 +11,22 @@ use crate::native::rows_up_to;
 pub(crate) const KEY_VALUE: StandIn = StandIn { apply, query };
 
 // Responses are copied as the sandbox copies them, so that their buffers are used again.
-fn apply(call: &Call, storage: &mut dyn PluginStorage) -> PluginResult {
-    let response = native::apply::<KeyValue>(&mut CallHost { call, storage }, &call.payload);
+fn apply(call: &Call, storage: &mut dyn PluginStorage, events: &mut Events) -> PluginResult {
+    let response =
+        native::apply::<KeyValue>(&mut CallHost { call, storage, events }, &call.payload);
     Ok(Bytes::copy_from_slice(response.expect("the command is well-formed").as_bytes()))
 }
 
-fn query(call: &Call, storage: &mut dyn PluginStorage) -> PluginResult {
-    let response = native::query::<KeyValue>(&mut CallHost { call, storage }, &call.payload);
+fn query(call: &Call, storage: &mut dyn PluginStorage, events: &mut Events) -> PluginResult {
+    let response =
+        native::query::<KeyValue>(&mut CallHost { call, storage, events }, &call.payload);
     Ok(Bytes::copy_from_slice(response.expect("the query is well-formed").as_bytes()))
 }
 
 struct CallHost<'a> {
     call: &'a Call,
     storage: &'a mut dyn PluginStorage,
+    events: &'a mut Events,
 }
 
 impl native::Host for CallHost<'_> {
@@ -78,6 +81,15 @@ impl native::Host for CallHost<'_> {
 
     fn scan_close(&mut self, _handle: u32) {
         self.storage.scan_close(ScanId(0));
+    }
+
+    fn wake_at(&mut self, time_ms: u64) {
+        self.storage.wake_at(time_ms).expect("a command may write");
+    }
+
+    fn emit(&mut self, topic: &[u8], data: &[u8]) {
+        let Call { index, position, slot, .. } = *self.call;
+        self.events.push(Event { index, position, slot, topic, data });
     }
 
     fn log(&mut self, _level: Level, _message: &str) {}
