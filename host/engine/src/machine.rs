@@ -11,6 +11,7 @@
 //! | entry | when proposed | when applied |
 //! |---|---|---|
 //! | commands | slot routed to this shard | each: slot owned, shard not frozen, `not_after` not passed, not answered before |
+//! | wakes | due by the leader's estimate | as commands, and the module takes wakes; not whether they are due |
 //! | change of members | the rules of `Membership::after`, promoted learners caught up, exact epoch | those rules, exact epoch, shard neither prepared nor frozen nor retired |
 //! | leaving a joint configuration | the group is joint | exact epoch |
 //! | split | leader, exact epoch, not joint, no other change under way | exact epoch, serving, all replicas voters, a newer group than any its slots had, slots owned, some left |
@@ -32,6 +33,7 @@ mod checkpoints;
 mod cluster;
 mod compiler;
 mod counters;
+mod events;
 mod executors;
 mod fences;
 #[cfg(test)]
@@ -51,9 +53,11 @@ mod replicas;
 mod restore;
 mod sessions;
 mod shipped;
+mod signal;
 mod sizes;
 mod snapshots;
 mod tally;
+mod wakes;
 
 use std::{
     io,
@@ -82,6 +86,7 @@ use applying::Applying;
 pub use applying::HEAVY_BYTES;
 use checkpoints::Checkpoints;
 pub use compiler::{COMPILE, CompileError, CompileLimits, Compiler, compile_in_this_process};
+pub use events::*;
 use executors::ExecutorPool;
 use fences::Differed;
 pub use fences::Fences;
@@ -99,11 +104,13 @@ pub use raft_kv_topology::{Refusal, ShardChange};
 use replicas::Replicas;
 use sessions::Sessions;
 pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after, session_cache_items};
-pub use shipped::{DEFAULT_PLUGIN, SHIPPED_PLUGINS, shipped_plugin};
+pub use shipped::{BASE_PLUGIN, DEFAULT_PLUGIN, SHIPPED_PLUGINS, shipped_plugin};
+use signal::Signal;
 use sizes::{Size, Sizes};
 use snapshots::Snapshots;
 use tally::SharedTally;
 pub use tally::Tally;
+pub use wakes::{Wake, WakeCost, WakeTimes};
 
 /// A shard's replica on this node.
 pub struct Shard {
@@ -126,6 +133,10 @@ pub struct Shard {
     checkpoints: Arc<Mutex<Checkpoints>>,
     /// The size of its data. Counted anew whenever the slots change.
     size: Arc<Mutex<Size>>,
+    /// Read anew whenever the slots change.
+    wake_times: Arc<WakeTimes>,
+    /// Tells waiting queries of writes.
+    signal: Signal,
 }
 
 /// What gives a shard's commands their meaning.
@@ -148,6 +159,7 @@ impl ShardPlugin {
 impl Shard {
     fn new(record: ShardRecord, plugin: Option<ShardPlugin>, state: ApplyState) -> Self {
         Shard {
+            signal: Signal::new(&record, &state),
             record,
             plugin,
             lacks_plugin: None,
@@ -158,6 +170,7 @@ impl Shard {
             outdated: AtomicBool::new(false),
             checkpoints: Arc::default(),
             size: Arc::default(),
+            wake_times: Arc::default(),
         }
     }
 
@@ -209,6 +222,7 @@ impl Shard {
     /// The same replica with another record.
     fn with_record(&self, record: ShardRecord) -> Shard {
         Shard {
+            signal: Signal::new(&record, &self.applied()),
             record,
             plugin: self.plugin.clone(),
             lacks_plugin: self.lacks_plugin.clone(),
@@ -220,13 +234,15 @@ impl Shard {
             outdated: AtomicBool::new(false),
             checkpoints: Arc::clone(&self.checkpoints),
             size: Arc::clone(&self.size),
+            wake_times: Arc::clone(&self.wake_times),
         }
     }
 
     /// The same replica with other slots. What was known of the clients of those that it
     /// had, or has got, is known no more.
     fn with_slots(&self, record: ShardRecord) -> Shard {
-        Shard { sessions: Arc::default(), size: Arc::default(), ..self.with_record(record) }
+        let (sessions, size, wake_times) = Default::default();
+        Shard { sessions, size, wake_times, ..self.with_record(record) }
     }
 
     /// Whether it is the replica that it was, and has had its slots all along.
@@ -256,6 +272,7 @@ pub struct Machine {
     replicas: Arc<Replicas>,
     snapshots: Snapshots,
     sizes: Sizes,
+    events: EventStore,
     differed: Differed,
     /// Held while what is on record changes, and with it `replicas`.
     changing: Mutex<()>,
@@ -314,6 +331,7 @@ impl Machine {
             snapshots: snapshots.map_err(OpenError::Thread)?,
             sizes: Sizes::start(&storage, &replicas).map_err(OpenError::Thread)?,
             replicas,
+            events: EventStore::default(),
             differed: Differed::default(),
             changing: Mutex::default(),
             writing: RwLock::default(),

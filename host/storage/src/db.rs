@@ -66,6 +66,9 @@ pub enum StorageError {
     /// A client's session makes no sense.
     #[error("the record of a client's session is damaged: {0}")]
     Session(String),
+    /// A slot's wake time makes no sense.
+    #[error("the wake time of slot {0} is damaged")]
+    WakeTime(u32),
     /// A file of a snapshot can not be written or read.
     #[error("cannot use the file {path}: {source}")]
     File {

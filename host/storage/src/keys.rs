@@ -18,6 +18,8 @@ const DATA_SPACE: u8 = 0;
 const SESSION_SPACE: u8 = 1;
 /// The space of what sessions were answered, where that is too long for their rows.
 const OUTCOME_SPACE: u8 = 2;
+/// The space of the slot's wake time, which is its only row.
+const WAKE_SPACE: u8 = 3;
 /// Above every slot: what belongs to groups.
 const GROUP_PREFIX: [u8; 2] = [0xff, 0xff];
 const RECORD_KIND: u8 = b'r';
@@ -95,6 +97,19 @@ pub(super) fn outcome_key(session: SessionKey, sequence: u64) -> [u8; 19] {
     key[2] = OUTCOME_SPACE;
     key[11..].copy_from_slice(&sequence.to_be_bytes());
     key
+}
+
+/// Where a slot's wake time is.
+#[inline]
+pub(super) fn wake_key(slot: Slot) -> [u8; 3] {
+    let [high, low, _] = data_prefix(slot);
+    [high, low, WAKE_SPACE]
+}
+
+/// The slot of a stored key that is in one.
+#[inline]
+pub(super) fn slot_in(key: &[u8]) -> Slot {
+    Slot(u16::from_be_bytes([key[0], key[1]]).into())
 }
 
 /// The first stored key after a slot's plugin data.
@@ -197,6 +212,7 @@ mod tests {
             ("data", data_key(slot, b"k")),
             ("session", session_key((slot, 4)).to_vec()),
             ("outcome", outcome_key((slot, 4), 5).to_vec()),
+            ("wake", wake_key(slot).to_vec()),
             ("record", record_key(group).to_vec()),
             ("apply state", applied_key(group).to_vec()),
             ("tombstone", tombstone_key(group).to_vec()),

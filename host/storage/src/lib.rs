@@ -23,6 +23,7 @@ mod overlay;
 mod row_cache;
 mod transfer;
 mod view;
+mod wake_time;
 mod write_buffer;
 mod write_set;
 
@@ -33,7 +34,7 @@ pub use garbage::Garbage;
 pub use health::Failure;
 pub use keys::{SessionKey, data_key, group_of};
 pub use offline::copy_database;
-pub use overlay::{Overlay, RowSink, ScanBounds};
+pub use overlay::{Overlay, RowSink, ScanBounds, Touched};
 pub use raft_kv_common::{
     files::{draft_of, folder_bytes, open_parent, write_durably},
     folders::{SnapshotFolders, fetched, folder_of},

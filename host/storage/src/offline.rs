@@ -8,7 +8,7 @@ use std::{
 
 use raft_kv_topology::{Slot, SlotRange};
 
-use super::{Storage, StorageError, iterator::bounded, keys};
+use super::{Storage, StorageError, iterator::bounded, keys, wake_time};
 
 impl Storage {
     /// Calls `row` with each key and value that the plugin stored in a slot, in order, until it fails.
@@ -30,7 +30,8 @@ impl Storage {
         Ok(rows.status().map_err(StorageError::from)?)
     }
 
-    /// Reads all rows of these slots, which verifies the checksums of their blocks, and counts them.
+    /// Reads all rows of these slots, which verifies the checksums of their blocks and the wake times, and
+    /// counts them.
     pub fn verify(&self, ranges: &[SlotRange]) -> Result<u64, StorageError> {
         self.spill()?;
         let mut rows = 0;
@@ -38,7 +39,11 @@ impl Storage {
             let mut options = bounded(keys::range_bounds(*range));
             options.set_verify_checksums(true);
             options.fill_cache(false);
-            self.each(options, &mut |_, _| {
+            self.each(options, &mut |key, value| {
+                let slot = keys::slot_in(key);
+                if key == keys::wake_key(slot) {
+                    wake_time::decode(slot, Some(value))?;
+                }
                 rows += 1;
                 Ok(())
             })?;

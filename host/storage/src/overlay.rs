@@ -30,6 +30,7 @@ use super::{
     db::StorageError,
     keys::{self, DATA_PREFIX_LEN, SessionKey},
     view::ReadView,
+    wake_time,
     write_set::WriteSet,
 };
 
@@ -45,6 +46,18 @@ type Layer = BTreeMap<Shared, Write>;
 
 /// The hashes of this many commands keep their room from one batch to the next.
 const KEPT_HASHES: usize = 1024;
+
+/// The most that an overwritten row counts as freed: no sweep looks for old versions.
+const OVERWRITTEN_BYTES: usize = 4 << 10;
+
+/// The slots that a batch has changed, in order.
+#[derive(Debug, Default)]
+pub struct Touched {
+    /// Those in which it put or deleted a row of the plugin.
+    pub slots: Vec<Slot>,
+    /// Those whose wake time it set or cleared, with the new one.
+    pub wake_times: Vec<(Slot, Option<u64>)>,
+}
 
 /// Stored keys `start <= key < end`, and the direction.
 #[derive(Clone, Debug)]
@@ -193,7 +206,15 @@ impl Overlay {
         read: impl FnOnce(Option<&[u8]>) -> R,
     ) -> Result<R, StorageError> {
         self.locate(key);
-        let key = self.key.as_slice();
+        self.get_stored(&self.key, read)
+    }
+
+    #[inline]
+    fn get_stored<R>(
+        &self,
+        key: &[u8],
+        read: impl FnOnce(Option<&[u8]>) -> R,
+    ) -> Result<R, StorageError> {
         for layer in [&self.command, self.sealed.batch()] {
             if !layer.is_empty()
                 && let Some(write) = layer.get(key)
@@ -219,6 +240,25 @@ impl Overlay {
     fn write(&mut self, key: &[u8], write: Write) {
         self.locate(key);
         self.command.insert(self.key.as_slice().into(), write);
+    }
+
+    /// A slot's wake time, as the running command sees it.
+    pub fn wake_time(&self, slot: Slot) -> Result<Option<u64>, StorageError> {
+        self.get_stored(&keys::wake_key(slot), |row| wake_time::decode(slot, row))?
+    }
+
+    /// Lowers the wake time of the running command's slot.
+    pub fn wake_at(&mut self, time_ms: u64) -> Result<(), StorageError> {
+        if self.wake_time(self.slot)?.is_none_or(|set_ms| time_ms < set_ms) {
+            self.command
+                .insert(keys::wake_key(self.slot).into(), Some(time_ms.to_le_bytes().into()));
+        }
+        Ok(())
+    }
+
+    /// Removes the wake time of the running command's slot.
+    pub fn clear_wake(&mut self) {
+        self.command.insert(keys::wake_key(self.slot).into(), None);
     }
 
     /// Makes `self.key` the stored key of a key of the running command's slot.
@@ -285,11 +325,14 @@ impl Overlay {
         self.scans.remove(&id);
     }
 
-    /// How many rows of a slot the sealed commands have written, and their bytes.
+    /// The sealed commands' writes to the plugin's rows of a slot.
+    fn sealed_rows(&self, slot: Slot) -> impl Iterator<Item = (&Shared, &Write)> {
+        layer_range(self.sealed.batch(), &keys::data_prefix(slot), &keys::data_end(slot))
+    }
+
+    /// How many of the plugin's rows in a slot the sealed commands have written, and their bytes.
     pub fn written(&self, slot: Slot) -> (u64, u64) {
-        let [start, end] = keys::slot_bounds(slot);
-        let rows = layer_range(self.sealed.batch(), &start, &end);
-        rows.fold((0, 0), |(rows, bytes), (key, write)| {
+        self.sealed_rows(slot).fold((0, 0), |(rows, bytes), (key, write)| {
             let value = write.as_ref().map_or(0, |value| value.len());
             (rows + 1, bytes + (key.len() + value) as u64)
         })
@@ -297,18 +340,40 @@ impl Overlay {
 
     /// The keys of a slot that the sealed commands have written, in order, and their new values.
     pub fn writes(&self, slot: Slot) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        let [start, end] = keys::slot_bounds(slot);
-        let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
-        let rows = self.sealed.batch().range::<[u8], _>(bounds);
-        rows.map(|(key, write)| (&key[DATA_PREFIX_LEN..], write.as_deref()))
+        self.sealed_rows(slot).map(|(key, write)| (&key[DATA_PREFIX_LEN..], write.as_deref()))
+    }
+
+    /// The bytes that the sealed commands add to a slot; negative if they free some. It reads each row.
+    pub fn growth(&self, slot: Slot) -> Result<i64, StorageError> {
+        self.sealed_rows(slot).try_fold(0, |growth, (key, write)| {
+            let bytes = |value: Option<&[u8]>| value.map(|value| key.len() + value.len());
+            let (added, freed) = match (bytes(write.as_deref()), self.sealed.view.get(key, bytes)?)
+            {
+                (Some(new), old) => (new, old.unwrap_or(0).min(OVERWRITTEN_BYTES)),
+                (None, Some(old)) => (0, old),
+                (None, None) => (key.len(), 0),
+            };
+            Ok(growth + added as i64 - freed as i64)
+        })
     }
 
     /// Adds the sealed commands' writes to `writes`.
-    pub fn drain_into(&mut self, writes: &mut WriteSet) {
-        self.sealed.drain(|key, write| match write {
-            Some(value) => writes.put(&key, &value),
-            None => writes.delete(&key),
+    pub fn drain_into(&mut self, writes: &mut WriteSet) -> Touched {
+        let mut touched = Touched::default();
+        self.sealed.drain(|key, write| {
+            let slot = keys::slot_in(&key);
+            if !keys::is_data(&key) {
+                let time_ms = wake_time::decode(slot, write.as_deref());
+                touched.wake_times.push((slot, time_ms.expect("the overlay encoded it")));
+            } else if touched.slots.last() != Some(&slot) {
+                touched.slots.push(slot);
+            }
+            match write {
+                Some(value) => writes.put(&key, &value),
+                None => writes.delete(&key),
+            }
         });
+        touched
     }
 
     /// Makes it like a new one over the same view, but keeps small allocations. Its scans end, so

@@ -2,14 +2,36 @@
 //!
 //! The proposing node shapes a command for the plugin that it believes the shard to run. An activation can
 //! enter the log between that decision and the command. These checks come before the command's session is
-//! looked at, so a rejected command can be sent again. Only commands of feature level 2 can fail them.
+//! looked at, so a rejected command can be sent again. Commands of feature level 1 never fail them.
 
+use bytes::Bytes;
 use raft_lite::{Command, Rejection};
+
+use crate::slots::Slot;
 
 /// The name in the key-value store's manifest.
 pub const KV_PLUGIN: &str = "kv";
 /// The `protocol` of a [`Command`] that a node encoded for the key-value store.
 pub const KV_PROTOCOL: u32 = 1;
+/// The `protocol` of a wake. No request has this field, so a client cannot make one.
+pub const WAKE_PROTOCOL: u32 = 2;
+
+/// The command that wakes the plugin in a slot. It has no session, because it may run twice.
+/// `is_retry`: the slot's last wake failed, which left the plugin no other sign.
+pub fn wake_command(slot: Slot, is_retry: bool) -> Command {
+    let payload = Bytes::from_static(if is_retry { &[1] } else { &[] });
+    let (key, caller) = (Some(Bytes::new()), Some(Bytes::new()));
+    Command { slot: slot.0, payload, key, caller, protocol: WAKE_PROTOCOL, ..Command::default() }
+}
+
+/// The commands that a plugin takes besides its clients' own.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Protocols {
+    /// Those of the key-value store.
+    pub is_kv: bool,
+    /// Wakes.
+    pub takes_wakes: bool,
+}
 
 /// Rejects a command that lacks the caller which the plugin at its log index asks for.
 pub fn check_caller(command: &Command, plugin_takes_caller: bool) -> Result<(), Rejection> {
@@ -20,10 +42,11 @@ pub fn check_caller(command: &Command, plugin_takes_caller: bool) -> Result<(), 
 }
 
 /// Rejects a command that a node encoded for another plugin than the one at its log index.
-pub fn check_protocol(command: &Command, plugin_is_kv: bool) -> Result<(), Rejection> {
+pub fn check_protocol(command: &Command, plugin: Protocols) -> Result<(), Rejection> {
     match command.protocol {
         0 => Ok(()),
-        KV_PROTOCOL if plugin_is_kv => Ok(()),
+        KV_PROTOCOL if plugin.is_kv => Ok(()),
+        WAKE_PROTOCOL if plugin.takes_wakes => Ok(()),
         _ => Err(Rejection::OtherProtocol),
     }
 }

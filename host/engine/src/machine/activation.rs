@@ -41,6 +41,10 @@ pub(super) const MAX_ROWS: u64 = 500_000;
 pub(super) const MAX_BYTES: u64 = 256 << 20;
 
 const NUMBER_IT: &str = "give the data layout a number, or check the versions in `migrate`";
+const UPGRADE_GRADUALLY: &str = "convert the rows in the background (`Step::gradual` in the SDK; see \
+                                 Long migrations in docs/live-plugins.md)";
+const ROLL_BACK_GRADUALLY: &str = "release the old form as a new layout with a gradual step, since a \
+                                   rollback converts all rows at once";
 
 type AnyError = Box<dyn std::error::Error>;
 
@@ -158,18 +162,20 @@ pub enum NotCarriedOver {
     /// One slot used most of the fuel, and did not finish.
     #[error(
         "`migrate` of {by} ran out of fuel in slot {slot}, which used most of the shard's \
-         allowance: check it for an endless loop, or carry values over as they are used"
+         allowance: check it for an endless loop, or {advice}"
     )]
     Endless {
         /// Name and version of the plugin that carries over.
         by: String,
         /// The slot.
         slot: u32,
+        /// Another way to migrate.
+        advice: &'static str,
     },
     /// It does too much in a single slot.
     #[error(
         "`migrate` of {by} {does} in slot {slot} alone, allowed are {limit}, and a slot cannot be \
-         split: carry values over as they are used, or in steps by commands"
+         split: {advice}"
     )]
     SlotTooLarge {
         /// Name and version of the plugin that carries over.
@@ -180,11 +186,13 @@ pub enum NotCarriedOver {
         does: &'static str,
         /// How much it may.
         limit: u64,
+        /// Another way to migrate.
+        advice: &'static str,
     },
     /// It does too much for one entry.
     #[error(
         "`migrate` of {by} {does} in this shard, allowed are {limit}: split the shard first, or \
-         carry values over as they are used"
+         {advice}"
     )]
     TooMuch {
         /// Name and version of the plugin that carries over.
@@ -193,6 +201,8 @@ pub enum NotCarriedOver {
         does: &'static str,
         /// How much it may.
         limit: u64,
+        /// Another way to migrate.
+        advice: &'static str,
     },
 }
 
@@ -200,6 +210,8 @@ pub enum NotCarriedOver {
 pub(super) struct Switched {
     pub(super) plugin: ShardPlugin,
     pub(super) hash: u64,
+    /// Whether `migrate` wrote a row of the plugin.
+    pub(super) has_migrated: bool,
 }
 
 impl Machine {
@@ -242,7 +254,7 @@ impl Machine {
         );
         let plugin = ShardPlugin::new(&self.plugins, module, after.allowance);
         *plugin.tally.lock() = shard.tally().successor();
-        Ok(Ok(Switched { plugin, hash }))
+        Ok(Ok(Switched { plugin, hash, has_migrated: carried.rows > 0 }))
     }
 
     /// What a change of a shard lacks to be applied: the plugin that it activates.
@@ -346,6 +358,7 @@ impl Switch<'_> {
         let Some(migration) = migration else { return Ok(Ok(done)) };
         // The limits of a switch are part of the numbered rules.
         let Accounting::V1 = migration.module.info().manifest.accounting;
+        let advice = if migration.is_upgrade { UPGRADE_GRADUALLY } else { ROLL_BACK_GRADUALLY };
         for (position, slot) in slots_with_data(self.record, view).enumerate() {
             let slot = slot?;
             let shown = self.record.keyspace.relative(slot);
@@ -359,23 +372,29 @@ impl Switch<'_> {
                     }
                     // A split would gain this slot only the fuel that the earlier ones used.
                     Err(_) if done.fuel < MAX_FUEL / 10 => {
-                        return Ok(Err(NotCarriedOver::Endless { by, slot: shown }));
+                        return Ok(Err(NotCarriedOver::Endless { by, slot: shown, advice }));
                     }
                     Err(_) => {
                         let (does, limit) = ("uses more fuel", MAX_FUEL);
-                        return Ok(Err(NotCarriedOver::TooMuch { by, does, limit }));
+                        return Ok(Err(NotCarriedOver::TooMuch { by, does, limit, advice }));
                     }
                 };
             let (rows, bytes) = overlay.written(slot);
             if let Some((does, limit)) = excess(rows, bytes) {
-                return Ok(Err(NotCarriedOver::SlotTooLarge { by, slot: shown, does, limit }));
+                return Ok(Err(NotCarriedOver::SlotTooLarge {
+                    by,
+                    slot: shown,
+                    does,
+                    limit,
+                    advice,
+                }));
             }
             done.slots += 1;
             done.rows += rows;
             done.bytes += bytes;
             done.fuel += fuel;
             if let Some((does, limit)) = excess(done.rows, done.bytes) {
-                return Ok(Err(NotCarriedOver::TooMuch { by, does, limit }));
+                return Ok(Err(NotCarriedOver::TooMuch { by, does, limit, advice }));
             }
         }
         done.micros = started.elapsed().as_micros() as u64;
@@ -429,6 +448,7 @@ impl Switch<'_> {
             payload,
             key: None,
             caller: None,
+            is_wake: false,
         }
     }
 }

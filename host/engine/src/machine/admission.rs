@@ -3,7 +3,9 @@
 
 use std::cell::LazyCell;
 
-use raft_kv_topology::{KV_PLUGIN, check_caller, check_key, check_protocol};
+use raft_kv_topology::{
+    KV_PLUGIN, Protocols, WAKE_PROTOCOL, check_caller, check_key, check_protocol,
+};
 use raft_lite::{
     ApplyError, Command, CommandOutcome, Entry, EntryKind, Epoch, GroupId, MembershipChange,
     Rejection,
@@ -64,7 +66,7 @@ impl Shard {
 struct Needs {
     takes_key: bool,
     takes_caller: bool,
-    is_kv: bool,
+    protocols: Protocols,
 }
 
 impl Needs {
@@ -72,11 +74,12 @@ impl Needs {
         // Admission, sessions and the limits of an entry are part of the numbered rules.
         let Accounting::V1 = info.manifest.accounting;
         let is_kv = info.manifest.name == KV_PLUGIN;
-        Needs { takes_key: info.takes_key, takes_caller: info.takes_caller, is_kv }
+        let protocols = Protocols { is_kv, takes_wakes: info.takes_wakes };
+        Needs { takes_key: info.takes_key, takes_caller: info.takes_caller, protocols }
     }
 
     fn check(&self, command: &Command) -> Result<(), Rejection> {
-        check_protocol(command, self.is_kv)?;
+        check_protocol(command, self.protocols)?;
         check_key(command, self.takes_key)?;
         check_caller(command, self.takes_caller)
     }
@@ -209,5 +212,6 @@ fn call(record: &ShardRecord, state: &ApplyState, position: usize, command: &Com
         payload: command.payload.clone(),
         key: command.key.clone(),
         caller: command.caller.clone(),
+        is_wake: command.protocol == WAKE_PROTOCOL,
     }
 }

@@ -15,15 +15,21 @@ use raft_lite::{
 };
 
 use super::{
-    Machine, OverlayStorage, Shard, ShardChange, ShardPlugin, admission::Batch,
-    applying::scheduling_fuel, counters, log_tail::Writer, outcomes::Outcomes, restore::apply_rows,
+    Machine, OverlayStorage, Shard, ShardChange, ShardPlugin,
+    admission::Batch,
+    applying::scheduling_fuel,
+    counters,
+    log_tail::Writer,
+    outcomes::Outcomes,
+    restore::apply_rows,
     sessions::BatchRows,
+    wakes::{BatchWakes, WakeChanges},
 };
 use crate::{
     failpoint,
     meta::{META_GROUP, MetaState},
-    storage::{ApplyState, ShardRecord, SlotRange, StorageError, WriteSet},
-    wasm::{BatchOutcome, MAX_OUTPUT_BYTES, PluginResult},
+    storage::{ApplyState, ShardRecord, Slot, SlotRange, StorageError, WriteSet},
+    wasm::{BatchOutcome, Events, MAX_OUTPUT_BYTES, PluginResult},
 };
 
 impl Machine {
@@ -136,7 +142,11 @@ impl StateMachine for Machine {
     }
 
     fn is_watched(&self, group: GroupId) -> bool {
-        group == META_GROUP
+        group == META_GROUP || self.events.is_watched(group)
+    }
+
+    fn announces_commits(&self, group: GroupId) -> bool {
+        self.events.is_watched(group)
     }
 
     fn tenant(&self, group: GroupId) -> Tenant {
@@ -249,6 +259,12 @@ pub(super) struct Progress {
     pub(super) meta: Option<Box<MetaState>>,
     /// The state hash after each entry, to be compared with other replicas'.
     pub(super) hashes: Vec<u64>,
+    pub(super) events: Events,
+    /// A switch's `migrate` wrote a row of the plugin.
+    pub(super) has_migrated: bool,
+    /// The slots in which commands put or deleted a row of the plugin.
+    pub(super) written: Vec<Slot>,
+    pub(super) wakes: Option<Box<WakeChanges>>,
 }
 
 impl Progress {
@@ -265,6 +281,10 @@ impl Progress {
             lost: Vec::new(),
             meta: None,
             hashes: Vec::new(),
+            events: Events::default(),
+            has_migrated: false,
+            written: Vec::new(),
+            wakes: None,
         }
     }
 }
@@ -303,27 +323,25 @@ impl Machine {
         let ShardPlugin { module, limits, meter, tally } =
             shard.plugin.as_ref().ok_or_else(no_plugin)?;
         let overlay = self.overlays.take();
-        let started = Instant::now();
+        let (wakes, started) = (BatchWakes::among(&calls), Instant::now());
         let outcome = self
             .appliers
             .run_for(shard.tenant(), |executor| executor.apply(module, limits, calls, overlay))
             .map_err(|error| fail(&error))?;
-        let BatchOutcome { results, output_bytes, storage, fuel, memory_bytes } = outcome;
+        let BatchOutcome { results, output_bytes, storage, fuel, memory_bytes, events } = outcome;
         meter.count_commands(&results, fuel, started.elapsed());
         let storage: Box<dyn Any> = storage;
         let mut overlay = storage
             .downcast::<OverlayStorage>()
             .expect("the executor gives back what it was given");
         let fuel = scheduling_fuel(fuel, overlay.0.busy_scan_time());
-        let mut tally = tally.lock();
-        tally.count(&results);
-        tally.note_fuel(fuel, results.len());
-        drop(tally);
+        wakes.count(&mut tally.lock(), &results, fuel);
         self.applying.note_fuel(shard.record.group, fuel, results.len());
-        if asked > 0 {
+        if asked > wakes.len() {
             self.applying.note_output(output_bytes);
         }
         meter.note_memory(memory_bytes);
+        let woken = wakes.finish(&shard, &results, &overlay.0).map_err(|error| fail(&error))?;
         let mut ran: Vec<CommandOutcome> = results.into_iter().map(outcome_of).collect();
         if ran.len() < asked {
             // What is left of the last one's entry is rejected, the entries behind it have to wait.
@@ -338,14 +356,24 @@ impl Machine {
         let applied = Outcomes { entries: &group.entries[..entries], admissions, ran, changes };
         let hashes = applied.fold_into(&mut state.state_hash, overlay.0.write_hashes());
         applied.append_to(outcomes);
-        overlay.0.drain_into(writes);
+        let touched = overlay.0.drain_into(writes);
+        let (written, wakes) = (touched.slots, WakeChanges::of(touched.wake_times, woken));
         self.overlays.give_back(overlay);
         writes.put_apply_state(group.group, &state);
         if let Some(record) = &record {
             writes.put_record(record);
         }
         let progress = Progress::new(shard, state);
-        let progress = Progress { sessions, record, is_structural, hashes, ..progress };
+        let progress = Progress {
+            sessions,
+            record,
+            is_structural,
+            hashes,
+            events,
+            written,
+            wakes,
+            ..progress
+        };
         Ok(Part { progress, entries, bytes })
     }
 }

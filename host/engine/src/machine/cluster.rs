@@ -22,6 +22,7 @@ use super::{
     apply::{Progress, change_members, host_failure, in_service, is_membership},
     limits_of,
     restore::remove_rows,
+    wakes,
 };
 use crate::{
     storage::{ApplyState, ReadView, ShardDescriptor, ShardRecord, WriteSet},
@@ -58,7 +59,7 @@ impl Machine {
         let group = shard.record.group;
         let state = advanced(&shard, shard.applied(), entry);
         let record = in_service(&shard.record);
-        let mut switch = None;
+        let (mut switch, mut arms_wakes) = (None, false);
         let (outcome, changed) = if !shard.record.is_current(Epoch(entry.epoch)) {
             (CommandOutcome::Rejected(Rejection::StaleEpoch), None)
         } else {
@@ -87,6 +88,7 @@ impl Machine {
                         remove_rows(&self.storage, before, writes)
                             .map_err(|error| host_failure(group, &error))?;
                     }
+                    arms_wakes = wakes::are_armed_by(&change, before);
                     let answer = changed.record.encode().into();
                     (CommandOutcome::Applied(answer), Some(changed))
                 }
@@ -102,10 +104,14 @@ impl Machine {
             self.take_over(&mut progress, changed, writes)
                 .map_err(|error| host_failure(group, &*error))?;
         }
-        if let Some(Switched { plugin, hash }) = switch {
+        if let Some(Switched { plugin, hash, has_migrated }) = switch {
+            progress.has_migrated = has_migrated;
             progress.plugin = Some(plugin);
             progress.state.state_hash =
                 xxh3_64_with_seed(&hash.to_le_bytes(), progress.state.state_hash);
+        }
+        if arms_wakes {
+            self.arm_wakes(&mut progress, writes).map_err(|error| host_failure(group, &error))?;
         }
         let flag = [u8::from(progress.is_structural)];
         progress.state.state_hash = xxh3_64_with_seed(&flag, !progress.state.state_hash);
@@ -190,6 +196,7 @@ impl Machine {
         progress: Progress,
         effects: &mut Effects,
     ) -> Result<(), AnyError> {
+        self.record_events(&progress);
         let Progress {
             shard, state, sessions, record, child, plugin, absorbed, lost, meta, ..
         } = progress;
@@ -199,6 +206,10 @@ impl Machine {
             shard.sessions.lock().keep(sessions);
         }
         *shard.applied.lock() = state;
+        shard.signal.note(&progress.written, shard.record.shown_index(state.applied.index));
+        if let Some(changes) = progress.wakes {
+            shard.wake_times.note(*changes, state.time_ms);
+        }
         if let Some(meta) = meta {
             self.meta.send_replace(Some(Arc::from(meta)));
         }

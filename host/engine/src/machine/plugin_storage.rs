@@ -35,6 +35,15 @@ impl PluginStorage for OverlayStorage {
         Ok(())
     }
 
+    fn wake_at(&mut self, time_ms: u64) -> Result<(), StorageError> {
+        self.0.wake_at(time_ms).map_err(StorageError::new)
+    }
+
+    fn clear_wake(&mut self) -> Result<(), StorageError> {
+        self.0.clear_wake();
+        Ok(())
+    }
+
     fn scan_open(&mut self, scan: ScanId, range: ScanRange<'_>) -> Result<usize, StorageError> {
         self.0.scan_open(scan.0, range.start, range.end, range.reverse).map_err(StorageError::new)
     }

@@ -259,6 +259,7 @@ pub(super) fn call_of(shard: &Shard, applied: &ApplyState, query: Query) -> Call
         payload: query.request,
         key: query.key,
         caller: query.caller,
+        is_wake: false,
     }
 }
 

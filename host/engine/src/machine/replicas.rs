@@ -153,5 +153,7 @@ impl Replicas {
 fn outdate(left: Option<Arc<Shard>>) {
     if let Some(shard) = left {
         shard.outdated.store(true, Ordering::Release);
+        shard.signal.end();
+        shard.wake_times.notify();
     }
 }

@@ -4,6 +4,7 @@
 
 use std::{
     collections::BTreeMap,
+    fmt::Display,
     sync::atomic::{AtomicU64, Ordering},
 };
 
@@ -137,17 +138,20 @@ impl Tally {
 
     fn count_failure(&mut self, failure: &PluginFailure, among: fn(&mut Self) -> &mut Comparison) {
         if failure.kind != FailureKind::Failed || failure.code == UNREADABLE {
-            if self.faults == 0 {
-                self.first_fault = failure.to_string().chars().take(QUOTED_CHARS).collect();
-            }
-            self.faults += 1;
-            return;
+            return self.count_fault(failure);
         }
         self.refusals += 1;
         let refused = &mut among(self).now.refused;
         if refused.len() < MAX_CODES || refused.contains_key(&failure.code) {
             *refused.entry(failure.code).or_default() += 1;
         }
+    }
+
+    pub(super) fn count_fault(&mut self, fault: &dyn Display) {
+        if self.faults == 0 {
+            self.first_fault = fault.to_string().chars().take(QUOTED_CHARS).collect();
+        }
+        self.faults += 1;
     }
 
     /// Notes the fuel of a batch. The estimate rises at once, and at most halves with each batch.
@@ -176,7 +180,7 @@ impl Tally {
         self.refusals
     }
 
-    /// Commands and queries that trapped, exceeded a limit or could not read the stored data.
+    /// Commands and queries that trapped, exceeded a limit or could not read the stored data, and failed wakes.
     pub fn faults(&self) -> u64 {
         self.faults
     }

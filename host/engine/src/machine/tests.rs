@@ -11,6 +11,7 @@ mod refound;
 mod shipped;
 mod structural;
 mod tombstones;
+mod wakes;
 
 use std::{path::Path, sync::Arc};
 
@@ -51,9 +52,13 @@ fn open(folder: &Path) -> (Arc<Machine>, Arc<PluginStore>) {
 
 /// A machine with one shard that owns slots 0 to 9.
 fn fixture() -> Fixture {
+    fixture_running(DEFAULT_PLUGIN)
+}
+
+fn fixture_running(module: &[u8]) -> Fixture {
     let folder = tempfile::tempdir().unwrap();
     let (machine, plugins) = open(folder.path());
-    let plugin = plugins.add(DEFAULT_PLUGIN, Path::new("embedded")).unwrap();
+    let plugin = plugins.add(module, Path::new("embedded")).unwrap();
     let shard = ShardDescriptor {
         group: GROUP,
         name: "shard_0".into(),

@@ -7,21 +7,32 @@ const MIB: usize = 1 << 20;
 
 /// An entry of `count` puts of one MiB each.
 fn large(index: u64, count: usize) -> Entry {
-    let value = "v".repeat(MIB);
+    puts(index, count, MIB)
+}
+
+fn puts(index: u64, count: usize, value_bytes: usize) -> Entry {
+    let value = "v".repeat(value_bytes);
     entry(index, index, (0..count).map(|n| put(1, &format!("{index} {n}"), &value)).collect())
 }
 
 #[test]
 fn what_an_entry_comes_to_is_bounded_however_entries_are_batched() {
+    assert_entries_are_bounded(BASE_PLUGIN, MIB);
+    // A value is written and emitted, so it counts twice.
+    assert_entries_are_bounded(DEFAULT_PLUGIN, MIB / 2);
+}
+
+fn assert_entries_are_bounded(module: &[u8], value_bytes: usize) {
     const FITTING: usize = MAX_OUTPUT_BYTES / MIB;
+    let large = |index, count| puts(index, count, value_bytes);
     let entries = || {
         let small = |index| entry(index, index, vec![put(2, "small", &index.to_string())]);
         // Two that fit alone but not together; one that does not fit; and those around it.
         vec![small(6), large(7, 10), large(8, 10), small(9), large(10, FITTING + 4), small(11)]
     };
-    let together = fixture();
+    let together = fixture_running(module);
     let outcomes = together.apply(entries());
-    let apart = fixture();
+    let apart = fixture_running(module);
     let outcomes_apart: Vec<_> =
         entries().into_iter().flat_map(|entry| apart.apply(vec![entry])).collect();
     assert!(outcomes == outcomes_apart, "outcomes depend on the batch");

@@ -28,7 +28,7 @@ fn the_key_value_store_does_not_ask_for_callers() {
 }
 
 /// A shard that was switched to this module at index 6.
-fn switched_to(module: &str) -> Fixture {
+pub(super) fn switched_to(module: &str) -> Fixture {
     let fixture = fixture();
     let module = wat::parse_str(module).unwrap();
     let plugin = fixture.machine.plugins().add(&module, Path::new("keyed")).unwrap();

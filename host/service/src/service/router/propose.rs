@@ -357,7 +357,12 @@ impl RequestRouter {
                     commands: forward.commands.to_vec(),
                     makes_room: forward.makes_room,
                     output_bytes: forward.output_bytes,
-                    reply: pending_reply(Box::new(Caller(sender)), trace::current(), group, count),
+                    reply: pending_reply(
+                        Box::new(LocalProposer(sender)),
+                        trace::current(),
+                        group,
+                        count,
+                    ),
                 };
                 propose_here(&self.raft, proposal);
                 receiver.await.unwrap_or(Err(RequestError::Stopping))
@@ -367,9 +372,9 @@ impl RequestRouter {
 }
 
 /// A request of this node, which goes when its caller gives up.
-struct Caller(oneshot::Sender<Forwarded>);
+pub(in crate::service) struct LocalProposer(pub(in crate::service) oneshot::Sender<Forwarded>);
 
-impl Proposer for Caller {
+impl Proposer for LocalProposer {
     fn answer(self: Box<Self>, outcomes: Forwarded) {
         // It may just have given up.
         let _ = self.0.send(outcomes);

@@ -120,9 +120,12 @@ impl Plan<'_> {
         match of_shard {
             None if has_deleted(&self.before, id) => None,
             // New shards need a module that survives.
-            Some(row) if !self.after.plugins.contains_key(&known.plugin) => {
-                Some(KeyspaceEntry { name: known.name, quota: known.quota, ..row })
-            }
+            Some(row) if !self.after.plugins.contains_key(&known.plugin) => Some(KeyspaceEntry {
+                name: known.name,
+                quota: known.quota,
+                events: known.events,
+                ..row
+            }),
             _ => Some(known),
         }
     }

@@ -22,6 +22,7 @@ fn holder(node: u64, shard: &ShardDescriptor) -> Survivor {
 
 fn meta(version: u64, shard: &ShardDescriptor, state: KeyspaceState) -> Encoded<MetaState> {
     let row = KeyspaceEntry {
+        events: Default::default(),
         keyspace: shard.keyspace,
         name: shard.name.replace(".0", ""),
         plugin: shard.plugin,

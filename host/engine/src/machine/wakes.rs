@@ -1,0 +1,175 @@
+//! Wakes in the state machine: the changes of a shard that arm them, and the accounts of those that ran.
+//!
+//! A wake is a command, and applying it never asks whether it is due: a batch is admitted before any of
+//! it runs, and replicas cut batches differently. The service decides when to propose one.
+
+mod times;
+
+use std::{slice, sync::Arc, time::Duration};
+
+use raft_kv_common::clock::thread_cpu_time;
+use raft_kv_topology::{RestoreStep, ShardChange};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{Machine, Shard, Tally, activation::slots_with_data, apply::Progress};
+use crate::{
+    storage::{Overlay, ReadView, ShardDescriptor, Slot, StorageError, WriteSet},
+    wasm::{Call, PluginResult},
+};
+
+pub use times::{Wake, WakeTimes};
+
+/// The cost of wakes on this replica. No result depends on it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WakeCost {
+    /// The plugin's processor time for their batches, which may hold other commands too.
+    pub time: Duration,
+    /// The keys and values that were put in their slots.
+    pub put_bytes: u64,
+    /// The bytes that their slots grew by, after [`WakeTimes::measure_growth`].
+    pub growth_bytes: i64,
+}
+
+/// The wakes of a batch that ran.
+#[derive(Default)]
+pub(super) struct Woken {
+    failed: Vec<Slot>,
+    cost: WakeCost,
+}
+
+/// A stored batch's effect on its shard's [`WakeTimes`].
+pub(super) enum WakeChanges {
+    Commands {
+        times: Vec<(Slot, Option<u64>)>,
+        woken: Woken,
+    },
+    /// Any of them may have changed.
+    Armed,
+}
+
+impl WakeChanges {
+    #[inline]
+    pub(super) fn of(times: Vec<(Slot, Option<u64>)>, woken: Option<Woken>) -> Option<Box<Self>> {
+        (woken.is_some() || !times.is_empty())
+            .then(|| Box::new(WakeChanges::Commands { times, woken: woken.unwrap_or_default() }))
+    }
+}
+
+/// The wakes among a batch's calls.
+pub(super) struct BatchWakes {
+    /// Their places among the calls, in order, and their slots.
+    places: Vec<(usize, Slot)>,
+    /// The thread's processor time before the batch; none if it has no wakes.
+    began: Option<Duration>,
+}
+
+impl BatchWakes {
+    #[inline]
+    pub(super) fn among(calls: &[Call]) -> Self {
+        let wakes = calls.iter().enumerate().filter(|(_, call)| call.is_wake);
+        let places: Vec<_> = wakes.map(|(place, call)| (place, Slot(call.slot))).collect();
+        BatchWakes { began: (!places.is_empty()).then(thread_cpu_time), places }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.places.len()
+    }
+
+    /// Counts a batch for the canary. Wakes would dilute the clients' failures, so they are not among the
+    /// commands. They have no input to refuse, so any failure of one is a fault.
+    #[inline]
+    pub(super) fn count(&self, tally: &mut Tally, results: &[PluginResult], fuel: u64) {
+        if self.places.is_empty() {
+            tally.count(results);
+            return tally.note_fuel(fuel, results.len());
+        }
+        let mut wakes = self.places.iter().peekable();
+        for (place, result) in results.iter().enumerate() {
+            if wakes.next_if(|(wake, _)| *wake == place).is_none() {
+                tally.count(slice::from_ref(result));
+            } else if let Err(failure) = result {
+                tally.count_fault(&format_args!("in a wake: {failure}"));
+            }
+        }
+    }
+
+    /// Sums up the wakes that ran, before their writes leave the overlay.
+    #[inline]
+    pub(super) fn finish(
+        self,
+        shard: &Shard,
+        results: &[PluginResult],
+        overlay: &Overlay,
+    ) -> Result<Option<Woken>, StorageError> {
+        let Some(began) = self.began else { return Ok(None) };
+        let mut woken = Woken::default();
+        woken.cost.time = thread_cpu_time().saturating_sub(began);
+        for (place, slot) in self.places {
+            match results.get(place) {
+                Some(Ok(_)) => {
+                    let puts = overlay
+                        .writes(slot)
+                        .filter_map(|(key, value)| Some(key.len() + value?.len()));
+                    woken.cost.put_bytes += puts.sum::<usize>() as u64;
+                    if shard.wake_times.measures_growth() {
+                        woken.cost.growth_bytes += overlay.growth(slot)?;
+                    }
+                }
+                Some(Err(_)) => woken.failed.push(slot),
+                None => break,
+            }
+        }
+        Ok(Some(woken))
+    }
+}
+
+/// Whether the plugin has to look at its timers after a change: the module before it may have set no wake
+/// times, a backup holds none, and "now" may lie far ahead of a time that was set back.
+pub(super) fn are_armed_by(change: &ShardChange, before: &ShardDescriptor) -> bool {
+    match change {
+        ShardChange::Activate { .. } | ShardChange::SetTime { .. } => true,
+        ShardChange::Restore { step, .. } => *step == RestoreStep::Open,
+        // The shard may have been rebuilt from a restore that was never opened.
+        ShardChange::Unfreeze { .. } => before.is_closed() && before.rebuilt_from.is_some(),
+        _ => false,
+    }
+}
+
+impl Machine {
+    /// Makes a wake due in each slot with data, if the module after this change takes wakes.
+    pub(super) fn arm_wakes(
+        &self,
+        progress: &mut Progress,
+        writes: &mut WriteSet,
+    ) -> Result<(), StorageError> {
+        let Progress { shard, plugin, state, wakes, .. } = progress;
+        let plugin = plugin.as_ref().or(shard.plugin.as_ref());
+        if plugin.is_some_and(|plugin| plugin.module.info().takes_wakes) {
+            let view = ReadView::Latest(Arc::clone(&self.storage));
+            for slot in slots_with_data(&shard.record, &view) {
+                let slot = slot?;
+                writes.wake_at_once(slot);
+                state.state_hash = xxh3_64_with_seed(&slot.0.to_le_bytes(), state.state_hash);
+            }
+            *wakes = Some(Box::new(WakeChanges::Armed));
+        }
+        Ok(())
+    }
+
+    /// Reads a shard's [`WakeTimes`] from the database, with one read for each slot.
+    pub fn load_wake_times(&self, shard: &Shard) -> Result<(), StorageError> {
+        shard.wake_times.load(&self.storage, &shard.record.slots)
+    }
+}
+
+impl Shard {
+    /// Whether its plugin sets timers.
+    pub fn takes_wakes(&self) -> bool {
+        self.module().is_some_and(|module| module.info().takes_wakes)
+    }
+
+    /// The wake times of its slots.
+    pub fn wake_times(&self) -> &WakeTimes {
+        &self.wake_times
+    }
+}

@@ -1,0 +1,153 @@
+//! The order in which a shard's slots are to be woken: a copy of their wake times in memory.
+//!
+//! The copy is later than the stored time in two cases. A time that had passed when it was set counts from
+//! then, so a slot that always asks for the past queues behind the others. And a failed wake backs off.
+//! Every replica keeps the copy, so a new leader continues where the old one stopped.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::{WakeChanges, WakeCost, Woken};
+use crate::storage::{Slot, SlotRange, Storage, StorageError};
+
+/// The pause after a failed wake doubles from the first to the second.
+const SHORTEST_BACKOFF_MS: u64 = 100;
+const LONGEST_BACKOFF_MS: u64 = 30_000;
+
+/// A wake that is to come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Wake {
+    /// Its slot.
+    pub slot: Slot,
+    /// The shard's time from which it is due.
+    pub time_ms: u64,
+    /// Whether the slot's last wake failed.
+    pub is_retry: bool,
+}
+
+/// A replica's wake times, for the one task that proposes its wakes.
+#[derive(Default)]
+pub struct WakeTimes {
+    /// None until it is loaded. The lock is held during a load, so that no stored batch is missed.
+    queue: Mutex<Option<Queue>>,
+    changed: Notify,
+    cost: Mutex<WakeCost>,
+    measures_growth: AtomicBool,
+}
+
+#[derive(Default)]
+struct Queue {
+    by_slot: BTreeMap<Slot, Armed>,
+    by_time: BTreeSet<(u64, Slot)>,
+}
+
+struct Armed {
+    time_ms: u64,
+    /// Zero unless the last wake failed.
+    backoff_ms: u64,
+}
+
+impl Queue {
+    fn insert(&mut self, slot: Slot, armed: Armed) {
+        self.by_time.insert((armed.time_ms, slot));
+        self.by_slot.insert(slot, armed);
+    }
+
+    fn remove(&mut self, slot: Slot) -> Option<Armed> {
+        let armed = self.by_slot.remove(&slot)?;
+        self.by_time.remove(&(armed.time_ms, slot));
+        Some(armed)
+    }
+
+    /// Takes in a batch that ended at `now_ms`. Tells whether the earliest time is lower than before.
+    fn update(&mut self, times: &[(Slot, Option<u64>)], failed: &[Slot], now_ms: u64) -> bool {
+        let earliest = |queue: &Queue| queue.by_time.first().map_or(u64::MAX, |first| first.0);
+        let before_ms = earliest(self);
+        for &(slot, time_ms) in times {
+            self.remove(slot);
+            if let Some(time_ms) = time_ms {
+                self.insert(slot, Armed { time_ms: time_ms.max(now_ms), backoff_ms: 0 });
+            }
+        }
+        for &slot in failed {
+            if let Some(armed) = self.remove(slot) {
+                let backoff_ms =
+                    (2 * armed.backoff_ms).clamp(SHORTEST_BACKOFF_MS, LONGEST_BACKOFF_MS);
+                let time_ms = armed.time_ms.max(now_ms.saturating_add(backoff_ms));
+                self.insert(slot, Armed { time_ms, backoff_ms });
+            }
+        }
+        earliest(self) < before_ms
+    }
+}
+
+impl WakeTimes {
+    /// The next wakes, at most `count`. `None` if they have to be
+    /// [loaded](crate::Machine::load_wake_times) first.
+    pub fn earliest(&self, count: usize) -> Option<Vec<Wake>> {
+        let queue = self.queue.lock();
+        let Queue { by_slot, by_time } = queue.as_ref()?;
+        let wake = |&(time_ms, slot): &(u64, Slot)| Wake {
+            slot,
+            time_ms,
+            is_retry: by_slot[&slot].backoff_ms > 0,
+        };
+        Some(by_time.iter().take(count).map(wake).collect())
+    }
+
+    /// Resolves if, since it last did, the earliest time was lowered or the shard's record changed.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// The cost of the wakes since the last call.
+    pub fn take_cost(&self) -> WakeCost {
+        mem::take(&mut *self.cost.lock())
+    }
+
+    /// Sets whether the cost includes the growth, which takes a read for each written row.
+    pub fn measure_growth(&self, measures: bool) {
+        self.measures_growth.store(measures, Relaxed);
+    }
+
+    pub(super) fn measures_growth(&self) -> bool {
+        self.measures_growth.load(Relaxed)
+    }
+
+    pub(in crate::machine) fn notify(&self) {
+        self.changed.notify_one();
+    }
+
+    pub(super) fn load(&self, storage: &Storage, slots: &[SlotRange]) -> Result<(), StorageError> {
+        let (mut kept, mut queue) = (self.queue.lock(), Queue::default());
+        for slot in slots.iter().flat_map(|range| range.slots()) {
+            if let Some(time_ms) = storage.wake_time(slot)? {
+                queue.insert(slot, Armed { time_ms, backoff_ms: 0 });
+            }
+        }
+        *kept = Some(queue);
+        Ok(())
+    }
+
+    /// Notes a batch that is stored, and ended at the shard's time `now_ms`.
+    pub(in crate::machine) fn note(&self, changes: WakeChanges, now_ms: u64) {
+        let mut queue = self.queue.lock();
+        let WakeChanges::Commands { times, woken: Woken { failed, cost } } = changes else {
+            *queue = None;
+            return self.notify();
+        };
+        if queue.as_mut().is_some_and(|queue| queue.update(&times, &failed, now_ms)) {
+            self.notify();
+        }
+        let mut total = self.cost.lock();
+        total.time += cost.time;
+        total.put_bytes += cost.put_bytes;
+        total.growth_bytes += cost.growth_bytes;
+    }
+}
