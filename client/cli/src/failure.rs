@@ -35,8 +35,9 @@ pub enum Failure {
         .0.id, .0.description, text::cluster::current_step(.0), .0.id
     )]
     StillRunning(Box<ClusterOperation>),
+    /// With advice that fits the command.
     #[error("{0}")]
-    NoLockPlugin(String),
+    OtherPlugin(String),
     #[error(
         "the lock {0:?} was lost, so the command was stopped: check the cluster with \
          `raft-kv-client status`, or give a longer --ttl"
@@ -90,7 +91,7 @@ impl Failure {
             Self::ConditionFailed { .. } => (Exit::Refused, "condition_failed"),
             Self::StillRunning(_) => (Exit::NotServed, "still_running"),
             Self::Output(_) | Self::Cut(_) => (Exit::NotServed, "output_failed"),
-            Self::NoLockPlugin(_) => (Exit::NotServed, "other_plugin"),
+            Self::OtherPlugin(_) => (Exit::NotServed, "other_plugin"),
             Self::LockLost(_) => (Exit::NotServed, "lock_lost"),
             Self::CannotRun(_, error) if error.kind() == io::ErrorKind::NotFound => {
                 (Exit::NoSuchProgram, "command_failed")

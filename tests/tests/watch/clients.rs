@@ -207,6 +207,7 @@ async fn the_lock_command_runs_its_command_only_while_it_holds_the_lock() {
         assert!(ran.stderr.contains("`raft-kv-client keyspace create locks --plugin lock`"));
     }
     create_locks(&node.client().await).await;
+    assert!(run("--keyspace locks watch l --count 0").stderr.contains("add --topic"));
     let start =
         |ttl, script| Program::start(&node, ["lock", "l", "--ttl", ttl, "--", "sh", "-c", script]);
     assert_eq!(run("lock l --ttl 1h -- /no/such/program").code, 127);

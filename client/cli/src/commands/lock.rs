@@ -45,7 +45,7 @@ impl<W: Write> Session<'_, W> {
                 "there is no keyspace {keyspace}: create it with `raft-kv-client keyspace create \
                  {keyspace} --plugin lock`, or select another with --keyspace"
             )),
-            Error::OtherPlugin { message } => Failure::NoLockPlugin(message),
+            Error::OtherPlugin { message } => Failure::OtherPlugin(message),
             error => error.into(),
         })
     }

@@ -5,7 +5,7 @@ use std::{
     io::{self, Write},
 };
 
-use raft_kv_client::{Event, EventKind, KeyValue};
+use raft_kv_client::{Error, Event, EventKind, KeyValue};
 use raft_kv_text::escape_bytes;
 use serde_json::json;
 use tokio::io::{Interest, unix::AsyncFd};
@@ -20,7 +20,7 @@ use crate::{
 impl<W: Write> Session<'_, W> {
     pub(super) async fn watch(mut self, asked: Watch) -> Result<(), Failure> {
         tokio::select! {
-            result = self.follow(&asked) => result,
+            result = self.follow(&asked) => result.map_err(suggest_topics),
             () = stdout_closed() => Ok(()),
         }
     }
@@ -90,6 +90,11 @@ impl<W: Write> Session<'_, W> {
             Output::Json => write_json(self.out, &json!({ "kind": "token", "token": token })),
         }
     }
+}
+
+fn suggest_topics(failure: Failure) -> Failure {
+    let Failure::Client(Error::OtherPlugin { message }) = failure else { return failure };
+    Failure::OtherPlugin(format!("{message} (to watch the plugin's events, add --topic)"))
 }
 
 /// Resolves when stdout is a pipe without a reader. The next write would tell, but may never come.
