@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf, time::Duration};
 
-use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually};
+use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually, workspace};
 use tokio::task::JoinHandle;
 
 const WITHIN: Duration = Duration::from_secs(30);
@@ -12,8 +12,8 @@ fn hold_file(cluster: &Cluster, place: usize) -> PathBuf {
     cluster.node(place).folder().join("hold")
 }
 
-fn start(nodes: usize) -> Cluster {
-    let node = NodeOptions::new().shards(1).config("[limits]\nrequest-timeout-ms = 2500\n");
+fn start(nodes: usize, node: NodeOptions) -> Cluster {
+    let node = node.shards(1).config("[limits]\nrequest-timeout-ms = 2500\n");
     let mut cluster = ClusterOptions::new().nodes(nodes).node(node).create();
     for place in 0..nodes {
         let point = format!("stored=hold({})", hold_file(&cluster, place).display());
@@ -40,7 +40,7 @@ async fn store(cluster: &Cluster, leader: usize) -> JoinHandle<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_does_not_answer_with_less_than_was_read_at_the_leader() {
-    let cluster = start(3);
+    let cluster = start(3, NodeOptions::new());
     cluster.client().await.put("k", "old").await.unwrap();
     let get = |place| cluster.request(place, "GET", "/kv/k", "");
     // This fills the row caches.
@@ -59,7 +59,9 @@ async fn a_follower_does_not_answer_with_less_than_was_read_at_the_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_query_is_given_the_time_of_the_rows_that_it_reads() {
     const TTL: Duration = Duration::from_millis(1);
-    let cluster = start(1);
+    // This version has no wake that would move the time on.
+    let cluster =
+        start(1, NodeOptions::new().plugin(workspace().join("plugins/dist/kv-0.4.0.wasm")));
     let client = cluster.client().await;
     client.put_with_ttl("lease", "held", TTL).await.unwrap();
     let granted = std::time::Instant::now();

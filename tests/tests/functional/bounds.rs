@@ -9,7 +9,7 @@ use raft_kv_proto::v1::{
     error_detail::Detail, operation::Operation as Wire, operation_result::Result as Outcome,
     pipeline_request::Request, pipeline_response::Result as Answer,
 };
-use raft_kv_tests::{Node, NodeOptions, grpc, shared_node};
+use raft_kv_tests::{Node, NodeOptions, grpc, shared_node, workspace};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 use tonic::Code;
@@ -218,7 +218,7 @@ async fn a_page_over_http_ends_after_ten_thousand_pairs() {
 }
 
 #[test]
-fn thousands_of_puts_with_a_ttl_have_fuel_for_the_values_that_they_remove() {
+fn thousands_of_puts_with_a_ttl_have_fuel_while_others_expire() {
     let node = NodeOptions::new().shards(1).start();
     for part in 0..3 {
         let put =
@@ -232,8 +232,9 @@ fn thousands_of_puts_with_a_ttl_have_fuel_for_the_values_that_they_remove() {
 /// Tens of thousands of values that are over lie before the one that is not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scan_passes_what_is_over_however_much_there_is() {
-    // More than one query is given the fuel to pass.
-    let node = NodeOptions::new().shards(1).start();
+    // More than one query is given the fuel to pass. This version has no wakes that would remove them.
+    let node =
+        NodeOptions::new().plugin(workspace().join("plugins/dist/kv-0.4.0.wasm")).shards(1).start();
     let mut connection = node.http();
     for part in 0..40 {
         let put = |n: usize| {

@@ -1,11 +1,10 @@
-//! Keys with a time to live, on shards that are otherwise idle: nothing but the reads
-//! themselves moves their time on.
+//! Keys with a time to live, on shards that are otherwise idle.
 
 use std::time::{Duration, Instant};
 
 use raft_kv_client::{Error, Operation, Outcome, PutOptions, RaftKVClient, Version};
 use raft_kv_proto::v1::{self, PutRequest, error_detail::Detail};
-use raft_kv_tests::{Node, NodeOptions, cli, eventually, grpc, http, shared_node};
+use raft_kv_tests::{Node, NodeOptions, cli, eventually, grpc, http, shared_node, workspace};
 use tonic::Code;
 
 /// Long enough not to be over before it is looked at, even if the node stalls.
@@ -20,13 +19,18 @@ fn idle_node() -> Node {
     NodeOptions::new().shards(1).start()
 }
 
+/// Expired rows stay there, and only reads move the time on.
+fn without_wakes() -> NodeOptions {
+    NodeOptions::new().shards(1).plugin(workspace().join("plugins/dist/kv-0.4.0.wasm"))
+}
+
 async fn applied(client: &RaftKVClient) -> u64 {
     client.status().await.unwrap().shards[0].applied_index
 }
 
 #[tokio::test]
 async fn a_key_is_gone_when_its_time_is_over_although_nothing_is_written() {
-    let node = idle_node();
+    let node = without_wakes().start();
     let client = node.client().await;
     client.put("stays", "v").await.unwrap();
     let began = Instant::now();
@@ -47,7 +51,7 @@ async fn a_key_is_gone_when_its_time_is_over_although_nothing_is_written() {
 
 #[tokio::test]
 async fn a_scan_does_not_show_what_is_over() {
-    let node = idle_node();
+    let node = without_wakes().start();
     let client = node.client().await;
     client.put("a", "v").await.unwrap();
     client.put_with_ttl("b", "v", TTL).await.unwrap();
@@ -96,8 +100,7 @@ async fn stay_idle() {
 /// Whether `finds` finds a key that expired long before, if it is held up once it has its state, and
 /// other reads keep moving the time on meanwhile.
 async fn finds_when_overtaken(finds: impl AsyncFn(&RaftKVClient) -> bool) -> bool {
-    let options = NodeOptions::new().shards(1).env("RAFTKV_FAILPOINTS", "read-time=sleep(2000)");
-    let node = options.start();
+    let node = without_wakes().env("RAFTKV_FAILPOINTS", "read-time=sleep(2000)").start();
     let (slow, fast) = (node.client().await, node.client().await);
     fast.put_with_ttl("k", "v", Duration::from_millis(50)).await.unwrap();
     stay_idle().await;

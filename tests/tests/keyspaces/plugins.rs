@@ -8,7 +8,7 @@ const WITHIN: Duration = Duration::from_secs(120);
 
 /// Answers with its configuration. It has the name and the version of a shipped plugin.
 const TELLS: &str = r#"(module
-    (@custom "raftkv" "name=lock\nversion=0.1.1\nabi=1\n")
+    (@custom "raftkv" "name=lock\nversion=0.1.2\nabi=1\n")
     (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
     (import "raftkv_v1" "config" (func $config (param i32 i32) (result i64)))
     (import "raftkv_v1" "respond" (func $respond (param i32 i32)))

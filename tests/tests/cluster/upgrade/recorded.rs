@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs};
 
-use raft_kv_tests::{Node, NodeOptions, cli, wait_for, workspace};
+use raft_kv_tests::{Node, NodeOptions, cli, wait_for};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -77,8 +77,7 @@ fn a_backup_with_the_module_of_level_1_is_restored_and_switched_to_the_embedded_
     assert_eq!(run(&new, "scan  --output json"), pairs);
 
     // The upgraded cluster lacks the embedded module, and the restored one was born with it.
-    let module = workspace().join("plugins/dist/kv.wasm");
-    succeed(&old, &["plugin", "upload", module.to_str().unwrap()]);
+    succeed(&old, &["cluster", "raise-level"]);
     for node in [&old, &new] {
         succeed(node, &["plugin", "activate", "kv", embedded.first().unwrap().as_str()]);
         assert_eq!(plugin_versions(node), embedded);

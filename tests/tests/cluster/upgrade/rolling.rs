@@ -174,7 +174,7 @@ async fn founders_of_both_releases_make_a_cluster_of_the_older_level_that_both_c
     for old in [0, 2] {
         let installed = Installed::new(Release::This);
         // The releases embed different modules, and founders have to agree on one.
-        let plugin = workspace().join("plugins/dist/kv.wasm");
+        let plugin = workspace().join("plugins/dist/kv-0.4.0.wasm");
         let options = NodeOptions::new().plugin(plugin).program(installed.path());
         let mut cluster = ClusterOptions::new().node(options).create();
         for place in 0..3 {

@@ -3,7 +3,7 @@
 use std::{fs, time::Duration};
 
 use raft_kv_client::{Activation, Change, RaftKVClient};
-use raft_kv_tests::{Node, NodeOptions, wait_for, workspace};
+use raft_kv_tests::{Node, NodeOptions, eventually, wait_for, workspace};
 
 use super::{Small, backup, restore};
 
@@ -32,8 +32,9 @@ async fn a_cluster_whose_refreshed_key_was_deleted_is_empty_and_takes_a_restore(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delete_reclaims_expired_values_on_a_nearly_full_disk() {
-    let mut node = NodeOptions::new().shards(1).start();
+async fn a_delete_of_kv_0_4_reclaims_expired_values_on_a_nearly_full_disk() {
+    let mut node =
+        NodeOptions::new().plugin(workspace().join("plugins/dist/kv-0.4.0.wasm")).shards(1).start();
     let put = |n| format!(r#"{{"put":{{"key":"{{t}}{n}","value":"v","ttl":"1ms"}}}}"#);
     let body = format!(r#"{{"operations":[{}]}}"#, (0..20).map(put).collect::<Vec<_>>().join(","));
     assert_eq!(node.http().request("POST", "/kv-atomic", body.as_bytes()).unwrap().status, 200);
@@ -71,7 +72,7 @@ async fn the_rows_of_kv_0_3_1_are_reclaimed_after_a_switch_and_again_after_a_way
         assert!(rows(&client).await > 20);
         activate(newest).await;
         refresh(&client).await;
-        assert_eq!(rows(&client).await, 4);
+        eventually("four rows", WITHIN, async || (rows(&client).await == 4).then_some(())).await;
         activate("0.3.1").await;
     }
 }
