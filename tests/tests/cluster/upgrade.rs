@@ -22,7 +22,7 @@ const SETTLE: &str = "RAFT_KV_UPGRADE_SETTLE";
 
 /// A node that holds level 1, and would else agree to a raise at once.
 fn holding() -> NodeOptions {
-    NodeOptions::new().env(HOLD, "1").env(SETTLE, "0s")
+    NodeOptions::new().default_plugin().env(HOLD, "1").env(SETTLE, "0s")
 }
 
 /// The format number of a node's data folder.

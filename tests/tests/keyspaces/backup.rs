@@ -202,7 +202,10 @@ async fn unfinished_backups_and_restores_stay_in_their_keyspace_even_if_its_slot
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_activates_a_plugin_below_feature_level_3_and_creates_no_keyspace() {
-    let (shell, node) = (Shell::new(), small_node().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "2").start());
+    let (shell, node) = (
+        Shell::new(),
+        small_node().default_plugin().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "2").start(),
+    );
     for words in ["put key value", "backup create ~/all --all-keyspaces", "delete key"] {
         shell.ok(&node, words);
     }

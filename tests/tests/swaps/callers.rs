@@ -139,7 +139,8 @@ async fn a_command_proposed_without_its_caller_is_rejected_and_proposed_again_wi
 
 #[test]
 fn a_module_that_asks_for_callers_is_refused_below_feature_level_2() {
-    let held = || NodeOptions::new().shards(1).config("[upgrade]\nhold-level = 1\n");
+    let held =
+        || NodeOptions::new().shards(1).default_plugin().config("[upgrade]\nhold-level = 1\n");
     let reason = "a plugin that imports `caller` requires feature level 2";
     let node = held().start();
     let upload = || node.http().request("POST", "/admin/plugin", &module()).unwrap();

@@ -63,7 +63,8 @@ async fn a_new_cluster_is_born_at_the_newest_level_and_refuses_the_older_release
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_holds_the_level_and_without_its_hold_the_level_rises_under_load() {
-    let mut cluster = ClusterOptions::new().node(NodeOptions::new().env(SETTLE, "0s")).create();
+    let mut cluster =
+        ClusterOptions::new().node(NodeOptions::new().default_plugin().env(SETTLE, "0s")).create();
     cluster.node_mut(2).add_env(HOLD, "1");
     cluster.launch_all();
     cluster.wait_until_ready();

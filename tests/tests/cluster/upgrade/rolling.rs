@@ -124,7 +124,7 @@ async fn roll(cluster: &mut Cluster, load: &Load, installed: &Installed, to: Rel
 async fn a_cluster_rolls_forward_back_and_forward_under_load_and_is_raised() {
     let installed = Installed::new(Release::Previous);
     let (_, level) = *PREVIOUS;
-    let held = NodeOptions::new().env(HOLD, level.to_string()).env(SETTLE, "0s");
+    let held = NodeOptions::new().default_plugin().env(HOLD, level.to_string()).env(SETTLE, "0s");
     let mut cluster = ClusterOptions::new().node(held.program(installed.path())).start();
     cluster.stop_balancer();
     let mut load = strict_load(&cluster).await;

@@ -49,7 +49,8 @@ async fn each_restore_in_a_chain_has_higher_versions_and_its_own_generation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_at_feature_level_2_skips_versions_and_sets_no_generation() {
-    let held = || NodeOptions::new().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "2").start();
+    let held =
+        || NodeOptions::new().default_plugin().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "2").start();
     let (old, new, folder) = (held(), held(), tempfile::tempdir().unwrap());
     let (from, to) = (old.client().await, new.client().await);
     backup(&from, folder.path(), None).await;

@@ -139,7 +139,8 @@ async fn time_goes_on_from_the_backup_and_ttls_keep_their_end() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_at_feature_level_1_is_backed_up_and_takes_no_restore() {
-    let held = || NodeOptions::new().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "1").start();
+    let held =
+        || NodeOptions::new().default_plugin().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "1").start();
     let (old, empty, new, folder) = (held(), held(), Node::start(), tempfile::tempdir().unwrap());
     let (from, refusing, to) = (old.client().await, empty.client().await, new.client().await);
     from.put("key", "value").await.unwrap();
