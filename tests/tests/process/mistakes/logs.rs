@@ -28,8 +28,7 @@ fn a_filter_means_its_levels_or_is_refused() {
 #[test]
 fn the_log_tells_of_a_bootstrap_and_of_a_hold_that_it_inherits() {
     let options = NodeOptions::new().default_plugin().arg("--log").arg("raft_lite=error");
-    let mut node =
-        options.shards(1).default_plugin().env("RAFT_KV_UPGRADE_HOLD_LEVEL", "1").start();
+    let mut node = options.shards(1).env("RAFT_KV_UPGRADE_HOLD_LEVEL", "1").start();
     for line in ["bootstrapped the new cluster", "keeps the new cluster at feature level 1"] {
         wait_for(line, PATIENCE, || node.stderr().contains(line).then_some(()));
     }
