@@ -13,21 +13,25 @@ use futures::{
     StreamExt,
     stream::{self, BoxStream, SelectAll},
 };
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 use tokio::{
     process::{Child, Command},
     signal::unix::{self, SignalKind},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 /// Shells report a process that a signal has ended as this plus the signal's number.
 const SIGNALLED: i32 = 128;
+/// After a signal to end, the child's own children get this long before they are killed.
+const LEFTOVER_GRACE: Duration = Duration::from_secs(30);
+const LEFTOVER_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Job {
     child: Child,
     /// The child's own process group, if it has one.
     group: Option<Pid>,
     to_forward: SelectAll<BoxStream<'static, Signal>>,
+    was_told_to_end: bool,
 }
 
 impl Job {
@@ -49,15 +53,40 @@ impl Job {
             // Ctrl-Z would suspend this program, and leave the child running.
             drop(catch(Signal::TSTP)?);
         }
-        Ok(Self { group: pid_of(&child).filter(|_| has_group), child, to_forward })
+        Ok(Self {
+            group: pid_of(&child).filter(|_| has_group),
+            child,
+            to_forward,
+            was_told_to_end: false,
+        })
+    }
+
+    /// Gives the child's exit code. After a signal to end it also waits for the child's group, because a
+    /// shell ends at once while its commands still clean up.
+    pub async fn finish(&mut self) -> io::Result<u8> {
+        let code = self.wait().await?;
+        if let Some(group) = self.group.filter(|_| self.was_told_to_end) {
+            let emptied = async {
+                while test_kill_process_group(group).is_ok() {
+                    sleep(LEFTOVER_INTERVAL).await;
+                }
+            };
+            if timeout(LEFTOVER_GRACE, emptied).await.is_err() {
+                self.send(Signal::KILL);
+            }
+        }
+        Ok(code)
     }
 
     /// Forwards signals until the child ends, and gives its exit code. It is cancel-safe.
-    pub async fn wait(&mut self) -> io::Result<u8> {
+    async fn wait(&mut self) -> io::Result<u8> {
         let status = loop {
             tokio::select! {
                 status = self.child.wait() => break status?,
-                Some(signal) = self.to_forward.next() => self.send(signal),
+                Some(signal) = self.to_forward.next() => {
+                    self.was_told_to_end |= ![Signal::USR1, Signal::USR2].contains(&signal);
+                    self.send(signal);
+                }
             }
         };
         Ok(status.code().unwrap_or(SIGNALLED + status.signal().unwrap_or(0)) as u8)

@@ -104,7 +104,7 @@ struct Delivery<F> {
     format: F,
     progress: Duration,
     outlet: Outlet,
-    /// The token of the last message.
+    /// The token at the start, or before the batch that waits for room.
     token: String,
 }
 
@@ -124,14 +124,13 @@ impl<F: Format> Delivery<F> {
             let bytes = batch.events.iter().map(F::event_bytes).sum();
             if bytes <= PIECE_BYTES {
                 reserved = None;
-                self.token.clone_from(&batch.token);
                 self.outlet.send(self.format.encode(batch)).await;
             } else if let Some(room) = self.parts.outbox.try_reserve(bytes, reserved.take()) {
                 // The rare steps are boxed, so that an idle watch stays small.
                 Box::pin(self.send_long(batch, bytes, room)).await?;
             } else {
                 drop(batch);
-                self.watcher.rewind(&self.token)?;
+                self.token = self.watcher.rewind();
                 reserved = Box::pin(self.wait_for_room(bytes + GROWTH_BYTES)).await?;
             }
             if is_last {
@@ -140,7 +139,7 @@ impl<F: Format> Delivery<F> {
         }
     }
 
-    /// A progress mark that repeats the last token.
+    /// A progress mark that repeats `token`.
     fn mark(&self) -> Bytes {
         self.format.encode(WatchBatch { events: Vec::new(), token: self.token.clone() })
     }
@@ -151,7 +150,6 @@ impl<F: Format> Delivery<F> {
         bytes: usize,
         room: Reservation,
     ) -> Result<(), End> {
-        self.token.clone_from(&batch.token);
         let format = self.format;
         // The room stays with the batch even if the client leaves meanwhile.
         let encode = move || (format.encode(batch), room);

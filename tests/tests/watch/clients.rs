@@ -226,6 +226,16 @@ async fn the_lock_command_runs_its_command_only_while_it_holds_the_lock() {
     assert_eq!(holder.close().await, Some(128 + 15));
     assert_eq!(waiting.line().await.unwrap(), r#"{"holder":null}"#);
 
+    let cleaned = node.folder().join("cleaned");
+    let script = format!(
+        "(trap 'sleep 1; touch {}' TERM; sleep 100 & echo began; wait); true",
+        cleaned.display()
+    );
+    let mut shell = start("1h", &script);
+    assert_eq!(shell.line().await.unwrap(), "began");
+    shell.signal(Signal::TERM);
+    assert_eq!(run(&format!("lock l -- test -e {}", cleaned.display())).code, 0);
+
     let mut killed = start("2s", "echo began; exec sleep 100");
     assert_eq!(killed.line().await.unwrap(), "began");
     killed.signal(Signal::KILL);

@@ -57,7 +57,7 @@ async fn run_under(lock: &Lock, asked: &args::Lock) -> io::Result<Option<u8>> {
     command.args(&asked.command[1..]).env(TOKEN_VARIABLE, lock.token().to_string());
     let mut job = Job::start(command)?;
     tokio::select! {
-        code = job.wait() => if lock.is_held() {
+        code = job.finish() => if lock.is_held() {
             return code.map(Some);
         },
         () = lock.lost() => {}

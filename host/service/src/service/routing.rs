@@ -184,7 +184,7 @@ impl Routing {
     }
 
     /// The routing table as it is now.
-    pub(super) fn table(&self) -> Arc<RoutingTable> {
+    pub fn table(&self) -> Arc<RoutingTable> {
         Arc::clone(&self.table.read())
     }
 

@@ -17,11 +17,11 @@ use tokio::{task::coop::consume_budget, time::sleep};
 
 use super::{
     hub::Hub,
-    sources::{Found, Sources},
+    sources::{Found, PAGE_TIMEOUT, Sources},
 };
 use crate::{
     machine::{EventFilter, EventRead, Position, Stretch},
-    service::KeyspaceId,
+    service::{KeyspaceId, ServiceError},
     storage::SlotRange,
 };
 
@@ -68,17 +68,26 @@ pub(super) struct Feed {
 
 impl Feed {
     pub(super) async fn run(self) {
-        let overdue = AtomicU64::new(0);
-        tokio::join!(self.confirm(&overdue), self.follow(&overdue));
+        let (overdue, answers) = (AtomicU64::new(0), AtomicU64::new(0));
+        tokio::join!(self.confirm(&overdue, &answers), self.follow(&overdue, &answers));
     }
 
-    /// Keeps `overdue` at the leader's head of an interval ago.
-    async fn confirm(&self, overdue: &AtomicU64) {
+    /// Keeps `overdue` at the leader's head of an interval ago. Ends the watches if there is no leader,
+    /// or if `answers`, the count of answered reads, stalls.
+    async fn confirm(&self, overdue: &AtomicU64, answers: &AtomicU64) {
+        let mut answered_at = Instant::now();
         loop {
-            let head = self
-                .sources
-                .confirm(self.keyspace, self.slots, Instant::now() + CONFIRM_TIMEOUT)
-                .await;
+            let deadline = Instant::now() + CONFIRM_TIMEOUT;
+            let mut head = self.sources.confirm(self.keyspace, self.slots, deadline).await;
+            if answers.swap(0, Relaxed) > 0 {
+                answered_at = Instant::now();
+            } else if answered_at.elapsed() > PAGE_TIMEOUT {
+                head = head.and(Err(ServiceError::ShardUnavailable {
+                    shard: self.sources.shard_name(self.keyspace, self.slots.start),
+                    reason: "its events do not reach this node; resume the watch on another"
+                        .to_owned(),
+                }));
+            }
             self.hub.set_failure(self.slots, head.as_ref().err().cloned());
             sleep(if head.is_ok() { CONFIRM_INTERVAL } else { RETRY_PAUSE }).await;
             if let Ok((_, head)) = head {
@@ -87,12 +96,14 @@ impl Feed {
         }
     }
 
-    async fn follow(&self, overdue: &AtomicU64) {
+    async fn follow(&self, overdue: &AtomicU64, answers: &AtomicU64) {
         // No history reaches back to it, so a feed begins with a skip to the head.
         let mut from = Position::default();
         loop {
             consume_budget().await;
-            match self.read(from, overdue.load(Relaxed)).await {
+            let found = self.read(from, overdue.load(Relaxed)).await;
+            answers.fetch_add(found.head.is_some().into(), Relaxed);
+            match found {
                 Found { page: Some(page), head } if page.slots == self.slots => {
                     from = page.to;
                     let pause = self.pace.pause_after(self.hub.advance(&page));

@@ -55,6 +55,11 @@ fn class_of(filter: &EventFilter) -> Option<usize> {
 }
 
 impl State {
+    fn check(&self, slots: SlotRange) -> Result<(), ServiceError> {
+        let failed = self.failed.iter().find(|(failed, _)| overlap(*failed, slots).is_some());
+        failed.map_or(Ok(()), |(_, error)| Err(error.clone()))
+    }
+
     fn wake_all(&mut self, slots: SlotRange) {
         for parked in self.parked.values_mut() {
             parked.retain(|_, watchers| {
@@ -95,6 +100,11 @@ impl Hub {
         state.wanted.keys().map(|&(start, end)| SlotRange { start, end }).collect()
     }
 
+    /// The error of a failed feed of these slots.
+    pub(super) fn check(&self, slots: SlotRange) -> Result<(), ServiceError> {
+        self.0.lock().check(slots)
+    }
+
     /// Parks a watcher, unless it is behind or one of its feeds has failed.
     pub(super) fn park(
         &self,
@@ -103,11 +113,7 @@ impl Hub {
         filter: &EventFilter,
     ) -> Result<Standing, ServiceError> {
         let mut state = self.0.lock();
-        if let Some((_, error)) =
-            state.failed.iter().find(|(failed, _)| overlap(*failed, slots).is_some())
-        {
-            return Err(error.clone());
-        }
+        state.check(slots)?;
         let behind = cursor.behind(&state.seen);
         if !behind.is_empty() {
             return Ok(Standing::Behind(behind));

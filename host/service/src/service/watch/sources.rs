@@ -13,7 +13,7 @@ use raft_kv_proto::{
 use raft_lite::{GroupId, NodeId};
 use tokio::{
     sync::Semaphore,
-    time::{timeout, timeout_at},
+    time::{sleep, timeout, timeout_at},
 };
 
 use super::cursor::overlap;
@@ -28,8 +28,11 @@ use crate::{
     wasm::Events,
 };
 
-/// The time for another node's answer, besides the wait that it was asked for.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(2);
+/// A page can have 12 MiB.
+pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A call is given up this soon after the link to its node has failed.
+const LINK_INTERVAL: Duration = Duration::from_millis(250);
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 /// A search waits this long for replicas that are unreachable or behind,
 const SEARCH_TIME: Duration = Duration::from_secs(10);
@@ -207,11 +210,19 @@ impl Sources {
         slots: SlotRange,
         request: ReadEventsRequest,
     ) -> Option<Found> {
-        let limit = ANSWER_TIMEOUT + Duration::from_millis(request.wait_ms.into());
+        let limit = if request.from.is_some() { PAGE_TIMEOUT } else { HEAD_TIMEOUT };
         let request =
             ReadEventsRequest { start_slot: slots.start.0, end_slot: slots.end.0, ..request };
-        let response = timeout(limit, self.network.read_events(node, request)).await.ok()?.ok()?;
-        Found::from_wire(response, slots)
+        let link_is_down = async {
+            while self.network.any_of([node].into_iter()).is_some() {
+                sleep(LINK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = link_is_down => None,
+            response = timeout(limit, self.network.read_events(node, request)) => Found::from_wire(response.ok()?.ok()?, slots),
+        }
     }
 
     pub(super) async fn serve(&self, request: ReadEventsRequest) -> ReadEventsResponse {
@@ -236,12 +247,11 @@ impl Sources {
 
     /// The head of this node's replica, if it can confirm that it leads.
     async fn confirm_here(&self, route: &ShardRoute, slots: SlotRange) -> Option<EventHead> {
-        let deadline = Some(Instant::now() + ANSWER_TIMEOUT);
+        let deadline = Some(Instant::now() + HEAD_TIMEOUT);
         let options = CallOptions { direct: true, deadline, ..CallOptions::default() };
-        match self.router.reader(route, Consistency::Linearizable, options).await {
-            Ok(_) | Err(ServiceError::Frozen { .. }) => self.head_here(route.group, slots),
-            Err(_) => None,
-        }
+        // A frozen shard is refused too: its merge's target may have taken writes already.
+        self.router.reader(route, Consistency::Linearizable, options).await.ok()?;
+        self.head_here(route.group, slots)
     }
 
     async fn confirm_once(&self, route: &ShardRoute, slots: SlotRange) -> Option<EventHead> {
@@ -271,7 +281,9 @@ impl Sources {
                 return Ok((slots, head));
             }
             if Instant::now() >= deadline {
-                return Err(self.unavailable(&route, "this node cannot reach its leader"));
+                return Err(
+                    self.unavailable(&route, "this node cannot reach its leader, or it is frozen")
+                );
             }
             pauses.wait().await;
         }

@@ -61,6 +61,8 @@ pub struct Watcher {
     selection: Selection,
     /// All selected events below it were handed out, or are in `events`.
     cursor: Cursor,
+    /// The cursor before the first page of the last batch with events.
+    before_batch: Cursor,
     /// The rest of a round, in which each lagging range gets one page.
     behind: Vec<(SlotRange, Position)>,
     step: Step,
@@ -77,6 +79,7 @@ impl Watcher {
             hub,
             selection,
             cursor,
+            before_batch: Cursor::default(),
             behind: Vec::new(),
             step: Step::Reading,
             events: Vec::new(),
@@ -90,9 +93,10 @@ impl Watcher {
     /// Each error ends the watch.
     pub async fn next(&mut self) -> Result<WatchBatch, ServiceError> {
         let gathered = match self.mark_at {
-            Some(mark_at) => timeout_at(mark_at, self.gather()).await.unwrap_or(Ok(())),
-            None => Ok(()),
+            Some(mark_at) => timeout_at(mark_at, self.gather()).await.ok(),
+            None => None,
         };
+        let gathered = gathered.unwrap_or_else(|| self.hub.check(self.selection.slots));
         self.front.authorize(&self.selection)?;
         if let Err(ServiceError::Compacted { .. }) = gathered {
             self.front.compactions.fetch_add(1, Relaxed);
@@ -109,13 +113,13 @@ impl Watcher {
         WatchBatch { events: mem::take(&mut self.events), token }
     }
 
-    /// Returns to an earlier token, so that a batch for which there is no room need not be held.
-    pub fn rewind(&mut self, token: &str) -> Result<(), ServiceError> {
+    /// Takes back the last batch, which had events, so that it need not be held while there is no
+    /// room for it. Returns the token just before it.
+    pub fn rewind(&mut self) -> String {
         self.unpark();
         (self.step, self.behind) = (Step::Reading, Vec::new());
-        let Selection { keyspace, slots, .. } = self.selection;
-        self.cursor = self.front.issuer.read(token, keyspace, slots)?;
-        Ok(())
+        self.cursor.clone_from(&self.before_batch);
+        self.front.issuer.write(&self.cursor, self.selection.keyspace)
     }
 
     /// Returns once `events` has some. It never waits while it holds any.
@@ -181,6 +185,9 @@ impl Watcher {
             )));
         }
         let packed = Bytes::from(page.events.into_bytes());
+        if self.events.is_empty() && !packed.is_empty() {
+            self.before_batch.clone_from(&self.cursor);
+        }
         for event in Event::all(&packed) {
             let (kind, data) = match (kinds, decode_event(event.data)) {
                 (None, _) => (None, event.data),
