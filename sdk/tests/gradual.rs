@@ -200,3 +200,36 @@ fn a_collection_converts_only_its_own_values() {
     assert_eq!(queue.convert(row(b"\x04a\0\x01\0\0\0\0\0\0\0\0"), double), four);
     assert_eq!(queue.convert(row(b"\x04a\0\x01"), double), Ok(None));
 }
+
+/// Its wakes always fail, and it sets their work aside for a second.
+struct Failing;
+
+impl StateMachine for Failing {
+    fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
+        Notes::apply(context, command)
+    }
+
+    fn query(context: &QueryContext<'_>, request: &[u8]) -> Result<Response, Failure> {
+        Notes::query(context, request)
+    }
+}
+
+impl raft_kv_sdk::Wake for Failing {
+    fn wake(_: &Context<'_>) -> Result<(), Failure> {
+        Err(Failure::new(9, "it fails"))
+    }
+
+    fn wake_after_failure(context: &Context<'_>) -> Result<(), Failure> {
+        context.wake_at(context.time_ms() + 1000);
+        Ok(())
+    }
+}
+
+#[test]
+fn a_conversion_passes_a_failing_handler_whose_retry_succeeds() {
+    let mut host = TestHost::<Failing>::new();
+    *host.stored() = rows(3000, b"v");
+    host.migrate_layout(&TWO, 1, 2).unwrap();
+    assert_eq!(host.run_for_ms(1000).unwrap_err().message, "it fails");
+    assert!(*host.stored() == rows(3000, b"+v"));
+}

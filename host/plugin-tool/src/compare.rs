@@ -209,7 +209,13 @@ impl Host<'_> {
             What::Apply | What::Wake => {
                 self.executor.apply(module, &limits, vec![call.clone()], storage)?
             }
-            What::Migrate => self.executor.migrate(module, &limits, call.clone(), storage)?,
+            What::Migrate => self.executor.migrate(
+                module,
+                &limits,
+                limits.fuel_per_command,
+                call.clone(),
+                storage,
+            )?,
             What::Query => {
                 let answered = self.executor.query_one(module, &limits, None, call, storage)?;
                 self.storage = MemoryStorage::back(answered.storage).unwrap_or_default();

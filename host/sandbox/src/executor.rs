@@ -37,6 +37,8 @@ pub struct BatchOutcome {
     /// Fuel that they used in all. A command that ran twice has used it twice, so replicas differ
     /// here.
     pub fuel: u64,
+    /// The wakes' part of that fuel.
+    pub wake_fuel: u64,
     /// Linear memory of the instance that is kept, in bytes; 0 if none is.
     pub memory_bytes: usize,
 }
@@ -133,6 +135,7 @@ impl Executor {
             output_bytes: job.output_bytes,
             storage: job.storage,
             fuel: job.fuel,
+            wake_fuel: job.wake_fuel,
             memory_bytes,
         })
     }
@@ -191,6 +194,7 @@ impl Executor {
 
     /// Carries one slot's state over from another version: all of it or, on failure, nothing. It
     /// runs on an instance of its own, so that the fuel it uses is the same on every replica.
+    /// It may use `fuel`, and `fuel_limit` still tells it the limit of a command.
     ///
     /// # Errors
     /// If this node failed.
@@ -198,14 +202,27 @@ impl Executor {
         &mut self,
         module: &PluginModule,
         limits: &Limits,
+        fuel: u64,
         call: Call,
         storage: Box<dyn PluginStorage>,
     ) -> Result<BatchOutcome, HostError> {
         let mut job = Job::new(Entry::Migrate, vec![call], storage);
         job.fuel_limit = limits.fuel_per_command;
-        run_alone(module, &mut Budget::full(limits), &mut job)?;
+        run_alone(
+            module,
+            &mut Budget::full(&Limits { fuel_per_command: fuel, ..*limits }),
+            &mut job,
+        )?;
         let Job { results, events, output_bytes, storage, fuel, .. } = job;
-        Ok(BatchOutcome { results, events, output_bytes, storage, fuel, memory_bytes: 0 })
+        Ok(BatchOutcome {
+            results,
+            events,
+            output_bytes,
+            storage,
+            fuel,
+            wake_fuel: 0,
+            memory_bytes: 0,
+        })
     }
 
     /// Whether an instance can start within these limits.

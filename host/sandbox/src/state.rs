@@ -110,6 +110,10 @@ pub(super) struct Job {
     pub(super) storage: Box<dyn PluginStorage>,
     /// Fuel that the calls with results have used, on the runs that count and on those that do not.
     pub(super) fuel: u64,
+    /// The wakes' part of it.
+    pub(super) wake_fuel: u64,
+    /// Its value at the last result.
+    fuel_at_result: u64,
     /// Fuel that the last visit used before it pulled its first call.
     pub(super) setup_fuel: u64,
     /// Bytes that the calls have answered, written and emitted.
@@ -144,6 +148,8 @@ impl Job {
             asked_context: false,
             storage,
             fuel: 0,
+            wake_fuel: 0,
+            fuel_at_result: 0,
             setup_fuel: 0,
             output_bytes: 0,
             entry_bytes: 0,
@@ -198,6 +204,10 @@ impl Job {
         self.output_bytes += answered + written_bytes;
         self.entry_bytes += answered + written_bytes;
         let done = self.results.len();
+        if self.calls.get(done - 1).is_some_and(|call| call.is_wake) {
+            self.wake_fuel += self.fuel - self.fuel_at_result;
+        }
+        self.fuel_at_result = self.fuel;
         let Some(next) = self.calls.get(done) else { return };
         let is_same_entry = next.index == self.calls[done - 1].index;
         let bytes = if is_same_entry { self.entry_bytes } else { self.output_bytes };

@@ -40,7 +40,10 @@ pub(super) async fn settle(
     let shown = config.data_dir.display();
     if let Some(identity) = folder.identity() {
         refuse_change(config, identity)?;
-        if let Some(named) = plugin.filter(|plugin| plugin.hash().to_string() != identity.plugin) {
+        let level = FeatureLevel::from_wire(identity.first_level);
+        let differs =
+            |hash: ModuleHash| plugin_at_level(&hash.to_string(), level) != identity.plugin;
+        if let Some(named) = plugin.filter(|plugin| differs(plugin.hash())) {
             return Err(NodeError::Config(format!(
                 "--plugin {}: the cluster in {shown} was born with another plugin; leave the \
                  option out to start that cluster, or give a new --data-dir for a new one",
@@ -159,7 +162,7 @@ fn join(folder: &mut DataFolder, me: &Member, born: &Born) -> Result<(), NodeErr
         cluster_id: born.cluster_id.clone(),
         slots: born.founding.slots,
         shards: born.founding.shards,
-        plugin: plugin_at_level(born),
+        plugin: plugin_at_level(&born.founding.plugin, born.level),
         members: born.founding.members.iter().map(member).map(own).collect(),
         first_level: born.level.to_wire(),
         came_back,
@@ -177,12 +180,12 @@ fn join(folder: &mut DataFolder, me: &Member, born: &Born) -> Result<(), NodeErr
 
 /// The hash of a new cluster's plugin. One member's hold lowers the level for all, so they agree on the
 /// default plugin first, and each replaces it once the level is known.
-fn plugin_at_level(born: &Born) -> String {
-    let is_default = born.founding.plugin == ModuleHash::of(DEFAULT_PLUGIN).to_string();
-    if is_default && born.level < FeatureLevel::PLATFORM {
+fn plugin_at_level(agreed: &str, level: FeatureLevel) -> String {
+    let is_default = agreed == ModuleHash::of(DEFAULT_PLUGIN).to_string();
+    if is_default && level < FeatureLevel::PLATFORM {
         return ModuleHash::of(BASE_PLUGIN).to_string();
     }
-    born.founding.plugin.clone()
+    agreed.to_owned()
 }
 
 /// How this node introduces itself once it belongs to a cluster.

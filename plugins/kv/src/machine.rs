@@ -84,7 +84,7 @@ fn apply_any(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure>
         Command::Atomic(atomic) => atomic::run(context, &mut expiry, &atomic),
         command => write(context, &mut expiry, &command),
     }?;
-    expiry.finish(context);
+    expiry.finish(context, command.len() + response.as_bytes().len())?;
     Ok(response)
 }
 

@@ -53,7 +53,8 @@ fn the_surplus_entries_of_version_0_3_go_before_their_deadlines() {
 }
 
 #[test]
-fn an_index_from_before_version_0_3_is_found_at_once_or_a_minute_after_a_put_that_came_first() {
+fn an_index_from_before_version_0_3_is_found_on_the_minute_or_a_minute_after_a_put_that_came_first()
+{
     for is_overtaken in [true, false] {
         let mut store = Store::new();
         (1..9).for_each(|ends_ms| old_put(&mut store, b"old", ends_ms));
@@ -68,6 +69,22 @@ fn an_index_from_before_version_0_3_is_found_at_once_or_a_minute_after_a_put_tha
         run_for(&mut store, MONTH);
         assert!(store.stored().is_empty());
     }
+}
+
+/// A search would find the old entry. In a real store it passes the tombstones of all the deleted ones.
+#[test]
+fn the_wakes_of_deleted_keys_search_the_index_only_on_the_minute() {
+    let mut store = Store::new();
+    old_put(&mut store, b"old", 1);
+    store.set_time_ms(1000);
+    for _ in 0..200 {
+        put_for(&mut store, b"k", b"v", 100);
+        assert!(delete(&mut store, b"k"));
+        run_for(&mut store, 250);
+        assert_eq!(store.stored().len(), 2);
+    }
+    run_for(&mut store, 9000);
+    assert_eq!((store.stored().len(), store.wake_time_ms()), (0, None));
 }
 
 #[test]
@@ -93,7 +110,6 @@ fn write_at_random(store: &mut Store, all: &[Vec<u8>], seed: u64, check: impl Fn
     };
     let mut model: BTreeMap<Vec<u8>, u64> =
         keys(store).into_iter().map(|key| (key, MONTH)).collect();
-    store.set_fuel_limit(200_000);
     for now_ms in (0..400).map(|step| step * 200) {
         store.set_time_ms(now_ms);
         model.retain(|_, ends_ms| *ends_ms > now_ms);
@@ -119,8 +135,11 @@ fn write_at_random(store: &mut Store, all: &[Vec<u8>], seed: u64, check: impl Fn
             Atomic::push_operation(&mut operations, &AtomicOperation::Write(command));
         }
         let atomic = Command::Atomic(Atomic::new(&[], &operations).expect("it is well-formed"));
+        // With the higher limit, puts do some of the wakes' work.
+        store.set_fuel_limit(if seed.is_multiple_of(2) { 200_000 } else { 100_000_000 });
         store.apply(&if count == 1 { last } else { atomic.encode() }).expect("it succeeds");
         if below(2) == 0 {
+            store.set_fuel_limit(200_000);
             store.wake().expect("a wake succeeds, early or late");
         }
         assert!(keys(store).iter().eq(model.keys()), "seed {seed} at {now_ms} ms");

@@ -30,7 +30,11 @@ async fn applied(client: &RaftKVClient) -> u64 {
 
 #[tokio::test]
 async fn a_key_is_gone_when_its_time_is_over_although_nothing_is_written() {
-    let node = without_wakes().start();
+    let (new, old) = (idle_node(), without_wakes().start());
+    tokio::join!(assert_key_goes(&new), assert_key_goes(&old));
+}
+
+async fn assert_key_goes(node: &Node) {
     let client = node.client().await;
     client.put("stays", "v").await.unwrap();
     let began = Instant::now();
@@ -51,7 +55,11 @@ async fn a_key_is_gone_when_its_time_is_over_although_nothing_is_written() {
 
 #[tokio::test]
 async fn a_scan_does_not_show_what_is_over() {
-    let node = without_wakes().start();
+    let (new, old) = (idle_node(), without_wakes().start());
+    tokio::join!(assert_key_leaves_scans(&new), assert_key_leaves_scans(&old));
+}
+
+async fn assert_key_leaves_scans(node: &Node) {
     let client = node.client().await;
     client.put("a", "v").await.unwrap();
     client.put_with_ttl("b", "v", TTL).await.unwrap();

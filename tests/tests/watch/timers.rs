@@ -175,7 +175,7 @@ async fn spinning_and_failing_slots_hold_up_no_other_timer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wakes_pass_a_nearly_full_disk_until_they_add_data() {
+async fn wakes_pass_a_nearly_full_disk_and_slow_down_if_they_add_data() {
     let node = ticker().config("[storage]\ndisk-reserve-bytes = 1000000000000000000\n").start();
     let client = node.client().await;
     assert_eq!(node.http().request("POST", "/apply/a", b"tick").unwrap().status, 507);
@@ -184,8 +184,11 @@ async fn wakes_pass_a_nearly_full_disk_until_they_add_data() {
     client.apply_making_room("b", "grow").await.unwrap();
     let delays = || Metrics::of(&node).sum("raftkv_wake_delays_total", &[r#"reason="disk""#]);
     wait_for("wakes to be held back twice", WITHIN, || (delays() >= 2.0).then_some(()));
-    assert_eq!(wakes(&client, "b").await, 4, "64 KiB");
-    assert!(node.stderr().contains("timers wait until there is room"));
+    assert_ticking(&client, &["a"], "beside a slot that grows").await;
+    let grown = wakes(&client, "b").await;
+    let allowed = 4 + (delays() as u64).div_ceil(4);
+    assert!((5..=allowed).contains(&grown), "{grown} wakes: 64 KiB, and 4 KiB for each pause");
+    assert!(node.stderr().contains("timers are slowed until there is room"));
 }
 
 fn folder_bytes(node: &Node, folder: &str) -> u64 {

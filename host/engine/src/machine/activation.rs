@@ -24,8 +24,7 @@ use crate::{
         ShardDescriptor, Slot, StorageError, WriteSet,
     },
     wasm::{
-        Accounting, BatchOutcome, Call, FailureKind, Limits, ModuleHash, PluginFailure,
-        PluginModule, Seed,
+        Accounting, BatchOutcome, Call, FailureKind, ModuleHash, PluginFailure, PluginModule, Seed,
     },
 };
 
@@ -406,12 +405,12 @@ impl Switch<'_> {
         &self,
         executors: &ExecutorPool,
         migration: &Migration<'_>,
-        (mut call, fuel_per_command): (Call, u64),
+        (mut call, fuel): (Call, u64),
         view: &ReadView,
         overlay: &mut Overlay,
     ) -> Result<Result<u64, PluginFailure>, AnyError> {
         let module = migration.module;
-        let mut limits = Limits { fuel_per_command, ..limits_of(self.record.allowance) };
+        let mut limits = limits_of(self.record.allowance);
         if module.hash() == self.from.hash() {
             // The version that goes runs `migrate`, and may need more than the one that comes.
             limits.memory_bytes =
@@ -423,7 +422,7 @@ impl Switch<'_> {
         let taken = std::mem::replace(overlay, Overlay::new(view.clone()));
         let storage = Box::new(OverlayStorage(taken));
         let BatchOutcome { mut results, storage, fuel, .. } = executors
-            .run_for(tenant, |executor| executor.migrate(module, &limits, call, storage))?;
+            .run_for(tenant, |executor| executor.migrate(module, &limits, fuel, call, storage))?;
         let storage: Box<dyn Any> = storage;
         let storage = storage.downcast::<OverlayStorage>();
         *overlay = storage.expect("the executor gives back what it was given").0;

@@ -328,12 +328,16 @@ impl Machine {
             .appliers
             .run_for(shard.tenant(), |executor| executor.apply(module, limits, calls, overlay))
             .map_err(|error| fail(&error))?;
-        let BatchOutcome { results, output_bytes, storage, fuel, memory_bytes, events } = outcome;
+        let BatchOutcome { results, output_bytes, storage, fuel, wake_fuel, memory_bytes, events } =
+            outcome;
         meter.count_commands(&results, fuel, started.elapsed());
         let storage: Box<dyn Any> = storage;
         let mut overlay = storage
             .downcast::<OverlayStorage>()
             .expect("the executor gives back what it was given");
+        let woken = wakes
+            .finish(&shard, &results, (wake_fuel, fuel), &overlay.0)
+            .map_err(|error| fail(&error))?;
         let fuel = scheduling_fuel(fuel, overlay.0.busy_scan_time());
         wakes.count(&mut tally.lock(), &results, fuel);
         self.applying.note_fuel(shard.record.group, fuel, results.len());
@@ -341,7 +345,6 @@ impl Machine {
             self.applying.note_output(output_bytes);
         }
         meter.note_memory(memory_bytes);
-        let woken = wakes.finish(&shard, &results, &overlay.0).map_err(|error| fail(&error))?;
         let mut ran: Vec<CommandOutcome> = results.into_iter().map(outcome_of).collect();
         if ran.len() < asked {
             // What is left of the last one's entry is rejected, the entries behind it have to wait.

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{Machine, Shard, Tally, activation::slots_with_data, apply::Progress};
 use crate::{
     storage::{Overlay, ReadView, ShardDescriptor, Slot, StorageError, WriteSet},
-    wasm::{Call, PluginResult},
+    wasm::{Call, FailureKind, PluginResult},
 };
 
 pub use times::{Wake, WakeTimes};
@@ -22,7 +22,7 @@ pub use times::{Wake, WakeTimes};
 /// The cost of wakes on this replica. No result depends on it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WakeCost {
-    /// The plugin's processor time for their batches, which may hold other commands too.
+    /// Their share of their batches' processor time, by fuel.
     pub time: Duration,
     /// The keys and values that were put in their slots.
     pub put_bytes: u64,
@@ -57,8 +57,8 @@ impl WakeChanges {
 
 /// The wakes among a batch's calls.
 pub(super) struct BatchWakes {
-    /// Their places among the calls, in order, and their slots.
-    places: Vec<(usize, Slot)>,
+    /// Their places among the calls, in order, their slots, and whether they are retries.
+    places: Vec<(usize, Slot, bool)>,
     /// The thread's processor time before the batch; none if it has no wakes.
     began: Option<Duration>,
 }
@@ -67,7 +67,8 @@ impl BatchWakes {
     #[inline]
     pub(super) fn among(calls: &[Call]) -> Self {
         let wakes = calls.iter().enumerate().filter(|(_, call)| call.is_wake);
-        let places: Vec<_> = wakes.map(|(place, call)| (place, Slot(call.slot))).collect();
+        let places: Vec<_> =
+            wakes.map(|(place, call)| (place, Slot(call.slot), !call.payload.is_empty())).collect();
         BatchWakes { began: (!places.is_empty()).then(thread_cpu_time), places }
     }
 
@@ -76,7 +77,8 @@ impl BatchWakes {
     }
 
     /// Counts a batch for the canary. Wakes would dilute the clients' failures, so they are not among the
-    /// commands. They have no input to refuse, so any failure of one is a fault.
+    /// commands. They have no input to refuse, so a failure is a fault. But a plugin may find its batch size by
+    /// running out of fuel, so that counts only in a retry.
     #[inline]
     pub(super) fn count(&self, tally: &mut Tally, results: &[PluginResult], fuel: u64) {
         if self.places.is_empty() {
@@ -85,9 +87,13 @@ impl BatchWakes {
         }
         let mut wakes = self.places.iter().peekable();
         for (place, result) in results.iter().enumerate() {
-            if wakes.next_if(|(wake, _)| *wake == place).is_none() {
+            let Some(&(_, _, is_retry)) = wakes.next_if(|(wake, ..)| *wake == place) else {
                 tally.count(slice::from_ref(result));
-            } else if let Err(failure) = result {
+                continue;
+            };
+            if let Err(failure) = result
+                && (is_retry || failure.kind != FailureKind::OutOfFuel)
+            {
                 tally.count_fault(&format_args!("in a wake: {failure}"));
             }
         }
@@ -96,15 +102,20 @@ impl BatchWakes {
     /// Sums up the wakes that ran, before their writes leave the overlay.
     #[inline]
     pub(super) fn finish(
-        self,
+        &self,
         shard: &Shard,
         results: &[PluginResult],
+        (wake_fuel, batch_fuel): (u64, u64),
         overlay: &Overlay,
     ) -> Result<Option<Woken>, StorageError> {
         let Some(began) = self.began else { return Ok(None) };
         let mut woken = Woken::default();
-        woken.cost.time = thread_cpu_time().saturating_sub(began);
-        for (place, slot) in self.places {
+        let share = match self.places.len() < results.len() {
+            true => wake_fuel as f64 / batch_fuel.max(1) as f64,
+            false => 1.0,
+        };
+        woken.cost.time = thread_cpu_time().saturating_sub(began).mul_f64(share);
+        for &(place, slot, _) in &self.places {
             match results.get(place) {
                 Some(Ok(_)) => {
                     let puts = overlay

@@ -330,7 +330,9 @@ fn the_writes_of_a_command_and_of_migrate_are_bounded_whatever_their_fuel() {
         let module = each_with(fields, &repeated(TINY_PUT, writes));
         let storage = || Box::new(TestStorage::default());
         let applied = executor().apply(&module, &limits, vec![call("")], storage()).unwrap();
-        let migrated = executor().migrate(&module, &limits, call(""), storage()).unwrap();
+        let migrated = executor()
+            .migrate(&module, &limits, limits.fuel_per_command, call(""), storage())
+            .unwrap();
         for outcome in [applied, migrated] {
             assert_eq!(outcome.results[0].as_ref().err().map(|failure| failure.kind), expected);
         }

@@ -338,7 +338,9 @@ fn migrate_carries_a_slot_over_or_leaves_it_as_it_was() {
     let pull = "(drop (call $next_command (i32.const 64) (i32.const 64)))";
     let run = |body: &str| {
         let storage = Box::new(TestStorage::default());
-        let outcome = executor().migrate(&migrate(body), &limits(), call("k"), storage).unwrap();
+        let outcome = executor()
+            .migrate(&migrate(body), &limits(), limits().fuel_per_command, call("k"), storage)
+            .unwrap();
         (outcome.results[0].clone(), TestStorage::back(outcome.storage).rows().len(), outcome.fuel)
     };
     let (result, rows, fuel) = run(&format!("{pull} {write} {pull}"));

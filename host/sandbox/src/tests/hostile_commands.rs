@@ -158,7 +158,15 @@ fn migrate_that_traps_or_never_ends_leaves_nothing() {
                (call $put (i32.const 0) (i32.const 1) (i32.const 0) (i32.const 1)) {body})"#
         ));
         let storage = Box::new(TestStorage::default());
-        let outcome = executor().migrate(&module, &Limits::default(), call(""), storage).unwrap();
+        let outcome = executor()
+            .migrate(
+                &module,
+                &Limits::default(),
+                Limits::default().fuel_per_command,
+                call(""),
+                storage,
+            )
+            .unwrap();
         assert_eq!(outcome.results[0].clone().unwrap_err().kind, kind);
         assert!(TestStorage::back(outcome.storage).rows().is_empty());
     }

@@ -127,7 +127,7 @@ fn a_migration_sets_a_wake_time_but_emits_nothing() {
     let fields = format!(r#"{MEMORY} (export "migrate" (func $run))"#);
     let module = each_with(&fields, &format!("{EMIT_PAYLOAD} (call $wake_at (call $fuel_limit))"));
     let storage = Box::new(TestStorage::default());
-    let outcome = executor().migrate(&module, &limits(), call("a"), storage).unwrap();
+    let outcome = executor().migrate(&module, &limits(), 77_777, call("a"), storage).unwrap();
     assert_eq!((outcome.events, outcome.output_bytes), (Events::default(), 0));
     assert_eq!(TestStorage::back(outcome.storage).wake_time(SLOT), Some(limits().fuel_per_command));
 }
@@ -141,6 +141,16 @@ fn the_fuel_limit_is_the_setting_even_where_an_instance_gets_less() {
     assert_eq!(apply(&module, &[b""]).0[0], setting);
     let answers = query(&module, Some(1_000), &[b""], TestStorage::default());
     assert_eq!(answers, [QueryResult::Done(setting)]);
+}
+
+#[test]
+fn the_fuel_of_wakes_is_told_apart_from_that_of_other_commands() {
+    let module = each(&on(b'b', BURN));
+    let wake = || Call { is_wake: true, ..call("w") };
+    let alone = run(&module, Limits::default(), vec![wake()]);
+    let mixed = run(&module, Limits::default(), vec![call("b"), wake(), call("b")]);
+    assert!(alone.wake_fuel > 0 && mixed.fuel > 1_000_000);
+    assert_eq!(mixed.wake_fuel, alone.wake_fuel);
 }
 
 #[test]

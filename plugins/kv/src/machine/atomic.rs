@@ -19,6 +19,7 @@ pub(super) fn run(
     atomic: &Atomic<'_>,
 ) -> Result<Response, Failure> {
     for (place, compare) in (0..).zip(atomic.compares()) {
+        expiry.operations += 1;
         let Compare { key, condition } = compare;
         super::check_key(key)?;
         let found = super::found_version(context, key)?;
@@ -33,6 +34,7 @@ pub(super) fn run(
     let mut response = Buffer::new();
     response.push(AtomicOutcome::HELD);
     for (place, operation) in atomic.operations().enumerate() {
+        expiry.operations += 1;
         let answer = match operation {
             AtomicOperation::Write(command) => super::write(context, expiry, &command),
             AtomicOperation::Get { key } => super::get(context, key),

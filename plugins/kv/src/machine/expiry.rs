@@ -1,7 +1,7 @@
 //! Which values end when: an index in the slot's own storage, by which expired ones are removed.
 //!
 //! An expired value is absent for everybody ([`Value::is_there`](super::Value::is_there)), so removing it
-//! only gives room back and tells watchers. Wakes do that ([`sweep()`]).
+//! only gives room back and tells watchers. Wakes do that ([`sweep()`]), and puts help with a [`backlog`].
 //!
 //! Invariants:
 //! - Each value with a TTL has an entry at its deadline.
@@ -11,6 +11,7 @@
 //! - The last entry takes the [`head`] along.
 //! - A wake is set for the first entry, or earlier. The host sets one after an activation or a restore.
 
+mod backlog;
 mod head;
 mod rows;
 mod sweep;
@@ -29,7 +30,11 @@ const WAKE_STEP_MS: u64 = 250;
 
 /// A slot's index during one command. It is read on first use, and [`Expiry::finish`] stores it.
 #[derive(Default)]
-pub(super) struct Expiry(Option<Index>);
+pub(super) struct Expiry {
+    index: Option<Index>,
+    /// The conditions and operations of an atomic command so far.
+    pub(super) operations: usize,
+}
 
 struct Index {
     head: Head,
@@ -39,11 +44,13 @@ struct Index {
     has_moved: bool,
     /// The earliest deadline that the command has added.
     earliest_ms: Option<u64>,
+    /// The command's puts with a TTL.
+    puts: usize,
 }
 
 impl Expiry {
     fn index(&mut self, context: &Context<'_>) -> &mut Index {
-        self.0.get_or_insert_with(|| {
+        self.index.get_or_insert_with(|| {
             Index::new(match Head::read(context) {
                 Found::Head(head) => head,
                 Found::Nothing => Head::empty(context.time_ms()),
@@ -66,6 +73,7 @@ impl Expiry {
             return Err(Failure::new(failure::MALFORMED, message));
         }
         let index = self.index(context);
+        index.puts += 1;
         let before = rows::change_pointer(context, key, |_| Some(ends_ms));
         if let Some(before_ms) = before.filter(|before_ms| *before_ms != ends_ms) {
             index.remove(context, (before_ms, key))?;
@@ -90,20 +98,22 @@ impl Expiry {
         pointed.into_iter().chain(unpointed).try_for_each(|ms| index.remove(context, (ms, key)))
     }
 
-    /// Stores the head and sets the wake, once for a whole command.
+    /// Stores the head and sets the wake, once for a whole command. `bytes` counts it and its response.
     #[inline(never)]
-    pub(super) fn finish(self, context: &Context<'_>) {
-        let Some(index) = self.0 else { return };
-        index.store(context);
+    pub(super) fn finish(self, context: &Context<'_>, bytes: usize) -> Result<(), Failure> {
+        let Some(mut index) = self.index else { return Ok(()) };
         if let Some(earliest_ms) = index.earliest_ms {
             wake_after(context, earliest_ms);
+            index.catch_up(context, self.operations, bytes)?;
         }
+        index.store(context);
+        Ok(())
     }
 }
 
 impl Index {
     fn new(head: Head) -> Self {
-        Self { stored_entries: head.entries, head, has_moved: false, earliest_ms: None }
+        Self { stored_entries: head.entries, head, has_moved: false, earliest_ms: None, puts: 0 }
     }
 
     fn add(&mut self, context: &Context<'_>, place: Place<'_>) -> Result<(), Failure> {

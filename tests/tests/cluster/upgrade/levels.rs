@@ -193,3 +193,17 @@ fn the_status_of_a_node_has_the_level() {
     wait_for_level(&node, 3);
     assert_shown(3);
 }
+
+#[test]
+fn a_founder_that_names_the_default_plugin_restarts_although_another_held_the_level() {
+    let node = NodeOptions::new().default_plugin().shards(1);
+    let mut cluster = ClusterOptions::new().node(node).create();
+    cluster.node_mut(0).add_argument("--plugin");
+    cluster.node_mut(0).add_argument(raft_kv_tests::workspace().join("plugins/dist/kv.wasm"));
+    cluster.node_mut(2).add_env(HOLD, "2");
+    cluster.launch_all();
+    cluster.wait_until_ready();
+    cluster.kill(0);
+    restart(&mut cluster, 0);
+    assert_eq!(cluster.node(0).status()["shards"][0]["plugin"]["version"], "0.4.0");
+}

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs};
 
-use raft_kv_tests::{Node, NodeOptions, cli, wait_for};
+use raft_kv_tests::{Node, NodeOptions, cli, wait_for, workspace};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -75,6 +75,13 @@ fn a_backup_with_the_module_of_level_1_is_restored_and_switched_to_the_embedded_
     succeed(&new, &["restore", backup]);
     assert_eq!(plugin_versions(&new), BTreeSet::from(["0.3.0".to_owned()]));
     assert_eq!(run(&new, "scan  --output json"), pairs);
+
+    let module = workspace().join("plugins/dist/kv-0.4.0.wasm");
+    succeed(&old, &["plugin", "upload", module.to_str().unwrap()]);
+    succeed(&old, &["plugin", "activate", "kv", "0.4.0"]);
+    assert_eq!(plugin_versions(&old), BTreeSet::from(["0.4.0".to_owned()]));
+    assert_eq!(run(&old, "scan  --output json"), pairs);
+    assert!(cluster_command(&old, "level").text().starts_with("feature level 1 "));
 
     // The upgraded cluster lacks the embedded module, and the restored one was born with it.
     succeed(&old, &["cluster", "raise-level"]);

@@ -102,3 +102,14 @@ fn only_a_module_that_takes_wakes_gets_them_and_its_activation_arms_the_slots_wi
     activate(9, 2, DEFAULT_PLUGIN);
     assert_eq!(queued(&fixture), [(0, 3), (0, 7)]);
 }
+
+#[test]
+fn a_wake_that_runs_out_of_fuel_is_a_fault_only_if_it_is_a_retry() {
+    let spins = "(loop $spin (br_if $spin (call $is_wake))) (if (i64.eqz";
+    let fixture = switched_to(&SETS_WAKES.replace("(if (i64.eqz", spins));
+    for (index, is_retry, faults) in [(7, false, 0), (8, true, 1)] {
+        let outcomes = fixture.apply(vec![entry(index, 2, vec![wake_command(Slot(1), is_retry)])]);
+        assert!(matches!(outcomes[..], [CommandOutcome::Failed(_)]), "{outcomes:?}");
+        assert_eq!(fixture.machine.shard(GROUP).unwrap().tally().faults(), faults);
+    }
+}

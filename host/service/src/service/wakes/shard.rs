@@ -46,8 +46,10 @@ const ENTRY_WORK: Duration = Duration::from_micros(500);
 const NANOS_PER_BYTE: u64 = 10;
 /// On a nearly full disk it is 0.5 MB a second, so that sweeps keep up.
 const FULL_DISK_NANOS_PER_BYTE: u64 = 1000;
-/// There a shard's wakes stop once they have added this much more than they freed.
-const FULL_DISK_GROWTH_BYTES: u64 = 64 << 10;
+/// There a shard's wakes pause once they have added this much more than they freed.
+const FULL_DISK_GROWTH_BYTES: i64 = 64 << 10;
+/// Each pause allows this much more, because a plugin may have to add rows before it can free any.
+const GROWTH_BYTES_PER_PAUSE: i64 = 4 << 10;
 
 pub(super) struct ShardWaker {
     node: Arc<WakeScheduler>,
@@ -56,8 +58,8 @@ pub(super) struct ShardWaker {
     most_wakes: usize,
     /// The shard's applied time, and when this task first saw it.
     applied: (u64, Instant),
-    /// While a replica's disk is nearly full: the bytes that wakes have added since.
-    growth_bytes: Option<u64>,
+    /// While a replica's disk is nearly full: the bytes that wakes have added since, less those freed.
+    growth_bytes: Option<i64>,
     warned: Option<Instant>,
 }
 
@@ -150,14 +152,15 @@ impl ShardWaker {
         early.min(LONG_RETRY).max(INTERVAL.saturating_sub(began.elapsed()))
     }
 
-    /// Wakes may free space, so they pass a nearly full disk until they turn out to fill it.
+    /// Wakes may free space, so they pass a nearly full disk, but slowly if they turn out to fill it.
     async fn propose_on_full_disk(&mut self, shard: &Shard, due: &[Wake]) -> Option<Forwarded> {
         let due = match self.growth_bytes {
-            Some(0) => due,
+            Some(..=0) => due,
             None | Some(1..FULL_DISK_GROWTH_BYTES) => &due[..1],
-            Some(_) => {
+            Some(bytes) => {
+                self.growth_bytes = Some(bytes - GROWTH_BYTES_PER_PAUSE);
                 COUNTERS.delayed_by_disk.inc();
-                self.warn(shard, "its wakes add data and a replica's disk is nearly full: timers wait until there is room");
+                self.warn(shard, "its wakes add data and a replica's disk is nearly full: timers are slowed until there is room");
                 return None;
             }
         };
@@ -201,7 +204,7 @@ impl ShardWaker {
     fn charge(&mut self, shard: &Shard, ran: usize, cost: WakeCost) {
         let nanos_per_byte = match &mut self.growth_bytes {
             Some(bytes) => {
-                *bytes = bytes.saturating_add_signed(cost.growth_bytes);
+                *bytes = bytes.saturating_add(cost.growth_bytes);
                 FULL_DISK_NANOS_PER_BYTE
             }
             None => NANOS_PER_BYTE,

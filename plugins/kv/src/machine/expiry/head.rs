@@ -7,9 +7,9 @@
 //! may have written to, some rows with each wake:
 //! - Version 0.3 kept its progress in this row. It takes a head for progress in the future and replaces it
 //!   with its first TTL, so a census also follows a rollback.
-//! - Older versions left no such sign. So a wake that finds no head begins a census. A new head gets its
-//!   census no sooner than [`CENSUS_AFTER_MS`], so that a slot whose few values expire one by one does not
-//!   pass its tombstones each time.
+//! - Older versions left no such sign. So a wake that finds no head begins a census, at the next full
+//!   minute. A new head gets its census no sooner than [`CENSUS_AFTER_MS`]. So a slot whose few values go
+//!   one by one does not pass its tombstones each time.
 
 use raft_kv_sdk::{Buffer, Context};
 

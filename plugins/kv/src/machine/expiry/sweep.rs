@@ -22,20 +22,35 @@ use crate::{
 /// The estimate at which a wake stops whatever the limit, since the shard's other commands wait for it.
 const MAX_FUEL: u64 = 3_000_000;
 /// An entry takes three reads, three deletes and an event.
-const ROW_FUEL: u64 = 6_000;
+pub(super) const ROW_FUEL: u64 = 6_000;
 /// A key is copied for each of these, and compared.
 const KEY_BYTE_FUEL: u64 = 24;
 
 /// The next deadline may lie behind the tombstones of many refreshed TTLs. So a wake looks for it only up to
 /// the next multiple of this, and only the wake at that time looks further.
 const HORIZON_MS: u64 = 60_000;
+/// A wake that finds no head searches the index only within this time after such a multiple.
+const SEARCH_WINDOW_MS: u64 = 1_000;
 
 /// Pointers lie at the time after this one, and so do entries that never expire.
-const LAST_DEADLINE_MS: u64 = u64::MAX - 1;
+pub(super) const LAST_DEADLINE_MS: u64 = u64::MAX - 1;
+
+/// The bounds of one walk.
+#[derive(Clone, Copy)]
+pub(super) struct Budget {
+    pub(super) fuel: u64,
+    pub(super) rows: usize,
+}
+
+impl Budget {
+    fn of_wake(context: &Context<'_>) -> Self {
+        Self { fuel: MAX_FUEL.min(context.fuel_limit() / 4), rows: usize::MAX }
+    }
+}
 
 /// Why a walk ended.
 #[derive(PartialEq, Eq)]
-enum Stop {
+pub(super) enum Stop {
     Budget,
     NotDue,
     End,
@@ -62,8 +77,14 @@ pub(in crate::machine) fn sweep(context: &Context<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes nothing to a slot without an index.
+/// Writes nothing to a slot without an index. Most such wakes were set for a key that has been deleted since,
+/// and would only pass tombstones.
 fn begin_census(context: &Context<'_>) -> Result<(), Failure> {
+    let past_ms = context.time_ms() % HORIZON_MS;
+    if past_ms >= SEARCH_WINDOW_MS {
+        wake_after(context, context.time_ms().saturating_add(HORIZON_MS - past_ms));
+        return Ok(());
+    }
     let mut index = Index::new(Head::uncounted());
     index.count(context)?;
     if !index.head.is_empty() {
@@ -76,7 +97,7 @@ fn begin_census(context: &Context<'_>) -> Result<(), Failure> {
 fn sweep_without_head(context: &Context<'_>) -> Result<(), Failure> {
     let mut index = Index::new(Head::uncounted());
     (index.head.census, index.head.entries) = (Census::Done, u64::MAX);
-    match index.walk(context, LAST_DEADLINE_MS)? {
+    match index.walk(context, LAST_DEADLINE_MS, Budget::of_wake(context))? {
         Stop::Budget if index.head.entries < u64::MAX => context.wake_at(context.time_ms()),
         Stop::Budget => wake_after(context, context.time_ms().saturating_add(HORIZON_MS)),
         Stop::NotDue => wake_after(context, index.head.next().0),
@@ -87,11 +108,21 @@ fn sweep_without_head(context: &Context<'_>) -> Result<(), Failure> {
 
 impl Index {
     /// One step of a census.
-    fn count(&mut self, context: &Context<'_>) -> Result<(), Failure> {
-        if self.walk(context, u64::MAX)? == Stop::End {
+    pub(super) fn advance_census(
+        &mut self,
+        context: &Context<'_>,
+        budget: Budget,
+    ) -> Result<(), Failure> {
+        if self.walk(context, u64::MAX, budget)? == Stop::End {
             self.head.census = Census::Done;
             self.move_to((0, FIRST_KEY));
         }
+        Ok(())
+    }
+
+    /// Continues a census, and sets the next wake.
+    fn count(&mut self, context: &Context<'_>) -> Result<(), Failure> {
+        self.advance_census(context, Budget::of_wake(context))?;
         if !self.head.is_empty() {
             context.wake_at(context.time_ms());
         }
@@ -105,7 +136,7 @@ impl Index {
             0 => LAST_DEADLINE_MS,
             _ => (now_ms.max(next_ms) / HORIZON_MS + 1).saturating_mul(HORIZON_MS) - 1,
         };
-        let stop = self.walk(context, until_ms)?;
+        let stop = self.walk(context, until_ms, Budget::of_wake(context))?;
         if stop == Stop::End {
             self.move_to((until_ms + 1, FIRST_KEY));
         }
@@ -119,18 +150,25 @@ impl Index {
 
     /// Checks the next rows, at least one: those that are due, or any during a census. Moves the head to
     /// the row that it stops at.
-    fn walk(&mut self, context: &Context<'_>, until_ms: u64) -> Result<Stop, Failure> {
-        let (budget, mut spent) = (MAX_FUEL.min(context.fuel_limit() / 4), 0);
+    pub(super) fn walk(
+        &mut self,
+        context: &Context<'_>,
+        until_ms: u64,
+        budget: Budget,
+    ) -> Result<Stop, Failure> {
+        let (mut checked, mut spent) = (0, 0);
         let scan = rows::between(context, self.head.next(), until_ms);
-        let mut found = scan.expect_rows((budget / ROW_FUEL) as usize + 2).rows();
+        let mut found =
+            scan.expect_rows(budget.rows.min((budget.fuel / ROW_FUEL) as usize) + 2).rows();
         while let Some(found) = found.next_row() {
             let place = rows::place_of(found.key);
             let is_due = self.head.census == Census::Running || place.0 <= context.time_ms();
             let cost = ROW_FUEL + KEY_BYTE_FUEL * place.1.len() as u64 + found.value.len() as u64;
-            if !is_due || (spent > 0 && spent + cost > budget) {
+            if !is_due || checked == budget.rows || (spent > 0 && spent + cost > budget.fuel) {
                 self.move_to(place);
                 return Ok(if is_due { Stop::Budget } else { Stop::NotDue });
             }
+            checked += 1;
             spent += cost;
             let Ok(row) = Row::parse(found.value) else { continue };
             if row.is_entry {
