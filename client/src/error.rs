@@ -212,7 +212,7 @@ pub enum Error {
     /// The events after a watch's position are no longer kept.
     #[error(
         "the events of shard {shard} after the watch's position are no longer kept: watch without \
-         a token, and read the state again"
+         a token, and read the state again (compacted)"
     )]
     Compacted {
         /// The shard whose events are missing.

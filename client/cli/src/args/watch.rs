@@ -38,12 +38,12 @@ pub struct Watch {
     #[arg(long, value_name = "TOKEN", allow_hyphen_values = true)]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     resume: Option<String>,
-    /// Exit after N events; with --print-tokens, at the next token.
+    /// Exit after N events, besides listed keys; with --print-tokens, at the next token.
     #[arg(long, value_name = "N")]
     pub count: Option<u64>,
     /// The time between progress marks, 100ms to 60s. A node that misses three is given up.
     #[arg(long, value_name = "DURATION", value_parser = wait, default_value = "5s")]
-    progress: Duration,
+    pub progress: Duration,
     /// Read and print keys and topics in hexadecimal.
     #[arg(long)]
     pub hex: bool,

@@ -8,7 +8,10 @@ use std::{
 use raft_kv_client::{Error, Event, EventKind, KeyValue};
 use raft_kv_text::escape_bytes;
 use serde_json::json;
-use tokio::io::{Interest, unix::AsyncFd};
+use tokio::{
+    io::{Interest, unix::AsyncFd},
+    time::timeout,
+};
 
 use super::{Session, write_json};
 use crate::{
@@ -45,7 +48,9 @@ impl<W: Write> Session<'_, W> {
             if left == 0 {
                 return Ok(());
             }
-            for Event { kind, key, value, version, .. } in watch.next_or_progress().await? {
+            for Event { kind, key, value, version, .. } in
+                self.next_batch(&mut watch, asked).await?
+            {
                 // A token stands for its whole batch.
                 if left > 0 || asked.print_tokens {
                     self.write_event(asked, Some(kind), &KeyValue { key, value, version })?;
@@ -53,6 +58,19 @@ impl<W: Write> Session<'_, W> {
                 left = left.saturating_sub(1);
             }
         }
+    }
+
+    /// The client reconnects for ever, so an outage is reported: it would look like a time without events.
+    async fn next_batch(
+        &self,
+        watch: &mut raft_kv_client::Watch,
+        asked: &Watch,
+    ) -> Result<Vec<Event>, Error> {
+        if let Ok(batch) = timeout(2 * asked.progress, watch.next_or_progress()).await {
+            return batch;
+        }
+        self.warn("no node serves the watch; it keeps trying, and resumes where it stopped");
+        watch.next_or_progress().await.inspect(|_| self.warn("the watch has resumed"))
     }
 
     /// Writes an event, or without a kind a listed pair.

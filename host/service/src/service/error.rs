@@ -142,7 +142,7 @@ pub enum ServiceError {
     /// A watch cannot continue without a gap.
     #[error(
         "the events of {} after the watch's position are no longer kept: watch without a token, \
-         and read the state again",
+         and read the state again (compacted)",
         named(.shard)
     )]
     Compacted {
