@@ -145,10 +145,10 @@ pub fn read(path: &Path) -> Result<Script, CommandsError> {
             let wait_ms = milliseconds(wait)
                 .ok_or_else(|| wrong("@wait takes a duration such as 250ms or 5s"))?;
             time_ms = time_ms.saturating_add(wait_ms);
-        } else if text.starts_with('@') {
+        } else if text.starts_with('@') || text.trim_start().starts_with("@wait ") {
             return Err(wrong(
-                "expected @key NAME, @caller NAME, @step DURATION or @wait DURATION; write a \
-                 command that begins with @ in hex",
+                "expected @key NAME, @caller NAME, @step DURATION or @wait DURATION, not indented; \
+                 write a command that begins with @ in hex",
             ));
         } else if !text.is_empty() && !text.starts_with('#') {
             time_ms = time_ms.saturating_add(step_ms);
@@ -217,9 +217,15 @@ mod tests {
         assert_eq!(keys, [&b"key"[..], b"alice", b"alice", &[0]]);
         let times: Vec<u64> = commands.iter().map(|command| command.time_ms - START_MS).collect();
         assert_eq!(times, [1000, 1005, 1010, 1010]);
-        for wrong in
-            ["@key\na", "@key hex:\na", "@step soon\na", "@other\na", "@wait\na", "@wait -1s\na"]
-        {
+        for wrong in [
+            "@key\na",
+            "@key hex:\na",
+            "@step soon\na",
+            "@other\na",
+            "@wait\na",
+            "@wait -1s\na",
+            " @wait 1s",
+        ] {
             assert!(
                 matches!(read_text(wrong), Err(CommandsError::Line { line: 1, .. })),
                 "{wrong}"

@@ -219,7 +219,7 @@ pub enum ModuleError {
     /// It would take its wakes for empty commands.
     #[error(
         "the module imports `wake_at` but not `is_wake`, so it cannot tell a wake from a client's \
-         empty command: call `is_wake` in `apply` (in Rust, implement `Wake` and declare the plugin \
+         empty command: call `is_wake` in `apply` (in Rust, implement `Timers` or `Wake`, and declare the plugin \
          with `plugin!(Machine, wake)`)"
     )]
     UnhandledWakes,

@@ -185,3 +185,18 @@ fn users_may_have_the_keys_of_pointers_and_of_the_head() {
         write_at_random(&mut Store::new(), &all, seed, |_| {});
     }
 }
+
+/// A restore wakes every slot, and its rows must still match the backup afterwards.
+#[test]
+fn wakes_write_nothing_before_the_first_deadline() {
+    let mut store = Store::new();
+    put_for(&mut store, b"key", b"value", 3_600_000);
+    let before = store.stored().clone();
+    for _ in 0..3 {
+        store.wake().unwrap();
+        run_for(&mut store, 1_000_000);
+        assert_eq!(*store.stored(), before);
+    }
+    run_for(&mut store, 1_000_000);
+    assert!(store.stored().is_empty());
+}

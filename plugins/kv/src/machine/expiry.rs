@@ -157,6 +157,10 @@ fn wake_after(context: &Context<'_>, time_ms: u64) {
 #[inline(never)]
 pub(super) fn is_due(context: &QueryContext<'_>, until_ms: u64) -> bool {
     let Some(from_ms) = context.time_ms().checked_add(1) else { return false };
+    has_entry_between(context, from_ms, until_ms)
+}
+
+fn has_entry_between(context: &QueryContext<'_>, from_ms: u64, until_ms: u64) -> bool {
     let mut rows = rows::between(context, (from_ms, FIRST_KEY), until_ms).rows();
     while let Some(found) = rows.next_row() {
         if Row::parse(found.value).is_ok_and(|row| row.is_entry) {

@@ -50,6 +50,8 @@ const FULL_DISK_NANOS_PER_BYTE: u64 = 1000;
 const FULL_DISK_GROWTH_BYTES: i64 = 64 << 10;
 /// Each pause allows this much more, because a plugin may have to add rows before it can free any.
 const GROWTH_BYTES_PER_PAUSE: i64 = 4 << 10;
+/// The pauses allow this much in all, so that timers do not use up the disk's reserve.
+const MOST_EXTRA_BYTES: i64 = 16 << 20;
 
 pub(super) struct ShardWaker {
     node: Arc<WakeScheduler>,
@@ -60,13 +62,23 @@ pub(super) struct ShardWaker {
     applied: (u64, Instant),
     /// While a replica's disk is nearly full: the bytes that wakes have added since, less those freed.
     growth_bytes: Option<i64>,
+    /// The bytes that pauses have allowed meanwhile.
+    extra_bytes: i64,
     warned: Option<Instant>,
 }
 
 impl ShardWaker {
     pub(super) fn new(node: Arc<WakeScheduler>, group: GroupId) -> Self {
         let applied = (0, Instant::now());
-        ShardWaker { node, group, most_wakes: RAMP, applied, growth_bytes: None, warned: None }
+        ShardWaker {
+            node,
+            group,
+            most_wakes: RAMP,
+            applied,
+            growth_bytes: None,
+            extra_bytes: 0,
+            warned: None,
+        }
     }
 
     /// Returns its group once the replica is gone, or its module takes no wakes.
@@ -140,7 +152,7 @@ impl ShardWaker {
                     None => return LONG_RETRY,
                 }
             }
-            outcomes => outcomes.inspect(|_| self.growth_bytes = None),
+            outcomes => outcomes.inspect(|_| (self.growth_bytes, self.extra_bytes) = (None, 0)),
         };
         let ran = self.count(shard, &due, outcomes.unwrap_or_default());
         self.charge(shard, ran, times.take_cost());
@@ -158,7 +170,9 @@ impl ShardWaker {
             Some(..=0) => due,
             None | Some(1..FULL_DISK_GROWTH_BYTES) => &due[..1],
             Some(bytes) => {
-                self.growth_bytes = Some(bytes - GROWTH_BYTES_PER_PAUSE);
+                let allowed = GROWTH_BYTES_PER_PAUSE.min(MOST_EXTRA_BYTES - self.extra_bytes);
+                self.extra_bytes += allowed;
+                self.growth_bytes = Some(bytes - allowed);
                 COUNTERS.delayed_by_disk.inc();
                 self.warn(shard, "its wakes add data and a replica's disk is nearly full: timers are slowed until there is room");
                 return None;

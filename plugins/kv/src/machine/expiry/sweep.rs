@@ -6,7 +6,7 @@
 use raft_kv_sdk::{Context, Failure};
 
 use super::{
-    Index,
+    Index, has_entry_between,
     head::{Census, Found, Head},
     rows::{self, FIRST_KEY, Place},
     wake_after,
@@ -59,7 +59,14 @@ pub(super) enum Stop {
 #[inline(never)]
 pub(in crate::machine) fn sweep(context: &Context<'_>) -> Result<(), Failure> {
     let now_ms = context.time_ms();
-    let mut index = Index::new(match Head::read(context) {
+    let found = Head::read(context);
+    if let Found::Head(head) = &found
+        && let Some(due_ms) = idle_until(context, head)
+    {
+        wake_after(context, due_ms);
+        return Ok(());
+    }
+    let mut index = Index::new(match found {
         Found::Head(Head { census: Census::DueAt(ms), .. }) if ms <= now_ms => Head::uncounted(),
         Found::Head(head) => head,
         Found::Nothing => return begin_census(context),
@@ -75,6 +82,19 @@ pub(in crate::machine) fn sweep(context: &Context<'_>) -> Result<(), Failure> {
     }
     index.store(context);
     Ok(())
+}
+
+/// The time of the next work, if there is none now. An early wake writes nothing, so that a restored slot
+/// still matches its backup. The census waits too, unless an older version left earlier entries.
+fn idle_until(context: &Context<'_>, head: &Head) -> Option<u64> {
+    let (now_ms, next_ms) = (context.time_ms(), head.next().0);
+    match head.census {
+        _ if next_ms <= now_ms => None,
+        Census::Running => None,
+        Census::Done => Some(next_ms),
+        Census::DueAt(due_ms) if due_ms > now_ms => Some(due_ms.min(next_ms)),
+        Census::DueAt(_) => (!has_entry_between(context, 0, next_ms - 1)).then_some(next_ms),
+    }
 }
 
 /// Writes nothing to a slot without an index. Most such wakes were set for a key that has been deleted since,
