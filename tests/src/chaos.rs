@@ -150,4 +150,3 @@ pub fn assert_no_replica_failed(cluster: &Cluster) {
         }
     }
 }
-
