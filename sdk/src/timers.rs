@@ -90,7 +90,7 @@ pub trait Timers {
 impl<M: Timers> Wake for M {
     fn wake(context: &Context<'_>) -> Result<(), Failure> {
         let suspects = suspects(context);
-        let due = AGENDA.due(context, if suspects > 0 { 1 } else { TIMERS_PER_WAKE })?;
+        let due = AGENDA.peek_due(context, if suspects > 0 { 1 } else { TIMERS_PER_WAKE })?;
         if suspects > 0 {
             set_suspects(context, if due.is_empty() { 0 } else { suspects - 1 });
         }
@@ -104,19 +104,19 @@ impl<M: Timers> Wake for M {
                 })?;
             }
         }
-        arm(context)
+        AGENDA.rearm(context)
     }
 
     fn wake_after_failure(context: &Context<'_>) -> Result<(), Failure> {
         let suspects = suspects(context);
-        match &AGENDA.due(context, if suspects > 0 { 1 } else { TIMERS_PER_WAKE })?[..] {
+        match &AGENDA.peek_due(context, if suspects > 0 { 1 } else { TIMERS_PER_WAKE })?[..] {
             [(_, id)] => {
                 postpone(context, id)?;
                 set_suspects(context, suspects.saturating_sub(1));
             }
             batch => set_suspects(context, batch.len() as u8),
         }
-        arm(context)
+        AGENDA.rearm(context)
     }
 }
 
@@ -136,8 +136,7 @@ fn describe((key, name): &TimerId) -> String {
 
 fn insert(context: &Context<'_>, id: &TimerId, timer: (u64, u64)) -> Result<(), Failure> {
     // The agenda has the longer key, so a refusal comes before any write.
-    AGENDA.insert(context, timer.0, id)?;
-    context.wake_at(timer.0);
+    AGENDA.schedule(context, timer.0, id)?;
     TIMERS.put(context, id, &timer)
 }
 
@@ -155,13 +154,6 @@ fn postpone(context: &Context<'_>, id: &TimerId) -> Result<(), Failure> {
     let delay_ms = delay_ms.saturating_mul(2).clamp(FIRST_RETRY_MS, LONGEST_RETRY_MS);
     warn!(context, "{} failed, and is retried in {} s", describe(id), delay_ms / 1000);
     insert(context, id, (context.time_ms().saturating_add(delay_ms), delay_ms))
-}
-
-fn arm(context: &Context<'_>) -> Result<(), Failure> {
-    if let Some((time_ms, _)) = AGENDA.first(context)? {
-        context.wake_at(time_ms);
-    }
-    Ok(())
 }
 
 fn suspects(context: &Context<'_>) -> u8 {

@@ -67,13 +67,10 @@ impl TypedMachine for Locks {
 impl Wake for Locks {
     fn wake(context: &Context<'_>) -> Result<(), Failure> {
         let most = (context.fuel_limit() / LEASE_FUEL).clamp(1, ENDED_AT_ONCE);
-        for (_, lock) in BY_END.due(context, most as usize)? {
+        for (_, lock) in BY_END.peek_due(context, most as usize)? {
             remove(context, &lock, Change::Expired)?;
         }
-        if let Some((expires_ms, _)) = BY_END.first(context)? {
-            context.wake_at(expires_ms);
-        }
-        Ok(())
+        BY_END.rearm(context)
     }
 }
 
@@ -159,8 +156,7 @@ fn store(context: &Context<'_>, lock: &str, lease: &Lease) -> Result<(), Failure
         None => COUNT.add(context, 1)? - 1,
     };
     put(context, position, Held { lock: lock.to_owned(), lease: lease.clone() })?;
-    context.wake_at(lease.expires_ms);
-    BY_END.insert(context, lease.expires_ms, lock)
+    BY_END.schedule(context, lease.expires_ms, lock)
 }
 
 /// Removes the lease of `lock`, if it has one, and emits the reason. The last lease fills the gap.

@@ -97,7 +97,7 @@ fn an_acknowledged_message_never_comes_again_and_leaves_nothing_behind() {
     host.advance_ms(1_000);
     assert_eq!(receive(&mut host, 100, 1), []);
     assert_eq!(code(ack(&mut host, 1, 1)), failure::NO_MESSAGE);
-    assert_eq!(host.stored().len(), 2, "the two counters");
+    assert_eq!(host.stored().len(), 3, "the two counters, and the slot's row for timers");
     assert_eq!(status(&mut host), Status { messages: 0, next_ms: None, now_ms: 1_000 });
 }
 
@@ -130,7 +130,7 @@ fn the_next_deadline_is_known_after_acks_in_any_order() {
         ack(&mut host, message.id, 1).expect("it was received");
         assert_eq!(status(&mut host).next_ms, hidden.iter().map(|other| other.deadline_ms).min());
     }
-    assert_eq!(host.stored().len(), 2, "the two counters");
+    assert_eq!(host.stored().len(), 3, "the two counters, and the slot's row for timers");
 }
 
 #[test]

@@ -75,13 +75,54 @@ impl<T: Key> Agenda<T> {
             Some((time_ms, item)) => self.key(context, *time_ms, item)?,
             None => self.space.key(context, &now_ms)?,
         };
-        let mut begins = beginning.get(self.space.prefix(context).len()..).unwrap_or_default();
-        let begins_ms = u64::decode_key(&mut begins).unwrap_or(0);
+        let begins_ms = self.time_of(context, &beginning);
         let is_worth_it = !due.is_empty() || now_ms >= begins_ms.saturating_add(STEP_MS);
         if next.as_slice() > beginning.as_slice() && is_worth_it {
             self.set_beginning(context, &next);
         }
         Ok(due)
+    }
+
+    /// [`insert`](Self::insert), and asks for a [wake](crate::Wake) at that time.
+    pub fn schedule<U>(&self, context: &Context<'_>, time_ms: u64, item: &U) -> Result<(), Failure>
+    where
+        T: Borrow<U>,
+        U: KeyBytes + ?Sized,
+    {
+        self.insert(context, time_ms, item)?;
+        context.wake_at(time_ms);
+        if context.contains(&self.space.head(context)?) { Ok(()) } else { self.rearm(context) }
+    }
+
+    /// [`due`](Self::due) without a write, for a wake that ends with [`rearm`](Self::rearm).
+    pub fn peek_due(
+        &self,
+        context: &QueryContext<'_>,
+        max: usize,
+    ) -> Result<Vec<(u64, T)>, Failure> {
+        let due = self.scan_from(context, &self.beginning(context)?).up_to(&context.time_ms());
+        due.keys().take(max).collect()
+    }
+
+    /// Asks for the next wake. Before the earliest time that was [scheduled](Self::schedule) it writes
+    /// nothing, so that the wake after a restore leaves the slot equal to its backup.
+    pub fn rearm(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let mut next_ms = self.time_of(context, &self.beginning(context)?);
+        if next_ms <= context.time_ms() {
+            let beginning = match self.first(context)? {
+                Some((time_ms, item)) => self.key(context, time_ms, &item)?,
+                None if context.contains(&self.space.head(context)?) => {
+                    self.space.key(context, &u64::MAX)?
+                }
+                None => return Ok(()),
+            };
+            self.set_beginning(context, &beginning);
+            next_ms = self.time_of(context, &beginning);
+        }
+        if next_ms < u64::MAX {
+            context.wake_at(next_ms);
+        }
+        Ok(())
     }
 
     /// The first item and its time, whether or not it has come.
@@ -119,6 +160,11 @@ impl<T: Key> Agenda<T> {
         }
         self.space.check(&key)?;
         Ok(key)
+    }
+
+    fn time_of(&self, context: &QueryContext<'_>, key: &[u8]) -> u64 {
+        let mut rest = key.get(self.space.prefix(context).len()..).unwrap_or_default();
+        u64::decode_key(&mut rest).unwrap_or(0)
     }
 
     fn set_beginning(&self, context: &Context<'_>, key: &[u8]) {

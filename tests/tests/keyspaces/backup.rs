@@ -245,8 +245,9 @@ fn a_backup_names_the_keyspaces_that_it_leaves_out_and_a_set_brings_all_into_a_n
         "keyspace create jobs --plugin queue",
         "keyspace create shop --slots 1",
         r#"--keyspace jobs call mail {"op":"send","body":"hello"}"#,
+        r#"--keyspace jobs call later {"op":"send","body":"hello","delay_ms":3600000}"#,
         "--keyspace shop put key tea",
-        "put key value",
+        "put key value --ttl 1h",
     ] {
         shell.ok(&old, words);
     }

@@ -15,10 +15,10 @@ const MODULES: [(&str, &str); 7] = [
     // Released with commit 0d2f02e8.
     ("kv 0.3.1", "fd01d4719f4bab0e17e9771a55fcecef605fa3973c11f5d93a50e7a89a54f847"),
     ("kv 0.4.0", "9dffa358608eb85c53e5c2af317960d6d01fc32a6fc2ac1d39ea97741ff7ead3"),
-    ("kv 0.5.0", "6e6b89917057d5002237a131308210b7208fe1a92bde1de9a3548b682b78f28e"),
-    ("lock 0.1.2", "a9c854e336995de3f3bd9cea0bb6153dbbac66da166f68983e7f62c96b4fad1f"),
-    ("queue 0.1.2", "3287ea89f0b9d5d549bca8568c9ac028555bc50380587beb743a6ac0060aeabe"),
-    ("ledger 0.1.1", "f0b873b308ebf8ad2591432a9abac943bfd6d514630ddcab3e398485173f73b1"),
+    ("kv 0.5.0", "936b63e97e8583f0625fe25f846250e99b64a543bd9e76c0e5b03ca53ab45d3d"),
+    ("lock 0.1.2", "f72aaf24643097e1febfc4b76f0a4c54a5cc74eed4f90236797edd606c2a6a41"),
+    ("queue 0.1.2", "bafd8e5b9175f28b87faa7deb0978da1291e6ed14db13b9eb978462dddc731b8"),
+    ("ledger 0.1.1", "ec1368ba55b2abddf4e4b9542b71d8e13931dd27772149b291d27012a20febf6"),
 ];
 
 #[test]
