@@ -13,7 +13,7 @@ use std::{
     io::Write,
     panic::{AssertUnwindSafe, catch_unwind},
     process::ExitCode,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use clap::Parser;
@@ -101,11 +101,23 @@ fn run() -> ExitCode {
             let code = code.unwrap_or_else(|_| logging::abort("raft-kv: stopping at once"));
             // What is left of connections lets go of the database, which must be
             // closed before the process ends.
+            let began = Instant::now();
             runtime.shutdown_timeout(LAST_READS);
+            if code == ExitCode::from(FAILED) {
+                exit_beside_threads(FAILED);
+            } else if code == ExitCode::SUCCESS && began.elapsed() >= LAST_READS {
+                exit_beside_threads(0);
+            }
             code
         }
         Err(error) => complain(&format!("cannot start the runtime: {error}"), FAILED),
     }
+}
+
+/// Skips RocksDB's static destructors: a thread that still uses the database would abort the process.
+fn exit_beside_threads(code: u8) -> ! {
+    logging::flush();
+    signal_hook::low_level::exit(code.into())
 }
 
 /// Lets the process have as many files and connections as it may: what it starts with is
