@@ -143,6 +143,12 @@ async fn bad_requests_and_damaged_foreign_or_compacted_tokens_get_clear_errors()
         assert_eq!((answer.status, code.as_str()), expected, "{target}: {message}");
         assert!(message.contains(words), "{target}: {message}");
     };
+    for header in ["raftkv-key", "raftkv-prefix"] {
+        let long = "%ff".repeat(30_000);
+        let answer =
+            node.http().request_with_headers("GET", "/watch?token=x", &[(header, &long)], b"");
+        assert!(answer.unwrap().error().1.contains("resume token"), "{header} selects the keys");
+    }
     let invalid = (400, "invalid_argument");
     for (parameters, words) in [
         ("", "exactly one"),

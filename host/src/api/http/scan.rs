@@ -26,7 +26,7 @@ use crate::{
     service::{CallOptions, KeyspaceId, KvFront, Pair, ScanRequest},
 };
 
-const PREFIX_HEADER: HeaderName = HeaderName::from_static("raftkv-prefix");
+pub(super) const PREFIX_HEADER: HeaderName = HeaderName::from_static("raftkv-prefix");
 const CURSOR_HEADER: HeaderName = HeaderName::from_static("raftkv-cursor");
 /// Pairs of a page unless said otherwise.
 const DEFAULT_LIMIT: u64 = 1000;

@@ -18,10 +18,11 @@ use super::{
     Answer, Fronts,
     error::{ApiError, ErrorBody},
     extract::{
-        call_of, duration, parameters, query_bytes, shortened, single_header, text_parameter,
+        KEY_HEADER, call_of, decode, duration, parameters, query_bytes, shortened, single_header,
+        text_parameter,
     },
     routes::Routes,
-    scan::{Text, text_or_base64},
+    scan::{PREFIX_HEADER, Text, text_or_base64},
 };
 use crate::{
     api::watch::{End, Format, Opening, STOPPING, Subject},
@@ -72,6 +73,8 @@ impl utoipa::IntoParams for Opening {
             in_query("topic", "Watches this topic of any plugin."),
             in_query("topic_prefix", "Watches the topics that begin with these bytes."),
             in_query("routing_key", "Watches topics only in this key's slot, which is cheaper."),
+            text_parameter("raftkv-key", ParameterIn::Header, "A long key, percent-encoded."),
+            text_parameter("raftkv-prefix", ParameterIn::Header, "A long prefix, percent-encoded."),
             text_parameter("Last-Event-ID", ParameterIn::Header, "Takes the place of `token`."),
         ]
     }
@@ -102,6 +105,11 @@ fn opening(mut head: Parts) -> Result<Opening, ApiError> {
     let mut selected = Vec::new();
     for (name, subject, is_prefix) in SELECTORS {
         selected.extend(query_bytes(&head.uri, name)?.map(|topic| (topic, subject, is_prefix)));
+    }
+    for (header, what, is_prefix) in [(KEY_HEADER, "key", false), (PREFIX_HEADER, "prefix", true)] {
+        if let Some(text) = single_header(&head.headers, header)? {
+            selected.push((decode(text, what)?, Subject::Keys, is_prefix));
+        }
     }
     let Ok([(topic, subject, is_prefix)]) = <[_; 1]>::try_from(selected) else {
         return Err(ApiError::bad_request(
