@@ -26,7 +26,7 @@
 //!
 //! # Waiting for changes
 //! [`RaftKVClient::watch`] follows keys, and [`RaftKVClient::wait`] is a long poll on any plugin.
-//! [`RaftKVClient::lock`] and [`RaftKVClient::election`] build on it. They wait on connections of
+//! `lock` and `election`, with the feature `lock`, build on it. They wait on connections of
 //! their own, so they hold up no other request.
 //!
 //! # Routing
@@ -80,6 +80,7 @@ mod failure;
 mod handles;
 mod health;
 mod keyspace;
+#[cfg(feature = "lock")]
 mod lock;
 mod operation;
 mod pipeline;
@@ -109,6 +110,7 @@ pub use credentials::{CredentialError, CredentialFlags, Credentials};
 pub use endpoint::{Endpoint, IntoEndpoints};
 pub use error::{Error, Result};
 pub use keyspace::KeyspaceInfo;
+#[cfg(feature = "lock")]
 pub use lock::{Election, Lease, Lock, LockOptions, Observer};
 pub use operation::{Operation, Outcome, PutOptions};
 pub use raft_kv_proto::keyspace::EventMode;
@@ -125,6 +127,6 @@ pub use views::{ClusterKeyspace, ClusterNode, ClusterOperation, ClusterShard, Op
 pub use watch::{Event, EventKind, Watch, WatchOptions};
 
 /// Compiles the code in the guide.
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "lock"))]
 #[doc = include_str!("../../docs/rust-client.md")]
 struct Guide;
