@@ -1,0 +1,38 @@
+#!/usr/bin/env bash
+# Checks the package in a copy below WORK, so that nothing is left in the tree.
+#
+# Usage: check.sh lint WORK            runs ESLint and the type checker
+#        check.sh test WORK PROGRAMS   tests the packed package against the nodes in the folder PROGRAMS
+set -euo pipefail
+
+case "${1:-}:$#" in
+lint:2) ;;
+test:3) programs=$(realpath -e "$3") ;;
+*)
+    echo "usage: check.sh lint WORK | check.sh test WORK PROGRAMS" >&2
+    exit 2
+    ;;
+esac
+here=$(dirname "$(realpath "$0")")
+work=$(realpath -m "$2")/typescript-$1
+export npm_config_audit=false npm_config_fund=false npm_config_update_notifier=false npm_config_prefer_offline=true
+
+rm -rf "$work"
+mkdir -p "$work/package"
+cd "$work/package"
+cp -R "$here"/{src,test,README.md,package.json,package-lock.json,tsconfig.json,eslint.config.js,../../LICENSE} .
+npm ci --ignore-scripts
+
+if [[ $1 == lint ]]; then
+    node_modules/.bin/tsc --noEmit
+    node_modules/.bin/eslint --max-warnings 0
+    exit
+fi
+
+npm pack --loglevel warn
+mkdir ../user
+cp -R test README.md ../user
+cd ../user
+echo '{"private": true, "type": "module"}' >package.json
+npm install --ignore-scripts ../package/raftkv-*.tgz
+PROGRAMS=$programs node --test --test-concurrency 1 --test-timeout 180000 --test-reporter spec test/*.test.js

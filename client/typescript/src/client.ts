@@ -1,0 +1,249 @@
+import { type AtomicBatch, type AtomicOutcome, atomicRequest, type Operation } from "./atomic.js";
+import {
+  type Bytes,
+  bytes,
+  checkOptions,
+  field,
+  flag,
+  json,
+  percent,
+  type Row,
+  signed,
+  ttl,
+  unsigned,
+  whole,
+} from "./encoding.js";
+import { badResponse, hasCode, invalid } from "./errors.js";
+import { acquire, type Lock, type LockOptions } from "./lock.js";
+import { keyHeader, pluginRequest, waiting } from "./plugin.js";
+import { type CallOptions, type Channel, type ClientOptions, decoded, Transport } from "./transport.js";
+import {
+  type KeyEvent,
+  type Keys,
+  type TopicEvent,
+  type Topics,
+  Watch,
+  type WatchOptions,
+  watchKeys,
+  watchTopics,
+} from "./watch.js";
+
+export interface Entry {
+  value: Buffer;
+  version: bigint;
+  /** The time left, if the key expires. */
+  ttlMs: number | undefined;
+}
+
+export interface Pair {
+  key: Buffer;
+  value: Buffer;
+  version: bigint;
+}
+
+export interface ReadOptions extends CallOptions {
+  /** Lets any replica answer, possibly with an earlier state. */
+  stale?: boolean;
+}
+
+/** A write takes at most one of these. */
+export interface Condition {
+  /** `0n` is the version of a missing key. */
+  ifVersion?: bigint;
+  ifAbsent?: boolean;
+  ifExists?: boolean;
+}
+
+export interface PutOptions extends CallOptions, Condition {
+  ttlMs?: number;
+}
+
+export interface ScanOptions extends ReadOptions {
+  /** 1 to 10,000 pairs; 1,000 by default. */
+  pageSize?: number;
+}
+
+export interface WaitOptions extends CallOptions {
+  /** The index of the previous answer. The default, `0n`, answers at once. */
+  afterIndex?: bigint;
+  /** At most 300,000; 30,000 by default. The timeout begins after it. */
+  waitMs?: number;
+}
+
+const CONDITIONS = ["ifVersion", "ifAbsent", "ifExists"];
+
+/** A client of one keyspace. It connects at its first call, and can be shared by a whole program. */
+export class Client implements Disposable {
+  readonly #transport: Transport;
+  readonly #channel: Channel;
+  #pathPrefix = "";
+
+  /** `endpoints` are `host:port` or URLs, in an array or separated by commas. */
+  constructor(endpoints: string | readonly string[], options?: ClientOptions);
+  /** @internal */
+  constructor(shared: Transport);
+  constructor(endpoints: string | readonly string[] | Transport, options: ClientOptions = {}) {
+    this.#transport = endpoints instanceof Transport ? endpoints : new Transport(endpoints, options);
+    this.#channel = {
+      closed: this.#transport.life.signal,
+      send: (request, call) => this.#transport.send({ ...request, path: this.#pathPrefix + request.path }, call),
+    };
+  }
+
+  /** A client of another keyspace, over the same connections. */
+  keyspace(name: string): Client {
+    if (typeof name !== "string" || !/^[a-z0-9][a-z0-9_-]{0,47}$/.test(name)) {
+      throw invalid("a keyspace's name has 1 to 48 of a-z, 0-9, - and _, and begins with a letter or a digit");
+    }
+    const client = new Client(this.#transport);
+    client.#pathPrefix = `/ks/${name}`;
+    return client;
+  }
+
+  /** Returns `undefined` if the key does not exist. */
+  async get(key: Bytes, options: ReadOptions = {}): Promise<Entry | undefined> {
+    checkOptions(options, "stale");
+    const query = { stale: flag("stale", options.stale) };
+    const read = decoded((value, { "raftkv-version": version, "raftkv-ttl-ms": left }) => {
+      return { value, version: BigInt(String(version)), ttlMs: left === undefined ? undefined : Number(left) };
+    });
+    try {
+      return await this.#channel.send({ method: "GET", path: "/kv/", headers: keyHeader(key), query, read }, options);
+    } catch (error) {
+      if (hasCode(error, "not_found")) return undefined;
+      throw error;
+    }
+  }
+
+  /** Returns the new version. */
+  async put(key: Bytes, value: Bytes, options: PutOptions = {}): Promise<bigint> {
+    checkOptions(options, "ttlMs", ...CONDITIONS);
+    const read = decoded((body) => BigInt(json<Row>(body).version));
+    const request = conditional(key, options);
+    const query = { ...request.query, ttl: ttl(options.ttlMs) };
+    return this.#channel.send({ ...request, method: "PUT", query, body: bytes("value", value), read }, options);
+  }
+
+  /** Returns whether the key existed. */
+  async delete(key: Bytes, options: CallOptions & Condition = {}): Promise<boolean> {
+    checkOptions(options, ...CONDITIONS);
+    const read = decoded((body) => {
+      const { existed } = json<{ existed?: boolean }>(body);
+      if (existed === undefined) throw badResponse("it lacks the field existed");
+      return existed;
+    });
+    return this.#channel.send({ ...conditional(key, options), method: "DELETE", read }, options);
+  }
+
+  /** Adds to a decimal number, and returns the sum. A missing key counts as 0. */
+  async increment(key: Bytes, by: bigint | number = 1, options: CallOptions = {}): Promise<bigint> {
+    checkOptions(options);
+    const read = decoded((body) => BigInt(json<{ value: string }>(body).value));
+    const request = { method: "POST", path: "/kv/increment", headers: keyHeader(key), query: { by: signed("by", by) } };
+    return this.#channel.send({ ...request, isWrite: true, read }, options);
+  }
+
+  /** Runs all operations if all compares hold, and otherwise none. The keys must share a `{tag}`. */
+  async atomic<const O extends readonly Operation[]>(
+    batch: AtomicBatch<O>,
+    options: CallOptions = {},
+  ): Promise<AtomicOutcome<O>> {
+    checkOptions(options);
+    return (await this.#channel.send(atomicRequest(batch), options)) as AtomicOutcome<O>;
+  }
+
+  /** The pairs with a prefix, in key order. The timeout applies to each page. */
+  async *scan(prefix: Bytes = "", options: ScanOptions = {}): AsyncGenerator<Pair, void> {
+    checkOptions(options, "stale", "pageSize");
+    const query = {
+      stale: flag("stale", options.stale),
+      limit: whole("pageSize", options.pageSize ?? 1000, 1, 10_000),
+    };
+    const headers: Record<string, string> = { "raftkv-prefix": percent("prefix", prefix) };
+    const pairOf = (row: Row) => ({ key: field(row, "key"), value: field(row, "value"), version: BigInt(row.version) });
+    const read = decoded((body) => {
+      const { cursor, pairs } = json<{ cursor?: string; pairs: Row[] }>(body);
+      return { cursor, pairs: pairs.map(pairOf) };
+    });
+    for (;;) {
+      const { cursor, pairs } = await this.#channel.send({ method: "GET", path: "/kv", query, headers, read }, options);
+      yield* pairs;
+      if (!cursor) return;
+      headers["raftkv-cursor"] = cursor;
+    }
+  }
+
+  /** Runs a command of the keyspace's plugin, on the shard that owns the key. */
+  async apply(key: Bytes, command: Bytes, options: CallOptions = {}): Promise<Buffer> {
+    checkOptions(options);
+    return this.#channel.send(pluginRequest("apply", key, command), options);
+  }
+
+  /** Runs a query of the keyspace's plugin. */
+  async query(key: Bytes, request: Bytes, options: ReadOptions = {}): Promise<Buffer> {
+    checkOptions(options, "stale");
+    const query = { stale: flag("stale", options.stale) };
+    return this.#channel.send({ ...pluginRequest("query", key, request), query }, options);
+  }
+
+  /** Runs a query once the key's slot has changed, or after `waitMs`. The response may be unchanged. */
+  async wait(key: Bytes, request: Bytes, options: WaitOptions = {}): Promise<{ response: Buffer; index: bigint }> {
+    checkOptions(options, "afterIndex", "waitMs");
+    const { afterIndex = 0n, waitMs = 30_000 } = options;
+    return this.#channel.send(waiting(pluginRequest("query", key, request), afterIndex, waitMs), options);
+  }
+
+  /** Watches a key or a prefix. It gets every write that begins after this call has resolved. */
+  async watch(keys: Keys, options: WatchOptions = {}): Promise<Watch<KeyEvent>> {
+    return Watch.open(this.#channel, watchKeys(keys), options);
+  }
+
+  /** Watches the events of any plugin. */
+  async watchTopic(topics: Topics, options: WatchOptions = {}): Promise<Watch<TopicEvent>> {
+    return Watch.open(this.#channel, watchTopics(topics), options);
+  }
+
+  /** All pairs with a prefix, and a watch that misses no later change and repeats no listed one. */
+  async listAndWatch(
+    prefix: Bytes,
+    options: Omit<WatchOptions, "token"> = {},
+  ): Promise<{ pairs: Pair[]; watch: Watch<KeyEvent> }> {
+    checkOptions(options, "keysOnly", "progressMs", "yieldProgress");
+    const listed = new Map<string, bigint>();
+    // The watch comes first, so that its position is before every snapshot of the list.
+    const watch = await Watch.open(this.#channel, watchKeys({ prefix }, listed), options);
+    try {
+      const pairs = [];
+      for await (const pair of this.scan(prefix, { signal: options.signal, timeoutMs: options.timeoutMs })) {
+        pairs.push(pair);
+        listed.set(pair.key.toString("latin1"), pair.version);
+      }
+      return { pairs, watch };
+    } catch (error) {
+      watch.close();
+      throw error;
+    }
+  }
+
+  /** Waits until a lock is free, and takes it. The keyspace must run the plugin `lock`. */
+  lock(name: string, options: LockOptions = {}): Promise<Lock> {
+    return acquire(this.#channel, name, options);
+  }
+
+  /** Ends the calls, watches and lock renewals of all keyspaces that share these connections. */
+  close(): void {
+    this.#transport.close();
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+}
+
+function conditional(key: Bytes, condition: Condition) {
+  // `ifVersion: entry?.version` must not turn into an unconditional write.
+  const if_version = "ifVersion" in condition ? unsigned("ifVersion", condition.ifVersion) : undefined;
+  const query = { if_version, if_absent: flag("ifAbsent", condition.ifAbsent) };
+  const headers = { ...keyHeader(key), ...(flag("ifExists", condition.ifExists) && { "if-match": "*" }) };
+  return { path: "/kv/", query, headers, isWrite: true };
+}

@@ -1,0 +1,18 @@
+export type { AtomicBatch, AtomicOutcome, Compare, Operation, OperationResult } from "./atomic.js";
+export { Client } from "./client.js";
+export type { Condition, Entry, Pair, PutOptions, ReadOptions, ScanOptions, WaitOptions } from "./client.js";
+export type { Bytes } from "./encoding.js";
+export {
+  AccessError,
+  CompactedError,
+  InvalidArgumentError,
+  LockHeldError,
+  OutcomeUnknownError,
+  PluginError,
+  RaftKVError,
+  UnavailableError,
+  VersionMismatchError,
+} from "./errors.js";
+export type { Lock, LockOptions } from "./lock.js";
+export type { CallOptions, ClientOptions } from "./transport.js";
+export type { KeyEvent, Keys, TopicEvent, Topics, Watch, WatchOptions } from "./watch.js";

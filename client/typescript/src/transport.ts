@@ -1,0 +1,247 @@
+/**
+ * Connections, failover and retries.
+ *
+ * Invariant: once an attempt of a write may have been applied, the call ends with the state machine's
+ * answer or with `OutcomeUnknownError`. The refusal of a later attempt says nothing about the first.
+ */
+
+import { randomUUID, X509Certificate } from "node:crypto";
+import * as http from "node:http";
+import * as https from "node:https";
+import { createSecureContext, type SecureContext } from "node:tls";
+import { checkFields, whole } from "./encoding.js";
+import {
+  badResponse,
+  errorOf,
+  hasCode,
+  invalid,
+  OutcomeUnknownError,
+  RaftKVError,
+  UnavailableError,
+} from "./errors.js";
+import { backoffMs, Scope } from "./scope.js";
+
+/** Holds a full page of a scan in which JSON escapes every byte. */
+export const MAX_ANSWER_BYTES = 256 << 20;
+/** Below the 30 minutes for which a node remembers an Idempotency-Key. */
+const MAX_TIMEOUT_MS = 25 * 60_000;
+const FIRST_PATIENCE_MS = 2000;
+const POOLED_CONNECTIONS = 64;
+/** Below the node's idle timeout of 75 s. */
+const IDLE_MS = 30_000;
+const AMBIGUOUS = ["outcome_unknown", "internal", "bad_response", "timeout", "connection_failed"];
+const ANSWERS_OF_STATE_MACHINE = ["plugin_error", "version_mismatch", "answer_not_kept"];
+
+export interface ClientOptions {
+  /** For a call with all its retries; 10,000 by default. */
+  timeoutMs?: number;
+  /** A user's bearer token. */
+  token?: string;
+  /** The contents of PEM files. */
+  tls?: { ca?: string | Buffer; cert?: string | Buffer; key?: string | Buffer };
+}
+
+export interface CallOptions {
+  signal?: AbortSignal;
+  /** Replaces the client's timeout. */
+  timeoutMs?: number;
+}
+
+export interface Request<T> {
+  method: string;
+  path: string;
+  /** Percent-encoded already. */
+  query?: Record<string, string | number | bigint | boolean | undefined>;
+  headers?: Record<string, string>;
+  body?: Buffer;
+  isWrite?: boolean;
+  /** Neither waits for a pooled connection nor takes one. */
+  isDedicated?: boolean;
+  /** Makes it a long poll. */
+  waitMs?: number;
+  /** Reads a 200. A failure here is a failure of the attempt; after that, `leave` gives the node up. */
+  read: (response: http.IncomingMessage, leave: () => void) => Promise<T>;
+}
+
+/** The transport as seen from one keyspace. */
+export interface Channel {
+  send<T>(request: Request<T>, options: CallOptions): Promise<T>;
+  closed: AbortSignal;
+}
+
+interface Attempt {
+  endpoint: URL;
+  patienceMs: number;
+  phase: "connecting" | "handshake" | "sent";
+  retryAfterMs: number;
+}
+
+export class Transport {
+  readonly life = new Scope();
+  readonly #endpoints: [URL, ...URL[]];
+  readonly #timeoutMs: number;
+  readonly #credentials: Record<string, string> = {};
+  readonly #pooled: http.Agent;
+  readonly #dedicated: http.Agent;
+
+  constructor(endpoints: string | readonly string[], options: ClientOptions) {
+    checkFields("options", options, ["timeoutMs", "token", "tls"]);
+    const { timeoutMs = 10_000, token, tls } = options;
+    this.#endpoints = parseEndpoints(endpoints, tls !== undefined);
+    this.#timeoutMs = whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS);
+    if (token !== undefined) {
+      if (typeof token !== "string" || !/^[!-~]+$/.test(token.trim())) throw invalid("token must be one word of ASCII");
+      this.#credentials.authorization = `Bearer ${token.trim()}`;
+    }
+    const { Agent } = this.#endpoints[0].protocol === "https:" ? https : http;
+    const settings = { keepAlive: true, timeout: IDLE_MS, ...(tls !== undefined && { secureContext: parseTls(tls) }) };
+    this.#pooled = new Agent({ ...settings, maxSockets: POOLED_CONNECTIONS });
+    this.#dedicated = new Agent(settings);
+  }
+
+  close(): void {
+    this.life.abort(new RaftKVError("closed", "the client is closed"));
+    this.#pooled.destroy();
+    this.#dedicated.destroy();
+  }
+
+  async send<T>(request: Request<T>, { signal, timeoutMs = this.#timeoutMs }: CallOptions): Promise<T> {
+    let patienceMs = Math.min(FIRST_PATIENCE_MS, whole("timeoutMs", timeoutMs, 1, MAX_TIMEOUT_MS) / 3);
+    const headers = { ...request.headers, ...this.#credentials };
+    if (request.isWrite) headers["idempotency-key"] = randomUUID();
+    const waitEnd = performance.now() + (request.waitMs ?? 0);
+    const untrusted = new Set<URL>();
+    let last = { code: "timeout", message: "no answer" };
+    let mayBeApplied = false;
+    const call = new Scope(this.life.signal, signal);
+    call.abortAfter(timeoutMs + (request.waitMs ?? 0), () => {
+      return new UnavailableError(last.code, `no node served the call within ${timeoutMs} ms: ${last.message}`);
+    });
+    try {
+      for (let failures = 0; ; failures++) {
+        call.signal.throwIfAborted();
+        const [endpoint] = this.#endpoints;
+        const waitMs = Math.max(1, Math.floor(waitEnd - performance.now()));
+        const query = { ...request.query, wait: request.waitMs === undefined ? undefined : `${waitMs}ms` };
+        const attempt: Attempt = { endpoint, patienceMs, phase: "connecting", retryAfterMs: 0 };
+        try {
+          return await this.#attempt({ ...request, headers, query, waitMs }, attempt, call.signal);
+        } catch (error) {
+          mayBeApplied ||= attempt.phase === "sent" && (call.signal.aborted || hasCode(error, ...AMBIGUOUS));
+          call.signal.throwIfAborted();
+          if (!(error instanceof UnavailableError)) throw error;
+          last = { code: error.code, message: `${endpoint.host}: ${error.message}` };
+        }
+        if (last.code === "tls_failed" && untrusted.add(endpoint).size === this.#endpoints.length) {
+          throw new RaftKVError(last.code, last.message);
+        }
+        if (last.code === "timeout") patienceMs *= 2;
+        this.#leave(endpoint);
+        await call.pause(Math.max(backoffMs(failures), attempt.retryAfterMs));
+      }
+    } catch (cause) {
+      if (!request.isWrite || !mayBeApplied || hasCode(cause, ...ANSWERS_OF_STATE_MACHINE)) throw cause;
+      throw new OutcomeUnknownError("outcome_unknown", `the write may have taken effect (${String(cause)})`, { cause });
+    } finally {
+      call.detach();
+    }
+  }
+
+  /** Rotates the endpoints once, however many calls fail on the first. */
+  #leave(endpoint: URL): void {
+    if (this.#endpoints[0] === endpoint) this.#endpoints.push(...this.#endpoints.splice(0, 1));
+  }
+
+  async #attempt<T>(request: Request<T>, attempt: Attempt, signal: AbortSignal): Promise<T> {
+    const { endpoint, patienceMs } = attempt;
+    const isTls = endpoint.protocol === "https:";
+    const query = Object.entries(request.query ?? {}).filter(([, value]) => value !== undefined);
+    const outgoing = (isTls ? https : http).request(endpoint, {
+      method: request.method,
+      path: `${request.path}?${query.map((pair) => pair.join("=")).join("&")}`,
+      headers: request.headers,
+      agent: request.isDedicated ? this.#dedicated : this.#pooled,
+    });
+    const scope = new Scope(signal);
+    const silence = () => new UnavailableError("timeout", "no answer");
+    const sent = () => {
+      attempt.phase = "sent";
+      scope.abortAfter(patienceMs + (request.waitMs ?? 0), silence);
+    };
+    scope.abortAfter(patienceMs, silence);
+    outgoing.once("socket", (socket) => {
+      if (!socket.connecting) sent();
+      else if (!isTls) socket.once("connect", sent);
+      else socket.once("connect", () => (attempt.phase = "handshake")).once("secureConnect", sent);
+    });
+    const head = new Promise<http.IncomingMessage>((resolve, reject) => {
+      outgoing.on("response", resolve).on("error", reject).end(request.body);
+    });
+    try {
+      const response = await scope.race(head);
+      const { statusCode = 0, headers } = response;
+      if (statusCode === 200) return await scope.race(request.read(response, () => this.#leave(endpoint)));
+      if (statusCode === 429)
+        attempt.retryAfterMs = Math.min(Number(headers["retry-after"]) * 1000, MAX_TIMEOUT_MS) || 0;
+      throw errorOf(statusCode, String(await scope.race(readBody(response))));
+    } catch (error) {
+      outgoing.destroy();
+      throw failureOf(error, attempt.phase === "handshake");
+    } finally {
+      scope.detach();
+    }
+  }
+}
+
+/** Keeps no reference to the original error, which may hold the bytes of the exchange. */
+export function failureOf(error: unknown, isInHandshake = false): RaftKVError {
+  if (error instanceof RaftKVError) return error;
+  const { code, message } = Object(error) as NodeJS.ErrnoException;
+  if (code === undefined) return badResponse("its body is malformed");
+  const isTls = isInHandshake && !["ECONNRESET", "EPIPE", "ETIMEDOUT"].includes(code);
+  return new UnavailableError(isTls ? "tls_failed" : "connection_failed", message || code);
+}
+
+/** Reads the whole body and decodes it. */
+export function decoded<T>(decode: (body: Buffer, headers: http.IncomingHttpHeaders) => T): Request<T>["read"] {
+  return async (response) => decode(await readBody(response), response.headers);
+}
+
+async function readBody(response: AsyncIterable<Buffer>): Promise<Buffer> {
+  const chunks = [];
+  let length = 0;
+  for await (const chunk of response) {
+    length += chunk.length;
+    if (length > MAX_ANSWER_BYTES)
+      throw new RaftKVError("bad_response", `the answer exceeds ${MAX_ANSWER_BYTES} bytes`);
+    chunks.push(chunk);
+  }
+  return Buffer.concat(chunks);
+}
+
+function parseEndpoints(given: unknown, hasTls: boolean): [URL, ...URL[]] {
+  const list: unknown[] = typeof given === "string" ? given.split(",") : Array.isArray(given) ? given : [];
+  const texts = list.map((text) => (typeof text === "string" ? text.trim() : ""));
+  const scheme = hasTls || texts.some((text) => /^https:/i.test(text)) ? "https:" : "http:";
+  const [first, ...rest] = texts.map((text, index) => {
+    const full = text.includes("://") ? text : `${scheme}//${text}`;
+    const url = URL.canParse(full) ? new URL(full) : undefined;
+    if (url?.protocol === scheme && url.href === `${url.origin}/`) return url;
+    // The text is not quoted, because it may hold a password.
+    throw invalid(`endpoint ${index + 1} must be host:port or ${scheme}//host:port`);
+  });
+  if (!first) throw invalid("endpoints must name at least one node");
+  return [first, ...rest];
+}
+
+function parseTls(tls: NonNullable<ClientOptions["tls"]>): SecureContext {
+  checkFields("tls", tls, ["ca", "cert", "key"]);
+  if (!tls.cert !== !tls.key) throw invalid("tls.cert and tls.key must be given together");
+  try {
+    // Node.js would silently ignore a CA that is no certificate, such as a path.
+    if (tls.ca !== undefined) new X509Certificate(tls.ca);
+    return createSecureContext(tls);
+  } catch (error) {
+    throw invalid(`tls requires the contents of matching PEM files (${(error as NodeJS.ErrnoException).code})`);
+  }
+}
