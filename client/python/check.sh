@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# Lints the Python client, or tests its wheel against real nodes. Writes only to the folder WORK.
+#
+# Usage: check.sh lint WORK
+#        check.sh test WORK PROGRAMS    PROGRAMS is the folder of raft-kv and raft-kv-client
+set -euo pipefail
+
+case "${1-} $#" in
+"lint 2") ;;
+"test 3") programs=$(realpath -e "$3") ;;
+*)
+    echo "usage: check.sh lint WORK | check.sh test WORK PROGRAMS" >&2
+    exit 2
+    ;;
+esac
+work=$(realpath -m "$2")/python-$1
+cd "$(dirname "$0")"
+export PYTHONDONTWRITEBYTECODE=1 PIP_DISABLE_PIP_VERSION_CHECK=1
+tools=$work/tools/bin
+[[ -x $tools/pip ]] || python3 -m venv "$work/tools"
+install=(install --quiet --no-compile --constraint constraints.txt)
+
+if [[ $1 == lint ]]; then
+    "$tools/pip" "${install[@]}" ruff mypy httpx httpx-sse
+    "$tools/ruff" check --no-cache src tests
+    "$tools/ruff" format --no-cache --check src tests
+    "$tools/mypy" --cache-dir "$work/mypy" src
+else
+    "$tools/pip" "${install[@]}" flit_core
+    rm -rf "$work/dist"
+    "$tools/pip" wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work/dist" .
+    python3 -m venv --clear --without-pip "$work/env"
+    "$tools/pip" --python "$work/env" "${install[@]}" "$work"/dist/*.whl pytest pytest-timeout
+    RAFTKV_PROGRAMS=$programs "$work/env/bin/pytest" -q -p no:cacheprovider --basetemp "$work/tmp" tests
+fi

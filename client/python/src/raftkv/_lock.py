@@ -1,0 +1,215 @@
+"""Locks, on a keyspace that runs the plugin `lock`.
+
+Invariants:
+- A lease counts from when its command was sent, so it ends here before it does in the cluster.
+- A lock that counts as lost stays lost, whatever a late renewal answers.
+- It is released only when its holder lets go, who may need time to stop after a loss.
+"""
+
+import asyncio
+import json
+import threading
+from contextlib import suppress
+from time import monotonic
+from typing import TYPE_CHECKING, Any, Self
+
+import httpx
+
+from ._errors import (
+    MALFORMED,
+    TRANSIENT,
+    Closed,
+    Error,
+    InvalidArgument,
+    LockHeld,
+    NotFound,
+    PluginError,
+    Unavailable,
+)
+from ._transport import pauses
+from ._values import seconds, to_bytes
+
+if TYPE_CHECKING:
+    from ._client import AsyncClient
+
+# The plugin's failure codes, and its limits.
+HELD, NOT_HELD = 1, 2
+MAX_NAME_BYTES = 1024
+MAX_TTL_S = 86_400
+# Shares of the TTL. A shard's time may run a tenth fast, and the holder gets a tenth to stop.
+RENEWED_AFTER, LOST_AFTER = 1 / 3, 0.8
+# Below the idle timeouts of common proxies.
+LONGEST_WAIT_S = 30
+
+
+class Remote:
+    """One lock in the cluster. Its name is its routing key."""
+
+    def __init__(self, client: "AsyncClient", name: str, *, owner: str, ttl: float) -> None:
+        for label, text in ("name", name), ("owner", owner):
+            if not isinstance(text, str) or not 0 < len(to_bytes(label, text)) <= MAX_NAME_BYTES:
+                raise InvalidArgument(f"{label} must be a str of 1 to {MAX_NAME_BYTES} bytes")
+        self._client, self.transport = client, client._transport
+        self.name, self.owner, self.ttl = name, owner, seconds("ttl", ttl, 1, MAX_TTL_S)
+        self.ttl_ms = round(ttl * 1000)
+
+    async def apply(self, op: str, **fields: object) -> Any:
+        command = json.dumps({"op": op, "lock": self.name, **fields})
+        request = self._client._write("POST", "/apply/", self.name, command.encode())
+        request.urgency = self.ttl / 2 if op == "renew" else self.transport.timeout
+        return await self.transport.call(request, httpx.Response.json)
+
+    async def holder(self, index: int = 0, wait: float = 0) -> tuple[str | None, int]:
+        """Returns the owner and an index, once the lock may have changed after `index`."""
+        query = json.dumps({"op": "holder", "lock": self.name})
+        try:
+            response, index = await self._client.wait(self.name, query, index, wait=wait)
+            lease = json.loads(response)["holder"]
+            return lease and lease["owner"], index
+        except InvalidArgument:
+            if not index:
+                raise
+            # A shard that was rebuilt from an old replica may not have reached the index.
+            return await self.holder()
+        except (PluginError, *MALFORMED):
+            raise Error(
+                "the keyspace does not run the plugin lock: select one that does, or create one "
+                "with `raft-kv-client keyspace create locks --plugin lock`",
+                "other_plugin",
+            ) from None
+
+    async def lock(self, wait: float) -> "AsyncLock":
+        deadline, backoff = monotonic() + wait, pauses()
+        # A query comes first, so that no command reaches another plugin.
+        owner, index = await self.holder()
+        while True:
+            left = deadline - monotonic()
+            try:
+                if owner is None:
+                    if lock := await AsyncLock._try(self):
+                        return lock
+                    owner, index = await self.holder()
+                elif left > 0:
+                    owner, index = await self.holder(index, min(left, LONGEST_WAIT_S))
+                else:
+                    raise LockHeld(f"{owner} holds the lock {self.name!r}")
+            except TRANSIENT:
+                if monotonic() >= deadline:
+                    raise
+                await asyncio.sleep(next(backoff))
+
+
+class AsyncLock:
+    """A held lock. A task renews its lease until it is released or lost."""
+
+    def __init__(self, remote: Remote) -> None:
+        self._remote = remote
+        self._token = 0
+        self._held_until = 0.0
+        # The blocking client reads `held` from other threads.
+        self._guard = threading.RLock()
+        self._acquiring = asyncio.create_task(self._acquire())
+        self._keeping = asyncio.create_task(self._keep())
+        self._releasing: asyncio.Task[None] | None = None
+        remote.transport.closers.add(self.release)
+
+    @classmethod
+    async def _try(cls, remote: Remote) -> Self | None:
+        lock = cls(remote)
+        try:
+            await asyncio.wait([lock._acquiring])
+            lock._acquiring.result()
+            if not lock.held:
+                raise Unavailable("taking the lock took most of its TTL")
+        except BaseException as error:
+            lock._let_go()
+            if isinstance(error, PluginError) and error.plugin_code in (HELD, NOT_HELD):
+                return None
+            raise
+        return lock
+
+    @property
+    def token(self) -> int:
+        """The fencing token: higher than that of every earlier holder."""
+        return self._token
+
+    @property
+    def held(self) -> bool:
+        """Whether the lease still holds, by this machine's monotonic clock."""
+        with self._guard:
+            return not self._releasing and monotonic() < self._held_until
+
+    async def wait_lost(self, timeout: float | None = None) -> bool:
+        """Waits until the lock is lost or released. Returns False if `timeout` is over first."""
+        limit = None if timeout is None else seconds("timeout", timeout)
+        await asyncio.wait([self._keeping], timeout=limit)
+        return not self.held
+
+    async def release(self) -> None:
+        """Releases the lock, even if cancelled. After an error it is free when its TTL is over."""
+        await asyncio.shield(self._let_go())
+
+    async def _acquire(self) -> float:
+        remote, sent = self._remote, monotonic()
+        lease = await remote.apply("acquire", owner=remote.owner, ttl_ms=remote.ttl_ms)
+        self._token = lease["token"]
+        if monotonic() > sent + remote.ttl * RENEWED_AFTER:
+            # Little of the lease is left, so the holder begins after a renewal.
+            sent = monotonic()
+            await remote.apply("renew", token=self._token, ttl_ms=remote.ttl_ms)
+        self._held_until = sent + remote.ttl * LOST_AFTER
+        return sent
+
+    async def _keep(self) -> None:
+        ttl = self._remote.ttl
+        try:
+            with suppress(Error, TimeoutError):
+                sent = await asyncio.shield(self._acquiring)
+                while self.held:
+                    async with asyncio.timeout(self._held_until - monotonic()):
+                        await asyncio.sleep(sent + ttl * RENEWED_AFTER - monotonic())
+                        sent = await self._renew()
+                    with self._guard:
+                        if self.held:
+                            self._held_until = sent + ttl * LOST_AFTER
+        finally:
+            self._held_until = 0
+
+    async def _renew(self) -> float:
+        """Returns the time at which the renewal that succeeded was sent."""
+        backoff = pauses()
+        while True:
+            sent = monotonic()
+            try:
+                await self._remote.apply("renew", token=self._token, ttl_ms=self._remote.ttl_ms)
+                return sent
+            except (PluginError, NotFound, Closed):
+                raise
+            except Error:
+                await asyncio.sleep(next(backoff))
+
+    def _let_go(self) -> asyncio.Task[None]:
+        if not self._releasing:
+            self._keeping.cancel()
+            self._releasing = asyncio.create_task(self._release())
+            # Nobody may be left to await it, and asyncio would log its error.
+            self._releasing.add_done_callback(lambda task: task.cancelled() or task.exception())
+        return self._releasing
+
+    async def _release(self) -> None:
+        try:
+            with suppress(Error):
+                await self._acquiring
+            if self._token:
+                await self._remote.apply("release", token=self._token)
+        except PluginError as error:
+            if error.plugin_code != NOT_HELD:
+                raise
+        finally:
+            self._remote.transport.closers.discard(self.release)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.release()

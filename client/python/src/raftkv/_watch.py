@@ -1,0 +1,138 @@
+"""Watches.
+
+Invariant: a batch and its token are handed out together, with no `await` between them. Reading
+happens in a task that the watch owns, so a cancelled call loses nothing.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from dataclasses import replace
+from typing import Self
+
+import httpx
+from httpx_sse import EventSource
+
+from ._errors import MALFORMED, TRANSIENT, Closed, Error, Unavailable, parse_error
+from ._transport import Call, Request, Transport, pauses
+from ._values import Event, escaped, read_event, seconds
+
+Message = tuple[str, list[Event]]
+Messages = AsyncGenerator[Message, None]
+
+
+async def _messages(response: httpx.Response) -> Messages:
+    async with aclosing(response), aclosing(EventSource(response).aiter_sse()) as source:
+        async for message in source:
+            if message.event == "error":
+                raise parse_error(message.data, response.status_code)
+            if message.data:
+                yield message.id, [read_event(event) for event in message.json()["events"]]
+    raise Unavailable("the watch's stream has ended")
+
+
+async def _begin(response: httpx.Response) -> tuple[Message, Messages]:
+    messages = _messages(response)
+    return await anext(messages), messages
+
+
+async def _feed(transport: Transport, request: Request) -> Messages:
+    """Yields the messages of a watch, over as many connections and nodes as it takes."""
+    token, backoff = None, pauses()
+    while True:
+        call, is_open = Call(transport, request, _begin), False
+        try:
+            (token, events), messages = await call.run()
+            is_open = True
+            async with aclosing(messages):
+                yield token, events
+                async for token, events in messages:
+                    backoff = pauses()
+                    yield token, events
+        except (*TRANSIENT, httpx.RequestError, OSError):
+            if token is None:
+                raise
+        except Error:
+            raise
+        except MALFORMED:
+            raise Error("a message of the watch is malformed", "bad_response") from None
+        if is_open:
+            transport.leave(call.node)
+        request = replace(request, query=request.query | {"token": escaped("token", token)})
+        await asyncio.sleep(next(backoff))
+
+
+class AsyncWatch:
+    """An iterator over batches of events, for one reader. One command's events share a batch."""
+
+    def __init__(self, transport: Transport, feed: Messages, token: str) -> None:
+        self._transport, self._feed, self._token = transport, feed, token
+        self._reading: asyncio.Task[Message] | None = None
+        self._is_closed = False
+        # The versions of the listed keys that have had no newer event.
+        self._listed: dict[bytes, int] = {}
+        transport.closers.add(self.close)
+
+    @classmethod
+    async def _open(cls, transport: Transport, request: Request) -> Self:
+        feed = _feed(transport, request)
+        token, _ = await anext(feed)
+        return cls(transport, feed, token)
+
+    @property
+    def token(self) -> str:
+        """The position after the batches that were handed out, for `resume`."""
+        return self._token
+
+    async def next(self, timeout: float | None = None, *, progress: bool = False) -> list[Event]:
+        """Waits for a batch; with `progress`, a progress mark counts as an empty one.
+
+        Raises TimeoutError after `timeout` seconds. Neither that nor a cancellation loses events.
+        Any `Error` of the stream ends the watch, and later calls repeat it.
+        """
+        async with asyncio.timeout(None if timeout is None else seconds("timeout", timeout)):
+            while not self._is_closed:
+                reading = self._reading = self._reading or asyncio.create_task(anext(self._feed))
+                if not reading.done():
+                    await asyncio.wait([reading])
+                    continue
+                if reading.exception():
+                    self._transport.closers.discard(self.close)
+                self._token, events = reading.result()
+                self._reading = None
+                events = [event for event in events if self._is_new(event)]
+                if events or progress:
+                    return events
+        raise Closed("the watch is closed")
+
+    def _is_new(self, event: Event) -> bool:
+        if event.version <= self._listed.get(event.key, -1):
+            return False
+        self._listed.pop(event.key, None)
+        return True
+
+    async def close(self) -> None:
+        """Frees the connection, and ends an iteration that is waiting."""
+        if self._is_closed:
+            return
+        self._is_closed = True
+        self._transport.closers.discard(self.close)
+        if self._reading:
+            self._reading.cancel()
+            await asyncio.gather(self._reading, return_exceptions=True)
+        await self._feed.aclose()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> list[Event]:
+        try:
+            return await self.next()
+        except Closed:
+            raise StopAsyncIteration from None
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()

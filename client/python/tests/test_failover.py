@@ -1,0 +1,76 @@
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from harness import refusal, take
+
+import raftkv
+
+
+def test_increments_watch_and_lock_survive_kill_of_leader(cluster, leader, connect):
+    db, done = connect(*cluster.endpoints), threading.Event()
+    lock, watch = db.keyspace("locks").lock("l", ttl=600), db.watch(key="n")
+
+    def count():
+        numbers = []
+        while not done.is_set():
+            numbers.append(db.increment("n"))
+        return [*numbers, db.increment("n")]
+
+    with ThreadPoolExecutor(4) as pool, db:
+        waiter = pool.submit(db.keyspace("locks").lock, "l")
+        counters = [pool.submit(count) for _ in range(3)]
+        events = take(watch, 20)
+        cluster.kill(leader)
+        done.set()
+        numbers = sorted(number for counter in counters for number in counter.result())
+        events += take(watch, len(numbers) - len(events))
+        assert numbers == [int(event.value) for event in events]
+        assert numbers == list(range(1, int(db.get("n")) + 1))
+        assert lock.held
+        assert not waiter.done()
+        lock.release()
+        assert waiter.result().token > lock.token
+
+
+FAULTS = {
+    "broken": None,
+    "silent": b"",
+    "gateway": refusal(502, None),
+    "late": refusal(504, "outcome_unknown"),
+    "limited": refusal(429, "resource_exhausted"),
+}
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_write_with_a_lost_answer_takes_effect_once(cluster, connect, proxy, dead, fault):
+    proxy.on_answer = lambda *_: FAULTS[fault]
+    seen = proxy.sees(b"increment")
+    db = connect(dead, proxy.address, cluster.endpoints[1])
+    assert db.increment(fault) == 1
+    assert db.get(fault) == b"1"
+    assert seen.is_set()
+
+
+def test_refused_retry_leaves_the_outcome_unknown(connect, proxy):
+    answers = iter([None])
+    proxy.on_answer = lambda *_: next(answers, refusal(403, "permission_denied"))
+    with pytest.raises(raftkv.OutcomeUnknown):
+        connect(proxy.address).increment("refused")
+
+
+def test_deadline_tells_a_sent_write_from_an_unsent_one(connect, proxy, dead):
+    proxy.on_answer = lambda *_: b""
+    with pytest.raises(raftkv.OutcomeUnknown):
+        connect(proxy.address, timeout=2).put("unanswered", "")
+    with pytest.raises(raftkv.Unavailable):
+        connect(proxy.address, timeout=0.1).get("unanswered")
+    with pytest.raises(raftkv.Unavailable):
+        connect(dead, timeout=0.1).put("unsent", "")
+
+
+@pytest.mark.parametrize("status", [200, 404])
+def test_foreign_answer_is_neither_a_value_nor_a_missing_key(connect, proxy, status):
+    proxy.on_answer = lambda *_: refusal(status, None)
+    with pytest.raises(raftkv.Error, match="RaftKV node"):
+        connect(proxy.address).get("k")
