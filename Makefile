@@ -23,7 +23,7 @@ ROCKSDB ?= auto
 
 .DEFAULT_GOAL := help
 .PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench bench-keyspaces compare profile plugins dist clean-data
-.PHONY: test test-unit test-integration test-doc test-sim test-long test-tools upgrade-test check-api check-packages lint-scripts
+.PHONY: test test-unit test-integration test-doc test-sim test-long test-tools test-clients upgrade-test check-api check-packages lint-scripts
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
 
@@ -79,6 +79,13 @@ test-tools: build ## Run the tests that need other tools: Python, Node.js, Prome
 	PATH='$(TOOLS)/bin:$(TOOLS)/venv/bin:$(TOOLS)/node_modules/.bin':"$$PATH":/usr/sbin \
 		NODE_PATH='$(TOOLS)/node_modules' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
 		$(CARGO) test $(RELEASE) --test tools -- --ignored
+
+test-clients: build ## Lint and pack the Python and TypeScript clients, and test the packages against three nodes
+	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
+	for language in python typescript; do \
+		client/$$language/check.sh lint '$(TOOLS)'/client-$$language && \
+		client/$$language/check.sh test '$(TOOLS)'/client-$$language '$(abspath $(TARGET_DIR))/release' || exit; \
+	done
 
 upgrade-test: build ## Roll three nodes from the commit FROM to this build, back and forward again, under load
 	$(PROFILE_ENV) scripts/build-base.sh '$(FROM)' '$(abspath $(TARGET_DIR))' release

@@ -19,6 +19,8 @@ while IFS= read -r -d '' file; do
     IFS= read -r -n 100 first <"$file" || true
     if [[ $file == *.sh || $first == '#!'*sh || $first == '#!'*'sh '* ]]; then
         shell+=("$file")
+    elif [[ $file == client/python/* ]]; then
+        continue # `make test-clients` lints it, with its dependencies.
     elif [[ $file == *.py || $first == '#!'*python* ]]; then
         python+=("$file")
     fi
