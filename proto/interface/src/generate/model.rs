@@ -1,0 +1,204 @@
+//! An interface as the printers need it: each record and union has a name, and each cycle is legal.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::names::{Scope, pascal};
+use super::types::{Composite, Member, Reader, Type, docs};
+use crate::{Interface, Kind, Method};
+
+/// The errors that the SDK gives for any object.
+const COMMON_ERRORS: [(&str, &str); 2] = [
+    ("invalid_argument", "An argument is wrong, missing or unknown."),
+    ("unknown_method", "The running version has no such method."),
+];
+
+pub(super) struct Model {
+    /// The name of the object's type.
+    pub(super) name: String,
+    pub(super) docs: String,
+    pub(super) definitions: Vec<Member>,
+    pub(super) functions: Vec<Function>,
+    pub(super) events: Type,
+    /// The documentation of each error, by name.
+    pub(super) errors: BTreeMap<String, String>,
+    /// The names of all types.
+    pub(super) scope: Scope,
+}
+
+pub(super) struct Function {
+    pub(super) name: String,
+    pub(super) docs: String,
+    pub(super) is_query: bool,
+    pub(super) arguments: Vec<Member>,
+    pub(super) result: Type,
+}
+
+/// The references that [`Model::reaches`] follows.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+pub(super) enum Through {
+    /// Those that add no level to the JSON.
+    Alternatives,
+    /// Also those of records and tuples, which Rust stores inline.
+    Fields,
+    /// Also those of lists and maps.
+    All,
+}
+
+impl Model {
+    /// `reserved` has the names that the stub needs for itself.
+    pub(super) fn new(interface: &Interface, reserved: &str) -> Self {
+        let (mut reader, mut scope) = (Reader::new(&interface.definitions), Scope::new(reserved));
+        let name = scope.claim(&pascal(&interface.name));
+        let definitions = interface.definitions.iter();
+        let definitions =
+            definitions.map(|(name, schema)| reader.member(&scope.claim(&pascal(name)), schema));
+        let refusals = interface.public_methods().flat_map(|method| &method.errors);
+        let refusals = refusals.map(|error| (&*error.name, &*error.description));
+        let errors = COMMON_ERRORS.into_iter().chain(refusals);
+        let mut model = Self {
+            name,
+            docs: docs(&interface.description),
+            definitions: definitions.collect(),
+            functions: interface.public_methods().map(|it| function(it, &mut reader)).collect(),
+            events: interface.events.as_ref().map_or(Type::Any, |schema| reader.read(schema)),
+            errors: errors.map(|(name, about)| (name.to_owned(), docs(about))).collect(),
+            scope,
+        };
+        for index in 0..model.definitions.len() {
+            if model.reaches(&model.definitions[index].ty, index, Through::Alternatives) {
+                model.definitions[index].ty = Type::Any;
+            }
+        }
+        model.name_types();
+        model
+    }
+
+    /// Whether a type contains the definition `target`.
+    pub(super) fn reaches(&self, ty: &Type, target: usize, through: Through) -> bool {
+        let (mut waiting, mut seen) = (vec![ty], BTreeSet::new());
+        while let Some(ty) = waiting.pop() {
+            match ty {
+                Type::Named(index) if *index == target => return true,
+                Type::Named(index) if seen.insert(index) => {
+                    waiting.push(&self.definitions[*index].ty)
+                }
+                Type::Optional(inner) => waiting.push(inner),
+                Type::Union(union) => waiting.extend(union.members.iter().map(|it| &it.ty)),
+                _ if through == Through::Alternatives => {}
+                Type::Record(record) => waiting.extend(record.members.iter().map(|it| &it.ty)),
+                Type::Tuple(items) => waiting.extend(items),
+                Type::List(inner) | Type::Map(inner) if through == Through::All => {
+                    waiting.push(inner)
+                }
+                _ => {}
+            }
+        }
+        false
+    }
+
+    fn name_types(&mut self) {
+        let names = Vec::from_iter(self.definitions.iter().map(|it| it.name.clone()));
+        let mut namer = Namer { scope: &mut self.scope, definitions: &names };
+        for Member { name, docs, ty, .. } in &mut self.definitions {
+            if let Type::Record(own) | Type::Union(own) = ty {
+                (own.name, own.docs) = (name.clone(), docs.clone());
+            }
+            namer.name(ty, &format!("{name} value"));
+        }
+        for function in &mut self.functions {
+            for argument in &mut function.arguments {
+                namer.name(&mut argument.ty, &format!("{} {}", function.name, argument.name));
+            }
+            namer.name(&mut function.result, &format!("{} result", function.name));
+        }
+        namer.name(&mut self.events, "event");
+    }
+}
+
+fn function<'a>(method: &'a Method, reader: &mut Reader<'a>) -> Function {
+    let arguments = method.arguments.iter().map(|argument| {
+        let ty = reader.read(&argument.schema);
+        let ty = if argument.required { ty } else { ty.or_null() };
+        Member { is_required: argument.required, ..Member::new(&argument.name, String::new(), ty) }
+    });
+    let mut about = method.description.trim().to_owned();
+    if !method.errors.is_empty() {
+        let names = method.errors.iter().map(|error| format!("`{}`", error.name));
+        about += &format!("\n\nErrors: {}.", super::joined(names, ", "));
+    }
+    Function {
+        name: method.name.clone(),
+        docs: docs(&about),
+        is_query: method.kind == Kind::Query,
+        arguments: arguments.collect(),
+        result: reader.read(&method.result),
+    }
+}
+
+/// The field that tells all records of a union apart, as with serde's `tag`.
+pub(super) fn tag_of(union: &Composite) -> Option<&str> {
+    let records = || union.members.iter().filter(|variant| !variant.ty.fields().is_empty());
+    let constants = records().next()?.ty.fields().iter().filter(|it| it.constant().is_some());
+    constants.map(|field| &*field.name).find(|name| {
+        let mut seen = BTreeSet::new();
+        records().all(|variant| variant.ty.tag(name).is_some_and(|value| seen.insert(value)))
+    })
+}
+
+/// Names the records, unions and variants that have no name after their place.
+struct Namer<'a> {
+    scope: &'a mut Scope,
+    definitions: &'a [String],
+}
+
+impl Namer<'_> {
+    fn name(&mut self, ty: &mut Type, place: &str) {
+        if let Type::Record(own) | Type::Union(own) = ty
+            && own.name.is_empty()
+        {
+            own.name = self.scope.claim(&pascal(place));
+        }
+        match ty {
+            Type::Optional(inner) | Type::List(inner) | Type::Map(inner) => self.name(inner, place),
+            Type::Tuple(items) => items.iter_mut().for_each(|item| self.name(item, place)),
+            Type::Record(record) => {
+                for field in &mut record.members {
+                    let is_variant = record.name.ends_with(&pascal(&field.name));
+                    let last = if is_variant { "value" } else { &field.name };
+                    self.name(&mut field.ty, &format!("{} {last}", record.name));
+                }
+            }
+            Type::Union(union) => {
+                let tag = tag_of(union).map(str::to_owned);
+                for variant in &mut union.members {
+                    variant.name = self.label(&variant.ty, tag.as_deref()).to_owned();
+                    if let Type::Record(record) = &mut variant.ty {
+                        record.docs.clone_from(&variant.docs);
+                    }
+                    self.name(&mut variant.ty, &format!("{} {}", union.name, variant.name));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// The name of a variant: that on the wire, if it has one.
+    fn label<'a>(&'a self, ty: &'a Type, tag: Option<&str>) -> &'a str {
+        match ty {
+            Type::Constant(text) => text,
+            Type::Named(index) => &self.definitions[*index],
+            Type::Record(record) => match (tag.and_then(|tag| ty.tag(tag)), &record.members[..]) {
+                (Some(value), _) => value,
+                (None, [only]) => &only.name,
+                (None, _) => "fields",
+            },
+            Type::Null => "null",
+            Type::Bool => "bool",
+            Type::Integer { .. } => "integer",
+            Type::Float => "float",
+            Type::Text | Type::Uuid | Type::Time => "text",
+            Type::List(_) | Type::Tuple(_) => "list",
+            _ => "map",
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The Rust stub of the awkward types, against a stand-in for the client that returns each argument.
+
+#![deny(warnings)]
+
+extern crate self as raft_kv_client;
+
+#[path = "stubs/awkward.rs"]
+mod awkward;
+
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use serde_json::{Value, from_value, json, to_value};
+
+use awkward::{Adjacent, ErrorName, External, Internal, Untagged};
+pub use stand_in::*;
+
+fn now<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(value) => value,
+        Poll::Pending => panic!("the stand-in never waits"),
+    }
+}
+
+#[test]
+fn every_sample_passes_through_its_type_unchanged() {
+    let mut samples: Value = serde_json::from_str(include_str!("stubs/samples.json")).unwrap();
+    let object = awkward::Objects::new(&RaftKVClient).at("key");
+    macro_rules! check {
+        ($($method:ident: $type:ty),*) => {$(
+            let values = samples.as_object_mut().unwrap().remove(stringify!($method)).unwrap();
+            for sample in values.as_array().unwrap() {
+                let value: $type = from_value(sample.clone()).unwrap();
+                assert_eq!(&to_value(now(object.$method(&value)).unwrap()).unwrap(), sample);
+            }
+        )*};
+    }
+    check!(colour: _, external: _, internal: _, adjacent: _, untagged: _, mixed: _, tree: _);
+    check!(forest: _, flat: _, open: _, error: _, promise: _, objects: _, list: Vec<_>);
+    assert_eq!(samples, json!({}));
+}
+
+#[test]
+fn enums_have_their_variants() {
+    assert_eq!(json!(External::Pair(1, "a".into())), json!({ "Pair": [1, "a"] }));
+    assert_eq!(
+        json!(Internal::New { x: 0.5, id: None }),
+        json!({ "type": "New", "x": 0.5, "id": null })
+    );
+    assert_eq!(json!(Adjacent::Unit), json!({ "t": "Unit" }));
+    assert_eq!(json!(Untagged::Integer(7)), json!(7));
+}
+
+#[test]
+fn renamed_arguments_and_errors_keep_their_names_on_the_wire() {
+    let object = awkward::Objects::new(&RaftKVClient).at("key");
+    let error = now(object.then("a", "b", "c", "d", None, None)).unwrap_err();
+    let sent = r#"then {"self":"a","stale":"b","from":"c","type":"d","_call":null,"str":null}"#;
+    assert_eq!((error.name(), error.to_string()), (Some(ErrorName::Self_), sent.to_owned()));
+}
+
+#[test]
+fn watch_goes_on_after_an_unknown_event_and_its_token_skips_none() {
+    let mut watch = now(awkward::Objects::new(&RaftKVClient).watch_all()).unwrap();
+    assert!(matches!(now(watch.next()), Err(awkward::Error::Json(_))));
+    assert_eq!(watch.token(), "before");
+    assert_eq!(now(watch.next()).unwrap(), ("key".to_owned(), Some(vec![External::Unit])));
+    assert_eq!(watch.token(), "after");
+}
+
+mod stand_in {
+    #[derive(Clone)]
+    pub struct RaftKVClient;
+    #[derive(Clone)]
+    pub struct Objects;
+    pub struct WatchOptions;
+    pub struct Watch(&'static str);
+
+    #[derive(Debug)]
+    pub struct Error {
+        pub name: &'static str,
+        message: String,
+    }
+    pub struct Event {
+        pub key: Vec<u8>,
+        pub value: Vec<u8>,
+    }
+
+    impl RaftKVClient {
+        pub fn objects(&self) -> Objects {
+            Objects
+        }
+
+        pub async fn watch_with(&self, _: WatchOptions) -> Result<Watch, Error> {
+            Ok(Watch("before"))
+        }
+    }
+
+    impl Objects {
+        pub async fn call(&self, _: &str, method: &str, arguments: &str) -> Result<Vec<u8>, Error> {
+            Err(Error { name: "self", message: format!("{method} {arguments}") })
+        }
+
+        pub async fn query(&self, _: &str, _: &str, arguments: &str) -> Result<Vec<u8>, Error> {
+            Ok(arguments[r#"{"value":"#.len()..arguments.len() - 1].into())
+        }
+    }
+
+    impl WatchOptions {
+        pub fn topic(_: String) -> Self {
+            Self
+        }
+
+        pub fn topic_prefix(_: String) -> Self {
+            Self
+        }
+
+        pub fn routing_key(self, _: String) -> Self {
+            self
+        }
+    }
+
+    impl Watch {
+        pub async fn next(&mut self) -> Result<Vec<Event>, Error> {
+            self.0 = "after";
+            let event = |data: &str| Event { key: "key".into(), value: data.into() };
+            Ok(vec![event(r#"["Unknown"]"#), event(r#"["Unit"]"#)])
+        }
+
+        pub fn token(&self) -> &str {
+            self.0
+        }
+    }
+
+    impl Error {
+        pub fn object_error(&self) -> Option<&Self> {
+            Some(self)
+        }
+    }
+
+    impl std::fmt::Display for Error {
+        fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            formatter.write_str(&self.message)
+        }
+    }
+}

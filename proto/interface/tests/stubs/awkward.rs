@@ -1,0 +1,500 @@
+// Written by `raft-kv-plugin generate`. Generate it again instead of editing it.
+
+#[allow(unused_imports)]
+pub use self::stub::*;
+
+#[rustfmt::skip]
+#[allow(dead_code, missing_docs, nonstandard_style, clippy::all, clippy::pedantic, rustdoc::all)]
+mod stub {
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    #[serde(tag = "t")]
+    pub enum Adjacent {
+        Unit,
+        New {
+            c: String,
+        },
+        Pair {
+            c: (i8, bool),
+        },
+    }
+
+    pub type Alias = Untagged;
+
+    pub type AsyncWatch = String;
+
+    pub type Circle = serde_json::Value;
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub enum Colour {
+        #[serde(rename = "dark-red")]
+        DarkRed,
+        #[serde(rename = "Self")]
+        Self_,
+        #[serde(rename = "1 \"st\"")]
+        N1St,
+    }
+
+    /// Collides with a name of the stubs.
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub struct Error_ {
+        #[serde(rename = "__proto__")]
+        pub proto: String,
+        #[serde(rename = "a-b")]
+        pub a_b: i128,
+        #[serde(rename = "a_b")]
+        pub a_b_: (u8,),
+        #[serde(rename = "fn")]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub fn_: Option<bool>,
+        /// type: ignore
+        /// A keyword.
+        pub from: String,
+        pub list: Vec<u8>,
+        pub self_: u8,
+    }
+
+    pub type ErrorName_ = i64;
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub enum External {
+        /// Nothing.
+        Unit,
+        New(String),
+        Pair(u8, String),
+        Fields {
+            at: String,
+        },
+        Again(Box<External>),
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    #[serde(tag = "t")]
+    pub enum Flat {
+        Unit {
+            id: u32,
+        },
+        New {
+            c: String,
+            id: u32,
+        },
+        Pair {
+            c: (i8, bool),
+            id: u32,
+        },
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    #[serde(transparent)]
+    pub struct Forest(pub Vec<Forest>);
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub struct GrößeU6f22 {
+        #[serde(rename = "")]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub n: Option<bool>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub größe: Option<f64>,
+        #[serde(rename = "漢")]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub u6f22: Option<serde_json::Value>,
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    #[serde(tag = "type")]
+    pub enum Internal {
+        Unit,
+        Fields {
+            type_: u64,
+        },
+        New {
+            id: Option<String>,
+            x: f64,
+        },
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub enum Mixed {
+        Known,
+        #[serde(untagged)]
+        Integer(u32),
+    }
+
+    pub type None_ = ();
+
+    pub type Objects_ = Option<String>;
+
+    pub type Open = std::collections::BTreeMap<String, serde_json::Value>;
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub struct Point {
+        pub id: Option<String>,
+        pub x: f64,
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub struct PromiseByColour {
+        #[serde(rename = "1 \"st\"")]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub n1_st: Option<u8>,
+        #[serde(rename = "Self")]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub self_: Option<u8>,
+        #[serde(rename = "dark-red")]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub dark_red: Option<u8>,
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub struct Promise {
+        pub any: serde_json::Value,
+        pub by_colour: PromiseByColour,
+        pub by_number: std::collections::BTreeMap<String, String>,
+        pub fixed: Vec<f64>,
+        pub unit: (),
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub enum ResultOfUint8OrString {
+        Ok(u8),
+        Err(String),
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    #[serde(tag = "t")]
+    pub enum TagOrPair {
+        #[serde(rename = "a")]
+        A,
+        #[serde(untagged)]
+        List((serde_json::Value, serde_json::Value)),
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub struct Tree {
+        pub at: Option<String>,
+        pub children: Vec<Tree>,
+        /// Ends */ with a "quote"
+        pub next: Option<Box<Tree>>,
+    }
+
+    pub type Unknown = serde_json::Value;
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    #[serde(untagged)]
+    pub enum Untagged {
+        Null(()),
+        Integer(i64),
+        V {
+            v: String,
+        },
+        V_ {
+            v: u32,
+        },
+        List(Vec<Untagged>),
+    }
+
+    pub type Self_ = Vec<Alias>;
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub enum InlineValueKind {
+        #[serde(rename = "a")]
+        A,
+        #[serde(rename = "b")]
+        B,
+        #[serde(untagged)]
+        Null(()),
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub struct InlineValue {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub circle: Option<Circle>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub kind: Option<InlineValueKind>,
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    #[serde(untagged)]
+    pub enum InlineResult {
+        Integer(i64),
+        Text(String),
+    }
+
+    /// Ends */ comments, """strings""" and ''' lines    \N
+    /// @ts-expect-error
+    ///
+    /// ```text
+    /// not code
+    /// ```
+    ///
+    /// indented "\
+    #[derive(Clone)]
+    pub struct Watch_ {
+        target: _Target,
+    }
+
+    impl Watch_ {
+        pub async fn colour(&self, value: &Colour) -> Result<Colour, Error> {
+            self.target.query("colour", &[_member("value", &value)?]).await
+        }
+
+        pub async fn external(&self, value: &External) -> Result<External, Error> {
+            self.target.query("external", &[_member("value", &value)?]).await
+        }
+
+        pub async fn internal(&self, value: &Internal) -> Result<Internal, Error> {
+            self.target.query("internal", &[_member("value", &value)?]).await
+        }
+
+        pub async fn adjacent(&self, value: &Adjacent) -> Result<Adjacent, Error> {
+            self.target.query("adjacent", &[_member("value", &value)?]).await
+        }
+
+        pub async fn untagged(&self, value: &Untagged) -> Result<Untagged, Error> {
+            self.target.query("untagged", &[_member("value", &value)?]).await
+        }
+
+        pub async fn mixed(&self, value: &Mixed) -> Result<Mixed, Error> {
+            self.target.query("mixed", &[_member("value", &value)?]).await
+        }
+
+        pub async fn tree(&self, value: &Tree) -> Result<Tree, Error> {
+            self.target.query("tree", &[_member("value", &value)?]).await
+        }
+
+        pub async fn forest(&self, value: &Forest) -> Result<Forest, Error> {
+            self.target.query("forest", &[_member("value", &value)?]).await
+        }
+
+        pub async fn flat(&self, value: &Flat) -> Result<Flat, Error> {
+            self.target.query("flat", &[_member("value", &value)?]).await
+        }
+
+        pub async fn open(&self, value: &Open) -> Result<Open, Error> {
+            self.target.query("open", &[_member("value", &value)?]).await
+        }
+
+        pub async fn error(&self, value: &Error_) -> Result<Error_, Error> {
+            self.target.query("error", &[_member("value", &value)?]).await
+        }
+
+        pub async fn promise(&self, value: &Promise) -> Result<Promise, Error> {
+            self.target.query("promise", &[_member("value", &value)?]).await
+        }
+
+        pub async fn objects(&self, value: &Objects_) -> Result<Objects_, Error> {
+            self.target.query("objects", &[_member("value", &value)?]).await
+        }
+
+        pub async fn list(&self, value: &[(String, Option<ResultOfUint8OrString>)]) -> Result<Vec<(String, Option<ResultOfUint8OrString>)>, Error> {
+            self.target.query("list", &[_member("value", &value)?]).await
+        }
+
+        /// Ends */ comments, """strings""" and ''' lines    \N
+        /// @ts-expect-error
+        ///
+        /// ```text
+        /// not code
+        /// ```
+        ///
+        /// indented "\
+        ///
+        /// Errors: `self`, `name`, `taken`, `Taken`.
+        pub async fn then(&self, self_: &str, stale: &str, from: &str, type_: &str, call: Option<&None_>, str: Option<&str>) -> Result<serde_json::Value, Error> {
+            self.target.call("then", &[_member("self", &self_)?, _member("stale", &stale)?, _member("from", &from)?, _member("type", &type_)?, _member("_call", &call)?, _member("str", &str)?]).await
+        }
+
+        pub async fn call(&self) -> Result<(), Error> {
+            self.target.call("call", &[]).await
+        }
+
+        pub async fn key(&self) -> Result<(), Error> {
+            self.target.call("key", &[]).await
+        }
+
+        pub async fn show(&self) -> Result<(), Error> {
+            self.target.call("show", &[]).await
+        }
+
+        pub async fn watch(&self) -> Result<(), Error> {
+            self.target.call("watch", &[]).await
+        }
+
+        pub async fn delete(&self) -> Result<(), Error> {
+            self.target.call("delete", &[]).await
+        }
+
+        pub async fn new(&self) -> Result<(), Error> {
+            self.target.call("new", &[]).await
+        }
+
+        pub async fn import(&self) -> Result<(), Error> {
+            self.target.call("import", &[]).await
+        }
+
+        pub async fn clone(&self) -> Result<(), Error> {
+            self.target.call("clone", &[]).await
+        }
+
+        pub async fn init(&self) -> Result<(), Error> {
+            self.target.call("__init__", &[]).await
+        }
+
+        pub async fn to_json(&self) -> Result<(), Error> {
+            self.target.call("toJSON", &[]).await
+        }
+
+        pub async fn inline(&self, value: Option<&InlineValue>) -> Result<Vec<InlineResult>, Error> {
+            self.target.call("inline", &[_member("value", &value)?]).await
+        }
+    }
+
+    /// The errors that the methods declare.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum ErrorName {
+        /// */ """
+        Taken,
+        /// An argument is wrong, missing or unknown.
+        InvalidArgument,
+        /// */ """
+        Name,
+        /// */ """
+        Self_,
+        /// */ """
+        Taken_,
+        /// The running version has no such method.
+        UnknownMethod,
+    }
+
+    impl ErrorName {
+        fn parse(name: &str) -> Option<Self> {
+            match name {
+                "Taken" => Some(Self::Taken),
+                "invalid_argument" => Some(Self::InvalidArgument),
+                "name" => Some(Self::Name),
+                "self" => Some(Self::Self_),
+                "taken" => Some(Self::Taken_),
+                "unknown_method" => Some(Self::UnknownMethod),
+                _ => None,
+            }
+        }
+    }
+
+    /// Why a call or a watch failed.
+    #[derive(Debug)]
+    pub enum Error {
+        /// The cluster did not serve the call, or the method refused it.
+        Client(raft_kv_client::Error),
+        /// A value does not fit its type here. If it is a result, the call has taken effect.
+        Json(serde_json::Error),
+    }
+
+    impl Error {
+        /// The declared error with which the method refused the call.
+        pub fn name(&self) -> Option<ErrorName> {
+            let Self::Client(error) = self else { return None };
+            ErrorName::parse(error.object_error()?.name)
+        }
+    }
+
+    impl std::fmt::Display for Error {
+        fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            match self {
+                Self::Client(error) => write!(formatter, "{error}"),
+                Self::Json(error) => write!(formatter, "a value does not fit the generated stub: {error}"),
+            }
+        }
+    }
+
+    impl std::error::Error for Error {}
+
+    /// The objects of a keyspace.
+    #[derive(Clone)]
+    pub struct Objects {
+        client: raft_kv_client::RaftKVClient,
+    }
+
+    impl Objects {
+        /// The objects of the client's keyspace.
+        pub fn new(client: &raft_kv_client::RaftKVClient) -> Self {
+            Self { client: client.clone() }
+        }
+
+        /// One object, which need not exist.
+        pub fn at(&self, key: impl Into<String>) -> Watch_ {
+            Watch_ { target: _Target { objects: self.untyped(), key: key.into() } }
+        }
+
+        /// The same objects without types, to list their keys.
+        pub fn untyped(&self) -> raft_kv_client::Objects {
+            self.client.objects()
+        }
+
+        /// Watches the events of one object.
+        pub async fn watch(&self, key: &str) -> Result<Watch, Error> {
+            let options = raft_kv_client::WatchOptions::topic(key.to_owned());
+            self.watch_with(options.routing_key(key.to_owned())).await
+        }
+
+        /// Watches the events of all objects.
+        pub async fn watch_all(&self) -> Result<Watch, Error> {
+            self.watch_with(raft_kv_client::WatchOptions::topic_prefix(String::new())).await
+        }
+
+        /// Watches with options, such as a token to resume from. An event's topic is its object's key.
+        pub async fn watch_with(&self, options: raft_kv_client::WatchOptions) -> Result<Watch, Error> {
+            let watch = self.client.watch_with(options).await.map_err(Error::Client)?;
+            Ok(Watch { watch, unread: Vec::new(), before: String::new() })
+        }
+    }
+
+    /// The events of objects, in order for each object.
+    pub struct Watch {
+        watch: raft_kv_client::Watch,
+        /// The rest of a batch, in reverse.
+        unread: Vec<raft_kv_client::Event>,
+        before: String,
+    }
+
+    impl Watch {
+        /// Waits for an event, and returns it after its object's key. It is cancel-safe, and the watch goes
+        /// on after [`Error::Json`].
+        pub async fn next(&mut self) -> Result<(String, Option<Vec<External>>), Error> {
+            loop {
+                if let Some(event) = self.unread.pop() {
+                    let data = serde_json::from_slice(&event.value).map_err(Error::Json)?;
+                    return Ok((String::from_utf8_lossy(&event.key).into_owned(), data));
+                }
+                self.before = self.watch.token().to_owned();
+                self.unread = self.watch.next().await.map_err(Error::Client)?;
+                self.unread.reverse();
+            }
+        }
+
+        /// A position from which to resume. It may be before the last events, but skips none.
+        pub fn token(&self) -> &str {
+            if self.unread.is_empty() { self.watch.token() } else { &self.before }
+        }
+    }
+
+    #[derive(Clone)]
+    struct _Target {
+        objects: raft_kv_client::Objects,
+        key: String,
+    }
+
+    impl _Target {
+        async fn call<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> Result<_T, Error> {
+            let result = self.objects.call(&self.key, method, &format!("{{{}}}", members.join(","))).await;
+            serde_json::from_slice(&result.map_err(Error::Client)?).map_err(Error::Json)
+        }
+
+        async fn query<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> Result<_T, Error> {
+            let result = self.objects.query(&self.key, method, &format!("{{{}}}", members.join(","))).await;
+            serde_json::from_slice(&result.map_err(Error::Client)?).map_err(Error::Json)
+        }
+    }
+
+    fn _member(name: &str, value: &impl serde::Serialize) -> Result<String, Error> {
+        Ok(format!("\"{name}\":{}", serde_json::to_string(value).map_err(Error::Json)?))
+    }
+}

@@ -1,0 +1,223 @@
+// Written by `raft-kv-plugin generate`. Generate it again instead of editing it.
+
+#[allow(unused_imports)]
+pub use self::stub::*;
+
+#[rustfmt::skip]
+#[allow(dead_code, missing_docs, nonstandard_style, clippy::all, clippy::pedantic, rustdoc::all)]
+mod stub {
+    /// What watchers of a show see.
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    #[serde(tag = "type")]
+    pub enum Change {
+        #[serde(rename = "held")]
+        Held {
+            seat: String,
+            until: String,
+        },
+        #[serde(rename = "sold")]
+        Sold {
+            seat: String,
+        },
+        #[serde(rename = "released")]
+        Released {
+            seat: String,
+        },
+    }
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    pub struct Seat {
+        pub is_sold: bool,
+        pub token: String,
+        pub who: String,
+    }
+
+    /// One show.
+    #[derive(Clone)]
+    pub struct Show {
+        target: _Target,
+    }
+
+    impl Show {
+        /// Holds a seat for `seconds`, 300 by default, and returns the token that confirms it.
+        ///
+        /// Errors: `taken`, `not_held`, `wrong_token`.
+        pub async fn hold(&self, seat: &str, who: &str, seconds: Option<u32>) -> Result<String, Error> {
+            self.target.call("hold", &[_member("seat", &seat)?, _member("who", &who)?, _member("seconds", &seconds)?]).await
+        }
+
+        /// Buys a held seat.
+        ///
+        /// Errors: `taken`, `not_held`, `wrong_token`.
+        pub async fn confirm(&self, seat: &str, token: &str) -> Result<(), Error> {
+            self.target.call("confirm", &[_member("seat", &seat)?, _member("token", &token)?]).await
+        }
+
+        /// The seats that are held or sold, in order.
+        pub async fn taken(&self) -> Result<Vec<String>, Error> {
+            self.target.query("taken", &[]).await
+        }
+
+        /// The guest who holds a seat, or has bought it.
+        pub async fn guest(&self, seat: &str) -> Result<Option<String>, Error> {
+            self.target.query("guest", &[_member("seat", &seat)?]).await
+        }
+
+        /// The number of seats that are sold.
+        pub async fn sold(&self) -> Result<u32, Error> {
+            self.target.query("sold", &[]).await
+        }
+
+        /// Removes the show with all its bookings.
+        pub async fn cancel(&self) -> Result<(), Error> {
+            self.target.call("cancel", &[]).await
+        }
+    }
+
+    /// The errors that the methods declare.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum ErrorName {
+        /// An argument is wrong, missing or unknown.
+        InvalidArgument,
+        /// The hold has timed out, or never existed.
+        NotHeld,
+        /// Another guest holds the seat, or has bought it.
+        Taken,
+        /// The running version has no such method.
+        UnknownMethod,
+        /// The token is not that of the hold.
+        WrongToken,
+    }
+
+    impl ErrorName {
+        fn parse(name: &str) -> Option<Self> {
+            match name {
+                "invalid_argument" => Some(Self::InvalidArgument),
+                "not_held" => Some(Self::NotHeld),
+                "taken" => Some(Self::Taken),
+                "unknown_method" => Some(Self::UnknownMethod),
+                "wrong_token" => Some(Self::WrongToken),
+                _ => None,
+            }
+        }
+    }
+
+    /// Why a call or a watch failed.
+    #[derive(Debug)]
+    pub enum Error {
+        /// The cluster did not serve the call, or the method refused it.
+        Client(raft_kv_client::Error),
+        /// A value does not fit its type here. If it is a result, the call has taken effect.
+        Json(serde_json::Error),
+    }
+
+    impl Error {
+        /// The declared error with which the method refused the call.
+        pub fn name(&self) -> Option<ErrorName> {
+            let Self::Client(error) = self else { return None };
+            ErrorName::parse(error.object_error()?.name)
+        }
+    }
+
+    impl std::fmt::Display for Error {
+        fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            match self {
+                Self::Client(error) => write!(formatter, "{error}"),
+                Self::Json(error) => write!(formatter, "a value does not fit the generated stub: {error}"),
+            }
+        }
+    }
+
+    impl std::error::Error for Error {}
+
+    /// The objects of a keyspace.
+    #[derive(Clone)]
+    pub struct Objects {
+        client: raft_kv_client::RaftKVClient,
+    }
+
+    impl Objects {
+        /// The objects of the client's keyspace.
+        pub fn new(client: &raft_kv_client::RaftKVClient) -> Self {
+            Self { client: client.clone() }
+        }
+
+        /// One object, which need not exist.
+        pub fn at(&self, key: impl Into<String>) -> Show {
+            Show { target: _Target { objects: self.untyped(), key: key.into() } }
+        }
+
+        /// The same objects without types, to list their keys.
+        pub fn untyped(&self) -> raft_kv_client::Objects {
+            self.client.objects()
+        }
+
+        /// Watches the events of one object.
+        pub async fn watch(&self, key: &str) -> Result<Watch, Error> {
+            let options = raft_kv_client::WatchOptions::topic(key.to_owned());
+            self.watch_with(options.routing_key(key.to_owned())).await
+        }
+
+        /// Watches the events of all objects.
+        pub async fn watch_all(&self) -> Result<Watch, Error> {
+            self.watch_with(raft_kv_client::WatchOptions::topic_prefix(String::new())).await
+        }
+
+        /// Watches with options, such as a token to resume from. An event's topic is its object's key.
+        pub async fn watch_with(&self, options: raft_kv_client::WatchOptions) -> Result<Watch, Error> {
+            let watch = self.client.watch_with(options).await.map_err(Error::Client)?;
+            Ok(Watch { watch, unread: Vec::new(), before: String::new() })
+        }
+    }
+
+    /// The events of objects, in order for each object.
+    pub struct Watch {
+        watch: raft_kv_client::Watch,
+        /// The rest of a batch, in reverse.
+        unread: Vec<raft_kv_client::Event>,
+        before: String,
+    }
+
+    impl Watch {
+        /// Waits for an event, and returns it after its object's key. It is cancel-safe, and the watch goes
+        /// on after [`Error::Json`].
+        pub async fn next(&mut self) -> Result<(String, Change), Error> {
+            loop {
+                if let Some(event) = self.unread.pop() {
+                    let data = serde_json::from_slice(&event.value).map_err(Error::Json)?;
+                    return Ok((String::from_utf8_lossy(&event.key).into_owned(), data));
+                }
+                self.before = self.watch.token().to_owned();
+                self.unread = self.watch.next().await.map_err(Error::Client)?;
+                self.unread.reverse();
+            }
+        }
+
+        /// A position from which to resume. It may be before the last events, but skips none.
+        pub fn token(&self) -> &str {
+            if self.unread.is_empty() { self.watch.token() } else { &self.before }
+        }
+    }
+
+    #[derive(Clone)]
+    struct _Target {
+        objects: raft_kv_client::Objects,
+        key: String,
+    }
+
+    impl _Target {
+        async fn call<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> Result<_T, Error> {
+            let result = self.objects.call(&self.key, method, &format!("{{{}}}", members.join(","))).await;
+            serde_json::from_slice(&result.map_err(Error::Client)?).map_err(Error::Json)
+        }
+
+        async fn query<_T: serde::de::DeserializeOwned>(&self, method: &str, members: &[String]) -> Result<_T, Error> {
+            let result = self.objects.query(&self.key, method, &format!("{{{}}}", members.join(","))).await;
+            serde_json::from_slice(&result.map_err(Error::Client)?).map_err(Error::Json)
+        }
+    }
+
+    fn _member(name: &str, value: &impl serde::Serialize) -> Result<String, Error> {
+        Ok(format!("\"{name}\":{}", serde_json::to_string(value).map_err(Error::Json)?))
+    }
+}
