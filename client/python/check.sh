@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Lints the Python client, or tests its wheel against real nodes. Writes only to the folder WORK.
+# Lints the Python client, or tests its wheel against real nodes. Writes to the folder WORK, and builds
+# plugins/seats unless PROGRAMS has a seats.wasm.
 #
 # Usage: check.sh lint WORK
-#        check.sh test WORK PROGRAMS    PROGRAMS is the folder of raft-kv and raft-kv-client
+#        check.sh test WORK PROGRAMS    PROGRAMS is the folder of raft-kv, raft-kv-client and raft-kv-plugin
 set -euo pipefail
 
 case "${1-} $#" in
@@ -26,10 +27,20 @@ if [[ $1 == lint ]]; then
     "$tools/ruff" format --no-cache --check src tests
     "$tools/mypy" --cache-dir "$work/mypy" src
 else
-    "$tools/pip" "${install[@]}" flit_core
+    "$tools/pip" "${install[@]}" flit_core mypy
     rm -rf "$work/dist"
     "$tools/pip" wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work/dist" .
     python3 -m venv --clear --without-pip "$work/env"
     "$tools/pip" --python "$work/env" "${install[@]}" "$work"/dist/*.whl pytest pytest-timeout
-    RAFTKV_PROGRAMS=$programs "$work/env/bin/pytest" -q -p no:cacheprovider --basetemp "$work/tmp" tests
+    seats=$programs/seats.wasm
+    [[ -f $seats ]] || {
+        "$programs/raft-kv-plugin" build ../../plugins/seats
+        seats=$(realpath -e ../../plugins/seats/target/raft-kv-plugin-seats.wasm)
+    }
+    mkdir -p "$work/stubs"
+    cp ../../proto/interface/tests/stubs/{awkward.py,samples.json} tests/typed.py "$work/stubs"
+    "$programs/raft-kv-plugin" generate "$seats" --lang python --out "$work/stubs/seats.py"
+    "$tools/mypy" --strict --cache-dir "$work/mypy" --python-executable "$work/env/bin/python" "$work/stubs"
+    PYTHONPATH=$work/stubs RAFTKV_SEATS=$seats RAFTKV_PROGRAMS=$programs \
+        "$work/env/bin/pytest" -q -p no:cacheprovider --basetemp "$work/tmp" tests
 fi

@@ -1,9 +1,11 @@
-from contextlib import ExitStack
+import os
+import shutil
+from contextlib import ExitStack, suppress
 
 import pytest
 from harness import PATIENCE, Cluster, Proxy, cli, reserve
 
-from raftkv import Client, Tls
+from raftkv import Client, NotFound, Tls
 
 
 def await_nodes(cluster):
@@ -12,20 +14,34 @@ def await_nodes(cluster):
             db.get("ready")
 
 
+def await_shows(cluster):
+    """Each node learns of a keyspace by itself."""
+    for endpoint in cluster.endpoints:
+        with Client(endpoint, timeout=PATIENCE) as db:
+            while True:
+                with suppress(NotFound):
+                    db.objects("shows")["ready"].sold()
+                    break
+
+
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("cluster"), 3) as cluster:
         cluster.start()
         await_nodes(cluster)
         cluster.admin("keyspace create locks --plugin lock")
+        shutil.copy(os.environ["RAFTKV_SEATS"], cluster.folder / "seats.wasm")
+        cluster.admin("plugin upload seats.wasm")
+        cluster.admin("keyspace create shows --plugin seats")
         cluster.admin("balancer off")
+        await_shows(cluster)
         yield cluster
 
 
 @pytest.fixture
 def leader(cluster):
-    """The first endpoint's node, made the leader of both shards. It is restarted if killed."""
-    for shard in "shard_0", "locks.0":
+    """The first endpoint's node, made the leader of all shards. It is restarted if killed."""
+    for shard in "shard_0", "locks.0", "shows.0":
         cluster.admin(f"shard transfer-leader {shard} node1")
     yield "node1"
     cluster.start()

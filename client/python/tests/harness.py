@@ -92,10 +92,14 @@ class Proxy(socketserver.ThreadingTCPServer):
         return seen
 
 
+def answer(status, body, kind="application/json"):
+    head = f"HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {len(body)}"
+    return f"{head}\r\ncontent-type: {kind}\r\n\r\n{body}".encode()
+
+
 def refusal(status, code):
     body = json.dumps({"error": {"code": code, "message": "injected"}}) if code else "<html>"
-    head = f"HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {len(body)}"
-    return f"{head}\r\n\r\n{body}".encode()
+    return answer(status, body)
 
 
 def take(watch, count):

@@ -1,7 +1,7 @@
 """Blocking and asyncio clients for RaftKV."""
 
 from ._batch import Batch
-from ._blocking import Client, Lock, Watch
+from ._blocking import Client, Lock, Object, Objects, ObjectWatch, Stub, Watch
 from ._client import AsyncClient
 from ._config import Tls
 from ._errors import (
@@ -13,6 +13,7 @@ from ._errors import (
     InvalidArgument,
     LockHeld,
     NotFound,
+    ObjectError,
     OutcomeUnknown,
     PermissionDenied,
     PluginError,
@@ -23,6 +24,7 @@ from ._errors import (
     VersionMismatch,
 )
 from ._lock import AsyncLock
+from ._objects import AsyncObject, AsyncObjects, AsyncObjectWatch, AsyncStub, ObjectEvent
 from ._values import Entry, Event, Waited
 from ._watch import AsyncWatch
 
@@ -30,6 +32,10 @@ __all__ = [
     "AnswerNotKept",
     "AsyncClient",
     "AsyncLock",
+    "AsyncObject",
+    "AsyncObjectWatch",
+    "AsyncObjects",
+    "AsyncStub",
     "AsyncWatch",
     "Batch",
     "Client",
@@ -43,10 +49,16 @@ __all__ = [
     "Lock",
     "LockHeld",
     "NotFound",
+    "Object",
+    "ObjectError",
+    "ObjectEvent",
+    "ObjectWatch",
+    "Objects",
     "OutcomeUnknown",
     "PermissionDenied",
     "PluginError",
     "ResourceExhausted",
+    "Stub",
     "Tls",
     "TlsError",
     "Unauthenticated",

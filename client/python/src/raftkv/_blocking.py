@@ -6,20 +6,24 @@ import functools
 import os
 import ssl
 import threading
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
 from ._client import AsyncClient
 from ._config import Tls
 from ._errors import Closed
 from ._lock import AsyncLock
-from ._values import Data, Entry, Event
+from ._objects import AsyncObjects, AsyncObjectWatch, Handle, ObjectEvent, Proxy
+from ._values import Data, Entry, Event, Json
 from ._watch import AsyncWatch
 
 P = ParamSpec("P")
 Inner = TypeVar("Inner")
 T = TypeVar("T")
 U = TypeVar("U")
+H = TypeVar("H", bound=Handle)
+S = TypeVar("S", bound=Handle)
+E = TypeVar("E")
 
 # By process id, because a thread does not survive a fork.
 _loops: dict[int, asyncio.AbstractEventLoop] = {}
@@ -116,6 +120,99 @@ class Lock(_Facade[AsyncLock]):
         self.release()
 
 
+class Object(Proxy[Any]):
+    """An object, each of whose attributes is a method that takes its arguments by name."""
+
+
+class Stub(Handle):
+    """The base of a generated class."""
+
+    def _call(self, typed: Callable[..., T], method: str, arguments: Json) -> T:
+        result: T = self._restore(typed, self._send(method, arguments))
+        return result
+
+
+class ObjectWatch(_Facade[AsyncObjectWatch[E]]):
+    """An iterator over the events of objects, for one reader. Any thread may close it."""
+
+    def next(self, timeout: float | None = None) -> ObjectEvent[E]:
+        """Waits for an event. Raises TimeoutError after `timeout` seconds, and loses nothing."""
+        return self._run(self._inner.next(timeout))
+
+    def close(self) -> None:
+        """Frees the connection, and ends an iteration that is waiting."""
+        self._run(self._inner.close())
+
+    @property
+    def token(self) -> str:
+        """A position for `resume`. It may be before the last events, but skips none."""
+        return self._inner.token
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> ObjectEvent[E]:
+        try:
+            return self._run(anext(self._inner))
+        except StopAsyncIteration:
+            raise StopIteration from None
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class Objects(Generic[H, E]):
+    """The objects of a keyspace. Its calls are those of `AsyncObjects`."""
+
+    def __init__(self, client: _Facade[Any], inner: AsyncObjects[H, E]) -> None:
+        self._client, self._inner = client, inner
+
+    def __getitem__(self, key: str) -> H:
+        return self._inner._handle(key, self.call)
+
+    def __iter__(self) -> Iterator[str]:
+        return self.keys()
+
+    def __contains__(self, key: str) -> bool:
+        return self.show(key, limit=1) is not None
+
+    def stale(self) -> "Objects[H, E]":
+        """Returns a view for queries, which any replica may answer with an earlier state."""
+        return Objects(self._client, self._inner.stale())
+
+    def typed(self, stub: type[S], events: object = Any) -> "Objects[S, Any]":
+        """Returns a view with the types of a generated module."""
+        return Objects(self._client, self._inner.typed(stub, events))
+
+    def call(self, key: str, method: str, arguments: Mapping[str, object] | None = None) -> Any:
+        """Calls a method by name, and returns its JSON result. A refusal raises ObjectError."""
+        return self._client._run(self._inner.call(key, method, arguments))
+
+    def keys(self, prefix: str = "", *, page_size: int = 1000) -> Iterator[str]:
+        """Yields the keys with a prefix in order, page by page."""
+        cursor: str | None = ""
+        while cursor is not None:
+            keys, cursor = self._client._run(self._inner._page(prefix, cursor, page_size))
+            yield from keys
+
+    def show(
+        self,
+        key: str,
+        *,
+        table: str | None = None,
+        cursor: str | None = None,
+        limit: int | None = None,
+    ) -> Json | None:
+        """Returns an object's fields and a page of each table, or None if it does not exist."""
+        return self._client._run(self._inner.show(key, table=table, cursor=cursor, limit=limit))
+
+    def watch(
+        self, key: str | None = None, *, prefix: str | None = None, resume: str | None = None
+    ) -> ObjectWatch[E]:
+        """Watches the events of one object, of those with a prefix, or of all."""
+        return ObjectWatch(self._client._run(self._inner.watch(key, prefix=prefix, resume=resume)))
+
+
 class Client(_Facade[AsyncClient]):
     """A blocking client that threads can share. Its arguments and calls are `AsyncClient`'s."""
 
@@ -148,6 +245,10 @@ class Client(_Facade[AsyncClient]):
         other = copy.copy(self)
         other._inner = self._inner.keyspace(name)
         return other
+
+    def objects(self, keyspace: str | None = None) -> Objects[Object, Any]:
+        """Returns the objects of a keyspace, by default of this client's."""
+        return Objects(self, self._inner.objects(keyspace).typed(Object))
 
     def scan(
         self, prefix: Data = b"", *, page_size: int = 1000, stale: bool = False

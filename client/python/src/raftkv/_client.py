@@ -5,7 +5,7 @@ import math
 import os
 import ssl
 from collections.abc import AsyncIterator, Iterable
-from typing import Self
+from typing import Any, Self
 
 import httpx
 
@@ -13,6 +13,7 @@ from ._batch import Batch, Result
 from ._config import Tls, keyspace_path
 from ._errors import InvalidArgument, NotFound
 from ._lock import AsyncLock, Remote
+from ._objects import AsyncObject, AsyncObjects
 from ._transport import Request, Transport
 from ._values import (
     I64,
@@ -58,6 +59,10 @@ class AsyncClient:
         other = copy.copy(self)
         other._root = keyspace_path(name)
         return other
+
+    def objects(self, keyspace: str | None = None) -> AsyncObjects[AsyncObject, Any]:
+        """Returns the objects of a keyspace, by default of this client's."""
+        return AsyncObjects(self if keyspace is None else self.keyspace(keyspace), AsyncObject)
 
     async def get(self, key: Data, *, stale: bool = False) -> bytes | None:
         """Returns the value, or None. With `stale`, a replica may answer with an earlier state."""

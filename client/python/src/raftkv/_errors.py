@@ -49,6 +49,14 @@ class PluginError(Error):
     plugin_code: int | None = None
 
 
+class ObjectError(PluginError):
+    """An object's method refused the call. `name` is for programs, and `status` is HTTP's."""
+
+    name: str
+    status: int
+    message: str
+
+
 class Compacted(Error):
     """The events after a watch's token are no longer kept: list and watch again."""
 
@@ -103,6 +111,7 @@ _BY_CODE: dict[str, type[Error]] = {
     "unknown_keyspace": NotFound,
     "version_mismatch": VersionMismatch,
     "plugin_error": PluginError,
+    "object_error": ObjectError,
     "compacted": Compacted,
     "answer_not_kept": AnswerNotKept,
     "resource_exhausted": ResourceExhausted,
@@ -127,6 +136,8 @@ def parse_error(body: bytes | str, status: int) -> Error:
     try:
         fields = json.loads(body)["error"]
         error = _BY_CODE.get(fields["code"], Error)(fields["message"], fields["code"])
+        if isinstance(error, ObjectError):
+            error.name, error.status, error.message = fields["name"], status, fields["message"]
     except MALFORMED:
         kind = Unavailable if status >= 500 or status in (408, 429) else Error
         return kind(f"the answer (HTTP {status}) is not from a RaftKV node", "bad_response")

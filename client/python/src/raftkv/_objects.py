@@ -1,0 +1,223 @@
+"""Objects: calls of their methods, their keys, their state and their events.
+
+Invariant: a handle has no public attribute of its own, and a method takes no option beside its
+arguments. So a plugin may use any name for either.
+"""
+
+import copy
+import functools
+import json
+import re
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar
+
+import httpx
+
+from ._errors import Closed, Error, InvalidArgument, ObjectError
+from ._json import Types, encode, hints
+from ._transport import Request
+from ._values import Event, Json, escaped, integer
+from ._watch import AsyncWatch
+
+if TYPE_CHECKING:
+    from ._client import AsyncClient
+
+T = TypeVar("T")
+E = TypeVar("E")
+H = TypeVar("H", bound="Handle")
+S = TypeVar("S", bound="Handle")
+
+PAGE_SIZES = range(1, 10_001)
+
+
+class Handle:
+    """Stands for one object, which need not exist."""
+
+    def __init__(self, key: str, call: Callable[[str, str, Json], Any]) -> None:
+        self.__key, self.__call = key, call
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.__key!r}>"
+
+    def _send(self, method: str, arguments: Json) -> Any:
+        return self.__call(self.__key, method, arguments)
+
+    def _restore(self, typed: Any, result: Any) -> Any:
+        return Types(typed.__func__).restore(hints(typed.__func__)["return"], result)
+
+
+class Proxy(Handle, Generic[T]):
+    def __getattr__(self, method: str) -> Callable[..., T]:
+        # Python's protocols and notebooks probe for such names.
+        if method.startswith("_"):
+            raise AttributeError(f"call a method named {method} with objects.call(key, name)")
+        return lambda **arguments: self._send(method, arguments)
+
+
+class AsyncObject(Proxy[Awaitable[Any]]):
+    """An object, each of whose attributes is a method that takes its arguments by name."""
+
+
+class AsyncStub(Handle):
+    """The base of a generated class."""
+
+    async def _call(self, typed: Callable[..., Awaitable[T]], method: str, arguments: Json) -> T:
+        result: T = self._restore(typed, await self._send(method, arguments))
+        return result
+
+
+class ObjectEvent(NamedTuple, Generic[E]):
+    """An event, and the key of the object that emitted it."""
+
+    key: str
+    data: E
+
+
+class AsyncObjectWatch(Generic[E]):
+    """An iterator over the events of objects, for one reader."""
+
+    def __init__(self, watch: AsyncWatch, restore: Callable[[Any], E]) -> None:
+        self._watch, self._restore = watch, restore
+        self._unread: deque[Event] = deque()
+        self._before = watch.token
+
+    @property
+    def token(self) -> str:
+        """A position for `resume`. It may be before the last events, but skips none."""
+        return self._before if self._unread else self._watch.token
+
+    async def next(self, timeout: float | None = None) -> ObjectEvent[E]:
+        """Waits for an event. Raises TimeoutError after `timeout` seconds, and loses nothing."""
+        if self._watch._is_closed:
+            raise Closed("the watch is closed")
+        if not self._unread:
+            self._before = self._watch.token
+            self._unread.extend(await self._watch.next(timeout))
+        event = self._unread.popleft()
+        try:
+            key, data = event.key.decode(), json.loads(event.value)
+        except ValueError:
+            raise Error("the event is not that of an object", "other_plugin") from None
+        return ObjectEvent(key, self._restore(data))
+
+    async def close(self) -> None:
+        """Frees the connection, and ends an iteration that is waiting."""
+        await self._watch.close()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> ObjectEvent[E]:
+        try:
+            return await self.next()
+        except Closed:
+            raise StopAsyncIteration from None
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+class AsyncObjects(Generic[H, E]):
+    """The objects of a keyspace: `await objects[key].method(name=value)` calls one."""
+
+    def __init__(self, client: "AsyncClient", stub: type[H], events: object = Any) -> None:
+        self._client, self._stub, self._events = client, stub, events
+        self._freshness: dict[str, str] = {}
+
+    def __getitem__(self, key: str) -> H:
+        return self._handle(key, self.call)
+
+    def __aiter__(self) -> AsyncIterator[str]:
+        return self.keys()
+
+    def stale(self) -> Self:
+        """Returns a view for queries, which any replica may answer with an earlier state."""
+        other = copy.copy(self)
+        other._freshness = {"stale": "true"}
+        return other
+
+    def typed(self, stub: type[S], events: object = Any) -> "AsyncObjects[S, Any]":
+        """Returns a view with the types of a generated module."""
+        other: AsyncObjects[S, Any] = AsyncObjects(self._client, stub, events)
+        other._freshness = self._freshness
+        return other
+
+    async def call(
+        self, key: str, method: str, arguments: Mapping[str, object] | None = None
+    ) -> Any:
+        """Calls a method by name, and returns its JSON result. A refusal raises ObjectError."""
+        if not isinstance(method, str) or not re.fullmatch(r"\w+", method):
+            raise InvalidArgument("method must be a name of letters, digits and _")
+        path = f"{self._client._root}/objects/-/{escaped('method', method)}"
+        body = encode({} if arguments is None else arguments)
+        # Only the node knows whether the method writes.
+        request = Request("POST", path, self._freshness, _key_header(key), body, is_write=True)
+        return await self._client._transport.call(request, lambda got: got.json())
+
+    async def keys(self, prefix: str = "", *, page_size: int = 1000) -> AsyncIterator[str]:
+        """Yields the keys with a prefix in order, page by page."""
+        cursor: str | None = ""
+        while cursor is not None:
+            keys, cursor = await self._page(prefix, cursor, page_size)
+            for key in keys:
+                yield key
+
+    async def show(
+        self,
+        key: str,
+        *,
+        table: str | None = None,
+        cursor: str | None = None,
+        limit: int | None = None,
+    ) -> Json | None:
+        """Returns an object's fields and a page of each table, or None if it does not exist."""
+        query = {} if table is None else {"table": escaped("table", table)}
+        if limit is not None:
+            query["limit"] = str(integer("limit", limit, PAGE_SIZES))
+        headers = _key_header(key) | {"raftkv-cursor": escaped("cursor", cursor or "")}
+        request = Request("GET", f"{self._client._root}/objects/-", query, headers)
+        try:
+            return await self._client._transport.call(request, lambda got: dict(got.json()))
+        except ObjectError as error:
+            if error.name == "not_found":
+                return None
+            raise
+
+    async def watch(
+        self, key: str | None = None, *, prefix: str | None = None, resume: str | None = None
+    ) -> AsyncObjectWatch[E]:
+        """Watches the events of one object, of those with a prefix, or of all."""
+        if key is None:
+            watch = await self._client.watch(topic_prefix=prefix or "", resume=resume)
+        elif prefix is None:
+            watch = await self._client.watch(topic=_checked(key), routing_key=key, resume=resume)
+        else:
+            raise InvalidArgument("a watch takes only one of key and prefix")
+        return AsyncObjectWatch(watch, functools.partial(Types(self._stub).restore, self._events))
+
+    def _handle(self, key: str, call: Callable[[str, str, Json], Any]) -> H:
+        return self._stub(_checked(key), call)
+
+    async def _page(self, prefix: str, cursor: str, size: int) -> tuple[list[str], str | None]:
+        def decode(got: httpx.Response) -> tuple[list[str], str | None]:
+            page = got.json()
+            return page["keys"], page["cursor"]
+
+        query = {"limit": str(integer("page_size", size, PAGE_SIZES))}
+        headers = {"raftkv-prefix": escaped("prefix", prefix), "raftkv-cursor": cursor}
+        request = Request("GET", f"{self._client._root}/objects", query, headers)
+        return await self._client._transport.call(request, decode)
+
+
+def _checked(key: str) -> str:
+    if not isinstance(key, str) or not key:
+        raise InvalidArgument("an object's key must be a str that is not empty")
+    return key
+
+
+def _key_header(key: str) -> dict[str, str]:
+    return {"raftkv-key": escaped("key", _checked(key))}

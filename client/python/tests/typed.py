@@ -1,0 +1,32 @@
+"""Uses of generated stubs, for mypy. It also reports an `ignore` that hides no error."""
+
+from datetime import datetime
+from typing import assert_type
+from uuid import UUID
+
+import awkward
+import seats
+
+import raftkv
+
+
+def blocking(db: raftkv.Client) -> None:
+    shows = seats.objects(db, "shows")
+    assert_type(shows["hamlet"].hold(seat="A7", who="ada"), UUID)
+    assert_type(shows.stale()["hamlet"].guest(seat="A7"), str | None)
+    assert_type(awkward.objects(db)["k"].list(value=[])[0][0], UUID)
+    shows["hamlet"].hold(seat="A7")  # type: ignore[call-arg]
+    shows["hamlet"].confirm(seat="A7", token=7)  # type: ignore[arg-type]
+    shows["hamlet"].release(seat="A7")  # type: ignore[attr-defined]
+    for key, change in shows.watch():
+        assert_type(key, str)
+        if change["type"] == "held":
+            assert_type(change["until"], datetime)
+
+
+async def with_asyncio(db: raftkv.AsyncClient) -> None:
+    shows = seats.async_objects(db, "shows")
+    assert_type(await shows["hamlet"].taken(), list[str])
+    async for event in await shows.watch("hamlet"):
+        assert_type(event.data, seats.Change)
+    await db.objects()["hamlet"].anything(at="all")
