@@ -3,6 +3,8 @@
 #
 # Usage: check.sh lint WORK            runs ESLint and the type checker
 #        check.sh test WORK PROGRAMS   tests the packed package against the nodes in the folder PROGRAMS
+#
+# The test builds plugins/seats, unless PROGRAMS has a seats.wasm.
 set -euo pipefail
 
 case "${1:-}:$#" in
@@ -35,4 +37,14 @@ cp -R test README.md ../user
 cd ../user
 echo '{"private": true, "type": "module"}' >package.json
 npm install --ignore-scripts ../package/raftkv-*.tgz
+seats=$programs/seats.wasm
+[[ -f $seats ]] || {
+    "$programs/raft-kv-plugin" build "$here/../../plugins/seats"
+    seats=$here/../../plugins/seats/target/raft-kv-plugin-seats.wasm
+}
+cp "$seats" seats.wasm
+cp "$here"/../../proto/interface/tests/stubs/{awkward.ts,samples.json} test/typed.ts .
+"$programs/raft-kv-plugin" generate seats.wasm --lang typescript --out seats.ts
+../package/node_modules/.bin/tsc --strict --noUnusedLocals --skipLibCheck --module nodenext --lib es2023 \
+    --typeRoots ../package/node_modules/@types typed.ts
 PROGRAMS=$programs node --test --test-concurrency 1 --test-timeout 180000 --test-reporter spec test/*.test.js

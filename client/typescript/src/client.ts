@@ -15,6 +15,7 @@ import {
 } from "./encoding.js";
 import { badResponse, hasCode, invalid } from "./errors.js";
 import { acquire, type Lock, type LockOptions } from "./lock.js";
+import { type AnyMethods, Objects } from "./objects.js";
 import { keyHeader, pluginRequest, waiting } from "./plugin.js";
 import { type CallOptions, type Channel, type ClientOptions, decoded, Transport } from "./transport.js";
 import {
@@ -98,6 +99,11 @@ export class Client implements Disposable {
     const client = new Client(this.#transport);
     client.#pathPrefix = `/ks/${name}`;
     return client;
+  }
+
+  /** The objects of a keyspace, by default of this client's. A generated stub supplies `M` and `E`. */
+  objects<M = AnyMethods, E = unknown>(keyspace?: string): Objects<M, E> {
+    return new Objects((keyspace === undefined ? this : this.keyspace(keyspace)).#channel);
   }
 
   /** Returns `undefined` if the key does not exist. */

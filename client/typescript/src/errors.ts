@@ -30,8 +30,21 @@ export class PluginError extends RaftKVError {
   constructor(
     message: string,
     readonly pluginCode: number | undefined,
+    code = "plugin_error",
   ) {
-    super("plugin_error", message);
+    super(code, message);
+  }
+}
+
+/** An object's method refused the call. As in a `DOMException`, `name` says why, such as `taken`. */
+export class ObjectError extends PluginError {
+  constructor(
+    override readonly name: string,
+    readonly status: number,
+    message: string,
+    pluginCode?: number,
+  ) {
+    super(message, pluginCode, "object_error");
   }
 }
 
@@ -54,14 +67,15 @@ const CLASSES = new Map([
 ]);
 
 interface ErrorBody {
-  error: { code: unknown; message: string; plugin_code?: number };
+  error: { code: unknown; name: string; message: string; plugin_code?: number };
 }
 
 /** The error of one attempt. A foreign body is not quoted, because a proxy may echo credentials. */
 export function errorOf(status: number, body: string): RaftKVError {
   try {
-    const { code, message, plugin_code } = (JSON.parse(body) as ErrorBody).error;
+    const { code, name, message, plugin_code } = (JSON.parse(body) as ErrorBody).error;
     if (code === "plugin_error") return new PluginError(message, plugin_code);
+    if (code === "object_error") return new ObjectError(name, status, message, plugin_code);
     // A full disk outlasts the retries of a call.
     const hasRoom = status !== 507;
     if (typeof code === "string") return new ((hasRoom && CLASSES.get(code)) || RaftKVError)(code, message);

@@ -7,6 +7,7 @@ export {
   CompactedError,
   InvalidArgumentError,
   LockHeldError,
+  ObjectError,
   OutcomeUnknownError,
   PluginError,
   RaftKVError,
@@ -14,5 +15,15 @@ export {
   VersionMismatchError,
 } from "./errors.js";
 export type { Lock, LockOptions } from "./lock.js";
+export type {
+  AnyMethods,
+  KeysOptions,
+  ObjectEvent,
+  Objects,
+  ObjectState,
+  ObjectWatch,
+  ObjectWatchOptions,
+  ShowOptions,
+} from "./objects.js";
 export type { CallOptions, ClientOptions } from "./transport.js";
 export type { KeyEvent, Keys, TopicEvent, Topics, Watch, WatchOptions } from "./watch.js";

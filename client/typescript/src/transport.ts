@@ -30,7 +30,7 @@ const POOLED_CONNECTIONS = 64;
 /** Below the node's idle timeout of 75 s. */
 const IDLE_MS = 30_000;
 const AMBIGUOUS = ["outcome_unknown", "internal", "bad_response", "timeout", "connection_failed"];
-const ANSWERS_OF_STATE_MACHINE = ["plugin_error", "version_mismatch", "answer_not_kept"];
+const ANSWERS_OF_STATE_MACHINE = ["plugin_error", "object_error", "version_mismatch", "answer_not_kept"];
 
 export interface ClientOptions {
   /** For a call with all its retries; 10,000 by default. */

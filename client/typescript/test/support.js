@@ -47,6 +47,15 @@ export class Cluster {
     return (await run(program("raft-kv-client"), line.split(" "), { cwd: this.folder, env })).stdout;
   }
 
+  async createShows() {
+    await this.cli("plugin upload ../seats.wasm");
+    await this.cli("keyspace create shows --plugin seats");
+    // Each node learns of the keyspace by itself.
+    for (const endpoint of this.endpoints) {
+      while ((await (await fetch(`http://${endpoint}/ks/shows/objects/a/sold`)).json()).error);
+    }
+  }
+
   async kill(index) {
     this.nodes[index].node.kill("SIGKILL");
     await this.nodes[index].exit;

@@ -1,0 +1,209 @@
+/**
+ * Objects: calls of their methods, their keys, their state and their events.
+ *
+ * Invariant: a handle has no property of its own, and options never share an object with arguments.
+ * So a plugin may use any name for either.
+ */
+
+import type { ReadOptions } from "./client.js";
+import { checkFields, checkOptions, flag, json, percent, whole } from "./encoding.js";
+import { invalid, ObjectError, RaftKVError } from "./errors.js";
+import { parseExact, stringifyExact } from "./json.js";
+import { keyHeader } from "./plugin.js";
+import { type CallOptions, type Channel, decoded } from "./transport.js";
+import { type TopicEvent, Watch, type WatchOptions, watchTopics } from "./watch.js";
+
+/** The methods of an object without a generated stub. */
+export type AnyMethods = Record<string, (args?: object, options?: ReadOptions) => Promise<unknown>>;
+
+export interface KeysOptions extends CallOptions {
+  /** 1 to 10,000 keys; 1,000 by default. */
+  pageSize?: number;
+}
+
+export interface ShowOptions extends CallOptions {
+  /** Shows only this table. */
+  table?: string;
+  /** Continues `table` after an earlier page. */
+  cursor?: string;
+  /** The most rows of a table. */
+  limit?: number;
+}
+
+export interface ObjectState {
+  key: string;
+  fields: Record<string, unknown>;
+  /** The timers are the table `$timers`. */
+  tables: Record<string, { rows: { key: unknown; value: unknown }[]; cursor: string | null }>;
+}
+
+export interface ObjectEvent<E> {
+  /** The key of the object that emitted it. */
+  key: string;
+  data: E;
+}
+
+export type ObjectWatchOptions = Omit<WatchOptions, "keysOnly" | "yieldProgress">;
+
+const readJson = decoded((body) => parseExact(body.toString()));
+
+/** The objects of a keyspace, with the methods `M` and the events `E`. Iterating yields their keys. */
+export class Objects<M = AnyMethods, E = unknown> implements AsyncIterable<string> {
+  readonly #channel: Channel;
+
+  /** @internal */
+  constructor(channel: Channel) {
+    this.#channel = channel;
+  }
+
+  /** A handle of one object, which need not exist: `at(key).method({ name: value }, options)`. */
+  at(key: string): M {
+    checked(key);
+    const handle = (isAwaited: boolean): object => {
+      const get = (_: object, method: string | symbol) => {
+        if (method === Symbol.toPrimitive) return () => key;
+        if (typeof method === "symbol" || (isAwaited && method === "then")) return undefined;
+        return (args?: object | string, options?: ReadOptions) => {
+          // `await` and `JSON.stringify` make these two calls, with values that no method takes.
+          if (method === "then" && typeof args === "function") return (args as (it: object) => void)(handle(true));
+          if (method === "toJSON" && typeof args === "string") return key;
+          return this.call(key, method, args as object, options);
+        };
+      };
+      return new Proxy({}, { get });
+    };
+    return handle(false) as M;
+  }
+
+  /** Calls a method by name. A refusal rejects with an `ObjectError`. */
+  async call(key: string, method: string, args: object = {}, options: ReadOptions = {}): Promise<unknown> {
+    checkOptions(options, "stale");
+    if (typeof method !== "string" || !/^[\p{Alphabetic}\p{N}_]+$/u.test(method)) {
+      throw invalid("method must be a name of letters, digits and _");
+    }
+    const body = typeof args === "object" ? stringifyExact(args) : "";
+    if (!body.startsWith("{")) throw invalid(`${method} takes an object with its arguments by name`);
+    const path = `/objects/-/${percent("method", method)}`;
+    const request = { path, headers: keyHeader(checked(key)), query: { stale: flag("stale", options.stale) } };
+    // Only the node knows whether the method writes.
+    const call = { ...request, method: "POST", body: Buffer.from(body), isWrite: true, read: readJson };
+    return this.#channel.send(call, options);
+  }
+
+  /** The keys with a prefix, in order. The timeout applies to each page. */
+  async *keys(prefix = "", options: KeysOptions = {}): AsyncGenerator<string, void> {
+    checkOptions(options, "pageSize");
+    const query = { limit: whole("pageSize", options.pageSize ?? 1000, 1, 10_000) };
+    const headers: Record<string, string> = { "raftkv-prefix": percent("prefix", prefix) };
+    const request = { method: "GET", path: "/objects", query, headers };
+    const read = decoded((body) => {
+      const { keys, cursor } = json<{ keys: string[]; cursor: string | null }>(body);
+      return { keys: [...keys], cursor };
+    });
+    for (;;) {
+      const { keys, cursor } = await this.#channel.send({ ...request, read }, options);
+      yield* keys;
+      if (!cursor) return;
+      headers["raftkv-cursor"] = cursor;
+    }
+  }
+
+  /** An object's fields and a page of each table, or `undefined` if it does not exist. */
+  async show(key: string, options: ShowOptions = {}): Promise<ObjectState | undefined> {
+    checkOptions(options, "table", "cursor", "limit");
+    const { table, cursor, limit } = options;
+    const query = {
+      table: table === undefined ? undefined : percent("table", table),
+      limit: limit === undefined ? undefined : whole("limit", limit, 1, 10_000),
+    };
+    const headers = { ...keyHeader(checked(key)), "raftkv-cursor": percent("cursor", cursor ?? "") };
+    const request = { method: "GET", path: "/objects/-", headers, query, read: readJson };
+    try {
+      return (await this.#channel.send(request, options)) as ObjectState;
+    } catch (error) {
+      if (error instanceof ObjectError && error.name === "not_found") return undefined;
+      throw error;
+    }
+  }
+
+  /** Watches the events of one object, of those with a prefix, or of all. */
+  async watch(
+    which: string | { prefix: string } = { prefix: "" },
+    options: ObjectWatchOptions = {},
+  ): Promise<ObjectWatch<E>> {
+    checkOptions(options, "token", "progressMs");
+    if (typeof which !== "string") checkFields("the selector", which, ["prefix"]);
+    const topics = typeof which === "string" ? { topic: checked(which), routingKey: which } : which;
+    return new ObjectWatch(await Watch.open(this.#channel, watchTopics(topics), options));
+  }
+
+  [Symbol.asyncIterator](): AsyncGenerator<string, void> {
+    return this.keys();
+  }
+}
+
+/** The events of objects, one by one, in order for each object. Leaving a `for await` loop closes it. */
+export class ObjectWatch<E> implements AsyncIterableIterator<ObjectEvent<E>>, Disposable {
+  readonly #watch: Watch<TopicEvent>;
+  readonly #events = this.#follow();
+  #token: string;
+  #isClosed = false;
+
+  /** @internal */
+  constructor(watch: Watch<TopicEvent>) {
+    this.#watch = watch;
+    this.#token = watch.token;
+  }
+
+  /** A position from which to resume. It may be before the last events, but skips none. */
+  get token(): string {
+    return this.#token;
+  }
+
+  next(): Promise<IteratorResult<ObjectEvent<E>, undefined>> {
+    return this.#events.next();
+  }
+
+  return(): Promise<IteratorResult<ObjectEvent<E>, undefined>> {
+    this.close();
+    return this.#events.return(undefined);
+  }
+
+  /** Ends the iteration without an error. */
+  close(): void {
+    this.#isClosed = true;
+    this.#watch.close();
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
+  async *#follow(): AsyncGenerator<ObjectEvent<E>, undefined> {
+    for await (const batch of this.#watch) {
+      for (const event of batch) {
+        if (this.#isClosed) return;
+        const decoded = { key: event.topic.toString(), data: dataOf(event) as E };
+        if (event === batch.at(-1)) this.#token = this.#watch.token;
+        yield decoded;
+      }
+    }
+  }
+}
+
+function dataOf({ data }: TopicEvent): unknown {
+  try {
+    return parseExact(data.toString());
+  } catch {
+    throw new RaftKVError("other_plugin", "the event is not that of an object");
+  }
+}
+
+function checked(key: unknown): string {
+  if (typeof key !== "string" || key === "") throw invalid("an object's key must be a string that is not empty");
+  return key;
+}
