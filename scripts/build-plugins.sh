@@ -4,7 +4,8 @@
 # Usage: scripts/build-plugins.sh [--out DIR] [--all | PLUGIN...]
 #
 #   PLUGIN     a folder of plugins/, such as `lock`; those that ship with the node unless given
-#   --all      all of them; a plugin in C only if there is a clang that builds for wasm32
+#   --all      all of them; a plugin in C only if there is a clang that builds for wasm32. Not `seats`,
+#              whose objects require `raft-kv-plugin build`
 #   --out DIR  where the modules go, plugins/dist unless given. That folder is for the shipped plugins
 #              alone, so the others require this option.
 #
@@ -42,6 +43,7 @@ done
 if [ -n "$all" ]; then
     for folder in plugins/*/; do
         name=$(basename "$folder")
+        [ "$name" != seats ] || continue
         [ ! -f "$folder/Cargo.toml" ] && [ ! -f "$folder/Makefile" ] || plugins="$plugins $name"
     done
 fi

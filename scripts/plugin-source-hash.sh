@@ -14,5 +14,6 @@ if [ ! -f "$crate/Cargo.toml" ]; then
     exit 2
 fi
 
-find sdk/src sdk/Cargo.toml "$crate/src" "$crate/Cargo.toml" -type f -print0 |
+# The plugins that ship with the node have no objects.
+find sdk/src sdk/Cargo.toml "$crate/src" "$crate/Cargo.toml" -type f ! -path 'sdk/src/object*' -print0 |
     sort -z | xargs -0 sha256sum | sha256sum | cut -d ' ' -f 1

@@ -99,7 +99,16 @@ fn send_panics_to_the_host() {
         std::panic::set_hook(Box::new(|panic| {
             let message = panic.payload_as_str().unwrap_or("a panic without a text");
             // The standard library's own text and place would not tell the author what to change.
-            if message.starts_with("time not implemented") {
+            let has_no_clock = message.starts_with("time not implemented");
+            #[cfg(feature = "objects")]
+            if let Some(call) = crate::object::describe_call() {
+                // The message comes last, because a long one is cut.
+                imports::abort(&match panic.location().filter(|_| !has_no_clock) {
+                    Some(place) => format!("{call}, at {place}: {message}"),
+                    None => format!("{call}: a plugin has no clock: use cx.now()"),
+                });
+            }
+            if has_no_clock {
                 imports::abort("a plugin has no clock: use context.time_ms() instead of now()");
             }
             match panic.location() {

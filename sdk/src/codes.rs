@@ -24,3 +24,6 @@ pub const NO_MIGRATION: u32 = 1_000_006;
 
 /// A [gradual step](crate::Step::gradual) is unfinished, and this version or switch cannot continue it.
 pub const CONVERTING: u32 = 1_000_007;
+
+/// An error of an object's method has this code plus its HTTP status, from 400 to 599.
+pub const OBJECT: u32 = 1_000_000;

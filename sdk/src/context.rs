@@ -261,8 +261,11 @@ impl<'h> QueryContext<'h> {
     /// a generator with other numbers.
     #[must_use]
     pub fn random(&self) -> Random {
-        let stream = self.generators.replace(self.generators.get().wrapping_add(1));
-        Random::from_seed(self.seed()).stream(stream)
+        Random::from_seed(self.seed()).stream(self.next_generator())
+    }
+
+    pub(crate) fn next_generator(&self) -> u32 {
+        self.generators.replace(self.generators.get().wrapping_add(1))
     }
 
     /// A line for the log of the node. Each replica writes its own; it is no part of the result.

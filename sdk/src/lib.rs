@@ -6,7 +6,8 @@
 //! no clock but [`time_ms`](QueryContext::time_ms), no randomness but [`seed`](QueryContext::seed),
 //! and no state of its own between commands.
 //!
-//! A whole plugin, a counter for each routing key:
+//! Most plugins are *objects*: a struct and its methods, with the feature `objects` and the module
+//! `object`. They are a layer on the byte-level trait. A whole plugin on that trait, a counter for each routing key:
 //!
 //! ```
 //! use raft_kv_sdk::{Context, Failure, QueryContext, Response, StateMachine};
@@ -69,6 +70,8 @@ mod allocator;
 mod buffer;
 pub mod codes;
 mod context;
+#[cfg(feature = "entropy")]
+mod entropy;
 mod event;
 mod formats;
 mod gradual;
@@ -77,6 +80,10 @@ mod limits;
 mod logging;
 mod machine;
 mod module;
+#[cfg(feature = "objects")]
+pub mod object;
+#[cfg(feature = "objects")]
+pub mod prelude;
 mod random;
 mod scan;
 pub mod storage;

@@ -9,6 +9,8 @@
 
 mod command;
 mod events;
+#[cfg(feature = "objects")]
+mod objects;
 mod record;
 mod slot;
 mod wakes;
@@ -18,6 +20,8 @@ use std::marker::PhantomData;
 
 use self::command::{Command, Effects, seed};
 pub use self::events::Emitted;
+#[cfg(feature = "objects")]
+pub use self::objects::{TestObject, TestObjects};
 use self::record::{Ran, Record};
 use crate::native::{Backend, DEFAULT_FUEL_LIMIT};
 use crate::{

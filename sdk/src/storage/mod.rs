@@ -56,6 +56,7 @@
 //! | [`Timers`](crate::Timers) | the `Map` `raftkv:timers`: routing key, name | `u64` time, `u64` delay of the last retry |
 //! | `Timers` | the `Agenda` `raftkv:timers`, of routing key and name | as above |
 //! | `Timers` | `0x07`, `raftkv:timers` | after a failure, the `u8` number of timers to fire one by one |
+//! | an object's plain fields | `0x08`, routing key as it is | a JSON object |
 //!
 //! Names and routing keys are encoded as [`Key`]s, so that none is the beginning of another.
 //! Two collections of one kind must have different names; of different kinds, they may share one. A

@@ -15,10 +15,10 @@ const MODULES: [(&str, &str); 7] = [
     // Released with commit 0d2f02e8.
     ("kv 0.3.1", "fd01d4719f4bab0e17e9771a55fcecef605fa3973c11f5d93a50e7a89a54f847"),
     ("kv 0.4.0", "9dffa358608eb85c53e5c2af317960d6d01fc32a6fc2ac1d39ea97741ff7ead3"),
-    ("kv 0.5.0", "936b63e97e8583f0625fe25f846250e99b64a543bd9e76c0e5b03ca53ab45d3d"),
-    ("lock 0.1.2", "f72aaf24643097e1febfc4b76f0a4c54a5cc74eed4f90236797edd606c2a6a41"),
-    ("queue 0.1.2", "bafd8e5b9175f28b87faa7deb0978da1291e6ed14db13b9eb978462dddc731b8"),
-    ("ledger 0.1.1", "ec1368ba55b2abddf4e4b9542b71d8e13931dd27772149b291d27012a20febf6"),
+    ("kv 0.5.0", "10f72ab7a114e02f4cfc0cb96659456876dcac5c6f09fd53b3029697c7603ba7"),
+    ("lock 0.1.2", "5eea0de69b84731f0d1f62d71af412b6cf9fb066ca8197c6dad13adb106c27eb"),
+    ("queue 0.1.2", "31e93c764df305570c32d0cc1b48e5d8c4ef095fa0153173b5cc703e00139c7f"),
+    ("ledger 0.1.1", "04dc8f61649a928886298a250ca160db1212d06c062c60515927e3c369409198"),
 ];
 
 #[test]

@@ -1,0 +1,234 @@
+//! What a new version of an interface breaks: for callers, for watchers, for timers that are set, and
+//! for stored data under an unchanged layout number.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::{Interface, Kind, Method, schema::Case};
+
+/// The most pairs of alternatives that one comparison of interfaces looks at, and their deepest nesting.
+const MAX_STEPS: usize = 200_000;
+const MAX_DEPTH: usize = 48;
+const MAX_BREAKS: usize = 50;
+const MAX_LINE_CHARACTERS: usize = 300;
+
+impl Interface {
+    /// One line for each thing that works with `self` and may fail with `next`; at most 50.
+    pub fn broken_by(&self, next: &Interface) -> Vec<String> {
+        let mut report = Report { old: self, new: next, lines: Vec::new(), steps: 0 };
+        self.methods.iter().for_each(|method| report.method(method));
+        match (&self.events, &next.events) {
+            (Some(_), None) => report.lines.push("events are no longer sent".to_owned()),
+            (Some(old), Some(new)) => report.compare("an event", old, new, Flow::Out),
+            (None, _) => {}
+        }
+        report.stored();
+        let Report { mut lines, steps, .. } = report;
+        if steps > MAX_STEPS {
+            lines.insert(0, "the types are too large to be compared in full".to_owned());
+        }
+        lines.iter().take(MAX_BREAKS).map(|line| format!("{line:.MAX_LINE_CHARACTERS$}")).collect()
+    }
+}
+
+/// Which version writes a value, and which reads it.
+#[derive(Clone, Copy, PartialEq)]
+enum Flow {
+    /// The new version reads what was made for the old one.
+    In,
+    /// Callers of the old version read what the new one makes.
+    Out,
+}
+
+struct Report<'a> {
+    old: &'a Interface,
+    new: &'a Interface,
+    lines: Vec<String>,
+    steps: usize,
+}
+
+impl<'a> Report<'a> {
+    fn method(&mut self, old: &'a Method) {
+        let name = &old.name;
+        let new = self.new.methods.iter().find(|new| new.name == *name);
+        let is_public = old.kind != Kind::Timer;
+        if old.timer && new.is_none_or(|new| new.kind == Kind::Query) {
+            self.lines.push(format!("timers that are set cannot call {name} any more"));
+        }
+        if is_public && new.is_none_or(|new| new.kind == Kind::Timer) {
+            self.lines.push(format!("the method {name} is removed"));
+        }
+        let Some(new) = new else { return };
+        if (old.kind, new.kind) == (Kind::Query, Kind::Command) {
+            self.lines.push(format!("{name} is no longer a query"));
+        }
+        for before in &old.arguments {
+            if new.arguments.iter().all(|after| after.name != before.name) {
+                self.lines.push(format!("{name} no longer takes {}", before.name));
+            }
+        }
+        for after in &new.arguments {
+            let before = old.arguments.iter().find(|before| before.name == after.name);
+            let what = format!("the argument {} of {name}", after.name);
+            match before {
+                Some(before) if before.required || !after.required => {
+                    self.compare(&what, &before.schema, &after.schema, Flow::In);
+                }
+                _ if after.required => self.lines.push(format!("{what} is now required")),
+                _ => {}
+            }
+        }
+        if is_public && old.result["type"] != "null" {
+            self.compare(&format!("the result of {name}"), &old.result, &new.result, Flow::Out);
+        }
+    }
+
+    /// A step can change values, but not a table's name or keys.
+    fn stored(&mut self) {
+        let (old, new) = (self.old, self.new);
+        let first = self.lines.len();
+        if old.layout == new.layout {
+            for (name, before) in &old.fields {
+                let what = format!("the stored field {name}");
+                match new.fields.get(name) {
+                    Some(after) => self.compare(&what, before, after, Flow::In),
+                    None => self.lines.push(format!("{what} is no longer read")),
+                }
+            }
+            for (name, before) in &old.tables {
+                let Some(after) = new.tables.get(name) else { continue };
+                let what = format!("a stored row of {name}");
+                self.compare(&what, &before.value, &after.value, Flow::In);
+            }
+        }
+        for line in &mut self.lines[first..] {
+            *line += &format!(", and the layout is still {}", new.layout);
+        }
+        for (name, before) in &old.tables {
+            match new.tables.get(name) {
+                Some(after) if after.key == before.key => {}
+                Some(_) => {
+                    self.lines.push(format!("the keys of the table {name} have another type"))
+                }
+                None => self.lines.push(format!("the table {name} is no longer read")),
+            }
+        }
+    }
+
+    fn compare(&mut self, what: &str, old: &'a Value, new: &'a Value, flow: Flow) {
+        let ((writer, written), (reader, read)) = match flow {
+            Flow::In => ((self.old, old), (self.new, new)),
+            Flow::Out => ((self.new, new), (self.old, old)),
+        };
+        let (open, steps) = (BTreeSet::new(), &mut self.steps);
+        if let Err(path) = (Reading { writer, reader, flow, open, steps }).schema(written, read) {
+            let place = if path.is_empty() { path } else { format!(" at {}", &path[1..]) };
+            self.lines.push(format!("{what} has changed{place}"));
+        }
+    }
+}
+
+/// The check that every value of one schema can be read by another. An error is the path to the difference.
+struct Reading<'a, 's> {
+    writer: &'a Interface,
+    reader: &'a Interface,
+    flow: Flow,
+    /// The pairs that are being compared. A recursive type meets them again.
+    open: BTreeSet<(*const Value, *const Value)>,
+    steps: &'s mut usize,
+}
+
+impl<'a> Reading<'a, '_> {
+    fn schema(&mut self, written: &'a Value, read: &'a Value) -> Result<(), String> {
+        let pair = (std::ptr::from_ref(written), std::ptr::from_ref(read));
+        if self.open.len() >= MAX_DEPTH {
+            *self.steps += MAX_STEPS;
+        }
+        if *self.steps > MAX_STEPS || !self.open.insert(pair) {
+            return Ok(());
+        }
+        let (cases, readers) = (self.writer.cases(written), self.reader.cases(read));
+        *self.steps += cases.len() + readers.len() + 1;
+        let result = cases.into_iter().try_for_each(|case| {
+            let mut nearest = String::new();
+            for reader in &readers {
+                match self.case(case, *reader) {
+                    Ok(()) => return Ok(()),
+                    Err(path) if path.len() > nearest.len() => nearest = path,
+                    Err(_) => {}
+                }
+            }
+            Err(nearest)
+        });
+        self.open.remove(&pair);
+        result
+    }
+
+    fn case(&mut self, written: Case<'a>, read: Case<'a>) -> Result<(), String> {
+        *self.steps += usize::from(read.constant.is_none());
+        let (from, to) = (written.schema, read.schema);
+        let holds = |condition: bool| if condition { Ok(()) } else { Err(String::new()) };
+        match (written.kind, read.kind) {
+            _ if *self.steps > MAX_STEPS => Ok(()),
+            _ if read.constant.is_some() => holds(written.constant == read.constant),
+            (_, None) | (Some("integer"), Some("number")) => Ok(()),
+            (from, to) if from != to => holds(false),
+            (_, Some("integer")) => {
+                let ((least, most), (lowest, highest)) = (range(from), range(to));
+                holds(written.constant.is_some() || (lowest <= least && most <= highest))
+            }
+            (_, Some("string")) => holds(to["format"].is_null() || to["format"] == from["format"]),
+            (_, Some("array")) => self.array(from, to),
+            (_, Some("object")) => self.object(from, to),
+            _ => Ok(()),
+        }
+    }
+
+    fn array(&mut self, from: &'a Value, to: &'a Value) -> Result<(), String> {
+        if ["minItems", "maxItems"].iter().any(|end| !to[end].is_null() && to[end] != from[end]) {
+            return Err(String::new());
+        }
+        let item =
+            |schema: &'a Value, at| schema["prefixItems"].get(at).unwrap_or(&schema["items"]);
+        let fixed = |schema: &Value| schema["prefixItems"].as_array().map_or(1, Vec::len);
+        (0..fixed(from).max(fixed(to))).try_for_each(|at| self.schema(item(from, at), item(to, at)))
+    }
+
+    fn object(&mut self, from: &'a Value, to: &'a Value) -> Result<(), String> {
+        let required = |schema: &'a Value| -> BTreeSet<&str> {
+            schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+        };
+        let (given, needed) = (required(from), required(to));
+        *self.steps += given.len() + needed.len();
+        if let Some(name) = needed.difference(&given).next() {
+            return Err(format!(".{name}"));
+        }
+        for (name, written) in from["properties"].as_object().into_iter().flatten() {
+            *self.steps += 1;
+            match to["properties"].get(name).or_else(|| to.get("additionalProperties")) {
+                Some(read) => {
+                    self.schema(written, read).map_err(|path| format!(".{name}{path}"))?
+                }
+                // Callers ignore a new member, but one that the plugin drops is lost.
+                None if self.flow == Flow::In => return Err(format!(".{name}")),
+                None => {}
+            }
+        }
+        let values = |schema: &'a Value| {
+            let by_pattern = schema["patternProperties"].as_object();
+            by_pattern.and_then(|all| all.values().next()).or(schema.get("additionalProperties"))
+        };
+        values(from).zip(values(to)).map_or(Ok(()), |(written, read)| self.schema(written, read))
+    }
+}
+
+/// The least and the greatest value of an integer's schema, roughly.
+fn range(schema: &Value) -> (f64, f64) {
+    let format = schema["format"].as_str().unwrap_or_default();
+    let bits = format.trim_start_matches(char::is_alphabetic).parse().unwrap_or(64);
+    let size = 2_f64.powi(bits);
+    let (least, most) =
+        if format.starts_with('u') { (0.0, size) } else { (-size / 2.0, size / 2.0) };
+    (schema["minimum"].as_f64().unwrap_or(least), schema["maximum"].as_f64().unwrap_or(most))
+}

@@ -1,0 +1,167 @@
+//! The interface that a module of objects carries in a custom section, and all that is derived from it.
+//!
+//! *Architecture invariant:* pure functions of JSON. An interface comes from an upload, so each is bounded
+//! whatever its schemas refer to.
+
+#![forbid(unsafe_code)]
+
+mod arguments;
+mod breaks;
+pub mod generate;
+mod openapi;
+mod schema;
+mod summary;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+use serde_json::Value;
+
+/// The custom section with the interface.
+pub const SECTION: &str = "raftkv.interface";
+/// The most bytes of an interface.
+pub const MAX_BYTES: usize = 256 * 1024;
+
+/// An object type. Its schemas are JSON Schema 2020-12, and refer to each other as `#/$defs/NAME`.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Interface {
+    /// The type's name.
+    pub name: String,
+    /// Its documentation.
+    #[serde(default)]
+    pub description: String,
+    /// The number of its stored form.
+    pub layout: u32,
+    /// Its methods, in the author's order.
+    pub methods: Vec<Method>,
+    /// The schemas of its plain fields.
+    #[serde(default)]
+    pub fields: BTreeMap<String, Value>,
+    /// Its tables.
+    #[serde(default)]
+    pub tables: BTreeMap<String, Table>,
+    /// The schema of its events, if it has any.
+    #[serde(default)]
+    pub events: Option<Value>,
+    /// The named schemas.
+    #[serde(default, rename = "$defs")]
+    pub definitions: BTreeMap<String, Value>,
+}
+
+/// A method.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Method {
+    /// Its name.
+    pub name: String,
+    /// Who calls it, and whether it writes.
+    pub kind: Kind,
+    /// Whether timers may call it.
+    #[serde(default)]
+    pub timer: bool,
+    /// Its documentation.
+    #[serde(default)]
+    pub description: String,
+    /// Its arguments, in the author's order.
+    pub arguments: Vec<Argument>,
+    /// The schema of its result.
+    pub result: Value,
+    /// The errors of its own type.
+    #[serde(default)]
+    pub errors: Vec<Refusal>,
+}
+
+/// The kind of a method.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// It only reads.
+    Query,
+    /// It goes through the log.
+    Command,
+    /// Only timers call it.
+    Timer,
+}
+
+/// An argument of a method.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Argument {
+    /// Its name.
+    pub name: String,
+    /// Its schema.
+    pub schema: Value,
+    /// Whether a call must pass it.
+    pub required: bool,
+}
+
+/// A named error of a method.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Refusal {
+    /// Its name.
+    pub name: String,
+    /// Its HTTP status.
+    pub status: u16,
+    /// Its documentation.
+    #[serde(default)]
+    pub description: String,
+}
+
+/// The schemas of a table's rows.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Table {
+    /// Of a key.
+    pub key: Value,
+    /// Of a value.
+    pub value: Value,
+}
+
+impl Interface {
+    /// Reads and checks a section.
+    ///
+    /// # Errors
+    /// The fault, in words for the plugin's author.
+    pub fn parse(section: &[u8]) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        struct Format {
+            format: u32,
+        }
+        let wrong = |problem: String| format!("the section {SECTION} is wrong: {problem}");
+        if section.len() > MAX_BYTES {
+            return Err(wrong(format!("it has {} bytes; the limit is {MAX_BYTES}", section.len())));
+        }
+        let unreadable = |error: serde_json::Error| wrong(format!("{:.200}", error.to_string()));
+        let Format { format } = serde_json::from_slice(section).map_err(unreadable)?;
+        if format != 1 {
+            return Err(wrong(format!("it has format {format}, and this release reads format 1")));
+        }
+        let interface: Self = serde_json::from_slice(section).map_err(unreadable)?;
+        check_names([&interface.name]).map_err(wrong)?;
+        check_names(interface.methods.iter().map(|method| &method.name)).map_err(wrong)?;
+        for method in &interface.methods {
+            check_names(method.arguments.iter().map(|argument| &argument.name)).map_err(wrong)?;
+        }
+        Ok(interface)
+    }
+
+    /// The methods that clients can call.
+    pub fn public_methods(&self) -> impl Iterator<Item = &Method> {
+        self.methods.iter().filter(|method| method.kind != Kind::Timer)
+    }
+
+    /// The public method of this name.
+    pub fn method(&self, name: &str) -> Option<&Method> {
+        self.public_methods().find(|method| method.name == name)
+    }
+}
+
+fn check_names<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    for name in names {
+        let is_word = name.chars().all(|letter| letter.is_alphanumeric() || letter == '_');
+        let begins = name.starts_with(|first: char| !first.is_numeric());
+        if !(is_word && begins && name.len() <= 128 && seen.insert(name)) {
+            let name: String = name.chars().take(128).collect();
+            return Err(format!("{name:?} is repeated, or is no identifier of at most 128 bytes"));
+        }
+    }
+    Ok(())
+}

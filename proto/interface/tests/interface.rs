@@ -1,0 +1,137 @@
+//! Reading interfaces, arguments as text, and breaking changes.
+
+use raft_kv_interface::Interface;
+use serde_json::{Value, json};
+
+fn base() -> Value {
+    let named = |name| json!({"$ref": format!("#/$defs/{name}")});
+    json!({
+        "format": 1, "name": "Show", "layout": 1,
+        "methods": [
+            {"name": "hold", "kind": "command", "result": named("Seat"), "arguments": [
+                {"name": "seat", "required": true, "schema": {"type": "string"}},
+                {"name": "count", "required": false, "schema": {"type": ["integer", "null"], "format": "uint32"}},
+                {"name": "class", "required": true, "schema": named("Class")},
+            ]},
+            {"name": "taken", "kind": "query", "result": {"type": "null"}, "arguments": []},
+            {"name": "release", "kind": "timer", "timer": true, "result": {"type": "null"}, "arguments": []},
+        ],
+        "fields": {"sold": {"type": "integer", "format": "uint32"}},
+        "tables": {"seats": {"key": {"type": "string"}, "value": named("Seat")}},
+        "$defs": {
+            "Class": {"type": "string", "enum": ["first", "second"]},
+            "Seat": {"type": "object", "required": ["who"], "properties": {
+                "who": {"type": "string"}, "next": {"anyOf": [named("Seat"), {"type": "null"}]},
+            }},
+        },
+    })
+}
+
+fn parse(interface: &Value) -> Result<Interface, String> {
+    Interface::parse(interface.to_string().as_bytes())
+}
+
+fn breaks(change: impl FnOnce(&mut Value)) -> Vec<String> {
+    let mut next = base();
+    change(&mut next);
+    parse(&base()).unwrap().broken_by(&parse(&next).unwrap())
+}
+
+#[test]
+fn additions_break_nothing() {
+    let found = breaks(|next| {
+        next["$defs"]["Class"]["enum"] = json!(["first", "second", "third"]);
+        next["$defs"]["Seat"]["properties"]["note"] = json!({"type": ["string", "null"]});
+        next["methods"][0]["arguments"][1]["schema"]["format"] = json!("uint64");
+        next["methods"][1]["arguments"] =
+            json!([{"name": "all", "required": false, "schema": true}]);
+        next["methods"][1]["result"] = json!({"type": "string"});
+        next["fields"]["more"] = json!(true);
+    });
+    assert_eq!(found, [""; 0]);
+}
+
+#[test]
+fn each_kind_of_break_is_named() {
+    for (path, value, expected) in [
+        ("/methods/1/name", json!("gone"), &["the method taken is removed"][..]),
+        ("/methods/1/kind", json!("command"), &["taken is no longer a query"]),
+        ("/methods/2/name", json!("free"), &["timers that are set cannot call release any more"]),
+        (
+            "/methods/0/arguments/1/required",
+            json!(true),
+            &["the argument count of hold is now required"],
+        ),
+        ("/methods/0/arguments/1/name", json!("n"), &["hold no longer takes count"]),
+        (
+            "/methods/0/arguments/1/schema/format",
+            json!("int32"),
+            &["the argument count of hold has changed"],
+        ),
+        ("/$defs/Class/enum", json!(["first"]), &["the argument class of hold has changed"]),
+        ("/$defs/Seat/required", json!([]), &["the result of hold has changed at who"]),
+        (
+            "/$defs/Seat/required",
+            json!(["who", "next"]),
+            &["a stored row of seats has changed at next, and the layout is still 1"],
+        ),
+        (
+            "/fields",
+            json!({}),
+            &["the stored field sold is no longer read, and the layout is still 1"],
+        ),
+        (
+            "/tables/seats/key",
+            json!({"type": "integer"}),
+            &["the keys of the table seats have another type"],
+        ),
+    ] {
+        assert_eq!(breaks(|next| *next.pointer_mut(path).unwrap() = value), expected, "{path}");
+    }
+    let with_step = breaks(|next| (next["fields"], next["layout"]) = (json!({}), json!(2)));
+    assert_eq!(with_step, [""; 0]);
+}
+
+#[test]
+fn schemas_that_explode_or_loop_are_compared_within_a_bound() {
+    let mut interface = base();
+    for level in 0..40 {
+        let next = json!({"$ref": format!("#/$defs/T{}", level + 1)});
+        interface["$defs"][format!("T{level}")] =
+            json!({"type": "object", "properties": {"a": next, "b": next}});
+    }
+    interface["$defs"]["Seat"] = json!({"$ref": "#/$defs/T0"});
+    interface["$defs"]["Class"] =
+        json!({"anyOf": [{"$ref": "#/$defs/Class"}, {"$ref": "#/$defs/Class"}]});
+    let interface = parse(&interface).unwrap();
+    assert_eq!(interface.broken_by(&interface), ["the types are too large to be compared in full"]);
+    assert!(
+        interface
+            .summary()
+            .contains("hold(seat: string, count?: integer | null, class: Class) -> Seat")
+    );
+}
+
+#[test]
+fn a_text_stays_a_string_where_the_method_takes_one() {
+    let texts = [("seat", "12"), ("count", "12"), ("class", "first"), ("other", "1,\"seat\":2")];
+    assert_eq!(
+        parse(&base()).unwrap().arguments("hold", texts),
+        r#"{"seat":"12","count":12,"class":"first","other":"1,\"seat\":2"}"#
+    );
+}
+
+#[test]
+fn a_malformed_interface_is_refused_with_its_fault() {
+    for (path, value, expected) in [
+        ("/format", json!(2), "format 2"),
+        ("/methods/0/name", json!("a b"), "\"a b\""),
+        ("/methods/0/name", json!("taken"), "repeated"),
+        ("/methods/0/kind", json!("other"), "unknown variant"),
+        ("/name", json!("x".repeat(300_000)), "the limit is 262144"),
+    ] {
+        let mut interface = base();
+        *interface.pointer_mut(path).unwrap() = value;
+        assert!(parse(&interface).unwrap_err().contains(expected), "{path}");
+    }
+}

@@ -1,0 +1,293 @@
+//! `#[methods]`: the table of an object's methods, their description, the functions that set timers,
+//! the handle for tests, and the module's exports.
+
+use proc_macro2::{Span, TokenStream as Tokens};
+use quote::{format_ident, quote, quote_spanned};
+use syn::{
+    FnArg, Ident, ImplItem, ImplItemFn, ItemImpl, Pat, ReturnType, Signature, Type, Visibility,
+    ext::IdentExt, spanned::Spanned,
+};
+
+use crate::{documentation, private, refuse, take};
+
+struct Method {
+    ident: Ident,
+    name: String,
+    about: String,
+    is_public: bool,
+    is_timer: bool,
+    writes: bool,
+    takes_cx: bool,
+    arguments: Vec<(Ident, Type)>,
+    /// Its result's type, as a `Result`.
+    outcome: Tokens,
+    returns_result: bool,
+}
+
+pub fn expand(item: &mut ItemImpl) -> syn::Result<Tokens> {
+    let functions = item.items.iter_mut().filter_map(|item| match item {
+        ImplItem::Fn(function) => Method::of(function).transpose(),
+        _ => None,
+    });
+    // All are visited before an error is returned, so that no `#[timer]` is left.
+    let methods = functions.collect::<Vec<_>>().into_iter().collect::<syn::Result<Vec<_>>>()?;
+    let object = &item.self_ty;
+    let is_plain = item.trait_.is_none() && item.generics.params.is_empty();
+    let Some(ident) = last_name(object).filter(|_| is_plain) else {
+        return refuse(object, "`#[methods]` belongs on a plain `impl` of an object");
+    };
+    let (private, handle) = (private(), format_ident!("{ident}InTest"));
+    let timers = format_ident!("{ident}Timers");
+    let (rows, descriptions) =
+        (methods.iter().map(Method::row), methods.iter().map(Method::describe));
+    let (timer_heads, timer_bodies): (Vec<_>, Vec<_>) =
+        methods.iter().filter(|method| method.is_timer).map(Method::timer).unzip();
+    let in_test = methods.iter().filter(|method| method.is_public).map(Method::in_test);
+    let test_object = quote!(::raft_kv_sdk::testing::TestObject<'a, #object>);
+    Ok(quote! {
+        impl ::raft_kv_sdk::object::Methods for #object {
+            const METHODS: &[#private::Method<Self>] = &[#(#rows),*];
+            #[cfg(not(target_arch = "wasm32"))]
+            type Handle<'a> = #handle<'a>;
+
+            fn describe_methods(description: &mut #private::Description) {
+                #(#descriptions)*
+            }
+        }
+
+        /// The methods that a timer can call.
+        #[allow(dead_code, clippy::wrong_self_convention, clippy::too_many_arguments)]
+        pub(crate) trait #timers {
+            #(#timer_heads;)*
+        }
+
+        impl #timers for #private::Scheduled {
+            #(#timer_heads { #timer_bodies })*
+        }
+
+        /// An object in a test.
+        #[cfg(not(target_arch = "wasm32"))]
+        #[allow(dead_code)]
+        pub struct #handle<'a>(#test_object);
+
+        #[cfg(not(target_arch = "wasm32"))]
+        #[allow(dead_code, missing_docs, private_interfaces, clippy::all)]
+        impl<'a> #handle<'a> {
+            #(#in_test)*
+        }
+
+        #[cfg(not(target_arch = "wasm32"))]
+        impl<'a> ::core::convert::From<#test_object> for #handle<'a> {
+            fn from(object: #test_object) -> Self {
+                Self(object)
+            }
+        }
+
+        ::raft_kv_sdk::plugin!(
+            ::raft_kv_sdk::object::Objects<#object>,
+            wake,
+            name: <#object as ::raft_kv_sdk::object::Object>::PLUGIN,
+            layout: <#object as ::raft_kv_sdk::object::Object>::LAYOUT
+        );
+
+        #[cfg(target_arch = "wasm32")]
+        const _: () = {
+            // SAFETY: a custom section is no part of the program.
+            #[used]
+            #[unsafe(link_section = "raftkv.objects")]
+            static MARK: [u8; 1] = #private::MARK;
+        };
+    })
+}
+
+fn last_name(kind: &Type) -> Option<&Ident> {
+    match kind {
+        Type::Path(path) => path.path.segments.last().map(|segment| &segment.ident),
+        Type::Group(group) => last_name(&group.elem),
+        _ => None,
+    }
+}
+
+/// Whether the receiver is `&mut self`, if it is that or `&self`.
+fn writes(signature: &Signature) -> Option<bool> {
+    let receiver = signature.receiver()?;
+    match &*quote!(#receiver).to_string() {
+        "& self" | "&self" => Some(false),
+        "& mut self" | "&mut self" => Some(true),
+        _ => None,
+    }
+}
+
+impl Method {
+    /// None for a helper: a function that is neither `pub` nor a timer's.
+    fn of(function: &mut ImplItemFn) -> syn::Result<Option<Self>> {
+        let marks = take(&mut function.attrs, "timer");
+        marks.iter().try_for_each(|mark| mark.meta.require_path_only().map(drop))?;
+        let (is_public, is_timer) =
+            (matches!(function.vis, Visibility::Public(_)), !marks.is_empty());
+        if !is_public && !is_timer {
+            return Ok(None);
+        }
+        let signature = &function.sig;
+        let Some(writes) = writes(signature) else {
+            let message = "a method takes `&self` or `&mut self`; leave `pub` out for a helper";
+            return refuse(&signature.ident, message);
+        };
+        if is_timer && !writes {
+            return refuse(&signature.ident, "a timer's method takes `&mut self`");
+        }
+        if signature.asyncness.is_some() {
+            return refuse(
+                signature.asyncness,
+                "a method cannot be async: use a timer to go on later",
+            );
+        }
+        if !signature.generics.params.is_empty() {
+            return refuse(&signature.generics, "a method cannot be generic");
+        }
+        let name = signature.ident.unraw().to_string();
+        if !name.is_ascii() {
+            return refuse(&signature.ident, "a method's name must be ASCII");
+        }
+        let (takes_cx, arguments) = arguments(signature, writes)?;
+        let (outcome, returns_result) = match &signature.output {
+            ReturnType::Type(_, kind) if matches!(**kind, Type::Reference(_)) => {
+                return refuse(kind, "a result must be owned, such as `String` for `&str`");
+            }
+            ReturnType::Type(_, kind)
+                if last_name(kind).is_some_and(|name| name.to_string().ends_with("Result")) =>
+            {
+                (quote!(#kind), true)
+            }
+            ReturnType::Type(_, kind) => {
+                (quote_spanned!(kind.span()=> ::raft_kv_sdk::object::Result<#kind>), false)
+            }
+            ReturnType::Default => (quote!(::raft_kv_sdk::object::Result), false),
+        };
+        let (ident, about) = (signature.ident.clone(), documentation(&function.attrs));
+        Ok(Some(Self {
+            ident,
+            name,
+            about,
+            is_public,
+            is_timer,
+            writes,
+            takes_cx,
+            arguments,
+            outcome,
+            returns_result,
+        }))
+    }
+
+    fn kind(&self) -> Tokens {
+        let private = private();
+        match (self.is_public, self.writes) {
+            (true, false) => quote!(#private::Kind::Query),
+            (true, true) => quote!(#private::Kind::Command),
+            (false, _) => quote!(#private::Kind::Timer),
+        }
+    }
+
+    /// The names by which callers pass the arguments.
+    fn names(&self) -> Vec<String> {
+        self.arguments.iter().map(|(ident, _)| argument_name(ident)).collect()
+    }
+
+    fn row(&self) -> Tokens {
+        let Self { ident, name, outcome, .. } = self;
+        let (private, kind, names) = (private(), self.kind(), self.names());
+        let cx = self.takes_cx.then(|| quote!(_cx,));
+        let types = self.arguments.iter().map(|(_, kind)| kind);
+        let call = quote!(object.#ident(#cx #(_arguments.argument::<#types>(#names)?),*));
+        let call = if self.returns_result { call } else { quote!(Ok(#call)) };
+        quote! {
+            #private::Method {
+                name: #name,
+                kind: #kind,
+                arguments: &[#(#names),*],
+                call: |object, _cx, _arguments| {
+                    #[allow(clippy::unit_arg)]
+                    <#outcome as #private::Outcome>::respond(#call)
+                },
+            }
+        }
+    }
+
+    fn describe(&self) -> Tokens {
+        let Self { name, is_timer, about, outcome, .. } = self;
+        let (kind, names) = (self.kind(), self.names());
+        let types = self.arguments.iter().map(|(_, kind)| kind);
+        quote! {
+            #(description.argument::<#types>(#names);)*
+            description.method::<#outcome>(#name, #kind, #is_timer, #about);
+        }
+    }
+
+    /// Its parameters, and a closure that writes them as JSON.
+    fn forwarding(&self) -> (Tokens, Tokens) {
+        let (idents, types): (Vec<_>, Vec<_>) = self.arguments.iter().cloned().unzip();
+        let (names, writer) = (self.names(), Ident::new("_writer", Span::mixed_site()));
+        let write = quote!(|#writer| { #(#writer.stored::<#types>(#names, &#idents)?;)* Ok(()) });
+        (quote!(#(#idents: #types),*), write)
+    }
+
+    fn timer(&self) -> (Tokens, Tokens) {
+        let (Self { ident, name, .. }, (parameters, write)) = (self, self.forwarding());
+        (quote!(fn #ident(self, #parameters)), quote!(self.__call(#name, #write)))
+    }
+
+    fn in_test(&self) -> Tokens {
+        let (Self { ident, name, outcome, .. }, (parameters, write)) = (self, self.forwarding());
+        let (private, kind) = (private(), self.kind());
+        quote! {
+            pub fn #ident(&mut self, #parameters)
+                -> ::raft_kv_sdk::object::Result<<#outcome as #private::Outcome>::Value>
+            {
+                self.0.call(#name, #kind, #write)
+            }
+        }
+    }
+}
+
+/// An argument that is no longer used keeps its name for callers.
+fn argument_name(ident: &Ident) -> String {
+    let name = ident.unraw().to_string();
+    name.strip_prefix('_').unwrap_or(&name).to_owned()
+}
+
+/// Whether the method takes a context, and its other arguments.
+fn arguments(signature: &Signature, writes: bool) -> syn::Result<(bool, Vec<(Ident, Type)>)> {
+    let (mut takes_cx, mut arguments) = (false, Vec::<(Ident, Type)>::new());
+    for (place, input) in signature.inputs.iter().skip(1).enumerate() {
+        let FnArg::Typed(input) = input else { continue };
+        let reference = if let Type::Reference(to) = &*input.ty { Some(to) } else { None };
+        let name = last_name(reference.map_or(&input.ty, |to| &to.elem)).map(Ident::to_string);
+        let is_shared = reference.is_some_and(|to| to.mutability.is_none());
+        let problem = match (name.as_deref(), &*input.pat) {
+            (Some("Cx" | "QueryCx"), _) if place > 0 || !is_shared => {
+                "the context follows `self`, as `cx: &Cx` or `cx: &QueryCx`"
+            }
+            (Some("Cx"), _) if !writes => {
+                "a query cannot write: take `cx: &QueryCx`, or make it a command with `&mut self`"
+            }
+            (Some("Cx" | "QueryCx"), _) => {
+                takes_cx = true;
+                continue;
+            }
+            _ if reference.is_some() => "an argument must be owned, such as `String` for `&str`",
+            _ if matches!(*input.ty, Type::ImplTrait(_)) => "an argument needs a concrete type",
+            (_, Pat::Ident(name)) => {
+                let is_same =
+                    |(other, _): &(_, _)| argument_name(other) == argument_name(&name.ident);
+                if !arguments.iter().any(is_same) {
+                    arguments.push((name.ident.clone(), (*input.ty).clone()));
+                    continue;
+                }
+                "another argument has this name, since callers leave a leading `_` out"
+            }
+            _ => "an argument needs a name, by which callers pass it",
+        };
+        return refuse(input, problem);
+    }
+    Ok((takes_cx, arguments))
+}

@@ -1,0 +1,66 @@
+//! Each mistake in the input of a macro is named.
+
+use quote::quote;
+
+fn check(error: syn::Error, source: &str, expected: &str) {
+    assert!(error.to_string().contains(expected), "{source}: {error}");
+}
+
+#[test]
+fn mistakes_in_a_method_are_named() {
+    for (method, expected) in [
+        ("pub fn new() -> Self {}", "`&self` or `&mut self`"),
+        ("pub fn end(self) {}", "`&self` or `&mut self`"),
+        ("#[timer] fn look(&self) {}", "takes `&mut self`"),
+        ("#[timer(5)] fn ring(&mut self) {}", "unexpected token"),
+        ("pub async fn wait(&self) {}", "cannot be async"),
+        ("pub fn any<T>(&self, value: T) {}", "cannot be generic"),
+        ("pub fn größe(&self) {}", "ASCII"),
+        ("pub fn look(&self, cx: &Cx) {}", "take `cx: &QueryCx`"),
+        ("pub fn add(&mut self, by: u8, cx: &Cx) {}", "follows `self`"),
+        ("pub fn add(&mut self, cx: &mut Cx) {}", "follows `self`"),
+        ("pub fn name(&mut self, name: &str) {}", "must be owned"),
+        ("pub fn name(&self) -> &str {}", "must be owned"),
+        ("pub fn name(&mut self, name: impl ToString) {}", "concrete type"),
+        ("pub fn go(&mut self, (x, y): (u8, u8)) {}", "needs a name"),
+        ("pub fn go(&mut self, x: u8, _x: u8) {}", "has this name"),
+    ] {
+        let mut item = syn::parse_str(&format!("impl Show {{ {method} }}")).unwrap();
+        check(crate::methods::expand(&mut item).unwrap_err(), method, expected);
+        assert!(!quote!(#item).to_string().contains("timer"), "{method}");
+    }
+}
+
+#[test]
+fn mistakes_in_an_object_are_named() {
+    for (options, item, expected) in [
+        ("", "struct A(u8);", "need names"),
+        ("", "struct A<T> { a: T }", "cannot be generic"),
+        ("", "struct A { a: u8, #[object(name = \"a\")] b: u8 }", "must be unique"),
+        ("", "struct A { #[object(skip)] a: u8 }", "`default = VALUE`"),
+        ("version = 2", "struct A {}", "the options are"),
+        ("layout = 0", "struct A {}", "count from 1"),
+        ("layout = 1, layout = 2", "struct A {}", "repeated"),
+        ("step(2, up = f)", "struct A {}", "`layout`, which is 1"),
+        ("layout = 4, step(2, up = f), step(4, up = g)", "struct A {}", "rise by one"),
+        ("step(1, up = f), step(1, up = f)", "struct A {}", "count from 2"),
+        ("layout = 2, step(2, down = f)", "struct A {}", "up = FUNCTION"),
+    ] {
+        let mut parsed = syn::parse_str(item).unwrap();
+        let error = crate::object::expand(options.parse().unwrap(), &mut parsed).unwrap_err();
+        check(error, options, expected);
+    }
+}
+
+#[test]
+fn mistakes_in_a_refusal_are_named() {
+    for (item, expected) in [
+        ("struct E;", "only an enum"),
+        ("enum E { Taken }", "its kind and message"),
+        ("enum E { #[refusal(\"taken\")] Taken }", "its kind and message"),
+        ("enum E { #[refusal(Conflict, \"\")] Taken(u8) }", "name the fields"),
+        ("enum E { #[refusal(Invalid, \"\")] NotAQuery }", "choose another"),
+    ] {
+        check(crate::refusal::expand(&syn::parse_str(item).unwrap()).unwrap_err(), item, expected);
+    }
+}

@@ -1,0 +1,77 @@
+//! Objects: a struct is the state of one routing key, and its methods are the plugin's commands and
+//! queries. Requires the feature `objects` and a cluster at feature level 3.
+//!
+//! ```
+//! use raft_kv_sdk::prelude::*;
+//! use raft_kv_sdk::testing::TestObjects;
+//!
+//! #[object(name = "rooms")]
+//! pub struct Room {
+//!     visits: u64,
+//!     guests: Table<String, DateTime<Utc>>,
+//! }
+//!
+//! #[methods]
+//! impl Room {
+//!     pub fn enter(&mut self, cx: &Cx, guest: String) -> Result<u64> {
+//!         ensure!(!self.guests.contains(&guest), Conflict, "{guest} is here already");
+//!         self.guests.insert(&guest, cx.now());
+//!         cx.timer(&guest).after(minutes(5)).leave(guest.clone());
+//!         self.visits += 1;
+//!         Ok(self.visits)
+//!     }
+//!
+//!     #[timer]
+//!     fn leave(&mut self, guest: String) {
+//!         self.guests.remove(&guest);
+//!     }
+//!
+//!     pub fn guests(&self) -> Vec<String> {
+//!         self.guests.keys().collect()
+//!     }
+//! }
+//!
+//! let mut rooms = TestObjects::<Room>::new();
+//! assert_eq!(rooms.at("hall").enter("ada".into()), Ok(1));
+//! assert_eq!(rooms.at("hall").enter("ada".into()).unwrap_err().kind(), Conflict);
+//! rooms.run_for(minutes(5))?;
+//! assert_eq!(rooms.at("hall").guests(), Ok(vec![]));
+//! # Ok::<(), Error>(())
+//! ```
+//!
+//! `docs/objects.md` is the manual, and `docs/plugin-abi.md` has the messages and the stored rows.
+
+mod call;
+mod cx;
+mod describe;
+mod error;
+mod inspect;
+mod json;
+mod machine;
+mod migrate;
+mod rows;
+mod table;
+
+#[cfg(target_arch = "wasm32")]
+pub(crate) use self::call::describe as describe_call;
+pub use self::cx::{Cx, Now, QueryCx, Timer, days, hours, minutes, seconds};
+pub use self::error::{Error, ErrorKind, Refusal, Result};
+pub use self::machine::{Methods, Object, ObjectEvent, Objects};
+pub use self::migrate::StoredRow;
+pub use self::table::{Edit, Iter, Table};
+
+/// What the macros expand to. It may change with every release.
+#[doc(hidden)]
+pub mod __private {
+    pub use {schemars, serde};
+
+    pub use super::cx::Scheduled;
+    pub use super::describe::Description;
+    pub use super::inspect::Inspection;
+    pub use super::json::{Members, Writer};
+    pub use super::machine::{Call, Data, Field, Kind, Method, Outcome};
+    pub use super::migrate::{convert, convert_all, irreversible};
+
+    /// Tells `raft-kv-plugin build` to ask the module for its interface.
+    pub const MARK: [u8; 1] = *b"1";
+}

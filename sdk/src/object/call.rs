@@ -1,0 +1,80 @@
+//! The running call of a method. Tables and [`Cx`](super::Cx) find its context here, so that they
+//! need no lifetime.
+
+use std::cell::{Cell, RefCell};
+
+use crate::{Context, Failure, QueryContext};
+
+thread_local! {
+    static CURRENT: Cell<*const ()> = const { Cell::new(std::ptr::null()) };
+}
+
+pub(super) struct Running<'c, 'h> {
+    pub(super) reader: &'c QueryContext<'h>,
+    /// None in a query.
+    writer: Option<&'c Context<'h>>,
+    pub(super) key: &'c str,
+    #[cfg_attr(not(target_arch = "wasm32"), expect(dead_code, reason = "for a module's panics"))]
+    method: &'c str,
+    /// The first failure of a function that cannot return one. It becomes the call's result.
+    failure: RefCell<Option<Failure>>,
+    pub(super) is_deleted: Cell<bool>,
+}
+
+/// Ends the call's visibility, also on a panic.
+struct Restore(*const ());
+
+impl Drop for Restore {
+    fn drop(&mut self) {
+        CURRENT.set(self.0);
+    }
+}
+
+impl<'c, 'h> Running<'c, 'h> {
+    pub(super) fn new(
+        (reader, writer): (&'c QueryContext<'h>, Option<&'c Context<'h>>),
+        key: &'c str,
+        method: &'c str,
+    ) -> Self {
+        let (failure, is_deleted) = Default::default();
+        Self { reader, writer, key, method, failure, is_deleted }
+    }
+
+    /// Runs `work` as this call.
+    pub(super) fn run<R>(&self, work: impl FnOnce() -> Result<R, Failure>) -> Result<R, Failure> {
+        let _restore = Restore(CURRENT.replace(std::ptr::from_ref(self).cast()));
+        let result = work();
+        self.failure.take().map_or(result, Err)
+    }
+
+    /// The value of a result. A failure is kept, and fails the call when its method returns.
+    pub(super) fn check<R>(&self, result: Result<R, Failure>) -> Option<R> {
+        result.map_err(|failure| _ = self.failure.borrow_mut().get_or_insert(failure)).ok()
+    }
+
+    pub(super) fn writer(&self) -> &Context<'h> {
+        self.writer.expect("only a method with `&mut self` can write")
+    }
+}
+
+fn try_with<R>(work: impl FnOnce(&Running<'_, '_>) -> R) -> Option<R> {
+    // SAFETY: the pointer is set only while `Running::run` borrows its target on this thread, and `work`
+    // accepts any lifetimes, so no reference outlives it.
+    unsafe { CURRENT.get().cast::<Running<'_, '_>>().as_ref() }.map(work)
+}
+
+/// Gives `work` the running call.
+pub(super) fn with<R>(work: impl FnOnce(&Running<'_, '_>) -> R) -> R {
+    try_with(work).expect("an object's tables and `cx` work only in a call: use `TestObjects`")
+}
+
+/// The key and the method of the running call, for the message of a panic.
+#[cfg(target_arch = "wasm32")]
+pub(crate) fn describe() -> Option<String> {
+    try_with(|call| {
+        let key = &call.key[..call.key.floor_char_boundary(200)];
+        // An earlier failure is the likely cause, as when a row that cannot be read is unwrapped.
+        let cause = call.failure.take().map(|failure| format!(" (after: {})", failure.message));
+        format!("key {key:?}, method {}{}", call.method, cause.unwrap_or_default())
+    })
+}

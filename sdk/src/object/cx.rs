@@ -1,0 +1,198 @@
+//! What a method may do besides reading and changing its object.
+
+use std::marker::PhantomData;
+use std::ops::Deref;
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use uuid::Uuid;
+
+use super::json::Writer;
+use super::machine::AnyTimers;
+use super::{ObjectEvent, call, rows};
+use crate::{Buffer, Event, Failure, Json, Level, Timers};
+
+/// The context of a query, which a method may take after `&self`.
+pub struct QueryCx(PhantomData<*const ()>);
+
+/// The context of a command, which a method may take after `&mut self`. It has all of [`QueryCx`].
+pub struct Cx(QueryCx);
+
+impl QueryCx {
+    /// The object's key.
+    #[must_use]
+    pub fn key(&self) -> String {
+        call::with(|call| call.key.to_owned())
+    }
+
+    /// The shard's replicated time, in whole milliseconds: the same on every replica.
+    #[must_use]
+    pub fn now(&self) -> DateTime<Utc> {
+        <Utc as Now>::now()
+    }
+
+    /// The [user](crate::QueryContext::caller) who called. `None` must get the least rights.
+    #[must_use]
+    pub fn caller(&self) -> Option<String> {
+        call::with(|call| call.reader.caller())
+    }
+
+    /// The keyspace's [configuration](crate::QueryContext::config).
+    #[must_use]
+    pub fn config(&self) -> Buffer {
+        call::with(|call| call.reader.config())
+    }
+
+    /// When the object's timer of this name is due, if it is set.
+    #[must_use]
+    pub fn due(&self, timer: &str) -> Option<DateTime<Utc>> {
+        call::with(|call| call.check(AnyTimers::timer(call.reader, timer)))?.map(time)
+    }
+
+    /// Writes a line to the plugin's log, as `info!(cx, "…")` and its kin do.
+    pub fn log(&self, level: Level, message: &str) {
+        call::with(|call| call.reader.log(level, message));
+    }
+}
+
+impl Cx {
+    pub(super) const fn new() -> Self {
+        Self(QueryCx(PhantomData))
+    }
+
+    /// A random UUID from the log's entropy. Unlike `Uuid::new_v4()`, it is the same in each run of a test.
+    #[must_use]
+    pub fn uuid(&self) -> Uuid {
+        let mut bytes = [0; 16];
+        call::with(|call| {
+            // The timers of one wake share a seed, so the generator's number comes from the context.
+            let stream = u64::from(call.reader.next_generator());
+            crate::entropy::fill(call.reader.seed(), stream, &mut bytes);
+        });
+        uuid::Builder::from_random_bytes(bytes).into_uuid()
+    }
+
+    /// The object's timer of this name, to set or cancel it.
+    pub fn timer(&self, name: impl ToString) -> Timer {
+        Timer { name: name.to_string(), thread: PhantomData }
+    }
+
+    /// Sends an event to the watchers of the object's key, if the call succeeds.
+    pub fn emit<E: ObjectEvent>(&self, event: E) {
+        call::with(|call| call.check(call.writer().emit_event(call.key, &AsJson(event))));
+    }
+
+    /// Deletes the object with its tables and timers, when the method has ended without an error.
+    pub fn delete(&self) {
+        call::with(|call| call.is_deleted.set(true));
+    }
+}
+
+impl Deref for Cx {
+    type Target = QueryCx;
+
+    fn deref(&self) -> &QueryCx {
+        &self.0
+    }
+}
+
+#[derive(serde::Serialize)]
+struct AsJson<E>(E);
+
+impl<E: ObjectEvent> Event for AsJson<E> {
+    type Format = Json;
+}
+
+/// Gives `Utc::now()` the log's time, unless chrono's feature `now` is on.
+pub trait Now {
+    /// [`QueryCx::now`].
+    fn now() -> DateTime<Utc>;
+}
+
+impl Now for Utc {
+    fn now() -> DateTime<Utc> {
+        time(call::with(|call| call.reader.time_ms()))
+    }
+}
+
+pub(super) fn time(ms: u64) -> DateTime<Utc> {
+    let time = i64::try_from(ms).ok().and_then(DateTime::from_timestamp_millis);
+    time.unwrap_or(DateTime::<Utc>::MAX_UTC)
+}
+
+/// A named timer of an object: `cx.timer("hold").after(minutes(5)).release(seat)` sets or moves it.
+/// [`Timers`] has the guarantees.
+#[must_use = "call `after`, `at` or `cancel`"]
+pub struct Timer {
+    name: String,
+    thread: PhantomData<*const ()>,
+}
+
+impl Timer {
+    /// Chooses a time from now on.
+    pub fn after(self, delay: Duration) -> Scheduled {
+        let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+        let now_ms = call::with(|call| call.reader.time_ms());
+        Scheduled { timer: self, time_ms: now_ms.saturating_add(delay_ms) }
+    }
+
+    /// Chooses a time. One in the past counts as now.
+    pub fn at(self, time: DateTime<Utc>) -> Scheduled {
+        Scheduled { timer: self, time_ms: time.timestamp_millis().try_into().unwrap_or(0) }
+    }
+
+    /// Cancels the timer, and says whether it was set.
+    pub fn cancel(self) -> bool {
+        call::with(|call| call.check(cancel(call, &self.name))) == Some(true)
+    }
+}
+
+pub(super) fn cancel(call: &call::Running<'_, '_>, name: &str) -> Result<bool, Failure> {
+    call.writer().delete(&rows::row(call.key, rows::CALLS, name)?);
+    AnyTimers::cancel_timer(call.writer(), name)
+}
+
+/// A timer with its time. It has a function for each `#[timer]` method.
+#[must_use = "name the method that the timer calls, as in `.after(delay).release(seat)`"]
+pub struct Scheduled {
+    timer: Timer,
+    time_ms: u64,
+}
+
+impl Scheduled {
+    #[doc(hidden)]
+    pub fn __call(self, method: &str, arguments: impl FnOnce(&mut Writer) -> Result<(), Failure>) {
+        let (mut command, name) = (Writer::new(method), &*self.timer.name);
+        call::with(|call| {
+            call.check(arguments(&mut command).and_then(|()| {
+                let key = rows::row(call.key, rows::CALLS, name)?;
+                AnyTimers::set_timer(call.writer(), name, self.time_ms)?;
+                rows::put(call.writer(), &key, &command.finish())
+            }))
+        });
+    }
+}
+
+/// A number of seconds.
+#[must_use]
+pub const fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+/// A number of minutes.
+#[must_use]
+pub const fn minutes(count: u64) -> Duration {
+    seconds(count.saturating_mul(60))
+}
+
+/// A number of hours.
+#[must_use]
+pub const fn hours(count: u64) -> Duration {
+    minutes(count.saturating_mul(60))
+}
+
+/// A number of days of 24 hours.
+#[must_use]
+pub const fn days(count: u64) -> Duration {
+    hours(count.saturating_mul(24))
+}

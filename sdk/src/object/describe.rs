@@ -1,0 +1,92 @@
+//! An object type's interface as JSON, which `raft-kv-plugin build` puts into the module.
+
+use schemars::{JsonSchema, SchemaGenerator};
+use serde_json::{Map, Value, json};
+
+use super::machine::{Data, Kind, Outcome};
+use super::{Methods, Refusal};
+
+/// An interface that is being put together.
+#[derive(Default)]
+pub struct Description {
+    schemas: SchemaGenerator,
+    name: &'static str,
+    about: &'static str,
+    fields: Map<String, Value>,
+    tables: Map<String, Value>,
+    events: Option<Value>,
+    methods: Vec<Value>,
+    /// Those of the next method.
+    arguments: Vec<Value>,
+}
+
+impl Description {
+    fn schema<T: JsonSchema>(&mut self) -> Value {
+        self.schemas.subschema_for::<T>().to_value()
+    }
+
+    /// Names the type.
+    pub fn object(&mut self, name: &'static str, about: &'static str) {
+        (self.name, self.about) = (name, about);
+    }
+
+    /// Gives the type of its events.
+    pub fn events<E: JsonSchema>(&mut self) {
+        self.events = Some(self.schema::<E>());
+    }
+
+    pub(super) fn field<T: Data>(&mut self, name: &str) {
+        let schema = self.schema::<T>();
+        self.fields.insert(name.to_owned(), schema);
+    }
+
+    pub(super) fn table<K: Data, V: Data>(&mut self, name: &str) {
+        let table = json!({ "key": self.schema::<K>(), "value": self.schema::<V>() });
+        self.tables.insert(name.to_owned(), table);
+    }
+
+    /// Adds an argument to the next method.
+    pub fn argument<T: Data>(&mut self, name: &str) {
+        let required = serde_json::from_str::<T>("null").is_err();
+        let argument = json!({ "name": name, "schema": self.schema::<T>(), "required": required });
+        self.arguments.push(argument);
+    }
+
+    /// Adds a method.
+    pub fn method<R: Outcome>(&mut self, name: &str, kind: Kind, is_timer: bool, about: &str) {
+        let errors = R::Error::VARIANTS.iter().map(|(name, kind, about)| {
+            json!({ "name": name, "status": *kind as u16, "description": about })
+        });
+        let method = json!({
+            "name": name,
+            "kind": match kind {
+                Kind::Query => "query",
+                Kind::Command => "command",
+                Kind::Timer => "timer",
+            },
+            "timer": is_timer,
+            "description": about,
+            "arguments": std::mem::take(&mut self.arguments),
+            "result": self.schema::<R::Value>(),
+            "errors": Vec::from_iter(errors),
+        });
+        self.methods.push(method);
+    }
+}
+
+pub(super) fn interface<O: Methods>() -> Value {
+    let mut description = Description::default();
+    O::describe(&mut description);
+    O::describe_methods(&mut description);
+    json!({
+        "format": 1,
+        "name": description.name,
+        "description": description.about,
+        "layout": O::LAYOUT.number,
+        "methods": description.methods,
+        "fields": description.fields,
+        "tables": description.tables,
+        "events": description.events,
+        "$defs": description.schemas.take_definitions(true),
+    })
+}

@@ -1,0 +1,198 @@
+//! The queries that every object type answers, whose names begin with `$`.
+//!
+//! All but `$check` reveal data past the methods, so they require an empty routing key. No client can
+//! send one: the node does, once it has checked the caller's roles.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json, value::RawValue};
+
+use super::call::Running;
+use super::machine::{AnyTimers, Data, key_text, split, stored_fields};
+use super::{Error, ErrorKind, Methods, cx, describe, json, rows, table};
+use crate::storage::Key;
+use crate::{Failure, QueryContext, Response, Timers};
+
+/// A page of keys or of a table ends once it has this many bytes.
+const PAGE_BYTES: usize = 128 * 1024;
+/// The rows of each table that `$check` reads.
+const CHECKED_ROWS: usize = 16;
+/// The name by which an object's timers are paged like a table.
+const TIMERS: &str = "$timers";
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Request {
+    key: String,
+    prefix: String,
+    table: Option<String>,
+    after: String,
+    limit: usize,
+}
+
+pub(super) fn answer<O: Methods>(
+    context: &QueryContext<'_>,
+    message: &[u8],
+) -> Result<Response, Failure> {
+    let (name, request) = split(message);
+    let key = context.key();
+    if name == b"$check" {
+        return check::<O>(context, key_text(&key)?);
+    }
+    if !key.is_empty() {
+        let message = "queries that begin with $ are the node's own";
+        return Err(Error::named(ErrorKind::NotFound, "unknown_method", message).into());
+    }
+    let request = || serde_json::from_slice(request).map_err(|e| json::invalid(e.to_string()));
+    match name {
+        b"$describe" => respond(&describe::interface::<O>()),
+        b"$list" => list(context, &request()?),
+        b"$show" => show::<O>(context, &request()?),
+        _ => Err(json::invalid("this version of the SDK does not know the query".to_owned())),
+    }
+}
+
+fn respond(value: &impl Serialize) -> Result<Response, Failure> {
+    let mut bytes = Vec::new();
+    json::write(&mut bytes, "the answer", value)?;
+    Ok(bytes.into())
+}
+
+/// The first keys of the slot, and whether it may have more.
+fn list(context: &QueryContext<'_>, request: &Request) -> Result<Response, Failure> {
+    let scan = context.scan().prefix(&rows::fields(&request.prefix));
+    let mut rows = scan.after(&rows::fields(&request.after)).expect_rows(request.limit).rows();
+    let (mut keys, mut bytes, mut more) = (Vec::new(), 0, false);
+    while let Some(row) = rows.next_row() {
+        keys.push(key_text(&row.key[1..])?.to_owned());
+        bytes += row.key.len();
+        more = keys.len() >= request.limit || bytes >= PAGE_BYTES;
+        if more {
+            break;
+        }
+    }
+    respond(&json!({ "keys": keys, "more": more }))
+}
+
+/// Reads the fields and the first rows with this version's types, for a canary without traffic.
+fn check<O: Methods>(context: &QueryContext<'_>, key: &str) -> Result<Response, Failure> {
+    let request = Request { key: key.to_owned(), limit: CHECKED_ROWS, ..Request::default() };
+    Running::new((context, None), key, "$check").run(|| {
+        if let Some(row) = context.get(&rows::fields(key)) {
+            O::load(&mut stored_fields(&row)?)?;
+        }
+        O::inspect(&mut Inspection { context, request: &request, pages: None })?;
+        Ok("null".into())
+    })
+}
+
+fn show<O: Methods>(context: &QueryContext<'_>, request: &Request) -> Result<Response, Failure> {
+    #[derive(Serialize)]
+    struct Shown<'a> {
+        key: &'a str,
+        fields: Box<RawValue>,
+        tables: BTreeMap<String, Page>,
+    }
+    let key = &*request.key;
+    let row = context.get(&rows::fields(key)).ok_or_else(|| {
+        Error::new(ErrorKind::NotFound, format!("there is no object {:?}", json::shown(key)))
+    })?;
+    let mut inspection = Inspection { context, request, pages: Some(BTreeMap::new()) };
+    O::inspect(&mut inspection)?;
+    inspection.timers()?;
+    let tables = inspection.pages.unwrap_or_default();
+    if let Some(name) = request.table.as_deref().filter(|name| !tables.contains_key(*name)) {
+        return Err(json::invalid(format!("the object has no table {:?}", json::shown(name))));
+    }
+    respond(&Shown { key, fields: as_stored(&row)?, tables })
+}
+
+fn as_stored(value: &[u8]) -> Result<Box<RawValue>, Failure> {
+    serde_json::from_slice(value).map_err(|error| json::unreadable("a stored value", &error))
+}
+
+fn as_json(value: &impl Serialize) -> Result<Box<RawValue>, Failure> {
+    serde_json::value::to_raw_value(value).map_err(|error| json::unreadable("a key", &error))
+}
+
+#[derive(Serialize)]
+struct Page {
+    rows: Vec<Row>,
+    /// The last row's stored key in hex, if there are more.
+    cursor: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    key: Box<RawValue>,
+    value: Box<RawValue>,
+}
+
+/// A visit of an object's tables.
+pub struct Inspection<'c, 'h> {
+    context: &'c QueryContext<'h>,
+    request: &'c Request,
+    /// None if the rows are only checked.
+    pages: Option<BTreeMap<String, Page>>,
+}
+
+impl Inspection<'_, '_> {
+    pub(super) fn table<K: Key + Data, V: Data>(&mut self, name: &str) -> Result<(), Failure> {
+        let is_checked = self.pages.is_none();
+        self.page(name, name, &|key, value| {
+            if is_checked {
+                table::read::<V>(name, value)?;
+            }
+            Ok(Row { key: as_json(&table::read_key::<K>(name, key)?)?, value: as_stored(value)? })
+        })
+    }
+
+    fn timers(&mut self) -> Result<(), Failure> {
+        let (context, object) = (self.context, self.request.key.as_bytes());
+        self.page(TIMERS, rows::CALLS, &|key, command| {
+            let name: String = table::read_key(TIMERS, key)?;
+            let due = context.with_own_key(object, || AnyTimers::timer(context, &name))?;
+            let (method, arguments) = split(command);
+            let value = json!({
+                "due": due.map(cx::time),
+                "method": String::from_utf8_lossy(method),
+                "arguments": table::read::<Value>(TIMERS, arguments)?,
+            });
+            Ok(Row { key: as_json(&name)?, value: as_json(&value)? })
+        })
+    }
+
+    fn page(&mut self, name: &str, stored_name: &str, read: &ReadRow<'_>) -> Result<(), Failure> {
+        let Request { key, table, after, limit, .. } = self.request;
+        if table.as_ref().is_some_and(|table| table != name) {
+            return Ok(());
+        }
+        let prefix = rows::table(key, stored_name)?;
+        let mut start = prefix.clone();
+        start.extend(from_hex(after).ok_or_else(|| json::invalid("the cursor is wrong".into()))?);
+        start.truncate(crate::MAX_KEY_LEN);
+        let mut rows = self.context.scan().prefix(&prefix).after(&start).expect_rows(*limit).rows();
+        let (mut page, mut bytes, mut last) = (Page { rows: Vec::new(), cursor: None }, 0, vec![]);
+        while let Some(row) = rows.next_row() {
+            if page.rows.len() >= *limit || bytes >= PAGE_BYTES {
+                page.cursor = Some(last.iter().map(|byte| format!("{byte:02x}")).collect());
+                break;
+            }
+            row.key[prefix.len()..].clone_into(&mut last);
+            bytes += last.len() + row.value.len();
+            page.rows.push(read(&last, row.value)?);
+        }
+        if let Some(pages) = &mut self.pages {
+            pages.insert(name.to_owned(), page);
+        }
+        Ok(())
+    }
+}
+
+type ReadRow<'a> = dyn Fn(&[u8], &[u8]) -> Result<Row, Failure> + 'a;
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    (0..text.len()).step_by(2).map(byte).collect()
+}

@@ -1,0 +1,184 @@
+//! JSON objects, read and written member by member: the arguments of a call, and an object's fields.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
+
+use super::{Error, ErrorKind, machine::Data};
+use crate::{Failure, codes};
+
+/// The most bytes of a caller's text that an error repeats.
+const SHOWN_BYTES: usize = 100;
+
+pub(super) fn shown(text: &str) -> &str {
+    &text[..text.floor_char_boundary(SHOWN_BYTES)]
+}
+
+/// The members of a JSON object that were not taken yet.
+#[derive(Default)]
+pub struct Members<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
+
+#[derive(Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl<'a> Deserialize<'a> for Members<'a> {
+    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Members::default())
+    }
+}
+
+impl<'a> Visitor<'a> for Members<'a> {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a JSON object with the values by name")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some((Name(name), value)) = map.next_entry()? {
+            self.0.push((name, value));
+        }
+        Ok(self)
+    }
+}
+
+impl<'a> Members<'a> {
+    /// An empty text has no members.
+    pub(super) fn parse(text: &'a [u8]) -> serde_json::Result<Self> {
+        if text.trim_ascii().is_empty() {
+            Ok(Self::default())
+        } else {
+            serde_json::from_slice(text)
+        }
+    }
+
+    pub(super) fn take(&mut self, name: &str) -> Option<&'a RawValue> {
+        let place = self.0.iter().position(|(found, _)| found == name)?;
+        Some(self.0.remove(place).1)
+    }
+
+    /// Refuses an unknown or repeated argument.
+    pub(super) fn check_names(&self, method: &str, known: &[&str]) -> Result<(), Failure> {
+        for (place, (name, _)) in self.0.iter().enumerate() {
+            let name = shown(name);
+            if !known.contains(&name) {
+                let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+                return Err(invalid(format!(
+                    "{method} has no argument {name:?}; it takes {known}"
+                )));
+            }
+            if self.0[..place].iter().any(|(earlier, _)| earlier == name) {
+                return Err(invalid(format!("the argument {name:?} is repeated")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes an argument. One that accepts `null` may be left out.
+    pub fn argument<T: Data>(&mut self, name: &str) -> Result<T, Failure> {
+        let value = self.take(name);
+        serde_json::from_str(value.map_or("null", RawValue::get)).map_err(|error| match value {
+            Some(_) => invalid(format!("the argument {name:?} is wrong: {}", problem(&error))),
+            None => invalid(format!("the argument {name:?} is missing")),
+        })
+    }
+
+    /// Writes the members that are left.
+    pub(super) fn write_to(&self, writer: &mut Writer) -> Result<(), Failure> {
+        self.0.iter().try_for_each(|(name, value)| writer.member(name, value))
+    }
+}
+
+/// The parser's message without its place, which is that within one value.
+pub(super) fn problem(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    text.rsplit_once(" at line ").map_or(&*text, |(problem, _)| problem).to_owned()
+}
+
+pub(super) fn invalid(message: String) -> Failure {
+    Error::named(ErrorKind::Invalid, "invalid_argument", message).into()
+}
+
+pub(super) fn unreadable(what: &str, error: &serde_json::Error) -> Failure {
+    let advice = "a changed type needs a new layout with a step";
+    Failure::new(codes::UNREADABLE, format!("{what} cannot be read: {}; {advice}", problem(error)))
+}
+
+/// Appends a value as JSON.
+pub(super) fn write(
+    bytes: &mut Vec<u8>,
+    what: &str,
+    value: &(impl Serialize + ?Sized),
+) -> Result<(), Failure> {
+    serde_json::to_writer(bytes, value)
+        .map_err(|error| Failure::new(codes::UNWRITABLE, format!("{what} is no JSON: {error}")))
+}
+
+/// Appends a value that is to be read back. JSON writes a float that is not finite as `null`, which would
+/// fail every later call.
+pub(super) fn write_stored<T: Data>(
+    bytes: &mut Vec<u8>,
+    what: &str,
+    value: &T,
+) -> Result<(), Failure> {
+    let start = bytes.len();
+    write(bytes, what, value)?;
+    let written = &bytes[start..];
+    // The parser also refuses more than 127 levels.
+    let is_deep = written.iter().filter(|byte| matches!(byte, b'[' | b'{')).count() > 100;
+    if is_deep || written.windows(4).any(|text| text == b"null") {
+        serde_json::from_slice::<T>(written).map_err(|error| {
+            let problem = problem(&error);
+            let message = format!(
+                "{what} could not be read back ({problem}): floats must be finite, and nesting shallow"
+            );
+            Failure::new(codes::UNWRITABLE, message)
+        })?;
+    }
+    Ok(())
+}
+
+/// A JSON object that is being written.
+pub struct Writer {
+    bytes: Vec<u8>,
+    is_empty: bool,
+}
+
+impl Writer {
+    /// Begins an object, after the name of a method if there is one.
+    pub fn new(method: &str) -> Self {
+        let mut bytes = Vec::with_capacity(128);
+        if !method.is_empty() {
+            bytes.extend_from_slice(method.as_bytes());
+            bytes.push(b' ');
+        }
+        bytes.push(b'{');
+        Self { bytes, is_empty: true }
+    }
+
+    fn name(&mut self, name: &str) -> Result<&mut Vec<u8>, Failure> {
+        if !std::mem::take(&mut self.is_empty) {
+            self.bytes.push(b',');
+        }
+        write(&mut self.bytes, name, name)?;
+        self.bytes.push(b':');
+        Ok(&mut self.bytes)
+    }
+
+    pub(super) fn member(&mut self, name: &str, value: &impl Serialize) -> Result<(), Failure> {
+        write(self.name(name)?, name, value)
+    }
+
+    /// Writes a member that is to be read back.
+    pub fn stored<T: Data>(&mut self, name: &str, value: &T) -> Result<(), Failure> {
+        write_stored(self.name(name)?, name, value)
+    }
+
+    pub(crate) fn finish(mut self) -> Vec<u8> {
+        self.bytes.push(b'}');
+        self.bytes
+    }
+}

@@ -1,0 +1,304 @@
+//! The state machine of an object type: loads the fields, calls a method, and stores what changed.
+
+use std::marker::PhantomData;
+
+use schemars::JsonSchema;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::call::Running;
+use super::describe::Description;
+use super::inspect::{self, Inspection};
+use super::json::{self, Members, Writer};
+use super::{Cx, Error, ErrorKind, Refusal, Table, cx, rows};
+use crate::storage::Key;
+use crate::{Context, Failure, Layout, QueryContext, Response, StateMachine, Timers, codes};
+
+/// A struct with `#[object]`.
+#[diagnostic::on_unimplemented(message = "`{Self}` is no object", note = "add `#[object]` to it")]
+pub trait Object: Sized {
+    /// The plugin's name.
+    const PLUGIN: &str;
+    /// Its layout, with the steps from older ones.
+    const LAYOUT: Layout;
+    #[doc(hidden)]
+    fn load(fields: &mut Members<'_>) -> Result<Self, Failure>;
+    #[doc(hidden)]
+    fn save(&self, fields: &mut Writer) -> Result<(), Failure>;
+    #[doc(hidden)]
+    fn inspect(inspection: &mut Inspection<'_, '_>) -> Result<(), Failure>;
+    #[doc(hidden)]
+    fn describe(description: &mut Description);
+}
+
+/// An object with a `#[methods]` block.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no methods",
+    note = "add `#[methods]` to one of its `impl` blocks"
+)]
+pub trait Methods: Object + 'static {
+    #[doc(hidden)]
+    const METHODS: &[Method<Self>];
+    /// What [`TestObjects::at`](crate::testing::TestObjects::at) gives.
+    #[cfg(not(target_arch = "wasm32"))]
+    type Handle<'a>: From<crate::testing::TestObject<'a, Self>>;
+    #[doc(hidden)]
+    fn describe_methods(description: &mut Description);
+}
+
+/// The type that `#[object(events = ..)]` names.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not the object's type of events",
+    note = "declare it with `#[object(events = {Self})]`"
+)]
+pub trait ObjectEvent: Serialize + JsonSchema {}
+
+/// A type that can be stored or passed.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be stored or passed as JSON",
+    note = "add `#[stored]` to a type of your own, and use owned types such as `String`"
+)]
+pub trait Data: Serialize + DeserializeOwned + JsonSchema {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Serialize + DeserializeOwned + JsonSchema> Data for T {}
+
+/// A field of an object.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be a field of an object",
+    note = "add `#[stored]` to a type of your own; a `Table` must be a field by itself"
+)]
+pub trait Field: Sized {
+    /// Takes the field from the stored ones, if it is there.
+    fn load(name: &'static str, fields: &mut Members<'_>) -> Result<Option<Self>, Failure>;
+    /// Adds it to the fields to store.
+    fn save(&self, name: &str, fields: &mut Writer) -> Result<(), Failure>;
+    /// Adds a table to an inspection.
+    fn inspect(_name: &str, _inspection: &mut Inspection<'_, '_>) -> Result<(), Failure> {
+        Ok(())
+    }
+    /// Adds it to the interface.
+    fn describe(name: &str, description: &mut Description);
+}
+
+#[diagnostic::do_not_recommend]
+impl<T: Data> Field for T {
+    fn load(name: &'static str, fields: &mut Members<'_>) -> Result<Option<Self>, Failure> {
+        let value = fields.take(name).map(|value| serde_json::from_str(value.get())).transpose();
+        value.map_err(|error| json::unreadable(&format!("the field {name}"), &error))
+    }
+
+    fn save(&self, name: &str, fields: &mut Writer) -> Result<(), Failure> {
+        fields.stored(name, self)
+    }
+
+    fn describe(name: &str, description: &mut Description) {
+        description.field::<T>(name);
+    }
+}
+
+impl<K: Key + Data, V: Data> Field for Table<K, V> {
+    fn load(name: &'static str, _: &mut Members<'_>) -> Result<Option<Self>, Failure> {
+        Ok(Some(Self::new(name)))
+    }
+
+    fn save(&self, _: &str, _: &mut Writer) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    fn inspect(name: &str, inspection: &mut Inspection<'_, '_>) -> Result<(), Failure> {
+        inspection.table::<K, V>(name)
+    }
+
+    fn describe(name: &str, description: &mut Description) {
+        description.table::<K, V>(name);
+    }
+}
+
+/// For `#[object]`: loading gives every table, so none needs a default.
+impl<K: Key, V: Data> Default for Table<K, V> {
+    fn default() -> Self {
+        panic!("a `Table` exists only as a field of an object: use `clear` to empty one")
+    }
+}
+
+/// A method's result as a `Result`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be the result of a method",
+    note = "return a `Result`, or a type that can be passed as JSON"
+)]
+pub trait Outcome {
+    /// The type of a success.
+    type Value: Data;
+    /// The type of a failure.
+    type Error: Refusal;
+    /// The response or the failure.
+    fn respond(self) -> Result<Response, Failure>;
+}
+
+impl<T: Data, E: Refusal> Outcome for Result<T, E> {
+    type Value = T;
+    type Error = E;
+
+    fn respond(self) -> Result<Response, Failure> {
+        let mut bytes = crate::Buffer::new();
+        json::write(&mut bytes, "the result", &self.map_err(Into::<Error>::into)?)?;
+        Ok(bytes.into())
+    }
+}
+
+/// Who may call a method, and whether it writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// `pub`, with `&self`.
+    Query,
+    /// `pub`, with `&mut self`.
+    Command,
+    /// Private, with `#[timer]`.
+    Timer,
+}
+
+/// Reads a method's arguments, and calls it.
+pub type Call<O> = fn(&mut O, &Cx, &mut Members<'_>) -> Result<Response, Failure>;
+
+/// One row of an object's table of methods.
+pub struct Method<O> {
+    /// Its name.
+    pub name: &'static str,
+    /// Its kind.
+    pub kind: Kind,
+    /// The names of its arguments.
+    pub arguments: &'static [&'static str],
+    /// Its code.
+    pub call: Call<O>,
+}
+
+/// The [`StateMachine`] of an object type. A command or query is a method's name, a space, and a JSON
+/// object with its arguments.
+pub struct Objects<O>(PhantomData<fn() -> O>);
+
+impl<O: Methods> StateMachine for Objects<O> {
+    fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
+        let (method, arguments) = public::<O>(command)?;
+        run(method, arguments, context, Some(context)).map_err(for_caller)
+    }
+
+    fn query(context: &QueryContext<'_>, request: &[u8]) -> Result<Response, Failure> {
+        if request.starts_with(b"$") {
+            return inspect::answer::<O>(context, request);
+        }
+        let (method, arguments) = public::<O>(request)?;
+        if method.kind != Kind::Query {
+            let message = format!("{} changes the object, so it cannot be a query", method.name);
+            return Err(Error::named(ErrorKind::Invalid, "not_a_query", message).into());
+        }
+        run(method, arguments, context, None).map_err(for_caller)
+    }
+}
+
+impl<O: Methods> Timers for Objects<O> {
+    fn on_timer(context: &Context<'_>, name: &str) -> Result<(), Failure> {
+        let key = rows::row(key_text(&context.key())?, rows::CALLS, name)?;
+        let Some(command) = context.get(&key) else { return Ok(()) };
+        context.delete(&key);
+        let (name, arguments) = split(&command);
+        let mut commands = O::METHODS.iter().filter(|method| method.kind != Kind::Query);
+        let method = commands.find(|method| method.name.as_bytes() == name).ok_or_else(|| {
+            let message = format!("its method {} no longer exists", name.escape_ascii());
+            Failure::new(codes::UNREADABLE, message)
+        })?;
+        match run(method, arguments, context, Some(context)) {
+            Err(failure) => Err(Failure::new(failure.code, Error::from(failure).message())),
+            Ok(_) => Ok(()),
+        }
+    }
+}
+
+/// For the functions of [`Timers`] that are the same for all machines.
+pub(super) struct AnyTimers;
+
+impl Timers for AnyTimers {
+    fn on_timer(_: &Context<'_>, _: &str) -> Result<(), Failure> {
+        unreachable!("it is no plugin's machine")
+    }
+}
+
+/// A key or value that is too long is the caller's mistake, and not the plugin's.
+fn for_caller(failure: Failure) -> Failure {
+    if failure.code == codes::TOO_LONG { Error::from(failure).into() } else { failure }
+}
+
+/// A message's method and arguments.
+pub(super) fn split(message: &[u8]) -> (&[u8], &[u8]) {
+    message.split_at(message.iter().position(|byte| *byte == b' ').unwrap_or(message.len()))
+}
+
+fn public<O: Methods>(message: &[u8]) -> Result<(&'static Method<O>, &[u8]), Failure> {
+    let (name, arguments) = split(message);
+    let methods = || O::METHODS.iter().filter(|method| method.kind != Kind::Timer);
+    let method = methods().find(|method| method.name.as_bytes() == name).ok_or_else(|| {
+        let known = methods().map(|method| method.name).collect::<Vec<_>>().join(", ");
+        let name = String::from_utf8_lossy(name);
+        let message =
+            format!("there is no method {:?}; the methods are {known}", json::shown(&name));
+        Error::named(ErrorKind::NotFound, "unknown_method", message)
+    })?;
+    Ok((method, arguments))
+}
+
+pub(super) fn key_text(key: &[u8]) -> Result<&str, Failure> {
+    std::str::from_utf8(key).map_err(|_| json::invalid("an object's key must be UTF-8".to_owned()))
+}
+
+pub(super) fn stored_fields(row: &[u8]) -> Result<Members<'_>, Failure> {
+    Members::parse(row).map_err(|error| json::unreadable("the object's fields", &error))
+}
+
+fn run<'h, O: Object>(
+    method: &Method<O>,
+    arguments: &[u8],
+    reader: &QueryContext<'h>,
+    writer: Option<&Context<'h>>,
+) -> Result<Response, Failure> {
+    let mut arguments = Members::parse(arguments)
+        .map_err(|error| json::invalid(format!("the arguments are wrong: {error}")))?;
+    arguments.check_names(method.name, method.arguments)?;
+    let key = reader.key();
+    let writer = writer.filter(|_| method.kind != Kind::Query);
+    let call = Running::new((reader, writer), key_text(&key)?, method.name);
+    call.run(|| {
+        let row_key = rows::fields(call.key);
+        let row = reader.get(&row_key);
+        let mut fields = stored_fields(row.as_deref().map_or(&[], Vec::as_slice))?;
+        let mut object = O::load(&mut fields)?;
+        let response = (method.call)(&mut object, &Cx::new(), &mut arguments)?;
+        let Some(context) = writer else { return Ok(response) };
+        if call.is_deleted.get() {
+            context.delete(&row_key);
+            return delete_rows(&call).map(|()| response);
+        }
+        let mut changed = Writer::new("");
+        object.save(&mut changed)?;
+        // Fields of another version stay, so that a rollback and a second upgrade lose nothing.
+        fields.write_to(&mut changed)?;
+        let changed = changed.finish();
+        if row.as_ref().is_none_or(|row| row[..] != changed[..]) {
+            rows::put(context, &row_key, &changed)?;
+        }
+        Ok(response)
+    })
+}
+
+/// Deletes an object's timers and tables.
+fn delete_rows(call: &Running<'_, '_>) -> Result<(), Failure> {
+    let prefix = rows::tables(call.key)?;
+    let mut stored = call.reader.scan().prefix(&prefix).rows();
+    while let Some(row) = stored.next_row() {
+        call.writer().delete(row.key);
+        if let Some((_, table, name)) = rows::split(row.key)
+            && table == rows::CALLS
+        {
+            cx::cancel(call, &super::table::read_key::<String>(&table, name)?)?;
+        }
+    }
+    Ok(())
+}

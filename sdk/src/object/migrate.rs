@@ -1,0 +1,135 @@
+//! The steps between an object type's layouts, which see one stored row at a time.
+
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
+
+use super::machine::Data;
+use super::{Error, ErrorKind, Result, json, rows};
+use crate::{Context, Failure, Row, gradual};
+
+/// One stored row in a step: an object's plain fields, or a row of one of its tables.
+///
+/// Each function acts only on the rows that it names, so a step is a list of such calls.
+///
+/// ```
+/// use raft_kv_sdk::prelude::*;
+///
+/// #[object(name = "shop", layout = 2, step(2, up = to_cents, down = to_euros))]
+/// struct Shop {
+///     prices: Table<String, u64>,
+/// }
+///
+/// fn to_cents(row: &mut StoredRow) -> Result {
+///     row.table("prices", |euros: u64| euros * 100)
+/// }
+///
+/// fn to_euros(row: &mut StoredRow) -> Result {
+///     row.table("prices", |cents: u64| cents / 100)
+/// }
+/// ```
+pub struct StoredRow {
+    object: String,
+    /// None for the plain fields.
+    table: Option<String>,
+    value: Vec<u8>,
+}
+
+impl StoredRow {
+    /// The key of the row's object.
+    #[must_use]
+    pub fn key(&self) -> &str {
+        &self.object
+    }
+
+    /// Changes the value of a plain field, in the objects that have stored it.
+    pub fn field<A: Data, B: Data>(&mut self, name: &str, change: impl FnOnce(A) -> B) -> Result {
+        self.with_fields(|fields| {
+            if let Some(value) = fields.get_mut(name) {
+                let changed =
+                    changed(&format!("the field {name}"), value.get().as_bytes(), change)?;
+                *value = read(name, &changed)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Renames a plain field.
+    pub fn rename_field(&mut self, from: &str, to: &str) -> Result {
+        self.with_fields(|fields| {
+            fields.remove(from).map(|value| fields.insert(to.to_owned(), value));
+            Ok(())
+        })
+    }
+
+    /// Removes a plain field.
+    pub fn remove_field(&mut self, name: &str) -> Result {
+        self.with_fields(|fields| {
+            fields.remove(name);
+            Ok(())
+        })
+    }
+
+    /// Changes the value of a table's row.
+    pub fn table<A: Data, B: Data>(&mut self, name: &str, change: impl FnOnce(A) -> B) -> Result {
+        if self.table.as_deref() == Some(name) {
+            self.value = changed(&format!("a row of the table {name}"), &self.value, change)?;
+        }
+        Ok(())
+    }
+
+    fn with_fields(
+        &mut self,
+        change: impl FnOnce(&mut BTreeMap<String, Box<RawValue>>) -> Result,
+    ) -> Result {
+        if self.table.is_none() {
+            let mut fields = read("the fields", &self.value)?;
+            change(&mut fields)?;
+            self.value.clear();
+            json::write(&mut self.value, "the fields", &fields)?;
+        }
+        Ok(())
+    }
+}
+
+fn read<T: serde::de::DeserializeOwned>(what: &str, value: &[u8]) -> Result<T> {
+    serde_json::from_slice(value).map_err(|error| {
+        let message = format!("{what} is not of the step's type: {}", json::problem(&error));
+        Error::new(ErrorKind::Internal, message)
+    })
+}
+
+fn changed<A: Data, B: Data>(
+    what: &str,
+    value: &[u8],
+    change: impl FnOnce(A) -> B,
+) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    json::write_stored(&mut bytes, what, &change(read(what, value)?))?;
+    Ok(bytes)
+}
+
+/// Runs a step on a row, if it is an object's.
+pub fn convert(
+    row: Row<'_>,
+    step: fn(&mut StoredRow) -> Result,
+) -> Result<Option<Vec<u8>>, Failure> {
+    let (object, table) = match (row.key.split_first(), rows::split(row.key)) {
+        (Some((&rows::FIELDS, key)), _) => (String::from_utf8_lossy(key).into_owned(), None),
+        (_, Some((object, table, _))) if table != rows::CALLS => (object, Some(table)),
+        _ => return Ok(None),
+    };
+    let mut stored = StoredRow { object, table, value: row.value.to_vec() };
+    step(&mut stored).map_err(|error| Failure::new(crate::codes::NO_MIGRATION, error.message()))?;
+    Ok(Some(stored.value).filter(|value| value != row.value))
+}
+
+/// Runs a step on a whole slot, within the switch.
+pub fn convert_all(context: &Context<'_>, function: crate::ConvertFn) -> Result<(), Failure> {
+    gradual::convert_at_once(context, function, "mark the step as `gradual`")
+}
+
+/// The `down` of a step that has none.
+pub fn irreversible(_: &mut StoredRow) -> Result {
+    Err(Error::new(ErrorKind::Precondition, "the step has no `down`, so it cannot be undone"))
+}
