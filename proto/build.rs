@@ -46,7 +46,7 @@ const VIEW_FIELDS: &[(&str, &str)] = &[
 const UNLESS_EMPTY: &str = r#"skip_serializing_if = "String::is_empty""#;
 
 fn main() -> Result<()> {
-    let files = ["kv", "state_machine", "admin", "raft_service"]
+    let files = ["kv", "state_machine", "objects", "admin", "raft_service"]
         .map(|name| format!("raftkv/v1/{name}.proto"));
     println!("cargo:rerun-if-changed=proto");
 

@@ -39,7 +39,7 @@ pub use backup::ShardStream;
 pub use change::Change;
 pub use join_token::JoinToken;
 pub use keyspace::{CreatedKeyspace, NewKeyspace, Quota};
-pub use plugin::{Activation, ActivationPreview, PluginDetails};
+pub use plugin::{Activation, ActivationPreview, PluginDetails, Upload};
 pub use view::{ClusterState, RebuildPreview, TimeChange};
 
 /// How long an operation is waited for unless said otherwise.

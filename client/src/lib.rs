@@ -82,6 +82,7 @@ mod health;
 mod keyspace;
 #[cfg(feature = "lock")]
 mod lock;
+mod objects;
 mod operation;
 mod pipeline;
 mod proxy;
@@ -101,7 +102,7 @@ mod watch;
 
 pub use admin::{
     Activation, ActivationPreview, Admin, Change, ClusterState, CreatedKeyspace, JoinToken,
-    NewKeyspace, PluginDetails, Quota, RebuildPreview, ShardStream, TimeChange,
+    NewKeyspace, PluginDetails, Quota, RebuildPreview, ShardStream, TimeChange, Upload,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};
@@ -112,12 +113,18 @@ pub use error::{Error, Result};
 pub use keyspace::KeyspaceInfo;
 #[cfg(feature = "lock")]
 pub use lock::{Election, Lease, Lock, LockOptions, Observer};
+pub use objects::Objects;
 pub use operation::{Operation, Outcome, PutOptions};
 pub use raft_kv_proto::keyspace::EventMode;
+pub use raft_kv_proto::object::ObjectError;
 pub use raft_kv_proto::v1::{
     ActiveShard, ClockStatus, FailedReplica, LevelStatus, LogLevelResponse, PluginInfo,
     PluginManifest, PluginView, RowSample, ShardReplica, ShardStatus, ShardTrial, SlotRange,
     StatusResponse, plugin_error::Kind as PluginErrorKind,
+};
+pub use raft_kv_proto::v1::{
+    DescribeObjectsResponse, ListObjectsResponse, PluginLogLine, PluginLogsResponse,
+    ShowObjectRequest,
 };
 pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanStream};

@@ -10,7 +10,7 @@ use raft_kv_proto::{
     keyspace::{DEFAULT_KEYSPACE, KEYSPACE_METADATA, MAKES_ROOM_METADATA},
     v1::{
         RoutingRequest, admin_client::AdminClient, kv_client::KvClient,
-        state_machine_client::StateMachineClient,
+        objects_client::ObjectsClient, state_machine_client::StateMachineClient,
     },
 };
 use tokio::time::timeout;
@@ -111,6 +111,11 @@ pub(crate) fn machine(channel: Connection) -> StateMachineClient<Connection> {
     StateMachineClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+/// The objects' service over a connection.
+pub(crate) fn objects(channel: Connection) -> ObjectsClient<Connection> {
+    ObjectsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 /// Says that a call is not to be forwarded.

@@ -19,8 +19,8 @@ use crate::{
     metrics::WatchFigures,
     network::{Introduction, Network},
     service::{
-        AdminFront, Admission, KvFront, MetaWatch, NodeAgent, PluginKeeper, RequestRouter, Routing,
-        WaitFront, WatchFront,
+        AdminFront, Admission, KvFront, MetaWatch, NodeAgent, ObjectFront, PluginKeeper,
+        RequestRouter, Routing, WaitFront, WatchFront,
     },
 };
 
@@ -36,6 +36,7 @@ pub struct Parts {
     pub admission: Arc<Admission>,
     pub router: Arc<RequestRouter>,
     pub kv: Arc<KvFront>,
+    pub objects: Arc<ObjectFront>,
     pub watches: Arc<WatchFront>,
     pub waits: Arc<WaitFront>,
     pub outbox: Outbox,

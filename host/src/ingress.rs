@@ -25,7 +25,7 @@ pub use auth::Auth;
 pub(crate) use auth::Pass;
 pub(crate) use class::{acts_on_keyspace, is_grpc};
 pub(crate) use connection::{Claim, Listener, accept};
-pub(crate) use keyspace::call_of;
+pub(crate) use keyspace::{KeyspaceInPath, call_of};
 pub use limits::{
     ServerLimits,
     throttle::{CallerLimits, Quota, TRACKED_CALLERS},

@@ -24,6 +24,7 @@ mod backoff;
 mod cluster;
 mod codec;
 mod detail;
+pub mod object;
 mod token;
 mod token_bucket;
 mod views;

@@ -7,6 +7,7 @@ mod cluster;
 mod keyspace;
 mod lock;
 mod log_level;
+mod object;
 mod plugin;
 mod user;
 mod watch;
@@ -36,7 +37,8 @@ pub use cluster::{
 pub use keyspace::{Config, CreateKeyspace, KeyspaceCommand, Quotas};
 pub use lock::Lock;
 pub use log_level::LogLevel;
-pub use plugin::{Activate, Call, PluginCommand};
+pub use object::ObjectCommand;
+pub use plugin::{Activate, Call, Logs, PluginCommand, Rows};
 pub use user::{Rights, UserCommand, Users};
 pub use watch::Watch;
 
@@ -180,6 +182,7 @@ impl Command {
                 | Self::Scan { .. }
                 | Self::Watch(_)
                 | Self::Call(_)
+                | Self::Object(_)
         )
     }
 
@@ -273,6 +276,9 @@ pub enum Command {
     Lock(Lock),
     /// Send a command or query to the plugin of a key's shard, and print the response.
     Call(Call),
+    /// Call, list and show the objects of a keyspace.
+    #[command(subcommand)]
+    Object(ObjectCommand),
     /// Show the cluster's nodes, shards and recent operations.
     Status {
         /// Show one node's own view instead; this works without a quorum.
@@ -295,7 +301,7 @@ pub enum Command {
     /// List, add and remove nodes.
     #[command(subcommand)]
     Node(NodeCommand),
-    /// List, upload, activate and roll back plugins.
+    /// List, upload, activate and roll back plugins; show their logs and rows.
     #[command(subcommand)]
     Plugin(PluginCommand),
     /// List, inspect, begin and cancel cluster operations.

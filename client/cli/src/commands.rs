@@ -6,12 +6,14 @@ mod certs;
 mod cluster;
 mod config;
 mod endpoints;
+mod inspect;
 mod keys;
 mod keyspace;
 mod level;
 mod lock;
 mod log_level;
 mod manual;
+mod object;
 mod plugin;
 mod roles;
 mod top;
@@ -105,7 +107,10 @@ async fn dispatch(args: Args, progress: &Progress, out: &mut impl Write) -> Resu
         }
         Command::Keyspace(command) => session.keyspace(command).await,
         Command::Shard(command) => session.shard(command).await,
-        Command::Plugin(command) => session.plugin(command).await,
+        Command::Plugin(command) => {
+            session.plugin(command, without_endpoints, (&args.endpoints, !args.no_direct)).await
+        }
+        Command::Object(command) => session.object(command).await,
         Command::Call(call) => session.call(call).await,
         Command::Node(command) => session.node(command).await,
         Command::Operation(command) => session.operation(command).await,
@@ -145,6 +150,7 @@ fn is_verbatim(command: &Command) -> bool {
         Command::Get { .. }
             | Command::Call(_)
             | Command::Scan { .. }
+            | Command::Plugin(crate::args::PluginCommand::Rows(_))
             | Command::Watch(_)
             | Command::Export(_)
             | Command::Top(_)

@@ -117,6 +117,11 @@ impl Failure {
         if let Self::Client(Error::OtherPlugin { .. }) = self {
             return format!("{self} (on the command line: `raft-kv-client call KEY COMMAND`)");
         }
+        if let Self::Client(error) = self
+            && let Some(refusal) = error.object_error()
+        {
+            return format!("{} ({})", refusal.message, refusal.name);
+        }
         let mut cause = self.source();
         while let Some(deeper) = cause.and_then(|cause| cause.source()) {
             cause = Some(deeper);
@@ -142,6 +147,11 @@ impl Failure {
             && let Some(code) = cause.plugin_code()
         {
             error["plugin_code"] = code.into();
+            if let Some(refusal) = cause.object_error() {
+                error["code"] = "object_error".into();
+                error["name"] = refusal.name.into();
+                error["message"] = refusal.message.into();
+            }
         }
         if let Self::Import(stopped) = self {
             let spans = |spans: &[Span]| spans.iter().map(Span::to_string).collect::<Value>();

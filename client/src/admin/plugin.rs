@@ -123,6 +123,18 @@ pub struct ActivationPreview {
     pub samples: Vec<v1::RowSample>,
 }
 
+/// The result of [`Admin::upload`].
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Upload {
+    /// The plugin's name, version and hash.
+    pub plugin: v1::PluginInfo,
+    /// The operation, which is done.
+    pub operation: ClusterOperation,
+    /// A line for each thing that works with a running version of its objects, and may fail with this one.
+    pub breaks: Vec<String>,
+}
+
 /// A plugin and the declarations of its module.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
@@ -144,6 +156,11 @@ impl Admin {
         &self,
         module: impl IntoBytes,
     ) -> Result<(v1::PluginInfo, ClusterOperation)> {
+        self.upload(module).await.map(|upload| (upload.plugin, upload.operation))
+    }
+
+    /// The same, with what the module breaks for the versions that run.
+    pub async fn upload(&self, module: impl IntoBytes) -> Result<Upload> {
         let deadline = self.deadline();
         let request = v1::UploadPluginRequest {
             module: module.into_bytes(),
@@ -160,8 +177,15 @@ impl Admin {
         let missing = || Error::BadResponse { message: "without the plugin".to_owned() };
         let plugin = answer.plugin.ok_or_else(missing)?;
         let operation = operation_in(answer.operation)?;
-        let ended = Self::success(self.until_ended(operation, deadline).await?)?;
-        Ok((plugin, ended))
+        let operation = Self::success(self.until_ended(operation, deadline).await?)?;
+        Ok(Upload { plugin, operation, breaks: answer.breaks })
+    }
+
+    /// The log lines of the keyspace's plugin that one node has kept after a sequence number. The node is
+    /// chosen as for [`Admin::log_level`].
+    pub async fn plugin_logs(&self, after: u64) -> Result<v1::PluginLogsResponse> {
+        let ask = |channel, request| async move { admin(channel).plugin_logs(request).await };
+        Ok(self.cluster.call(v1::PluginLogsRequest { after }, ask).await?.answer)
     }
 
     /// All plugins that the cluster knows, the nodes that have them, and the shards that run them.

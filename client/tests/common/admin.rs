@@ -232,6 +232,13 @@ impl Admin for Node {
         Err(Status::unimplemented("LogLevel"))
     }
 
+    async fn plugin_logs(
+        &self,
+        _: Request<v1::PluginLogsRequest>,
+    ) -> Answer<v1::PluginLogsResponse> {
+        Err(Status::unimplemented("PluginLogs"))
+    }
+
     async fn set_log_level(
         &self,
         _: Request<v1::SetLogLevelRequest>,

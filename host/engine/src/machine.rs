@@ -530,7 +530,8 @@ pub fn limits_of(Allowance { fuel, memory_bytes, fresh_instances }: Allowance) -
 #[inline]
 fn environment_of(shard: &ShardDescriptor) -> Environment {
     let config = (!shard.config.is_empty()).then(|| shard.config.clone());
-    Environment { first_slot: shard.keyspace.first.0, slots: shard.keyspace.slots, config }
+    let (keyspace, first_slot) = (shard.keyspace.id.0, shard.keyspace.first.0);
+    Environment { keyspace, first_slot, slots: shard.keyspace.slots, config }
 }
 
 /// Why the shards on record can not be opened.

@@ -77,6 +77,8 @@ pub struct PluginEngine {
     slots: SlotRule,
     /// The limit on log lines for modules that are loaded from now on.
     pub log_lines_per_second: u32,
+    /// The latest log lines of its modules.
+    pub recent_lines: Arc<crate::RecentLines>,
 }
 
 impl PluginEngine {
@@ -154,6 +156,7 @@ impl PluginEngine {
             seats: Arc::new(seats),
             slots,
             log_lines_per_second: MAX_LOG_LINES_PER_SECOND,
+            recent_lines: Arc::default(),
         })
     }
 

@@ -7,6 +7,8 @@ use bytes::Bytes;
 /// The slots and the configuration of a call's keyspace.
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
+    /// The keyspace's id, for the log alone.
+    pub keyspace: u64,
     /// The storage's slot that the plugin sees as slot 0.
     pub first_slot: u32,
     /// The number of slots, which is passed to the engine's slot rule.

@@ -507,8 +507,8 @@ fn log(mut guest: Guest<'_>, level: u32, ptr: u32, len: u32) -> wasmtime::Result
     }
     charge(&mut guest, fuel::CALL + fuel::moved(line.len()))?;
     let (memory, state) = parts(&mut guest)?;
-    let slot = state.call().map(Call::relative_slot);
-    state.log.write(level, slot, &clip(&memory[line], MAX_LOG_LINE_BYTES));
+    let call = state.call().map(|call| (state.job.entry, call));
+    state.log.write(level, call, &clip(&memory[line], MAX_LOG_LINE_BYTES));
     Ok(())
 }
 

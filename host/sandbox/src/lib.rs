@@ -87,6 +87,8 @@ mod module;
 mod origin;
 mod outline;
 mod read_cost;
+mod recent;
+mod sections;
 mod seed;
 mod stand_in;
 mod startup;
@@ -114,6 +116,8 @@ pub use limits::{
 pub use manifest::{Manifest, is_plugin_name};
 pub use memory::{MemoryStorage, Sealed, Writes};
 pub use module::{ModuleHash, PluginModule, instrumentation_fault};
+pub use recent::{LogLine, RecentLines};
+pub use sections::{custom_section, takes_caller, with_custom_section, with_version};
 pub use seed::Seed;
 pub use stand_in::{StandIn, StandInFn};
 pub use startup::Startup;

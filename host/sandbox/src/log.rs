@@ -7,6 +7,8 @@ use raft_kv_common::bounds::Bound;
 
 use super::error::PluginFailure;
 use super::limits::MAX_LOG_LINE_BYTES;
+use super::recent::{LogLine, RecentLines};
+use super::state::{Call, Entry};
 
 /// The log of all instances of one module.
 pub(super) struct PluginLog {
@@ -15,6 +17,7 @@ pub(super) struct PluginLog {
     lines_per_second: u32,
     /// Real time, because no result depends on it.
     lines: Mutex<Lines>,
+    recent: Arc<RecentLines>,
 }
 
 /// Lines within one second.
@@ -25,17 +28,18 @@ struct Lines {
 }
 
 impl PluginLog {
-    pub(super) fn new(plugin: Arc<str>, lines_per_second: u32) -> Self {
-        PluginLog { plugin, lines_per_second, lines: Mutex::default() }
+    pub(super) fn new(plugin: Arc<str>, lines_per_second: u32, recent: Arc<RecentLines>) -> Self {
+        PluginLog { plugin, lines_per_second, lines: Mutex::default(), recent }
     }
 
     /// Writes a line, unless there were too many.
-    pub(super) fn write(&self, level: u32, slot: Option<u32>, line: &str) {
+    pub(super) fn write(&self, level: u32, call: Option<(Entry, &Call)>, line: &str) {
         let place = self.count();
         if place > self.lines_per_second {
             return;
         }
-        let plugin = &*self.plugin;
+        self.keep(level, call, line);
+        let (plugin, slot) = (&*self.plugin, call.map(|(_, call)| call.relative_slot()));
         match level {
             0 => tracing::error!(target: "plugin", plugin, slot, "{line}"),
             1 => tracing::warn!(target: "plugin", plugin, slot, "{line}"),
@@ -44,20 +48,39 @@ impl PluginLog {
         }
         if place == self.lines_per_second {
             Bound::PluginLog.reached();
-            tracing::warn!(
-                target: "plugin",
-                plugin,
-                "the plugin logs too much: its lines are dropped for the rest of this second \
-                 (plugin-log)"
-            );
+            let line = "the plugin logs too much: its lines are dropped for the rest of this second \
+                        (plugin-log)";
+            tracing::warn!(target: "plugin", plugin, "{line}");
+            // Each replica has a limit of its own.
+            self.keep(1, call.map(|(_, call)| (Entry::Query, call)), line);
         }
+    }
+
+    /// A line outside a call belongs to no keyspace, and stays in the node's own log.
+    fn keep(&self, level: u32, call: Option<(Entry, &Call)>, text: &str) {
+        let Some((entry, call)) = call else { return };
+        self.recent.push(LogLine {
+            sequence: 0,
+            keyspace: call.environment.keyspace,
+            slot: call.relative_slot(),
+            place: (entry != Entry::Query).then_some((call.index, call.position)),
+            time_ms: call.time_ms,
+            level,
+            plugin: Arc::clone(&self.plugin),
+            text: text.to_owned(),
+        });
     }
 
     /// Warns of a panic, a trap or an exceeded limit, as one of the plugin's lines.
     #[cold]
-    pub(super) fn fault(&self, failure: &PluginFailure) {
+    pub(super) fn fault(&self, failure: &PluginFailure, call: Option<(Entry, &Call)>) {
+        let key = call.and_then(|(_, call)| call.key.as_deref()).filter(|key| !key.is_empty());
+        let key = key.map(|key| format!(" (key \"{}\")", key[..key.len().min(64)].escape_ascii()));
         let line = format!("a call of the plugin failed: {failure}");
-        self.write(1, None, &line[..line.floor_char_boundary(MAX_LOG_LINE_BYTES)]);
+        // The panic of an object's method names its key.
+        let line =
+            line + &key.filter(|_| !failure.message.starts_with("key \"")).unwrap_or_default();
+        self.write(1, call, &line[..line.floor_char_boundary(MAX_LOG_LINE_BYTES)]);
     }
 
     /// Which line of its second this one is, from 1.
@@ -78,7 +101,7 @@ mod tests {
 
     #[test]
     fn lines_of_all_instances_are_counted_together() {
-        let log = Arc::new(PluginLog::new("test 0.1.0".into(), 100));
+        let log = Arc::new(PluginLog::new("test 0.1.0".into(), 100, Arc::default()));
         let other = Arc::clone(&log);
         assert_eq!([log.count(), other.count(), log.count()], [1, 2, 3]);
         log.lines.lock().unwrap().since = Instant::now().checked_sub(Duration::from_secs(1));

@@ -48,7 +48,7 @@ impl Origin {
             Err(Ended::Host(error)) => Err(error),
             Err(Ended::Plugin(_)) if !startup.has_initialisers() => Ok(Origin::New),
             Err(Ended::Plugin(failure)) if startup.tolerates_failure() => {
-                module.log().fault(&failure);
+                module.log().fault(&failure, None);
                 Ok(Origin::Skipped(failure))
             }
             Err(Ended::Plugin(failure)) => Ok(Origin::Failed(failure)),

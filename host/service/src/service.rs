@@ -11,7 +11,7 @@
 //! 2. [`Routing`]: the routing table and the leaders.
 //! 3. [`Admission`]: limits and budgets.
 //! 4. [`RequestRouter`]: commands and queries for any plugin.
-//! 5. [`KvFront`], [`WatchFront`], [`WaitFront`], [`PluginKeeper`] and [`NodeAgent`], which do not know each other.
+//! 5. [`KvFront`], [`ObjectFront`], [`WatchFront`], [`WaitFront`], [`PluginKeeper`] and [`NodeAgent`], which do not know each other.
 //! 6. [`AdminFront`]: operations and views.
 
 mod access;
@@ -22,6 +22,7 @@ mod caller;
 mod error;
 mod kv;
 mod meta_watch;
+mod objects;
 mod plugins;
 mod router;
 mod routing;
@@ -59,6 +60,7 @@ pub use kv::{
     OperationReply, Pair, PutTerms, ScanRequest, Scanner, Versioned,
 };
 pub use meta_watch::MetaWatch;
+pub use objects::{Described, KeyPage, ListRequest, MethodCall, ObjectFront, ShowRequest};
 pub use plugins::{
     ActiveShard, Plugin, PluginKeeper, PluginView, describe_plugin, level_of_module,
 };

@@ -4,6 +4,7 @@ mod admin;
 mod atomic;
 mod framing;
 mod kv;
+mod objects;
 mod pipeline;
 mod raft;
 mod shortcut;
@@ -31,7 +32,10 @@ use futures::FutureExt;
 use http_body::Frame;
 use raft_kv_proto::{
     DIRECT_METADATA, has_too_many_items,
-    v1::{kv_server::KvServer, raft_server::RaftServer, state_machine_server::StateMachineServer},
+    v1::{
+        kv_server::KvServer, objects_server::ObjectsServer, raft_server::RaftServer,
+        state_machine_server::StateMachineServer,
+    },
 };
 use tokio::time::timeout_at;
 use tonic::{Status, metadata::MetadataMap, service::Routes};
@@ -52,7 +56,8 @@ pub(super) use shortcut::Shortcut;
 pub(super) use standard::Closing;
 
 /// The names that health is reported for; the empty one is the whole node.
-const HEALTH_NAMES: [&str; 4] = ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine", "raftkv.v1.Admin"];
+const HEALTH_NAMES: [&str; 5] =
+    ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine", "raftkv.v1.Objects", "raftkv.v1.Admin"];
 /// The stream that clients keep open for requests to come.
 const PIPELINE: &str = "/raftkv.v1.StateMachine/Pipeline";
 /// The stream of changes of the node's health.
@@ -77,6 +82,7 @@ pub(super) fn router(
         routing: Arc::clone(&parts.routing),
         waits: Arc::clone(&parts.waits),
     });
+    let objects = ObjectsServer::new(objects::ObjectsApi(Arc::clone(&parts.objects)));
     let pipelines =
         pipeline::Pipelines { front: Arc::clone(&parts.kv), paused, silence: limits.silence };
     let admin = admin::routes(&parts);
@@ -88,6 +94,7 @@ pub(super) fn router(
         .add_service(
             state_machine.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX),
         )
+        .add_service(objects.max_decoding_message_size(limit).max_encoding_message_size(usize::MAX))
         .add_service(raft);
     let finish = move |mut response: Response| {
         if let Some(status) = response.extensions().get::<Status>() {

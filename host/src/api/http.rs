@@ -8,6 +8,7 @@ mod extract;
 mod json;
 mod kv;
 mod log_level;
+mod objects;
 mod openapi;
 mod readiness;
 mod routes;
@@ -84,11 +85,12 @@ fn routes() -> Routes {
         .serve(Get, "/healthz", healthz)
         .serve(Get, "/readyz", readiness::readyz)
         .serve(Get, "/metrics", metrics);
-    let modules: [fn(Routes) -> Routes; 6] = [
+    let modules: [fn(Routes) -> Routes; 7] = [
         kv::add_to,
         scan::add_to,
         atomic::add_to,
         state_machine::add_to,
+        objects::add_to,
         watch::add_to,
         admin::add_to,
     ];
@@ -112,8 +114,10 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
         .route("/apply/{*key}", any(not_ready))
         .route("/query/", any(not_ready))
         .route("/query/{*key}", any(not_ready))
+        .route("/objects", any(not_ready))
+        .route("/objects/{*path}", any(not_ready))
         .route("/watch", get(not_ready))
-        .route("/openapi.json", get(openapi::describe_api))
+        .route("/openapi.json", get(openapi::describe_node))
         .route("/status", get(not_ready))
         .route("/admin/{*path}", any(not_ready))
         .method_not_allowed_fallback(method_not_allowed)
@@ -125,7 +129,10 @@ pub(super) async fn not_found(request: Request) -> Response {
     if is_grpc(request.headers()) {
         return unknown_method().into_http();
     }
-    let message = format!("there is nothing at {}", extract::shortened(request.uri().path()));
+    let mut message = format!("there is nothing at {}", extract::shortened(request.uri().path()));
+    if request.uri().path().starts_with("/objects/") {
+        message += ": write /objects/KEY/METHOD, with a key's slashes as %2F";
+    }
     ApiError::new(StatusCode::NOT_FOUND, "unknown_path", message).into_response()
 }
 

@@ -42,15 +42,16 @@ pub(super) async fn add_node(
     admin.add_node(node, address).await
 }
 
-/// Brings a plugin to all nodes; gives the operation as above, and what the plugin is.
+/// Brings a plugin to all nodes; gives the operation as above, what the plugin is, and what it breaks.
 pub(super) async fn upload(
     admin: &AdminFront,
     module: Bytes,
     request_id: u64,
     within: Duration,
-) -> Result<(OperationView, Plugin), ServiceError> {
-    let (id, plugin) = admin.plugins().upload_plugin(module, known_by(request_id)).await?;
-    Ok((ended(admin, id, within).await?, plugin))
+) -> Result<(OperationView, Plugin, Vec<String>), ServiceError> {
+    let (id, plugin) = admin.plugins().upload_plugin(module.clone(), known_by(request_id)).await?;
+    let breaks = admin.plugins().breaks(&plugin, module).await;
+    Ok((ended(admin, id, within).await?, plugin, breaks))
 }
 
 fn known_by(request_id: u64) -> u64 {

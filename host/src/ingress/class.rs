@@ -105,6 +105,9 @@ impl Class {
             trace: None,
         };
         if let Some((_, path)) = split_keyspace(request.uri().path()) {
+            if path == "/openapi.json" {
+                return unlisted.role_in_keyspace(Role::Read);
+            }
             let class =
                 segments(path).map(|(first, rest)| unlisted.http(method, first, rest, query));
             return class.filter(|class| class.scope == Scope::Keyspace).unwrap_or(unlisted);
@@ -133,6 +136,8 @@ impl Class {
             ("kv", None) => traced("/kv").role_in_keyspace(Role::Read),
             ("kv-atomic", None) => traced("/kv-atomic").role_in_keyspace(Role::Read),
             ("apply", Some(_)) => traced("/apply/{key}").role_in_keyspace(Role::Read),
+            ("objects", None) => traced("/objects").role_in_keyspace(Role::Read),
+            ("objects", Some(_)) => traced("/objects/{key}").role_in_keyspace(Role::Read),
             ("watch", None) => traced("/watch").lasting(Kind::Watch),
             ("query", Some(_)) if query.is_some_and(is_long_poll) => self.lasting(Kind::Wait),
             ("query", Some(_)) => traced("/query/{key}").role_in_keyspace(Role::Read),
@@ -164,7 +169,10 @@ impl Class {
                 "raftkv.v1.Kv",
                 "Put" | "Get" | "Delete" | "Increment" | "Atomic" | "Scan" | "Batch",
             )
-            | ("raftkv.v1.StateMachine", "Apply" | "Query") => traced.role_in_keyspace(Role::Read),
+            | ("raftkv.v1.StateMachine", "Apply" | "Query")
+            | ("raftkv.v1.Objects", "Call" | "List" | "Show" | "Describe") => {
+                traced.role_in_keyspace(Role::Read)
+            }
             ("raftkv.v1.StateMachine", "Pipeline") => {
                 Class { kind: Kind::Pipeline, framing: Framing::Messages, ..self }
                     .role_in_keyspace(Role::Read)
@@ -174,12 +182,15 @@ impl Class {
             ("raftkv.v1.StateMachine", "Routing") => {
                 Class { kind: Kind::Routing, need: Need::User, ..traced }.in_keyspace()
             }
-            ("raftkv.v1.Kv" | "raftkv.v1.StateMachine", _) => traced,
+            ("raftkv.v1.Kv" | "raftkv.v1.StateMachine" | "raftkv.v1.Objects", _) => traced,
             (
                 "raftkv.v1.Admin",
                 "Status" | "Cluster" | "ListKeyspaces" | "ListPlugins" | "Operation",
             ) => traced.role(Role::Monitor).audited(Audit::Read),
             ("raftkv.v1.Admin", "LogLevel" | "Checksum") => traced.audited(Audit::Read),
+            ("raftkv.v1.Admin", "PluginLogs") => {
+                traced.role_in_keyspace(Role::Admin).audited(Audit::Read)
+            }
             ("raftkv.v1.Admin", "ReadShard") => {
                 traced.role_in_keyspace(Role::Backup).audited(Audit::Stream)
             }

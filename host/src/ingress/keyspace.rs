@@ -28,6 +28,10 @@ static MAKES_ROOM: HeaderName = HeaderName::from_static(MAKES_ROOM_METADATA);
 #[derive(Clone)]
 struct MakesRoom;
 
+/// Marks a request whose path began with `/ks/{keyspace}`.
+#[derive(Clone)]
+pub(crate) struct KeyspaceInPath;
+
 /// The options that the entrance has attached to a request.
 pub(crate) fn call_of(extensions: &Extensions) -> CallOptions {
     CallOptions {
@@ -139,6 +143,7 @@ fn take_prefix(head: &mut Request<()>) -> Result<Option<Arc<str>>, ServiceError>
     let broken = |error: http::Error| ServiceError::Internal(error.to_string());
     parts.path_and_query = Some(rest.parse().map_err(http::Error::from).map_err(broken)?);
     *head.uri_mut() = Uri::from_parts(parts).map_err(http::Error::from).map_err(broken)?;
+    head.extensions_mut().insert(KeyspaceInPath);
     Ok(Some(name))
 }
 

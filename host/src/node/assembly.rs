@@ -10,7 +10,7 @@ use crate::{
     ingress::Throttle,
     meta::MetaState,
     service::{
-        AdminFront, Admission, KvFront, LocalNode, MetaWatch, NodeAgent, PluginKeeper,
+        AdminFront, Admission, KvFront, LocalNode, MetaWatch, NodeAgent, ObjectFront, PluginKeeper,
         RequestRouter, Routing, WaitFront, WakeScheduler, WatchFront, keep_level,
     },
     supervisor::supervise,
@@ -32,6 +32,7 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
         Arc::clone(&admission),
         Arc::clone(&meta),
     );
+    let objects = Arc::new(ObjectFront::new(node, Arc::clone(&router)));
     let waits = Arc::new(WaitFront::new(Arc::clone(&router)));
     let plugins = Arc::new(PluginKeeper::new(node, Arc::clone(&router)));
     let agent = Arc::new(NodeAgent::new(node, Arc::clone(&router), config.balancer));
@@ -45,6 +46,7 @@ pub(super) fn construct(node: &LocalNode, copy: MetaState, config: &NodeConfig) 
         admission,
         router,
         kv,
+        objects,
         watches,
         waits,
         outbox: Outbox::new(config.limits.requests.answer_bytes, config.limits.server.silence),

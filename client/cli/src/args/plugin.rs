@@ -40,6 +40,33 @@ pub enum PluginCommand {
         /// The plugin's version.
         version: String,
     },
+    /// Print the latest log lines and faults of the keyspace's plugin, from all nodes.
+    Logs(Logs),
+    /// Print the rows that the keyspace's plugin has stored: slot, key and value, escaped as by `scan`.
+    Rows(Rows),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Logs {
+    /// Keep printing new lines until Ctrl-C.
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Begin with at most N earlier lines.
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 100)]
+    pub tail: usize,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Rows {
+    /// Only the slot of this routing key, which other keys share.
+    #[arg(value_name = "KEY")]
+    pub slot_of: Option<String>,
+    /// Only this slot, counted from 0.
+    #[arg(long, value_name = "N", conflicts_with = "slot_of")]
+    pub slot: Option<u32>,
+    /// Print at most N rows.
+    #[arg(long, value_name = "N")]
+    pub limit: Option<u64>,
 }
 
 #[derive(Debug, clap::Args)]

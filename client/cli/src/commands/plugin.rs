@@ -2,7 +2,7 @@
 
 use std::{fs, io::Write, time::Duration};
 
-use raft_kv_client::{Activation, ActivationPreview, Change, ShardTrial};
+use raft_kv_client::{Activation, ActivationPreview, Change, ClientBuilder, ShardTrial, Upload};
 
 use super::{Session, cluster::now, note, payload, write_json};
 use crate::{
@@ -17,8 +17,16 @@ const WAIT_AFTER_CANARY: Duration = Duration::from_secs(600);
 const LITTLE_FUEL: u64 = 10_000;
 
 impl<W: Write> Session<'_, W> {
-    pub(super) async fn plugin(self, command: PluginCommand) -> Result<(), Failure> {
+    /// `builder` and `endpoints` are for [`Self::plugin_logs`].
+    pub(super) async fn plugin(
+        self,
+        command: PluginCommand,
+        builder: ClientBuilder,
+        endpoints: (&str, bool),
+    ) -> Result<(), Failure> {
         match command {
+            PluginCommand::Logs(logs) => self.plugin_logs(logs, builder, endpoints).await,
+            PluginCommand::Rows(rows) => self.plugin_rows(rows).await,
             PluginCommand::List => {
                 let plugins = self.admin().await?.plugin_details().await?;
                 let text = text::plugin::list(&plugins, now());
@@ -42,14 +50,24 @@ impl<W: Write> Session<'_, W> {
                 })?;
                 let admin = self.admin().await?;
                 self.progress.say(format!("uploading and compiling {}", file.display()));
-                let uploaded = admin.upload_plugin(module).await;
+                let uploaded = admin.upload(module).await;
                 match uploaded {
-                    Ok((plugin, operation)) => {
-                        let text = format!(
+                    Ok(Upload { plugin, operation, breaks, .. }) => {
+                        let mut text = format!(
                             "plugin {} {} is on all nodes (sha256 {})\n",
                             plugin.name, plugin.version, plugin.sha256
                         );
-                        self.print(&text, [json::plugin::uploaded(&plugin, &operation)])
+                        let mut object = json::plugin::uploaded(&plugin, &operation);
+                        if !breaks.is_empty() {
+                            text += "activating it would break:\n";
+                            text.extend(
+                                breaks
+                                    .iter()
+                                    .map(|line| format!("  {}\n", raft_kv_text::escape(line))),
+                            );
+                            object["breaks"] = breaks.into();
+                        }
+                        self.print(&text, [object])
                     }
                     Err(error) => self.ended(Err(error)),
                 }

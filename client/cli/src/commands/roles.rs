@@ -21,6 +21,9 @@ impl Need {
         match command {
             Command::Backup(_) => Need::Whole("backup", Role::Backup),
             Command::Restore(_) => Need::Whole("restore", Role::Admin),
+            Command::Plugin(crate::args::PluginCommand::Rows(_)) => {
+                Need::Whole("plugin rows", Role::Backup)
+            }
             Command::Export(_) => Need::OnKeys("export", Role::Read),
             Command::Import(_) => Need::OnKeys("import", Role::Write),
             _ => Need::OfRequests,

@@ -139,6 +139,11 @@ impl PluginStore {
         self
     }
 
+    /// The latest log lines of all modules.
+    pub fn recent_lines(&self) -> &crate::wasm::RecentLines {
+        &self.engine.recent_lines
+    }
+
     /// Sets the number of slots of the keyspace `default` for `in_slot`: its shards' records say 0.
     #[must_use]
     pub fn with_slots(self, default_slots: u32) -> Self {

@@ -139,6 +139,17 @@ pub enum ServiceError {
         /// What its plugin calls itself.
         plugin: String,
     },
+    /// A call on objects met a plugin that describes none.
+    #[error(
+        "shard {shard} runs the plugin {plugin}, which has no objects: choose a keyspace whose \
+         module `raft-kv-plugin build` has made from objects"
+    )]
+    NoObjects {
+        /// The shard.
+        shard: String,
+        /// What its plugin calls itself.
+        plugin: String,
+    },
     /// A watch cannot continue without a gap.
     #[error(
         "the events of {} after the watch's position are no longer kept: watch without a token, \

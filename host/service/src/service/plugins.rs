@@ -1,6 +1,7 @@
 //! The plugin keeper: owns the modules on this node. It takes uploads, fetches the modules that the
 //! cluster knows, removes forgotten ones, and describes them.
 
+mod breaks;
 mod level;
 mod limits;
 mod shipped;
@@ -125,6 +126,11 @@ impl PluginKeeper {
         let mut views: Vec<PluginView> = copy.plugins.iter().map(view).collect();
         views.sort_by_key(|view| (view.name.clone(), view.uploaded_unix_ms));
         views
+    }
+
+    /// The log lines of a keyspace's plugin on this node, after a sequence number.
+    pub fn log_lines(&self, keyspace: super::KeyspaceId, after: u64) -> Vec<crate::wasm::LogLine> {
+        self.machine.plugins().recent_lines().after(keyspace.0, after)
     }
 
     /// What each version of a plugin has done here since the node started.

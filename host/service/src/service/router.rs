@@ -12,6 +12,7 @@ mod older_plugin;
 mod propose;
 mod read;
 mod slot_changes;
+mod slots;
 mod state_machine;
 mod together;
 

@@ -70,6 +70,8 @@ pub struct ShardRoute {
     pub is_restoring: bool,
     /// What its plugin calls itself; empty if it is not known here.
     pub plugin: Arc<str>,
+    /// Its plugin's module.
+    pub module: PluginId,
     /// Whether its plugin asks for routing keys, according to the module or to a rejection.
     takes_key: Arc<AtomicBool>,
     /// The same for callers.
@@ -247,6 +249,7 @@ impl Routing {
                 takes_key: Arc::new(AtomicBool::new(takes_key)),
                 takes_caller: Arc::new(AtomicBool::new(takes_caller)),
                 name: name.into(),
+                module: record.plugin,
                 plugin,
             })
         };

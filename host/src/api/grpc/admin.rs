@@ -259,10 +259,20 @@ impl Admin for AdminApi {
         let own = own_ids(&request);
         let v1::UploadPluginRequest { module, timeout_ms, request_id } = request.into_inner();
         let upload = operation::upload(&self.admin, module, own(request_id), wait(timeout_ms));
-        let (operation, plugin) =
+        let (operation, plugin, breaks) =
             with_request_id(own(request_id), upload).await.map_err(status_of)?;
         let (operation, plugin) = (Some(operation.into()), Some(plugin.into()));
-        Ok(Response::new(v1::PluginResponse { operation, plugin, ..Default::default() }))
+        Ok(Response::new(v1::PluginResponse { operation, plugin, breaks, ..Default::default() }))
+    }
+
+    async fn plugin_logs(
+        &self,
+        request: Request<v1::PluginLogsRequest>,
+    ) -> Answer<v1::PluginLogsResponse> {
+        let (keyspace, after) = (super::call_of(&request).keyspace, request.get_ref().after);
+        let lines = self.admin.plugins().log_lines(keyspace, after).into_iter().map(wire::log_line);
+        let node_id = self.admin.node_id().to_owned();
+        Ok(Response::new(v1::PluginLogsResponse { node_id, lines: lines.collect() }))
     }
 
     async fn list_plugins(

@@ -2,18 +2,23 @@
 
 use std::sync::LazyLock;
 
-use axum::response::{IntoResponse, Response};
-use http::header;
+use axum::{
+    extract::State,
+    response::{IntoResponse, Response},
+};
+use http::{header, request::Parts};
 use raft_kv_proto::keyspace::KEYSPACE_METADATA;
 use serde_json::{Value, json};
 use utoipa::openapi::path::{HttpMethod::Get, ParameterIn};
 
 use super::{
+    Fronts,
     error::ErrorBody,
-    extract::{IdempotencyKey, text_parameter},
+    extract::{IdempotencyKey, call_of, text_parameter},
+    objects,
     routes::Routes,
 };
-use crate::ingress::acts_on_keyspace;
+use crate::ingress::{KeyspaceInPath, acts_on_keyspace};
 
 #[derive(utoipa::OpenApi)]
 #[openapi(
@@ -34,9 +39,16 @@ pub(super) fn routes() -> Routes {
     Routes::new(description).serve(Get, "/openapi.json", describe_api)
 }
 
-/// This description, in OpenAPI 3.1.
+/// This description, in OpenAPI 3.1. Below `/ks/{keyspace}`, that of the keyspace's objects.
 #[utoipa::path(get, path = "/openapi.json", tag = "node", responses((status = 200, body = Object)))]
-pub(super) async fn describe_api() -> Response {
+async fn describe_api(State(fronts): State<Fronts>, head: Parts) -> Response {
+    match head.extensions.get::<KeyspaceInPath>() {
+        Some(_) => objects::describe(fronts, call_of(&head.extensions)).await.into_response(),
+        None => describe_node().await,
+    }
+}
+
+pub(super) async fn describe_node() -> Response {
     ([(header::CONTENT_TYPE, "application/json")], TEXT.as_str()).into_response()
 }
 

@@ -40,6 +40,8 @@ struct Accepted {
     parameters: Vec<String>,
     /// Whether it writes and cannot honour `If-Match` and `If-None-Match`.
     refuses_conditions: bool,
+    /// Whether its query holds the arguments of a method, which the plugin checks.
+    takes_arguments: bool,
 }
 
 impl Routes {
@@ -81,7 +83,8 @@ impl Routes {
         let is_read = filter == MethodFilter::GET;
         let operation = self.description.paths.get_path_operation(path, method);
         let accepted = operation.map(|operation| Accepted::of(operation, is_read));
-        let accepted = Arc::new(accepted.unwrap_or_default());
+        let takes_arguments = is_read && path == super::objects::METHOD_PATH;
+        let accepted = Arc::new(Accepted { takes_arguments, ..accepted.unwrap_or_default() });
         let is_admin_change = !is_read && path.starts_with("/admin/");
         let checked = move |State(fronts): State<Fronts>, request: Request| {
             let answer = accepted.check(&request).and_then(|()| {
@@ -119,12 +122,15 @@ impl Accepted {
         Accepted {
             parameters: in_query.map(|one| one.name.clone()).collect(),
             refuses_conditions: !is_read && !all().any(|one| one.name == "If-Match"),
+            takes_arguments: false,
         }
     }
 
     fn check(&self, request: &Request) -> Result<(), ApiError> {
         check_segments(request.uri().path())?;
-        self.check_query(request.uri())?;
+        if !self.takes_arguments {
+            self.check_query(request.uri())?;
+        }
         let has = |name| request.headers().contains_key(name);
         if self.refuses_conditions && (has(header::IF_MATCH) || has(header::IF_NONE_MATCH)) {
             return Err(ApiError::bad_request(

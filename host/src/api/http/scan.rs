@@ -27,7 +27,7 @@ use crate::{
 };
 
 pub(super) const PREFIX_HEADER: HeaderName = HeaderName::from_static("raftkv-prefix");
-const CURSOR_HEADER: HeaderName = HeaderName::from_static("raftkv-cursor");
+pub(super) const CURSOR_HEADER: HeaderName = HeaderName::from_static("raftkv-cursor");
 /// Pairs of a page unless said otherwise.
 const DEFAULT_LIMIT: u64 = 1000;
 /// Bytes of keys and values after which a page ends, with a cursor.
@@ -52,13 +52,13 @@ struct Limit {
 }
 
 /// The keys that a scan covers.
-struct KeyRange {
-    prefix: Bytes,
-    after: Bytes,
+pub(super) struct KeyRange {
+    pub(super) prefix: Bytes,
+    pub(super) after: Bytes,
 }
 
 impl KeyRange {
-    fn of(head: &Parts) -> Result<Self, ApiError> {
+    pub(super) fn of(head: &Parts) -> Result<Self, ApiError> {
         let cursor = bytes_parameter(head, "cursor", CURSOR_HEADER)?;
         let keyspace = call_of(&head.extensions).keyspace;
         let after = if cursor.is_empty() { cursor } else { key_of_cursor(keyspace, &cursor)? };
@@ -197,7 +197,7 @@ fn cursor_mark(keyspace: KeyspaceId) -> String {
 }
 
 /// A cursor has no character that URL encoding would change.
-fn cursor_of(keyspace: KeyspaceId, key: &[u8]) -> String {
+pub(super) fn cursor_of(keyspace: KeyspaceId, key: &[u8]) -> String {
     cursor_mark(keyspace) + &BASE64_URL_SAFE_NO_PAD.encode(key)
 }
 
@@ -226,7 +226,11 @@ pub fn recode_scan_url(url: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// A parameter that may hold any bytes, from the query or from its header.
-fn bytes_parameter(head: &Parts, name: &str, header: HeaderName) -> Result<Bytes, ApiError> {
+pub(super) fn bytes_parameter(
+    head: &Parts,
+    name: &str,
+    header: HeaderName,
+) -> Result<Bytes, ApiError> {
     match (query_bytes(&head.uri, name)?, single_header(&head.headers, header)?) {
         (None, None) => Ok(Bytes::new()),
         (Some(value), None) => Ok(value),

@@ -21,6 +21,7 @@ pub(crate) struct ApiError {
     code: &'static str,
     message: String,
     plugin_code: Option<u32>,
+    name: Option<String>,
     /// Seconds for `Retry-After`, if the status has one.
     retry_after: u32,
 }
@@ -40,6 +41,9 @@ struct ErrorFields {
     /// The plugin's own code, if the plugin refused the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     plugin_code: Option<u32>,
+    /// The name of the error that an object's method has returned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
 }
 
 impl ApiError {
@@ -49,6 +53,7 @@ impl ApiError {
             code,
             message: message.into(),
             plugin_code: None,
+            name: None,
             retry_after: RETRY_AFTER,
         }
     }
@@ -60,6 +65,24 @@ impl ApiError {
         match error.plugin_code {
             Some(_) => ApiError { status: StatusCode::CONFLICT, code: "plugin_error", ..error },
             None => error,
+        }
+    }
+
+    /// The error of a call on objects. A refusal that is no method's own is a fault of the plugin.
+    pub(crate) fn of_objects(error: ServiceError) -> Self {
+        let (plain, status) = (ApiError::from(error.clone()), StatusCode::INTERNAL_SERVER_ERROR);
+        match error.object_error() {
+            Some(refusal) => ApiError {
+                status: StatusCode::from_u16(refusal.status).unwrap_or(status),
+                code: "object_error",
+                message: refusal.message.to_owned(),
+                name: Some(refusal.name.to_owned()),
+                ..plain
+            },
+            None if plain.plugin_code.is_some() => {
+                ApiError { status, code: "plugin_error", ..plain }
+            }
+            None => plain,
         }
     }
 
@@ -75,8 +98,8 @@ impl ApiError {
     }
 
     pub(crate) fn into_body(self) -> ErrorBody {
-        let ApiError { code, message, plugin_code, .. } = self;
-        ErrorBody { error: ErrorFields { code, message, plugin_code } }
+        let ApiError { code, message, plugin_code, name, .. } = self;
+        ErrorBody { error: ErrorFields { code, message, plugin_code, name } }
     }
 
     /// The same error, of one of several parts of a request.
@@ -132,7 +155,9 @@ impl From<ServiceError> for ApiError {
                 _ => (StatusCode::CONFLICT, "plugin_error"),
             },
             ServiceError::Plugin { .. } => (StatusCode::INTERNAL_SERVER_ERROR, "plugin_error"),
-            ServiceError::OtherPlugin { .. } => (StatusCode::CONFLICT, "other_plugin"),
+            ServiceError::OtherPlugin { .. } | ServiceError::NoObjects { .. } => {
+                (StatusCode::CONFLICT, "other_plugin")
+            }
             ServiceError::ResourceExhausted { .. } | ServiceError::CallerLimit { .. } => {
                 (StatusCode::TOO_MANY_REQUESTS, "resource_exhausted")
             }
@@ -150,7 +175,7 @@ impl From<ServiceError> for ApiError {
             _ => None,
         };
         let retry_after = retry_after(&error);
-        ApiError { status, code, message: error.to_string(), plugin_code, retry_after }
+        ApiError { status, code, message: error.to_string(), plugin_code, name: None, retry_after }
     }
 }
 

@@ -169,7 +169,7 @@ fn code_and_detail(error: ServiceError) -> (Code, Detail) {
         ServiceError::ResourceExhausted { resource } => exhausted(resource, 0),
         ServiceError::CallerLimit { limit, retry_after_ms } => exhausted(limit, retry_after_ms),
         ServiceError::DiskFull { node, .. } => exhausted(format!("disk of node {node}"), 0),
-        ServiceError::OtherPlugin { shard, plugin } => {
+        ServiceError::OtherPlugin { shard, plugin } | ServiceError::NoObjects { shard, plugin } => {
             (Code::FailedPrecondition, Detail::OtherPlugin(v1::OtherPlugin { shard, plugin }))
         }
         ServiceError::AnswerNotKept => {

@@ -90,6 +90,7 @@ impl PluginKeeper {
             return Err(ServiceError::of_bound(Bound::Uploads));
         };
         self.admission.pacer.begin(self.admission.deadline(CallOptions::default())).await;
+        self.check_interface(&module).await?;
         let turn = self.uploads.turn.lock().await;
         let compiled = self.compile(&turn, module.clone()).await?;
         self.confirm(&compiled, module.len()).await?;

@@ -269,7 +269,7 @@ impl RequestRouter {
     /// Requests of one kind for one shard. Those that meet a shard which has changed
     /// meanwhile are carried out by whichever owns their slots now, unless the client
     /// wants to do that itself.
-    async fn run_on_shard(
+    pub(super) async fn run_on_shard(
         &self,
         kind: RequestKind,
         route: &ShardRoute,

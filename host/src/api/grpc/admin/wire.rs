@@ -51,3 +51,16 @@ pub(super) fn dry_run(trials: Vec<ShardTrial>) -> v1::PluginResponse {
     }
     response
 }
+
+pub(super) fn log_line(line: crate::wasm::LogLine) -> v1::PluginLogLine {
+    v1::PluginLogLine {
+        sequence: line.sequence,
+        unix_ms: line.time_ms,
+        level: ["error", "warn", "info", "debug"][line.level.min(3) as usize].to_owned(),
+        plugin: line.plugin.to_string(),
+        text: line.text,
+        slot: line.slot,
+        index: line.place.map(|(index, _)| index),
+        position: line.place.map_or(0, |(_, position)| position),
+    }
+}

@@ -59,6 +59,10 @@ pub(super) struct PluginVersions {
 pub(super) struct Uploaded {
     pub(super) plugin: Plugin,
     pub(super) operation: OperationView,
+    /// What it breaks for the callers and the data of the versions that run; missing if nothing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub(super) breaks: Vec<String>,
 }
 
 /// The operation, or the results of a dry run.

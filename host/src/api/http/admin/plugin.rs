@@ -172,9 +172,10 @@ async fn upload(State(admin): AtAdmin, terms: Terms, module: Body) -> Answer {
         return Err(ApiError::bad_request("the body is empty: send the module's bytes"));
     }
     let request_id = terms.token.request_id(&module);
-    let (operation, plugin) = operation::upload(&admin, module, request_id, terms.within).await?;
+    let (operation, plugin, breaks) =
+        operation::upload(&admin, module, request_id, terms.within).await?;
     let (status, operation) = standing(operation)?;
-    Ok((status, Json(Uploaded { plugin, operation })).into_response())
+    Ok((status, Json(Uploaded { plugin, operation, breaks })).into_response())
 }
 
 /// Switches shards to a version of a plugin.

@@ -1,0 +1,48 @@
+//! The commands on objects.
+
+use clap::Subcommand;
+
+#[derive(Debug, Subcommand)]
+pub enum ObjectCommand {
+    /// Call a method, and print its result as JSON.
+    Call {
+        /// The object's key.
+        #[arg(id = "object", value_name = "KEY")]
+        key: String,
+        /// The method.
+        method: String,
+        /// Each NAME=VALUE, with strings as they are and other values as JSON; or one JSON object, or `-`
+        /// to read that from stdin.
+        #[arg(value_name = "NAME=VALUE")]
+        arguments: Vec<String>,
+    },
+    /// Print the keys of the objects, in order.
+    List {
+        /// Only keys that begin with this.
+        #[arg(default_value = "", hide_default_value = true)]
+        prefix: String,
+        /// Print at most N keys.
+        #[arg(long, value_name = "N")]
+        limit: Option<u64>,
+        /// Begin after this key.
+        #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
+        after: String,
+    },
+    /// Print an object's fields, tables and timers as JSON.
+    Show {
+        /// The object's key.
+        #[arg(id = "object", value_name = "KEY")]
+        key: String,
+        /// Only this table.
+        #[arg(long)]
+        table: Option<String>,
+        /// Continue --table after the page that had this cursor.
+        #[arg(long, requires = "table")]
+        cursor: Option<String>,
+        /// The most rows of each table.
+        #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+        limit: u32,
+    },
+    /// List the methods, with their arguments; with --output json, print the whole interface.
+    Methods,
+}

@@ -1,0 +1,224 @@
+//! `plugin logs` and `plugin rows`: what any plugin has said and stored.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::Write,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use futures::future::join_all;
+use raft_kv_client::{Admin, ClientBuilder, Error};
+use raft_kv_proto::{
+    rows::rows_of,
+    slot_of,
+    v1::{PluginLogLine, ReadShardRequest},
+};
+use raft_kv_text::{escape, escape_bytes};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::{Session, write_json};
+use crate::{
+    Failure,
+    args::{Logs, Output, Rows},
+    json::with_bytes,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long one node may delay the others' lines, by default.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The commands whose lines are remembered, so that other replicas' copies are dropped.
+const REMEMBERED_COMMANDS: usize = 100_000;
+
+/// Drops the lines of a command that another replica has given already.
+#[derive(Default)]
+struct Copies(BTreeMap<(u64, u32, u64, u32), Seen>);
+
+#[derive(Default)]
+struct Seen {
+    printed: usize,
+    by_node: Vec<(String, usize)>,
+}
+
+impl Copies {
+    fn is_new(&mut self, node: &str, line: &PluginLogLine) -> bool {
+        let Some(index) = line.index else { return true };
+        if self.0.len() > REMEMBERED_COMMANDS {
+            self.0.pop_first();
+        }
+        let seen = self.0.entry((line.unix_ms, line.slot, index, line.position)).or_default();
+        let known = seen.by_node.iter().position(|(other, _)| other == node);
+        let place = known.unwrap_or_else(|| {
+            seen.by_node.push((node.to_owned(), 0));
+            seen.by_node.len() - 1
+        });
+        seen.by_node[place].1 += 1;
+        let is_new = seen.by_node[place].1 > seen.printed;
+        seen.printed += usize::from(is_new);
+        is_new
+    }
+}
+
+/// The nodes that are asked for their lines, by address.
+struct Sources {
+    /// Without endpoints.
+    builder: ClientBuilder,
+    connected: BTreeMap<String, Admin>,
+    after: BTreeMap<String, u64>,
+}
+
+impl Sources {
+    async fn read(&self, address: &str) -> Result<(Admin, String, Vec<PluginLogLine>), Error> {
+        let admin = match self.connected.get(address) {
+            Some(admin) => admin.clone(),
+            None => self.builder.clone().endpoints(address).direct(false).connect().await?.admin(),
+        };
+        let answer = admin.plugin_logs(self.after.get(address).copied().unwrap_or(0)).await?;
+        Ok((admin, answer.node_id, answer.lines))
+    }
+}
+
+/// Whether asking again is of no use.
+fn is_refusal(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::NotFound { .. } | Error::PermissionDenied { .. } | Error::Unauthenticated { .. }
+    )
+}
+
+impl<W: Write> Session<'_, W> {
+    /// `builder` has no endpoints. `endpoints` are the given ones, which are all that is asked unless `direct`.
+    pub(super) async fn plugin_logs(
+        mut self,
+        logs: Logs,
+        builder: ClientBuilder,
+        (endpoints, direct): (&str, bool),
+    ) -> Result<(), Failure> {
+        let timeout = self.timeout.unwrap_or(NODE_TIMEOUT);
+        let builder = builder.request_timeout(timeout).connect_timeout(timeout);
+        let mut sources = Sources { builder, connected: BTreeMap::new(), after: BTreeMap::new() };
+        let admin = self.admin().await?;
+        let given = endpoints.split(',').map(str::trim).filter(|one| !one.is_empty());
+        let mut addresses: Vec<String> = given.map(str::to_owned).collect();
+        let scheme = if endpoints.contains("https://") { "https://" } else { "" };
+        let (mut copies, mut silent, mut tail) =
+            (Copies::default(), BTreeSet::new(), Some(logs.tail));
+        for round in 0_u64.. {
+            let nodes = async { tokio::time::timeout(timeout, admin.cluster()).await.ok()?.ok() };
+            if let Some(cluster) =
+                if direct && round.is_multiple_of(10) { nodes.await } else { None }
+            {
+                addresses =
+                    cluster.nodes.iter().map(|node| format!("{scheme}{}", node.address)).collect();
+            }
+            let answers = join_all(addresses.iter().map(|address| sources.read(address))).await;
+            let has_any = answers.iter().any(Result::is_ok);
+            let mut lines = Vec::new();
+            for (address, answer) in addresses.iter().zip(answers) {
+                match answer {
+                    Ok((admin, node, new)) => {
+                        silent.remove(address);
+                        sources.connected.insert(address.clone(), admin);
+                        sources
+                            .after
+                            .extend(new.last().map(|last| (address.clone(), last.sequence)));
+                        lines.extend(new.into_iter().filter(|line| copies.is_new(&node, line)));
+                    }
+                    Err(error) if !has_any && (round == 0 || is_refusal(&error)) => {
+                        return Err(error.into());
+                    }
+                    Err(error) if silent.insert(address.clone()) => {
+                        self.warn(&format!("no lines from {address}: {error}"));
+                    }
+                    Err(_) => {}
+                }
+            }
+            lines.sort_by_key(|line| (line.unix_ms, line.index, line.position));
+            let skipped = tail.take().map_or(0, |tail| lines.len().saturating_sub(tail));
+            lines[skipped..].iter().try_for_each(|line| self.print_line(line))?;
+            self.out.flush()?;
+            if !logs.follow {
+                break;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    fn print_line(&mut self, line: &PluginLogLine) -> Result<(), Failure> {
+        let PluginLogLine { level, plugin, slot, text, .. } = line;
+        // The formatter ends with the year 9999.
+        let time = UNIX_EPOCH + Duration::from_millis(line.unix_ms.min(253_402_300_799_999));
+        let time = humantime::format_rfc3339_millis(time).to_string();
+        match self.output {
+            Output::Text => writeln!(self.out, "{time} {level:<5} {plugin}: {}", escape(text))?,
+            Output::Json => {
+                let line = json!({ "time": time, "level": level, "plugin": plugin, "slot": slot, "text": text });
+                write_json(self.out, &line)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints the stored rows, shard by shard, each from one snapshot.
+    pub(super) async fn plugin_rows(self, rows: Rows) -> Result<(), Failure> {
+        let client = self.builder.clone().connect().await?;
+        let slots = client.current_keyspace().await?.slots;
+        let only = rows.slot.or(rows.slot_of.map(|key| slot_of(key.as_bytes(), slots)));
+        let mut left: BTreeSet<u32> =
+            only.map_or_else(|| (0..slots).collect(), |slot| [slot].into());
+        let mut room = rows.limit.unwrap_or(u64::MAX);
+        while let Some(&slot) = left.first().filter(|_| room > 0) {
+            let mut skipped = vec![0; slots.div_ceil(8) as usize];
+            for other in (0..slots).filter(|other| !left.contains(other)) {
+                skipped[other as usize / 8] |= 1 << (other % 8);
+            }
+            let request =
+                ReadShardRequest { slot, skipped_slots: skipped.into(), ..Default::default() };
+            let (position, mut stream) = client.admin().read_shard(request).await?;
+            while room > 0
+                && let Some(block) = stream.next().await?
+            {
+                let malformed = || Error::BadResponse { message: "with malformed rows".to_owned() };
+                for (key, value) in
+                    rows_of(&block.rows).ok_or_else(malformed)?.into_iter().take(room as usize)
+                {
+                    room -= 1;
+                    let slot = block.slot;
+                    match self.output {
+                        Output::Text => writeln!(
+                            self.out,
+                            "{slot}\t{}\t{}",
+                            escape_bytes(key),
+                            escape_bytes(value)
+                        )?,
+                        Output::Json => {
+                            let row = with_bytes(json!({ "slot": slot }), "key", key);
+                            write_json(self.out, &with_bytes(row, "value", value))?;
+                        }
+                    }
+                }
+            }
+            let is_read = |one: &u32| {
+                position.slots.iter().any(|range| (range.start..range.end).contains(one))
+            };
+            left.retain(|one| *one != slot && !is_read(one));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commands_lines_are_given_once_whichever_replicas_have_them() {
+        let mut copies = Copies::default();
+        let (command, query) =
+            (PluginLogLine { index: Some(7), ..Default::default() }, PluginLogLine::default());
+        let given = ["a", "b", "b", "a", "c", "c"].map(|node| copies.is_new(node, &command));
+        assert_eq!(given, [true, false, true, false, false, false]);
+        assert_eq!(["a", "b"].map(|node| copies.is_new(node, &query)), [true, true]);
+    }
+}

@@ -1,0 +1,121 @@
+//! Commands on objects. Their JSON is the plugin's text, so that no number is rounded.
+
+use std::io::{self, Write};
+
+use raft_kv_client::{Error, Objects, ShowObjectRequest};
+use raft_kv_interface::{Interface, Kind};
+use raft_kv_text::escape;
+use serde_json::{Value, json};
+
+use super::{Session, write_json};
+use crate::{
+    Failure,
+    args::{ObjectCommand, Output},
+};
+
+/// The keys that one request asks for.
+const PAGE_KEYS: u64 = 1000;
+
+impl<W: Write> Session<'_, W> {
+    pub(super) async fn object(self, command: ObjectCommand) -> Result<(), Failure> {
+        let objects = self.builder.clone().connect().await?.objects();
+        self.on_objects(&objects, command).await.map_err(|failure| match failure {
+            Failure::Client(error @ Error::OtherPlugin { .. }) => {
+                Failure::OtherPlugin(format!("{error} (--keyspace)"))
+            }
+            other => other,
+        })
+    }
+
+    async fn on_objects(self, objects: &Objects, command: ObjectCommand) -> Result<(), Failure> {
+        match command {
+            ObjectCommand::Call { key, method, arguments } => {
+                let (interface, _) = interface_of(objects).await?;
+                let arguments = arguments_of(&interface, &method, &arguments)?;
+                let result = match interface.method(&method).map(|known| known.kind) {
+                    Some(Kind::Command) => objects.call(&key, &method, &arguments).await?,
+                    _ => objects.query(&key, &method, &arguments).await?,
+                };
+                self.print_json(&String::from_utf8_lossy(&result))
+            }
+            ObjectCommand::List { prefix, limit, after } => {
+                self.list_objects(objects, &prefix, after, limit.unwrap_or(u64::MAX)).await
+            }
+            ObjectCommand::Show { key, table, cursor, limit } => {
+                let (table, cursor) = (table.unwrap_or_default(), cursor.unwrap_or_default());
+                let request =
+                    ShowObjectRequest { key: key.clone(), table, cursor, limit, consistency: 0 };
+                match objects.show_with(request).await {
+                    Err(error) if error.object_error().is_some_and(|error| error.status == 404) => {
+                        Err(super::no_such(key.as_bytes()))
+                    }
+                    state => self.print_json(&state?),
+                }
+            }
+            ObjectCommand::Methods => {
+                let (interface, json) = interface_of(objects).await?;
+                match self.output {
+                    Output::Text => Ok(self.out.write_all(interface.summary().as_bytes())?),
+                    Output::Json => self.print_json(&json),
+                }
+            }
+        }
+    }
+
+    async fn list_objects(
+        self,
+        objects: &Objects,
+        prefix: &str,
+        mut cursor: String,
+        mut left: u64,
+    ) -> Result<(), Failure> {
+        while left > 0 {
+            let page = objects.keys(prefix, &cursor, left.min(PAGE_KEYS) as u32).await?;
+            for key in &page.keys {
+                match self.output {
+                    Output::Text => writeln!(self.out, "{}", escape(key))?,
+                    Output::Json => write_json(self.out, &json!({ "key": key }))?,
+                }
+            }
+            cursor = page.cursor;
+            left = if cursor.is_empty() { 0 } else { left.saturating_sub(page.keys.len() as u64) };
+        }
+        Ok(())
+    }
+
+    /// Indents JSON for people, unless that would round a number.
+    fn print_json(self, text: &str) -> Result<(), Failure> {
+        let is_exact =
+            !text.split(|letter: char| !letter.is_ascii_digit()).any(|run| run.len() > 15);
+        let parsed = serde_json::from_str::<Value>(text).ok();
+        let text =
+            match parsed.filter(|_| self.output == Output::Text && is_exact && text.len() > 80) {
+                Some(value) => format!("{value:#}"),
+                None => text.to_owned(),
+            };
+        text.lines()
+            .try_for_each(|line| writeln!(self.out, "{}", raft_kv_text::escape_json(line)))?;
+        Ok(())
+    }
+}
+
+async fn interface_of(objects: &Objects) -> Result<(Interface, String), Error> {
+    let json = objects.describe().await?.interface;
+    let interface = Interface::parse(json.as_bytes());
+    Ok((interface.map_err(|message| Error::BadResponse { message })?, json))
+}
+
+fn arguments_of(interface: &Interface, method: &str, words: &[String]) -> Result<String, Failure> {
+    match words {
+        [only] if only == "-" => raft_kv_text::read_from(io::stdin())
+            .map_err(|error| Failure::BadUsage(format!("cannot read the arguments: {error}"))),
+        [only] if only.trim_start().starts_with('{') => Ok(only.clone()),
+        _ => {
+            let pairs = words.iter().map(|word| {
+                let advice = || format!("write the argument {word:?} as NAME=VALUE");
+                word.split_once('=').ok_or_else(|| Failure::BadUsage(advice()))
+            });
+            Ok(interface.arguments(method, pairs.collect::<Result<Vec<_>, _>>()?))
+        }
+    }
+}

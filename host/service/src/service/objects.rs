@@ -1,0 +1,179 @@
+//! The object front: methods by name, lists and states, all as commands and queries of the plugin.
+//!
+//! The interface only says whether a method is a query. The plugin judges names and arguments, so a
+//! routing table that lags behind an activation changes no answer.
+
+mod interfaces;
+mod list;
+
+use std::{sync::Arc, time::Instant};
+
+use raft_kv_interface::Kind;
+use raft_kv_proto::object::{ObjectError, method_call};
+use raft_kv_users::Role;
+use serde_json::json;
+
+use super::{
+    CallOptions, Consistency, FailureKind, KeyspaceRoute, LocalNode, Reply, RequestRouter,
+    ServiceError, WriteOptions, admission::check_length, routing::ShardRoute,
+};
+use crate::{bounds::Bound, storage::Slot};
+
+pub use interfaces::Described;
+use interfaces::Interfaces;
+pub(super) use interfaces::interface_in;
+pub use list::{KeyPage, ListRequest};
+
+/// The keys or rows of a page, unless the caller says.
+const DEFAULT_LIMIT: u64 = 100;
+const MAX_NAME_BYTES: usize = 128;
+
+/// A call of a method.
+pub struct MethodCall<'a> {
+    /// The object's key.
+    pub key: &'a [u8],
+    /// The method's name.
+    pub method: &'a str,
+    /// A JSON object with the arguments, or nothing.
+    pub arguments: &'a [u8],
+    /// For a query.
+    pub consistency: Consistency,
+    /// Whether a command is refused.
+    pub only_reads: bool,
+}
+
+/// The part of an object to show.
+pub struct ShowRequest<'a> {
+    /// The object's key.
+    pub key: &'a [u8],
+    /// Only this table.
+    pub table: Option<&'a str>,
+    /// Continues that table; empty for its first page.
+    pub cursor: &'a str,
+    /// The most rows of each table.
+    pub limit: Option<u64>,
+    /// How fresh the state must be.
+    pub consistency: Consistency,
+}
+
+/// A node's object front. See the module.
+pub struct ObjectFront {
+    router: Arc<RequestRouter>,
+    interfaces: Interfaces,
+}
+
+impl ObjectFront {
+    /// A front over this router.
+    pub fn new(node: &LocalNode, router: Arc<RequestRouter>) -> Self {
+        let interfaces = Interfaces::new(Arc::clone(&node.machine), Arc::clone(&router.meta));
+        ObjectFront { router, interfaces }
+    }
+
+    /// The keyspace's name, and the interface of the shard that holds `key`, or else its first slot.
+    pub async fn describe(
+        &self,
+        key: Option<&[u8]>,
+        options: CallOptions,
+    ) -> Result<(Arc<str>, Arc<Described>), ServiceError> {
+        let (space, _, route) = self.locate(key, options)?;
+        Ok((Arc::clone(&space.name), self.interfaces.of(&route).await?))
+    }
+
+    /// Calls a method, and gives its result as JSON.
+    pub async fn call(&self, call: MethodCall<'_>, options: WriteOptions) -> Reply {
+        let MethodCall { key, method, arguments, consistency, only_reads } = call;
+        if method.len() > MAX_NAME_BYTES || method.contains([' ', '$']) {
+            let message = format!("{:?} cannot be the name of a method", format!("{method:.64}"));
+            return Err(ServiceError::invalid("method", "a method's name", &message));
+        }
+        let (_, described) = self.describe(Some(key), options.call).await?;
+        let message = method_call(method, arguments);
+        let kind = described.interface.method(method).map(|method| method.kind);
+        let may_write = !only_reads && consistency == Consistency::Linearizable;
+        if kind != Some(Kind::Command) || !may_write {
+            let reply = self.router.query(key, message.clone(), consistency, options.call).await;
+            let refusal = reply.as_ref().err().and_then(ServiceError::object_error);
+            if !may_write || refusal.is_none_or(|refusal| refusal.name != "not_a_query") {
+                return reply;
+            }
+        }
+        self.router.apply(key, message, options).await
+    }
+
+    /// An object's state as JSON.
+    pub async fn show(&self, request: ShowRequest<'_>, options: CallOptions) -> Reply {
+        let ShowRequest { key, table, cursor, limit, consistency } = request;
+        let (space, slot, route) = self.locate(Some(key), options)?;
+        self.admit_inspection(&space, self.interfaces.of(&route).await?.takes_caller, options)?;
+        if table.is_none() && !cursor.is_empty() {
+            let message = "a cursor continues one table: name it with `table`";
+            return Err(ServiceError::invalid("cursor", "empty without a table", message));
+        }
+        let (key, limit) = (text("key", key)?, self.page_limit(limit)?);
+        let request = json!({ "key": key, "table": table, "after": cursor, "limit": limit });
+        let query = method_call("$show", request.to_string().as_bytes());
+        let most = self.router.admission.limits.command_bytes();
+        check_length("cursor", query.len(), most, Bound::ValueBytes)?;
+        let replies = self.router.query_slots((&route, &[slot]), query, consistency, options).await;
+        replies?.pop().unwrap_or_else(|| Err(ServiceError::Internal("no reply".to_owned())))
+    }
+
+    /// Lists and states bypass the methods. Where those decide by the caller, they need the role `backup`.
+    fn admit_inspection(
+        &self,
+        space: &KeyspaceRoute,
+        takes_caller: bool,
+        options: CallOptions,
+    ) -> Result<(), ServiceError> {
+        let caller = options.caller.filter(|_| takes_caller);
+        let allowed =
+            caller.map_or(Ok(()), |caller| caller.check_role_in(&space.name, Role::Backup));
+        self.router.admission.admitted(allowed.and_then(|()| space.admit(false, Instant::now)))
+    }
+
+    /// Checks the role that everything here needs, and finds a key's slot and shard.
+    fn locate(
+        &self,
+        key: Option<&[u8]>,
+        options: CallOptions,
+    ) -> Result<(Arc<KeyspaceRoute>, Slot, Arc<ShardRoute>), ServiceError> {
+        let (table, admission) = (self.router.routing.table(), &self.router.admission);
+        let space = table.keyspace(options.keyspace)?;
+        let allowed =
+            options.caller.map_or(Ok(()), |caller| caller.check_opaque(&space.name, Role::Read));
+        admission
+            .admitted(allowed.and_then(|()| key.map_or(Ok(()), |key| admission.check_key(key))))?;
+        let slot = key.map_or(space.keyspace.first, |key| space.keyspace.slot_of(key));
+        Ok((Arc::clone(space), slot, Arc::clone(table.owner(options.keyspace, slot)?)))
+    }
+
+    fn page_limit(&self, asked: Option<u64>) -> Result<usize, ServiceError> {
+        let most = self.router.admission.limits.scan_pairs;
+        if asked == Some(0) {
+            let limit = format!("1 to {most}");
+            return Err(ServiceError::invalid(
+                "limit",
+                &limit,
+                &format!("limit is 0: give {limit}"),
+            ));
+        }
+        Ok(asked.unwrap_or(DEFAULT_LIMIT).min(most) as usize)
+    }
+}
+
+fn text<'a>(field: &str, bytes: &'a [u8]) -> Result<&'a str, ServiceError> {
+    let refuse = |_| ServiceError::invalid(field, "UTF-8", &format!("the {field} must be UTF-8"));
+    str::from_utf8(bytes).map_err(refuse)
+}
+
+impl ServiceError {
+    /// The error that an object's method has returned, if this is one.
+    pub fn object_error(&self) -> Option<ObjectError<'_>> {
+        match self {
+            Self::Plugin { kind: FailureKind::Failed, code, message } => {
+                ObjectError::of(*code, message)
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The interfaces of the modules on this node. They come from the modules' files, so a node without a
+//! replica need not load a module to serve its objects.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
+use raft_kv_interface::{Interface, SECTION};
+use tokio::task::spawn_blocking;
+
+use crate::{
+    machine::Machine,
+    service::{MetaWatch, ServiceError, routing::ShardRoute},
+    storage::PluginId,
+    wasm::{custom_section, takes_caller},
+};
+
+/// The bytes of JSON that are kept parsed. Each module counts at least [`LEAST_BYTES`].
+const KEPT_BYTES: usize = 4 << 20;
+const LEAST_BYTES: usize = 1024;
+
+/// A plugin of objects.
+pub struct Described {
+    /// The plugin's name.
+    pub plugin: String,
+    /// Its version.
+    pub version: String,
+    /// Its interface, as the module has it.
+    pub json: String,
+    /// The same, parsed.
+    pub interface: Interface,
+    pub(super) takes_caller: bool,
+}
+
+/// A module's objects, or the plugin's name if it has none.
+type Known = Result<Arc<Described>, String>;
+
+pub(super) struct Interfaces {
+    machine: Arc<Machine>,
+    meta: Arc<MetaWatch>,
+    known: Mutex<BTreeMap<PluginId, Known>>,
+    /// Held while a module's file is read.
+    reading: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// A module's interface, if it has one.
+pub(in crate::service) fn interface_in(module: &[u8]) -> Result<Option<Interface>, String> {
+    custom_section(module, SECTION).map(Interface::parse).transpose()
+}
+
+impl Interfaces {
+    pub(super) fn new(machine: Arc<Machine>, meta: Arc<MetaWatch>) -> Self {
+        Interfaces { machine, meta, known: Mutex::default(), reading: Arc::default() }
+    }
+
+    /// The objects of the plugin that a shard runs.
+    pub(super) async fn of(&self, route: &ShardRoute) -> Result<Arc<Described>, ServiceError> {
+        let cached = self.known.lock().get(&route.module).cloned();
+        let known = match cached {
+            Some(known) => known,
+            None => Box::pin(self.read(route)).await?,
+        };
+        known.map_err(|plugin| ServiceError::NoObjects { shard: route.name.to_string(), plugin })
+    }
+
+    async fn read(&self, route: &ShardRoute) -> Result<Known, ServiceError> {
+        let (id, turn) = (route.module, Arc::clone(&self.reading).lock_owned().await);
+        if let Some(known) = self.known.lock().get(&id) {
+            return Ok(known.clone());
+        }
+        let lacking = |problem: String| ServiceError::ShardUnavailable {
+            shard: route.name.to_string(),
+            reason: format!("this node cannot read its plugin yet: {problem}"),
+        };
+        let description = self.meta.copy().plugins.get(&id).map(|entry| entry.description.clone());
+        let description = description.ok_or_else(|| lacking("it is unknown here".to_owned()))?;
+        let (plugin, version, machine) =
+            (description.name, description.version, Arc::clone(&self.machine));
+        let read = spawn_blocking(move || {
+            let module = machine.plugins().bytes(&id).map_err(|error| error.to_string())?;
+            let Ok(Some(interface)) = interface_in(&module) else { return Ok((Err(plugin), turn)) };
+            let json =
+                String::from_utf8_lossy(custom_section(&module, SECTION).unwrap_or_default());
+            let (json, takes_caller) = (json.into_owned(), takes_caller(&module));
+            Ok((Ok(Arc::new(Described { plugin, version, json, interface, takes_caller })), turn))
+        });
+        let read = read.await.map_err(|error| ServiceError::Internal(error.to_string()))?;
+        let (known, _turn) = read.map_err(lacking)?;
+        let bytes = |one: &Known| one.as_ref().map_or(0, |one| one.json.len()).max(LEAST_BYTES);
+        let mut all = self.known.lock();
+        // The order of hashes is as good as random.
+        while all.values().map(bytes).sum::<usize>() > KEPT_BYTES {
+            let victim = all.range(id..).chain(all.iter()).next().map(|(victim, _)| *victim);
+            all.remove(&victim.unwrap_or(id));
+        }
+        all.insert(id, known.clone());
+        Ok(known)
+    }
+}

@@ -1,0 +1,34 @@
+//! Queries that the node itself sends to slots. Their routing key is empty, which no client's can be.
+
+use bytes::Bytes;
+use raft_lite::Command;
+
+use super::{RequestKind, RequestRouter, propose::Asked};
+use crate::{
+    metrics::OperationKind,
+    service::{CallOptions, Consistency, Reply, ServiceError, routing::ShardRoute},
+    storage::Slot,
+};
+
+impl RequestRouter {
+    /// Runs one query in each of these slots of a shard. The caller has checked the user's roles.
+    pub(in crate::service) async fn query_slots(
+        &self,
+        (route, slots): (&ShardRoute, &[Slot]),
+        request: Bytes,
+        consistency: Consistency,
+        options: CallOptions,
+    ) -> Result<Vec<Reply>, ServiceError> {
+        let query = |slot: &Slot| Command {
+            slot: slot.0,
+            key: Some(Bytes::new()),
+            payload: request.clone(),
+            ..Command::default()
+        };
+        let commands: Vec<_> = slots.iter().map(query).collect();
+        let operations = vec![OperationKind::Query; slots.len()];
+        let asked = Asked { commands: &commands, operations: &operations };
+        let options = CallOptions { direct: false, ..options };
+        self.run_on_shard(RequestKind::Query(consistency), route, asked, options).await
+    }
+}

@@ -1,0 +1,105 @@
+//! `raftkv.v1.Objects`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft_kv_proto::v1::{self, objects_server::Objects};
+use tonic::{Code, Request, Response, Status};
+
+use super::{
+    call_of,
+    kv::{consistency, once},
+    status::status_of,
+};
+use crate::service::{
+    ListRequest, MethodCall, ObjectFront, ServiceError, ShowRequest, WriteOptions,
+};
+
+pub(super) struct ObjectsApi(pub(super) Arc<ObjectFront>);
+
+#[tonic::async_trait]
+impl Objects for ObjectsApi {
+    async fn call(
+        &self,
+        request: Request<v1::CallObjectRequest>,
+    ) -> Result<Response<v1::CallObjectResponse>, Status> {
+        let (call, asked) = (call_of(&request), request.into_inner());
+        let method = MethodCall {
+            key: asked.key.as_bytes(),
+            method: &asked.method,
+            arguments: asked.arguments.as_bytes(),
+            consistency: consistency(asked.consistency).map_err(status_of)?,
+            only_reads: false,
+        };
+        let result = self.0.call(method, WriteOptions { call, once: once(asked.once) }).await;
+        Ok(Response::new(v1::CallObjectResponse { result: json(result)? }))
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListObjectsRequest>,
+    ) -> Result<Response<v1::ListObjectsResponse>, Status> {
+        let (call, asked) = (call_of(&request), request.into_inner());
+        let list = ListRequest {
+            prefix: asked.prefix.as_bytes(),
+            after: asked.cursor.as_bytes(),
+            limit: limit(asked.limit),
+            consistency: consistency(asked.consistency).map_err(status_of)?,
+        };
+        let page = self.0.list(list, call).await.map_err(status)?;
+        let cursor = page.keys.last().filter(|_| page.more).cloned().unwrap_or_default();
+        Ok(Response::new(v1::ListObjectsResponse { keys: Vec::from_iter(page.keys), cursor }))
+    }
+
+    async fn show(
+        &self,
+        request: Request<v1::ShowObjectRequest>,
+    ) -> Result<Response<v1::ShowObjectResponse>, Status> {
+        let (call, asked) = (call_of(&request), request.into_inner());
+        let show = ShowRequest {
+            key: asked.key.as_bytes(),
+            table: Some(&*asked.table).filter(|table| !table.is_empty()),
+            cursor: &asked.cursor,
+            limit: limit(asked.limit),
+            consistency: consistency(asked.consistency).map_err(status_of)?,
+        };
+        Ok(Response::new(v1::ShowObjectResponse { state: json(self.0.show(show, call).await)? }))
+    }
+
+    async fn describe(
+        &self,
+        request: Request<v1::DescribeObjectsRequest>,
+    ) -> Result<Response<v1::DescribeObjectsResponse>, Status> {
+        let (_, described) = self.0.describe(None, call_of(&request)).await.map_err(status)?;
+        Ok(Response::new(v1::DescribeObjectsResponse {
+            interface: described.json.clone(),
+            plugin: described.plugin.clone(),
+            version: described.version.clone(),
+        }))
+    }
+}
+
+fn limit(asked: u32) -> Option<u64> {
+    (asked > 0).then_some(asked.into())
+}
+
+fn json(reply: Result<Bytes, ServiceError>) -> Result<String, Status> {
+    let malformed = |_| ServiceError::Internal("the plugin's answer is not UTF-8".to_owned());
+    reply.and_then(|bytes| String::from_utf8(bytes.into()).map_err(malformed)).map_err(status)
+}
+
+/// A method's error gets the code of its kind, and keeps its detail.
+fn status(error: ServiceError) -> Status {
+    let Some(refusal) = error.object_error() else { return status_of(error) };
+    let code = match refusal.status {
+        400 => Code::InvalidArgument,
+        403 => Code::PermissionDenied,
+        404 => Code::NotFound,
+        409 => Code::AlreadyExists,
+        412 => Code::FailedPrecondition,
+        _ => Code::Internal,
+    };
+    let plain = status_of(error.clone());
+    let detail = raft_kv_proto::detail_of(&plain);
+    detail.map_or(plain, |detail| raft_kv_proto::status_with_detail(code, refusal.message, detail))
+}
