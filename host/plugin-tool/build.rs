@@ -6,7 +6,7 @@ const SDK: &str = "../../sdk";
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut rows = Vec::new();
-    for part in ["Cargo.toml", "c", "src"] {
+    for part in ["Cargo.toml", "c", "src", "macros/Cargo.toml", "macros/src"] {
         println!("cargo:rerun-if-changed={SDK}/{part}");
         list(Path::new(part), &mut rows)?;
     }

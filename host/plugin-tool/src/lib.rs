@@ -13,6 +13,7 @@
 pub mod bench;
 pub mod commands;
 pub mod compare;
+pub mod describe;
 pub mod determinism;
 pub mod outcome;
 pub mod pitfalls;

@@ -1,14 +1,21 @@
-//! Warnings about a module that a node would accept, but that may not do what its author expects.
+//! Code that cannot work in a plugin, with its remedy: in a module that a node would accept, and among
+//! the dependencies of one that fails.
 
 use raft_kv_sandbox::ModuleInfo;
 
 /// Texts that Rust's standard library links into a module only with a function that does not work there.
-const UNSUPPORTED: [(&str, &str); 2] = [
+const UNSUPPORTED: [(&str, &str); 4] = [
     (
         "time not implemented on this platform",
         "the module may call `SystemTime::now()` or `Instant::now()`, which panic on a node: use \
-         `context.time_ms()`",
+         `context.time_ms()` or `cx.now()`. Chrono's features `now` and `clock` call them, and so does `Uuid::now_v7()`",
     ),
+    (
+        "operation not supported on this platform",
+        "the module may use files, sockets, processes or threads, which fail on a node: emit an \
+         event, and let a client do that work",
+    ),
+    ("can't sleep", "`thread::sleep` panics on a node: set a timer"),
     (
         "failed printing to ",
         "`println!`, `eprintln!` and `dbg!` print nothing on a node: use `raft_kv_sdk::info!`",
@@ -23,5 +30,58 @@ pub fn warnings(bytes: &[u8], info: &ModuleInfo) -> Vec<&'static str> {
     let has = |text: &str| bytes.windows(text.len()).any(|window| window == text.as_bytes());
     let linked = UNSUPPORTED.into_iter().filter_map(|(text, warning)| has(text).then_some(warning));
     let is_unnumbered = info.has_migrate && info.manifest.layout.is_none();
-    linked.chain(is_unnumbered.then_some(UNNUMBERED)).collect()
+    let is_undescribed = crate::describe::lacks_interface(bytes);
+    linked
+        .chain(is_unnumbered.then_some(UNNUMBERED))
+        .chain(is_undescribed.then_some(UNDESCRIBED))
+        .collect()
+}
+
+const UNDESCRIBED: &str = "the module has objects and no interface, so a node serves no methods by \
+     name: make it with `raft-kv-plugin build`";
+
+const NO_NETWORK: &str =
+    "a plugin has no network: remove it, emit an event, and let a client do that work";
+
+/// The remedies for those of a project's crates, given with their features, that cannot work in a plugin.
+pub fn remedies(crates: &[(String, Vec<String>)]) -> Vec<String> {
+    let has = |name: &str, feature: &str| {
+        crates
+            .iter()
+            .any(|(found, features)| found == name && features.iter().any(|one| one == feature))
+    };
+    let remedy = |name: &str| match name {
+        "chrono" if has(name, "wasmbind") => Some(
+            "its default features call JavaScript: set `default-features = false`, and take the \
+             time from `Utc::now()` with the SDK's prelude, `cx.now()` or `context.time_ms()`",
+        ),
+        "uuid" | "getrandom" if has(name, "js") || has(name, "wasm_js") => Some(
+            "it calls JavaScript: remove its feature `js` or `wasm_js`; the SDK gives the entropy",
+        ),
+        "uuid" if has(name, "rng") && !has(name, "rng-getrandom") && !has(name, "rng-rand") => {
+            Some(
+                "it has no source of randomness: add its feature `rng-getrandom`, and the SDK's `entropy`",
+            )
+        }
+        "getrandom" if !has("raft-kv-sdk", "entropy") => {
+            Some("it has no source of randomness: add the feature `entropy` to raft-kv-sdk")
+        }
+        "time" | "jiff" | "web-time"
+            if name == "web-time" || has(name, "wasm-bindgen") || has(name, "js") =>
+        {
+            Some(
+                "it asks JavaScript for the time: turn that off, and use `cx.now()` or `context.time_ms()`",
+            )
+        }
+        "reqwest" | "ureq" | "mio" | "socket2" => Some(NO_NETWORK),
+        "tokio" if has(name, "rt-multi-thread") || has(name, "fs") || has(name, "net") => Some(
+            "a plugin has no threads, files or network: remove it, and use timers for later work",
+        ),
+        "ring" | "openssl-sys" | "libsqlite3-sys" | "zstd-sys" => Some(
+            "it contains C code: use a crate in pure Rust, such as sha2, ed25519-dalek or lz4_flex",
+        ),
+        _ => None,
+    };
+    let names: std::collections::BTreeSet<_> = crates.iter().map(|(name, _)| name).collect();
+    names.into_iter().filter_map(|name| Some(format!("{name}: {}", remedy(name)?))).collect()
 }

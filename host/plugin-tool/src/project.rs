@@ -7,20 +7,38 @@ use std::{
 
 use raft_kv_sandbox::is_plugin_name;
 
-/// The files of a new project, with `{name}`, `{library}` and `{sdk}` to be filled in.
-const FILES: [(&str, &str); 6] = [
-    ("Cargo.toml", include_str!("template/Cargo.toml.txt")),
-    ("src/lib.rs", include_str!("template/lib.rs.txt")),
-    ("tests/counter.rs", include_str!("template/test.rs.txt")),
-    ("commands.txt", include_str!("template/commands.txt")),
-    ("README.md", include_str!("template/README.md")),
-    (".gitignore", "/target\n/data\n"),
-];
+/// The plugin that a new project begins with: a counter, in either form.
+#[derive(Clone, Copy, Debug)]
+pub enum Template {
+    /// An object.
+    Objects,
+    /// The byte-level trait.
+    Bytes,
+}
+
+macro_rules! files {
+    ($folder:literal) => {
+        [
+            ("Cargo.toml", include_str!("template/Cargo.toml.txt")),
+            ("src/lib.rs", include_str!(concat!("template/", $folder, "/lib.rs.txt"))),
+            ("tests/counter.rs", include_str!(concat!("template/", $folder, "/test.rs.txt"))),
+            ("commands.txt", include_str!(concat!("template/", $folder, "/commands.txt"))),
+            ("README.md", include_str!("template/README.md")),
+            (".gitignore", "/target\n/data\n"),
+        ]
+    };
+}
+
+/// The end of the SDK's line in the manifest of objects, and the crates that need other than their defaults.
+const OBJECTS_NEED: &str = r#", features = ["objects"] }
+# Its default features would call JavaScript. `Utc::now()` comes from the SDK's prelude.
+chrono = { version = "0.4", default-features = false }
+uuid = { version = "1", features = ["v4"] }"#;
 
 /// Rust's keywords, and the crates that a project uses: its tests could not import a library of such a name.
-const RESERVED: &str = "abstract alloc as async await become box break const continue core crate do dyn else \
+const RESERVED: &str = "abstract alloc as async await become box break chrono const continue core crate do dyn else \
     enum extern false final fn for gen if impl in let loop macro match mod move mut override priv pub \
-    raft_kv_sdk ref return self static std struct super trait true try type typeof unsafe unsized use \
+    raft_kv_sdk ref return self static std struct super trait true try type typeof unsafe unsized use uuid \
     virtual where while yield";
 
 /// The SDK's manifest, sources and C header.
@@ -58,36 +76,54 @@ pub enum ProjectError {
 }
 
 /// Where the SDK lies that this program was built with. The folder exists only on the build
-/// machine; [`make_standalone`] does not need it.
+/// machine; [`Template::make`] does not need it.
 pub fn own_sdk() -> PathBuf {
     let host = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in host/");
     host.with_file_name("sdk")
 }
 
-/// Makes a project in a new folder, which uses the SDK in `sdk`.
+/// Makes a project on the byte-level trait, which uses the SDK in `sdk`.
 ///
 /// # Errors
-/// If the name is none, the folder exists, there is no SDK, or a file cannot be written.
+/// As [`Template::make`].
 pub fn make(name: &str, folder: &Path, sdk: &Path) -> Result<(), ProjectError> {
-    check_name(name)?;
-    check_absent(folder)?;
-    let sdk = usable_sdk(sdk)
-        .map_err(|reason| ProjectError::Sdk(format!("{} ({reason})", sdk.display())))?;
-    let place = fs::create_dir_all(folder).and_then(|()| folder.canonicalize());
-    let place = place
-        .map_err(|source| ProjectError::Write { path: folder.display().to_string(), source })?;
-    write_template(name, folder, &path_from(&place, &sdk))
+    Template::Bytes.make(name, folder, Some(sdk))
 }
 
-/// Makes a project in a new folder, with its own copy of the SDK in [`SDK_FOLDER`].
-///
-/// # Errors
-/// If the name is invalid, the folder exists, or a file cannot be written.
-pub fn make_standalone(name: &str, folder: &Path) -> Result<(), ProjectError> {
-    check_name(name)?;
-    check_absent(folder)?;
-    write_sdk(&folder.join(SDK_FOLDER))?;
-    write_template(name, folder, Path::new(SDK_FOLDER))
+impl Template {
+    /// Makes a project in a new folder. It uses the SDK in `sdk`, or else gets a copy in [`SDK_FOLDER`].
+    ///
+    /// # Errors
+    /// If the name is invalid, the folder exists, there is no SDK, or a file cannot be written.
+    pub fn make(self, name: &str, folder: &Path, sdk: Option<&Path>) -> Result<(), ProjectError> {
+        check_name(name)?;
+        check_absent(folder)?;
+        let Some(sdk) = sdk else {
+            write_sdk(&folder.join(SDK_FOLDER))?;
+            return self.write(name, folder, Path::new(SDK_FOLDER));
+        };
+        let unusable = |reason| ProjectError::Sdk(format!("{} ({reason})", sdk.display()));
+        let sdk = usable_sdk(sdk).map_err(unusable)?;
+        // The SDK of an earlier release has no objects.
+        let template = if sdk.join("macros").is_dir() { self } else { Self::Bytes };
+        let place = fs::create_dir_all(folder).and_then(|()| folder.canonicalize());
+        let place = place
+            .map_err(|source| ProjectError::Write { path: folder.display().to_string(), source })?;
+        template.write(name, folder, &path_from(&place, &sdk))
+    }
+
+    fn write(self, name: &str, folder: &Path, sdk: &Path) -> Result<(), ProjectError> {
+        let (files, needs, call) = match self {
+            Self::Objects => (files!("objects"), OBJECTS_NEED, "object call visits add amount=2"),
+            Self::Bytes => (files!("bytes"), " }", "call visits 'add 2'"),
+        };
+        let sdk = sdk.display().to_string().replace('\\', "\\\\").replace('"', "\\\"");
+        let fill = |text: &str| {
+            let text = text.replace("{name}", name).replace("{library}", &name.replace('-', "_"));
+            text.replace("{needs}", needs).replace("{call}", call).replace("{sdk}", &sdk)
+        };
+        files.iter().try_for_each(|(path, text)| write(&folder.join(path), &fill(text)))
+    }
 }
 
 /// Writes the embedded SDK into a new folder: the Rust crate, and the C header in `c/`.
@@ -142,15 +178,6 @@ fn manifest_in(folder: &Path) -> Result<toml::Table, String> {
     let text = raft_kv_text::read(folder.join("Cargo.toml"))
         .map_err(|error| format!("cannot read Cargo.toml: {error}"))?;
     toml::from_str(&text).map_err(|error| format!("Cargo.toml is invalid: {}", error.message()))
-}
-
-fn write_template(name: &str, folder: &Path, sdk: &Path) -> Result<(), ProjectError> {
-    let sdk = sdk.display().to_string().replace('\\', "\\\\").replace('"', "\\\"");
-    let fill = |text: &str| {
-        let library = name.replace('-', "_");
-        text.replace("{name}", name).replace("{library}", &library).replace("{sdk}", &sdk)
-    };
-    FILES.iter().try_for_each(|(path, text)| write(&folder.join(path), &fill(text)))
 }
 
 /// The path from one canonical folder to another. It is relative if they share more than the root, so

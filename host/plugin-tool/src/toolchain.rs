@@ -4,6 +4,7 @@ use std::{
     env, fs, io,
     path::{Path, PathBuf},
     process::Command,
+    time::SystemTime,
 };
 
 use sha2::{Digest, Sha256};
@@ -16,6 +17,12 @@ const DEBIAN_CARGO: &str = "/usr/bin/cargo";
 /// A small stack keeps the memory small; as the first thing in it, its overflow traps instead of
 /// overwriting data.
 const LINK: &str = "-Clink-arg=-zstack-size=262144 -Clink-arg=--stack-first";
+/// The SDK is the backend of `getrandom`.
+const ENTROPY: &str = "--cfg=getrandom_backend=\"custom\"";
+/// The profile of [`Profile::Dev`].
+const DEV: &str = "raftkv-dev";
+const DEV_PROFILE: [&str; 5] =
+    ["inherits='release'", "lto='off'", "opt-level=1", "codegen-units=256", "incremental=true"];
 /// Small and fast modules, whatever the project's own profile says. An integer overflow panics, as it
 /// does in `cargo test`: the command fails instead of storing a wrapped number.
 const PROFILE: [(&str, &str); 7] = [
@@ -27,6 +34,21 @@ const PROFILE: [(&str, &str); 7] = [
     ("STRIP", "true"),
     ("DEBUG", "false"),
 ];
+
+/// How a module is compiled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Profile {
+    /// Small and fast, into `target/NAME.wasm`.
+    Release,
+    /// Quickly after an edit, into `target/NAME.dev.wasm`. Its calls need more fuel.
+    Dev,
+}
+
+impl Profile {
+    fn name(self) -> &'static str {
+        if self == Self::Dev { DEV } else { "release" }
+    }
+}
 
 /// Why there is no module.
 #[derive(Debug, thiserror::Error)]
@@ -97,10 +119,13 @@ impl Toolchain {
     }
 
     /// The command that builds the project in `folder`.
-    fn build(&self, folder: &Path, source_hash: &str) -> Command {
+    fn build(&self, folder: &Path, profile: Profile, source_hash: &str) -> Command {
         let mut command = Command::new(&self.cargo);
-        command.current_dir(folder).args(["build", "--release", "--lib", "--target", TARGET]);
-        command.arg("--target-dir").arg(folder.join("target"));
+        command.current_dir(folder).args(["rustc", "--lib", "--target", TARGET]);
+        command.args(["--profile", profile.name(), "--target-dir"]).arg(work_folder(folder));
+        if profile == Profile::Dev {
+            command.args(DEV_PROFILE.map(|setting| format!("--config=profile.{DEV}.{setting}")));
+        }
         for (key, value) in PROFILE {
             command.env(format!("CARGO_PROFILE_RELEASE_{key}"), value);
         }
@@ -111,7 +136,7 @@ impl Toolchain {
             |from: PathBuf, to: &str| format!("--remap-path-prefix={}={to}", from.display());
         let flags = [
             LINK.replace(' ', "\u{1f}"),
-            remap(folder.to_owned(), "."),
+            ENTROPY.to_owned(),
             remap(cargo_home.join("registry/src"), "registry"),
             remap(self.sysroot.join("lib/rustlib/src/rust"), "rust"),
         ];
@@ -128,8 +153,16 @@ impl Toolchain {
             command.env("RUSTC", DEBIAN_RUSTC).env("RUSTC_BOOTSTRAP", "1");
             command.env("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_LINKER", "wasm-ld");
         }
+        // For this crate alone, so that projects can share their compiled dependencies.
+        command.arg("--").arg(remap(folder.to_owned(), "."));
         command
     }
+}
+
+/// The folder of cargo's own files.
+fn work_folder(project: &Path) -> PathBuf {
+    let shared = env::var_os("CARGO_TARGET_DIR").and_then(|path| std::path::absolute(path).ok());
+    shared.map_or_else(|| project.join("target"), |shared| shared.join("raftkv-plugins"))
 }
 
 fn sysroot(rustc: &str) -> Option<PathBuf> {
@@ -143,24 +176,69 @@ fn sysroot(rustc: &str) -> Option<PathBuf> {
 /// # Errors
 /// If the folder holds no plugin, there is no compiler, or it finds errors; it tells them itself.
 pub fn build(folder: &Path) -> Result<PathBuf, BuildError> {
-    let shown = folder.display().to_string();
-    let folder = folder.canonicalize().map_err(|_| BuildError::NoProject(shown.clone()))?;
-    let manifest = folder.join("Cargo.toml");
-    if !manifest.is_file() {
-        return Err(BuildError::NoProject(shown));
-    }
+    build_with(folder, Profile::Release)
+}
+
+/// The same with a profile.
+///
+/// # Errors
+/// As [`build`].
+pub fn build_with(folder: &Path, profile: Profile) -> Result<PathBuf, BuildError> {
+    let folder = project_in(folder)?;
+    let (manifest, work) = (folder.join("Cargo.toml"), work_folder(&folder));
     let (package, library) = names(&manifest)?;
     let toolchain = Toolchain::find().ok_or(BuildError::NoToolchain)?;
-    let mut command = toolchain.build(&folder, &source_hash(&folder)?);
+    let mut command = toolchain.build(&folder, profile, &source_hash(&folder)?);
+    // Another project of the same name must not replace the module before it is copied.
+    let _lock = [&work, &folder.join("target")]
+        .into_iter()
+        .try_for_each(fs::create_dir_all)
+        .and_then(|()| fs::File::create(work.join("raftkv.lock")))
+        .and_then(|file| file.lock().map(|()| file))
+        .map_err(|source| BuildError::Run {
+            program: format!("cargo in {}", work.display()),
+            source,
+        })?;
     let program = toolchain.cargo.display().to_string();
     let status = command.status().map_err(|source| BuildError::Run { program, source })?;
     if !status.success() {
         return Err(BuildError::Failed);
     }
-    let built = folder.join("target").join(TARGET).join("release").join(format!("{library}.wasm"));
-    let module = folder.join("target").join(format!("{package}.wasm"));
+    let built = work.join(TARGET).join(profile.name()).join(format!("{library}.wasm"));
+    let mark = if profile == Profile::Dev { ".dev" } else { "" };
+    let module = folder.join("target").join(format!("{package}{mark}.wasm"));
     fs::copy(&built, &module).map_err(|_| BuildError::NoModule(manifest.display().to_string()))?;
     Ok(module)
+}
+
+fn project_in(folder: &Path) -> Result<PathBuf, BuildError> {
+    let found = folder.canonicalize().ok().filter(|found| found.join("Cargo.toml").is_file());
+    found.ok_or_else(|| BuildError::NoProject(folder.display().to_string()))
+}
+
+/// The crates of a project's module, each with its features; none if cargo cannot tell.
+pub fn dependencies(folder: &Path) -> Vec<(String, Vec<String>)> {
+    let mut tree = Command::new(Toolchain::find().map_or("cargo".into(), |found| found.cargo));
+    tree.current_dir(folder).args(["tree", "--offline", "--target", TARGET, "--prefix", "none"]);
+    let output = tree.args(["--edges", "normal,no-proc-macro", "--format", "{f} {p}"]).output();
+    let output = output.map(|output| output.stdout).unwrap_or_default();
+    let entry = |line: &str| {
+        let (features, package) = line.split_once(' ')?;
+        Some((
+            package.split(' ').next()?.to_owned(),
+            features.split(',').map(str::to_owned).collect(),
+        ))
+    };
+    String::from_utf8_lossy(&output).lines().filter_map(entry).collect()
+}
+
+/// The times at which a project's manifest and sources were last written.
+///
+/// # Errors
+/// If the folder holds no project.
+pub fn sources_changed_at(folder: &Path) -> Result<Vec<(PathBuf, SystemTime)>, BuildError> {
+    let changed = |file: PathBuf| Some((file.clone(), file.metadata().ok()?.modified().ok()?));
+    Ok(sources(&project_in(folder)?)?.into_iter().filter_map(changed).collect())
 }
 
 /// Runs the tests of the project in `folder`, whose test hosts write what they do into `records`.
@@ -168,11 +246,8 @@ pub fn build(folder: &Path) -> Result<PathBuf, BuildError> {
 /// # Errors
 /// If the folder holds no project, there is no cargo, or a test fails; it is told then.
 pub fn test(folder: &Path, records: &Path) -> Result<(), BuildError> {
-    if !folder.join("Cargo.toml").is_file() {
-        return Err(BuildError::NoProject(folder.display().to_string()));
-    }
     let status = Command::new("cargo")
-        .current_dir(folder)
+        .current_dir(project_in(folder)?)
         .arg("test")
         .env(RECORD_FOLDER, records)
         .status()
@@ -196,11 +271,8 @@ fn names(manifest: &Path) -> Result<(String, String), BuildError> {
 
 /// SHA-256 of the project's manifest and sources, in hex: of the lines "hash  path", sorted.
 fn source_hash(folder: &Path) -> Result<String, BuildError> {
-    let mut files = vec![folder.join("Cargo.toml")];
-    gather(&folder.join("src"), &mut files)?;
-    files.sort();
     let mut lines = String::new();
-    for file in files {
+    for file in sources(folder)? {
         let bytes = fs::read(&file).map_err(|error| unreadable(&file, &error))?;
         let path = file.strip_prefix(folder).unwrap_or(&file);
         lines += &format!("{:x}  {}\n", Sha256::digest(bytes), path.display());
@@ -208,11 +280,22 @@ fn source_hash(folder: &Path) -> Result<String, BuildError> {
     Ok(format!("{:x}", Sha256::digest(lines)))
 }
 
+/// The manifest and the files in `src`, sorted.
+fn sources(folder: &Path) -> Result<Vec<PathBuf>, BuildError> {
+    let mut files = vec![folder.join("Cargo.toml")];
+    gather(&folder.join("src"), &mut files)?;
+    files.sort();
+    Ok(files)
+}
+
 fn gather(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), BuildError> {
     let entries = fs::read_dir(folder).map_err(|error| unreadable(folder, &error))?;
     for entry in entries {
         let path = entry.map_err(|error| unreadable(folder, &error))?.path();
+        // Editors keep locks, swap files and backups beside a source.
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
         match path.is_dir() {
+            _ if name.starts_with(['.', '#']) || name.ends_with('~') => {}
             true => gather(&path, files)?,
             false => files.push(path),
         }

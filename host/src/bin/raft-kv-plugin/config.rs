@@ -15,7 +15,7 @@ use super::Failure;
 
 #[derive(Debug, Args)]
 pub struct Configuration {
-    /// The configuration that the plugin reads when it runs here, at most 4 KiB; empty unless given
+    /// The configuration that the plugin reads, at most 4 KiB
     #[arg(long, value_name = "TEXT")]
     config: Option<String>,
     /// A file with that configuration, taken byte for byte
@@ -32,7 +32,11 @@ impl Configuration {
         Ok(script)
     }
 
-    fn bytes(&self) -> Result<Bytes, Failure> {
+    pub(super) fn is_given(&self) -> bool {
+        self.config.is_some() || self.config_file.is_some()
+    }
+
+    pub(super) fn bytes(&self) -> Result<Bytes, Failure> {
         let mut bytes = self.config.clone().unwrap_or_default().into_bytes();
         if let Some(path) = &self.config_file {
             File::open(path)

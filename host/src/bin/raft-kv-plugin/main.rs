@@ -1,14 +1,17 @@
-//! The author's program: makes, builds and tries plugins. It needs no cluster.
+//! The author's program: makes, builds, tries and deploys plugins.
 //!
 //! Exit codes: see [`EXIT_CODES`].
 
+mod build;
 mod config;
+mod deploy;
+mod dev;
+mod generate;
 mod report;
 mod trial;
 
 use std::{
     collections::BTreeSet,
-    fs,
     io::{self, Write},
     path::{Path, PathBuf},
     process::ExitCode,
@@ -16,11 +19,11 @@ use std::{
     time::Duration,
 };
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use raft_kv::{
     author::{
-        bench, compare, determinism, pitfalls,
-        project::{self, ProjectError},
+        bench, compare, describe, determinism, pitfalls,
+        project::{self, ProjectError, Template},
         toolchain::{self, BuildError},
     },
     client::duration::parse_or_seconds,
@@ -42,9 +45,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const EXIT_CODES: &str = "\
 Exit codes:
   0  success
-  1  the plugin is faulty: it does not compile, a node would refuse it, or it is not deterministic
+  1  the plugin is faulty: it does not compile, a node refuses it, or it is not deterministic
   2  bad usage
-  3  this machine cannot do it, for example for lack of a compiler";
+  3  this machine or the cluster cannot do it, for example for lack of a compiler";
 
 const COMMANDS_FILE: &str = "\
 A file of commands has one on each line, as text or as hex:00ff. Other lines:
@@ -54,7 +57,7 @@ A file of commands has one on each line, as text or as hex:00ff. Other lines:
   @step 250ms   the replicated time between them (default: 1s; bench always uses 1ms)
   @wait 10s     more time passes here; wakes run when they are due (bench runs none)";
 
-/// Makes, builds and tries plugins for RaftKV; no cluster is needed
+/// Makes, builds, tries and deploys plugins for RaftKV
 #[derive(Debug, Parser)]
 #[command(name = "raft-kv-plugin", version, after_help = EXIT_CODES)]
 struct Arguments {
@@ -74,7 +77,16 @@ enum Action {
         /// Use the SDK in this folder; by default the project gets its own copy
         #[arg(long)]
         sdk: Option<PathBuf>,
+        /// Begin with the byte-level trait instead of an object
+        #[arg(long)]
+        bytes: bool,
     },
+    /// Start a node, and swap the project's plugin into it after each save; the data stays
+    Dev(dev::Dev),
+    /// Build, check and upload a plugin, and run it in a keyspace after a dry run and a canary
+    Deploy(deploy::Deploy),
+    /// Write typed stubs for the callers of a plugin's objects
+    Generate(generate::Generate),
     /// Write the SDK into a new folder: the Rust crate, and the C header in c/
     #[command(after_help = "To update a project's copy: rm -r sdk && raft-kv-plugin sdk")]
     Sdk {
@@ -208,8 +220,8 @@ impl From<BuildError> for Failure {
 const STACK_BYTES: usize = 8 << 20;
 
 fn main() -> ExitCode {
-    let command = match Arguments::try_parse() {
-        Ok(arguments) => arguments.command,
+    let command = match read_arguments() {
+        Ok(action) => action,
         Err(error) if error.use_stderr() => {
             to_stderr(&error);
             return ExitCode::from(2);
@@ -234,14 +246,30 @@ fn main() -> ExitCode {
     ExitCode::from(code)
 }
 
+fn read_arguments() -> Result<Action, clap::Error> {
+    let matches = Arguments::command().try_get_matches()?;
+    let mut action = Arguments::from_arg_matches(&matches)?.command;
+    if let (Action::Deploy(deploy), Some((_, matches))) = (&mut action, matches.subcommand()) {
+        deploy.credentials.prefer_flags(matches);
+        raft_kv::client::variables::check_client(matches)
+            .map_err(|typo| clap::Error::raw(clap::error::ErrorKind::InvalidValue, typo + "\n"))?;
+    }
+    Ok(action)
+}
+
 fn run(action: Action) -> Result<(), Failure> {
     match action {
-        Action::New { name, dir, sdk } => new(&name, dir, sdk),
+        Action::New { name, dir, sdk, bytes } => {
+            new(&name, dir, sdk, if bytes { Template::Bytes } else { Template::Objects })
+        }
+        Action::Dev(dev) => dev::run(dev),
+        Action::Deploy(deploy) => deploy::run(deploy),
+        Action::Generate(generate) => generate::run(generate),
         Action::Sdk { dir } => {
             project::write_sdk(&dir)?;
             say(&format!("wrote the SDK to {}", dir.display()))
         }
-        Action::Build { dir, config } => build(&dir, &config),
+        Action::Build { dir, config } => build::build(&dir, &config).map(drop),
         Action::Check { module } => check(&module).map(drop),
         Action::Test(Try { module, compare: Some(dir), machine, .. }) => {
             compared(&module, &dir, machine.as_deref())
@@ -253,31 +281,19 @@ fn run(action: Action) -> Result<(), Failure> {
     }
 }
 
-fn new(name: &str, dir: Option<PathBuf>, sdk: Option<PathBuf>) -> Result<(), Failure> {
+fn new(
+    name: &str,
+    dir: Option<PathBuf>,
+    sdk: Option<PathBuf>,
+    template: Template,
+) -> Result<(), Failure> {
     let folder = dir.unwrap_or_else(|| name.into());
-    match sdk {
-        Some(sdk) => project::make(name, &folder, &sdk)?,
-        None => project::make_standalone(name, &folder)?,
-    }
+    template.make(name, &folder, sdk.as_deref())?;
     say(&format!(
-        "made {}; next:\n    cd {}\n    cargo test\n    raft-kv-plugin build",
+        "made {}; next:\n    cd {}\n    cargo test\n    raft-kv-plugin dev",
         folder.display(),
         folder.display()
     ))
-}
-
-fn build(dir: &Path, config: &Configuration) -> Result<(), Failure> {
-    let path = toolchain::build(dir)?;
-    if !check(&path)?.reuses_instances() {
-        return Ok(());
-    }
-    say("the module asks for instance reuse: testing its determinism with commands.txt")?;
-    let tested = test(&path, &dir.join("commands.txt"), config, Some(1));
-    let aside = path.with_extension("wasm.rejected");
-    if tested.is_err() && fs::rename(&path, &aside).is_ok() {
-        say(&format!("do not upload this module; it was moved to {}", aside.display()))?;
-    }
-    tested
 }
 
 fn check(path: &Path) -> Result<PluginModule, Failure> {
@@ -310,6 +326,9 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
         true => info.startup.names().collect::<Vec<_>>().join(", "),
         false => "none".to_owned(),
     };
+    let interface = describe::interface_of(&bytes).map_err(|problem| {
+        Failure::Plugin(format!("{}: a node would refuse it: {problem}", path.display()))
+    })?;
     say(&format!("{}: a node would take it", path.display()))?;
     for (fact, value) in [
         ("plugin", module.to_string()),
@@ -331,6 +350,9 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
         ("module hash", module.hash().to_string()),
     ] {
         say(&format!("{fact:<13}{value}"))?;
+    }
+    if let Some(interface) = interface {
+        say(&format!("{:<13}{}\n{}", "object", interface.name, interface.summary().trim_end()))?;
     }
     if let Some(failure) = skipped {
         say(&escape(&format!("warning: the module runs without its initialisers: {failure}")))?;
@@ -418,8 +440,7 @@ fn engine() -> Result<PluginEngine, Failure> {
 
 fn load(path: &Path, engine: &PluginEngine) -> Result<(Vec<u8>, PluginModule), Failure> {
     let shown = path.display();
-    let bytes = fs::read(path)
-        .map_err(|error| Failure::Usage(format!("cannot read the module {shown}: {error}")))?;
+    let bytes = build::read(path)?;
     let refused = |error: ModuleError| {
         let faults = interface_faults(&bytes);
         let why = match faults.len() {

@@ -1,0 +1,63 @@
+//! From a project to a module that a node takes.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use raft_kv::author::{
+    describe, pitfalls,
+    toolchain::{self, BuildError, Profile},
+};
+
+use super::{Configuration, Failure, check, engine, load, say, test};
+
+/// Compiles a project, and puts the interface of its objects into the module. Returns where that is.
+pub(super) fn compile(dir: &Path, profile: Profile) -> Result<PathBuf, Failure> {
+    let explain = |failure| match (failure, pitfalls::remedies(&toolchain::dependencies(dir))) {
+        (Failure::Plugin(message), remedies) if !remedies.is_empty() => {
+            // Such a crate brings dozens of refused imports.
+            let message = Vec::from_iter(message.lines().take(2)).join("\n");
+            Failure::Plugin(format!("{message}\n  - {}", remedies.join("\n  - ")))
+        }
+        (failure, _) => failure,
+    };
+    let path = toolchain::build_with(dir, profile).map_err(|error| match error {
+        BuildError::Failed => explain(error.into()),
+        other => other.into(),
+    })?;
+    let faults = raft_kv::wasm::interface_faults(&read(&path)?);
+    if !faults.is_empty() || describe::lacks_interface(&read(&path)?) {
+        let engine = engine()?;
+        let (bytes, module) = load(&path, &engine).map_err(explain)?;
+        let described = describe::with_interface(&engine, &module, &bytes)?;
+        write(&path, &described.map_err(Failure::Plugin)?)?;
+    }
+    Ok(path)
+}
+
+/// `build`: compiles and checks, and tests the determinism of a module that reuses instances.
+pub(super) fn build(dir: &Path, config: &Configuration) -> Result<PathBuf, Failure> {
+    let path = compile(dir, Profile::Release)?;
+    if !check(&path)?.reuses_instances() {
+        return Ok(path);
+    }
+    say("the module asks for instance reuse: testing its determinism with commands.txt")?;
+    let tested = test(&path, &dir.join("commands.txt"), config, Some(1));
+    let aside = path.with_extension("wasm.rejected");
+    if tested.is_err() && fs::rename(&path, &aside).is_ok() {
+        say(&format!("do not upload this module; it was moved to {}", aside.display()))?;
+    }
+    tested.map(|()| path)
+}
+
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    fs::read(path).map_err(|error| {
+        Failure::Usage(format!("cannot read the module {}: {error}", path.display()))
+    })
+}
+
+pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+    fs::write(path, bytes)
+        .map_err(|error| Failure::Here(format!("cannot write {}: {error}", path.display())))
+}

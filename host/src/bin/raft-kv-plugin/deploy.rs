@@ -1,0 +1,225 @@
+//! `deploy`: brings a plugin to a keyspace, through the dry run and a canary.
+
+use std::{convert::Infallible, path::PathBuf, time::Duration};
+
+use clap::Args;
+use raft_kv::{
+    author::describe,
+    client::{
+        Activation, Change, ClusterShard, CredentialFlags, Error, NewKeyspace, PluginInfo,
+        RaftKVClient, duration,
+        variables::{self, unless_empty},
+    },
+};
+use raft_kv_proto::{keyspace::check_keyspace_name, slot_of};
+use tokio::{runtime, time::sleep};
+
+use super::{Configuration, Failure, build, check, counted, say};
+
+/// The objects that are listed to find some on the canary's shard.
+const LISTED_OBJECTS: u32 = 10_000;
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+
+#[derive(Debug, Args)]
+pub(super) struct Deploy {
+    /// The folder of a project to build, or a module
+    #[arg(default_value = ".")]
+    source: PathBuf,
+    /// Nodes to connect to, separated by commas
+    #[arg(
+        long,
+        value_name = "URL,URL",
+        env = unless_empty("RAFT_KV_ENDPOINTS"),
+        default_value = "http://127.0.0.1:5001"
+    )]
+    endpoints: String,
+    /// Connect only to the given endpoints: for tunnels, proxies and NAT
+    #[arg(long)]
+    no_direct: bool,
+    /// The keyspace, which is created if it is missing; the plugin's name unless given
+    #[arg(long, value_name = "NAME", env = unless_empty(variables::KEYSPACE))]
+    keyspace: Option<String>,
+    #[command(flatten)]
+    config: Configuration,
+    /// How long one shard runs the new version before the others
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
+    canary_time: Duration,
+    /// Switch all shards without a canary
+    #[arg(long, conflicts_with = "canary_time")]
+    no_canary: bool,
+    /// Go on although the new version breaks something for the callers or the data of the running one
+    #[arg(long)]
+    allow_breaking: bool,
+    #[command(flatten)]
+    pub(super) credentials: CredentialFlags,
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::InvalidArgument { ref field, .. } if field == "module" => {
+                Failure::Plugin(error.to_string())
+            }
+            Error::InvalidArgument { .. } => Failure::Usage(error.to_string()),
+            Error::RolledBack { .. } | Error::Conflict { .. } => Failure::Plugin(error.to_string()),
+            _ => Failure::Here(error.to_string()),
+        }
+    }
+}
+
+pub(super) fn runtime() -> Result<runtime::Runtime, Failure> {
+    let runtime = runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| Failure::Here(format!("cannot start: {error}")))
+}
+
+/// The keyspace that was named, or else the plugin's own.
+pub(super) fn keyspace_name(named: Option<&str>, plugin: &str) -> Result<String, Failure> {
+    let name = named.unwrap_or(plugin);
+    check_keyspace_name(name).map_err(|error| Failure::Usage(format!("--keyspace {error}")))?;
+    Ok(name.to_owned())
+}
+
+/// Creates the keyspace with this plugin unless it exists, and says whether it did.
+pub(super) async fn create_if_missing(
+    client: &RaftKVClient,
+    (keyspace, plugin): (&str, &PluginInfo),
+    config: &Configuration,
+) -> Result<bool, Failure> {
+    match client.admin().keyspace(keyspace).await {
+        Err(Error::NotFound { .. }) => {}
+        found => return Ok(found.map(|_| false)?),
+    }
+    let new = NewKeyspace::new(keyspace).plugin(&plugin.name).version(&plugin.version);
+    let created = client.admin().create_keyspace(new.config(config.bytes()?)).await?;
+    created.warnings.iter().try_for_each(|warning| say(&format!("warning: {warning}")))?;
+    Ok(true)
+}
+
+pub(super) fn run(deploy: Deploy) -> Result<(), Failure> {
+    let unusable = |error: raft_kv::client::CredentialError| Failure::Usage(error.to_string());
+    let endpoints: Vec<_> = deploy.endpoints.split(',').filter_map(|at| at.parse().ok()).collect();
+    let builder =
+        deploy.credentials.load(&endpoints).map_err(unusable)?.add_to(RaftKVClient::builder());
+    let builder = builder.endpoints(&deploy.endpoints).direct(!deploy.no_direct);
+    let path = match deploy.source.is_dir() {
+        true => build::build(&deploy.source, &deploy.config)?,
+        false => check(&deploy.source).map(|_| deploy.source.clone())?,
+    };
+    let module = build::read(&path)?;
+    runtime()?.block_on(async { deploy.to(builder.connect().await?, module).await })
+}
+
+impl Deploy {
+    async fn to(&self, client: RaftKVClient, module: Vec<u8>) -> Result<(), Failure> {
+        let has_objects = describe::interface_of(&module).is_ok_and(|found| found.is_some());
+        let upload = client.admin().upload(module).await.map_err(|error| match error {
+            Error::Conflict { message } if message.contains("version") => {
+                Failure::Plugin(format!("{message} (the version is in Cargo.toml)"))
+            }
+            other => other.into(),
+        })?;
+        let plugin = upload.plugin;
+        let keyspace = keyspace_name(self.keyspace.as_deref(), &plugin.name)?;
+        let runs = format!("keyspace {keyspace} runs {} {}", plugin.name, plugin.version);
+        say(&format!("uploaded {} {}", plugin.name, plugin.version))?;
+        if create_if_missing(&client, (&keyspace, &plugin), &self.config).await? {
+            return say(&format!("the new {runs}"));
+        }
+        let mut shards = client.admin().cluster().await?.shards;
+        shards.retain(|shard| shard.keyspace == keyspace && shard.plugin.as_ref() != Some(&plugin));
+        let mut activation = Activation::new(&plugin.name, &plugin.version);
+        if self.config.is_given() {
+            activation = activation.config(self.config.bytes()?);
+        }
+        if shards.is_empty() && activation.config.is_none() {
+            return say(&format!("{runs} already"));
+        }
+        self.check_breaks(&upload.breaks, &shards)?;
+        // An activation without limits would return to the cluster's.
+        let settings = client.admin().keyspace(&keyspace).await?;
+        let activation = activation.limits(settings.fuel, settings.memory_bytes);
+        let client = client.keyspace(&keyspace);
+        dry_run(&client, activation.clone()).await?;
+        match shards.iter().max_by_key(|shard| shard.bytes).filter(|_| !self.no_canary) {
+            Some(shard) => self.with_canary(&client, activation, shard, has_objects).await?,
+            None => drop(client.admin().change(Change::ActivatePlugin(activation)).await?),
+        }
+        say(&runs)
+    }
+
+    /// The upload has compared the module with the versions of all keyspaces.
+    fn check_breaks(&self, breaks: &[String], shards: &[ClusterShard]) -> Result<(), Failure> {
+        let running = || shards.iter().filter_map(|shard| shard.plugin.as_ref());
+        let applies = |line: &&String| {
+            running().any(|old| line.starts_with(&format!("from {}:", old.version)))
+        };
+        let lines: String =
+            breaks.iter().filter(applies).map(|line| format!("\n  {line}")).collect();
+        match (lines.is_empty(), self.allow_breaking) {
+            (true, _) => Ok(()),
+            (false, true) => say(&format!("warning: this version breaks:{lines}")),
+            (false, false) => Err(Failure::Plugin(format!(
+                "nothing was activated, because this version breaks:{lines}\n\
+                 change it and raise the version, or add --allow-breaking"
+            ))),
+        }
+    }
+
+    async fn with_canary(
+        &self,
+        client: &RaftKVClient,
+        activation: Activation,
+        shard: &ClusterShard,
+        has_objects: bool,
+    ) -> Result<(), Failure> {
+        let (name, time) = (&shard.shard_id, duration::format(self.canary_time));
+        let advice = if has_objects { "" } else { "; it needs traffic, or else use --no-canary" };
+        say(&format!("canary: shard {name} for {time}{advice}"))?;
+        let keys = if has_objects { keys_on(client, shard).await? } else { Vec::new() };
+        let admin =
+            client.admin().timeout(self.canary_time.saturating_add(Duration::from_secs(600)));
+        let change = Change::ActivatePlugin(activation.canary(name, self.canary_time));
+        tokio::select! {
+            ended = admin.change(change) => Ok(ended.map(drop)?),
+            never = probe(client, &keys) => match never {},
+        }
+    }
+}
+
+async fn dry_run(client: &RaftKVClient, activation: Activation) -> Result<(), Failure> {
+    let preview = client.admin().preview_activation(activation).await?;
+    if let Some(trial) = preview.trials.iter().find(|trial| !trial.refusal.is_empty()) {
+        let (shard, refusal) = (&trial.shard, &trial.refusal);
+        return Err(Failure::Plugin(format!(
+            "nothing was activated: shard {shard} would refuse: {refusal}"
+        )));
+    }
+    let rows: u64 = preview.trials.iter().map(|trial| trial.rows).sum();
+    say(&format!("dry run: the switch writes {}", counted(rows as usize, "row", "rows")))
+}
+
+/// Keys of objects on a shard. One is made up, for a shard that has none.
+async fn keys_on(client: &RaftKVClient, shard: &ClusterShard) -> Result<Vec<String>, Failure> {
+    let slots = client.current_keyspace().await?.slots;
+    let is_there = |key: &String| {
+        let slot = slot_of(key.as_bytes(), slots);
+        shard.slots.iter().any(|range| (range.start..range.end).contains(&slot))
+    };
+    let mut keys = match client.objects().keys("", "", LISTED_OBJECTS).await {
+        Err(Error::OtherPlugin { .. }) => Vec::new(),
+        page => page?.keys,
+    };
+    keys.retain(is_there);
+    keys.extend((0..64 * slots).map(|number| number.to_string()).find(is_there));
+    Ok(keys)
+}
+
+/// Has the plugin read its stored objects, so that a canary without traffic has evidence. The nodes count
+/// the outcomes.
+async fn probe(client: &RaftKVClient, keys: &[String]) -> Infallible {
+    for key in keys.iter().cycle() {
+        _ = client.query(key.as_str(), "$check").await;
+        sleep(PROBE_INTERVAL).await;
+    }
+    std::future::pending().await
+}

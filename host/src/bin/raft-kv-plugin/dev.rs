@@ -1,0 +1,175 @@
+//! `dev`: a node of the author's own, which gets a new build after each save.
+
+use std::{
+    env, io,
+    net::TcpListener,
+    os::unix::process::CommandExt,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    thread::sleep,
+    time::{Duration, Instant, SystemTime},
+};
+
+use clap::Args;
+use raft_kv::{
+    author::{
+        pitfalls,
+        toolchain::{self, Profile},
+    },
+    client::{Activation, Change, RaftKVClient},
+    wasm::{check_module, with_version},
+};
+use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
+
+use super::{Configuration, Failure, build, deploy, say};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The node of an earlier run may still be stopping.
+const PORT_FREE_WITHIN: Duration = Duration::from_secs(3);
+const READY_WITHIN: Duration = Duration::from_secs(120);
+/// A build's version is the crate's with this and the time.
+const BUILD_MARK: &str = "+dev.";
+
+#[derive(Debug, Args)]
+pub(super) struct Dev {
+    /// The project's folder
+    #[arg(default_value = ".")]
+    dir: PathBuf,
+    /// The node's port on 127.0.0.1
+    #[arg(long, default_value_t = 5001, value_parser = clap::value_parser!(u16).range(1..))]
+    port: u16,
+    /// The node's data, which is kept between runs; data/dev in the project unless given
+    #[arg(long, value_name = "FOLDER")]
+    data_dir: Option<PathBuf>,
+    /// The plugin's keyspace; its name unless given
+    #[arg(long, value_name = "NAME")]
+    keyspace: Option<String>,
+    #[command(flatten)]
+    config: Configuration,
+}
+
+/// The node's process. It ends with this one, however that ends.
+struct Node(Child);
+
+impl Node {
+    fn start(port: u16, data: &Path) -> Result<Self, Failure> {
+        let began = Instant::now();
+        while let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
+            if began.elapsed() > PORT_FREE_WITHIN {
+                let advice = "stop the program that has it, or choose another with --port";
+                return Err(Failure::Here(format!("cannot use port {port} ({error}): {advice}")));
+            }
+            sleep(POLL_INTERVAL);
+        }
+        let beside = env::current_exe().map(|own| own.with_file_name("raft-kv"));
+        let mut command =
+            Command::new(beside.ok().filter(|path| path.is_file()).unwrap_or("raft-kv".into()));
+        command.args(["--node-id", "dev", "--shards", "1", "--log", "warn,plugin=debug"]);
+        command.arg("--port").arg(port.to_string()).arg("--data-dir").arg(data);
+        // The settings of the author's real cluster must not reach it.
+        let settings =
+            env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("RAFT_KV_"));
+        settings.for_each(|(name, _)| _ = command.env_remove(name));
+        let end_with_parent =
+            || set_parent_process_death_signal(Some(Signal::TERM)).map_err(io::Error::from);
+        // SAFETY: the closure makes one system call, and allocates nothing.
+        unsafe { command.pre_exec(end_with_parent) };
+        let started = command.stdin(Stdio::null()).process_group(0).spawn();
+        started.map(Node).map_err(|error| Failure::Here(format!("cannot run raft-kv: {error}")))
+    }
+
+    fn check(&mut self) -> Result<(), Failure> {
+        match self.0.try_wait() {
+            Ok(None) => Ok(()),
+            _ => Err(Failure::Here("the node has stopped; its last lines say why".to_owned())),
+        }
+    }
+
+    async fn client(&mut self, port: u16) -> Result<RaftKVClient, Failure> {
+        let began = Instant::now();
+        loop {
+            let builder = RaftKVClient::builder().endpoints(format!("127.0.0.1:{port}"));
+            let connected = builder.connect_timeout(Duration::from_secs(1)).connect().await;
+            self.check()?;
+            match connected {
+                Err(_) if began.elapsed() < READY_WITHIN => tokio::time::sleep(POLL_INTERVAL).await,
+                connected => return Ok(connected?),
+            }
+        }
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        if self.check().is_ok() && kill_process(Pid::from_child(&self.0), Signal::TERM).is_ok() {
+            _ = self.0.wait();
+        }
+    }
+}
+
+pub(super) fn run(dev: Dev) -> Result<(), Failure> {
+    let mut built = toolchain::sources_changed_at(&dev.dir)?;
+    let data = dev.data_dir.clone().unwrap_or_else(|| dev.dir.join("data/dev"));
+    let (mut node, runtime) = (Node::start(dev.port, &data)?, deploy::runtime()?);
+    say(&format!("the node's data is in {}; Ctrl-C stops it", data.display()))?;
+    loop {
+        let began = Instant::now();
+        let swapped = dev.module().and_then(|module| {
+            runtime.block_on(async { dev.swap(node.client(dev.port).await?, module).await })
+        });
+        node.check()?;
+        match swapped {
+            Ok(url) => say(&format!("serving {url} after {:.1} s", began.elapsed().as_secs_f64()))?,
+            Err(Failure::Plugin(message) | Failure::Usage(message) | Failure::Here(message)) => {
+                say(&format!("not swapped: {message}\nwaiting for a change"))?;
+            }
+        }
+        // An editor may replace a file in several steps, so a change counts once it has settled.
+        let mut seen = built.clone();
+        while seen == built || toolchain::sources_changed_at(&dev.dir).ok().as_ref() != Some(&seen)
+        {
+            seen = toolchain::sources_changed_at(&dev.dir).unwrap_or(seen);
+            sleep(POLL_INTERVAL);
+            node.check()?;
+        }
+        built = seen;
+    }
+}
+
+impl Dev {
+    /// A quick build, under a version that no other has.
+    fn module(&self) -> Result<Vec<u8>, Failure> {
+        let module = build::read(&build::compile(&self.dir, Profile::Dev)?)?;
+        let info = check_module(&module).map_err(|error| Failure::Plugin(error.to_string()))?;
+        pitfalls::warnings(&module, &info)
+            .iter()
+            .try_for_each(|text| say(&format!("warning: {text}")))?;
+        let release = info.manifest.version.split(['+', '-']).next().unwrap_or_default();
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+        Ok(with_version(&module, &format!("{release}{BUILD_MARK}{now}")))
+    }
+
+    /// Runs a module in the keyspace, and gives the keyspace's URL.
+    async fn swap(&self, client: RaftKVClient, module: Vec<u8>) -> Result<String, Failure> {
+        let admin = client.admin();
+        // The node keeps the build that runs, and the one before it.
+        for old in admin.plugins().await? {
+            if old.version.contains(BUILD_MARK) && old.active.is_empty() && old.previous.is_empty()
+            {
+                _ = admin.delete_plugin(&old.name, &old.version).await;
+            }
+        }
+        let upload = admin.upload(module).await?;
+        for line in &upload.breaks {
+            say(&format!("warning: {}", line.split_once(": ").map_or(&**line, |(_, text)| text)))?;
+        }
+        let (plugin, port) = (&upload.plugin, self.port);
+        let keyspace = deploy::keyspace_name(self.keyspace.as_deref(), &plugin.name)?;
+        if !deploy::create_if_missing(&client, (&keyspace, plugin), &self.config).await? {
+            let activation =
+                Activation::new(&plugin.name, &plugin.version).config(self.config.bytes()?);
+            client.keyspace(&keyspace).admin().change(Change::ActivatePlugin(activation)).await?;
+        }
+        Ok(format!("http://127.0.0.1:{port}/ks/{keyspace}/"))
+    }
+}
