@@ -77,12 +77,12 @@ test-tools: build ## Run the tests that need other tools: Python, Node.js, Prome
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	PATH='$(TOOLS)/bin:$(TOOLS)/venv/bin:$(TOOLS)/node_modules/.bin':"$$PATH":/usr/sbin \
-		NODE_PATH='$(TOOLS)/node_modules' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
+		CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' NODE_PATH='$(TOOLS)/node_modules' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
 		$(CARGO) test $(RELEASE) --test tools -- --ignored
 
 test-clients: build ## Lint and pack the Python and TypeScript clients, and test the packages against three nodes
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
-	for language in python typescript; do \
+	export CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))'; for language in python typescript; do \
 		client/$$language/check.sh lint '$(TOOLS)'/client-$$language && \
 		client/$$language/check.sh test '$(TOOLS)'/client-$$language '$(abspath $(TARGET_DIR))/release' || exit; \
 	done
@@ -98,7 +98,7 @@ lint: deps ## Check format, lints, documentation, and the crates depended on
 	$(CARGO) clippy --release -p raft-lite-sim --all-targets $(CARGO_FLAGS) -- -D warnings
 	$(CARGO) clippy $(RELEASE) --all-targets -- -D warnings
 	@# Not an attribute in the SDK: the committed plugin carries the hash of the SDK's sources.
-	$(CARGO) clippy --release -p raft-kv-sdk --features json,prost $(CARGO_FLAGS) -- -D missing_docs
+	$(CARGO) clippy --release -p raft-kv-sdk --features objects,prost $(CARGO_FLAGS) -- -D missing_docs
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(RELEASE) --no-deps
 	@PATH="$$PATH":'$(TOOLS)/bin' scripts/check-dependencies.sh
 
@@ -168,6 +168,7 @@ dist: ## Build static programs, and pack them into ./dist: tarball, Debian packa
 	CARGO='$(CARGO)' scripts/package.sh $(if $(filter yes,$(STATIC)),--static) '$(MEASURED)' dist
 
 bench: deps ## Run the benchmarks; the table of what plugins cost goes into docs/benchmarks.md
+	@scripts/install-deps.sh plugins
 	RAFTKV_TABLE='$(CURDIR)/docs/benchmarks.md' $(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
 
 bench-keyspaces: deps ## Measure the creation and idle cost of 1,000 keyspaces, and puts beside a keyspace that burns its fuel

@@ -2,6 +2,7 @@
 //! entries as the Raft runtime would, and the same state machine compiled
 //! natively on the same storage.
 
+mod interleave;
 mod native;
 mod replicas;
 mod stand_in;
@@ -23,6 +24,7 @@ use raft_lite::{
     INITIAL_POSITION, Index, LogPosition, ReplicaId, StateMachine, Term,
 };
 
+pub use interleave::{Row, compare, seconds};
 pub use native::NativeMachine;
 pub use replicas::{Replicas, read};
 
@@ -63,6 +65,11 @@ impl Fixture {
         fixture
     }
 
+    /// One whose shard runs another module.
+    pub fn with_module(module: &[u8]) -> Self {
+        Fixture::with_shard(true, module)
+    }
+
     /// One without the shard.
     pub fn empty() -> Self {
         Fixture::with_shard(false, DEFAULT_PLUGIN)
@@ -70,7 +77,11 @@ impl Fixture {
 
     /// Answers a query as the node does one that comes alone.
     pub fn query(&self, slot: Slot, request: Bytes) -> Bytes {
-        let query = Query { slot, request, key: None, caller: None };
+        self.answer(Query { slot, request, key: None, caller: None })
+    }
+
+    /// The same for a query that may have a routing key.
+    pub fn answer(&self, query: Query) -> Bytes {
         let read =
             LatestRead::run(&self.machine, GROUP, Freshness::Latest, query).expect("it runs");
         match read.and_then(LatestRead::verify).expect("the shard does not change").reply {
@@ -152,6 +163,11 @@ impl PutLog {
     /// One entry with so many puts, as a batch for the state machine.
     pub fn entry(&mut self, commands: usize) -> [GroupEntries; 1] {
         let commands = (0..commands).map(|_| self.command()).collect();
+        self.entry_of(commands)
+    }
+
+    /// The next entry, with these commands.
+    pub fn entry_of(&mut self, commands: Vec<Command>) -> [GroupEntries; 1] {
         let kind = EntryKind::Commands as i32;
         let entry = Entry { kind, epoch: 1, time_ms: 1, commands, ..Entry::default() };
         let position = LogPosition { index: self.next, term: Term(6) };

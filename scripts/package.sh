@@ -80,6 +80,12 @@ completions() { # completions SHELL FILE
     "$tree/bin/raft-kv-client" completions "$1" | install -D -m 644 /dev/stdin "$tree/share/$2"
 }
 
+client_sources() { # client_sources LANGUAGE FILE...
+    tar --create --sort=name --format=gnu --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner \
+        --mode=u=rwX,go=rX --exclude=__pycache__ --transform "s,^,raftkv-$1/," -C "$root/client/$1" README.md src "${@:2}" |
+        gzip -9n >"$tree/share/raft-kv/raftkv-$1.tar.gz"
+}
+
 # The files as they lie below /usr or /usr/local.
 make_tree() {
     local doc=$tree/share/doc/raft-kv man=$tree/share/man/man1 static=() name
@@ -98,6 +104,8 @@ make_tree() {
     install -m 644 "$root/packaging/raft-kv.toml" "$doc/examples/"
     sed 's|^ExecStart=/usr/|&local/|' "$root/packaging/raft-kv.service" >"$doc/examples/raft-kv.service"
     install -D -m 644 -t "$tree/share/raft-kv" "$root/plugins/dist/kv.wasm"
+    client_sources python LICENSE pyproject.toml
+    client_sources typescript .npmrc package.json package-lock.json tsconfig.json
     ((${#shared[@]} == ${#names[@]})) || static=(--static)
     "$root/scripts/sbom.py" "${static[@]}" "$doc/sbom.cdx.json" "$doc/copyright"
 }

@@ -9,9 +9,12 @@
 //! An argument (`put`, `read` or `cluster`) chooses a part of the table. Without one and
 //! with `RAFTKV_TABLE=FILE` the table is also written into that file, between its two marks.
 
-use std::{fs, hint::black_box, time::Instant};
+use std::{fs, hint::black_box};
 
-use raft_kv_benches::{Fixture, NativeMachine, PutLog, Replicas, apply, get_request, scan_request};
+use raft_kv_benches::{
+    Fixture, NativeMachine, PutLog, Replicas, Row, apply, compare, get_request, scan_request,
+    seconds,
+};
 use raft_lite::StateMachine;
 
 // The node's allocator.
@@ -26,54 +29,6 @@ const FEW_ROUNDS: usize = 15;
 const HEAD: &str = "| 256-byte values | plugin | native | ratio | ratio without WebAssembly | plugin, from a clean image |\n|---|---|---|---|---|---|\n";
 const BEGIN: &str = "<!-- plugin cost: begin -->\n";
 const END: &str = "<!-- plugin cost: end -->";
-
-/// Nanoseconds of one operation, and how many times the native one's.
-struct Row {
-    what: String,
-    plugin: f64,
-    native: f64,
-    ratio: f64,
-}
-
-fn median(mut of: Vec<f64>) -> f64 {
-    of.sort_by(f64::total_cmp);
-    of[of.len() / 2]
-}
-
-/// Runs both in turn, in each round one, the other twice, and the one again: what grows or shrinks
-/// meanwhile, and what a run leaves behind for the next, then meets both. Each run of `count`
-/// operations tells how long it took in seconds.
-fn compare(
-    what: &str,
-    (rounds, count): (usize, usize),
-    mut plugin: impl FnMut() -> f64,
-    mut native: impl FnMut() -> f64,
-) -> Row {
-    // Once for nothing: caches fill, code is paged in.
-    plugin();
-    native();
-    let (mut plugins, mut natives, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..rounds {
-        let first = plugin();
-        let other = native() + native();
-        let one = first + plugin();
-        plugins.push(one * 1e9 / (2 * count) as f64);
-        natives.push(other * 1e9 / (2 * count) as f64);
-        ratios.push(one / other);
-    }
-    Row {
-        what: what.to_owned(),
-        plugin: median(plugins),
-        native: median(natives),
-        ratio: median(ratios),
-    }
-}
-
-fn seconds(work: impl FnOnce()) -> f64 {
-    let began = Instant::now();
-    work();
-    began.elapsed().as_secs_f64()
-}
 
 fn puts(fixture: fn() -> Fixture, batch: usize, commands: usize) -> Row {
     let (plugin, native) = (fixture(), NativeMachine::new());

@@ -169,6 +169,11 @@ impl Section {
             matches!(value.as_bytes(), b"clean" | b"reuse"),
             "instances are `clean` or `reuse`"
         );
+        assert!(
+            !(cfg!(all(target_arch = "wasm32", feature = "entropy"))
+                && matches!(value.as_bytes(), b"reuse")),
+            "with the feature `entropy`, generators keep state in memory, so instances cannot be reused"
+        );
         self.text("instances=").text(value).text("\n")
     }
 

@@ -269,7 +269,43 @@ fn steps_run_up_and_down_and_each_version_keeps_the_fields_of_the_other() {
 #[test]
 fn a_step_without_a_way_down_refuses_a_rollback() {
     let mut newest = with_tea().switch_to::<Renamed>().unwrap();
+    assert_eq!(newest.interface().unwrap()["irreversible"], json!([3]));
     assert_eq!(newest.at("a").read(), Ok((198, vec![700])));
     assert_eq!(newest.show("a").unwrap()["fields"], json!({"units": 198}));
     assert!(newest.switch_to::<Shop>().err().unwrap().message().contains("no `down`"));
+}
+
+#[stored]
+#[serde(tag = "type")]
+enum Auction {
+    Open { bids: BTreeMap<u32, u64> },
+}
+
+#[object(name = "awkward")]
+struct Awkward {
+    state: Option<Auction>,
+    states: Table<[u8; 2], Auction>,
+}
+
+#[methods]
+impl Awkward {
+    pub fn store(&mut self, place: String) {
+        let open = |bids: &[_]| Auction::Open { bids: bids.iter().copied().collect() };
+        match &*place {
+            "field" => self.state = Some(open(&[(1, 2)])),
+            "row" => self.states.insert(b"ab", open(&[(1, 2)])),
+            _ => self.states.insert(&b"ab"[..], open(&[])),
+        }
+    }
+}
+
+#[test]
+fn a_type_or_key_that_does_not_survive_storage_is_refused_when_it_is_written() {
+    let mut objects = TestObjects::<Awkward>::new();
+    for (place, expected) in
+        [("field", "integer keys"), ("row", "integer keys"), ("key", "another type")]
+    {
+        let error = objects.at("a").store(place.into()).unwrap_err();
+        assert!(error.message().contains(expected) && objects.stored().is_empty(), "{error}");
+    }
 }

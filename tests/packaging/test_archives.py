@@ -45,6 +45,9 @@ def test_the_tarball_has_stripped_programs_with_their_pages(dist, tmp_path):
         assert rb"\-\-help" in gzip.decompress((tmp_path / f"share/man/man1/{name}.1.gz").read_bytes())
     run("bash", "-n", tmp_path / "share/bash-completion/completions/raft-kv-client")
     assert (tmp_path / "share/raft-kv/kv.wasm").read_bytes() == (ROOT / "plugins/dist/kv.wasm").read_bytes()
+    for language, source in [("python", "src/raftkv/__init__.py"), ("typescript", "src/index.ts")]:
+        with tarfile.open(tmp_path / f"share/raft-kv/raftkv-{language}.tar.gz") as archive:
+            assert f"raftkv-{language}/{source}" in archive.getnames()
 
 
 def without_checkout(prefix: Path, folder: Path, script: str) -> str:

@@ -20,7 +20,7 @@ fn run(folder: &Path, arguments: &[&str]) -> (i32, String, String) {
 #[test]
 fn a_new_project_builds_and_its_module_passes() {
     let folder = tempfile::tempdir().unwrap();
-    let (code, said, error) = run(folder.path(), &["new", "my-counter"]);
+    let (code, said, error) = run(folder.path(), &["new", "my-counter", "--bytes"]);
     assert_eq!(code, 0, "{error}");
     assert!(said.contains("cd my-counter"), "{said}");
     let project = folder.path().join("my-counter");

@@ -20,7 +20,8 @@ use raft_kv_tests::{
 const PAGE_WITHIN: Duration = Duration::from_secs(120);
 
 /// The pages whose `console` blocks are only parsed, with the reason.
-const ONLY_PARSED: [(&str, &str); 4] = [
+const ONLY_PARSED: [(&str, &str); 5] = [
+    ("docs/write-a-plugin.md", "needs a compiler for wasm32; tools/readme.rs runs it"),
     ("plugins/counter/README.md", "needs a node with this plugin, and so a compiler for wasm32"),
     ("plugins/ledger/README.md", "its output has times; plugins/README.md runs this plugin"),
     ("plugins/lock/README.md", "likewise"),

@@ -1,7 +1,7 @@
 //! What a new version of an interface breaks: for callers, for watchers, for timers that are set, and
 //! for stored data under an unchanged layout number.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -24,6 +24,11 @@ impl Interface {
             (None, _) => {}
         }
         report.stored();
+        let is_crossed =
+            |layout: &&u32| (self.layout.saturating_add(1)..=next.layout).contains(layout);
+        report.lines.extend(next.irreversible.iter().filter(is_crossed).map(|layout| {
+            format!("the step to layout {layout} has no `down`: neither a failed canary nor a rollback can undo it")
+        }));
         let Report { mut lines, steps, .. } = report;
         if steps > MAX_STEPS {
             lines.insert(0, "the types are too large to be compared in full".to_owned());
@@ -77,6 +82,16 @@ impl<'a> Report<'a> {
                 }
                 _ if after.required => self.lines.push(format!("{what} is now required")),
                 _ => {}
+            }
+        }
+        for error in old.errors.iter().filter(|_| is_public) {
+            if !new
+                .errors
+                .iter()
+                .any(|same| (&same.name, same.status) == (&error.name, error.status))
+            {
+                self.lines
+                    .push(format!("{name} no longer fails with {} ({})", error.name, error.status));
             }
         }
         if is_public && old.result["type"] != "null" {
@@ -153,7 +168,7 @@ impl<'a> Reading<'a, '_> {
         let result = cases.into_iter().try_for_each(|case| {
             let mut nearest = String::new();
             for reader in &readers {
-                match self.case(case, *reader) {
+                match self.case(&case, reader) {
                     Ok(()) => return Ok(()),
                     Err(path) if path.len() > nearest.len() => nearest = path,
                     Err(_) => {}
@@ -165,7 +180,7 @@ impl<'a> Reading<'a, '_> {
         result
     }
 
-    fn case(&mut self, written: Case<'a>, read: Case<'a>) -> Result<(), String> {
+    fn case(&mut self, written: &Case<'a>, read: &Case<'a>) -> Result<(), String> {
         *self.steps += usize::from(read.constant.is_none());
         let (from, to) = (written.schema, read.schema);
         let holds = |condition: bool| if condition { Ok(()) } else { Err(String::new()) };
@@ -180,7 +195,7 @@ impl<'a> Reading<'a, '_> {
             }
             (_, Some("string")) => holds(to["format"].is_null() || to["format"] == from["format"]),
             (_, Some("array")) => self.array(from, to),
-            (_, Some("object")) => self.object(from, to),
+            (_, Some("object")) => self.object(written, read),
             _ => Ok(()),
         }
     }
@@ -195,18 +210,22 @@ impl<'a> Reading<'a, '_> {
         (0..fixed(from).max(fixed(to))).try_for_each(|at| self.schema(item(from, at), item(to, at)))
     }
 
-    fn object(&mut self, from: &'a Value, to: &'a Value) -> Result<(), String> {
-        let required = |schema: &'a Value| -> BTreeSet<&str> {
-            schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+    fn object(&mut self, from: &Case<'a>, to: &Case<'a>) -> Result<(), String> {
+        let required = |case: &Case<'a>| -> BTreeSet<&str> {
+            let lists = case.parts().filter_map(|part| part["required"].as_array());
+            lists.flatten().filter_map(Value::as_str).collect()
         };
-        let (given, needed) = (required(from), required(to));
-        *self.steps += given.len() + needed.len();
+        let members = |case: &Case<'a>| -> BTreeMap<&String, &Value> {
+            case.parts().filter_map(|part| part["properties"].as_object()).flatten().collect()
+        };
+        let (given, needed, written, read) =
+            (required(from), required(to), members(from), members(to));
+        *self.steps += given.len() + needed.len() + written.len() + read.len();
         if let Some(name) = needed.difference(&given).next() {
             return Err(format!(".{name}"));
         }
-        for (name, written) in from["properties"].as_object().into_iter().flatten() {
-            *self.steps += 1;
-            match to["properties"].get(name).or_else(|| to.get("additionalProperties")) {
+        for (name, written) in written {
+            match read.get(name).copied().or_else(|| to.schema.get("additionalProperties")) {
                 Some(read) => {
                     self.schema(written, read).map_err(|path| format!(".{name}{path}"))?
                 }
@@ -215,11 +234,18 @@ impl<'a> Reading<'a, '_> {
                 None => {}
             }
         }
-        let values = |schema: &'a Value| {
-            let by_pattern = schema["patternProperties"].as_object();
-            by_pattern.and_then(|all| all.values().next()).or(schema.get("additionalProperties"))
+        // A map: the pattern of its keys, if they have one, and the schema of its values.
+        let map = |schema: &'a Value| {
+            let by_pattern =
+                schema["patternProperties"].as_object().and_then(|all| all.iter().next());
+            let plain = schema.get("additionalProperties").map(|values| (None, values));
+            by_pattern.map(|(keys, values)| (Some(keys), values)).or(plain)
         };
-        values(from).zip(values(to)).map_or(Ok(()), |(written, read)| self.schema(written, read))
+        match map(from.schema).zip(map(to.schema)) {
+            Some(((keys, _), (Some(pattern), _))) if keys != Some(pattern) => Err(String::new()),
+            Some(((_, written), (_, read))) => self.schema(written, read),
+            None => Ok(()),
+        }
     }
 }
 

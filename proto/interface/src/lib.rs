@@ -32,6 +32,9 @@ pub struct Interface {
     pub description: String,
     /// The number of its stored form.
     pub layout: u32,
+    /// The layouts whose steps cannot be undone.
+    #[serde(default)]
+    pub irreversible: Vec<u32>,
     /// Its methods, in the author's order.
     pub methods: Vec<Method>,
     /// The schemas of its plain fields.

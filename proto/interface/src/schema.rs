@@ -6,30 +6,42 @@ use crate::Interface;
 
 /// The most schemas that one reduction visits.
 const MAX_VISITS: usize = 4096;
+const MAX_OUTER: usize = 8;
 
 /// One alternative of a schema.
-#[derive(Clone, Copy)]
 pub(crate) struct Case<'a> {
     /// Its JSON type; none for any.
     pub(crate) kind: Option<&'a str>,
     /// Its only value, if it has but one.
     pub(crate) constant: Option<&'a Value>,
     pub(crate) schema: &'a Value,
+    /// The schemas around it that have members too, as those of a tag or of a flattened type do.
+    pub(crate) outer: Vec<&'a Value>,
+}
+
+impl<'a> Case<'a> {
+    /// The schemas that give it members.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &'a Value> {
+        self.outer.iter().copied().chain([self.schema])
+    }
 }
 
 impl Interface {
     pub(crate) fn cases<'a>(&'a self, schema: &'a Value) -> Vec<Case<'a>> {
-        let (mut cases, mut waiting) = (Vec::new(), vec![schema]);
+        let (mut cases, mut waiting) = (Vec::new(), vec![(schema, Vec::new())]);
         for _ in 0..MAX_VISITS {
-            let Some(schema) = waiting.pop() else { break };
+            let Some((schema, outer)) = waiting.pop() else { break };
             let list = |name| schema[name].as_array().map(|items| items.iter().take(MAX_VISITS));
             let name = schema["$ref"].as_str().and_then(|path| path.strip_prefix("#/$defs/"));
-            let case = |kind, constant| Case { kind, constant, schema };
+            let case = |kind, constant| Case { kind, constant, schema, outer: outer.clone() };
+            let own = schema.get("properties").map(|_| schema);
+            let within =
+                |inner| (inner, outer.iter().copied().chain(own).take(MAX_OUTER).collect());
             let constant = |value| case(Some(kind_of(value)), Some(value));
             if let Some(named) = name.and_then(|name| self.definitions.get(name)) {
-                waiting.push(named);
+                waiting.push(within(named));
             } else if let Some(alternatives) = list("oneOf").or_else(|| list("anyOf")) {
-                waiting.extend(alternatives.rev());
+                waiting.extend(alternatives.rev().map(within));
             } else if let Some(values) = list("enum") {
                 cases.extend(values.map(constant));
             } else if let Some(value) = schema.get("const") {

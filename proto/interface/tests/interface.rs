@@ -13,7 +13,7 @@ fn base() -> Value {
                 {"name": "count", "required": false, "schema": {"type": ["integer", "null"], "format": "uint32"}},
                 {"name": "class", "required": true, "schema": named("Class")},
             ]},
-            {"name": "taken", "kind": "query", "result": {"type": "null"}, "arguments": []},
+            {"name": "taken", "kind": "query", "errors": [{"name": "shut", "status": 412}], "result": {"type": "null"}, "arguments": []},
             {"name": "release", "kind": "timer", "timer": true, "result": {"type": "null"}, "arguments": []},
         ],
         "fields": {"sold": {"type": "integer", "format": "uint32"}},
@@ -56,6 +56,7 @@ fn each_kind_of_break_is_named() {
     for (path, value, expected) in [
         ("/methods/1/name", json!("gone"), &["the method taken is removed"][..]),
         ("/methods/1/kind", json!("command"), &["taken is no longer a query"]),
+        ("/methods/1/errors/0/status", json!(409), &["taken no longer fails with shut (412)"]),
         ("/methods/2/name", json!("free"), &["timers that are set cannot call release any more"]),
         (
             "/methods/0/arguments/1/required",
@@ -90,6 +91,36 @@ fn each_kind_of_break_is_named() {
     }
     let with_step = breaks(|next| (next["fields"], next["layout"]) = (json!({}), json!(2)));
     assert_eq!(with_step, [""; 0]);
+    let one_way = breaks(|next| (next["irreversible"], next["layout"]) = (json!([1, 2]), json!(2)));
+    assert!(
+        matches!(&one_way[..], [line] if line.contains("layout 2 has no `down`")),
+        "{one_way:?}"
+    );
+}
+
+#[test]
+fn members_beside_a_reference_or_alternatives_and_the_keys_of_maps_are_compared() {
+    let tagged = |tag| json!({"$ref": "#/$defs/Seat", "properties": {"type": {"const": tag}}});
+    let flattened = |kind| json!({"properties": {"id": {"type": kind}}, "oneOf": [tagged("a")]});
+    let by_text = json!({"type": "object", "additionalProperties": true});
+    let by_number = json!({"type": "object", "patternProperties": {"^\\d+$": true}});
+    for pair in [
+        [tagged("a"), tagged("b")],
+        [flattened("string"), flattened("integer")],
+        [by_text, by_number],
+    ] {
+        let [old, new] = pair.map(|schema| {
+            let mut interface = base();
+            interface["fields"]["sold"] = schema;
+            parse(&interface).unwrap()
+        });
+        assert_eq!(
+            (old.broken_by(&old).len(), old.broken_by(&new).len()),
+            (0, 1),
+            "{:?}",
+            new.fields
+        );
+    }
 }
 
 #[test]

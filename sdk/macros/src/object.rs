@@ -65,6 +65,8 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
     };
     let (layout, events) = (options.layout()?, options.events.as_slice());
     let (name, about) = (ident.unraw().to_string(), documentation(&item.attrs));
+    let irreversible =
+        options.steps.iter().filter(|step| step.down.is_none()).map(|step| &step.layout);
     let result = |value| quote!(::core::result::Result<#value, ::raft_kv_sdk::Failure>);
     let (loaded, done) = (result(quote!(Self)), result(quote!(())));
     Ok(quote! {
@@ -86,7 +88,7 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
                 Ok(())
             }
             fn describe(description: &mut #private::Description) {
-                description.object(#name, #about);
+                description.object(#name, #about, &[#(#irreversible),*]);
                 #(description.events::<#events>();)*
                 #describe
             }

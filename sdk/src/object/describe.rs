@@ -15,6 +15,7 @@ pub struct Description {
     fields: Map<String, Value>,
     tables: Map<String, Value>,
     events: Option<Value>,
+    irreversible: &'static [u32],
     methods: Vec<Value>,
     /// Those of the next method.
     arguments: Vec<Value>,
@@ -25,9 +26,14 @@ impl Description {
         self.schemas.subschema_for::<T>().to_value()
     }
 
-    /// Names the type.
-    pub fn object(&mut self, name: &'static str, about: &'static str) {
-        (self.name, self.about) = (name, about);
+    /// Names the type, and the layouts whose steps have no way down.
+    pub fn object(
+        &mut self,
+        name: &'static str,
+        about: &'static str,
+        irreversible: &'static [u32],
+    ) {
+        (self.name, self.about, self.irreversible) = (name, about, irreversible);
     }
 
     /// Gives the type of its events.
@@ -83,6 +89,7 @@ pub(super) fn interface<O: Methods>() -> Value {
         "name": description.name,
         "description": description.about,
         "layout": O::LAYOUT.number,
+        "irreversible": description.irreversible,
         "methods": description.methods,
         "fields": description.fields,
         "tables": description.tables,

@@ -102,9 +102,10 @@ pub(super) fn invalid(message: String) -> Failure {
     Error::named(ErrorKind::Invalid, "invalid_argument", message).into()
 }
 
+pub(super) const ADVICE: &str = "; a changed type needs a new layout with a step";
+
 pub(super) fn unreadable(what: &str, error: &serde_json::Error) -> Failure {
-    let advice = "a changed type needs a new layout with a step";
-    Failure::new(codes::UNREADABLE, format!("{what} cannot be read: {}; {advice}", problem(error)))
+    Failure::new(codes::UNREADABLE, format!("{what} cannot be read: {}{ADVICE}", problem(error)))
 }
 
 /// Appends a value as JSON.
@@ -117,8 +118,7 @@ pub(super) fn write(
         .map_err(|error| Failure::new(codes::UNWRITABLE, format!("{what} is no JSON: {error}")))
 }
 
-/// Appends a value that is to be read back. JSON writes a float that is not finite as `null`, which would
-/// fail every later call.
+/// Appends a value that is to be read back, and tries that. Otherwise it would fail every later call.
 pub(super) fn write_stored<T: Data>(
     bytes: &mut Vec<u8>,
     what: &str,
@@ -126,19 +126,16 @@ pub(super) fn write_stored<T: Data>(
 ) -> Result<(), Failure> {
     let start = bytes.len();
     write(bytes, what, value)?;
-    let written = &bytes[start..];
-    // The parser also refuses more than 127 levels.
-    let is_deep = written.iter().filter(|byte| matches!(byte, b'[' | b'{')).count() > 100;
-    if is_deep || written.windows(4).any(|text| text == b"null") {
-        serde_json::from_slice::<T>(written).map_err(|error| {
-            let problem = problem(&error);
-            let message = format!(
-                "{what} could not be read back ({problem}): floats must be finite, and nesting shallow"
-            );
-            Failure::new(codes::UNWRITABLE, message)
-        })?;
-    }
-    Ok(())
+    let read = serde_json::from_slice::<T>(&bytes[start..]);
+    read.map(drop).map_err(|error| no_round_trip(&format!("{what}: {}", problem(&error))))
+}
+
+pub(super) fn no_round_trip(problem: &str) -> Failure {
+    let message = format!(
+        "a value could not be read back, and was not stored ({problem}): floats must be finite, and \
+         serde's `tag`, `untagged` and `flatten` take neither maps with integer keys nor 128-bit numbers"
+    );
+    Failure::new(codes::UNWRITABLE, message)
 }
 
 /// A JSON object that is being written.

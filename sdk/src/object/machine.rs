@@ -88,7 +88,7 @@ impl<T: Data> Field for T {
     }
 
     fn save(&self, name: &str, fields: &mut Writer) -> Result<(), Failure> {
-        fields.stored(name, self)
+        fields.member(name, self)
     }
 
     fn describe(name: &str, description: &mut Description) {
@@ -282,6 +282,9 @@ fn run<'h, O: Object>(
         fields.write_to(&mut changed)?;
         let changed = changed.finish();
         if row.as_ref().is_none_or(|row| row[..] != changed[..]) {
+            O::load(&mut stored_fields(&changed)?).map_err(|failure| {
+                json::no_round_trip(failure.message.trim_end_matches(json::ADVICE))
+            })?;
             rows::put(context, &row_key, &changed)?;
         }
         Ok(response)

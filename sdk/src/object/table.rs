@@ -49,7 +49,13 @@ impl<K: Key, V: Data> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.at(key, |call, key| write(call, self.name, key, &value));
+        let mut encoded = Buffer::new();
+        key.encode_key(&mut encoded);
+        self.at(key, |call, key| {
+            // A slice is written unlike the array that it is borrowed from.
+            read_key::<K>(self.name, &encoded)?;
+            write(call, self.name, key, &value)
+        });
     }
 
     /// Removes `key`, and says whether it had a value.

@@ -54,7 +54,9 @@ async fn reflection_lists_the_services_and_their_files() {
 async fn the_health_service_says_that_the_node_serves() {
     let node = shared_node();
     let mut health = HealthClient::new(node.channel().await);
-    for service in ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine", "raftkv.v1.Admin"] {
+    for service in
+        ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine", "raftkv.v1.Objects", "raftkv.v1.Admin"]
+    {
         // The health service may be a little behind.
         eventually("the health service to say so", Duration::from_secs(5), async || {
             let request = HealthCheckRequest { service: service.to_owned() };

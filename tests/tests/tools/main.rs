@@ -8,6 +8,7 @@ mod etcd;
 mod grpc_clients;
 mod load;
 mod machines;
+mod objects;
 mod openapi;
 mod packages;
 mod prometheus;

@@ -1,4 +1,4 @@
-//! Examples that need other tools: the README's plugin, and the HTTP page's Python and TypeScript.
+//! Examples that need other tools: the README's plugin, the tutorial, and the HTTP page's Python and TypeScript.
 
 use std::{fs, process::Command, time::Duration};
 
@@ -17,6 +17,13 @@ const WITHIN: Duration = Duration::from_secs(480);
 fn the_plugin_of_the_readme_runs_beside_the_key_of_the_quick_start() {
     let node = Node::start();
     run(&Page::read("README.md").steps(), node.address(), WITHIN);
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn the_tutorial_deploys_upgrades_and_rolls_back_seat_booking() {
+    let node = Node::start();
+    run(&Page::read("docs/write-a-plugin.md").steps(), node.address(), WITHIN);
 }
 
 /// The HTTP page's only block in a language, with the node's address in place of the default one.

@@ -25,7 +25,7 @@ fn releases() -> [Vec<u8>; 2] {
     let tool = |folder: &Path, arguments: &[&str]| {
         stdout_of(Command::new(binary("raft-kv-plugin")).current_dir(folder).args(arguments))
     };
-    tool(folder.path(), &["new", "seats"]);
+    tool(folder.path(), &["new", "seats", "--bytes"]);
     let project = folder.path().join("seats");
     fs::write(project.join("src/lib.rs"), include_str!("seats/lib.rs.txt")).unwrap();
     let manifest = fs::read_to_string(project.join("Cargo.toml")).unwrap();

@@ -55,6 +55,7 @@ impl LatestRead {
             return Ok(None);
         }
         let applied = shard.applied();
+        let is_probe = query.request == super::tally::PROBE;
         let call = call_of(&shard, &applied, query);
         let started = Instant::now();
         let outcome = machine.inline_readers.run(|reader| {
@@ -75,7 +76,7 @@ impl LatestRead {
             Ok((_, _, true)) if shard.has_passed(&applied) => return Ok(None),
             Ok((result, output_bytes, asked_context)) => {
                 meter.count_queries(1, started.elapsed());
-                tally.count_queries(std::slice::from_ref(&result));
+                tally.count_query(&result, is_probe);
                 machine.applying.note_output(output_bytes);
                 let time_ms = asked_context.then_some(applied.time_ms);
                 LatestReply { reply: reply_of(result), time_ms }

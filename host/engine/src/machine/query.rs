@@ -227,7 +227,10 @@ impl ShardReader {
         }
         let outcome = outcome?;
         meter.count_queries(outcome.results.len(), started.elapsed());
-        tally.count_queries(&outcome.results);
+        match (queries, &outcome.results[..]) {
+            ([query], [result]) => tally.count_query(result, query.request == super::tally::PROBE),
+            (_, results) => tally.count_queries(results),
+        }
         if inline {
             self.machine.applying.note_output(outcome.output_bytes);
         }

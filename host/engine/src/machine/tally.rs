@@ -23,6 +23,9 @@ const MIN_CALLS: u64 = 20;
 /// The rise of a code's share of all commands, in percentage points, that counts as a regression.
 const REGRESSION_POINTS: u64 = 50;
 
+/// The query by which `raft-kv-plugin deploy` has a canary read its objects.
+pub(super) const PROBE: &[u8] = b"$check";
+
 #[derive(Clone, Debug, Default)]
 struct Counts {
     calls: u64,
@@ -101,6 +104,15 @@ impl SharedTally {
         self.successful_queries.fetch_add(successes, Ordering::Relaxed);
     }
 
+    /// Counts a query that came alone. A probe that succeeds is evidence, and dilutes no share.
+    #[inline]
+    pub(super) fn count_query(&self, result: &QueryResult, is_probe: bool) {
+        match result {
+            QueryResult::Done(Ok(_)) if is_probe => self.lock().probes += 1,
+            _ => self.count_queries(std::slice::from_ref(result)),
+        }
+    }
+
     pub(super) fn read(&self) -> Tally {
         let mut tally = self.lock().clone();
         tally.queries.now.calls += self.successful_queries.load(Ordering::Relaxed);
@@ -114,6 +126,7 @@ pub struct Tally {
     faults: u64,
     first_fault: String,
     refusals: u64,
+    probes: u64,
     usual_fuel: u64,
     commands: Comparison,
     queries: Comparison,
@@ -172,7 +185,7 @@ impl Tally {
 
     /// Queries that ran.
     pub fn queries(&self) -> u64 {
-        self.queries.now.calls
+        self.queries.now.calls + self.probes
     }
 
     /// Commands and queries that failed with one of the plugin's own codes.
@@ -219,8 +232,10 @@ mod tests {
         next.lock().count(&vec![Ok(bytes::Bytes::new()); 1000]);
         next.count_queries(&done(refusals(7, 20)));
         next.count_queries(&[QueryResult::OverBudget]);
+        assert_eq!(next.read().queries(), 20);
+        (0..1000).for_each(|_| next.count_query(&QueryResult::Done(Ok("null".into())), true));
         let tally = next.read();
-        assert_eq!((tally.queries(), tally.refusals()), (20, 20));
+        assert_eq!((tally.queries(), tally.refusals()), (1020, 20));
         assert_eq!(
             tally.regression().unwrap(),
             "100 % of the queries (0 % before) failed with code 7"

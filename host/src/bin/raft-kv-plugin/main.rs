@@ -77,6 +77,9 @@ enum Action {
         /// Use the SDK in this folder; by default the project gets its own copy
         #[arg(long)]
         sdk: Option<PathBuf>,
+        /// The project's language
+        #[arg(long, value_parser = ["rust"], default_value = "rust")]
+        lang: String,
         /// Begin with the byte-level trait instead of an object
         #[arg(long)]
         bytes: bool,
@@ -259,7 +262,7 @@ fn read_arguments() -> Result<Action, clap::Error> {
 
 fn run(action: Action) -> Result<(), Failure> {
     match action {
-        Action::New { name, dir, sdk, bytes } => {
+        Action::New { name, dir, sdk, bytes, lang: _ } => {
             new(&name, dir, sdk, if bytes { Template::Bytes } else { Template::Objects })
         }
         Action::Dev(dev) => dev::run(dev),

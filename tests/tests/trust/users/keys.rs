@@ -30,6 +30,10 @@ fn code<T>(result: Result<T, Status>) -> Code {
 async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
     let mut kv = grpc::kv(node.channel().await);
     let mut machine = grpc::state_machine(node.channel().await);
+    let mut objects = v1::objects_client::ObjectsClient::new(node.channel().await);
+    let call = v1::CallObjectRequest { key: "b".into(), ..Default::default() };
+    let show = v1::ShowObjectRequest { key: "b".into(), ..Default::default() };
+    let (list, describe) = (v1::ListObjectsRequest::default(), v1::DescribeObjectsRequest {});
     let key = || Bytes::from("b");
     let put = v1::PutRequest { key: key(), ..Default::default() };
     let get = v1::GetRequest { key: key(), ..Default::default() };
@@ -66,6 +70,10 @@ async fn grpc_codes(node: &Node, token: &str) -> Vec<(&'static str, Code)> {
         ("/raftkv.v1.Kv/Watch", code(kv.watch(signed(token, watch)).await)),
         ("/raftkv.v1.StateMachine/Watch", code(machine.watch(signed(token, topic)).await)),
         ("/raftkv.v1.StateMachine/Wait", code(machine.wait(signed(token, wait)).await)),
+        ("/raftkv.v1.Objects/Call", code(objects.call(signed(token, call)).await)),
+        ("/raftkv.v1.Objects/List", code(objects.list(signed(token, list)).await)),
+        ("/raftkv.v1.Objects/Show", code(objects.show(signed(token, show)).await)),
+        ("/raftkv.v1.Objects/Describe", code(objects.describe(signed(token, describe)).await)),
     ]
 }
 
@@ -84,7 +92,10 @@ async fn every_route_with_keys_refuses_a_key_outside_the_users_prefixes() {
             let is_atomic = route == "POST /kv-atomic";
             let body = if is_atomic { r#"{"operations":[{"get":{"key":"b"}}]}"# } else { "" };
             // The body of a watch never ends.
-            let target = route.replace("{key}", "b").replace("GET /watch", "HEAD /watch?key=b");
+            let target = route
+                .replace("{key}", "b")
+                .replace(['{', '}'], "")
+                .replace("GET /watch", "HEAD /watch?key=b");
             let answer = send(&node, token, &target, body);
             assert_eq!(answer.status == 403, is_denied, "{route}: {}", answer.text());
             tried.insert(route);

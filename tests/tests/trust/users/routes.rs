@@ -22,7 +22,7 @@ const ANY_USER: [&str; 4] = [
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
 ];
 /// Their keys are checked one by one, so `keys` has to try each of them.
-pub(super) const KEYS: [&str; 22] = [
+pub(super) const KEYS: [&str; 30] = [
     "GET /kv",
     "GET /kv/{key}",
     "PUT /kv/{key}",
@@ -32,6 +32,14 @@ pub(super) const KEYS: [&str; 22] = [
     "POST /apply/{key}",
     "POST /query/{key}",
     "GET /watch",
+    "GET /objects",
+    "GET /objects/{object}",
+    "GET /objects/{object}/{method}",
+    "POST /objects/{object}/{method}",
+    "/raftkv.v1.Objects/Call",
+    "/raftkv.v1.Objects/List",
+    "/raftkv.v1.Objects/Show",
+    "/raftkv.v1.Objects/Describe",
     "/raftkv.v1.Kv/Put",
     "/raftkv.v1.Kv/Get",
     "/raftkv.v1.Kv/Delete",

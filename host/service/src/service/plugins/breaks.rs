@@ -31,7 +31,11 @@ impl PluginKeeper {
                 .then(|| (id, other.version.clone()))
         });
         let mut lines = Vec::new();
-        for (id, version) in versions.take(MAX_VERSIONS).collect::<Vec<_>>() {
+        for (place, (id, version)) in versions.collect::<Vec<_>>().into_iter().enumerate() {
+            if place >= MAX_VERSIONS {
+                lines.push(format!("from {version}: not compared, as too many versions run"));
+                continue;
+            }
             let (old, new) = (self.stored_module(id).await, module.clone());
             let compare = move || match old.map(|old| (interface_in(&old), interface_in(&new))) {
                 Some((Ok(Some(old)), Ok(Some(new)))) => old.broken_by(&new),
