@@ -92,7 +92,12 @@ async fn dispatch(args: Args, progress: &Progress, out: &mut impl Write) -> Resu
         Command::Increment { key, by } => session.increment(key.bytes()?, by).await,
         Command::Atomic { lines } => session.atomic(lines).await,
         Command::Scan { prefix, limit, stale } => session.scan(prefix, limit, stale).await,
-        Command::Watch(watch) => session.watch(watch).await,
+        Command::Watch(watch) => {
+            if args.credentials.token.is_some_and(|token| !token.trim().starts_with("rkv_")) {
+                session.warn("--token is a user's credential: to continue a watch, use --resume");
+            }
+            session.watch(watch).await
+        }
         Command::Lock(lock) => session.lock(lock).await,
         Command::Status { node: true } => session.node_status().await,
         Command::Status { node: false } => {

@@ -248,3 +248,22 @@ async fn the_lock_command_runs_its_command_only_while_it_holds_the_lock() {
     node.signal(Signal::CONT);
     assert_eq!(stubborn.close().await, Some(3));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_watch_command_warns_while_the_majority_is_lost_and_then_misses_nothing() {
+    let mut cluster =
+        ClusterOptions::new().node(NodeOptions::new().default_plugin().shards(1)).start();
+    let mut command = Command::new(binary("raft-kv-client"));
+    command.env("RAFT_KV_ENDPOINTS", cluster.node(0).endpoint()).kill_on_drop(true);
+    command.args(["watch", "k", "--print-tokens"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut warnings = BufReader::new(child.stderr.take().unwrap()).lines();
+    soon(lines.next_line()).await.unwrap();
+    (1..3).for_each(|place| cluster.kill(place));
+    let warning = soon(warnings.next_line()).await.unwrap().unwrap();
+    assert!(warning.contains("no node serves the watch"), "{warning}");
+    cluster.restart(1);
+    cluster.node(0).client().await.put("k", "back").await.unwrap();
+    while !soon(lines.next_line()).await.unwrap().unwrap().ends_with("back") {}
+}

@@ -67,6 +67,8 @@ pub struct WatchRequest {
     pub routing_key: Bytes,
     /// The token to resume after; empty to begin now.
     pub token: String,
+    /// Whether it resumes even if a shard has no leader. A browser gives up after a refusal.
+    pub is_from_browser: bool,
     /// Whether values or data are left out.
     pub omits_data: bool,
     /// Limits a watch of keys to these kinds, unless it is empty.
@@ -169,9 +171,17 @@ impl WatchFront {
         options: CallOptions,
     ) -> Result<Watcher, ServiceError> {
         let selection = self.admission.admitted(self.select(&request, is_kv, options))?;
+        let deadline = self.admission.deadline(options);
         let cursor = match request.token.trim() {
-            "" => self.present(&selection, self.admission.deadline(options)).await?,
-            token => self.issuer.read(token, selection.keyspace, selection.slots)?,
+            "" => self.present(&selection, true, deadline).await?,
+            token => {
+                let cursor = self.issuer.read(token, selection.keyspace, selection.slots)?;
+                // Otherwise each retry during an outage would get progress marks.
+                if !request.is_from_browser {
+                    self.present(&selection, false, deadline).await?;
+                }
+                cursor
+            }
         };
         Ok(Watcher::new(Arc::clone(self), selection, cursor))
     }
@@ -279,6 +289,7 @@ impl WatchFront {
     async fn present(
         &self,
         selection: &Selection,
+        must_emit: bool,
         deadline: Instant,
     ) -> Result<Cursor, ServiceError> {
         let Selection { keyspace, slots, .. } = *selection;
@@ -292,7 +303,7 @@ impl WatchFront {
                 stream::iter(ranges).map(|range| self.sources.confirm(keyspace, range, deadline));
             let mut heads = asked.buffer_unordered(CONCURRENT_HEADS);
             while let Some((range, head)) = heads.next().await.transpose()? {
-                if !head.emits {
+                if must_emit && !head.emits {
                     return Err(self.silent_plugin(keyspace, range.start));
                 }
                 cursor.raise(range, head.position);
@@ -302,9 +313,11 @@ impl WatchFront {
     }
 
     fn silent_plugin(&self, keyspace: KeyspaceId, slot: Slot) -> ServiceError {
+        let name = self.routing.table().keyspace(keyspace).map(|space| Arc::clone(&space.name));
+        let name = name.unwrap_or_default();
         ServiceError::NoEvents(format!(
             "the plugin of shard {} emits no events: activate a version that does, for the key-value \
-             store with `raft-kv-client plugin activate kv 0.5.0`",
+             store with `raft-kv-client plugin activate kv 0.5.0 --keyspace {name}`",
             self.sources.shard_name(keyspace, slot)
         ))
     }

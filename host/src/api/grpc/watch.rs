@@ -91,6 +91,7 @@ fn of_keys(request: v1::WatchRequest) -> Result<WatchRequest, ServiceError> {
         }
     };
     Ok(WatchRequest {
+        is_from_browser: false,
         topic: request.key,
         is_prefix: request.prefix,
         routing_key: Bytes::new(),
@@ -103,6 +104,7 @@ fn of_keys(request: v1::WatchRequest) -> Result<WatchRequest, ServiceError> {
 
 fn of_topics(request: v1::WatchTopicRequest) -> WatchRequest {
     WatchRequest {
+        is_from_browser: false,
         topic: request.topic,
         is_prefix: request.prefix,
         routing_key: request.key,

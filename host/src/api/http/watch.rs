@@ -125,6 +125,7 @@ fn opening(mut head: Parts) -> Result<Opening, ApiError> {
         is_prefix,
         routing_key: query_bytes(&head.uri, "routing_key")?.unwrap_or_default(),
         token: last_id.map(str::to_owned).or(token).unwrap_or_default(),
+        is_from_browser: last_id.is_some(),
         omits_data: keys_only,
         kinds: kinds.split_terminator(',').map(kind_named).collect::<Result<_, _>>()?,
         progress: progress.map(|text| duration("progress", &text)).transpose()?,
