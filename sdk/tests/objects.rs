@@ -55,7 +55,7 @@ impl Shop {
     pub fn set(&mut self, numbers: Vec<u32>) {
         self.numbers.clear();
         numbers.iter().for_each(|number| self.numbers.insert(number, 0));
-        numbers.iter().for_each(|number| *self.numbers.edit(number).unwrap() += number);
+        numbers.iter().for_each(|number| *self.numbers.edit(number).expect("it was set") += number);
     }
 
     /// Takes rows of a range from the ends that `backs` names.
@@ -308,4 +308,26 @@ fn a_type_or_key_that_does_not_survive_storage_is_refused_when_it_is_written() {
         let error = objects.at("a").store(place.into()).unwrap_err();
         assert!(error.message().contains(expected) && objects.stored().is_empty(), "{error}");
     }
+}
+
+#[object(name = "shop", layout = 2, step(2, up = misspelt))]
+struct Misspelt {
+    #[allow(dead_code, reason = "it has no methods")]
+    prices: Table<String, u64>,
+}
+
+#[methods]
+impl Misspelt {}
+
+fn misspelt(row: &mut StoredRow) -> Result {
+    row.table("price", |euros: u64| euros * 100)
+}
+
+#[test]
+fn a_step_that_names_no_table_of_the_object_is_refused() {
+    let error = with_tea().switch_to::<Misspelt>().err().unwrap();
+    assert!(
+        error.message().ends_with("`up` of step 2, key \"a\": the object has no table \"price\""),
+        "{error}"
+    );
 }

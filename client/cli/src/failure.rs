@@ -115,7 +115,9 @@ impl Failure {
     /// The message, with its root cause if there is one.
     pub fn message(&self) -> String {
         if let Self::Client(Error::OtherPlugin { .. }) = self {
-            return format!("{self} (on the command line: `raft-kv-client call KEY COMMAND`)");
+            return format!(
+                "{self} (on the command line: `raft-kv-client call KEY COMMAND`, or `object call`)"
+            );
         }
         if let Self::Client(error) = self
             && let Some(refusal) = error.object_error()

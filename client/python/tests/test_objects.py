@@ -57,6 +57,8 @@ def test_methods_are_called_and_refuse_by_name(shows):
     assert shows.stale()["calls"].sold() in (0, 1)
     with pytest.raises(raftkv.ObjectError, match="cannot be a query"):
         shows.stale()["calls"].cancel()
+    with pytest.raises(TypeError, match="by name"):
+        show.hold("A8", "bob")
 
 
 @pytest.mark.parametrize(

@@ -63,7 +63,7 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
         Some(name) => quote!(#name),
         None => quote!(::core::env!("CARGO_PKG_NAME")),
     };
-    let (layout, events) = (options.layout()?, options.events.as_slice());
+    let (layout, events) = (options.layout(&names)?, options.events.as_slice());
     let (name, about) = (ident.unraw().to_string(), documentation(&item.attrs));
     let irreversible =
         options.steps.iter().filter(|step| step.down.is_none()).map(|step| &step.layout);
@@ -135,10 +135,16 @@ impl Options {
         Ok(options)
     }
 
-    fn layout(&self) -> syn::Result<Tokens> {
+    fn layout(&self, names: &BTreeSet<String>) -> syn::Result<Tokens> {
         let number: u32 = self.layout.as_ref().map_or(Ok(1), LitInt::base10_parse)?;
         if number == 0 {
             return refuse(&self.layout, "layouts count from 1");
+        }
+        if number > 1 && self.steps.is_empty() {
+            let message = format!(
+                "add `step({number}, up = FUNCTION, down = FUNCTION)`, which converts the stored rows"
+            );
+            return refuse(&self.layout, &message);
         }
         for (step, expected) in self.steps.iter().rev().zip((1..=number).rev()) {
             if step.layout.base10_parse::<u32>()? != expected || expected == 1 {
@@ -148,7 +154,12 @@ impl Options {
                 return refuse(&step.layout, &message);
             }
         }
-        let steps = self.steps.iter().map(Step::expand);
+        let steps = self.steps.iter().enumerate().map(|(place, step)| {
+            match place + 1 == self.steps.len() {
+                true => step.expand(&quote!(Some(&[#(#names),*]))),
+                false => step.expand(&quote!(None)),
+            }
+        });
         Ok(quote!(::raft_kv_sdk::Layout::new(#number, &[#(#steps),*])))
     }
 }
@@ -174,11 +185,13 @@ impl Parse for Step {
 }
 
 impl Step {
-    fn expand(&self) -> Tokens {
+    fn expand(&self, names: &Tokens) -> Tokens {
         let (private, Self { layout, up, down, is_gradual }) = (private(), self);
         let down = down.as_ref().map_or(quote!(#private::irreversible), |down| quote!(#down));
-        let [up, down] =
-            [quote!(#up), down].map(|step| quote!(|row| #private::convert(row, #step)));
+        let [up, down] = [(quote!(#up), "up"), (down, "down")].map(|(step, direction)| {
+            let label = format!("`{direction}` of step {layout}");
+            quote!(|row| #private::convert(row, (#step, #label), #names))
+        });
         match is_gradual {
             true => quote!(::raft_kv_sdk::Step::gradual(#layout, #up, #down)),
             false => quote! {

@@ -41,6 +41,7 @@ fn mistakes_in_an_object_are_named() {
         ("version = 2", "struct A {}", "the options are"),
         ("layout = 0", "struct A {}", "count from 1"),
         ("layout = 1, layout = 2", "struct A {}", "repeated"),
+        ("layout = 2", "struct A {}", "add `step(2, up"),
         ("step(2, up = f)", "struct A {}", "`layout`, which is 1"),
         ("layout = 4, step(2, up = f), step(4, up = g)", "struct A {}", "rise by one"),
         ("step(1, up = f), step(1, up = f)", "struct A {}", "count from 2"),

@@ -3,7 +3,8 @@
 
 use std::cell::{Cell, RefCell};
 
-use crate::{Context, Failure, QueryContext};
+use super::json::shown;
+use crate::{Context, Failure, QueryContext, codes};
 
 thread_local! {
     static CURRENT: Cell<*const ()> = const { Cell::new(std::ptr::null()) };
@@ -44,7 +45,13 @@ impl<'c, 'h> Running<'c, 'h> {
     pub(super) fn run<R>(&self, work: impl FnOnce() -> Result<R, Failure>) -> Result<R, Failure> {
         let _restore = Restore(CURRENT.replace(std::ptr::from_ref(self).cast()));
         let result = work();
-        self.failure.take().map_or(result, Err)
+        self.failure.take().map_or(result, Err).map_err(|failure| match failure.code {
+            codes::UNREADABLE => Failure::new(
+                failure.code,
+                format!("key {:?}: {}", shown(self.key), failure.message),
+            ),
+            _ => failure,
+        })
     }
 
     /// The value of a result. A failure is kept, and fails the call when its method returns.
@@ -72,7 +79,7 @@ pub(super) fn with<R>(work: impl FnOnce(&Running<'_, '_>) -> R) -> R {
 #[cfg(target_arch = "wasm32")]
 pub(crate) fn describe() -> Option<String> {
     try_with(|call| {
-        let key = &call.key[..call.key.floor_char_boundary(200)];
+        let key = shown(call.key);
         // An earlier failure is the likely cause, as when a row that cannot be read is unwrapped.
         let cause = call.failure.take().map(|failure| format!(" (after: {})", failure.message));
         format!("key {key:?}, method {}{}", call.method, cause.unwrap_or_default())

@@ -103,7 +103,10 @@ fn show<O: Methods>(context: &QueryContext<'_>, request: &Request) -> Result<Res
     inspection.timers()?;
     let tables = inspection.pages.unwrap_or_default();
     if let Some(name) = request.table.as_deref().filter(|name| !tables.contains_key(*name)) {
-        return Err(json::invalid(format!("the object has no table {:?}", json::shown(name))));
+        return Err(json::invalid(format!(
+            "the object has no table {:?}: leave it out to see all",
+            json::shown(name)
+        )));
     }
     respond(&Shown { key, fields: as_stored(&row)?, tables })
 }

@@ -102,7 +102,7 @@ pub(super) fn invalid(message: String) -> Failure {
     Error::named(ErrorKind::Invalid, "invalid_argument", message).into()
 }
 
-pub(super) const ADVICE: &str = "; a changed type needs a new layout with a step";
+pub(super) const ADVICE: &str = "; a changed type needs a new layout with a step that converts it";
 
 pub(super) fn unreadable(what: &str, error: &serde_json::Error) -> Failure {
     Failure::new(codes::UNREADABLE, format!("{what} cannot be read: {}{ADVICE}", problem(error)))

@@ -260,7 +260,7 @@ fn run<'h, O: Object>(
     writer: Option<&Context<'h>>,
 ) -> Result<Response, Failure> {
     let mut arguments = Members::parse(arguments)
-        .map_err(|error| json::invalid(format!("the arguments are wrong: {error}")))?;
+        .map_err(|error| json::invalid(format!("the arguments are no JSON object: {error}")))?;
     arguments.check_names(method.name, method.arguments)?;
     let key = reader.key();
     let writer = writer.filter(|_| method.kind != Kind::Query);

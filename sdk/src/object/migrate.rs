@@ -33,6 +33,8 @@ pub struct StoredRow {
     /// None for the plain fields.
     table: Option<String>,
     value: Vec<u8>,
+    /// The object type's stored names. An older step may name a table that is gone, and has none.
+    names: Option<&'static [&'static str]>,
 }
 
 impl StoredRow {
@@ -72,6 +74,12 @@ impl StoredRow {
 
     /// Changes the value of a table's row.
     pub fn table<A: Data, B: Data>(&mut self, name: &str, change: impl FnOnce(A) -> B) -> Result {
+        if self.names.is_some_and(|names| !names.contains(&name)) {
+            return Err(Error::new(
+                ErrorKind::Internal,
+                format!("the object has no table {name:?}"),
+            ));
+        }
         if self.table.as_deref() == Some(name) {
             self.value = changed(&format!("a row of the table {name}"), &self.value, change)?;
         }
@@ -112,15 +120,20 @@ fn changed<A: Data, B: Data>(
 /// Runs a step on a row, if it is an object's.
 pub fn convert(
     row: Row<'_>,
-    step: fn(&mut StoredRow) -> Result,
+    (step, label): (fn(&mut StoredRow) -> Result, &str),
+    names: Option<&'static [&'static str]>,
 ) -> Result<Option<Vec<u8>>, Failure> {
     let (object, table) = match (row.key.split_first(), rows::split(row.key)) {
         (Some((&rows::FIELDS, key)), _) => (String::from_utf8_lossy(key).into_owned(), None),
         (_, Some((object, table, _))) if table != rows::CALLS => (object, Some(table)),
         _ => return Ok(None),
     };
-    let mut stored = StoredRow { object, table, value: row.value.to_vec() };
-    step(&mut stored).map_err(|error| Failure::new(crate::codes::NO_MIGRATION, error.message()))?;
+    let mut stored = StoredRow { object, table, value: row.value.to_vec(), names };
+    step(&mut stored).map_err(|error| {
+        let message =
+            format!("{label}, key {:?}: {}", json::shown(&stored.object), error.message());
+        Failure::new(crate::codes::NO_MIGRATION, message)
+    })?;
     Ok(Some(stored.value).filter(|value| value != row.value))
 }
 

@@ -134,6 +134,9 @@ impl<W: Write> Session<'_, W> {
                 }
             }
             lines.sort_by_key(|line| (line.unix_ms, line.index, line.position));
+            if round == 0 && lines.is_empty() && self.keyspace.is_none() {
+                self.warn("no lines in your default keyspace; --keyspace NAME chooses another");
+            }
             let skipped = tail.take().map_or(0, |tail| lines.len().saturating_sub(tail));
             lines[skipped..].iter().try_for_each(|line| self.print_line(line))?;
             self.out.flush()?;

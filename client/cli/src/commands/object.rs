@@ -20,9 +20,9 @@ impl<W: Write> Session<'_, W> {
     pub(super) async fn object(self, command: ObjectCommand) -> Result<(), Failure> {
         let objects = self.builder.clone().connect().await?.objects();
         self.on_objects(&objects, command).await.map_err(|failure| match failure {
-            Failure::Client(error @ Error::OtherPlugin { .. }) => {
-                Failure::OtherPlugin(format!("{error} (--keyspace)"))
-            }
+            Failure::Client(error @ Error::OtherPlugin { .. }) => Failure::OtherPlugin(format!(
+                "{error} (add --keyspace NAME; `keyspace list` shows them)"
+            )),
             other => other,
         })
     }

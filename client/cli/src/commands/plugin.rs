@@ -2,7 +2,9 @@
 
 use std::{fs, io::Write, time::Duration};
 
-use raft_kv_client::{Activation, ActivationPreview, Change, ClientBuilder, ShardTrial, Upload};
+use raft_kv_client::{
+    Activation, ActivationPreview, Change, ClientBuilder, Error, ShardTrial, Upload,
+};
 
 use super::{Session, cluster::now, note, payload, write_json};
 use crate::{
@@ -74,7 +76,17 @@ impl<W: Write> Session<'_, W> {
             }
             PluginCommand::Activate(activate) => self.activate(activate).await,
             PluginCommand::Rollback { name, shards, force } => {
-                self.change(Change::RollBackPlugin { name, shards, force }).await
+                let has_keyspace = self.keyspace.is_some() || !shards.is_empty();
+                match self.change(Change::RollBackPlugin { name, shards, force }).await {
+                    Err(Failure::Client(Error::Conflict { message }))
+                        if !has_keyspace && message.starts_with("none of these shards") =>
+                    {
+                        let message =
+                            format!("{message}: add --keyspace NAME for another keyspace");
+                        Err(Error::Conflict { message }.into())
+                    }
+                    ended => ended,
+                }
             }
             PluginCommand::Delete { name, version } => {
                 self.admin().await?.delete_plugin(&name, &version).await?;

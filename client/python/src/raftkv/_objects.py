@@ -52,7 +52,13 @@ class Proxy(Handle, Generic[T]):
         # Python's protocols and notebooks probe for such names.
         if method.startswith("_"):
             raise AttributeError(f"call a method named {method} with objects.call(key, name)")
-        return lambda **arguments: self._send(method, arguments)
+
+        def call(*positional: object, **arguments: object) -> T:
+            if positional:
+                raise TypeError(f"pass the arguments by name, as in {method}(name=value)")
+            return self._send(method, arguments)
+
+        return call
 
 
 class AsyncObject(Proxy[Awaitable[Any]]):

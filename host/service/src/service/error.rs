@@ -141,8 +141,8 @@ pub enum ServiceError {
     },
     /// A call on objects met a plugin that describes none.
     #[error(
-        "shard {shard} runs the plugin {plugin}, which has no objects: choose a keyspace whose \
-         module `raft-kv-plugin build` has made from objects"
+        "shard {shard} runs the plugin {plugin}, which has no objects: name your plugin's keyspace, \
+         and build its module with `raft-kv-plugin`"
     )]
     NoObjects {
         /// The shard.

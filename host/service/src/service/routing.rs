@@ -456,6 +456,7 @@ mod tests {
             session_ahead_ms: 0,
             is_restoring: false,
             plugin: plugin.into(),
+            module: PluginId::default(),
             takes_key: Arc::default(),
             takes_caller: Arc::default(),
             metrics: Metrics::default().shard("shard_0", plugin),

@@ -37,9 +37,13 @@ pub(super) fn compile(dir: &Path, profile: Profile) -> Result<PathBuf, Failure> 
 }
 
 /// `build`: compiles and checks, and tests the determinism of a module that reuses instances.
-pub(super) fn build(dir: &Path, config: &Configuration) -> Result<PathBuf, Failure> {
+pub(super) fn build(
+    dir: &Path,
+    config: &Configuration,
+    is_brief: bool,
+) -> Result<PathBuf, Failure> {
     let path = compile(dir, Profile::Release)?;
-    if !check(&path)?.reuses_instances() {
+    if !check(&path, is_brief)?.reuses_instances() {
         return Ok(path);
     }
     say("the module asks for instance reuse: testing its determinism with commands.txt")?;

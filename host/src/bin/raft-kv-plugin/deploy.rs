@@ -18,6 +18,8 @@ use super::{Configuration, Failure, build, check, counted, say};
 
 /// The objects that are listed to find some on the canary's shard.
 const LISTED_OBJECTS: u32 = 10_000;
+/// The query that has an object read its stored state.
+pub(super) const CHECK: &str = "$check";
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Args)]
@@ -101,9 +103,14 @@ pub(super) fn run(deploy: Deploy) -> Result<(), Failure> {
     let builder =
         deploy.credentials.load(&endpoints).map_err(unusable)?.add_to(RaftKVClient::builder());
     let builder = builder.endpoints(&deploy.endpoints).direct(!deploy.no_direct);
+    // Before the build, which can take minutes.
+    runtime()?.block_on(builder.clone().connect()).map_err(|error| match error.into() {
+        Failure::Here(message) => Failure::Here(format!("{message} (--endpoints names the nodes)")),
+        other => other,
+    })?;
     let path = match deploy.source.is_dir() {
-        true => build::build(&deploy.source, &deploy.config)?,
-        false => check(&deploy.source).map(|_| deploy.source.clone())?,
+        true => build::build(&deploy.source, &deploy.config, true)?,
+        false => check(&deploy.source, true).map(|_| deploy.source.clone())?,
     };
     let module = build::read(&path)?;
     runtime()?.block_on(async { deploy.to(builder.connect().await?, module).await })
@@ -160,7 +167,7 @@ impl Deploy {
             (false, true) => say(&format!("warning: this version breaks:{lines}")),
             (false, false) => Err(Failure::Plugin(format!(
                 "nothing was activated, because this version breaks:{lines}\n\
-                 change it and raise the version, or add --allow-breaking"
+                 stored data needs a new layout with a step; raise the version, or add --allow-breaking"
             ))),
         }
     }
@@ -218,7 +225,7 @@ async fn keys_on(client: &RaftKVClient, shard: &ClusterShard) -> Result<Vec<Stri
 /// the outcomes.
 async fn probe(client: &RaftKVClient, keys: &[String]) -> Infallible {
     for key in keys.iter().cycle() {
-        _ = client.query(key.as_str(), "$check").await;
+        _ = client.query(key.as_str(), CHECK).await;
         sleep(PROBE_INTERVAL).await;
     }
     std::future::pending().await

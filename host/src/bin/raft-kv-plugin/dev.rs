@@ -16,7 +16,7 @@ use raft_kv::{
         pitfalls,
         toolchain::{self, Profile},
     },
-    client::{Activation, Change, RaftKVClient},
+    client::{Activation, Change, Error, RaftKVClient},
     wasm::{check_module, with_version},
 };
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
@@ -27,6 +27,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The node of an earlier run may still be stopping.
 const PORT_FREE_WITHIN: Duration = Duration::from_secs(3);
 const READY_WITHIN: Duration = Duration::from_secs(120);
+const CHECKED_OBJECTS: u32 = 20;
+const STEP_ADVICE: &str = "a step runs once: to repair the data, add a further layout, or stop and \
+     delete the data folder";
 /// A build's version is the crate's with this and the time.
 const BUILD_MARK: &str = "+dev.";
 
@@ -111,7 +114,11 @@ pub(super) fn run(dev: Dev) -> Result<(), Failure> {
     let mut built = toolchain::sources_changed_at(&dev.dir)?;
     let data = dev.data_dir.clone().unwrap_or_else(|| dev.dir.join("data/dev"));
     let (mut node, runtime) = (Node::start(dev.port, &data)?, deploy::runtime()?);
-    say(&format!("the node's data is in {}; Ctrl-C stops it", data.display()))?;
+    let (port, folder) = (dev.port, data.display());
+    say(&format!(
+        "Ctrl-C stops the node. To begin with no data, delete {folder} after that. To call it:\n    \
+         raft-kv-client --endpoints 127.0.0.1:{port} --keyspace NAME object call KEY METHOD ARGUMENT=VALUE"
+    ))?;
     loop {
         let began = Instant::now();
         let swapped = dev.module().and_then(|module| {
@@ -119,7 +126,10 @@ pub(super) fn run(dev: Dev) -> Result<(), Failure> {
         });
         node.check()?;
         match swapped {
-            Ok(url) => say(&format!("serving {url} after {:.1} s", began.elapsed().as_secs_f64()))?,
+            Ok(keyspace) => say(&format!(
+                "serving keyspace {keyspace} after {:.1} s",
+                began.elapsed().as_secs_f64()
+            ))?,
             Err(Failure::Plugin(message) | Failure::Usage(message) | Failure::Here(message)) => {
                 say(&format!("not swapped: {message}\nwaiting for a change"))?;
             }
@@ -149,7 +159,7 @@ impl Dev {
         Ok(with_version(&module, &format!("{release}{BUILD_MARK}{now}")))
     }
 
-    /// Runs a module in the keyspace, and gives the keyspace's URL.
+    /// Runs a module in the keyspace, and gives the keyspace's name.
     async fn swap(&self, client: RaftKVClient, module: Vec<u8>) -> Result<String, Failure> {
         let admin = client.admin();
         // The node keeps the build that runs, and the one before it.
@@ -163,13 +173,26 @@ impl Dev {
         for line in &upload.breaks {
             say(&format!("warning: {}", line.split_once(": ").map_or(&**line, |(_, text)| text)))?;
         }
-        let (plugin, port) = (&upload.plugin, self.port);
+        let plugin = &upload.plugin;
         let keyspace = deploy::keyspace_name(self.keyspace.as_deref(), &plugin.name)?;
         if !deploy::create_if_missing(&client, (&keyspace, plugin), &self.config).await? {
             let activation =
                 Activation::new(&plugin.name, &plugin.version).config(self.config.bytes()?);
             client.keyspace(&keyspace).admin().change(Change::ActivatePlugin(activation)).await?;
         }
-        Ok(format!("http://127.0.0.1:{port}/ks/{keyspace}/"))
+        if let Some(error) = first_unreadable(&client.keyspace(&keyspace)).await {
+            say(&format!("warning: {error}\n{STEP_ADVICE}"))?;
+        }
+        Ok(keyspace)
     }
+}
+
+/// The failure of the first stored object that the running build cannot read.
+async fn first_unreadable(client: &RaftKVClient) -> Option<Error> {
+    for key in client.objects().keys("", "", CHECKED_OBJECTS).await.ok()?.keys {
+        if let Err(error) = client.query(key, deploy::CHECK).await {
+            return Some(error);
+        }
+    }
+    None
 }

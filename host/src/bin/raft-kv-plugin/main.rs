@@ -272,8 +272,8 @@ fn run(action: Action) -> Result<(), Failure> {
             project::write_sdk(&dir)?;
             say(&format!("wrote the SDK to {}", dir.display()))
         }
-        Action::Build { dir, config } => build::build(&dir, &config).map(drop),
-        Action::Check { module } => check(&module).map(drop),
+        Action::Build { dir, config } => build::build(&dir, &config, false).map(drop),
+        Action::Check { module } => check(&module, false).map(drop),
         Action::Test(Try { module, compare: Some(dir), machine, .. }) => {
             compared(&module, &dir, machine.as_deref())
         }
@@ -299,7 +299,8 @@ fn new(
     ))
 }
 
-fn check(path: &Path) -> Result<PluginModule, Failure> {
+/// Prints its warnings, and unless `is_brief` the facts of the module.
+fn check(path: &Path, is_brief: bool) -> Result<PluginModule, Failure> {
     let engine = engine()?;
     let (bytes, module) = load(path, &engine)?;
     let (info, manifest) = (module.info(), &module.info().manifest);
@@ -332,6 +333,7 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
     let interface = describe::interface_of(&bytes).map_err(|problem| {
         Failure::Plugin(format!("{}: a node would refuse it: {problem}", path.display()))
     })?;
+    let detail = |text: &str| if is_brief { Ok(()) } else { say(text) };
     say(&format!("{}: a node would take it", path.display()))?;
     for (fact, value) in [
         ("plugin", module.to_string()),
@@ -352,10 +354,10 @@ fn check(path: &Path) -> Result<PluginModule, Failure> {
         ("source hash", sources),
         ("module hash", module.hash().to_string()),
     ] {
-        say(&format!("{fact:<13}{value}"))?;
+        detail(&format!("{fact:<13}{value}"))?;
     }
     if let Some(interface) = interface {
-        say(&format!("{:<13}{}\n{}", "object", interface.name, interface.summary().trim_end()))?;
+        detail(&format!("{:<13}{}\n{}", "object", interface.name, interface.summary().trim_end()))?;
     }
     if let Some(failure) = skipped {
         say(&escape(&format!("warning: the module runs without its initialisers: {failure}")))?;

@@ -185,7 +185,7 @@ fn dev_swaps_after_each_save_and_keeps_the_data_through_errors_and_restarts() {
     let call =
         |words: &str| client(&endpoint, &format!("--keyspace diary object call mine {words}"));
     let mut dev = start();
-    dev.wait_for("serving", 1);
+    dev.wait_for("serving keyspace diary", 1);
     call("write note=1");
     dev.wait_for("page 1", 1);
 

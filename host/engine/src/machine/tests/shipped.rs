@@ -15,10 +15,10 @@ const MODULES: [(&str, &str); 7] = [
     // Released with commit 0d2f02e8.
     ("kv 0.3.1", "fd01d4719f4bab0e17e9771a55fcecef605fa3973c11f5d93a50e7a89a54f847"),
     ("kv 0.4.0", "9dffa358608eb85c53e5c2af317960d6d01fc32a6fc2ac1d39ea97741ff7ead3"),
-    ("kv 0.5.0", "10f72ab7a114e02f4cfc0cb96659456876dcac5c6f09fd53b3029697c7603ba7"),
-    ("lock 0.1.2", "5eea0de69b84731f0d1f62d71af412b6cf9fb066ca8197c6dad13adb106c27eb"),
-    ("queue 0.1.2", "31e93c764df305570c32d0cc1b48e5d8c4ef095fa0153173b5cc703e00139c7f"),
-    ("ledger 0.1.1", "04dc8f61649a928886298a250ca160db1212d06c062c60515927e3c369409198"),
+    ("kv 0.5.0", "7282b9dc6c27816a4ab1daa473d337dee4f8449134611bdf27d4e34560337f31"),
+    ("lock 0.1.2", "ddfd67b14bb9bc78080db17c0a236ff022be6258bd888ad0e5c5a72d1a20267d"),
+    ("queue 0.1.2", "17d9b40102bdfc35d0842e69ee68996660d36afbb904d6fca99244178e5e1d5a"),
+    ("ledger 0.1.1", "b31e9d12fbf6639f7428b3a792d6984de55b780e3d6840b25c48fc2b8540d608"),
 ];
 
 #[test]
