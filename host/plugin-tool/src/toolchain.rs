@@ -64,6 +64,14 @@ pub enum BuildError {
         /// What is the matter.
         problem: String,
     },
+    /// A file or folder of the build cannot be written.
+    #[error("cannot write {path}: {source}")]
+    Write {
+        /// Which.
+        path: String,
+        /// What the system said.
+        source: io::Error,
+    },
     /// Its crate makes no module.
     #[error("{0} makes no module: it needs crate-type = [\"cdylib\", \"rlib\"] under [lib]")]
     NoModule(String),
@@ -176,29 +184,37 @@ fn sysroot(rustc: &str) -> Option<PathBuf> {
 /// # Errors
 /// If the folder holds no plugin, there is no compiler, or it finds errors; it tells them itself.
 pub fn build(folder: &Path) -> Result<PathBuf, BuildError> {
-    build_with(folder, Profile::Release)
+    let (path, module) = compile(folder, Profile::Release)?;
+    publish(&path, &module).map(|()| path)
 }
 
-/// The same with a profile.
+/// Replaces a module's file at once, since another run may be reading it.
+///
+/// # Errors
+/// If it cannot be written.
+pub fn publish(path: &Path, module: &[u8]) -> Result<(), BuildError> {
+    let unfinished = path.with_extension(format!("{}.tmp", std::process::id()));
+    let written = fs::write(&unfinished, module).and_then(|()| fs::rename(&unfinished, path));
+    written.map_err(|source| BuildError::Write { path: path.display().to_string(), source })
+}
+
+/// Compiles a project, and returns the place for its module and the module.
 ///
 /// # Errors
 /// As [`build`].
-pub fn build_with(folder: &Path, profile: Profile) -> Result<PathBuf, BuildError> {
+pub fn compile(folder: &Path, profile: Profile) -> Result<(PathBuf, Vec<u8>), BuildError> {
     let folder = project_in(folder)?;
     let (manifest, work) = (folder.join("Cargo.toml"), work_folder(&folder));
     let (package, library) = names(&manifest)?;
     let toolchain = Toolchain::find().ok_or(BuildError::NoToolchain)?;
     let mut command = toolchain.build(&folder, profile, &source_hash(&folder)?);
-    // Another project of the same name must not replace the module before it is copied.
+    // Another project of the same name must not replace the module before it is read.
     let _lock = [&work, &folder.join("target")]
         .into_iter()
         .try_for_each(fs::create_dir_all)
         .and_then(|()| fs::File::create(work.join("raftkv.lock")))
         .and_then(|file| file.lock().map(|()| file))
-        .map_err(|source| BuildError::Run {
-            program: format!("cargo in {}", work.display()),
-            source,
-        })?;
+        .map_err(|source| BuildError::Write { path: work.display().to_string(), source })?;
     let program = toolchain.cargo.display().to_string();
     let status = command.status().map_err(|source| BuildError::Run { program, source })?;
     if !status.success() {
@@ -207,8 +223,9 @@ pub fn build_with(folder: &Path, profile: Profile) -> Result<PathBuf, BuildError
     let built = work.join(TARGET).join(profile.name()).join(format!("{library}.wasm"));
     let mark = if profile == Profile::Dev { ".dev" } else { "" };
     let module = folder.join("target").join(format!("{package}{mark}.wasm"));
-    fs::copy(&built, &module).map_err(|_| BuildError::NoModule(manifest.display().to_string()))?;
-    Ok(module)
+    let bytes =
+        fs::read(built).map_err(|_| BuildError::NoModule(manifest.display().to_string()))?;
+    Ok((module, bytes))
 }
 
 fn project_in(folder: &Path) -> Result<PathBuf, BuildError> {

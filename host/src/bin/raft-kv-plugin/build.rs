@@ -10,7 +10,7 @@ use raft_kv::author::{
     toolchain::{self, BuildError, Profile},
 };
 
-use super::{Configuration, Failure, check, engine, load, say, test};
+use super::{Configuration, Failure, accept, check, engine, say, test};
 
 /// Compiles a project, and puts the interface of its objects into the module. Returns where that is.
 pub(super) fn compile(dir: &Path, profile: Profile) -> Result<PathBuf, Failure> {
@@ -22,17 +22,16 @@ pub(super) fn compile(dir: &Path, profile: Profile) -> Result<PathBuf, Failure> 
         }
         (failure, _) => failure,
     };
-    let path = toolchain::build_with(dir, profile).map_err(|error| match error {
+    let (path, mut bytes) = toolchain::compile(dir, profile).map_err(|error| match error {
         BuildError::Failed => explain(error.into()),
         other => other.into(),
     })?;
-    let faults = raft_kv::wasm::interface_faults(&read(&path)?);
-    if !faults.is_empty() || describe::lacks_interface(&read(&path)?) {
+    if describe::lacks_interface(&bytes) || !raft_kv::wasm::interface_faults(&bytes).is_empty() {
         let engine = engine()?;
-        let (bytes, module) = load(&path, &engine).map_err(explain)?;
-        let described = describe::with_interface(&engine, &module, &bytes)?;
-        write(&path, &described.map_err(Failure::Plugin)?)?;
+        let module = accept(&path, &bytes, &engine).map_err(explain)?;
+        bytes = describe::with_interface(&engine, &module, &bytes)?.map_err(Failure::Plugin)?;
     }
+    toolchain::publish(&path, &bytes)?;
     Ok(path)
 }
 
@@ -59,9 +58,4 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     fs::read(path).map_err(|error| {
         Failure::Usage(format!("cannot read the module {}: {error}", path.display()))
     })
-}
-
-pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    fs::write(path, bytes)
-        .map_err(|error| Failure::Here(format!("cannot write {}: {error}", path.display())))
 }

@@ -41,7 +41,8 @@ pub(super) fn run(Generate { source, lang, out }: Generate) -> Result<(), Failur
         Language::Typescript => generate::typescript(&interface),
     };
     match out {
-        Some(out) => build::write(&out, stubs.as_bytes()),
+        Some(out) => std::fs::write(&out, stubs)
+            .map_err(|error| Failure::Here(format!("cannot write {}: {error}", out.display()))),
         None => say(stubs.trim_end()),
     }
 }

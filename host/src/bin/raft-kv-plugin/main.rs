@@ -213,7 +213,9 @@ impl From<BuildError> for Failure {
     fn from(error: BuildError) -> Self {
         match error {
             BuildError::Failed | BuildError::TestsFail => Failure::Plugin(error.to_string()),
-            BuildError::NoToolchain | BuildError::Run { .. } => Failure::Here(error.to_string()),
+            BuildError::NoToolchain | BuildError::Run { .. } | BuildError::Write { .. } => {
+                Failure::Here(error.to_string())
+            }
             _ => Failure::Usage(error.to_string()),
         }
     }
@@ -444,18 +446,23 @@ fn engine() -> Result<PluginEngine, Failure> {
 }
 
 fn load(path: &Path, engine: &PluginEngine) -> Result<(Vec<u8>, PluginModule), Failure> {
-    let shown = path.display();
     let bytes = build::read(path)?;
+    let module = accept(path, &bytes, engine)?;
+    Ok((bytes, module))
+}
+
+/// Compiles the module that belongs at `path`, as a node would.
+fn accept(path: &Path, bytes: &[u8], engine: &PluginEngine) -> Result<PluginModule, Failure> {
+    let shown = path.display();
     let refused = |error: ModuleError| {
-        let faults = interface_faults(&bytes);
+        let faults = interface_faults(bytes);
         let why = match faults.len() {
             0 | 1 => format!(" {error}"),
             _ => format!("\n  - {}", faults.join("\n  - ")),
         };
         Failure::Plugin(format!("{shown}: a node would refuse it:{why}"))
     };
-    let module = PluginModule::compile(engine, &bytes).map_err(refused)?;
-    Ok((bytes, module))
+    PluginModule::compile(engine, bytes).map_err(refused)
 }
 
 /// Writes lines to stdout. Who stops reading has seen enough.

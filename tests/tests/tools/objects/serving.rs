@@ -1,10 +1,10 @@
 //! Methods, lists, states, logs and rows, through each API.
 
-use std::{fs, process::Command};
+use std::{fs, process::Command, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use raft_kv_proto::v1::{self, objects_client::ObjectsClient};
-use raft_kv_tests::{Cluster, ClusterOptions, Node, cli, workspace};
+use raft_kv_tests::{Cluster, ClusterOptions, Node, cli, wait_for, workspace};
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -102,6 +102,10 @@ async fn lists_tables_and_rows_are_paged_in_full_through_a_node_without_a_replic
     let shard = connected.admin().keyspace("seats").await.unwrap().shards.remove(0);
     client(&cluster.node(0).endpoint(), &format!("shard split {shard} --into {shard},half"));
     let outer = cluster.join(0);
+    cluster.node_mut(outer).wait_until_ready();
+    wait_for("the module to reach the new node", Duration::from_secs(60), || {
+        (cluster.request(outer, "GET", "/ks/seats/openapi.json", "").status == 200).then_some(())
+    });
 
     // The keys with a tag are in one slot, and the others are spread.
     let mut keys: Vec<_> = (0..300).flat_map(|n| [format!("{n}"), format!("2{{t}}{n}")]).collect();
