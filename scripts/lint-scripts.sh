@@ -13,7 +13,7 @@ if ! git cat-file -e "$since^{commit}" 2>/dev/null; then
     exit 2
 fi
 
-shell=() python=()
+shell=() python=() stubs=()
 while IFS= read -r -d '' file; do
     [[ -f $file ]] || continue
     IFS= read -r -n 100 first <"$file" || true
@@ -21,6 +21,8 @@ while IFS= read -r -d '' file; do
         shell+=("$file")
     elif [[ $file == client/python/* ]]; then
         continue # `make test-clients` lints it, with its dependencies.
+    elif [[ $file == proto/interface/tests/stubs/*.py ]]; then
+        stubs+=("$file") # `make test-clients` checks its types, against the installed client.
     elif [[ $file == *.py || $first == '#!'*python* ]]; then
         python+=("$file")
     fi
@@ -33,7 +35,7 @@ shellcheck --external-sources -- "${shell[@]}" || code=1
 if ((${#python[@]} > 0)); then
     scripts/install-deps.sh python-lint
     linters=${CARGO_TARGET_DIR:-target}/tools/linters
-    "$linters/bin/ruff" check --no-cache -- "${python[@]}" || code=1
+    "$linters/bin/ruff" check --no-cache -- "${python[@]}" "${stubs[@]}" || code=1
     "$linters/bin/mypy" --strict --scripts-are-modules --cache-dir "$linters/cache" -- "${python[@]}" || code=1
 fi
 exit "$code"
