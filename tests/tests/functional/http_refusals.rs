@@ -26,6 +26,11 @@ fn every_described_endpoint_refuses_an_unknown_parameter_and_names_the_known_one
         for (method, operation) in item.as_object().unwrap() {
             let target = format!("{}?nonsense=1", path.replace(['{', '}'], ""));
             let answer = connection.request(&method.to_uppercase(), &target, b"").unwrap();
+            if (method.as_str(), path.as_str()) == ("get", "/objects/{object}/{method}") {
+                // Its parameters are a method's arguments, which `tools/objects` tries.
+                assert_error(&answer, 409, "other_plugin");
+                continue;
+            }
             assert_error(&answer, 400, "invalid_argument");
             let (_, message) = answer.error();
             assert!(message.contains("\"nonsense\" is unknown"), "{method} {path}: {message}");

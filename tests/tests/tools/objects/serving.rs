@@ -30,6 +30,15 @@ async fn each_api_calls_methods_and_gives_errors_their_statuses() {
     let hold = b"\xef\xbb\xbf{\"seat\": \"7\", \"who\": \"ada\"}\r\n";
     assert_eq!(send("POST", "/a%2Fb/hold", hold).0, 200);
     assert_eq!(send("GET", "/a%2Fb/guest?seat=7&stale=true", b""), (200, json!("ada")));
+    for (query, said) in
+        [("nonsense=1", "\"nonsense\"; it takes seat"), ("seat=1&seat=2", "repeated")]
+    {
+        let (status, body) = send("GET", &format!("/a%2Fb/guest?{query}"), b"");
+        assert!(
+            status == 400 && body["error"]["message"].as_str().unwrap().contains(said),
+            "{body}"
+        );
+    }
     assert_eq!(send("GET", "/a%2Fb/cancel", b"").0, 405);
     assert_eq!(send("GET", "/none", b"").0, 404);
     assert_eq!(send("POST", "/a%2Fb/$show", b"{\"key\": \"a/b\"}").0, 400);
