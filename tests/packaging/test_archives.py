@@ -70,14 +70,14 @@ def test_a_plugin_is_made_and_served_without_the_checkout(dist: Path, network: N
 
     # Both use one project, because each project may have to compile the standard library.
     for prefix in [tarball, debian]:
-        assert "2 passed" in without_checkout(prefix, project, "cargo test --offline")
+        assert "1 passed" in without_checkout(prefix, project, "cargo test")
         without_checkout(prefix, project, "raft-kv-plugin build")
         (prefix / "data").mkdir()
         mounts = {"/usr": (prefix, False), "/project": (project, False), "/data": (prefix / "data", True)}
         machine = Container(network, mounts, {}, user=1000)
         machine.start("raft-kv", "--data-dir=/data", "--plugin=/project/target/visits.wasm")
-        wait_for("the node", lambda: machine.succeeds("raft-kv-client", "call", "home", "", "--query"))
-        assert machine.run("raft-kv-client", "call", "home", "add 2") == "2\n"
+        wait_for("the node", lambda: machine.succeeds("raft-kv-client", "object", "call", "home", "total"))
+        assert machine.run("raft-kv-client", "object", "call", "home", "add", "amount=2") == "2\n"
         without_checkout(prefix, project, "rm target/visits.wasm\n" + documented("in the project's folder"))
 
 

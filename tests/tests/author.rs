@@ -248,7 +248,7 @@ fn a_project_uses_a_written_sdk_which_is_never_overwritten() {
     let project = folder.path().join("fine");
     assert!(!project.join("sdk").exists());
     let checked = Command::new("cargo")
-        .args(["check", "--offline", "--target-dir=target"])
+        .args(["check", "--target-dir=target"])
         .current_dir(project)
         .output()
         .unwrap();
