@@ -14,7 +14,7 @@ PATH = "/usr/local/bin:/usr/bin:/bin"
 
 def run(*command, **options):
     """The output of a command that has to succeed."""
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=300, **options)
+    ran = subprocess.run(command, capture_output=True, text=True, timeout=900, **options)
     assert ran.returncode == 0, f"{shlex.join(map(str, command))}: {ran.stdout}{ran.stderr}"
     return ran.stdout
 

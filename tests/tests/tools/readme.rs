@@ -9,8 +9,8 @@ use raft_kv_tests::{
 
 use crate::stdout_of;
 
-/// Debian's compiler builds the standard library first.
-const WITHIN: Duration = Duration::from_secs(480);
+/// Debian's compiler builds the standard library first, and other tests' builds share its folder.
+const WITHIN: Duration = Duration::from_secs(900);
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
