@@ -56,7 +56,8 @@ class Proxy(Handle, Generic[T]):
         def call(*positional: object, **arguments: object) -> T:
             if positional:
                 raise TypeError(f"pass the arguments by name, as in {method}(name=value)")
-            return self._send(method, arguments)
+            result: T = self._send(method, arguments)
+            return result
 
         return call
 
