@@ -255,7 +255,10 @@ mod tests {
         queue.flush(Duration::from_secs(20));
         let text = String::from_utf8(output.try_iter().flatten().collect()).unwrap();
         assert_eq!(text.matches("xxx\n").count(), taken);
-        assert!(text.contains(&format!("{} log lines were dropped", 5000 - taken)), "{text}");
+        // A thread that first runs when the queue is full reports the drops in two parts.
+        let notes = text.lines().filter_map(|line| line.strip_prefix("raft-kv: ")?.split_once(' '));
+        let dropped: usize = notes.map(|(count, _)| count.parse::<usize>().unwrap()).sum();
+        assert_eq!(dropped, 5000 - taken);
         assert!(text.contains("last words\n"));
         // The gate may let one more write in. After that each fails, and its line is counted.
         drop(open);
