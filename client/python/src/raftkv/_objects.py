@@ -18,7 +18,7 @@ from ._errors import Closed, Error, InvalidArgument, ObjectError
 from ._json import Types, encode, hints
 from ._transport import Request
 from ._values import Event, Json, escaped, integer
-from ._watch import AsyncWatch
+from ._watch import AsyncWatch, Stream
 
 if TYPE_CHECKING:
     from ._client import AsyncClient
@@ -81,7 +81,7 @@ class ObjectEvent(NamedTuple, Generic[E]):
     data: E
 
 
-class AsyncObjectWatch(Generic[E]):
+class AsyncObjectWatch(Stream[ObjectEvent[E]]):
     """An iterator over the events of objects, for one reader."""
 
     def __init__(self, watch: AsyncWatch, restore: Callable[[Any], E]) -> None:
@@ -111,21 +111,6 @@ class AsyncObjectWatch(Generic[E]):
     async def close(self) -> None:
         """Frees the connection, and ends an iteration that is waiting."""
         await self._watch.close()
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> ObjectEvent[E]:
-        try:
-            return await self.next()
-        except Closed:
-            raise StopAsyncIteration from None
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
 
 class AsyncObjects(Generic[H, E]):

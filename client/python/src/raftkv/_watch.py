@@ -5,10 +5,11 @@ happens in a task that the watch owns, so a cancelled call loses nothing.
 """
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from dataclasses import replace
-from typing import Self
+from typing import Generic, Self, TypeVar
 
 import httpx
 from httpx_sse import EventSource
@@ -17,6 +18,7 @@ from ._errors import MALFORMED, TRANSIENT, Closed, Error, Unavailable, parse_err
 from ._transport import Call, Request, Transport, pauses
 from ._values import Event, escaped, read_event, seconds
 
+T = TypeVar("T")
 Message = tuple[str, list[Event]]
 Messages = AsyncGenerator[Message, None]
 
@@ -62,7 +64,32 @@ async def _feed(transport: Transport, request: Request) -> Messages:
         await asyncio.sleep(next(backoff))
 
 
-class AsyncWatch:
+class Stream(ABC, Generic[T]):
+    """The iterator and context manager protocols of a watch, on top of `next` and `close`."""
+
+    @abstractmethod
+    async def next(self) -> T: ...
+
+    @abstractmethod
+    async def close(self) -> None: ...
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> T:
+        try:
+            return await self.next()
+        except Closed:
+            raise StopAsyncIteration from None
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+class AsyncWatch(Stream[list[Event]]):
     """An iterator over batches of events, for one reader. One command's events share a batch."""
 
     def __init__(self, transport: Transport, feed: Messages, token: str) -> None:
@@ -121,18 +148,3 @@ class AsyncWatch:
             self._reading.cancel()
             await asyncio.gather(self._reading, return_exceptions=True)
         await self._feed.aclose()
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> list[Event]:
-        try:
-            return await self.next()
-        except Closed:
-            raise StopAsyncIteration from None
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
