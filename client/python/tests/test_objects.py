@@ -109,11 +109,14 @@ def test_stub_converts_results_and_events_with_asyncio(cluster):
         async with raftkv.AsyncClient(cluster.endpoints, timeout=PATIENCE) as db:
             shows = seats.async_objects(db, "shows")
             async with await shows.watch(prefix="typed") as watch:
-                token = await shows["typed"].hold(seat="A1", who="ada", seconds=0)
-                assert isinstance(token, UUID)
+                await shows["typed-first"].hold(seat="A1", who="ada")
+                assert (await anext(watch)).key == "typed-first"
+            # Its two events may share a batch, and no token lies between those.
+            token = await shows["typed"].hold(seat="A1", who="ada", seconds=0)
+            assert isinstance(token, UUID)
+            async with await shows.watch(prefix="typed", resume=watch.token) as watch:
                 key, held = await anext(watch)
                 assert (key, held["until"].tzinfo) == ("typed", UTC)
-            async with await shows.watch(prefix="typed", resume=watch.token) as watch:
                 assert (await anext(watch)).data == {"type": "released", "seat": "A1"}
             with pytest.raises(raftkv.ObjectError) as caught:
                 await shows["typed"].confirm(seat="A1", token=token)
