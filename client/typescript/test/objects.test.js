@@ -74,10 +74,14 @@ test("keys and tables are paged", async () => {
 
 test("a watch resumes after its token", async () => {
   const watch = await shows.watch({ prefix: "brief" });
-  await shows.at("brief").hold({ seat: "A1", who: "ada", seconds: 0 });
+  await shows.at("brief-first").hold({ seat: "A1", who: "ada" });
   equal((await collect(watch, 1))[0].data.type, "held");
+  // Its two events may share a batch, and no token lies between those.
+  await shows.at("brief").hold({ seat: "A1", who: "ada", seconds: 0 });
   const resumed = await shows.watch({ prefix: "brief" }, { token: watch.token });
-  deepEqual(await collect(resumed, 1), [{ key: "brief", data: { type: "released", seat: "A1" } }]);
+  const [held, released] = await collect(resumed, 2);
+  deepEqual([held.key, held.data.type], ["brief", "held"]);
+  deepEqual(released, { key: "brief", data: { type: "released", seat: "A1" } });
 });
 
 test("a token within a batch skips no event", async (t) => {
