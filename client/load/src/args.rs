@@ -2,7 +2,7 @@
 
 mod watching;
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use clap::{ArgMatches, Parser, ValueEnum, parser::ValueSource};
 use raft_kv_client::{
@@ -27,7 +27,8 @@ count if they begin within the duration; failed calls have no latency.
 Durations are written as a whole number with ms, s, m, h or d; a number alone is seconds.
 
 Exit codes: 0 done; 2 bad usage; 3 no endpoint answers, the keyspace does not exist, a watch \
-cannot begin, or every operation of a phase failed; 4 the transfers did not conserve money.";
+cannot begin, every operation of a phase failed, or the report cannot be written after the run; \
+4 the transfers did not conserve money.";
 
 /// The longest duration, so that clocks do not overflow.
 const LONGEST: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -182,6 +183,11 @@ pub struct Reporting {
     /// How to print the figures.
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
+
+    /// Also write an HTML page with the figures and charts of latency, throughput and errors. A
+    /// run that fails writes none.
+    #[arg(long = "report", value_name = "FILE.html")]
+    pub page: Option<PathBuf>,
 }
 
 /// How evenly the keys are chosen.

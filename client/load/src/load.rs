@@ -21,6 +21,7 @@ use crate::{
     progress, report,
     schedule::Schedule,
     tally::Tally,
+    timeline::Recorder,
     watchers::Watchers,
     workload::{Call, Calls, Operation, Workload},
 };
@@ -59,6 +60,8 @@ struct Caller {
     by_kind: bool,
     window: Window,
     tally: Arc<Mutex<Tally>>,
+    /// `None` without `--report`. All callers share it.
+    recorder: Option<Arc<Mutex<Recorder>>>,
     watchers: Option<Arc<Watchers>>,
 }
 
@@ -75,6 +78,11 @@ pub async fn run_phase(
     // caches, and one for all would be fought over.
     let tallies: Vec<Arc<Mutex<Tally>>> =
         (0..cluster.connections()).map(|_| Arc::new(Mutex::new(Tally::new()))).collect();
+    let recorder = args
+        .report
+        .page
+        .is_some()
+        .then(|| Arc::new(Mutex::new(Recorder::new(args.duration, args.calls_per_second()))));
     let mut following = JoinSet::new();
     let watchers = (!watches.is_empty()).then(|| Watchers::new(args.warm_up(), args.duration));
     if let Some(watchers) = &watchers {
@@ -98,6 +106,7 @@ pub async fn run_phase(
             by_kind: phase.mix(args.read_ratio).has_both(),
             window,
             tally: Arc::clone(&tallies[caller % tallies.len()]),
+            recorder: recorder.clone(),
             watchers: watchers.clone(),
         };
         callers.spawn(caller.run());
@@ -113,14 +122,16 @@ pub async fn run_phase(
     if let Some(watchers) = watchers {
         sum.deliveries = Some(watchers.finish(args.watching.fan_out(), args.timeout).await);
     }
-    for (waited, calls) in schedule.iter().flat_map(|schedule| schedule.unsent()) {
-        sum.record_unsent(waited, calls);
+    let unsent = schedule.map(|schedule| schedule.unsent()).unwrap_or_default();
+    for (waited, calls) in &unsent {
+        sum.record_unsent(*waited, *calls);
     }
+    sum.timeline = recorder.map(|recorder| lock(&recorder).finish(&unsent));
     sum
 }
 
-fn lock(tally: &Mutex<Tally>) -> MutexGuard<'_, Tally> {
-    tally.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(counts: &Mutex<T>) -> MutexGuard<'_, T> {
+    counts.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn sum_of(tallies: &[Arc<Mutex<Tally>>]) -> Tally {
@@ -178,6 +189,9 @@ impl Caller {
             free = Instant::now();
             let failed = answer.done == 0;
             if began >= self.window.start {
+                if let Some(recorder) = &self.recorder {
+                    lock(recorder).record(free - self.window.start, free - due, &answer);
+                }
                 let mut tally = lock(&self.tally);
                 if let Some(kind) = kind {
                     tally.record_kind(kind, free - due, &answer);

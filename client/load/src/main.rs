@@ -3,9 +3,9 @@
 //! A number of callers send calls for a while: each one after the other (a closed loop), or when
 //! a `schedule` says (an open loop). `args` says what can be asked for, `phase` defines the
 //! workloads, `workload` and `keys` choose the calls, `cluster` sends them, `load` runs the
-//! callers, `tally` counts the outcomes and `report` writes the figures. `ledger` prepares and
-//! audits the transfer workload, and `watchers` time the events of puts. Figures go to stdout,
-//! everything else to stderr.
+//! callers, `tally` counts the outcomes and `report` writes the figures. `timeline` counts them
+//! by interval for the charts of `--report`. `ledger` prepares and audits the transfer workload,
+//! and `watchers` time the events of puts. Figures go to stdout, everything else to stderr.
 //!
 //! Every call has a deadline, so that a run ends whatever the cluster does.
 
@@ -20,6 +20,7 @@ mod progress;
 mod report;
 mod schedule;
 mod tally;
+mod timeline;
 mod watchers;
 mod workload;
 
@@ -38,7 +39,7 @@ use cluster::{CannotLoad, CannotWatch, Cluster, NoLeaders, Unreachable};
 use keys::Population;
 use ledger::{Audit, Ledger, LedgerError};
 use phase::DataSet;
-use report::{Figures, Setup};
+use report::{Figures, Setup, file::CannotWrite};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -67,12 +68,14 @@ enum Failure {
     Ledger(#[from] LedgerError),
     #[error("money is not conserved: the accounts hold {sum}, but {deposited} was deposited")]
     NotConserved { sum: u64, deposited: u64 },
-    #[error("every {0} failed: see the errors in the report")]
+    #[error("every {0} failed: see the errors in the figures")]
     NothingDone(&'static str),
     #[error("cannot start the runtime: {0}")]
     Runtime(io::Error),
     #[error("cannot write to stdout: {0}")]
     Output(#[from] io::Error),
+    #[error(transparent)]
+    Page(#[from] CannotWrite),
 }
 
 impl Failure {
@@ -97,6 +100,7 @@ fn main() -> ExitCode {
         .and_then(|()| raft_kv_client::variables::check_client(&matches))
         .and_then(|()| args.check_keyspace(&matches))
         .and_then(|()| args.load_credentials(&matches))
+        .and_then(|()| check_page(&args).map_err(|error| error.to_string()))
         .and_then(|()| cpu::time_of(&args.report.server_pids).map_err(|error| error.to_string()));
     if let Err(reason) = checked {
         say(&format!("error: {reason}"));
@@ -104,15 +108,25 @@ fn main() -> ExitCode {
     }
     match start(&mut args) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) if failure.is_broken_pipe() => ExitCode::SUCCESS,
+        // With `--report`, success has to mean that the page is there.
+        Err(failure) if failure.is_broken_pipe() && args.report.page.is_none() => ExitCode::SUCCESS,
         Err(failure) => {
             say(&format!("error: {failure}"));
+            if let Some(path) = &args.report.page
+                && !matches!(failure, Failure::Page(_))
+            {
+                say(&format!("{} is not written, because the run failed", path.display()));
+            }
             match failure {
                 Failure::NotConserved { .. } => ExitCode::from(NOT_CONSERVED),
                 _ => ExitCode::from(FAILED),
             }
         }
     }
+}
+
+fn check_page(args: &Args) -> Result<(), CannotWrite> {
+    args.report.page.as_deref().map_or(Ok(()), report::file::check)
 }
 
 fn start(args: &mut Args) -> Result<(), Failure> {
@@ -133,7 +147,7 @@ async fn find_keyspace(args: &Args) -> Result<Option<KeyspaceInfo>, Failure> {
     cluster::client(args).await?.current_keyspace().await.map(Some).map_err(Failure::Keyspace)
 }
 
-/// Runs the phases one after the other and writes their figures to `out`.
+/// Runs the phases one after the other and writes their figures to `out`, and then the page.
 async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     let mut cluster = Cluster::connect(args).await?;
     for (endpoint, reason) in &cluster.unreachable {
@@ -185,7 +199,11 @@ async fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
         (Output::Text, None) => {}
     }
     out.flush()?;
-    verdict(&all, audited?)
+    verdict(&all, audited?)?;
+    if let Some(path) = &args.report.page {
+        report::file::replace(path, &report::page::render(&setup, &all, audit))?;
+    }
+    Ok(())
 }
 
 /// Whether a run that came to its end succeeded.

@@ -1,4 +1,12 @@
 //! The figures of a run, for people and for programs.
+//!
+//! This file has the text and the JSON. `page` makes the HTML of `--report` with `charts`, which
+//! draws with `svg`, and `file` stores it.
+
+mod charts;
+pub mod file;
+pub mod page;
+mod svg;
 
 use std::{fmt::Write, time::Duration};
 
@@ -186,13 +194,23 @@ fn data(args: &Args) -> String {
 
 /// The figures of a phase as a row. Rows for its kinds of operation and notes follow, indented.
 pub fn row(figures: &Figures) -> String {
+    let mut text: String = rows(figures).into_iter().map(line).collect();
+    for note in notes(figures) {
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "  {}", escape(&note));
+    }
+    text
+}
+
+/// The cells of a phase's rows.
+fn rows(figures: &Figures) -> Vec<[String; COLUMNS.len()]> {
     let tally = &figures.tally;
     let row_of = |name: String, operations: u64, failed: u64, latency: Option<&Latency>| {
         let cell = |of: fn(&Latency) -> f64| match latency {
             Some(latency) => format!("{:.3}", of(latency)),
             None => "-".to_owned(),
         };
-        line([
+        [
             name,
             operations.to_string(),
             format!("{:.0}", operations as f64 / figures.time.as_secs_f64()),
@@ -203,39 +221,44 @@ pub fn row(figures: &Figures) -> String {
             cell(|latency| latency.p99),
             cell(|latency| latency.p99_9),
             cell(|latency| latency.max),
-        ])
+        ]
     };
     let name = figures.phase.name().to_owned();
-    let mut text = row_of(name, figures.operations, figures.failed, figures.latency.as_ref());
+    let mut rows = vec![row_of(name, figures.operations, figures.failed, figures.latency.as_ref())];
     for (kind, of_kind) in &tally.kinds {
         let (name, latency) = (format!("  {}", kind.name()), Latency::of(&of_kind.latencies));
-        text.push_str(&row_of(name, of_kind.latencies.len(), of_kind.failed, latency.as_ref()));
+        rows.push(row_of(name, of_kind.latencies.len(), of_kind.failed, latency.as_ref()));
     }
     if let Some(seen) = &tally.deliveries {
         for (name, delays) in [("  event", &seen.after_start), ("  lag", &seen.after_ack)] {
             let latency = Latency::of(delays);
-            text.push_str(&row_of(name.to_owned(), seen.in_time, seen.missing(), latency.as_ref()));
-        }
-        if let Some(reason) = seen.ended.first() {
-            let _ =
-                writeln!(text, "  {} watches ended early: {}", seen.ended.len(), escape(reason));
+            rows.push(row_of(name.to_owned(), seen.in_time, seen.missing(), latency.as_ref()));
         }
     }
-    // Writing to a string cannot fail.
+    rows
+}
+
+/// The facts of a phase that have no column. Messages of servers are not escaped yet.
+fn notes(figures: &Figures) -> Vec<String> {
+    let (tally, mut notes) = (&figures.tally, Vec::new());
+    if let Some(seen) = &tally.deliveries
+        && let Some(reason) = seen.ended.first()
+    {
+        notes.push(format!("{} watches ended early: {reason}", seen.ended.len()));
+    }
     for (kind, errors) in &tally.errors {
-        let _ = writeln!(text, "  {} x {kind}: {}", errors.operations, escape(&errors.message));
+        notes.push(format!("{} x {kind}: {}", errors.operations, errors.message));
     }
     if tally.missing > 0 {
-        let _ = writeln!(text, "  {} gets found no key", tally.missing);
+        notes.push(format!("{} gets found no key", tally.missing));
     }
     if tally.unsent > 0 {
-        let unsent = tally.unsent;
-        let _ = writeln!(text, "  {unsent} calls were due but not sent: all callers were busy");
+        notes.push(format!("{} calls were due but not sent: all callers were busy", tally.unsent));
     }
     if let Some(micros) = figures.server_cpu_micros() {
-        let _ = writeln!(text, "  server CPU: {micros:.1} µs an operation");
+        notes.push(format!("server CPU: {micros:.1} µs an operation"));
     }
-    text
+    notes
 }
 
 /// The message of a phase's progress bar: the current rate, and the figures so far.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use hdrhistogram::Histogram;
 
-use crate::{cluster::Answer, phase::Kind, watchers::Deliveries};
+use crate::{cluster::Answer, phase::Kind, timeline::Timeline, watchers::Deliveries};
 
 /// Longer latencies count as this one, in microseconds.
 const LONGEST_MICROS: u64 = 3600 * 1_000_000;
@@ -25,6 +25,8 @@ pub struct Tally {
     pub server_cpu: Option<Duration>,
     /// The events of the calls, if there were watchers.
     pub deliveries: Option<Deliveries>,
+    /// The course of the phase, with `--report`.
+    pub timeline: Option<Timeline>,
     /// Operations that succeeded.
     pub operations: u64,
     /// Gets among them of keys that do not exist.
@@ -59,6 +61,7 @@ impl Tally {
             kinds: BTreeMap::new(),
             server_cpu: None,
             deliveries: None,
+            timeline: None,
             operations: 0,
             missing: 0,
             errors: BTreeMap::new(),

@@ -5,9 +5,14 @@
 #[path = "../../tests/common/mod.rs"]
 mod common;
 
-use std::{process::Output, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Output,
+    time::Duration,
+};
 
-use common::{Running, dead_endpoint, eventually, not_leader};
+use common::{BATCH_KEY, Running, dead_endpoint, eventually, not_leader};
 use raft_kv_proto::{
     status_with_detail,
     v1::{OutcomeUnknown, error_detail::Detail},
@@ -21,8 +26,13 @@ const LONGEST_RUN: Duration = Duration::from_secs(30);
 
 /// Runs the program for 900 ms a phase with these arguments, separated by blanks.
 async fn run(endpoints: &str, arguments: &str) -> Output {
+    run_in(Path::new("."), endpoints, arguments).await
+}
+
+async fn run_in(folder: &Path, endpoints: &str, arguments: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv-benchmark"));
     let ran = command
+        .current_dir(folder)
         .args([
             "--endpoints",
             endpoints,
@@ -37,6 +47,14 @@ async fn run(endpoints: &str, arguments: &str) -> Output {
         .kill_on_drop(true)
         .output();
     timeout(LONGEST_RUN, ran).await.unwrap().unwrap()
+}
+
+/// A test's own folder, emptied of the files of its previous run.
+fn empty_folder(name: &str) -> PathBuf {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let _ = fs::remove_dir_all(&folder);
+    fs::create_dir_all(&folder).unwrap();
+    folder
 }
 
 fn stderr(ran: &Output) -> String {
@@ -138,7 +156,7 @@ async fn a_phase_without_a_success_is_exit_code_3() {
     let phase = &report(&ran, 3)["phases"][0];
     assert_eq!(phase["operations"], 0);
     assert_eq!(phase["errors"]["Unavailable"]["message"], "no quorum");
-    assert_eq!(stderr(&ran), "error: every put failed: see the errors in the report\n");
+    assert_eq!(stderr(&ran), "error: every put failed: see the errors in the figures\n");
 
     let ran = run(&node.endpoint(), "--ops get").await;
     assert_eq!(ran.status.code(), Some(3));
@@ -241,6 +259,61 @@ async fn the_cpu_time_of_the_servers_is_reported_per_operation() {
     let arguments = format!("--ops put --server-pids {} --output json", std::process::id());
     let phase = &report(&run(&node.endpoint(), &arguments).await, 0)["phases"][0];
     assert!(phase["server_cpu_us"].as_f64().unwrap() > 0.0, "{phase}");
+}
+
+#[tokio::test]
+async fn the_page_has_the_printed_figures_and_charts_of_each_phase() {
+    let (node, folder) = (Running::start().await, empty_folder("page"));
+    let arguments = "--ops put,get --rate 200 --token s3cret --output json --report run.html";
+    let report = report(&run_in(&folder, &node.endpoint(), arguments).await, 0);
+    let page = fs::read_to_string(folder.join("run.html")).unwrap();
+    for phase in report["phases"].as_array().unwrap() {
+        let name = phase["phase"].as_str().unwrap();
+        let row = format!("<tr><td>{name}</td><td>{}</td>", phase["operations"]);
+        assert!(page.contains(&row), "{row}: {page}");
+    }
+    for series in ["line p50", "line p99", "line max", "area rate", "line all"] {
+        assert_eq!(page.matches(&format!("class=\"{series}\" d=\"M")).count(), 2, "{series}");
+    }
+    assert!(page.contains(&node.endpoint()) && !page.contains("s3cret"), "{page}");
+}
+
+#[tokio::test]
+async fn a_page_that_cannot_be_written_is_refused_before_the_run() {
+    let (node, folder) = (Running::start().await, empty_folder("page-refused"));
+    for (path, reason) in [("new/run.html", "its folder does not exist"), (".", "it is a folder")] {
+        let ran = run_in(&folder, &node.endpoint(), &format!("--report {path}")).await;
+        assert_eq!(ran.status.code(), Some(2), "{ran:?}");
+        assert_eq!(stderr(&ran), format!("error: --report: cannot write {path}: {reason}\n"));
+    }
+    assert_eq!(node.node.requests(), 0);
+}
+
+#[tokio::test]
+async fn a_run_that_fails_keeps_the_previous_page() {
+    let (node, folder) = (Running::start().await, empty_folder("page-kept"));
+    fs::write(folder.join("run.html"), "previous").unwrap();
+    node.node.fail_next(vec![Status::unavailable("no quorum"); 10_000]);
+    let ran = run_in(&folder, &node.endpoint(), "--ops put --report run.html").await;
+    assert_eq!(ran.status.code(), Some(3), "{ran:?}");
+    assert!(stderr(&ran).contains("run.html is not written"), "{ran:?}");
+    assert_eq!(fs::read_to_string(folder.join("run.html")).unwrap(), "previous");
+}
+
+#[tokio::test]
+async fn the_figures_are_printed_if_the_page_cannot_be_written_after_the_run() {
+    let (node, folder) = (Running::start().await, empty_folder("page-lost"));
+    let (endpoint, arguments) = (node.endpoint(), "--ops get --output json --report run.html");
+    // The run cannot load its keys until the path has become a folder.
+    node.node.hold(BATCH_KEY);
+    let obstruct = async {
+        eventually("the run has begun", || node.node.requests() > 0).await;
+        fs::create_dir(folder.join("run.html")).unwrap();
+        node.node.release(BATCH_KEY);
+    };
+    let (ran, ()) = tokio::join!(run_in(&folder, &endpoint, arguments), obstruct);
+    assert_ne!(report(&ran, 3)["phases"][0]["operations"], 0);
+    assert!(stderr(&ran).ends_with("cannot write run.html: it is a folder\n"), "{ran:?}");
 }
 
 #[tokio::test]
