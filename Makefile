@@ -22,7 +22,7 @@ PORT ?= 5001
 ROCKSDB ?= auto
 
 .DEFAULT_GOAL := help
-.PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench bench-keyspaces compare profile plugins dist clean-data
+.PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench bench-keyspaces compare measure profile plugins dist clean-data
 .PHONY: test test-unit test-integration test-doc test-sim test-long test-tools test-clients upgrade-test check-api check-packages lint-scripts
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
@@ -139,12 +139,13 @@ fuzz: deps ## Fuzz the decoder TARGET, or all, for SECONDS seconds each; FEATURE
 fmt: ## Format the code
 	$(CARGO) fmt --all
 
-# The build profile of the next four: dist or release.
+# The build profile of the next five: dist or release.
 PROFILE ?= dist
 PROFILE_ENV := CARGO='$(CARGO)' CARGO_FLAGS='$(CARGO_FLAGS)'
 PROFILE_CARGO := $(PROFILE_ENV) scripts/cargo-profile.sh '$(PROFILE)'
 WORKSPACE := --workspace --exclude raft-lite-sim $(CARGO_FLAGS)
 MEASURED := $(TARGET_DIR)/$(PROFILE)
+DRIVER := COMPARE_RESULTS="$${COMPARE_RESULTS:-$(TARGET_DIR)/results}" python3 benches/driver --programs '$(MEASURED)'
 
 # With PGO=yes, `make dist` and `make compare` build the node with profile-guided optimisation.
 PGO ?= no
@@ -170,6 +171,8 @@ dist: ## Build static programs, and pack them into ./dist: tarball, Debian packa
 bench: deps ## Run the benchmarks; the table of what plugins cost goes into docs/benchmarks.md
 	@scripts/install-deps.sh plugins
 	RAFTKV_TABLE='$(CURDIR)/docs/benchmarks.md' $(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
+	if command -v python3 >/dev/null; then $(DRIVER) plugin-chart --page docs/benchmarks.md; \
+	else echo 'The chart of that table is not redrawn: it requires python3.'; fi
 
 bench-keyspaces: deps ## Measure the creation and idle cost of 1,000 keyspaces, and puts beside a keyspace that burns its fuel
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-client --bin raft-kv-benchmark
@@ -179,7 +182,7 @@ compare: deps ## Measure a cluster of three nodes beside etcd, NATS, Redis and P
 ifdef BASE
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-benchmark
 	$(PROFILE_ENV) scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))' '$(PROFILE)'
-	benches/scripts/compare-base.sh '$(MEASURED)' '$(TARGET_DIR)/base/bin'
+	$(DRIVER) base --profile '$(PROFILE)' --base '$(TARGET_DIR)/base/bin'
 else
 	@scripts/install-deps.sh compare
 	@$(if $(WITH_PGO),scripts/pgo.sh --check)
@@ -193,9 +196,15 @@ else
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv-benchmark --bin $(if $(WITH_PGO),raft-kv-client,raft-kv)
 	$(if $(WITH_PGO),$(BUILD_WITH_PGO))
 	scripts/build-plugins.sh --out '$(MEASURED)' ledger
-	COMPARE_PROFILE='$(PROFILE)$(if $(WITH_PGO), PGO=yes)' COMPARE_FIGURES='$(or $(FIGURES),all)' COMPARE_ONLY_FIGURES='$(FIGURES)' \
-		benches/scripts/compare.sh '$(MEASURED)' $(if $(FIGURES),,docs/benchmarks.md)
+	$(DRIVER) peers shards figures watch --profile '$(PROFILE)$(if $(WITH_PGO), PGO=yes)' \
+		$(if $(FIGURES),--figures '$(FIGURES)',--page docs/benchmarks.md)
 endif
+
+SCENARIOS ?= real-size
+measure: deps ## Run the benchmark driver's SCENARIOS, such as real-size, large and scale-out, into docs/benchmarks.md
+	@scripts/install-deps.sh compare
+	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-client --bin raft-kv-benchmark
+	$(DRIVER) $(SCENARIOS) --profile '$(PROFILE)' --page docs/benchmarks.md
 
 SHARDS ?= 4
 OP ?= put

@@ -13,8 +13,8 @@ from collections import Counter
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-from markdown_table import table
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "driver"))
+from tables import table
 
 FRAME = re.compile(r"\s+([0-9a-f]+) (.*) \((.*)\)$")
 # A sample outside the kernel belongs to its innermost function that matches. The standard libraries match

@@ -1,4 +1,4 @@
-//! The load generator and `benches/scripts/compare.sh` against real nodes. The ledger plugin needs a
+//! The load generator and the benchmark driver against real nodes. The ledger plugin needs a
 //! compiler for wasm32, and the terminal needs Python.
 
 use std::{
@@ -9,7 +9,7 @@ use std::{
 };
 
 use raft_kv_tests::{Node, NodeOptions, binary, workspace};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::stdout_of;
 
@@ -17,6 +17,14 @@ fn build_ledger(folder: &Path) -> PathBuf {
     let script = workspace().join("scripts/build-plugins.sh");
     stdout_of(Command::new(script).arg("--out").arg(folder).arg("ledger"));
     folder.join("ledger.wasm")
+}
+
+/// The benchmark driver, with its programs and results in `folder`.
+fn driver(folder: &Path) -> Command {
+    let mut command = Command::new("python3");
+    command.arg(workspace().join("benches/driver"));
+    command.arg("--programs").arg(folder).arg("--results").arg(folder);
+    command
 }
 
 #[test]
@@ -65,8 +73,8 @@ fn the_comparison_replaces_its_part_of_the_page_with_what_it_prints() {
     };
     fs::write(&page, framed("old\n")).unwrap();
     let printed = stdout_of(
-        Command::new(workspace().join("benches/scripts/compare.sh"))
-            .arg(folder.path())
+        driver(folder.path())
+            .args(["peers", "--page"])
             .arg(&page)
             .envs([("COMPARE_ROUNDS", "1"), ("COMPARE_DURATION", "1s"), ("COMPARE_CALLERS", "4")])
             .envs([("COMPARE_KEYS", "100"), ("COMPARE_ACCOUNTS", "100")]),
@@ -81,13 +89,16 @@ fn the_comparison_replaces_its_part_of_the_page_with_what_it_prints() {
 #[ignore = "needs other tools: make test-tools"]
 fn the_table_has_medians_and_the_median_of_each_rounds_ratio() {
     let folder = tempfile::tempdir().unwrap();
-    let rows = folder.path().join("rows");
-    let rounds = [(100, 900), (200, 400), (1000, 3000)].map(|(etcd, client)| {
-        format!("put 1 etcd {etcd} 1 2 3 80 0\nput 1 client {client} 1 2 - 20 1\n")
+    let samples = [(100, 900), (200, 400), (1000, 3000)].map(|(etcd, client)| {
+        [
+            json!({"work": "put 1", "system": "etcd", "rate": etcd, "cpu": 80, "errors": 0}),
+            json!({"work": "put 1", "system": "RaftKV", "rate": client, "cpu": 20, "errors": 1,
+                "p50": 1, "p99": 2, "p99_9": null}),
+        ]
     });
-    fs::write(&rows, rounds.concat()).unwrap();
-    let script = workspace().join("benches/scripts/compare/table.awk");
-    let table = stdout_of(Command::new("awk").arg("-f").arg(script).arg(rows));
+    let results = json!({"options": {}, "samples": samples.concat(), "finished": true});
+    fs::write(folder.path().join("peers.json"), results.to_string()).unwrap();
+    let table = stdout_of(driver(folder.path()).args(["peers", "--draw"]));
     let cells: Vec<&str> = table.lines().last().unwrap().split('|').map(str::trim).collect();
     assert_eq!(cells[4..12], ["900", "1.00", "2.00", "-", "20.0", "3", "3.00", "0.25"], "{table}");
 }

@@ -1,4 +1,4 @@
--- The ledger plugin's transfer in PostgreSQL, for benches/scripts/compare.sh: once for each id, without an
+-- The ledger plugin's transfer in PostgreSQL, for postgres.py: once for each id, without an
 -- overdraft, and recorded with both balances. psql's variable `accounts` is the number of accounts.
 
 create table accounts (id bigint primary key, balance bigint not null check (balance >= 0));

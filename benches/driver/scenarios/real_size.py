@@ -1,0 +1,196 @@
+"""RaftKV beside etcd, and optionally an earlier build, on more data than their caches hold."""
+
+from functools import partial
+
+import etcd
+import load
+import raftkv
+from bench import Bench
+from charts import Bar, Chart
+from cluster import MIB, Cluster
+from errors import PeerMissing, RunError
+from options import Options
+from processes import Command, run, say
+from results import Case, Results
+from scenario import WITH_CLIENT, Scenario, Section, method
+from tables import ERRORS, Column, figure, grid, number, ratios, system, work
+
+LARGE_VALUE_BYTES = 64 << 10
+ONE_SLOT = "one-slot"
+# Each workload's title and flags. Those that change the data come last.
+WORKLOADS: dict[str, tuple[str, Command]] = {
+    "c": ("YCSB C, uniform", ["--workload", "c", "--distribution", "uniform"]),
+    "b": ("YCSB B", ["--workload", "b"]),
+    "a": ("YCSB A", ["--workload", "a"]),
+    "e": ("YCSB E, 8 callers", ["--workload", "e", "--concurrency", 8]),
+    "e-one-slot": ("YCSB E, 8 callers, one slot", ["--workload", "e", "--concurrency", 8, "--keyspace", ONE_SLOT]),
+    "large-values": (
+        "puts of 64 KiB, 16 callers",
+        ["--ops", "put", "--value-size", LARGE_VALUE_BYTES, "--concurrency", 16],
+    ),
+}
+LOAD_COLUMNS = {
+    "load (s)": figure("seconds", 1),
+    "written (MiB)": figure("written", unit=MIB),
+    "written : put": figure("amplification", 1),
+    "on disk (MiB)": figure("disk"),
+    "peak heap (MiB)": figure("heap"),
+    "peak resident (MiB)": figure("resident"),
+}
+RUN_COLUMNS = {
+    "ops/s": figure("rate"),
+    "p99": figure("p99", 1),
+    "CPU (us)": figure("settled_cpu"),
+    "written (B/op)": figure("written"),
+    "peak heap (MiB)": figure("heap", summary=max),
+    "errors": ERRORS,
+}
+
+
+def keys(options: Options, workload: str) -> int:
+    return {"e-one-slot": min(options.one_slot_records, options.records), "large-values": 5000}.get(
+        workload, options.records
+    )
+
+
+def way(name: str) -> Command:
+    return () if name == "etcd" else load.CLIENT
+
+
+def start(bench: Bench) -> dict[str, Cluster]:
+    options, clusters = bench.options, {}
+    if "raftkv" in options.systems:
+        clusters["RaftKV"] = raftkv.start(bench)
+    if "etcd" in options.systems:
+        try:
+            clusters["etcd"] = etcd.start(bench)
+        except PeerMissing:
+            raise RunError("etcd is not on the PATH: put it there, or leave it out with --systems raftkv") from None
+    if options.base:
+        clusters["base"] = raftkv.start(bench, raftkv.Setup(programs=options.base))
+        bench.note("**base** is an earlier build of RaftKV.")
+    return clusters
+
+
+def with_one_slot(bench: Bench, clusters: dict[str, Cluster]) -> dict[str, Cluster]:
+    """Creates and loads the keyspace in the clusters that can have one."""
+    able = {
+        name: cluster
+        for name, cluster in clusters.items()
+        if name == "RaftKV" or (name == "base" and cluster.get("/admin/keyspace"))
+    }
+    for name, cluster in able.items():
+        run(raftkv.client(bench, cluster, "keyspace", "create", ONE_SLOT, "--slots", 1))
+        load.fill_records(
+            bench.options, cluster, keys(bench.options, "e-one-slot"), [*way(name), "--keyspace", ONE_SLOT]
+        )
+    return able
+
+
+def measure(bench: Bench) -> None:
+    options = bench.options
+    # Three replicas with their logs and dead versions take about twice their records.
+    bench.require_disk((len(options.systems) + bool(options.base)) * (6 * options.records * load.RECORD_BYTES + 2e9))
+    clusters = start(bench)
+    for name, cluster in clusters.items():
+        say(f"loading {options.records} records into {name}")
+        bench.record(("load", name), load.fill_records(options, cluster, options.records, way(name)))
+    for workload, (title, flags) in WORKLOADS.items():
+        if workload in options.workloads:
+            measured = with_one_slot(bench, clusters) if workload == "e-one-slot" else clusters
+            flags = [*flags, "--keys", keys(options, workload)]
+            beside = list(clusters.values())
+            bench.interleave(
+                {
+                    title: {
+                        name: partial(load.measure_settled, options, one, [*flags, *way(name)], beside)
+                        for name, one in measured.items()
+                    }
+                }
+            )
+
+
+def chart(results: Results, cases: list[Case]) -> Chart:
+    groups: dict[str, dict[str, Bar]] = {}
+    for case in cases:
+        rate, times = results.median(case, "rate") or 0, results.ratio(case, (case[0], "etcd"), "rate")
+        label = f"{rate:,.0f}" + (f" ({times:.2f} × etcd)" if times and case[1] != "etcd" else "")
+        groups.setdefault(case[0], {})[case[1]] = Bar(rate, label)
+    return Chart(
+        "real-size.svg",
+        f"Throughput of three nodes with {results.options.records:,} records of 1 kB",
+        "Operations a second; more is better.",
+        groups,
+    )
+
+
+def losses(results: Results) -> str:
+    """Names each figure in which etcd is ahead."""
+    if not all(case in results.cases() for case in [("load", "RaftKV"), ("load", "etcd")]):
+        return ""
+    costs = {
+        "seconds": "time",
+        "written": "bytes written",
+        "disk": "size on disk",
+        "heap": "heap",
+        "p99": "p99",
+        "settled_cpu": "CPU",
+    }
+    lines = []
+    for case in (case for case in results.cases() if case[1] == "RaftKV"):
+        ratio = partial(results.ratio, case, (case[0], "etcd"))
+        worse = [f"rate {times:.2f}"] if (times := ratio("rate")) is not None and times < 1 else []
+        worse += [f"{title} {times:.2f}" for name, title in costs.items() if (times := ratio(name)) and times > 1]
+        if worse:
+            lines.append(f"- {case[0]}: {', '.join(worse)}")
+    return (
+        "\n".join(["**RaftKV loses to etcd** in these figures, given as multiples of etcd's:\n", *lines])
+        if lines
+        else ""
+    )
+
+
+def unsettled(results: Results) -> str:
+    cases = [f"{case[0]} ({case[1]})" for case in results.cases() if any(results.values(case, "unsettled"))]
+    return f"Compactions were still under way {results.options.settle:g} s after: {'; '.join(cases)}." if cases else ""
+
+
+def large_value_amplification(results: Results, case: Case) -> str:
+    written = results.median(case, "written")
+    return number(written and written / LARGE_VALUE_BYTES, 1) if case[0] == WORKLOADS["large-values"][0] else ""
+
+
+def describe(results: Results) -> Section:
+    options = results.options
+    runs = results.cases(*(title for title, _ in WORKLOADS.values()))
+    columns: dict[str, Column] = {
+        "workload": work,
+        "system": system,
+        **RUN_COLUMNS,
+        "written : put": large_value_amplification,
+    }
+    for other in "etcd", "base":
+        columns |= ratios(results, other, {"ops/s": "rate"})
+    one_slot = (
+        f"\nThe one-slot keyspace has {keys(options, 'e-one-slot'):,} records."
+        if results.cases(WORKLOADS["e-one-slot"][0])
+        else ""
+    )
+    return [
+        chart(results, runs) if runs else "",
+        losses(results),
+        (
+            f"Each system has three nodes and {options.records:,} records of 1 kB. "
+            "RaftKV has its default settings and is called through the\n"
+            "client library, by 100 callers unless stated. "
+            "CPU time and bytes written include the compactions after a run.\n"
+            f"Bytes and memory are those of one node.{one_slot}\n{method(results)}"
+        ),
+        grid(results, runs, columns),
+        unsettled(results),
+        "Loading the records:",
+        grid(results, results.cases("load"), {"system": system, **LOAD_COLUMNS}, text_columns=1),
+    ]
+
+
+SCENARIO = Scenario("real-size", "Real sizes", measure, describe, WITH_CLIENT, {"rounds": 3, "duration": 10.0})
