@@ -14,7 +14,7 @@ use raft_kv_proto::keyspace::{
 use raft_lite::Tenant;
 
 use super::{
-    class::{Class, Scope, split_keyspace},
+    class::{Class, Kind, Scope, split_keyspace},
     refusal::Refusal,
     stack::{Answering, Handlers, Member},
 };
@@ -113,8 +113,10 @@ impl Selection {
         };
         let known = member.routing.keyspace_named(self.name()).filter(fits);
         let (router, mut handlers) = (Arc::clone(&member.router), handlers.clone());
+        let binds = class.kind == Kind::Routing && self.id.is_none();
         let serving = async move {
             let found = match known {
+                Some(id) if binds => Box::pin(router.confirm_keyspace(self.name(), id)).await,
                 Some(id) => Ok(id),
                 None => Box::pin(router.find_keyspace(self.name(), self.id)).await,
             };

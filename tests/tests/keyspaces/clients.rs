@@ -3,11 +3,15 @@
 use std::{
     fs,
     process::{Command, Output},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use raft_kv_client::{Activation, Change, Error, NewKeyspace, Operation, RaftKVClient};
-use raft_kv_tests::{Node, NodeOptions, binary, cli, eventually};
+use raft_kv_tests::{
+    ClusterOptions, Node, NodeOptions, binary,
+    chaos::{ENDS_WITHIN, is_done},
+    cli, eventually,
+};
 use serde_json::{Value, json};
 
 /// Runs a command that has to succeed, and gives its stdout.
@@ -184,4 +188,31 @@ async fn check_quotas(node: &Node) {
     let receive = r#"--keyspace jobs call q {"op":"receive","visibility_ms":1000}"#;
     assert_fails(node, &format!("{receive} --output json"), 3, "quota_exceeded");
     assert!(ok(node, &format!("{receive} --makes-room")).contains("xxx"));
+}
+
+#[tokio::test]
+async fn a_node_that_missed_a_deletion_binds_no_new_client_to_the_deleted_keyspace() {
+    let mut cluster = ClusterOptions::new().node(NodeOptions::new().default_plugin()).start();
+    let admin = cluster.client().await.admin();
+    let create = async || is_done(admin.create_keyspace(NewKeyspace::new("a").slots(1)).await);
+    let delete = async || is_done(admin.delete_keyspace("a", true).await);
+    assert!(create().await);
+    let connect = async |endpoint: String| {
+        let client = RaftKVClient::builder().endpoints(endpoint).keyspace("a").connect().await?;
+        Ok::<u64, Error>(client.current_keyspace().await?.id)
+    };
+    let deleted = connect(cluster.node(2).endpoint()).await.unwrap();
+    // An orderly stop saves the node's copy of meta.
+    cluster.node_mut(2).stop();
+    eventually("the deletion", ENDS_WITHIN, async || delete().await.then_some(())).await;
+    eventually("the creation", ENDS_WITHIN, async || create().await.then_some(())).await;
+    cluster.launch(2);
+    let began = Instant::now();
+    let bound = loop {
+        match connect(cluster.node(2).endpoint()).await {
+            Ok(id) => break id,
+            Err(error) => assert!(began.elapsed() < ENDS_WITHIN, "{error}"),
+        }
+    };
+    assert!(bound > deleted, "{bound}");
 }

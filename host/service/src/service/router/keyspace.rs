@@ -14,6 +14,9 @@ use crate::{
 /// The least time between two questions to meta. Each is an entry in its log.
 const INTERVAL: Duration = Duration::from_millis(50);
 
+/// How long a client waits for meta before it is bound by what this node knows. Shards serve without meta.
+const BINDING_PATIENCE: Duration = Duration::from_millis(750);
+
 /// The last question to meta. It answers all requests that arrived before it was asked.
 #[derive(Default)]
 pub(super) struct Question {
@@ -44,6 +47,20 @@ impl RequestRouter {
             }
         };
         self.admission.admitted(Err(ServiceError::NoKeyspace { name: name.to_owned(), message }))
+    }
+
+    /// The keyspace that a client is to be bound to, where this node knows the name as `known`. The binding
+    /// lasts, so a node that missed a deletion must not make it from its own table.
+    pub async fn confirm_keyspace(
+        &self,
+        name: &str,
+        known: KeyspaceId,
+    ) -> Result<KeyspaceId, ServiceError> {
+        _ = timeout(BINDING_PATIENCE, self.ask_meta()).await;
+        match self.routing.keyspace_named(name) {
+            Some(id) if id == known => Ok(id),
+            _ => self.find_keyspace(name, None).await,
+        }
     }
 
     /// Brings every change that meta has acknowledged into this node's copy and routing table.
