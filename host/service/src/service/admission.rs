@@ -3,6 +3,7 @@
 
 mod answers;
 mod counting;
+mod idle;
 mod large_reads;
 mod limits;
 mod pacing;

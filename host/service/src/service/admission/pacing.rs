@@ -3,7 +3,7 @@
 //! A short request can cost tens of milliseconds: it reads a large value, or scans many tombstones. Threads
 //! of their own do not help once all cores are busy. So such work is charged to one token bucket, and
 //! requests that are known to be heavy wait while the bucket is in debt. Light requests never wait here,
-//! and without them heavy ones do not either.
+//! and without them heavy ones do not either. Nor do they while cores are idle.
 
 use std::{
     fmt, thread,
@@ -15,6 +15,7 @@ use raft_kv_common::clock::thread_cpu_time;
 use raft_kv_proto::TokenBucket;
 use tokio::time::sleep;
 
+use super::idle::idle_cores;
 use crate::{bounds::Bound, machine::HEAVY_BYTES, service::ServiceError};
 
 /// An empty page of a scan is heavy by the processor time that it takes beyond this.
@@ -35,6 +36,12 @@ const WINDOW: Duration = Duration::from_millis(250);
 const LEAST_LIGHT_RATE: f64 = 20.0;
 /// Pacing outlasts them by this time: they may only have stopped because heavy work holds them up.
 const LINGER: Duration = Duration::from_secs(3);
+
+/// Idle cores that are left to light requests.
+const KEPT_IDLE_CORES: f64 = 0.5;
+/// The part of the other idle time that heavy work gets at once. It costs several times its estimate, and would
+/// overshoot.
+const IDLE_PART: f64 = 0.25;
 
 /// The default of `heavy-cpu-percent` on a machine with this many cores.
 pub fn heavy_cpu_percent(cores: usize) -> u32 {
@@ -65,13 +72,18 @@ struct Allowance {
     /// When light requests were last counted, and their count then.
     window: (Instant, u64),
     paced_until: Instant,
+    /// Tells the idle cores since its last call.
+    idle_cores: Box<dyn FnMut() -> f64 + Send>,
+    /// Time of those that is free of charge in this window.
+    spare: Duration,
 }
 
 impl Allowance {
-    fn new(percent: u32, now: Instant) -> Self {
+    fn new(percent: u32, idle_cores: impl FnMut() -> f64 + Send + 'static, now: Instant) -> Self {
         let nanos_per_second = u64::from(percent) * 10_000_000;
         let cpu = TokenBucket::empty(nanos_per_second, DEPTH, now).with_longest_debt(DEPTH);
-        Allowance { cpu, window: (now, 0), paced_until: now }
+        let (idle_cores, spare) = (Box::new(idle_cores), Duration::ZERO);
+        Allowance { cpu, window: (now, 0), paced_until: now, idle_cores, spare }
     }
 
     /// Takes `cost` out, and returns the time until the debt is paid.
@@ -80,6 +92,8 @@ impl Allowance {
         if now - since >= WINDOW {
             let rate = (light - before) as f64 / (now - since).as_secs_f64();
             self.window = (now, light);
+            self.spare =
+                WINDOW.mul_f64(((self.idle_cores)() - KEPT_IDLE_CORES).max(0.0) * IDLE_PART);
             // An old count says nothing of now.
             if rate >= LEAST_LIGHT_RATE && now - since <= 2 * DEPTH {
                 self.paced_until = now + LINGER;
@@ -88,6 +102,11 @@ impl Allowance {
         if now >= self.paced_until {
             return Duration::ZERO;
         }
+        let Some(cost) = cost.checked_sub(self.spare) else {
+            self.spare -= cost;
+            return Duration::ZERO;
+        };
+        self.spare = Duration::ZERO;
         self.cpu.take(usize::try_from(cost.as_nanos()).unwrap_or(usize::MAX), now);
         self.cpu.wait_for(0, now).unwrap_or_default()
     }
@@ -100,7 +119,7 @@ impl Pacer {
         light: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Self {
         Pacer {
-            allowance: Mutex::new(Allowance::new(percent, Instant::now())),
+            allowance: Mutex::new(Allowance::new(percent, idle_cores(), Instant::now())),
             light: Box::new(light),
         }
     }
@@ -202,7 +221,7 @@ mod tests {
     #[test]
     fn heavy_work_waits_only_beyond_its_share_and_beside_light_requests() {
         let start = Instant::now();
-        let mut allowance = Allowance::new(50, start);
+        let mut allowance = Allowance::new(50, || 0.0, start);
         let mut wait = |at: u32, cost: u32, light| {
             allowance.take(cost * SECOND, start + at * SECOND, light).as_secs()
         };
@@ -213,6 +232,21 @@ mod tests {
         assert_eq!(wait(13, 100, 300), DEPTH.as_secs());
         assert_eq!(wait(14, 0, 300), 4, "the light requests may be held up");
         assert_eq!(wait(16, 0, 301), 0, "the light requests have ended");
+    }
+
+    #[test]
+    fn heavy_work_does_not_wait_while_cores_are_idle() {
+        let start = Instant::now();
+        let waits_with = |idle_cores: f64| {
+            let mut allowance = Allowance::new(5, move || idle_cores, start);
+            // A fifth of a core, beside a thousand light requests a second.
+            let steps = (1..2000).map(|step| (start + step * SECOND / 100, 10 * u64::from(step)));
+            steps
+                .filter(|(now, light)| !allowance.take(SECOND / 500, *now, *light).is_zero())
+                .count()
+        };
+        assert_eq!(waits_with(1.5), 0);
+        assert!(waits_with(KEPT_IDLE_CORES) > 1900);
     }
 
     #[tokio::test]
