@@ -73,12 +73,12 @@ test-long: build ## Run the long form of one random test for under two minutes; 
 	@scripts/run-tests.sh long '$(TARGET_DIR)/release' $(RELEASE)
 
 TOOLS := $(abspath $(TARGET_DIR))/tools
-test-tools: build ## Run the tests that need other tools: Python, Node.js, Prometheus, network namespaces
+test-tools: build ## Run the tests that need other tools: Python, Node.js, Prometheus, network namespaces; TESTS filters them
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	PATH='$(TOOLS)/bin:$(TOOLS)/venv/bin:$(TOOLS)/node_modules/.bin':"$$PATH":/usr/sbin \
 		CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' NODE_PATH='$(TOOLS)/node_modules' RAFTKV_TEST_BINARIES='$(abspath $(TARGET_DIR))/release' \
-		$(CARGO) test $(RELEASE) --test tools -- --ignored
+		$(CARGO) test $(RELEASE) --test tools -- --ignored $(TESTS)
 
 test-clients: build ## Lint and pack the Python and TypeScript clients, and test the packages against three nodes
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
