@@ -105,6 +105,12 @@ impl NodeOptions {
         self
     }
 
+    /// Gives it several workers and appliers, as a large machine has. Their numbers differ, so that they
+    /// divide the groups differently.
+    pub fn several_threads(self) -> Self {
+        self.env("RAFT_KV_RAFT_WORKERS", "2").env("RAFT_KV_RAFT_APPLIERS", "3")
+    }
+
     /// Gives it a file with these settings.
     pub fn config(mut self, settings: &str) -> Self {
         self.settings = Some(settings.to_owned());

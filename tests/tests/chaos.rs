@@ -36,7 +36,8 @@ struct Fleet {
 impl Fleet {
     fn start() -> Self {
         let options = NodeOptions::new().arg("--replace-after").arg("600");
-        let nodes: Vec<Node> = (0..NODES).map(|_| options.clone().create()).collect();
+        let kinds = [options.clone(), options.several_threads()];
+        let nodes: Vec<Node> = (0..NODES).map(|place| kinds[place % 2].clone().create()).collect();
         let id = |place: usize| format!("node{}", place + 1);
         let list: Vec<String> = nodes
             .iter()

@@ -147,7 +147,7 @@ async fn create_keyspaces(client: &RaftKVClient) {
 async fn five_plugins_keep_their_invariants_and_nothing_crosses_keyspaces() {
     let mut rng = generator();
     let node = NodeOptions::new().default_plugin().shards(2).arg("--slots").arg(SLOTS.to_string());
-    let node = node.arg("--replace-after").arg("600");
+    let node = node.arg("--replace-after").arg("600").several_threads();
     let mut cluster = ClusterOptions::new().nodes(NODES).node(node).start();
     let client = connect(&cluster.endpoints()).await;
     create_keyspaces(&client).await;

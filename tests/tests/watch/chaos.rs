@@ -67,7 +67,8 @@ async fn fifty_watchers_see_exactly_the_committed_events() {
     let duration = chaos::duration(8);
     let mut rng = generator();
     let node = NodeOptions::new().default_plugin().shards(2).arg("--slots").arg(SLOTS.to_string());
-    let mut cluster = ClusterOptions::new().nodes(NODES).node(node).proxies().start();
+    let mut cluster =
+        ClusterOptions::new().nodes(NODES).node(node.several_threads()).proxies().start();
     // The operator has to know of every move.
     cluster.stop_balancer();
     let builder = RaftKVClient::builder().endpoints(cluster.endpoints());
