@@ -14,6 +14,7 @@ mod identity;
 mod joining;
 pub mod offline;
 mod origin;
+mod resources;
 mod returning;
 mod server;
 mod tls;
@@ -54,6 +55,7 @@ use founding::PluginFile;
 pub use identity::IdentityError;
 use identity::{DataFolder, Identity};
 pub use joining::{JoinSecret, Joining};
+pub use resources::Resources;
 pub use tls::TlsSettings;
 
 /// What a node is started with.
@@ -180,8 +182,11 @@ impl Node {
         let plugin = plugin_path.as_deref().map(PluginFile::read).transpose()?;
         // First of all, so that nothing is touched if the port is taken.
         let (listener, address) = addresses::listen(&mut config).await?;
-        let disks =
-            Disks { data_dir: config.data_dir.clone(), reserve_bytes: config.disk_reserve_bytes };
+        let disks = Disks {
+            data_dir: config.data_dir.clone(),
+            reserve_bytes: config.disk_reserve_bytes,
+            compactions: config.storage.compactions(),
+        };
         disks.check_start()?;
         let mut folder = DataFolder::open(&config.data_dir, &config.node_id)?;
         addresses::check_move(&config, &folder)?;

@@ -3,6 +3,7 @@
 //!
 //! Any folder may be a link or a mount, so each is looked at by itself.
 
+mod collect;
 mod reclaim;
 
 use std::{
@@ -42,6 +43,8 @@ const RECOVERY_BYTES: u64 = 128 << 20;
 /// The Raft logs may take this part of their disk by default, but at least so much.
 const LOG_SHARE: u64 = 8;
 const LEAST_LOG_BYTES: u64 = 16 << 20;
+/// A small reserve that is set does not shrink the memtables below this.
+const SMALL_MEMTABLE_BYTES: usize = 16 << 20;
 
 /// The default of `node-log-bytes` for a data folder.
 pub fn usual_log_bytes(data_dir: &Path) -> u64 {
@@ -50,13 +53,11 @@ pub fn usual_log_bytes(data_dir: &Path) -> u64 {
         .map_or(most, |space| (space.total / LOG_SHARE).clamp(LEAST_LOG_BYTES, most))
 }
 
-/// The default settings of the database in a data folder. Compactions also fit a smaller reserve that is set.
+/// The default settings of the database in a data folder, with as many background jobs as its disk has room
+/// for. Compactions also fit a smaller reserve that is set.
 pub fn usual_storage(data_dir: &Path, reserve_bytes: Option<u64>) -> StorageOptions {
-    let usual =
-        Space::to_come(&data_dir.join(STATE)).map_or(u64::MAX, |space| space.usual_reserve());
-    let least = reserve_bytes.filter(|bytes| (1..usual).contains(bytes)).unwrap_or(usual);
-    let compaction_bytes = StorageOptions::within(least).compaction_bytes;
-    StorageOptions { compaction_bytes, ..StorageOptions::within(usual) }
+    let space = Space::to_come(&data_dir.join(STATE));
+    space.unwrap_or(Space { total: u64::MAX, free: 0 }).usual_storage(reserve_bytes)
 }
 
 /// The size of a disk, and its free bytes.
@@ -85,6 +86,26 @@ impl Space {
     fn usual_reserve(self) -> u64 {
         (self.total / 20).clamp(256 << 20, 1 << 30).min(self.total / 4)
     }
+
+    /// Half as much again for each further compaction that may run, within a twentieth of the disk.
+    fn reserve_for(self, compactions: u64) -> u64 {
+        let usual = self.usual_reserve();
+        usual.max((usual / 2).saturating_mul(compactions.saturating_add(1)).min(self.total / 20))
+    }
+
+    fn usual_storage(self, reserve_bytes: Option<u64>) -> StorageOptions {
+        let usual = self.usual_reserve();
+        let least = reserve_bytes.filter(|bytes| (1..usual).contains(bytes)).unwrap_or(usual);
+        let (usual, least) = (StorageOptions::within(usual), StorageOptions::within(least));
+        let most_reserve = reserve_bytes.unwrap_or(self.reserve_for(u64::MAX));
+        StorageOptions {
+            memtable_bytes: least
+                .memtable_bytes
+                .max(usual.memtable_bytes.min(SMALL_MEMTABLE_BYTES)),
+            background_jobs: (most_reserve / least.compaction_bytes).max(2) as usize,
+            ..least
+        }
+    }
 }
 
 /// The disks of a data folder.
@@ -93,6 +114,8 @@ pub(super) struct Disks {
     pub(super) data_dir: PathBuf,
     /// Bytes that have to stay free on each.
     pub(super) reserve_bytes: Option<u64>,
+    /// The compactions that may run at once, which the default reserve has to hold.
+    pub(super) compactions: u64,
 }
 
 /// A look at one folder's disk.
@@ -152,7 +175,7 @@ impl Disks {
     fn look(&self, folder: PathBuf) -> io::Result<Look> {
         // One folder that is gone must not end the watch over the others.
         let space = Space::of(&folder).or_else(|error| Space::to_come(&folder).ok_or(error))?;
-        let reserve = self.reserve_bytes.unwrap_or_else(|| space.usual_reserve());
+        let reserve = self.reserve_bytes.unwrap_or_else(|| space.reserve_for(self.compactions));
         Ok(Look { folder, free: space.free, pending: 0, reserve })
     }
 }
@@ -287,14 +310,27 @@ mod tests {
             (512, (128, 64, 8)),
             (1024, (256, 128, 16)),
             (5120, (256, 128, 16)),
-            (10_240, (512, 256, 16)),
-            (1_000_000, (1024, 512, 16)),
+            (10_240, (512, 256, 32)),
+            (1_000_000, (1024, 512, 64)),
         ] {
             let reserve = Space { total: total << 20, free: 0 }.usual_reserve();
             let options = StorageOptions::within(reserve);
             let found =
                 (reserve >> 20, options.compaction_bytes >> 20, options.memtable_bytes >> 20);
             assert_eq!(found, expected, "{total} MiB");
+        }
+    }
+
+    #[test]
+    fn the_default_reserve_holds_all_compactions_that_run_at_once() {
+        for gibibytes in [1, 20, 35, 100, 4000] {
+            let space = Space { total: gibibytes << 30, free: 0 };
+            let options = space.usual_storage(None);
+            let (compactions, jobs) = (options.compactions(), options.background_jobs);
+            assert!((compactions + 1) * options.compaction_bytes <= space.reserve_for(compactions));
+            assert_eq!(jobs > 2, gibibytes > 20, "{gibibytes} GiB");
+            assert_eq!(space.reserve_for(1), space.usual_reserve());
+            assert_eq!(space.usual_storage(Some(100 << 20)).background_jobs, 2);
         }
     }
 

@@ -10,6 +10,8 @@ use super::{OwnedSnapshot, ScanBounds, StorageError, iterator::bounded, keys};
 #[derive(Debug, Default)]
 pub struct ByteCount {
     bytes: u64,
+    /// Of all stored rows whose values are blobs by their size, and of the others.
+    stored_bytes: (u64, u64),
     /// The stored key at which it goes on.
     next: Vec<u8>,
 }
@@ -23,7 +25,7 @@ impl ByteCount {
         ranges: &[SlotRange],
         time: Duration,
     ) -> Result<Option<u64>, StorageError> {
-        let mut began = None;
+        let (mut began, blob_bytes) = (None, snapshot.storage().shares.lock().blob_bytes);
         for range in ranges {
             let mut bounds = ScanBounds::whole_range(*range);
             bounds.start = bounds.start.max(self.next.clone());
@@ -45,10 +47,18 @@ impl ByteCount {
                 if keys::is_data(key) {
                     self.bytes += (key.len() - keys::DATA_PREFIX_LEN + value.len()) as u64;
                 }
+                let (large, small) = &mut self.stored_bytes;
+                *if value.len() >= blob_bytes { large } else { small } +=
+                    (key.len() + value.len()) as u64;
                 rows.advance();
             }
         }
         Ok(Some(self.bytes))
+    }
+
+    /// The bytes of the large rows so far, and of the small ones. Sessions count too.
+    pub(super) fn stored_bytes(&self) -> (u64, u64) {
+        self.stored_bytes
     }
 }
 

@@ -4,50 +4,32 @@ use std::{
     collections::BTreeMap,
     ops::ControlFlow,
     path::Path,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::AtomicBool},
 };
 
 use parking_lot::Mutex;
 use raft_kv_topology::{ApplyState, ShardRecord, SlotRange};
 use raft_lite::{GroupId, ReplicaId};
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, ErrorKind, FlushOptions,
-    LruCacheOptions, Options, ReadOptions, ReadTier, Snapshot,
+    DB, ErrorKind, FlushOptions, Options, ReadOptions, ReadTier, Snapshot,
     perf::{PerfStatsLevel, set_perf_stats},
 };
-use rustix::process::{Resource, getrlimit};
 
 use super::{
+    blobs::Shares,
     flushes::Flushes,
     garbage::Ledger,
     health::Failure,
     iterator::{RowIterator, bounded},
     keys::{self, DATA_PREFIX_LEN, SessionKey},
+    options::StorageOptions,
     overlay::ScanBounds,
     row_cache::{Reach, RowCache},
+    runs::Runs,
     view::Found,
     write_buffer::WriteBuffer,
     write_set::WriteSet,
 };
-
-/// The least size of a shard of the block cache. A block that exceeds its shard is never cached, and the
-/// small rows in the block of a large value would pay for decompressing it at every read.
-const CACHE_SHARD_BYTES: usize = 16 << 20;
-/// The memtables that are flushed into one file. Smaller skip lists cost inserts fewer cache misses, and
-/// files and compactions stay as large; but a scan has to seek in each.
-const MEMTABLES_PER_FLUSH: i32 = 2;
-/// Writes are slowed down once all but one wait to be flushed: after a burst of 96 MiB by default.
-const MOST_MEMTABLES: i32 = 6 * MEMTABLES_PER_FLUSH + 1;
-/// The largest size of the level below level 0. Each compaction of level 0 rewrites it, so it is
-/// only twice as large as the four files of default size that start one.
-const BASE_LEVEL_BYTES: u64 = 128 << 20;
-/// Files that RocksDB keeps open at most.
-const MOST_OPEN_FILES: u64 = 1024;
-/// RocksDB's own log has this many files, each of this size.
-const LOG_FILES: usize = 4;
-const LOG_FILE_BYTES: usize = 1 << 20;
-/// The manifest is rewritten at this size, or at six times its live part if that is more.
-const MANIFEST_BYTES: usize = 4 << 20;
 
 /// The failure of the node's storage. It stops the replica it hits, and a [`Failure`] the node.
 #[derive(Debug, thiserror::Error)]
@@ -94,36 +76,6 @@ impl StorageError {
     }
 }
 
-/// Settings of the database.
-#[derive(Clone, Copy, Debug)]
-pub struct StorageOptions {
-    /// Size of the memtables that are flushed together; a structural entry waits for that. Every write
-    /// searches a skip list, so large ones cost cache misses; small ones cost compactions. The write buffer
-    /// takes about a sixteenth as much besides.
-    pub memtable_bytes: usize,
-    /// Size of the cache of uncompressed blocks. The cache of rows takes up to an eighth as much besides.
-    pub block_cache_bytes: usize,
-    /// About the most that one compaction rewrites, and so the free space that it needs. It determines
-    /// the sizes of files and levels.
-    pub compaction_bytes: u64,
-}
-
-impl StorageOptions {
-    /// The defaults for a disk on which this many bytes stay free. A compaction may take half of them.
-    pub fn within(reserve_bytes: u64) -> Self {
-        let compaction_bytes = (reserve_bytes / 2).clamp(8 << 20, 512 << 20);
-        // Level 0 has four flushes when it is compacted, and gets half of that compaction.
-        let memtable_bytes = (compaction_bytes / 8).min(16 << 20) as usize;
-        StorageOptions { memtable_bytes, block_cache_bytes: 256 << 20, compaction_bytes }
-    }
-}
-
-impl Default for StorageOptions {
-    fn default() -> Self {
-        StorageOptions::within(u64::MAX)
-    }
-}
-
 /// Takes a row.
 pub(super) type EachRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError> + 'a;
 
@@ -138,25 +90,29 @@ pub struct Storage {
     read_options: ReadOptions,
     flushes: Flushes<rocksdb::Error>,
     pub(super) ledger: Mutex<Ledger>,
-    pub(super) compaction_bytes: u64,
+    pub(super) settings: StorageOptions,
+    pub(super) shares: Mutex<Shares>,
+    pub(super) is_collecting: AtomicBool,
+    pub(super) runs: Runs,
     pub(super) failure: OnceLock<Failure>,
 }
 
 impl Storage {
     /// Opens the database in `path`, making it if there is none.
     pub fn open(path: &Path, settings: StorageOptions) -> Result<Self, StorageError> {
-        let options = database_options(settings);
+        let options = settings.for_rocksdb();
         let storage = Self::opened(DB::open(&options, path), path, options, settings)?;
+        storage.load_shares();
         storage.note_stored_tombstones();
         Ok(storage)
     }
 
     /// Opens the database in `path` without changing any of its files; writes fail.
     pub fn open_read_only(path: &Path) -> Result<Self, StorageError> {
-        let mut options = database_options(StorageOptions::default());
+        let usual = StorageOptions::default();
+        let mut options = usual.for_rocksdb();
         options.create_if_missing(false);
-        let no_memory =
-            StorageOptions { memtable_bytes: 0, block_cache_bytes: 0, compaction_bytes: 0 };
+        let no_memory = StorageOptions { memtable_bytes: 0, block_cache_bytes: 0, ..usual };
         Self::opened(DB::open_for_read_only(&options, path, false), path, options, no_memory)
     }
 
@@ -176,7 +132,10 @@ impl Storage {
             read_options: ReadOptions::default(),
             flushes: Flushes::new(),
             ledger: Mutex::new(Ledger::new()),
-            compaction_bytes: settings.compaction_bytes,
+            settings,
+            shares: Mutex::default(),
+            is_collecting: AtomicBool::new(false),
+            runs: Runs::default(),
             failure: OnceLock::new(),
         })
     }
@@ -201,12 +160,15 @@ impl Storage {
     /// Writes everything in `writes`, or nothing.
     pub fn write(&self, writes: WriteSet) -> Result<(), StorageError> {
         stop_counting();
-        let WriteSet { batch, keys, deletes, .. } = writes;
+        let WriteSet { batch, keys, deletes, sizable, .. } = writes;
         let deleted = deletes.map(|deletes| self.measure(&deletes));
         let reach = keys.reach(batch.len());
         self.watched(self.rows.change(reach, || self.buffer.write(&self.db, batch)))?;
         if let Some(deleted) = deleted {
             self.note_deleted(deleted);
+        }
+        for row in sizable.iter().filter(|row| row.value_bytes >= self.settings.blob_bytes) {
+            self.shares.lock().note_put(row.slot, row.bytes);
         }
         Ok(())
     }
@@ -290,11 +252,21 @@ impl Storage {
     }
 
     /// Bytes that the rows of these slots take up on disk, roughly.
-    pub fn approximate_bytes(&self, ranges: &[SlotRange]) -> u64 {
-        let bounds: Vec<[[u8; 2]; 2]> = ranges.iter().map(|r| keys::range_bounds(*r)).collect();
+    pub fn approximate_bytes(&self, slots: &[SlotRange]) -> u64 {
+        let bounds: Vec<[[u8; 2]; 2]> = slots.iter().map(|r| keys::range_bounds(*r)).collect();
         let ranges: Vec<rocksdb::Range<'_>> =
             bounds.iter().map(|[low, high]| rocksdb::Range::new(low, high)).collect();
-        self.db.get_approximate_sizes(&ranges).into_iter().sum()
+        let in_tables: u64 = self.db.get_approximate_sizes(&ranges).into_iter().sum();
+        let shares = self.shares.lock();
+        let (share, all) = (shares.of(slots).unwrap_or_default(), shares.large_bytes());
+        drop(shares);
+        if share.large == 0 || !self.has_blob_files() {
+            return in_tables;
+        }
+        // Shares are uncompressed, and include memtables.
+        let large = (share.large as f64 * (self.live_bytes() as f64 / all as f64).min(1.0)) as u64;
+        // The tables of a snapshot hold their large values themselves, until they are compacted.
+        in_tables.max(in_tables.min(share.small.unwrap_or(u64::MAX)) + large)
     }
 
     /// Calls `row` with each row of the database within the bounds of `options`, in order.
@@ -317,10 +289,15 @@ impl Storage {
     /// deletes older rows.
     pub fn wipe(&self, ranges: &[SlotRange]) -> Result<(), StorageError> {
         let mut writes = WriteSet::new();
+        // Only a compaction counts blobs as garbage, so the tables that refer to some have to wait for one.
+        let has_shares = self.shares.lock().of(ranges).is_some();
+        let has_blobs = has_shares && self.has_blob_files();
         self.rows.change(Reach::Everything, || {
             for range in ranges.iter().filter(|range| range.start < range.end) {
                 let [low, high] = keys::range_bounds(*range);
-                self.db.delete_file_in_range(low, high)?;
+                if !has_blobs {
+                    self.db.delete_file_in_range(low, high)?;
+                }
                 writes.delete_range(&low, &high);
             }
             self.write(writes)
@@ -387,6 +364,11 @@ impl Storage {
         self.db.property_int_value(name).ok().flatten().unwrap_or(0)
     }
 
+    pub(super) fn files_at_level(&self, level: u32) -> u64 {
+        let files = self.db.property_value(format!("rocksdb.num-files-at-level{level}").as_str());
+        files.ok().flatten().and_then(|files| files.parse().ok()).unwrap_or(0)
+    }
+
     /// Bytes in the memtables, which flushes will write to the disk.
     pub fn unflushed_bytes(&self) -> u64 {
         self.property("rocksdb.cur-size-all-mem-tables")
@@ -405,6 +387,7 @@ impl Drop for Storage {
     /// RocksDB flushes its memtables when it closes. Rows that miss that are replayed from the Raft log.
     fn drop(&mut self) {
         _ = self.spill();
+        self.save_shares();
     }
 }
 
@@ -422,62 +405,6 @@ pub(super) fn decode_apply_state(
 /// Turns off this thread's statistics: RocksDB would count every comparison of keys.
 pub(super) fn stop_counting() {
     set_perf_stats(PerfStatsLevel::Disable);
-}
-
-fn database_options(settings: StorageOptions) -> Options {
-    let mut table = BlockBasedOptions::default();
-    let mut cache = LruCacheOptions::default();
-    cache.set_capacity(settings.block_cache_bytes);
-    cache.set_num_shard_bits(
-        (settings.block_cache_bytes / CACHE_SHARD_BYTES).clamp(1, 64).ilog2() as i32
-    );
-    table.set_block_cache(&Cache::new_lru_cache_opts(&cache));
-    table.set_block_size(16 << 10);
-    // A get finds its key in a block by a hash, and walks few keys from there.
-    table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
-    table.set_block_restart_interval(4);
-    table.set_bloom_filter(10.0, false);
-    table.set_cache_index_and_filter_blocks(true);
-    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    table.set_format_version(5);
-
-    // Spills are sorted, so each insert searches the skip list from the place of the last one. All keys
-    // have the empty prefix, and so share that hint. The C API has no setter for it.
-    let mut options = Options::default()
-        .get_options_from_string("memtable_insert_with_hint_prefix_extractor=fixed:0")
-        .expect("the linked RocksDB has this option");
-    options.create_if_missing(true);
-    options.set_block_based_table_factory(&table);
-    options.set_compression_type(DBCompressionType::Lz4);
-    options.set_write_buffer_size(settings.memtable_bytes / MEMTABLES_PER_FLUSH as usize);
-    options.set_min_write_buffer_number_to_merge(MEMTABLES_PER_FLUSH);
-    options.set_max_write_buffer_number(MOST_MEMTABLES);
-    // A read of a key that is not in a memtable does not search it. Without a prefix extractor, the
-    // ratio is that of the filter of whole keys.
-    options.set_memtable_whole_key_filtering(true);
-    options.set_memtable_prefix_bloom_ratio(0.01);
-    options.set_max_bytes_for_level_base(BASE_LEVEL_BYTES.min(settings.compaction_bytes / 2));
-    options.set_target_file_size_base(settings.compaction_bytes / 8);
-    options.set_max_compaction_bytes(settings.compaction_bytes);
-    options.set_level_compaction_dynamic_level_bytes(true);
-    options.set_max_background_jobs(2);
-    options.set_bytes_per_sync(1 << 20);
-    options.set_keep_log_file_num(LOG_FILES);
-    options.set_max_log_file_size(LOG_FILE_BYTES);
-    options.set_max_manifest_file_size(MANIFEST_BYTES);
-    options.set_max_open_files(most_open_files());
-    // What is removed in order, such as values that end, would be in the way of every scan from there.
-    options.add_compact_on_deletion_collector_factory(4096, 2048, 0.5);
-    // Everything is in one column family, and there is no write-ahead log whose
-    // order would have to be kept with others'.
-    options.set_atomic_flush(false);
-    options
-}
-
-/// How many files RocksDB may keep open: a share of what the process may.
-fn most_open_files() -> i32 {
-    let handles = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    (handles / 4).clamp(16, MOST_OPEN_FILES) as i32
 }
 
 #[cfg(test)]

@@ -9,10 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_topology::MAX_SLOTS;
+use raft_kv_topology::{MAX_SLOTS, Slot, SlotRange};
 use rocksdb::CompactOptions;
 
-use super::db::Storage;
+use super::{db::Storage, keys};
 
 /// This many deleted rows are looked up in each window. The others are sampled.
 const MEASURED_ROWS: u64 = 1024;
@@ -60,12 +60,17 @@ pub(super) struct Deleted {
 
 impl Deleted {
     /// Adds bytes between two stored keys. The groups' own rows are small, and left to RocksDB.
-    fn add(&mut self, bytes: u64, first: &[u8], last: &[u8]) {
+    pub(super) fn add(&mut self, bytes: u64, first: &[u8], last: &[u8]) {
         let slot = |key: &[u8]| key.first_chunk().map_or(0, |slot| u16::from_be_bytes(*slot));
         let slots = (slot(first), slot(last).min(MAX_SLOTS as u16 - 1));
         if bytes > 0 && slots.0 <= slots.1 {
             self.merge(Deleted { bytes, slots: Some(slots) });
         }
+    }
+
+    /// The same slots, with no more than these bytes.
+    pub(super) fn at_most(self, bytes: u64) -> Self {
+        Deleted { bytes: self.bytes.min(bytes), slots: self.slots.filter(|_| bytes > 0) }
     }
 
     fn merge(&mut self, other: Deleted) {
@@ -122,9 +127,11 @@ impl Storage {
                 _ => 1,
             };
             deleted.add(bytes, key, key);
+            self.shares.lock().note_deleted(keys::slot_in(key), bytes);
         }
         for [low, high] in &deletes.ranges {
             deleted.add(self.bytes_between(low, high), low, high);
+            self.shares.lock().note_cleared(slots_between(low, high));
         }
         deleted
     }
@@ -137,7 +144,7 @@ impl Storage {
     /// Notes the tombstones that an earlier process has flushed, as if each deleted a row of average size.
     pub(super) fn note_stored_tombstones(&self) {
         let files = self.db.live_files().unwrap_or_default();
-        let (mut bytes, mut rows) = (0, 0);
+        let (mut bytes, mut rows) = (self.blob_files().live_bytes(), 0);
         for file in &files {
             bytes += file.size as u64;
             rows += file.num_entries.saturating_sub(file.num_deletions);
@@ -152,7 +159,7 @@ impl Storage {
     }
 
     fn bytes_between(&self, low: &[u8], high: &[u8]) -> u64 {
-        self.db.get_approximate_sizes(&[rocksdb::Range::new(low, high)]).into_iter().sum()
+        self.approximate_bytes(&[slots_between(low, high)])
     }
 
     /// Bytes of the rows that were deleted since the last sweep began, as estimated.
@@ -164,9 +171,9 @@ impl Storage {
     pub fn garbage(&self) -> Garbage {
         let deleted = self.ledger.lock().deleted;
         let Some([low, high]) = deleted.bounds() else { return Garbage::default() };
-        let stored = self.property("rocksdb.live-sst-files-size");
+        let stored = self.live_bytes();
         let mut live = stored.saturating_sub(deleted.bytes);
-        if live < self.compaction_bytes {
+        if live < self.settings.compaction_bytes {
             // Deleted rows are counted uncompressed.
             let share = deleted.bytes as f64 / self.uncompressed_bytes().max(stored).max(1) as f64;
             live = stored.saturating_sub((stored as f64 * share) as u64);
@@ -174,8 +181,13 @@ impl Storage {
         Garbage {
             bytes: deleted.bytes,
             among_bytes: self.bytes_between(&low, &high),
-            needs_bytes: live.min(self.compaction_bytes),
+            needs_bytes: live.min(self.settings.compaction_bytes),
         }
+    }
+
+    /// The size of all tables, and of the blobs that they refer to.
+    pub(super) fn live_bytes(&self) -> u64 {
+        self.property("rocksdb.live-sst-files-size") + self.blob_files().live_bytes()
     }
 
     /// The keys and values in all files, before compression.
@@ -184,7 +196,8 @@ impl Storage {
         let sums = sums.ok().flatten().unwrap_or_default();
         let sums = sums.split(';').filter_map(|sum| sum.trim().split_once('='));
         let raw = sums.filter(|(name, _)| ["raw key size", "raw value size"].contains(name));
-        raw.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum()
+        let in_tables: u64 = raw.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum();
+        in_tables + self.shares.lock().large_bytes()
     }
 
     /// Flushes and compacts the slots that have deleted rows, and waits for that. Reads and writes go on.
@@ -203,10 +216,16 @@ impl Storage {
     }
 }
 
+/// The slots that have stored keys with `low <= key < high`.
+fn slots_between(low: &[u8], high: &[u8]) -> SlotRange {
+    let end = keys::slot_in(high).0 + u32::from(high.len() > size_of::<u16>());
+    SlotRange { start: Slot(keys::slot_in(low).0.min(MAX_SLOTS)), end: Slot(end.min(MAX_SLOTS)) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Slot, SlotRange, StorageOptions, WriteSet, data_key};
+    use crate::{StorageOptions, WriteSet, data_key};
 
     const ALL: SlotRange = SlotRange { start: Slot(0), end: Slot(8) };
 

@@ -49,6 +49,15 @@ impl<'a> RowIterator<'a> {
         rows
     }
 
+    /// Moves on to the first row from `key` on. It must run forward, and not have passed that row.
+    pub(super) fn seek(&mut self, key: &[u8]) {
+        self.stored.seek(key);
+        if let Some((rows, ranks)) = &mut self.buffered {
+            ranks.start = rows.rank(key).min(ranks.end);
+        }
+        self.settle();
+    }
+
     /// The row at which it stands, if any is left.
     pub(super) fn row(&self) -> Result<Option<Row<'_>>, StorageError> {
         if self.is_at_buffered {

@@ -53,10 +53,16 @@ pub(super) fn is_data(key: &[u8]) -> bool {
     key.get(2) == Some(&DATA_SPACE)
 }
 
+/// Whether a stored key lies in a slot.
+#[inline]
+pub(super) fn is_in_slot(key: &[u8]) -> bool {
+    !key.starts_with(&GROUP_PREFIX)
+}
+
 /// Whether a stored key is one that commands write: a row of a slot, or an apply state.
 #[inline]
 pub(super) fn is_written_by_commands(key: &[u8]) -> bool {
-    !key.starts_with(&GROUP_PREFIX) || key.get(2) == Some(&APPLIED_KIND)
+    is_in_slot(key) || key.get(2) == Some(&APPLIED_KIND)
 }
 
 /// The bounds of everything that is stored in a slot.

@@ -10,30 +10,37 @@
 
 #![deny(unsafe_code)]
 
+mod blobs;
 mod byte_count;
 mod db;
 mod fence;
+mod first_keys;
 mod flushes;
 mod garbage;
 mod health;
 mod iterator;
 mod keys;
 mod offline;
+mod options;
 mod overlay;
 mod row_cache;
+mod runs;
 mod transfer;
 mod view;
 mod wake_time;
 mod write_buffer;
 mod write_set;
 
+pub use blobs::{BlobFiles, Census};
 pub use byte_count::ByteCount;
-pub use db::{Storage, StorageError, StorageOptions};
+pub use db::{Storage, StorageError};
 pub use fence::Fence;
+pub use first_keys::FirstKey;
 pub use garbage::Garbage;
 pub use health::Failure;
 pub use keys::{SessionKey, data_key, group_of};
 pub use offline::copy_database;
+pub use options::{LEAST_BLOB_BYTES, StorageOptions};
 pub use overlay::{Overlay, RowSink, ScanBounds, Touched};
 pub use raft_kv_common::{
     files::{draft_of, folder_bytes, open_parent, write_durably},

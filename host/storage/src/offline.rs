@@ -52,15 +52,15 @@ impl Storage {
     }
 }
 
-/// Copies a database that is closed into the new folder `to`, durably. SST files never change, so the
+/// Copies a database that is closed into the new folder `to`, durably. Tables and blob files never change, so the
 /// copy shares them where the file system has hard links.
 pub fn copy_database(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (path, target) = (entry.path(), to.join(entry.file_name()));
-        let is_table = path.extension().is_some_and(|suffix| suffix == "sst");
-        let is_linked = is_table && fs::hard_link(&path, &target).is_ok();
+        let is_fixed = path.extension().is_some_and(|suffix| suffix == "sst" || suffix == "blob");
+        let is_linked = is_fixed && fs::hard_link(&path, &target).is_ok();
         if !is_linked && path.is_file() {
             fs::copy(&path, &target)?;
             File::open(&target)?.sync_all()?;

@@ -21,10 +21,11 @@ use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 use super::{
     db::{Storage, StorageError},
     garbage::Deletes,
+    iterator::bounded,
     keys,
     overlay::ScanBounds,
     row_cache::Reach,
-    view::{OwnedSnapshot, ReadView},
+    view::OwnedSnapshot,
 };
 
 /// A file is closed once it has so many bytes of rows.
@@ -60,12 +61,13 @@ impl OwnedSnapshot {
         folder: &Path,
         has_room: &dyn Fn() -> io::Result<()>,
     ) -> Result<Vec<ExportedFile>, StorageError> {
-        let view = ReadView::Snapshot(Arc::clone(&self));
         let mut files = Vec::new();
         for range in ranges {
             let bounds = ScanBounds::whole_range(*range);
             let [low, high] = keys::range_bounds(*range);
-            let mut rows = view.iterate(&bounds);
+            let mut options = bounded([low, high]);
+            options.fill_cache(false);
+            let mut rows = self.iterate(&bounds, options);
             let mut start = low.to_vec();
             let mut is_done = false;
             while !is_done {
@@ -161,6 +163,7 @@ impl Storage {
         let ingest = || self.db.ingest_external_file_opts(&options, paths);
         self.rows.change(Reach::Everything, ingest)?;
         self.note_deleted(replaced);
+        record.slots.iter().for_each(|range| self.shares.lock().note_replaced(*range));
         Ok(())
     }
 }
@@ -185,7 +188,7 @@ mod tests {
     use raft_lite::{Epoch, Membership};
 
     use super::*;
-    use crate::{ShardDescriptor, Slot, StorageOptions, WriteSet, data_key};
+    use crate::{ReadView, ShardDescriptor, Slot, StorageOptions, WriteSet, data_key};
 
     const RANGE: SlotRange = SlotRange { start: Slot(2), end: Slot(5) };
 

@@ -92,8 +92,12 @@ impl BufferedRows {
 
     /// The ranks of the rows with `start <= key < end`.
     pub(super) fn ranks(&self, start: &[u8], end: &[u8]) -> Range<usize> {
-        let rank = |key| self.sorted().partition_point(|place| place.key(&self.bytes) < key);
-        rank(start)..rank(end)
+        self.rank(start)..self.rank(end)
+    }
+
+    /// The number of rows before a key.
+    pub(super) fn rank(&self, key: &[u8]) -> usize {
+        self.sorted().partition_point(|place| place.key(&self.bytes) < key)
     }
 
     /// A copy of the rows whose keys begin with `prefix`. Unlike [`ranks`](Self::ranks), it causes no spill.
@@ -150,7 +154,7 @@ impl BufferedRows {
     }
 
     fn to_batch(&self) -> WriteBatch {
-        to_write_batch(&self.bytes, self.sorted())
+        to_write_batch(&self.bytes, self.sorted(), 0)
     }
 
     fn clear(&mut self) {

@@ -6,6 +6,7 @@ use raft_lite::{GroupId, ReplicaId};
 use super::{
     garbage::Deletes,
     keys::{self, SessionKey},
+    options::LEAST_BLOB_BYTES,
     row_cache::WrittenKeys,
     write_buffer::{Batch, Write},
 };
@@ -17,7 +18,16 @@ pub struct WriteSet {
     pub(super) batch: Batch,
     pub(super) keys: WrittenKeys,
     pub(super) deletes: Option<Box<Deletes>>,
+    pub(super) sizable: Vec<SizableRow>,
     row_bytes: u64,
+}
+
+/// A row of a slot that may become a blob.
+pub(super) struct SizableRow {
+    pub(super) slot: Slot,
+    pub(super) value_bytes: usize,
+    /// Of its key and value.
+    pub(super) bytes: u64,
 }
 
 impl WriteSet {
@@ -32,6 +42,10 @@ impl WriteSet {
     }
 
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
+        if value.len() >= LEAST_BLOB_BYTES && keys::is_in_slot(key) {
+            let (slot, bytes) = (keys::slot_in(key), (key.len() + value.len()) as u64);
+            self.sizable.push(SizableRow { slot, value_bytes: value.len(), bytes });
+        }
         self.push(key, Some(value));
     }
 

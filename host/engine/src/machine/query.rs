@@ -15,9 +15,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     Machine, Shard, ShardPlugin, environment_of,
     query_storage::{QueryStorage, ScanTimeOver, ScanTimes},
+    shipped::is_shipped_kv,
 };
 use crate::{
-    storage::{ApplyState, Overlay, OwnedSnapshot, ReadView, ScanBounds, Slot, StorageError},
+    storage::{
+        ApplyState, FirstKey, Overlay, OwnedSnapshot, ReadView, ScanBounds, Slot, StorageError,
+    },
     wasm::{Call, Executor, HostError, PluginResult, QueryResult, Seed},
 };
 
@@ -173,6 +176,19 @@ impl ShardReader {
         }
         self.check_present()?;
         Ok((applied, hash, keys))
+    }
+
+    /// For each of some ascending slots, the least key from `from` on that a scan of the key-value store could
+    /// give. It may be that of an expired value.
+    pub fn first_keys(&self, slots: &[Slot], from: &[u8]) -> Result<Vec<FirstKey>, QueryError> {
+        let record = &self.shard.record;
+        let is_known = is_shipped_kv(&record.plugin) && !record.is_restoring();
+        let (ReadView::Snapshot(snapshot), true) = (&self.view, is_known) else {
+            return Ok(vec![FirstKey::Unknown; slots.len()]);
+        };
+        let keys = snapshot.first_keys(slots, from)?;
+        self.check_present()?;
+        Ok(keys)
     }
 
     /// To be asked after reading: when a replica is removed, or loses slots, files go that

@@ -1,5 +1,7 @@
 //! The plugins that ship with the node. A module is stored and compiled only when a keyspace first uses it.
 
+use std::sync::LazyLock;
+
 use crate::{storage::PluginId, wasm::ModuleHash};
 
 /// The key-value store, the plugin of every cluster that names no other.
@@ -20,4 +22,12 @@ pub static SHIPPED_PLUGINS: [(&str, &[u8]); 5] = [
 /// The shipped module with this hash.
 pub fn shipped_plugin(id: &PluginId) -> Option<&'static [u8]> {
     SHIPPED_PLUGINS.iter().map(|(_, module)| *module).find(|module| ModuleHash::of(module).0 == *id)
+}
+
+/// Whether this is a shipped key-value store. Those keep each value in the row of its key; another plugin of
+/// that name may not.
+pub(super) fn is_shipped_kv(id: &PluginId) -> bool {
+    static IDS: LazyLock<[PluginId; 2]> =
+        LazyLock::new(|| [DEFAULT_PLUGIN, BASE_PLUGIN].map(|module| ModuleHash::of(module).0));
+    IDS.contains(id)
 }

@@ -20,7 +20,7 @@ use clap::Parser;
 use raft_kv::{
     logging,
     machine::{COMPILE, compile_in_this_process},
-    node::{Node, NodeError, check_config},
+    node::{Node, NodeError, Resources, check_config},
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use settings::{Arguments, Settings};
@@ -52,6 +52,7 @@ fn main() -> ExitCode {
         Some(command) if offline::COMMANDS.contains(&command) => return offline::run(),
         _ => {}
     }
+    share_malloc_arenas();
     if let Err(error) = logging::start() {
         eprintln!("raft-kv: cannot start a thread: {error}");
         return ExitCode::from(FAILED);
@@ -111,6 +112,18 @@ fn run() -> ExitCode {
             code
         }
         Err(error) => complain(&format!("cannot start the runtime: {error}"), FAILED),
+    }
+}
+
+/// RocksDB allocates with the C library, which gives threads arenas of their own. Any thread fills the block
+/// cache, and space that one arena frees is of no use to another, so each could grow to the cache's size.
+#[allow(unsafe_code)]
+fn share_malloc_arenas() {
+    #[cfg(target_env = "gnu")]
+    {
+        let arenas = (Resources::detect().cores / 4).clamp(1, 8);
+        // SAFETY: the call only sets a number of the allocator, and no other thread runs yet.
+        unsafe { libc::mallopt(libc::M_ARENA_MAX, arenas as i32) };
     }
 }
 

@@ -29,10 +29,10 @@ use raft_kv::{
     machine::{CompileLimits, Compiler, DEFAULT_EVENT_BYTES},
     node::{
         DEFAULT_SHARDS, DEFAULT_SLOTS, DEFAULT_SNAPSHOT_RATE, InitialShards, NodeConfig,
-        NodeLimits, PeerSettings, ServerLimits, usual_log_bytes, usual_storage,
+        NodeLimits, PeerSettings, Resources, ServerLimits, usual_log_bytes, usual_storage,
     },
     service::{BalancerConfig, RequestLimits},
-    storage::StorageOptions,
+    storage::{LEAST_BLOB_BYTES, StorageOptions},
 };
 use rustix::process::{Resource, getrlimit};
 use sources::{REPLACE_AFTER, Sources, Summary};
@@ -54,6 +54,12 @@ const THREADS: RangeInclusive<usize> = 1..=4096;
 
 /// RocksDB keeps each of the two memtables between 64 KiB and 64 GiB.
 const MEMTABLE_BYTES: RangeInclusive<usize> = 128 << 10..=128 << 30;
+
+/// No value is as large as the upper end, which turns blob files off.
+const BLOB_BYTES: RangeInclusive<usize> = LEAST_BLOB_BYTES..=1 << 30;
+
+/// One is for flushes.
+const BACKGROUND_JOBS: RangeInclusive<usize> = 2..=256;
 
 /// The groups share it, and one whose share is 0 applies nothing.
 const APPLY_BACKLOG_BYTES: RangeInclusive<u64> = 1 << 20..=u64::MAX;
@@ -188,9 +194,11 @@ impl Settings {
         let auth = arguments.auth.settings(&mut sources)?;
         let usual_folder = PathBuf::from("./data").join(&node_id);
         let data_dir = sources.option("data-dir", arguments.data_dir, usual_folder)?;
-        let usual_reserve = "a twentieth of the disk, from 256 MiB to 1 GiB, but at most a quarter";
+        let usual_reserve = "a twentieth of the disk, from 256 MiB to 1 GiB (more with more background jobs), but at most a quarter";
         let disk_reserve_bytes =
             sources.optional("storage.disk-reserve-bytes", None, usual_reserve)?;
+        let resources = Resources::detect();
+        let usual_storage = resources.storage(usual_storage(&data_dir, disk_reserve_bytes));
         let node = NodeConfig {
             node_id,
             host,
@@ -213,12 +221,12 @@ impl Settings {
                 plugin: sources.optional("plugin", arguments.plugin, "the key-value store")?,
             },
             limits: node_limits(&mut sources)?,
-            storage: storage(&mut sources, usual_storage(&data_dir, disk_reserve_bytes))?,
+            storage: storage(&mut sources, usual_storage)?,
             disk_reserve_bytes,
             balancer: balancer(&mut sources, arguments.replace_after)?,
             upgrade: upgrade::upgrade(&mut sources)?,
             compiler: compiler(&mut sources)?,
-            raft: raft(&mut sources, &data_dir)?,
+            raft: raft(&mut sources, resources.raft(), &data_dir)?,
             peers: PeerSettings {
                 routes: peers,
                 snapshot_bytes_per_second: snapshot_rate(&mut sources)?,
@@ -229,7 +237,8 @@ impl Settings {
             sources.warn(format!("log: no known target begins with {target:?}"));
         }
         let log_format = sources.option("log-format", arguments.log_format, LogFormat::Text)?;
-        let server_threads = sources.within("server.threads", spare_cores(&node.raft), THREADS)?;
+        let spare_cores = spare_cores(resources, &node.raft);
+        let server_threads = sources.within("server.threads", spare_cores, THREADS)?;
         let traces = traces::traces(&mut sources)?;
         let Summary { report, keys, warnings } = sources.finish()?;
         let print_config = arguments.print_config;
@@ -281,9 +290,8 @@ fn balancer(
 
 /// The cores that the groups' own threads leave: more threads than cores cost more in context
 /// switches than they are worth.
-fn spare_cores(raft: &raft_lite::Config) -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    cores.saturating_sub(raft.workers + raft.appliers).max(1)
+fn spare_cores(resources: Resources, raft: &raft_lite::Config) -> usize {
+    resources.cores.saturating_sub(raft.workers + raft.appliers).max(1)
 }
 
 fn timeout(sources: &mut Sources, key: &str, default: Duration) -> Result<Duration, String> {
@@ -405,12 +413,21 @@ fn storage(sources: &mut Sources, default: StorageOptions) -> Result<StorageOpti
             MEMTABLE_BYTES,
         )?,
         block_cache_bytes: sources.get("storage.block-cache-bytes", default.block_cache_bytes)?,
+        blob_bytes: sources.within("storage.blob-bytes", default.blob_bytes, BLOB_BYTES)?,
+        background_jobs: sources.within(
+            "storage.background-jobs",
+            default.background_jobs,
+            BACKGROUND_JOBS,
+        )?,
         ..default
     })
 }
 
-fn raft(sources: &mut Sources, data_dir: &Path) -> Result<raft_lite::Config, String> {
-    let default = raft_lite::Config::default();
+fn raft(
+    sources: &mut Sources,
+    default: raft_lite::Config,
+    data_dir: &Path,
+) -> Result<raft_lite::Config, String> {
     let node_log_bytes = sources.get("raft.node-log-bytes", usual_log_bytes(data_dir))?;
     if node_log_bytes < LEAST_LOG_BYTES {
         let least = LEAST_LOG_BYTES;

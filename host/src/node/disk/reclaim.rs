@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use raft_kv_common::beat::next_beat;
 use tokio::task::spawn_blocking;
 
-use super::{LOG, STATE, Space, Watched};
+use super::{LOG, STATE, Space, Watched, collect::Collector};
 use crate::storage::{Garbage, folder_bytes};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ const TRIM_EVERY: Duration = Duration::from_secs(20);
 /// Their files are this part of their bound each, and the newest one always stays.
 const LOG_FILES: u64 = 16;
 /// Left free by flushes and sweeps that are begun here: the Raft log must not meet a full disk.
-const SPARE_BYTES: u64 = 4 << 20;
+pub(super) const SPARE_BYTES: u64 = 4 << 20;
 
 /// Reclaims space until it is dropped.
 pub(super) async fn run(watched: Watched) {
@@ -39,7 +39,8 @@ pub(super) async fn run(watched: Watched) {
         next_beat(INTERVAL).await;
         let is_full = reclaimer.watched.metrics.disks().is_nearly_full;
         let has_garbage = reclaimer.watched.storage.deleted_bytes() >= LEAST_GARBAGE_BYTES;
-        if is_full || has_garbage {
+        let has_runs = reclaimer.watched.storage.has_costly_runs();
+        if is_full || has_garbage || has_runs || reclaimer.needs_collector() {
             let stepped = spawn_blocking(move || reclaimer.step(is_full)).await;
             reclaimer = match stepped.map_err(tokio::task::JoinError::try_into_panic) {
                 Ok(reclaimer) => reclaimer,
@@ -53,6 +54,7 @@ pub(super) async fn run(watched: Watched) {
 
 struct Reclaimer {
     watched: Watched,
+    collector: Collector,
     /// When the present garbage was first seen.
     garbage_since: Option<Instant>,
     /// Its size at the last step.
@@ -68,6 +70,7 @@ impl Reclaimer {
         let paused_until = Instant::now();
         Reclaimer {
             watched,
+            collector: Collector::default(),
             garbage_since: None,
             garbage_bytes: 0,
             paused_until,
@@ -76,8 +79,18 @@ impl Reclaimer {
         }
     }
 
+    fn needs_collector(&self) -> bool {
+        self.collector.is_collecting() || self.watched.storage.has_large_values()
+    }
+
     /// Does what is due, which may take long.
     fn step(mut self, is_full: bool) -> Self {
+        if self.needs_collector() {
+            self.collector.step(&self.watched, is_full);
+        }
+        if let Err(error) = self.watched.storage.merge_runs(!is_full) {
+            tracing::warn!("cannot merge the newest files of the database: {error}");
+        }
         if is_full && self.trimmed.is_none_or(|at| at.elapsed() >= TRIM_EVERY) {
             self.trim_logs();
         }
@@ -106,6 +119,8 @@ impl Reclaimer {
             }
             return;
         }
+        // Nobody would look after a collection meanwhile. The next step resumes it.
+        _ = self.watched.storage.stop_collecting();
         let began = Instant::now();
         self.watched.storage.sweep();
         let (took, kibibytes) = (began.elapsed(), garbage.bytes >> 10);
@@ -132,13 +147,13 @@ impl Reclaimer {
 }
 
 /// Whether garbage of this age is swept on a nearly full disk.
-fn is_urgent(garbage: Garbage, age: Duration, is_growing: bool) -> bool {
+pub(super) fn is_urgent(garbage: Garbage, age: Duration, is_growing: bool) -> bool {
     garbage.bytes >= URGENT_BYTES.min(garbage.among_bytes / URGENT_PART)
         && (!is_growing || age >= DELETES_END_WITHIN)
 }
 
 /// Whether it is swept on any disk.
-fn is_worth_it(garbage: Garbage, age: Duration) -> bool {
+pub(super) fn is_worth_it(garbage: Garbage, age: Duration) -> bool {
     let is_due = |(part, after): &(u64, Duration)| {
         garbage.bytes >= LEAST_GARBAGE_BYTES.max(garbage.among_bytes / part) && age >= *after
     };

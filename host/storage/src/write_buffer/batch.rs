@@ -9,6 +9,9 @@ use super::{MOST_BYTES, Place, Write};
 /// Holds the rows of one usual command.
 const FIRST_BYTES: usize = 1 << 10;
 
+/// A row of this size bypasses the buffer, which would copy it twice more to save one insert.
+const LARGE_ROW_BYTES: usize = 32 << 10;
+
 /// Changes in the order in which they take effect.
 pub(crate) enum Batch {
     /// It may be buffered.
@@ -35,6 +38,13 @@ impl Batch {
     pub(crate) fn push(&mut self, key: &[u8], write: Write<'_>) {
         let row_bytes = key.len() + write.map_or(0, <[u8]>::len);
         match self {
+            Batch::Small(small) if row_bytes >= LARGE_ROW_BYTES => {
+                // More such rows usually follow, and growing would copy them all.
+                let room = row_bytes.max(MOST_BYTES);
+                let mut batch = to_write_batch(&small.bytes, &small.places, room);
+                push_to(&mut batch, key, write);
+                *self = Batch::Direct(batch);
+            }
             Batch::Small(small) if small.bytes.len() + row_bytes <= MOST_BYTES => {
                 if small.places.is_empty() {
                     small.bytes.reserve(row_bytes.max(FIRST_BYTES));
@@ -50,7 +60,7 @@ impl Batch {
         match self {
             Batch::Direct(batch) => batch,
             Batch::Small(small) => {
-                *self = Batch::Direct(to_write_batch(&small.bytes, &small.places));
+                *self = Batch::Direct(to_write_batch(&small.bytes, &small.places, 0));
                 self.bypass()
             }
         }
@@ -65,10 +75,11 @@ impl Batch {
     }
 }
 
-/// RocksDB's batch of the rows at these places, in their order.
-pub(super) fn to_write_batch(bytes: &[u8], places: &[Place]) -> WriteBatch {
+/// RocksDB's batch of the rows at these places, in their order, with room for more bytes.
+pub(super) fn to_write_batch(bytes: &[u8], places: &[Place], room: usize) -> WriteBatch {
     // RocksDB adds a header of 12 bytes, and to each row a tag and two lengths of up to 3.
-    let mut batch = WriteBatch::with_capacity_bytes(12 + bytes.len() + 7 * places.len());
+    let mut batch =
+        WriteBatch::with_capacity_bytes(12 + bytes.len() + 7 * (places.len() + 1) + room);
     for place in places {
         push_to(&mut batch, place.key(bytes), place.write(bytes));
     }

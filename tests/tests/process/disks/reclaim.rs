@@ -75,3 +75,38 @@ fn on_a_roomy_disk_the_state_the_log_and_the_sizes_of_shards_follow_deletes() {
     assert_all_there(&node, 0..kept);
     assert_eq!(send(&node, "GET", all - 1, b""), 404);
 }
+
+#[test]
+fn overwritten_large_values_give_their_space_back_and_count_for_their_own_shard() {
+    let options = NodeOptions::new().default_plugin().shards(1);
+    let mut node = options.config("[storage]\nmemtable-bytes = 2097152\n").start();
+    let created =
+        node.http().request("POST", "/admin/keyspace", br#"{"keyspace": "small", "shards": 1}"#);
+    assert!(created.unwrap().status < 300);
+    for number in 0..500 {
+        let put =
+            node.http().request("PUT", &format!("/ks/small/kv/k{number}"), &value(number)[..1000]);
+        assert_eq!(put.unwrap().status, 200);
+    }
+    // Every file keeps some values that are never overwritten.
+    let all = 16 * VALUES_PER_MIB;
+    for round in 0..4 {
+        put_all(&node, (0..all).filter(|number| number % 4 >= round));
+    }
+    let assert_sizes = |node: &Node| {
+        wait_for("the sizes of the folder and the shards", WITHIN, || {
+            let view = ClusterView::of(&node.http().get("/admin/cluster").unwrap());
+            let shards = view.json()["shards"].as_array().unwrap().iter();
+            let mut sizes: Vec<u64> =
+                shards.map(|shard| shard["bytes"].as_u64().unwrap() / MIB).collect();
+            sizes.sort_unstable();
+            let is_compact = bytes_of(node.data_dir(), "state") < 30 * MIB;
+            (is_compact && matches!(sizes[..], [0, 13..=21])).then_some(())
+        });
+    };
+    assert_sizes(&node);
+    node.kill();
+    node.restart();
+    assert_sizes(&node);
+    assert_all_there(&node, 0..all);
+}

@@ -145,8 +145,10 @@ fn the_page_of_settings_has_every_setting_with_its_default() {
     let report = load("", &[], "").unwrap().report;
     let (_, tables) = report.split_once("\n[").unwrap();
     let documented = assignments(&page);
-    // These defaults depend on the number of cores.
-    let varies = ["threads", "workers", "appliers", "heavy-cpu-percent"];
+    // These defaults depend on the cores and the memory; the tests of `Resources` have their values.
+    let of_cores = ["threads", "workers", "appliers", "heavy-cpu-percent", "background-jobs"];
+    let of_memory = ["memtable-bytes", "block-cache-bytes", "node-cache-bytes"];
+    let varies = [&of_cores[..], &of_memory].concat();
     for line in assignments(tables) {
         let (key, _) = line.split_once(" = ").unwrap();
         let is_there = varies.contains(&key) && page.contains(&format!("\n{key} = "));

@@ -29,7 +29,7 @@ impl ChunkSize {
     pub(super) fn new(slots: usize, limit: u64) -> Self {
         let slots = slots.max(1);
         // Twice a slot's share, since keys are not spread evenly.
-        let share_of = |pairs: u64| pairs.saturating_mul(2).div_ceil(slots as u64);
+        let share_of = |pairs: u64| pairs.saturating_mul(2).div_ceil(slots as u64).min(pairs);
         let (least, most) = FIRST_PAIRS;
         let for_page = share_of(PAGE_PAIRS as u64).clamp(least, most);
         ChunkSize {
@@ -87,7 +87,7 @@ mod tests {
     fn a_scan_with_a_small_limit_reads_few_pairs_of_each_slot() {
         let pairs = |slots, limit| ChunkSize::new(slots, limit).first_pairs();
         assert_eq!([0, 50, 500, 1000, u64::MAX].map(|limit| pairs(256, limit)), [2, 2, 4, 8, 8]);
-        assert_eq!([1, 50, u64::MAX].map(|limit| pairs(1, limit)), [2, 100, 512]);
+        assert_eq!([1, 50, u64::MAX].map(|limit| pairs(1, limit)), [2, 50, 512]);
     }
 
     #[test]

@@ -2,12 +2,13 @@
 //!
 //! A key's slot is a hash, so a prefix's keys lie in every slot. Each slot is read in
 //! chunks, in key order, from one snapshot of its shard; the slots' chunks are merged, and
-//! only a chunk that ran empty is read on.
+//! only a chunk that ran empty is read on. A slot's first chunk waits until the merge reaches the slot's
+//! first key, so a short scan calls the plugin only for the slots that it has pairs of.
 
 use std::{
     cmp::Reverse,
     collections::{BinaryHeap, VecDeque},
-    thread,
+    mem, thread,
     time::{Duration, Instant},
 };
 
@@ -22,7 +23,7 @@ use crate::{
         ServiceError,
         admission::{Answers, Share},
     },
-    storage::Slot,
+    storage::{FirstKey, Slot},
 };
 
 /// A page that has taken this long reads only small chunks: its pairs may lie among many tombstones.
@@ -40,8 +41,10 @@ pub(super) struct LocalScan {
     request: ScanRequest,
     shards: Vec<ShardReader>,
     slots: Vec<SlotScan>,
-    /// The first pair of each slot that has one, least key first.
+    /// The first pair of each slot that has one, and the first key of each that waits; least key first.
     heads: BinaryHeap<Reverse<(Bytes, usize)>>,
+    /// Whether the slots' first keys were looked up.
+    has_begun: bool,
     left: u64,
     chunk_size: ChunkSize,
     page_began: Instant,
@@ -76,6 +79,8 @@ struct SlotScan {
     after: Bytes,
     /// There may be more to read behind the chunk.
     more: bool,
+    /// No chunk was read yet, and its first stored key is among the heads.
+    waits: bool,
 }
 
 impl LocalScan {
@@ -95,6 +100,7 @@ impl LocalScan {
                 chunk: VecDeque::new(),
                 after: request.after.clone(),
                 more: true,
+                waits: false,
             }));
         }
         let left = request.limit.unwrap_or(u64::MAX);
@@ -106,6 +112,7 @@ impl LocalScan {
             shards,
             slots,
             heads,
+            has_begun: false,
             left,
             chunk_size,
             page_began: Instant::now(),
@@ -140,6 +147,9 @@ impl LocalScan {
     /// keys without values can be many.
     pub(super) fn next_page(&mut self) -> Result<Vec<Pair>, ServiceError> {
         self.page_began = Instant::now();
+        if !mem::replace(&mut self.has_begun, true) && self.slots.len() > 1 {
+            self.find_first_keys()?;
+        }
         let mut page = Vec::new();
         let mut bytes = 0;
         let mut chunks = 0;
@@ -158,13 +168,25 @@ impl LocalScan {
                 self.refill(places)?;
             }
         }
-        let horizon = self.horizon();
-        while page.len() < PAGE_PAIRS && self.left > 0 {
-            let Some(Reverse((key, place))) = self.heads.peek() else { break };
+        let mut horizon = self.horizon();
+        while let Some(Reverse((key, place))) = self.heads.peek() {
             if horizon.as_ref().is_some_and(|horizon| key > horizon) {
                 break;
             }
             let place = *place;
+            // Also behind the last pair: a scan that has nothing left gives no cursor.
+            if mem::take(&mut self.slots[place].waits) {
+                self.waiting_bytes -= key.len();
+                self.heads.pop();
+                self.refill(&[place])?;
+                if self.slots[place].is_dry() {
+                    horizon = self.horizon();
+                }
+                continue;
+            }
+            if page.len() == PAGE_PAIRS || self.left == 0 {
+                break;
+            }
             let Some(row) = self.slots[place].chunk.front() else {
                 return Err(ServiceError::Internal("a scan lost its place".to_owned()));
             };
@@ -182,6 +204,33 @@ impl LocalScan {
         }
         self.share.set(self.waiting_bytes);
         Ok(page)
+    }
+
+    /// Ends the slots that have no key with the prefix, and has the others wait for their first one.
+    fn find_first_keys(&mut self) -> Result<(), ServiceError> {
+        let ScanRequest { prefix, after, .. } = &self.request;
+        let from = match !after.is_empty() && after >= prefix {
+            true => [after, &[0][..]].concat(),
+            false => prefix.to_vec(),
+        };
+        let mut place = 0;
+        for of_shard in self.slots.chunk_by_mut(|one, other| one.shard == other.shard) {
+            let slots: Vec<Slot> = of_shard.iter().map(|slot| slot.slot).collect();
+            let keys = self.shards[of_shard[0].shard].first_keys(&slots, &from);
+            for (slot, first) in of_shard.iter_mut().zip(keys.map_err(of_query)?) {
+                match first {
+                    FirstKey::At(key) if key.starts_with(prefix) => {
+                        self.waiting_bytes += key.len();
+                        self.heads.push(Reverse((key.into(), place)));
+                        slot.waits = true;
+                    }
+                    FirstKey::At(_) | FirstKey::None => slot.more = false,
+                    FirstKey::Unknown => {}
+                }
+                place += 1;
+            }
+        }
+        Ok(())
     }
 
     /// Takes the first row of a slot's chunk, and brings the one after it up.
@@ -215,13 +264,7 @@ impl LocalScan {
 
     /// The plugin's responses to queries of one shard: to all, or to the first ones if they are large.
     fn answers(&self, shard: usize, queries: &[Query]) -> Result<Vec<Bytes>, ServiceError> {
-        let replies = self.shards[shard].query(queries, false);
-        // The replica may have gone meanwhile, and with it files that the snapshot needs.
-        let replies = replies.map_err(|error| match error {
-            QueryError::NoShard(_) => ServiceError::of_rejection(Rejection::SlotNotOwned, ""),
-            QueryError::Frozen => ServiceError::of_rejection(Rejection::Frozen, ""),
-            error => ServiceError::Internal(error.to_string()),
-        })?;
+        let replies = self.shards[shard].query(queries, false).map_err(of_query)?;
         let response = |reply| match reply {
             QueryReply::Done(result) => Ok(result?),
             QueryReply::SlotNotOwned | QueryReply::TooLong => {
@@ -300,6 +343,15 @@ impl LocalScan {
 
 impl SlotScan {
     fn is_dry(&self) -> bool {
-        self.chunk.is_empty() && self.more
+        self.chunk.is_empty() && self.more && !self.waits
+    }
+}
+
+/// The replica may have gone meanwhile, and with it files that the snapshot needs.
+fn of_query(error: QueryError) -> ServiceError {
+    match error {
+        QueryError::NoShard(_) => ServiceError::of_rejection(Rejection::SlotNotOwned, ""),
+        QueryError::Frozen => ServiceError::of_rejection(Rejection::Frozen, ""),
+        error => ServiceError::Internal(error.to_string()),
     }
 }

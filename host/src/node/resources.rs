@@ -1,0 +1,138 @@
+//! The cores and the memory that the process may use, and the defaults that follow from them.
+
+use std::{fs, path::Path, thread};
+
+use crate::storage::StorageOptions;
+
+const MIB: u64 = 1 << 20;
+/// The memory of a machine that does not tell.
+const USUAL_MEMORY_BYTES: u64 = 4096 * MIB;
+
+/// The part of a machine that this process may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Resources {
+    /// Within its affinity and its cgroup's quota.
+    pub cores: usize,
+    /// Within the limits of its cgroup and those above.
+    pub memory_bytes: u64,
+}
+
+impl Resources {
+    /// Asks the system.
+    pub fn detect() -> Self {
+        Resources {
+            cores: thread::available_parallelism().map_or(1, usize::from),
+            memory_bytes: memory_bytes(Path::new("/")).unwrap_or(USUAL_MEMORY_BYTES),
+        }
+    }
+
+    /// The defaults of the Raft groups. Workers share one fsync, and each batches less with fewer groups, so
+    /// they grow more slowly than appliers. Most cores are left to connections and queries.
+    pub fn raft(self) -> raft_lite::Config {
+        let usual = raft_lite::Config::default();
+        raft_lite::Config {
+            workers: (self.cores / 8).clamp(1, 4),
+            appliers: (self.cores / 4).clamp(1, 8),
+            node_cache_bytes: self.part(16).clamp(16 * MIB, usual.node_cache_bytes),
+            ..usual
+        }
+    }
+
+    /// The defaults of the database, from those that its disk allows. The system's page cache has the rest of
+    /// the memory, and holds the files compressed.
+    pub fn storage(self, of_disk: StorageOptions) -> StorageOptions {
+        let cache = self.part(8).clamp(16 * MIB, 256 * MIB).max(self.part(64));
+        StorageOptions {
+            memtable_bytes: of_disk.memtable_bytes.min(self.part(128).max(4 * MIB) as usize),
+            block_cache_bytes: cache as usize,
+            background_jobs: (self.cores / 2).clamp(2, 16).min(of_disk.background_jobs),
+            ..of_disk
+        }
+    }
+
+    /// A part of the memory, in whole MiB.
+    fn part(self, divisor: u64) -> u64 {
+        self.memory_bytes / divisor / MIB * MIB
+    }
+}
+
+/// The least of the machine's memory and the cgroups' limits, by the files below `root`.
+fn memory_bytes(root: &Path) -> Option<u64> {
+    let read = |path: &Path| fs::read_to_string(root.join(path)).unwrap_or_default();
+    let info = read(Path::new("proc/meminfo"));
+    let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
+    let mut limits = Vec::from_iter(total.and_then(number).map(|kibibytes| kibibytes << 10));
+    for line in read(Path::new("proc/self/cgroup")).lines() {
+        let Some((kinds, group)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(":/"))
+        else {
+            continue;
+        };
+        let (mount, files): (_, &[&str]) = match kinds {
+            "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
+            "memory" => ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
+            _ => continue,
+        };
+        // A container may have its own group mounted as the root.
+        for group in Path::new(group).ancestors() {
+            let folder = Path::new(mount).join(group);
+            limits.extend(files.iter().filter_map(|file| number(&read(&folder.join(file)))));
+        }
+    }
+    limits.into_iter().min()
+}
+
+fn number(text: &str) -> Option<u64> {
+    text.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_memory_is_the_least_of_the_machine_and_the_cgroups() {
+        let nested = [("a/b/memory.max", "max\n"), ("a/memory.max", "5000\n")];
+        type Files<'a> = &'a [(&'a str, &'a str)];
+        let cases: [(&str, Files<'_>, u64); 6] = [
+            ("", &[], 8192),
+            ("0::/\n", &[("memory.max", "4000\n")], 4000),
+            ("0::/a/b\n", &nested, 5000),
+            ("0::/a\n", &[("a/memory.high", "3000\n"), ("b/memory.max", "1\n")], 3000),
+            ("5:cpu:/x\n4:memory:/docker/x\n", &[("memory/memory.limit_in_bytes", "2000\n")], 2000),
+            ("4:memory:/\n", &[("memory/memory.limit_in_bytes", "9223372036854771712\n")], 8192),
+        ];
+        for (groups, files, expected) in cases {
+            let root = tempfile::tempdir().unwrap();
+            let write = |path: &str, text: &str| {
+                let path = root.path().join(path);
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, text).unwrap();
+            };
+            write("proc/meminfo", "MemTotal:       8 kB\nMemFree: 1 kB\n");
+            write("proc/self/cgroup", groups);
+            files.iter().for_each(|(path, text)| write(&format!("sys/fs/cgroup/{path}"), text));
+            assert_eq!(memory_bytes(root.path()), Some(expected), "{groups}");
+        }
+    }
+
+    #[test]
+    fn threads_follow_the_cores_and_caches_the_memory() {
+        // Cores and MiB; workers, appliers and jobs; MiB of memtables, block cache and log cache.
+        for (cores, memory, threads, caches) in [
+            (1, 256, (1, 1, 2), (4, 32, 16)),
+            (2, 2048, (1, 1, 2), (16, 256, 128)),
+            (8, 16_384, (1, 2, 4), (64, 256, 256)),
+            (16, 65_536, (2, 4, 8), (64, 1024, 256)),
+            (192, 1_048_576, (4, 8, 16), (64, 16_384, 256)),
+        ] {
+            let resources = Resources { cores, memory_bytes: memory * MIB };
+            let of_disk = StorageOptions { background_jobs: 100, ..StorageOptions::default() };
+            let (raft, storage) = (resources.raft(), resources.storage(of_disk));
+            assert_eq!((raft.workers, raft.appliers, storage.background_jobs), threads);
+            let StorageOptions { memtable_bytes, block_cache_bytes, .. } = storage;
+            let found =
+                (memtable_bytes >> 20, block_cache_bytes >> 20, raft.node_cache_bytes >> 20);
+            assert_eq!(found, caches, "{memory} MiB");
+        }
+    }
+}

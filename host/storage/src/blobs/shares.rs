@@ -1,0 +1,181 @@
+//! Each slot's share of the large values. RocksDB knows only the total of its blob files.
+//!
+//! Puts add to a share without reading what they replace, so a slot is counted again once a quarter of it may
+//! have changed ([`census`](super::census)). The shares are estimates, local to the node. Their file only
+//! saves a restart the census of everything.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use raft_kv_topology::{MAX_SLOTS, Slot, SlotRange};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::StorageOptions;
+
+/// A slot is counted again when this part of it may have changed.
+const STALE_PART: u64 = 4;
+/// The numbers that a slot has in the file: its own, and the fields of its share.
+const WORDS: usize = 4;
+
+/// Uncompressed bytes of a slot's keys and values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Share {
+    /// Of the rows with large values: at the last count, and put since.
+    pub(crate) large: u64,
+    /// Of its other rows at the last count, if it had one.
+    pub(crate) small: Option<u64>,
+    /// Put as large values or deleted since then.
+    changed: u64,
+}
+
+impl Share {
+    pub(super) fn counted(large: u64, small: u64) -> Self {
+        Share { large, small: Some(small), changed: 0 }
+    }
+
+    fn is_stale(&self) -> bool {
+        self.changed > self.large.saturating_add(self.small.unwrap_or(0)) / STALE_PART
+    }
+}
+
+/// The shares of the slots that have large values, or may have.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Shares {
+    slots: BTreeMap<u32, Share>,
+    /// The sum of their large values.
+    large: u64,
+    /// The slots from this one on were never counted, and may have large values without a share.
+    unknown_from: u32,
+    /// Values of this size may be blobs: the least setting that the database has had.
+    pub(crate) blob_bytes: usize,
+    /// Whether they differ from their file.
+    pub(super) is_unsaved: bool,
+}
+
+impl Shares {
+    /// Those of a database whose last write has the number `sequence`, from its file. All slots are counted again
+    /// unless the file is of that very state: the node may have crashed, or run another release.
+    pub(super) fn at_start(file: &[u8], sequence: u64, blob_bytes: usize) -> Self {
+        let (mut shares, saved_at) = Shares::decode(file).unwrap_or_else(|| {
+            let blob_bytes = blob_bytes.min(StorageOptions::default().blob_bytes);
+            (Shares { unknown_from: MAX_SLOTS, blob_bytes, ..Shares::default() }, 0)
+        });
+        if saved_at != sequence || blob_bytes < shares.blob_bytes {
+            shares.unknown_from = 0;
+        }
+        Shares { blob_bytes: blob_bytes.min(shares.blob_bytes), ..shares }
+    }
+
+    pub(crate) fn large_bytes(&self) -> u64 {
+        self.large
+    }
+
+    /// The sum over some slots; none if they certainly have no large value.
+    pub(crate) fn of(&self, ranges: &[SlotRange]) -> Option<Share> {
+        let is_unknown = ranges.iter().any(|range| range.end.0 > self.unknown_from);
+        let mut sum = is_unknown.then(|| Share::counted(0, 0));
+        for (_, share) in ranges.iter().flat_map(|range| self.slots.range(numbers(*range))) {
+            let sum = sum.get_or_insert(Share::counted(0, 0));
+            sum.large += share.large;
+            sum.small = sum.small.zip(share.small).map(|(one, other)| one + other);
+        }
+        sum
+    }
+
+    pub(crate) fn note_put(&mut self, slot: Slot, bytes: u64) {
+        let share = self.slots.entry(slot.0).or_default();
+        share.large += bytes;
+        share.changed = share.changed.saturating_add(bytes);
+        self.large += bytes;
+        self.is_unsaved = true;
+    }
+
+    pub(crate) fn note_deleted(&mut self, slot: Slot, bytes: u64) {
+        if let Some(share) = self.slots.get_mut(&slot.0) {
+            share.changed = share.changed.saturating_add(bytes);
+            self.is_unsaved = true;
+        }
+    }
+
+    /// Notes that any rows of these slots may be gone.
+    pub(crate) fn note_cleared(&mut self, range: SlotRange) {
+        for (_, share) in self.slots.range_mut(numbers(range)) {
+            (share.changed, self.is_unsaved) = (u64::MAX, true);
+        }
+    }
+
+    /// Notes that these slots have other rows now.
+    pub(crate) fn note_replaced(&mut self, range: SlotRange) {
+        for slot in numbers(range) {
+            self.slots.entry(slot).or_default();
+        }
+        self.note_cleared(range);
+    }
+
+    /// Whether a slot needs a count.
+    pub(super) fn is_stale(&self) -> bool {
+        self.next_stale(Slot(0)).is_some()
+    }
+
+    /// The next slot that needs a count, from one on and round about.
+    pub(super) fn next_stale(&self, from: Slot) -> Option<Slot> {
+        let mut slots = self.slots.range(from.0..).chain(self.slots.range(..from.0));
+        let stale = || slots.find(|(_, share)| share.is_stale()).map(|(slot, _)| *slot);
+        Some(self.unknown_from).filter(|slot| *slot < MAX_SLOTS).or_else(stale).map(Slot)
+    }
+
+    /// The share of a slot whose count begins.
+    pub(super) fn begin_count(&mut self, slot: Slot) -> Share {
+        let Some(share) = self.slots.get_mut(&slot.0) else { return Share::default() };
+        let before = *share;
+        // It stays stale, but a later change has to show.
+        share.changed = share.changed.min(u64::MAX / 2);
+        Share { changed: share.changed, ..before }
+    }
+
+    /// Takes the count of a slot that had the share `before` when it began. Later changes are kept.
+    pub(super) fn end_count(&mut self, slot: Slot, before: Share, mut counted: Share) {
+        let now = self.slots.remove(&slot.0).unwrap_or_default();
+        counted.large += now.large - before.large;
+        counted.changed = now.changed - before.changed;
+        self.large = self.large - now.large + counted.large;
+        if counted.large > 0 || counted.changed > 0 {
+            self.slots.insert(slot.0, counted);
+        }
+        self.unknown_from += u32::from(self.unknown_from == slot.0);
+        self.is_unsaved = true;
+    }
+
+    /// Little-endian words: the number of the database's last write, `blob_bytes`, `unknown_from`, the slots, and a checksum.
+    pub(super) fn encode(&self, sequence: u64) -> Vec<u8> {
+        let slots = self.slots.iter().flat_map(|(slot, share)| -> [u64; WORDS] {
+            [(*slot).into(), share.large, share.small.unwrap_or(u64::MAX), share.changed]
+        });
+        let words =
+            [sequence, self.blob_bytes as u64, self.unknown_from.into()].into_iter().chain(slots);
+        let mut bytes: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
+        bytes.extend(xxh3_64(&bytes).to_le_bytes());
+        bytes
+    }
+
+    /// The shares and their sequence number; none if the bytes are damaged.
+    fn decode(bytes: &[u8]) -> Option<(Self, u64)> {
+        let (bytes, checksum) = bytes.split_last_chunk()?;
+        let words: Vec<u64> = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
+        let (&[sequence, blob_bytes, unknown_from], slots) = words.split_first_chunk()?;
+        if xxh3_64(bytes) != u64::from_le_bytes(*checksum) {
+            return None;
+        }
+        let (blob_bytes, unknown_from) = (blob_bytes as usize, unknown_from as u32);
+        let mut shares = Shares { unknown_from, blob_bytes, ..Shares::default() };
+        for &[slot, large, small, changed] in slots.as_chunks::<WORDS>().0 {
+            let small = Some(small).filter(|small| *small != u64::MAX);
+            shares.slots.insert(slot as u32, Share { large, small, changed });
+            shares.large += large;
+        }
+        Some((shares, sequence))
+    }
+}
+
+fn numbers(range: SlotRange) -> Range<u32> {
+    range.start.0..range.end.0.max(range.start.0)
+}
