@@ -191,6 +191,19 @@ impl ShardReader {
         Ok(keys)
     }
 
+    /// Those of some slots in which the key-value store may have a value with a deadline. A shipped one that
+    /// takes wakes has set one there, and reading that row costs far less than a query of its index.
+    pub fn slots_with_deadlines(&self, slots: &[Slot]) -> Result<Vec<Slot>, QueryError> {
+        if !is_shipped_kv(&self.shard.record.plugin) || !self.shard.takes_wakes() {
+            return Ok(slots.to_vec());
+        }
+        let (overlay, mut found) = (Overlay::new(self.view.clone()), Vec::new());
+        for slot in slots {
+            found.extend(overlay.wake_time(*slot)?.map(|_| *slot));
+        }
+        Ok(found)
+    }
+
     /// To be asked after reading: when a replica is removed, or loses slots, files go that
     /// snapshots of it still need, and what was read may lack some.
     fn check_present(&self) -> Result<(), QueryError> {
