@@ -59,11 +59,20 @@ fn a_flush_that_finds_no_room_ends_the_node_which_starts_again_only_with_room() 
 
 #[test]
 fn a_compaction_that_meets_a_damaged_file_ends_an_idle_node() {
-    let mut node = NodeOptions::new().shards(1).start();
+    assert_damage_ends_node(NodeOptions::new().config("[storage]\nblob-bytes = \"1GiB\"\n"), "sst");
+}
+
+#[test]
+fn a_collection_that_meets_a_damaged_blob_ends_an_idle_node() {
+    assert_damage_ends_node(NodeOptions::new(), "blob");
+}
+
+fn assert_damage_ends_node(options: NodeOptions, suffix: &str) {
+    let mut node = options.shards(1).start();
     put_all(&node, 0..16);
     node.stop();
     let mark = &value(0)[1000..1032];
-    let (file, offset) = (files_with_suffix(node.data_dir(), "sst").into_iter())
+    let (file, offset) = (files_with_suffix(node.data_dir(), suffix).into_iter())
         .find_map(|file| {
             let offset = fs::read(&file).unwrap().windows(mark.len()).position(|at| at == mark)?;
             Some((file, offset))
