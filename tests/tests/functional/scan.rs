@@ -284,3 +284,21 @@ async fn a_cursor_and_a_prefix_of_any_length_go_in_headers() {
     assert_eq!(first["pairs"][0]["value"], "first");
     assert_eq!(page(first["cursor"].as_str().unwrap())["pairs"][0]["value"], "second");
 }
+
+/// A scan that has reached its limit is dropped while the end of its stream is still on the way.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_scans_with_a_limit_do_not_break_their_connection() {
+    let node = Node::start();
+    let client = node.client().await;
+    let pairs = numbered("{one}", 60).into_keys().map(|key| (key, vec![7; 1000]));
+    put_all(&client, &pairs.collect()).await;
+    let scans = (0..64).map(|_| {
+        let client = client.clone();
+        tokio::spawn(async move {
+            for _ in 0..250 {
+                assert_eq!(client.scan("{one}").limit(50).collect().await.unwrap().len(), 50);
+            }
+        })
+    });
+    futures::future::try_join_all(scans).await.unwrap();
+}

@@ -80,6 +80,7 @@ pub(super) async fn connect(endpoint: &Endpoint, connector: &Connector) -> Resul
     let transport = transport
         .map_err(|error| root(&error))?
         .tcp_nodelay(true)
+        .http2_max_local_error_reset_streams(None)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     connector.channel(transport).await.map_err(|error| root(&error))

@@ -88,6 +88,8 @@ pub(super) fn endpoint(route: &Route) -> Result<Endpoint, tonic::transport::Erro
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
+        // Each late frame of a dropped stream counts as an error, and the limit is for the connection's life.
+        .http2_max_local_error_reset_streams(None)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES))
 }
