@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{STATE, Space, Watched, reclaim};
+use super::{Watched, reclaim};
 use crate::storage::{BlobFiles, Census, Garbage, StorageError};
 
 /// The time for the census in each step, and for a collection.
@@ -53,9 +53,8 @@ impl Collector {
         self.rest = Some((files.garbage_bytes, since));
         // A collection makes garbage of what it moves, which must not end it.
         let rested = self.collecting.take().unwrap_or(now - since);
-        let free = Space::of(&watched.disks.data_dir.join(STATE)).map_or(0, |space| space.free);
-        let needed = watched.pending_bytes() + reclaim::SPARE_BYTES + storage.collection_bytes();
-        let Some(room) = free.checked_sub(needed).filter(|_| is_due(files, rested, is_full)) else {
+        let room = reclaim::room_beyond(watched, storage.collection_bytes());
+        let Some(room) = room.filter(|_| is_due(files, rested, is_full)) else {
             return storage.stop_collecting();
         };
         let is_done = |files| !is_due(files, rested, is_full);

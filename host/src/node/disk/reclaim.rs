@@ -30,7 +30,7 @@ const TRIM_EVERY: Duration = Duration::from_secs(20);
 /// Their files are this part of their bound each, and the newest one always stays.
 const LOG_FILES: u64 = 16;
 /// Left free by flushes and sweeps that are begun here: the Raft log must not meet a full disk.
-pub(super) const SPARE_BYTES: u64 = 4 << 20;
+const SPARE_BYTES: u64 = 4 << 20;
 
 /// Reclaims space until it is dropped.
 pub(super) async fn run(watched: Watched) {
@@ -119,7 +119,7 @@ impl Reclaimer {
             }
             return;
         }
-        // Nobody would look after a collection meanwhile. The next step resumes it.
+        // A collection must not run unsupervised during the sweep. The next step resumes it.
         _ = self.watched.storage.stop_collecting();
         let began = Instant::now();
         self.watched.storage.sweep();
@@ -141,9 +141,14 @@ impl Reclaimer {
 
     /// Whether the database's disk has space for a flush and this many bytes more.
     fn has_space_for(&self, bytes: u64) -> bool {
-        let needed = bytes + self.watched.pending_bytes() + SPARE_BYTES;
-        Space::of(&self.watched.disks.data_dir.join(STATE)).is_ok_and(|space| space.free >= needed)
+        room_beyond(&self.watched, bytes).is_some()
     }
+}
+
+/// The space that the database's disk has left after a flush and this many bytes more.
+pub(super) fn room_beyond(watched: &Watched, bytes: u64) -> Option<u64> {
+    let space = Space::of(&watched.disks.data_dir.join(STATE)).ok()?;
+    space.free.checked_sub(bytes + watched.pending_bytes() + SPARE_BYTES)
 }
 
 /// Whether garbage of this age is swept on a nearly full disk.

@@ -49,7 +49,7 @@ impl RequestRouter {
         self.admission.admitted(Err(ServiceError::NoKeyspace { name: name.to_owned(), message }))
     }
 
-    /// The keyspace that a client is to be bound to, where this node knows the name as `known`. The binding
+    /// Confirms the keyspace for a new client, whose name this node knows as `known`. The binding
     /// lasts, so a node that missed a deletion must not make it from its own table.
     pub async fn confirm_keyspace(
         &self,
