@@ -41,15 +41,14 @@ pub struct BlobFiles {
     pub table_bytes: u64,
 }
 
-impl BlobFiles {
-    pub(super) fn live_bytes(self) -> u64 {
-        self.bytes.saturating_sub(self.garbage_bytes)
-    }
-}
-
 impl Storage {
     pub(super) fn has_blob_files(&self) -> bool {
         self.property("rocksdb.num-blob-files") > 0
+    }
+
+    pub(super) fn live_blob_bytes(&self) -> u64 {
+        let garbage = self.property("rocksdb.live-blob-file-garbage-size");
+        self.property("rocksdb.live-blob-file-size").saturating_sub(garbage)
     }
 
     /// The blob files now.
@@ -71,7 +70,7 @@ impl Storage {
         let (files, file_bytes) = (self.blob_files(), self.settings.file_bytes());
         let tables =
             (self.settings.compaction_bytes / 2).saturating_mul(self.settings.compactions());
-        file_bytes.min(files.live_bytes()) + tables.min(files.table_bytes)
+        file_bytes.min(self.live_blob_bytes()) + tables.min(files.table_bytes)
     }
 
     /// Has the live blobs of the oldest files moved to new ones, using about `room_bytes` beyond the least, and waits

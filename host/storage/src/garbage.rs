@@ -144,7 +144,7 @@ impl Storage {
     /// Notes the tombstones that an earlier process has flushed, as if each deleted a row of average size.
     pub(super) fn note_stored_tombstones(&self) {
         let files = self.db.live_files().unwrap_or_default();
-        let (mut bytes, mut rows) = (self.blob_files().live_bytes(), 0);
+        let (mut bytes, mut rows) = (self.live_blob_bytes(), 0);
         for file in &files {
             bytes += file.size as u64;
             rows += file.num_entries.saturating_sub(file.num_deletions);
@@ -187,7 +187,7 @@ impl Storage {
 
     /// The size of all tables, and of the blobs that they refer to.
     pub(super) fn live_bytes(&self) -> u64 {
-        self.property("rocksdb.live-sst-files-size") + self.blob_files().live_bytes()
+        self.property("rocksdb.live-sst-files-size") + self.live_blob_bytes()
     }
 
     /// The keys and values in all files, before compression.

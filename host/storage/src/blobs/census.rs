@@ -70,7 +70,7 @@ impl Storage {
             gone.add(before.large.saturating_sub(large), &key, &key);
         }
         let counted = self.shares.lock().large_bytes();
-        self.note_deleted(gone.at_most(self.blob_files().live_bytes().saturating_sub(counted)));
+        self.note_deleted(gone.at_most(self.live_blob_bytes().saturating_sub(counted)));
         let is_due = census.saved.is_none_or(|saved| saved.elapsed() >= SAVE_EVERY);
         if is_due && self.shares.lock().is_unsaved {
             census.saved = Some(Instant::now());

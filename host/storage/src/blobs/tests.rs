@@ -149,7 +149,7 @@ fn overwritten_values_are_found_and_their_space_returns() {
     storage.sweep();
     assert!(storage.blob_files().garbage_bytes > 3 * MB);
     collect(&storage);
-    assert_about(storage.blob_files().live_bytes(), 7);
+    assert_about(storage.live_blob_bytes(), 7);
     assert!(kept.is_some() && kept == value_of(&storage, 1, 0));
     assert_eq!(storage.verify(&slots(0, 3)).unwrap(), 5070);
 }
@@ -186,7 +186,7 @@ fn wiped_slots_give_back_the_space_of_their_large_values() {
     storage.sweep();
     count(&storage);
     collect(&storage);
-    assert_about(storage.blob_files().live_bytes(), 4);
+    assert_about(storage.live_blob_bytes(), 4);
     assert_sizes(&storage, [1, 0, 3]);
 }
 
@@ -208,7 +208,7 @@ fn large_values_of_a_snapshot_count_once_before_and_after_they_leave_its_tables(
     (1..3).for_each(|slot| put(&target, slot, 5000..5001, 1));
     put(&target, 1, 0..1, 1);
     target.db.compact_range(None::<&[u8]>, None::<&[u8]>);
-    assert_about(target.blob_files().live_bytes(), 10);
+    assert_about(target.live_blob_bytes(), 10);
     assert_sizes(&target, [3, 5, 4]);
     assert_eq!(value_of(&target, 1, 7), value_of(&source, 1, 7));
 }
