@@ -232,6 +232,15 @@ impl Settings {
                 snapshot_bytes_per_second: snapshot_rate(&mut sources)?,
             },
         };
+        let in_memory = node.storage.block_cache_bytes.saturating_add(node.storage.memtable_bytes);
+        if in_memory as u64 > resources.memory_bytes {
+            sources.warn(format!(
+                "storage.block-cache-bytes and storage.memtable-bytes come to {} MiB, but this \
+                 process may use only {} MiB: lower them",
+                in_memory >> 20,
+                resources.memory_bytes >> 20
+            ));
+        }
         let log = sources.option("log", arguments.log, LogFilter::default())?;
         for target in log.unknown_targets() {
             sources.warn(format!("log: no known target begins with {target:?}"));

@@ -26,6 +26,14 @@ fn a_filter_means_its_levels_or_is_refused() {
 }
 
 #[test]
+fn caches_that_exceed_the_memory_get_a_warning() {
+    for (size, is_warned) in [("1024TiB", true), ("16MiB", false)] {
+        let ran = print(&format!("RAFT_KV_STORAGE_BLOCK_CACHE_BYTES={size}"), "");
+        assert_eq!((ran.code, ran.stderr.contains("lower them")), (0, is_warned), "{size}");
+    }
+}
+
+#[test]
 fn the_log_tells_of_a_bootstrap_and_of_a_hold_that_it_inherits() {
     let options = NodeOptions::new().default_plugin().arg("--log").arg("raft_lite=error");
     let mut node = options.shards(1).env("RAFT_KV_UPGRADE_HOLD_LEVEL", "1").start();
