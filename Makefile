@@ -201,10 +201,11 @@ else
 endif
 
 SCENARIOS ?= real-size
-measure: deps ## Run the benchmark driver's SCENARIOS, such as real-size, large and scale-out, into docs/benchmarks.md
+measure: deps ## Run the benchmark driver's SCENARIOS, such as real-size, large and scale-out, into docs/benchmarks.md; with BASE=COMMIT beside that commit's build
 	@scripts/install-deps.sh compare
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-client --bin raft-kv-benchmark
-	$(DRIVER) $(SCENARIOS) --profile '$(PROFILE)' --page docs/benchmarks.md
+	$(if $(BASE),$(PROFILE_ENV) scripts/build-base.sh '$(BASE)' '$(abspath $(TARGET_DIR))' '$(PROFILE)')
+	$(DRIVER) $(SCENARIOS) --profile '$(PROFILE)' --page docs/benchmarks.md $(if $(BASE),--base '$(TARGET_DIR)/base/bin')
 
 SHARDS ?= 4
 OP ?= put

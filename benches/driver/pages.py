@@ -32,8 +32,10 @@ def replace(page: Path, marker: str, section: str) -> None:
 
 def origin(options: Options) -> str:
     build = run([options.programs / "raft-kv", "--version"]).split()[1]
-    with suppress(RunError):
-        build += f" ({run(['git', '-C', REPOSITORY, 'describe', '--always', '--dirty']).strip()})"
+    # Programs from elsewhere may be of any commit.
+    if options.programs.is_relative_to(Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")).resolve()):
+        with suppress(RunError):
+            build += f" ({run(['git', '-C', REPOSITORY, 'describe', '--always', '--dirty']).strip()})"
     if options.profile:
         build += f", build profile `{options.profile}`"
     system = "Linux"
