@@ -24,6 +24,7 @@ use super::{
     keys::{self, DATA_PREFIX_LEN, SessionKey},
     options::StorageOptions,
     overlay::ScanBounds,
+    prefetch::ReadTimes,
     row_cache::{Reach, RowCache},
     runs::Runs,
     view::Found,
@@ -94,6 +95,7 @@ pub struct Storage {
     pub(super) shares: Mutex<Shares>,
     pub(super) is_collecting: AtomicBool,
     pub(super) runs: Runs,
+    pub(super) read_times: ReadTimes,
     pub(super) failure: OnceLock<Failure>,
 }
 
@@ -136,6 +138,7 @@ impl Storage {
             shares: Mutex::default(),
             is_collecting: AtomicBool::new(false),
             runs: Runs::default(),
+            read_times: ReadTimes::default(),
             failure: OnceLock::new(),
         })
     }

@@ -23,6 +23,7 @@ mod keys;
 mod offline;
 mod options;
 mod overlay;
+mod prefetch;
 mod row_cache;
 mod runs;
 mod transfer;

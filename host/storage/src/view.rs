@@ -15,7 +15,7 @@ use super::{
     iterator::{Row, RowIterator, bounded},
     keys,
     overlay::{RowSink, ScanBounds},
-    row_cache::{CachedRow, Moment, RowCache},
+    row_cache::{CachedRow, Moment},
     write_buffer::{BufferedRows, Write},
 };
 
@@ -49,17 +49,17 @@ impl Deref for Found<'_> {
 
 /// Reads a key through the cache of rows. `before` was noted before the state that `find` reads was fixed.
 fn through_cache<'a>(
-    cache: &RowCache,
+    storage: &Storage,
     key: &[u8],
     before: Moment,
     find: impl FnOnce() -> Result<Option<Found<'a>>, StorageError>,
 ) -> Result<Option<Found<'a>>, StorageError> {
-    if let Some(row) = cache.get(key, before) {
+    if let Some(row) = storage.rows.get(key, before) {
         return Ok(Some(Found::Cached(row)));
     }
-    let value = find()?;
+    let value = storage.read_times.timed(find)?;
     if let Some(value) = &value {
-        cache.offer(key, value, before);
+        storage.rows.offer(key, value, before);
     }
     Ok(value)
 }
@@ -95,7 +95,7 @@ impl OwnedSnapshot {
 
     /// The value of a stored key.
     fn find(&self, key: &[u8]) -> Result<Option<Found<'_>>, StorageError> {
-        through_cache(&self.storage.rows, key, self.before, || match self.buffered.get(key) {
+        through_cache(&self.storage, key, self.before, || match self.buffered.get(key) {
             Some(write) => Ok(Found::buffered(write)),
             None => Ok(self.storage.db.get_pinned_opt(key, &self.options)?.map(Found::Stored)),
         })
@@ -189,8 +189,8 @@ impl LazySnapshot {
         self.key.extend_from_slice(&prefix);
         self.key.extend_from_slice(key);
         stop_counting();
-        let cache = &self.storage.rows;
-        let value = through_cache(cache, &self.key, cache.now(), || self.storage.find(&self.key))?;
+        let (storage, now) = (&self.storage, self.storage.rows.now());
+        let value = through_cache(storage, &self.key, now, || storage.find(&self.key))?;
         read(value.as_deref());
         // SAFETY: the value borrows the database within `storage`, which lives behind an
         // `Arc` that `self` holds for as long as the value.

@@ -19,7 +19,8 @@ use super::{
 };
 use crate::{
     storage::{
-        ApplyState, FirstKey, Overlay, OwnedSnapshot, ReadView, ScanBounds, Slot, StorageError,
+        ApplyState, FirstKey, Overlay, OwnedSnapshot, ReadView, ScanBounds, Slot, Storage,
+        StorageError,
     },
     wasm::{Call, Executor, HostError, PluginResult, QueryResult, Seed},
 };
@@ -138,6 +139,15 @@ impl Machine {
         }
         let (machine, view) = (Arc::clone(self), ReadView::Snapshot(snapshot));
         Ok(ShardReader { machine, shard, view, applied })
+    }
+
+    /// The storage, if the gets of this shard are worth a [prefetch](Storage::prefetch): reads are slow, and
+    /// its plugin keeps each value in the row of its key.
+    #[inline]
+    pub fn storage_to_prefetch(&self, group: GroupId) -> Option<&Arc<Storage>> {
+        let is_kv = |shard: Arc<Shard>| is_shipped_kv(&shard.record.plugin);
+        (self.storage.has_slow_reads() && self.shard(group).is_some_and(is_kv))
+            .then_some(&self.storage)
     }
 }
 

@@ -12,7 +12,10 @@ use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use raft_lite::{Budget, Tenant};
-use tokio::{sync::watch, task};
+use tokio::{
+    sync::{Semaphore, watch},
+    task,
+};
 
 use super::{CallOptions, LocalNode, Reply, ServiceError};
 use crate::{bounds::Bound, metrics::Metrics, wasm::MAX_OUTPUT_BYTES};
@@ -28,6 +31,9 @@ pub use limits::RequestLimits;
 pub(super) use pacing::timed;
 pub use pacing::{Pacer, heavy_cpu_percent};
 
+/// The prefetches that a node has under way at once, which keep a solid-state disk busy.
+pub(super) const PREFETCHES: usize = 32;
+
 /// A node's limits and budgets. See the module.
 pub struct Admission {
     pub(super) limits: RequestLimits,
@@ -36,6 +42,7 @@ pub struct Admission {
     pub(super) request_room: Arc<Budget>,
     /// Bounds the reads that have threads of their own.
     pub(super) long_reads: Arc<Budget>,
+    pub(super) prefetches: Arc<Semaphore>,
     pub(super) large_reads: LargeReads,
     pub(super) pacer: Arc<Pacer>,
     metrics: Arc<Metrics>,
@@ -53,6 +60,7 @@ impl Admission {
             answers: Answers::new(limits.answer_bytes),
             request_room: Budget::new(limits.node_request_bytes),
             long_reads: Budget::new(limits.long_reads),
+            prefetches: Arc::new(Semaphore::new(PREFETCHES)),
             large_reads: LargeReads::new(),
             pacer: Arc::new(pacer),
             metrics: Arc::clone(&node.metrics),

@@ -3,6 +3,7 @@
 //! The futures of rare paths are boxed: inline, they would be copied with every read.
 
 mod forwarded;
+mod prefetch;
 
 use std::{
     collections::BTreeSet,
@@ -36,6 +37,7 @@ use crate::{
 };
 
 use forwarded::{answers, query_order};
+use prefetch::prefetch;
 
 /// Queries that are answered on the thread that received them, if they are short.
 const INLINE_QUERIES: usize = 512;
@@ -112,6 +114,14 @@ impl RequestRouter {
         consistency: Consistency,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
+        if !is_long
+            && requests.len() <= INLINE_QUERIES
+            && let Some(storage) = self.machine.storage_to_prefetch(route.group)
+        {
+            let fetching = prefetch(storage, &self.admission.prefetches, requests);
+            let fetched = timeout_at(self.admission.deadline(options).into(), fetching);
+            Box::pin(fetched).await.map_err(|_| ServiceError::of_bound(Bound::RequestTimeout))?;
+        }
         let moved_on = MovedOn::load(route);
         let is_fresh = consistency == Consistency::Linearizable;
         let mut is_confirmed = false;

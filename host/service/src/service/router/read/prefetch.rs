@@ -1,0 +1,46 @@
+//! Reads the rows of gets from the disk on other threads, many at once, before the gets run.
+//!
+//! A get runs on the thread that received it, where a wait for the disk would delay all other requests. A
+//! prefetch only fills the cache, so it changes no result.
+
+use std::{future::ready, sync::Arc};
+
+use futures::{StreamExt, stream};
+use raft_kv_plugin_kv::protocol;
+use raft_lite::Command;
+use tokio::{sync::Semaphore, task};
+
+use crate::{
+    service::admission::{LARGE_READ_BYTES, PREFETCHES},
+    storage::{Slot, Storage},
+};
+
+/// Prefetches for those queries of a shipped key-value store that are gets. It ends once the values are large
+/// together, because their read is paced on another thread then.
+pub(super) async fn prefetch(storage: &Arc<Storage>, places: &Arc<Semaphore>, queries: &[Command]) {
+    let uncached_row = |query: &Command| match protocol::Query::decode(&query.payload) {
+        Ok(protocol::Query::Get { key }) if !storage.is_cached(Slot(query.slot), key) => {
+            Some((Slot(query.slot), query.payload.slice_ref(key)))
+        }
+        _ => None,
+    };
+    let rows: Vec<_> = queries.iter().filter_map(uncached_row).collect();
+    let fetches = stream::iter(rows).map(|(slot, key)| {
+        let (storage, places) = (Arc::clone(storage), Arc::clone(places));
+        async move {
+            let place = places.acquire_owned().await;
+            let fetch = move || {
+                // It is held until the read ends, also if the request was given up.
+                let _place = place;
+                storage.prefetch(slot, &key)
+            };
+            task::spawn_blocking(fetch).await.unwrap_or(0)
+        }
+    });
+    let mut all_bytes = 0;
+    let is_enough = |bytes| {
+        all_bytes += bytes;
+        ready(all_bytes >= LARGE_READ_BYTES)
+    };
+    fetches.buffer_unordered(PREFETCHES).any(is_enough).await;
+}
