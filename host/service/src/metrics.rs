@@ -27,7 +27,7 @@ use prometheus::TextEncoder;
 pub use keyspace::{KeyspaceCounts, KeyspaceFigures};
 pub use node::{NodeFigures, PeerFigures, ReplicaFigures, StorageFigures};
 use operations::Operations;
-pub use operations::{Cause, OperationKind, ShardMetrics};
+pub use operations::{BUCKETS_MICROS, Cause, OperationKind, ShardMetrics};
 use page::Page;
 pub use plugin::PluginFigures;
 pub use watch::WatchFigures;
@@ -97,6 +97,22 @@ impl Metrics {
         self.stuck_operations.store(operations, Relaxed);
     }
 
+    /// How many cluster operations make no progress; 0 unless this node drives them.
+    pub fn stuck_operations(&self) -> usize {
+        self.stuck_operations.load(Relaxed)
+    }
+
+    /// For each kind of operation that has occurred, its count in each bucket of [`BUCKETS_MICROS`]
+    /// and beyond the last.
+    pub fn durations(&self) -> impl Iterator<Item = (&'static str, Vec<u64>)> {
+        self.operations.durations()
+    }
+
+    /// The failed operations of each cause that has occurred.
+    pub fn errors(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.operations.errors().filter(|(_, count)| *count > 0)
+    }
+
     /// Notes the latest look at the node's disks.
     pub fn set_disks(&self, disks: DiskFigures) {
         *self.disks.lock() = disks;
@@ -121,7 +137,7 @@ impl Metrics {
 
     fn write_control(&self, page: &mut Page) {
         let help = "Cluster operations without recent progress; 0 unless this node drives them";
-        page.gauge("raftkv_operations_stuck", help).set(self.stuck_operations.load(Relaxed));
+        page.gauge("raftkv_operations_stuck", help).set(self.stuck_operations());
         let help = "Cluster operations that the balancer began on this node";
         let mut family = page.counter("raftkv_balancer_decisions_total", help);
         for ((kind, reason), count) in self.decisions.lock().iter() {

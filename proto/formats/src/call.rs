@@ -1,10 +1,12 @@
 //! The reply that belongs to each order. On the wire all replies share one message.
 
+use prost::bytes::Bytes;
+
 use crate::peer::{
-    CatchUpOrder, ChangeOrder, CommandOutcome, FenceOrder, FlushOrder, FoundOrder, LevelOrder,
-    LevelReport, LookOrder, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse, QueryAnswer,
-    QueryOrder, ReplicaReport, ReportOrder, SlotIndexes, SwitchTrial, TransferOrder,
-    TrySwitchOrder, WaitOrder, order::Kind,
+    ActivityOrder, CatchUpOrder, ChangeOrder, CommandOutcome, FenceOrder, FlushOrder, FoundOrder,
+    LevelOrder, LevelReport, LookOrder, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse,
+    PluginLogOrder, QueryAnswer, QueryOrder, ReplicaReport, ReportOrder, SlotIndexes, SwitchTrial,
+    TransferOrder, TrySwitchOrder, WaitOrder, order::Kind,
 };
 
 /// An order from one node to another, and the type of its reply.
@@ -91,3 +93,5 @@ call!(CatchUpOrder, CatchUp);
 call!(FenceOrder, Fence);
 call!(LevelOrder, Level, required level: LevelReport);
 call!(WaitOrder, Wait, required slot: SlotIndexes);
+call!(ActivityOrder, Activity, view: Bytes);
+call!(PluginLogOrder, PluginLog, view: Bytes);

@@ -78,6 +78,16 @@ impl Roles {
         self.home.as_ref()
     }
 
+    /// The roles in each keyspace that has any, without prefixes that others cover.
+    pub fn grants(&self) -> impl Iterator<Item = (&str, Grants)> {
+        let all = self.keyspaces.iter().map(|(name, roles)| {
+            let InKeyspace { readable, writable, backup, admin } = roles;
+            let (read, write) = (readable.texts().collect(), writable.texts().collect());
+            (name.as_str(), Grants { read, write, backup: *backup, admin: *admin })
+        });
+        all.filter(|(_, grants)| *grants != Grants::default())
+    }
+
     /// Whether they name a keyspace, for a role or as the home.
     pub fn name(&self, keyspace: &str) -> bool {
         self.keyspaces.contains_key(keyspace) || self.home.as_deref() == Some(keyspace)
@@ -123,6 +133,10 @@ impl Prefixes {
         sorted.sort();
         sorted.dedup_by(|later, earlier| later.starts_with(earlier));
         Prefixes(sorted)
+    }
+
+    fn texts(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|prefix| String::from_utf8_lossy(prefix).into_owned())
     }
 
     fn cover(&self, key: &[u8]) -> bool {

@@ -317,6 +317,7 @@ fn order_response() -> peer::OrderResponse {
         trial: Some(trial),
         slot: None,
         level: None,
+        view: Default::default(),
     }
 }
 

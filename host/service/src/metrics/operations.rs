@@ -110,7 +110,7 @@ impl Cause {
 }
 
 /// Upper bounds of the duration histogram, in microseconds.
-const BUCKETS_MICROS: [u64; 16] = [
+pub const BUCKETS_MICROS: [u64; 16] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000, 2_500_000, 10_000_000,
 ];
@@ -214,9 +214,26 @@ impl Operations {
         self.write_totals(page);
         self.write_durations(page);
         let mut family = page.counter("raftkv_operation_errors_total", "Failed operations");
-        for (cause, name) in CAUSES {
-            family.sample(&[("cause", name)], self.sum(|stripe| &stripe.errors[cause as usize]));
+        for (cause, count) in self.errors() {
+            family.sample(&[("cause", cause)], count);
         }
+    }
+
+    pub(super) fn errors(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let count =
+            |(cause, name): (Cause, _)| (name, self.sum(|stripe| &stripe.errors[cause as usize]));
+        CAUSES.into_iter().map(count)
+    }
+
+    pub(super) fn durations(&self) -> impl Iterator<Item = (&'static str, Vec<u64>)> {
+        let all = KINDS.into_iter().map(|(kind, op)| (op, Vec::from_iter(self.buckets(kind))));
+        all.filter(|(_, counts)| counts.iter().any(|count| *count > 0))
+    }
+
+    /// Not cumulative.
+    fn buckets(&self, kind: OperationKind) -> impl Iterator<Item = u64> {
+        (0..=BUCKETS_MICROS.len())
+            .map(move |bucket| self.sum(|stripe| &stripe.durations[kind as usize].buckets[bucket]))
     }
 
     fn sum(&self, counter: impl Fn(&Stripe) -> &AtomicU64) -> u64 {
@@ -252,8 +269,8 @@ impl Operations {
         for (kind, op) in KINDS {
             let bounds = BUCKETS_MICROS.into_iter().map(|micros| seconds(micros).to_string());
             let mut count = 0;
-            for (bucket, bound) in bounds.chain(["+Inf".to_owned()]).enumerate() {
-                count += self.sum(|stripe| &stripe.durations[kind as usize].buckets[bucket]);
+            for (within, bound) in self.buckets(kind).zip(bounds.chain(["+Inf".to_owned()])) {
+                count += within;
                 family.part("_bucket", &[("op", op), ("le", bound.as_str())], count);
             }
             let sum = self.sum(|stripe| &stripe.durations[kind as usize].sum_micros);

@@ -47,6 +47,11 @@ impl Caller {
         self.0.roles.store(Arc::new(roles));
     }
 
+    /// The user's current roles.
+    pub fn roles(self) -> Arc<Roles> {
+        self.0.roles.load_full()
+    }
+
     /// The keyspace of the user's requests that name none, if it is not `default`.
     pub fn home(self) -> Option<Arc<str>> {
         self.0.roles.load().home().cloned()

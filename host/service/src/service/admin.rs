@@ -4,6 +4,7 @@
 //! It has no durable state of its own.
 
 mod activation;
+mod activity;
 mod backup;
 mod checksum;
 mod cluster;
@@ -11,6 +12,7 @@ mod join;
 mod join_token;
 mod keyspace;
 mod placement;
+mod plugin_log;
 mod readiness;
 mod restore;
 mod scrape;
@@ -36,12 +38,17 @@ use super::{
 use crate::{machine::Machine, metrics::Metrics, network::Network};
 
 pub use activation::{ShardTrial, canary_of};
+pub use activity::{
+    ClusterActivity, NodeActivity, OperationActivity, PluginActivity, ReplicaActivity,
+};
 pub use backup::{BackupFront, ShardStream};
 pub use checksum::Checksum;
 pub use cluster::{
     ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView, ShardView, split_request,
 };
 pub use join_token::{JoinProof, NewJoinToken};
+pub(super) use plugin_log::NodeLog;
+pub use plugin_log::{MAX_LOG_LINES, PluginLog, PluginLogLine};
 pub use readiness::UnavailableShard;
 pub use set_time::TimeChange;
 pub use status::{MemberStatus, NodeStatus, ShardStatus, Slots};

@@ -7,6 +7,7 @@ mod catch_up;
 mod driver;
 mod follow;
 mod founding;
+mod inspect;
 mod level;
 mod moves;
 mod orders;
@@ -29,6 +30,7 @@ use crate::{machine::Machine, metrics::Metrics, network::Network};
 
 pub(super) use catch_up::catch_up_everywhere;
 pub use follow::COPY_FILE;
+pub(super) use inspect::ask_all;
 pub use level::{LevelKeeper, LevelView, keep_level};
 pub(super) use port::{reports_within, survey};
 pub use stop::transfer_leaderships;

@@ -134,7 +134,7 @@ impl PluginKeeper {
     }
 
     /// What each version of a plugin has done here since the node started.
-    pub(super) fn plugin_figures(&self) -> Vec<PluginFigures> {
+    pub(super) fn plugin_figures(machine: &Machine) -> Vec<PluginFigures> {
         let figures = |(module, meter): (PluginModule, Arc<PluginMeter>)| {
             let counts = meter.counts();
             let failed = counts.failed.into_iter();
@@ -151,7 +151,7 @@ impl PluginKeeper {
                 memory_bytes: counts.memory_bytes,
             }
         };
-        self.machine.plugins().meters().into_iter().map(figures).collect()
+        machine.plugins().meters().into_iter().map(figures).collect()
     }
 
     /// Sees to it that this node has the plugins that the cluster knows, that the cluster knows of

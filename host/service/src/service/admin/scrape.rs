@@ -14,7 +14,7 @@ use crate::{
     metrics::{
         KeyspaceFigures, NodeFigures, PeerFigures, ReplicaFigures, StorageFigures, WatchFigures,
     },
-    service::RoutingTable,
+    service::{PluginKeeper, RoutingTable},
     storage::{ShardDescriptor, folder_bytes, node_number},
 };
 
@@ -54,7 +54,7 @@ impl AdminFront {
             meta: self.raft.status(META_GROUP),
             peers,
             keyspaces: self.keyspace_figures(&table),
-            plugins: self.plugins.plugin_figures(),
+            plugins: PluginKeeper::plugin_figures(&self.machine),
             clock: self.raft.clock_status(),
             footprint: self.raft.footprint(),
             activity: self.raft.activity(),

@@ -10,10 +10,10 @@ use raft_kv_controller::{ChangeOutcome, Look, Move};
 use raft_kv_proto::{
     Backoff,
     v1::{
-        CatchUpOrder, ChangeOrder, Checkpoint, FenceOrder, FlushOrder, FoundOrder, LevelOrder,
-        LookOrder, MemberReport, MoveAnswer, MoveOrder, NodeReport, Order, OrderResponse,
-        QueryOrder, RefusedSnapshot, ReplicaReport, ReportOrder, TransferOrder, TrySwitchOrder,
-        WaitOrder, order::Kind,
+        ActivityOrder, CatchUpOrder, ChangeOrder, Checkpoint, FenceOrder, FlushOrder, FoundOrder,
+        LevelOrder, LookOrder, MemberReport, MoveAnswer, MoveOrder, NodeReport, Order,
+        OrderResponse, PluginLogOrder, QueryOrder, RefusedSnapshot, ReplicaReport, ReportOrder,
+        TransferOrder, TrySwitchOrder, WaitOrder, order::Kind,
     },
 };
 use raft_lite::{
@@ -21,7 +21,7 @@ use raft_lite::{
 };
 use tokio::{sync::oneshot, task};
 
-use super::NodeAgent;
+use super::{NodeAgent, inspect};
 use crate::{
     machine::{Refusal, Shard, ShardChange},
     network::{Call, outcome_from_wire, outcome_to_wire, reply_to},
@@ -83,6 +83,8 @@ impl NodeAgent {
             Kind::CatchUp(order) => {
                 super::catch_up::catch_up_here(self, order).await.map(CatchUpOrder::respond)
             }
+            Kind::Activity(_) => Ok(ActivityOrder::respond(inspect::activity_here(self))),
+            Kind::PluginLog(order) => Ok(PluginLogOrder::respond(inspect::log_here(self, order))),
             Kind::Fence(order) => self.fence_here(order).await.map(FenceOrder::respond),
         }
     }

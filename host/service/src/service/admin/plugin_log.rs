@@ -1,0 +1,137 @@
+//! The last log lines of a keyspace's plugin, merged from all nodes.
+//!
+//! A line is also a message between nodes, so its tags must not change.
+
+use std::collections::BTreeMap;
+
+use raft_kv_proto::v1::PluginLogOrder;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::AdminFront;
+use crate::{
+    service::{KeyspaceId, agent::ask_all},
+    wasm::LogLine,
+};
+
+/// The most lines of one answer. A line has at most 1 KiB.
+pub const MAX_LOG_LINES: u32 = 1000;
+
+/// The end of a plugin's log.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct PluginLog {
+    /// The oldest first. A command's lines appear once, although each replica logs them.
+    pub lines: Vec<PluginLogLine>,
+    /// By the id of each node that has not answered, the reason.
+    pub missing: BTreeMap<String, String>,
+}
+
+/// A line that a plugin has logged, or the warning of its fault.
+#[derive(prost::Message, Serialize, ToSchema)]
+pub struct PluginLogLine {
+    /// A command's replicated time, or the node's for a query, in milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub unix_ms: u64,
+    /// `error`, `warn`, `info` or `debug`.
+    #[prost(string, tag = "2")]
+    pub level: String,
+    /// The plugin's name and version.
+    #[prost(string, tag = "3")]
+    pub plugin: String,
+    /// The slot of the call.
+    #[prost(uint32, tag = "4")]
+    pub slot: u32,
+    /// Its text.
+    #[prost(string, tag = "5")]
+    pub text: String,
+    /// The log index of a command; none for a query.
+    #[prost(uint64, optional, tag = "6")]
+    #[serde(skip)]
+    index: Option<u64>,
+    #[prost(uint32, tag = "7")]
+    #[serde(skip)]
+    position: u32,
+}
+
+/// One node's lines, the oldest first.
+#[derive(prost::Message)]
+pub(in crate::service) struct NodeLog {
+    #[prost(message, repeated, tag = "1")]
+    pub(in crate::service) lines: Vec<PluginLogLine>,
+}
+
+impl PluginLogLine {
+    /// The name of a line's level.
+    pub fn level_of(line: &LogLine) -> &'static str {
+        ["error", "warn", "info", "debug"][line.level.min(3) as usize]
+    }
+}
+
+impl From<LogLine> for PluginLogLine {
+    fn from(line: LogLine) -> Self {
+        PluginLogLine {
+            unix_ms: line.time_ms,
+            level: Self::level_of(&line).to_owned(),
+            plugin: line.plugin.to_string(),
+            slot: line.slot,
+            text: line.text,
+            index: line.place.map(|(index, _)| index),
+            position: line.place.map_or(0, |(_, position)| position),
+        }
+    }
+}
+
+impl AdminFront {
+    /// Asks all nodes for their last `lines` lines, and keeps that many.
+    pub async fn plugin_log(&self, keyspace: KeyspaceId, lines: u32) -> PluginLog {
+        let order = PluginLogOrder { keyspace: keyspace.0, lines };
+        let (logs, missing) = ask_all(&self.agent, order).await;
+        PluginLog { lines: merge(logs.into_values(), lines as usize), missing }
+    }
+}
+
+/// Of each command, keeps the lines of the replica that has the most.
+fn merge(logs: impl Iterator<Item = NodeLog>, limit: usize) -> Vec<PluginLogLine> {
+    let mut lines = Vec::new();
+    let mut kept: BTreeMap<_, usize> = BTreeMap::new();
+    for log in logs {
+        let mut seen: BTreeMap<_, usize> = BTreeMap::new();
+        lines.extend(log.lines.into_iter().filter(|line| {
+            let Some(index) = line.index else { return true };
+            let command = (line.unix_ms, line.slot, index, line.position);
+            let (seen, kept) = (seen.entry(command).or_default(), kept.entry(command).or_default());
+            *seen += 1;
+            let is_new = *seen > *kept;
+            *kept += usize::from(is_new);
+            is_new
+        }));
+    }
+    lines.sort_by_key(|line| (line.unix_ms, line.index, line.position));
+    lines.split_off(lines.len().saturating_sub(limit))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lines_of_a_command_appear_once_and_those_of_each_query_stay() {
+        let log = |lines: &[(u64, Option<u64>, &str)]| {
+            let line = |&(unix_ms, index, text): &(_, _, &str)| PluginLogLine {
+                unix_ms,
+                index,
+                text: text.to_owned(),
+                ..PluginLogLine::default()
+            };
+            NodeLog { lines: lines.iter().map(line).collect() }
+        };
+        let merged = |limit| {
+            let lagging = log(&[(1, Some(7), "same"), (3, None, "query")]);
+            let ahead = log(&[(1, Some(7), "same"), (1, Some(7), "same"), (3, None, "query")]);
+            let lines = merge([lagging, ahead].into_iter(), limit);
+            Vec::from_iter(lines.into_iter().map(|line| line.text))
+        };
+        assert_eq!(merged(10), ["same", "same", "query", "query"]);
+        assert_eq!(merged(3), ["same", "query", "query"]);
+    }
+}
