@@ -260,6 +260,11 @@ impl Node {
         self.address
     }
 
+    /// The address under which clients and other nodes know it.
+    pub fn published_address(&self) -> &str {
+        self.parts.routing.published_address()
+    }
+
     /// Serves until `stop` resolves, or until the node is removed from the cluster; then
     /// answers what is under way and brings everything to the disk.
     pub async fn serve(self, stop: impl Future<Output = ()>) -> Result<(), NodeError> {

@@ -4,6 +4,7 @@ mod admin;
 mod atomic;
 mod body;
 mod condition;
+mod console;
 mod extract;
 mod json;
 mod kv;
@@ -15,6 +16,7 @@ mod routes;
 mod scan;
 mod state_machine;
 mod watch;
+mod whoami;
 
 use std::sync::Arc;
 
@@ -74,7 +76,11 @@ impl FromRef<Fronts> for Arc<AdminFront> {
 struct Description;
 
 pub(super) fn router(parts: Arc<Parts>) -> Router {
-    routes().router.method_not_allowed_fallback(method_not_allowed).with_state(Fronts(parts))
+    routes()
+        .router
+        .merge(console::router())
+        .method_not_allowed_fallback(method_not_allowed)
+        .with_state(Fronts(parts))
 }
 
 /// All endpoints.
@@ -85,13 +91,14 @@ fn routes() -> Routes {
         .serve(Get, "/healthz", healthz)
         .serve(Get, "/readyz", readiness::readyz)
         .serve(Get, "/metrics", metrics);
-    let modules: [fn(Routes) -> Routes; 7] = [
+    let modules: [fn(Routes) -> Routes; 8] = [
         kv::add_to,
         scan::add_to,
         atomic::add_to,
         state_machine::add_to,
         objects::add_to,
         watch::add_to,
+        whoami::add_to,
         admin::add_to,
     ];
     modules.into_iter().fold(log_level::add_to(routes), |routes, add_to| add_to(routes))
@@ -119,6 +126,8 @@ pub(super) fn birth_router(introduction: Introduction) -> Router {
         .route("/watch", get(not_ready))
         .route("/openapi.json", get(openapi::describe_node))
         .route("/status", get(not_ready))
+        .route("/whoami", get(whoami::whoami))
+        .merge(console::router())
         .route("/admin/{*path}", any(not_ready))
         .method_not_allowed_fallback(method_not_allowed)
         .with_state(introduction)

@@ -26,7 +26,7 @@ pub(super) struct Class {
 /// What the gate demands of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
-    /// Health probes, and the peer protocol, which knows nodes by their certificates.
+    /// Health probes, the console's files, and the peer protocol, which knows nodes by their certificates.
     Nothing,
     /// Any user; for a keyspace other than `default`, one of its users or a monitor.
     User,
@@ -147,6 +147,11 @@ impl Class {
             ("metrics", None) => Class { kind: Kind::Metrics, ..self }.role(Role::Monitor),
             ("status", None) => self.role(Role::Monitor),
             ("openapi.json", None) => Class { need: Need::User, ..self },
+            ("whoami", None) => Class { need: Need::User, ..self },
+            ("console", _) if is_read => Class { need: Need::Nothing, ..self },
+            ("admin", Some("plugin-log")) if is_read => {
+                traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Read)
+            }
             ("admin", Some("shard")) if !is_read => {
                 traced("/admin/{call}").in_keyspace().audited(Audit::Change)
             }
@@ -286,6 +291,7 @@ fn is_view(path: &str) -> bool {
         None => matches!(
             path,
             "cluster"
+                | "activity"
                 | "balancer"
                 | "level"
                 | "keyspace"

@@ -3,6 +3,7 @@
 mod audit;
 mod audit_targets;
 mod backup;
+mod console;
 mod file;
 mod import;
 mod keys;

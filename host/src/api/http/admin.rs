@@ -31,8 +31,8 @@ use super::{
 use crate::{
     meta::RebuildShardRequest,
     service::{
-        AdminFront, ClusterView, NodeView, OperationId, OperationRequest, OperationView,
-        ServiceError, ShardView, TimeChange,
+        AdminFront, ClusterActivity, ClusterView, NodeView, OperationId, OperationRequest,
+        OperationView, ServiceError, ShardView, TimeChange,
     },
 };
 use answer::{NodeList, OperationList, RebuildAnswer, ShardList, Transferred, Transferring};
@@ -46,6 +46,7 @@ static DETACHED_TRANSFERS: Semaphore = Semaphore::const_new(1024);
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(
     cluster,
+    activity,
     shards,
     shard,
     rebuild_shard,
@@ -67,6 +68,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
     operation::table::add_to(plugin::add_to(routes))
         .describe::<Description>()
         .serve(Get, "/admin/cluster", cluster)
+        .serve(Get, "/admin/activity", activity)
         .serve(Get, "/admin/shard", shards)
         .serve(Get, "/admin/shard/{shard}", shard)
         .serve(Post, "/admin/shard/{shard}/rebuild", rebuild_shard)
@@ -89,6 +91,15 @@ pub(super) fn add_to(routes: Routes) -> Routes {
 )]
 async fn cluster(State(admin): AtAdmin) -> Answer {
     Ok(Json(admin.cluster_view().await?).into_response())
+}
+
+/// The counters of all nodes. Rates and latencies follow from two answers.
+#[utoipa::path(
+    get, path = "/admin/activity", tag = "admin",
+    responses((status = 200, body = ClusterActivity))
+)]
+async fn activity(State(admin): AtAdmin) -> Answer {
+    Ok(Json(admin.activity().await).into_response())
 }
 
 /// Lists the shards.

@@ -173,6 +173,7 @@ fn start(runtime: &Runtime, mut settings: Settings, stop: Stop) -> ExitCode {
 
 async fn serve(settings: Settings, stop: Stop) -> Result<(), NodeError> {
     let node_id = settings.node.node_id.clone();
+    let scheme = if settings.node.tls.clients.is_some() { "https" } else { "http" };
     let node = tokio::select! {
         node = Node::start(settings.node) => node?,
         () = stop.clone().asked() => {
@@ -182,6 +183,7 @@ async fn serve(settings: Settings, stop: Stop) -> Result<(), NodeError> {
     };
     stop.now_serving();
     tracing::info!("node {node_id} serves gRPC and HTTP on {}", node.address());
+    tracing::info!("the console is at {scheme}://{}/console/", node.published_address());
     node.serve(stop.asked()).await?;
     tracing::info!("stopped");
     Ok(())

@@ -15,7 +15,8 @@ use super::{PATIENCE, Users, send};
 
 const OPEN: [&str; 4] =
     ["GET /healthz", "GET /readyz", "/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"];
-const ANY_USER: [&str; 4] = [
+const ANY_USER: [&str; 5] = [
+    "GET /whoami",
     "GET /openapi.json",
     "/raftkv.v1.StateMachine/Routing",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
@@ -54,10 +55,11 @@ pub(super) const KEYS: [&str; 30] = [
     "/raftkv.v1.StateMachine/Wait",
     "/raftkv.v1.StateMachine/Watch",
 ];
-const MONITOR: [&str; 20] = [
+const MONITOR: [&str; 21] = [
     "GET /status",
     "GET /metrics",
     "GET /admin/cluster",
+    "GET /admin/activity",
     "GET /admin/balancer",
     "GET /admin/level",
     "GET /admin/shard",
@@ -167,6 +169,7 @@ fn a_node_that_waits_for_its_cluster_checks_credentials_too() {
     let node = cluster.node(0);
     wait_for("the node to listen", PATIENCE, || node.is_listening().then_some(()));
     assert_eq!(send(node, "", "GET /healthz", "").status, 200);
+    assert_eq!(send(node, "", "GET /console/", "").status, 200);
     assert_eq!(send(node, "", "GET /openapi.json", "").status, 401);
     assert_eq!(send(node, &users.root, "GET /openapi.json", "").status, 200);
 }

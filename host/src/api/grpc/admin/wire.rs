@@ -3,7 +3,7 @@
 use raft_kv_proto::v1;
 
 use crate::service::{
-    Activation, PluginView, RebuildPreview, ShardTrial, canary_of, current_keyspace,
+    Activation, PluginLogLine, PluginView, RebuildPreview, ShardTrial, canary_of, current_keyspace,
 };
 
 pub(super) fn preview(preview: RebuildPreview) -> v1::RebuildShardResponse {
@@ -56,7 +56,7 @@ pub(super) fn log_line(line: crate::wasm::LogLine) -> v1::PluginLogLine {
     v1::PluginLogLine {
         sequence: line.sequence,
         unix_ms: line.time_ms,
-        level: ["error", "warn", "info", "debug"][line.level.min(3) as usize].to_owned(),
+        level: PluginLogLine::level_of(&line).to_owned(),
         plugin: line.plugin.to_string(),
         text: line.text,
         slot: line.slot,

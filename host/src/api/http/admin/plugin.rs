@@ -1,6 +1,7 @@
 //! `/admin/plugin`: modules come in, shards are switched to them and back.
 
 use axum::{Json, body::Body, extract::State, response::IntoResponse};
+use http::Uri;
 use raft_kv_client::duration;
 use serde::Deserialize;
 use serde_json::Value;
@@ -18,6 +19,7 @@ use crate::{
             Answer, AtAdmin,
             body::{self, RawBytes},
             error::ApiError,
+            extract::parameters,
             json,
             routes::Routes,
         },
@@ -26,19 +28,20 @@ use crate::{
     bounds::Bound,
     meta::RollBackRequest,
     service::{
-        Activation, MAX_MODULE_BYTES, OperationRequest, OperationView, ServiceError, canary_of,
-        current_keyspace,
+        Activation, MAX_LOG_LINES, MAX_MODULE_BYTES, OperationRequest, OperationView, PluginLog,
+        ServiceError, canary_of, current_keyspace,
     },
 };
 
 #[derive(utoipa::OpenApi)]
-#[openapi(paths(plugins, upload, plugin, activate, roll_back, delete_plugin))]
+#[openapi(paths(plugins, plugin_log, upload, plugin, activate, roll_back, delete_plugin))]
 struct Description;
 
 pub(super) fn add_to(routes: Routes) -> Routes {
     routes
         .describe::<Description>()
         .serve(Get, "/admin/plugin", plugins)
+        .serve(Get, "/admin/plugin-log", plugin_log)
         .serve(Post, "/admin/plugin", upload)
         .serve(Get, "/admin/plugin/{name}", plugin)
         .serve(Post, "/admin/plugin/{name}/activate", activate)
@@ -157,6 +160,25 @@ async fn plugin(State(admin): AtAdmin, InPath(name): InPath<String>) -> Answer {
         true => Err(ServiceError::NotFound { what: "plugin".to_owned(), name }.into()),
         false => Ok(Json(PluginVersions { name, versions }).into_response()),
     }
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Tail {
+    /// The most lines; 100 by default, and at most 1,000 whatever is asked for.
+    limit: Option<u64>,
+}
+
+/// The last log lines and faults of a keyspace's plugin, from all nodes.
+#[utoipa::path(
+    get, path = "/admin/plugin-log", tag = "admin",
+    params(Tail),
+    responses((status = 200, body = PluginLog))
+)]
+async fn plugin_log(State(admin): AtAdmin, uri: Uri) -> Answer {
+    let Tail { limit } = parameters(&uri)?;
+    let lines = limit.unwrap_or(100).min(MAX_LOG_LINES.into()) as u32;
+    Ok(Json(admin.plugin_log(current_keyspace(), lines).await).into_response())
 }
 
 /// Uploads a WebAssembly module to all nodes.

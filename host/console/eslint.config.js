@@ -1,0 +1,17 @@
+import js from "@eslint/js";
+import hooks from "eslint-plugin-react-hooks";
+import { defineConfig } from "eslint/config";
+import globals from "globals";
+import ts from "typescript-eslint";
+
+export default defineConfig(
+  { ignores: ["dist"] },
+  js.configs.recommended,
+  // The tests pass functions to the browser.
+  { languageOptions: { globals: { ...globals.nodeBuiltin, ...globals.browser } } },
+  {
+    files: ["src/**/*.{ts,tsx}"],
+    extends: [ts.configs.recommendedTypeChecked, hooks.configs["recommended-latest"]],
+    languageOptions: { parserOptions: { projectService: true } },
+  },
+);

@@ -1,0 +1,96 @@
+/** Requests to the node that served the page, with the user's token. */
+
+import { Cell } from "../lib/cell";
+
+/** The node answers within 30 s, unless a call says otherwise. */
+const TIMEOUT_MS = 40_000;
+const TOKEN = "raftkv-token";
+/** Relative, so that the console also works below a proxy's prefix. */
+const ROOT = new URL("..", location.href);
+
+/** The node's error, or `unreachable` if no answer came. */
+export class ApiError extends Error {
+  constructor(
+    readonly code: string,
+    message: string,
+    readonly status = 0,
+  ) {
+    super(message);
+  }
+
+  /** Whether a write may have taken effect all the same. */
+  get leavesOutcomeOpen(): boolean {
+    return ["unreachable", "outcome_unknown", "internal"].includes(this.code);
+  }
+}
+
+export const hasCode = (error: unknown, ...codes: string[]): boolean =>
+  error instanceof ApiError && codes.includes(error.code);
+
+/** The latest refusal of the token. */
+export const refusal = new Cell<ApiError | null>(null);
+
+/** It lasts as long as the tab, and is no cookie, so no other page can make the browser send it. */
+export const token = {
+  get: (): string => sessionStorage.getItem(TOKEN) ?? "",
+  set: (text: string): void => sessionStorage.setItem(TOKEN, text),
+};
+
+export interface Call {
+  method?: "GET" | "PUT" | "POST" | "DELETE";
+  headers?: Record<string, string>;
+  body?: BodyInit;
+  signal?: AbortSignal;
+  /** 0 for none. */
+  timeoutMs?: number;
+}
+
+const unreachable = (): ApiError => new ApiError("unreachable", `the node at ${location.host} does not answer`);
+
+/** `path` has no leading slash. */
+export async function request(path: string, { timeoutMs = TIMEOUT_MS, ...call }: Call = {}): Promise<Response> {
+  const sent = token.get();
+  const headers = { ...call.headers, ...(sent && { authorization: `Bearer ${sent}` }) };
+  const signals = [call.signal, timeoutMs ? AbortSignal.timeout(timeoutMs) : undefined];
+  const signal = AbortSignal.any(signals.filter((one) => one !== undefined));
+  const response = await fetch(new URL(path, ROOT), { ...call, headers, signal }).catch(() => {
+    throw unreachable();
+  });
+  if (response.ok) return response;
+  const error = errorIn(await response.text().catch(() => ""), response.status);
+  if (response.status === 401 && sent === token.get()) refusal.set(error);
+  throw error;
+}
+
+export function errorIn(body: string, status: number): ApiError {
+  try {
+    const { error } = JSON.parse(body) as { error: { code: string; name?: string; message: string } };
+    return new ApiError(error.code, error.name ? `${error.name}: ${error.message}` : error.message, status);
+  } catch {
+    return new ApiError("unreachable", `a proxy in front of the node answered with status ${status}`, status);
+  }
+}
+
+export async function bytesOf(response: Response): Promise<Uint8Array<ArrayBuffer>> {
+  const buffer = await response.arrayBuffer().catch(() => null);
+  if (!buffer) throw unreachable();
+  return new Uint8Array(buffer);
+}
+
+export async function text(path: string, call?: Call): Promise<string> {
+  return new TextDecoder().decode(await bytesOf(await request(path, call)));
+}
+
+export async function json<T>(path: string, call?: Call): Promise<T> {
+  return JSON.parse(await text(path, call)) as T;
+}
+
+/** A template whose values are path segments. */
+export function path(parts: TemplateStringsArray, ...values: (string | number)[]): string {
+  return String.raw(parts, ...values.map(encodeURIComponent));
+}
+
+/** Begins an operation without waiting for its end. */
+export function begin<T>(target: string, body: object): Promise<T> {
+  return json(`${target}?timeout=50ms`, { method: "POST", body: JSON.stringify(body) });
+}

@@ -1,0 +1,132 @@
+/** The parts of the node's JSON that the console reads. `/openapi.json` describes them. */
+
+export interface Whoami {
+  user: string | null;
+  home: string;
+  monitor: boolean;
+  admin: boolean;
+  keyspaces: Record<string, { read: string[]; write: string[]; admin: boolean }>;
+}
+
+export interface SlotRange {
+  start: number;
+  end: number;
+}
+
+export interface PluginName {
+  name: string;
+  version: string;
+  sha256: string;
+}
+
+export interface Cluster {
+  cluster_id: string;
+  version: number;
+  balancer: boolean;
+  level: { level: number };
+  nodes: Node[];
+  shards: Shard[];
+  operations: Operation[];
+}
+
+export interface Node {
+  node_id: string;
+  address: string;
+  state: "up" | "down";
+  draining: boolean;
+  catching_up: boolean;
+  replicas: number;
+  leaders: number;
+  disk_usage_bytes: number;
+  disk_free_bytes: number;
+  version: string;
+}
+
+export interface Shard {
+  shard_id: string;
+  keyspace: string;
+  slots: SlotRange[];
+  leader: string | null;
+  replicas: string[];
+  learners: string[];
+  state: "serving" | "frozen" | "no_leader";
+  reason?: string;
+  bytes: number;
+  plugin: PluginName;
+  operation?: number;
+  failed?: { node_id: string; reason: string }[];
+}
+
+export interface Operation {
+  id: number;
+  kind: string;
+  description: string;
+  state: "running" | "done" | "rolled_back";
+  step: string;
+  message: string;
+  reason: string;
+  started_unix_ms: number;
+  ended_unix_ms: number | null;
+}
+
+export interface Keyspace {
+  keyspace: string;
+  id: number;
+  state: string;
+  slots: number;
+  unowned_slots: SlotRange[];
+  shards: string[];
+  plugin: PluginName;
+  bytes: number;
+  max_rate: number;
+  max_bytes: number;
+  full: boolean;
+}
+
+export interface Plugin extends PluginName {
+  bytes: number;
+  uploaded_unix_ms: number;
+  nodes: string[];
+  refusals?: Record<string, string>;
+  active: { shard_id: string; fuel: number }[];
+  previous: string[];
+}
+
+export interface Trial {
+  shard_id: string;
+  refusal?: string;
+  rows: number;
+  bytes: number;
+  fuel: number;
+  samples: { key: string; before: string | null; after: string | null }[];
+}
+
+export interface Activity {
+  nodes: Record<string, NodeActivity>;
+  missing: Record<string, string>;
+}
+
+export interface NodeActivity {
+  uptime_ms: number;
+  warnings: string[];
+  bucket_micros: number[];
+  operations: { op: string; buckets: number[] }[];
+  errors: Record<string, number>;
+  load: Record<string, number>;
+  replicas: Record<string, ReplicaActivity>;
+  truncated: boolean;
+  plugins: { name: string; version: string; commands: Record<string, number>; fuel: number }[];
+}
+
+export interface ReplicaActivity {
+  commit_index: number;
+  applied_index: number;
+  calls: number;
+  faults: number;
+  first_fault?: string;
+}
+
+export interface PluginLog {
+  lines: { unix_ms: number; level: string; plugin: string; slot: number; text: string }[];
+  missing: Record<string, string>;
+}

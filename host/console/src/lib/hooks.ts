@@ -1,0 +1,57 @@
+/** The states of a request: under way, failed or done. */
+
+import { useEffect, useRef, useState } from "preact/hooks";
+import { repeat } from "./time";
+
+export interface Loaded<T> {
+  /** The last answer stays when a later request fails. */
+  data?: T;
+  error?: Error;
+  reload: () => void;
+}
+
+/** Loads anew when `key` changes, and every `everyMs` if that is given. */
+export function useLoad<T>(key: string, load: (signal: AbortSignal) => Promise<T>, everyMs?: number): Loaded<T> {
+  const [state, setState] = useState<{ key: string; data?: T; error?: Error }>({ key });
+  const [round, setRound] = useState(0);
+  const latest = useRef(load);
+  latest.current = load;
+  useEffect(() => {
+    const stop = new AbortController();
+    void repeat(async () => {
+      const outcome = await latest.current(stop.signal).then(
+        (data) => ({ data }),
+        (error: Error) => ({ error }),
+      );
+      if (!stop.signal.aborted) setState((old) => ({ key, data: old.key === key ? old.data : undefined, ...outcome }));
+      return everyMs ?? null;
+    }, stop.signal);
+    return () => stop.abort();
+  }, [key, round, everyMs]);
+  return { ...(state.key === key && state), reload: () => setRound((old) => old + 1) };
+}
+
+export interface Action {
+  isBusy: boolean;
+  error?: Error;
+  /** Does nothing while an earlier run is under way. */
+  run: (work: () => unknown) => void;
+}
+
+export function useAction(): Action {
+  const [state, setState] = useState<{ isBusy: boolean; error?: Error }>({ isBusy: false });
+  const isBusy = useRef(false);
+  const run = async (work: () => unknown): Promise<void> => {
+    if (isBusy.current) return;
+    isBusy.current = true;
+    setState({ isBusy: true });
+    try {
+      await work();
+      setState({ isBusy: false });
+    } catch (error) {
+      setState({ isBusy: false, error: error as Error });
+    }
+    isBusy.current = false;
+  };
+  return { ...state, run: (work) => void run(work) };
+}

@@ -1,0 +1,61 @@
+/** Which version of a plugin runs where, and how it fares. */
+
+import type { Plugin, PluginName, ReplicaActivity, Shard } from "../api/types";
+import { byName, sum } from "../lib/format";
+import { member } from "../lib/json";
+import type { Reading } from "./monitor";
+import type { Rates } from "./rates";
+
+/** A version with this share of faults since its activation counts as failing, also while it gets no calls. */
+const FAILING_SHARE = 0.01;
+
+export interface ShardRun {
+  shard: Shard;
+  /** The version that a rollback returns to. */
+  previous?: Plugin;
+  fuelLimit?: number;
+  /** Since the activation, on the replica with the most faults. */
+  calls: number;
+  faults: number;
+  firstFault?: string;
+}
+
+/** One version in one keyspace. */
+export interface Deployment {
+  keyspace: string;
+  plugin: PluginName;
+  runs: ShardRun[];
+  calls: number;
+  faults: number;
+  firstFault?: string;
+  isFailing: boolean;
+}
+
+export function deployments({ cluster, activity, plugins }: Reading, rates?: Rates): Deployment[] {
+  const previous = new Map(plugins.flatMap((plugin) => plugin.previous.map((shard) => [shard, plugin] as const)));
+  const fuel = new Map(plugins.flatMap(({ active }) => active.map((one) => [one.shard_id, one.fuel] as const)));
+  const groups = new Map<string, ShardRun[]>();
+  for (const shard of cluster.shards) {
+    const name = shard.shard_id;
+    const replicas = shard.replicas.flatMap((node) => member(member(activity.nodes, node)?.replicas, name) ?? []);
+    const worst: ReplicaActivity | undefined = replicas.sort((a, b) => b.faults - a.faults || b.calls - a.calls)[0];
+    const group = `${shard.keyspace} ${shard.plugin.sha256}`;
+    if (!groups.has(group)) groups.set(group, []);
+    groups.get(group)!.push({
+      shard,
+      previous: previous.get(name),
+      fuelLimit: fuel.get(name),
+      calls: worst?.calls ?? 0,
+      faults: worst?.faults ?? 0,
+      firstFault: worst?.first_fault,
+    });
+  }
+  const deploymentOf = (runs: ShardRun[]): Deployment => {
+    const { keyspace, plugin } = runs[0]!.shard;
+    const [calls, faults] = [sum(runs.map((run) => run.calls)), sum(runs.map((run) => run.faults))];
+    const hasNewFaults = runs.some((run) => rates?.faulting.has(run.shard.shard_id));
+    const isFailing = faults > 0 && (hasNewFaults || faults >= FAILING_SHARE * calls);
+    return { keyspace, plugin, runs, calls, faults, isFailing, firstFault: runs.find((run) => run.faults)?.firstFault };
+  };
+  return [...groups.values()].map(deploymentOf).sort((one, other) => byName(one.keyspace, other.keyspace));
+}

@@ -1,0 +1,121 @@
+/** The reasons why a cluster is not healthy, each with the page that shows more. */
+
+import type { Node, Shard } from "../api/types";
+import { count, percent, plural, slotCount, some, versionOf } from "../lib/format";
+import { member } from "../lib/json";
+import { link } from "../lib/route";
+import type { Deployment } from "./deployments";
+import type { Reading } from "./monitor";
+import type { Rates } from "./rates";
+
+/** The share of failed operations that counts as a problem, as in the alert rules. */
+const FAILURE_SHARE = 0.01;
+
+export interface Problem {
+  /** `bad` if requests fail, `warn` if they may soon. */
+  tone: "bad" | "warn";
+  title: string;
+  detail: string;
+  link: string;
+}
+
+/** The worst first. */
+export function problemsOf(reading: Reading, rates: Rates | undefined, deployments: Deployment[]): Problem[] {
+  const problems = [
+    ...ofShards(reading.cluster.shards),
+    ...reading.cluster.nodes.flatMap((node) => [...ofNode(node, reading, rates)]),
+    ...ofKeyspaces(reading, deployments),
+    ...ofOperations(rates),
+  ];
+  return problems.sort((one, other) => Number(other.tone === "bad") - Number(one.tone === "bad"));
+}
+
+function* ofShards(shards: Shard[]): Generator<Problem> {
+  const about = (found: Shard[]): string =>
+    found.length === 1 ? link(["shards", found[0]!.shard_id]) : link(["shards"], { unwell: "" });
+  // A merge freezes a shard for a moment, and requests wait for it.
+  const lost = shards.filter((shard) => shard.state === "no_leader" || (shard.state === "frozen" && !shard.operation));
+  if (lost[0]) {
+    yield {
+      tone: "bad",
+      title: `${plural(lost.length, "shard")} cannot serve`,
+      detail: lost[0].reason ?? "",
+      link: about(lost),
+    };
+  }
+  const damaged = shards.filter((shard) => shard.failed?.length);
+  const first = damaged[0]?.failed?.[0];
+  if (first) {
+    const title = `Quarantined replicas in ${plural(damaged.length, "shard")}`;
+    yield { tone: "warn", title, detail: `On ${first.node_id}: ${first.reason}`, link: about(damaged) };
+  }
+}
+
+function* ofNode(node: Node, { activity }: Reading, rates?: Rates): Generator<Problem> {
+  const name = node.node_id;
+  const problem = (title: string, detail: string): Problem => ({
+    tone: "warn",
+    title: `${name} ${title}`,
+    detail,
+    link: link(["shards"], { node: name }),
+  });
+  if (node.state === "down") {
+    yield problem(
+      "is down",
+      `It holds ${plural(node.replicas, "replica")}. Start it, or check the network to ${node.address}.`,
+    );
+    return;
+  }
+  const [missing, behind] = [member(activity.missing, name), rates?.behind.get(name) ?? []];
+  if (missing) yield problem("reports no rates", `The figures here leave it out: ${missing}.`);
+  if (node.catching_up)
+    yield problem("is catching up", "Some of its replicas do not vote yet. Stop no other node meanwhile.");
+  else if (behind.length)
+    yield problem("lags behind", `Its replicas of ${some(behind)} are behind. Check its disk and network.`);
+  for (const warning of member(activity.nodes, name)?.warnings ?? []) {
+    const [title = "", advice] = warning.split(": ");
+    yield problem(title, advice ? `${advice[0]!.toUpperCase()}${advice.slice(1)}.` : "");
+  }
+}
+
+function* ofKeyspaces({ keyspaces }: Reading, deployments: Deployment[]): Generator<Problem> {
+  for (const { keyspace, plugin, calls, faults, firstFault } of deployments.filter((one) => one.isFailing)) {
+    const detail = `${count(faults)} of ${plural(calls, "call")} failed. The first: ${firstFault ?? ""}`;
+    yield {
+      tone: "bad",
+      title: `${versionOf(plugin)} fails in ${keyspace}`,
+      detail,
+      link: link(["plugins", keyspace]),
+    };
+  }
+  for (const { keyspace, full, state, unowned_slots } of keyspaces) {
+    if (full) {
+      const detail = "It refuses writes. Delete data, or raise the quota with raft-kv-client keyspace quota.";
+      yield { tone: "bad", title: `${keyspace} is over its byte quota`, detail, link: link(["keyspaces"]) };
+    }
+    if (state === "serving" && unowned_slots.length) {
+      const title = `${keyspace} has ${plural(slotCount(unowned_slots), "slot")} without a shard`;
+      yield {
+        tone: "bad",
+        title,
+        detail: "Their keys are refused. Add one with raft-kv-client shard create.",
+        link: link(["shards"]),
+      };
+    }
+  }
+}
+
+function* ofOperations(rates?: Rates): Generator<Problem> {
+  const causes = [...(rates?.cluster.errors ?? [])].filter(([, rate]) => rate > 0).sort(([, a], [, b]) => b - a);
+  // A plugin's faults have their own reason.
+  if (!rates || causes.every(([cause]) => cause === "plugin_fault")) return;
+  const share = Math.min(1, rates.cluster.failures / rates.cluster.total);
+  if (share <= FAILURE_SHARE) return;
+  const detail = `Causes: ${some(causes.map(([cause]) => cause.replaceAll("_", " ")))}.`;
+  yield { tone: "warn", title: `${percent(share)} of the operations fail`, detail, link: link(["shards"]) };
+}
+
+export function verdict(problems: Problem[]): { tone: "good" | "warn" | "bad"; word: string } {
+  if (!problems[0]) return { tone: "good", word: "Healthy" };
+  return problems[0].tone === "bad" ? { tone: "bad", word: "Requests fail" } : { tone: "warn", word: "Degraded" };
+}

@@ -1,0 +1,139 @@
+/** The methods of a keyspace's objects, from its OpenAPI description. That comes from an upload, so depths are bounded. */
+
+import { member } from "../lib/json";
+
+const DEPTH = 4;
+
+interface Schema {
+  $ref?: string;
+  type?: string | string[];
+  format?: string;
+  description?: string;
+  enum?: unknown[];
+  const?: unknown;
+  anyOf?: Schema[];
+  oneOf?: Schema[];
+  items?: Schema;
+  properties?: Record<string, Schema>;
+  required?: string[];
+}
+
+type Schemas = Record<string, Schema>;
+
+export interface Description {
+  info: { title: string; description: string };
+  paths: Record<string, { get?: unknown; post?: Post }>;
+  components: { schemas: Schemas };
+}
+
+interface Post {
+  operationId: string;
+  description: string;
+  requestBody: { content: { "application/json": { schema: Schema } } };
+}
+
+export interface Argument {
+  name: string;
+  isRequired: boolean;
+  /** `json` stands for all that has no field of its own. */
+  kind: "string" | "integer" | "number" | "choice" | "json";
+  /** Its type, for people. */
+  type: string;
+  /** The JSON of each value of a choice. */
+  choices: string[];
+  example: string;
+}
+
+export interface Method {
+  name: string;
+  description: string;
+  isQuery: boolean;
+  arguments: Argument[];
+}
+
+export function methodsOf({ paths, components }: Description): Method[] {
+  return Object.values(paths).flatMap(({ get, post }) => {
+    if (!post) return [];
+    const { properties = {}, required = [] } = post.requestBody.content["application/json"].schema;
+    const names = [...new Set([...required, ...Object.keys(properties)])];
+    const all = names.map((name) =>
+      argumentOf(name, required.includes(name), member(properties, name) ?? {}, components.schemas),
+    );
+    return { name: post.operationId, description: post.description, isQuery: Boolean(get), arguments: all };
+  });
+}
+
+/** Follows references, and drops the null of an optional value. */
+function resolved(schema: Schema, schemas: Schemas, depth = DEPTH): Schema {
+  const cases = (schema.anyOf ?? schema.oneOf)?.filter((one) => one.type !== "null");
+  const inner = schema.$ref
+    ? member(schemas, schema.$ref.split("/").at(-1)!)
+    : cases?.length === 1
+      ? cases[0]
+      : undefined;
+  if (inner) return depth ? resolved(inner, schemas, depth - 1) : {};
+  const types = [schema.type ?? []].flat().filter((type) => type !== "null");
+  return { ...schema, oneOf: cases, type: types.length === 1 ? types[0] : undefined };
+}
+
+function choicesOf(schema: Schema): unknown[] {
+  if (schema.type === "boolean") return [true, false];
+  const cases = (schema.oneOf ?? [schema]).map(
+    (one) => one.enum ?? (one.const === undefined ? undefined : [one.const]),
+  );
+  return cases.every((values) => values !== undefined) ? cases.flat() : [];
+}
+
+function exampleOf(given: Schema, schemas: Schemas, depth = DEPTH): unknown {
+  const schema = resolved(given, schemas);
+  const inner = (one: Schema): unknown => (depth ? exampleOf(one, schemas, depth - 1) : null);
+  const [choice] = choicesOf(schema);
+  if (choice !== undefined) return choice;
+  if (schema.oneOf?.[0]) return inner(schema.oneOf[0]);
+  if (schema.type === "array") return schema.items ? [inner(schema.items)] : [];
+  if (schema.type === "object") {
+    return Object.fromEntries(
+      Object.entries(schema.properties ?? {})
+        .slice(0, 8)
+        .map(([name, one]) => [name, inner(one)]),
+    );
+  }
+  return schema.type === "string" ? "" : schema.type ? 0 : null;
+}
+
+function argumentOf(name: string, isRequired: boolean, given: Schema, schemas: Schemas): Argument {
+  const schema = resolved(given, schemas);
+  const choices = choicesOf(schema).map((choice) => JSON.stringify(choice));
+  const simple = (["string", "integer", "number"] as const).find((type) => type === schema.type);
+  const kind = choices.length ? "choice" : (simple ?? "json");
+  const type = kind === "json" ? "JSON" : String(schema.format ?? schema.type ?? "choice");
+  const example = kind === "json" ? JSON.stringify(exampleOf(given, schemas)).slice(0, 1000) : "";
+  return { name, isRequired, kind, type, choices, example };
+}
+
+/** The JSON of a call. Numbers are passed as they were typed, so that none is rounded. */
+export function bodyOf(method: Method, typed: Map<string, string>): string {
+  const members = method.arguments.flatMap(({ name, kind, isRequired }) => {
+    const text = typed.get(name) ?? "";
+    if (!isRequired && text === "") return [];
+    return `${JSON.stringify(name)}:${kind === "string" ? JSON.stringify(text) : checked(name, kind, text.trim())}`;
+  });
+  return `{${members.join()}}`;
+}
+
+function checked(name: string, kind: Argument["kind"], text: string): string {
+  const wanted = {
+    integer: "a whole number",
+    number: "a number",
+    choice: "one of its choices",
+    json: "JSON",
+    string: "",
+  }[kind];
+  try {
+    const isNumber = typeof JSON.parse(text) === "number";
+    if (kind === "integer" ? /^-?\d+$/.test(text) : kind !== "number" || isNumber) return text;
+  } catch (error) {
+    if (kind === "json") throw new Error(`${name} has to be JSON: ${(error as Error).message}`, { cause: error });
+  }
+  throw new Error(`${name} has to be ${wanted}`);
+}

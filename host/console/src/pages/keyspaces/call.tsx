@@ -1,0 +1,182 @@
+/** Calls of a plugin: an object's methods from forms, or any plugin with bytes. */
+
+import { useMemo, useRef, useState } from "preact/hooks";
+import { ApiError, bytesOf, path, request } from "../../api/http";
+import { keyHeader } from "../../api/keys";
+import { type Bytes, decoded, percentEncoded, toBytes, unescaped } from "../../lib/bytes";
+import { millis } from "../../lib/format";
+import { useAction } from "../../lib/hooks";
+import { parseExact } from "../../lib/json";
+import { type Argument, type Description, type Method, bodyOf, methodsOf } from "../../model/interface";
+import { prefixes } from "../../model/session";
+import { Check, Form, Input, Select } from "../../ui/form";
+import { Badge, Button, Card, Empty, Failure } from "../../ui/parts";
+import { Block, Prose, Text } from "../../ui/text";
+
+interface Call {
+  target: string;
+  key: Bytes;
+  body: Bytes;
+  isCommand: boolean;
+}
+
+/** Sending a command again whose outcome is unknown repeats its `Idempotency-Key`, so it takes effect once. */
+function useCall(keyspace: string, format: (answer: Bytes) => string | Bytes) {
+  const action = useAction();
+  const [answer, setAnswer] = useState<{ text: string | Bytes; ms: number }>();
+  const open = useRef<{ call: string; id: string } | null>(null);
+  const send = async ({ target, key, body, isCommand }: Call): Promise<void> => {
+    const call = [target, percentEncoded(key), decoded(body)].join(" ");
+    const id = open.current?.call === call ? open.current.id : crypto.getRandomValues(new Uint32Array(4)).join("-");
+    const headers = { ...keyHeader(key), ...(isCommand && { "idempotency-key": id }) };
+    const start = performance.now();
+    try {
+      const bytes = await bytesOf(await request(path`ks/${keyspace}/` + target, { method: "POST", headers, body }));
+      open.current = null;
+      setAnswer({ text: format(bytes), ms: performance.now() - start });
+    } catch (error) {
+      if (isCommand && error instanceof ApiError && error.leavesOutcomeOpen) open.current = { call, id };
+      throw error;
+    }
+  };
+  const run = (make: () => Call, then?: () => void): void =>
+    action.run(async () => {
+      setAnswer(undefined);
+      await send(make());
+      then?.();
+    });
+  const submit = (isCommand: boolean) => {
+    const mayCall = !isCommand || prefixes(keyspace, "write").includes("");
+    return (
+      <div class="row">
+        <Button
+          kind="primary"
+          refusal={action.isBusy ? "Under way" : mayCall ? undefined : "Requires the role write on all keys"}
+        >
+          {isCommand ? "Run command" : "Run query"}
+        </Button>
+        <span class="muted">{isCommand ? "A command changes data at once." : "A query changes nothing."}</span>
+      </div>
+    );
+  };
+  const outcome = (
+    <>
+      <Failure error={action.error} isWrite={open.current !== null} />
+      {answer && (
+        <div class="stack tight" role="status" aria-label="Answer">
+          <span>
+            <Badge tone="good">answered</Badge> <span class="muted">in {millis(answer.ms)}</span>
+          </span>
+          <Block of={answer.text} />
+        </div>
+      )}
+    </>
+  );
+  return { run, submit, outcome };
+}
+
+interface Props {
+  keyspace: string;
+  object: string;
+  onChange: () => void;
+}
+
+export function Methods({ description, ...props }: Props & { description: Description }) {
+  const methods = useMemo(() => methodsOf(description), [description]);
+  const [name, setName] = useState("");
+  // The first is a query, so that a stray Enter changes nothing.
+  const method = methods.find((one) => one.name === name) ?? methods.find((one) => one.isQuery) ?? methods[0];
+  const choice = method && (
+    <div class="row inline">
+      <Select
+        label="Method"
+        value={method.name}
+        onChange={setName}
+        options={methods.map((one) => [one.name, `${one.name} (${one.isQuery ? "query" : "command"})`])}
+      />
+    </div>
+  );
+  return (
+    <Card
+      title={
+        <span class="mono">
+          <Text of={props.object} limit={60} />
+        </span>
+      }
+      actions={choice}
+    >
+      {method ? (
+        <MethodForm key={method.name} method={method} {...props} />
+      ) : (
+        <Empty title="This type has no public methods" />
+      )}
+    </Card>
+  );
+}
+
+const indented = (answer: Bytes): string => JSON.stringify(parseExact(decoded(answer)), null, 2);
+
+function MethodForm({ keyspace, object, method, onChange }: Props & { method: Method }) {
+  const initial = ({ name, isRequired, choices, example }: Argument): [string, string] => [
+    name,
+    isRequired ? (choices[0] ?? example) : "",
+  ];
+  const [typed, setTyped] = useState(() => new Map(method.arguments.map(initial)));
+  const { run, submit, outcome } = useCall(keyspace, indented);
+  const isCommand = !method.isQuery;
+  const call = (): Call => ({
+    target: path`objects/-/${method.name}`,
+    key: toBytes(object),
+    body: toBytes(bodyOf(method, typed)),
+    isCommand,
+  });
+  const field = ({ name, kind, type, isRequired, choices, example }: Argument) => {
+    const shared = {
+      label: name,
+      value: typed.get(name) ?? "",
+      hint: isRequired ? <Text of={type} limit={40} /> : <Text of={`${type}, optional`} limit={40} />,
+      onChange: (text: string) => setTyped((old) => new Map(old).set(name, text)),
+    };
+    if (kind !== "choice") return <Input {...shared} rows={kind === "json" ? 3 : undefined} placeholder={example} />;
+    return <Select {...shared} options={(isRequired ? choices : ["", ...choices]).map((choice) => [choice, choice])} />;
+  };
+  return (
+    <div class="padded">
+      <Form onSubmit={() => run(call, isCommand ? onChange : undefined)}>
+        {method.description && (
+          <p>
+            <Prose of={method.description} />
+          </p>
+        )}
+        {method.arguments.length > 0 && <div class="fields">{method.arguments.map(field)}</div>}
+        {submit(isCommand)}
+        {outcome}
+      </Form>
+    </div>
+  );
+}
+
+export function RawCall({ keyspace }: { keyspace: string }) {
+  const [key, setKey] = useState("");
+  const [body, setBody] = useState("");
+  const [isCommand, setCommand] = useState(false);
+  const [isEscaped, setEscaped] = useState(false);
+  const { run, submit, outcome } = useCall(keyspace, (answer) => answer);
+  const bytes = isEscaped ? unescaped : toBytes;
+  const call = (): Call => ({ target: isCommand ? "apply/" : "query/", key: bytes(key), body: bytes(body), isCommand });
+  return (
+    <Card title="Call the plugin">
+      <div class="padded">
+        <Form onSubmit={() => run(call)}>
+          <p class="muted">This plugin describes no methods, so a request is in its own format.</p>
+          <Input label="Key" value={key} onChange={setKey} required hint="It selects the shard." />
+          <Input label="Request" rows={4} value={body} onChange={setBody} />
+          <Check label="Use escapes: \xNN is a byte, and \\ a backslash." value={isEscaped} onChange={setEscaped} />
+          <Check label="Send it as a command, which may write" value={isCommand} onChange={setCommand} />
+          {submit(isCommand)}
+          {outcome}
+        </Form>
+      </div>
+    </Card>
+  );
+}

@@ -1,0 +1,209 @@
+/**
+ * Shows and changes one key.
+ *
+ * Every write is a compare-and-set on the version that was shown. Bytes that a text area would change or hide are
+ * edited as escapes, and a TTL is kept unless it is changed.
+ */
+
+import { useState } from "preact/hooks";
+import { hasCode } from "../../api/http";
+import { type Stored, get, put, remove } from "../../api/keys";
+import { type Bytes, decoded, escaped, plainText, toBytes, unescaped } from "../../lib/bytes";
+import { size } from "../../lib/format";
+import { useAction, useLoad } from "../../lib/hooks";
+import { prefixes } from "../../model/session";
+import { Dialog, closeDialog } from "../../ui/dialog";
+import { Check, Input } from "../../ui/form";
+import { Await, Button, Notice } from "../../ui/parts";
+import { Block, Text } from "../../ui/text";
+
+/** A text area with more is too slow. */
+const EDITABLE_BYTES = 256 * 1024;
+const ESCAPES = "\\xNN is a byte, and \\\\ a backslash.";
+
+interface Props {
+  keyspace: string;
+  name: Bytes;
+  onChange: () => void;
+}
+
+export function OpenKey(props: Props) {
+  const stored = useLoad("", (signal) => get(props.keyspace, props.name, signal));
+  if (stored.data) return <Editor {...props} stored={stored.data} />;
+  return (
+    <Dialog title="Key">
+      <Await on={stored}>{() => <p>The key has been deleted, or has expired.</p>}</Await>
+    </Dialog>
+  );
+}
+
+/** A value as it is edited. */
+interface Draft {
+  text: string;
+  isEscaped: boolean;
+}
+
+function draftOf(value: Bytes, wantsEscapes = false): Draft {
+  const plain = wantsEscapes ? null : plainText(value);
+  return { text: plain ?? escaped(value, true), isEscaped: plain === null };
+}
+
+const bytesOf = ({ text, isEscaped }: Draft): Bytes => (isEscaped ? unescaped(text) : toBytes(text));
+
+const ttlText = (stored: Stored | null): string =>
+  stored?.expiresAt ? `${Math.ceil((stored.expiresAt - performance.now()) / 1000)}s` : "";
+
+/** With `stored` null it adds a key, and `name` is the beginning of that. */
+export function Editor({ keyspace, name, onChange, stored }: Props & { stored: Stored | null }) {
+  const isLong = (stored?.value.length ?? 0) > EDITABLE_BYTES;
+  const [keyText, setKeyText] = useState(() => escaped(name));
+  const [draft, setDraft] = useState(() => draftOf(stored && !isLong ? stored.value : toBytes("")));
+  const [shownTtl, setShownTtl] = useState(() => ttlText(stored));
+  const [ttl, setTtl] = useState(shownTtl);
+  /** What another writer has stored meanwhile, and under which key. Null is a deletion. */
+  const [conflict, setConflict] = useState<{ keyText: string; stored: Stored | null }>();
+  const [isDeleting, setDeleting] = useState(false);
+  const action = useAction();
+  const newer = conflict?.keyText === keyText ? conflict.stored : undefined;
+  const base = newer === undefined ? stored : newer;
+  const key = stored ? name : unescaped(keyText);
+  const mayWrite = prefixes(keyspace, "write").some((prefix) => !stored || decoded(name).startsWith(prefix));
+  const refusal = mayWrite ? undefined : "Requires the role write on this key";
+
+  const write = async (change: (version: string) => Promise<void>): Promise<void> => {
+    try {
+      await change(base?.version ?? "0");
+    } catch (error) {
+      if (!hasCode(error, "version_mismatch")) throw error;
+      const now = await get(keyspace, key);
+      setConflict({ keyText, stored: now });
+      if (stored && now && ttl === shownTtl) {
+        const left = ttlText(now);
+        setShownTtl(left);
+        setTtl(left);
+      }
+      return setDeleting(false);
+    }
+    onChange();
+    closeDialog();
+  };
+  const save = (): Promise<void> => {
+    const kept = stored && ttl === shownTtl ? (base ?? stored).expiresAt : undefined;
+    if (kept && kept <= performance.now()) throw new Error("the key has expired: enter a new time to live, or none");
+    const lasting =
+      kept === undefined ? ttl.replaceAll(" ", "") : kept ? `${Math.ceil(kept - performance.now())}ms` : "";
+    return write((version) => put(keyspace, key, isLong ? stored!.value : bytesOf(draft), { version, ttl: lasting }));
+  };
+
+  if (isDeleting) {
+    const work = () => write((version) => remove(keyspace, key, version));
+    return (
+      <Dialog
+        key="delete"
+        title="Delete this key?"
+        action={action}
+        submit={{ text: "Delete", work, isDestructive: true }}
+      >
+        <Block of={key} />
+        <p>This cannot be undone.</p>
+      </Dialog>
+    );
+  }
+  const extra = stored && (
+    <>
+      <Button refusal={refusal} onClick={() => setDeleting(true)}>
+        Delete…
+      </Button>
+      <Button onClick={() => download(stored.value)}>Download</Button>
+    </>
+  );
+  const submit = { text: newer ? "Overwrite" : "Save", work: save, refusal, isDestructive: Boolean(newer) };
+  return (
+    <Dialog
+      title={
+        stored ? (
+          <span class="mono">
+            <Text of={name} limit={300} />
+          </span>
+        ) : (
+          "New key"
+        )
+      }
+      action={action}
+      submit={submit}
+      extra={extra}
+    >
+      {stored ? (
+        <p class="muted">
+          Version {stored.version} · {size(stored.value.length)}
+        </p>
+      ) : (
+        <Input label="Key" value={keyText} onChange={setKeyText} required hint={ESCAPES} />
+      )}
+      {isLong ? <LongValue value={stored!.value} /> : <Value draft={draft} onChange={setDraft} readOnly={!mayWrite} />}
+      <Input
+        label="Time to live"
+        value={ttl}
+        onChange={setTtl}
+        readOnly={!mayWrite}
+        placeholder="none"
+        hint="Such as 30s, 5m, 2h or 7d."
+      />
+      {newer !== undefined && <Conflict newer={newer} />}
+    </Dialog>
+  );
+}
+
+function Value({ draft, onChange, readOnly }: { draft: Draft; onChange: (draft: Draft) => void; readOnly: boolean }) {
+  const needsEscapes = draft.isEscaped && plainText(bytesOf(draft)) === null;
+  return (
+    <>
+      <Input
+        label="Value"
+        rows={9}
+        value={draft.text}
+        readOnly={readOnly}
+        onChange={(text) => onChange({ ...draft, text })}
+      />
+      {needsEscapes ? (
+        <small class="muted">This value has invisible characters, or is not UTF-8. {ESCAPES}</small>
+      ) : (
+        <Check
+          label={`Use escapes: ${ESCAPES}`}
+          value={draft.isEscaped}
+          onChange={(wanted) => onChange(draftOf(bytesOf(draft), wanted))}
+        />
+      )}
+    </>
+  );
+}
+
+function LongValue({ value }: { value: Bytes }) {
+  return (
+    <>
+      <Block of={value.slice(0, 4096)} />
+      <small class="muted">
+        This is its beginning. Change a value of more than {size(EDITABLE_BYTES)} with <code>raft-kv-client put</code>.
+      </small>
+    </>
+  );
+}
+
+function Conflict({ newer }: { newer: Stored | null }) {
+  return (
+    <>
+      <Notice tone="warn">
+        {newer
+          ? `Nothing was written: the key now has version ${newer.version}, with the value below.`
+          : "Nothing was written: the key has been deleted, or has expired. Saving again creates it."}
+      </Notice>
+      {newer && <Block of={newer.value} />}
+    </>
+  );
+}
+
+function download(value: Bytes): void {
+  const href = URL.createObjectURL(new Blob([value], { type: "application/octet-stream" }));
+  Object.assign(document.createElement("a"), { href, download: "value.bin" }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+}

@@ -1,0 +1,153 @@
+/** A keyspace's events as they happen. */
+
+import { useEffect, useState } from "preact/hooks";
+import { path } from "../../api/http";
+import { type Fields, bytesIn, previewOf } from "../../api/keys";
+import { watch } from "../../api/watch";
+import { type Bytes, percentEncoded } from "../../lib/bytes";
+import { clock, count } from "../../lib/format";
+import { Check } from "../../ui/form";
+import { Badge, Button, Card, Empty, Failure, Loading, Notice } from "../../ui/parts";
+import { type Column, Table } from "../../ui/table";
+import { Text } from "../../ui/text";
+import { usePrefix } from "./prefix";
+
+const KEPT_EVENTS = 500;
+/** A busy keyspace redraws the list no more often. */
+const REDRAW_MS = 500;
+
+interface Seen {
+  number: number;
+  at: number;
+  kind: string;
+  subject: Bytes;
+  data: Bytes;
+  version: string;
+}
+
+interface Feed {
+  /** The newest first. */
+  events: Seen[];
+  total: number;
+  isLive: boolean;
+  hadGap?: boolean;
+  error?: Error;
+}
+
+function useFeed(target: string, round: number, isPaused: boolean): Feed {
+  const [shown, setShown] = useState<Feed>({ events: [], total: 0, isLive: false });
+  useEffect(() => {
+    if (isPaused) return;
+    const stop = new AbortController();
+    let feed: Feed = { events: [], total: 0, isLive: false };
+    let timer: number | undefined;
+    const update = (change: Partial<Feed>): void => {
+      feed = { ...feed, ...change };
+      timer ??= setTimeout(() => {
+        timer = undefined;
+        setShown(feed);
+      }, REDRAW_MS);
+    };
+    const events = (batch: Fields[]): void => {
+      if (!batch.length && feed.isLive) return;
+      const total = feed.total + batch.length;
+      const seen = batch
+        .slice(-KEPT_EVENTS)
+        .reverse()
+        .map((fields, place) => seenOf(fields, total - place));
+      update({ events: [...seen, ...feed.events].slice(0, KEPT_EVENTS), total, isLive: true, error: undefined });
+    };
+    setShown(feed);
+    void watch(
+      target,
+      { events, gap: () => update({ hadGap: true }), failed: (error) => update({ error, isLive: false }) },
+      stop.signal,
+    );
+    return () => {
+      stop.abort();
+      clearTimeout(timer);
+    };
+  }, [target, round, isPaused]);
+  return shown;
+}
+
+function seenOf(fields: Fields, number: number): Seen {
+  const [subject, data] = (fields.kind ? ["key", "value"] : ["topic", "data"]).map(
+    (name) => previewOf(bytesIn(fields, name)).start,
+  );
+  return {
+    number,
+    at: Date.now(),
+    kind: fields.kind ?? "event",
+    subject: subject!,
+    data: data!,
+    version: fields.version ?? "",
+  };
+}
+
+export function Events({ keyspace, ofKeys }: { keyspace: string; ofKeys: boolean }) {
+  const [round, setRound] = useState(0);
+  const [isPaused, setPaused] = useState(false);
+  const [omitsData, setOmitsData] = useState(false);
+  const restart = (): void => {
+    setRound(round + 1);
+    setPaused(false);
+  };
+  const prefix = usePrefix(keyspace, "Follow", restart);
+  const selector = `${ofKeys ? "prefix" : "topic_prefix"}=${percentEncoded(prefix.bytes)}`;
+  const feed = useFeed(path`ks/${keyspace}/watch` + `?${selector}&keys_only=${omitsData}`, round, isPaused);
+  const columns: Column<Seen>[] = [
+    { title: "Seen at", cell: ({ at }) => clock(at) },
+    {
+      title: "Kind",
+      cell: ({ kind }) => <Badge tone={kind === "put" || kind === "event" ? "info" : "warn"}>{kind}</Badge>,
+    },
+    {
+      title: ofKeys ? "Key" : "Topic",
+      cell: ({ subject }) => (
+        <span class="mono">
+          <Text of={subject} limit={50} />
+        </span>
+      ),
+    },
+    {
+      title: ofKeys ? "Value" : "Data",
+      kind: "wide",
+      cell: ({ data }) => (
+        <span class="mono">
+          <Text of={data} limit={250} />
+        </span>
+      ),
+    },
+    { title: "Version", kind: "number", cell: ({ version }) => version },
+  ];
+  const state = isPaused ? "stopped" : feed.isLive ? "live" : "not connected";
+  const title = (
+    <>
+      Events <Badge tone={state === "live" ? "good" : "plain"}>{state}</Badge>{" "}
+      <span class="muted">{feed.total > KEPT_EVENTS ? `the last ${KEPT_EVENTS} of ${count(feed.total)}` : ""}</span>
+    </>
+  );
+  const actions = (
+    <>
+      <Check label={ofKeys ? "Without values" : "Without data"} value={omitsData} onChange={setOmitsData} />
+      {prefix.form}
+      <Button onClick={() => setPaused(true)} refusal={isPaused ? "It is stopped" : undefined}>
+        Stop
+      </Button>
+    </>
+  );
+  const empty = <Empty title="No events yet">They appear here as they happen. Earlier ones are not shown.</Empty>;
+  return (
+    <Card title={title} actions={actions}>
+      <Failure error={feed.error} retry={restart} />
+      {feed.hadGap && <Notice tone="warn">Some events are missing: the nodes no longer kept them.</Notice>}
+      <Table
+        rows={feed.events}
+        columns={columns}
+        keyOf={({ number }) => number}
+        empty={state === "not connected" ? !feed.error && <Loading /> : empty}
+      />
+    </Card>
+  );
+}

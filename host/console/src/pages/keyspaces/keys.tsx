@@ -1,0 +1,75 @@
+/** The keys of a key-value store, page by page. */
+
+import { useState } from "preact/hooks";
+import { type Row, scan } from "../../api/keys";
+import { size } from "../../lib/format";
+import { useLoad } from "../../lib/hooks";
+import { prefixes } from "../../model/session";
+import { openDialog } from "../../ui/dialog";
+import { Await, Button, Card, Empty } from "../../ui/parts";
+import { type Column, Table, useCursors } from "../../ui/table";
+import { Text } from "../../ui/text";
+import { Editor, OpenKey } from "./editor";
+import { usePrefix } from "./prefix";
+
+export function Keys({ keyspace }: { keyspace: string }) {
+  const [searches, setSearches] = useState(0);
+  const prefix = usePrefix(keyspace, "Search", () => setSearches(searches + 1));
+  const { cursor, pager } = useCursors(`${searches}`);
+  const page = useLoad(`${searches} ${cursor}`, (signal) => scan(keyspace, prefix.bytes, cursor, signal));
+  const shared = { keyspace, onChange: page.reload };
+  const columns: Column<Row>[] = [
+    {
+      title: "Key",
+      cell: ({ key }) => (
+        <button type="button" class="link mono" onClick={() => openDialog(<OpenKey {...shared} name={key} />)}>
+          <Text of={key} limit={60} />
+        </button>
+      ),
+    },
+    {
+      title: "Value",
+      kind: "wide",
+      cell: ({ value }) => (
+        <span class="mono line">
+          <Text of={value.start} limit={60} />
+        </span>
+      ),
+    },
+    { title: "Size", kind: "number", cell: ({ value }) => size(value.length) },
+    { title: "Version", kind: "number", cell: ({ version }) => version },
+  ];
+  const actions = (
+    <>
+      {prefix.form}
+      <Button
+        kind="primary"
+        refusal={prefixes(keyspace, "write").length ? undefined : "Requires the role write"}
+        onClick={() => openDialog(<Editor {...shared} name={prefix.bytes} stored={null} />)}
+      >
+        New key…
+      </Button>
+    </>
+  );
+  const empty = (more?: string) => (
+    <Empty title={more || cursor ? "No keys on this page" : prefix.text ? "No key has this prefix" : "No keys yet"}>
+      {more
+        ? "The next page may have some."
+        : prefix.text
+          ? "Try a shorter prefix, or add a key."
+          : "Add one with “New key”."}
+    </Empty>
+  );
+  return (
+    <Card title="Keys" actions={actions}>
+      <Await on={page}>
+        {({ rows, cursor: next }) => (
+          <>
+            <Table rows={rows} columns={columns} keyOf={(_, place) => place} empty={empty(next)} />
+            {pager(next)}
+          </>
+        )}
+      </Await>
+    </Card>
+  );
+}

@@ -1,0 +1,75 @@
+/** One keyspace, with the tabs that suit its plugin. */
+
+import { hasCode, json, path } from "../../api/http";
+import { get } from "../../api/keys";
+import { toBytes } from "../../lib/bytes";
+import { plural, versionOf } from "../../lib/format";
+import { useLoad } from "../../lib/hooks";
+import { type Route, link } from "../../lib/route";
+import type { Description } from "../../model/interface";
+import type { View } from "../../model/monitor";
+import { prefixes } from "../../model/session";
+import { Await, NeedsRole, Page } from "../../ui/parts";
+import { Text } from "../../ui/text";
+import { RawCall } from "./call";
+import { Events } from "./events";
+import { Keys } from "./keys";
+import { Objects } from "./objects";
+
+/** The key-value store, objects with their description, or a plugin with a protocol of its own. */
+type Contents = "keys" | "bytes" | Description;
+
+async function contentsOf(keyspace: string, plugin: string | undefined, signal: AbortSignal): Promise<Contents> {
+  // All other plugins need a role on all keys.
+  if (plugin === "kv" || !prefixes(keyspace, "read").includes("")) return "keys";
+  const unlessOther = (error: unknown): undefined => {
+    if (!hasCode(error, "other_plugin")) throw error;
+  };
+  const described = await json<Description>(path`ks/${keyspace}/openapi.json`, { signal }).catch(unlessOther);
+  if (described || plugin) return described ?? "bytes";
+  return (await get(keyspace, toBytes("a"), signal).catch(unlessOther)) === undefined ? "bytes" : "keys";
+}
+
+export function KeyspacePage({ name, at, view }: { name: string; at: Route; view?: View }) {
+  const known = view?.keyspaces.find((one) => one.keyspace === name);
+  const about = known && (
+    <>
+      <a href={link(["plugins", name])}>
+        <Text of={versionOf(known.plugin)} />
+      </a>{" "}
+      · {plural(known.shards.length, "shard")} · {plural(known.slots, "slot")}
+    </>
+  );
+  const contents = useLoad(`${name} ${known?.plugin.sha256}`, (signal) => contentsOf(name, known?.plugin.name, signal));
+  return (
+    <Page title={name} above={["Keyspaces", link(["keyspaces"])]} about={about}>
+      {prefixes(name, "read").length ? (
+        <Await on={contents}>{(found) => <Tabs keyspace={name} at={at} contents={found} />}</Await>
+      ) : (
+        <NeedsRole role="read" what="Browsing this keyspace" />
+      )}
+    </Page>
+  );
+}
+
+function Tabs({ keyspace, at, contents }: { keyspace: string; at: Route; contents: Contents }) {
+  const showsEvents = at.segments[2] === "events";
+  const data = () => {
+    if (contents === "keys") return <Keys keyspace={keyspace} />;
+    if (contents === "bytes") return <RawCall keyspace={keyspace} />;
+    return <Objects keyspace={keyspace} description={contents} chosen={at.query.get("key")} />;
+  };
+  return (
+    <>
+      <nav class="tabs" aria-label="Views of the keyspace">
+        <a href={link(["keyspaces", keyspace])} aria-current={showsEvents ? undefined : "page"}>
+          {contents === "keys" ? "Keys" : contents === "bytes" ? "Call" : "Objects"}
+        </a>
+        <a href={link(["keyspaces", keyspace, "events"])} aria-current={showsEvents ? "page" : undefined}>
+          Events
+        </a>
+      </nav>
+      {showsEvents ? <Events keyspace={keyspace} ofKeys={contents === "keys"} /> : data()}
+    </>
+  );
+}

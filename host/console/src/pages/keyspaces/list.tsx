@@ -1,0 +1,125 @@
+/** All keyspaces, or those in which the user has a role. */
+
+import { useState } from "preact/hooks";
+import { begin } from "../../api/http";
+import type { Keyspace, Whoami } from "../../api/types";
+import { amount, count, max, size, some, sum, versionOf } from "../../lib/format";
+import { link } from "../../lib/route";
+import { type View, loadOf } from "../../model/monitor";
+import { prefixes, unlessAdmin } from "../../model/session";
+import { openDialog } from "../../ui/dialog";
+import { Input, Select, optionsOf } from "../../ui/form";
+import { OperationDialog } from "../../ui/operation";
+import { Badge, Button, Card, Meter, NeedsRole, Page } from "../../ui/parts";
+import { type Column, Table } from "../../ui/table";
+import { Text } from "../../ui/text";
+
+const SHIPPED_PLUGINS = ["kv", "lock", "queue", "ledger"];
+const ABOUT = "Each keyspace has its own keys, shards and plugin.";
+
+const nameLink = (name: string) => <a href={link(["keyspaces", name])}>{name}</a>;
+
+export function Keyspaces({ me, view }: { me: Whoami; view?: View }) {
+  if (!view) return <Own me={me} />;
+  const load = ({ shards }: Keyspace): number => sum(shards.map((shard) => loadOf(view, shard) ?? 0));
+  const [busiest, largest] = [max(view.keyspaces.map(load)), max(view.keyspaces.map(({ bytes }) => bytes))];
+  const quotas = ({ max_bytes, max_rate }: Keyspace): string =>
+    [max_bytes && size(max_bytes), max_rate && `${amount(max_rate)} ops/s`].filter(Boolean).join(", ") || "none";
+  const columns: Column<Keyspace>[] = [
+    { title: "Keyspace", cell: ({ keyspace }) => nameLink(keyspace), sort: ({ keyspace }) => keyspace },
+    {
+      title: "State",
+      cell: ({ state, full }) => (
+        <Badge tone={full ? "bad" : state === "serving" ? "good" : "info"}>{full ? "over quota" : state}</Badge>
+      ),
+    },
+    { title: "Plugin", cell: ({ plugin }) => <Text of={versionOf(plugin)} />, sort: ({ plugin }) => versionOf(plugin) },
+    {
+      title: "Ops/s",
+      sort: load,
+      cell: (one) => <Meter share={load(one) / busiest}>{amount(view.rates && load(one))}</Meter>,
+    },
+    {
+      title: "Size",
+      sort: ({ bytes }) => bytes,
+      cell: ({ bytes }) => <Meter share={bytes / largest}>{size(bytes)}</Meter>,
+    },
+    { title: "Quotas", cell: quotas },
+    {
+      title: "Shards",
+      kind: "number",
+      cell: ({ shards }) => count(shards.length),
+      sort: ({ shards }) => shards.length,
+    },
+    { title: "Slots", kind: "number", cell: ({ slots }) => count(slots) },
+  ];
+  const create = (
+    <Button kind="primary" refusal={unlessAdmin()} onClick={() => openDialog(<Create view={view} />)}>
+      New keyspace…
+    </Button>
+  );
+  return (
+    <Page title="Keyspaces" about={ABOUT} actions={create}>
+      <Card title="All keyspaces">
+        <Table rows={view.keyspaces} columns={columns} keyOf={({ keyspace }) => keyspace} sortedBy="Keyspace" />
+      </Card>
+    </Page>
+  );
+}
+
+/** Without the role `monitor`, the cluster's list is not known. */
+function Own({ me }: { me: Whoami }) {
+  const keys = (name: string, role: "read" | "write") => {
+    const found = prefixes(name, role);
+    return <Text of={found.includes("") ? "all keys" : some(found.map((prefix) => `${prefix}…`)) || "nothing"} />;
+  };
+  const columns: Column<string>[] = [
+    { title: "Keyspace", cell: nameLink },
+    { title: "You may read", cell: (name) => keys(name, "read") },
+    { title: "You may write", cell: (name) => keys(name, "write") },
+  ];
+  const names = me.admin ? [me.home] : Object.keys(me.keyspaces);
+  return (
+    <Page title="Keyspaces" about={ABOUT}>
+      <Card title="Your keyspaces">
+        <Table
+          rows={names}
+          columns={columns}
+          keyOf={(name) => name}
+          empty={<NeedsRole role="read" what="Browsing a keyspace" />}
+        />
+      </Card>
+    </Page>
+  );
+}
+
+function Create({ view }: { view: View }) {
+  const [name, setName] = useState("");
+  const [plugin, setPlugin] = useState("kv");
+  const plugins = [...new Set([...SHIPPED_PLUGINS, ...view.plugins.map((one) => one.name)])];
+  return (
+    <OperationDialog
+      title="New keyspace"
+      verb="Create"
+      begin={() => begin("admin/keyspace", { keyspace: name.trim(), plugin })}
+    >
+      <Input
+        label="Name"
+        value={name}
+        onChange={setName}
+        required
+        hint="Lower-case letters, digits, hyphens and underscores."
+      />
+      <Select
+        label="Plugin"
+        value={plugin}
+        onChange={setPlugin}
+        options={optionsOf(plugins)}
+        hint="Its highest version is used."
+      />
+      <p class="muted">
+        It gets one shard and 16 slots. <code>raft-kv-client keyspace create</code> has more options.
+      </p>
+    </OperationDialog>
+  );
+}

@@ -1,0 +1,199 @@
+/** A keyspace's objects, and the state of one of them. */
+
+import { useState } from "preact/hooks";
+import { ApiError, json, path, text } from "../../api/http";
+import { PAGE_ROWS, keyHeader, rangeHeaders } from "../../api/keys";
+import { toBytes } from "../../lib/bytes";
+import { useLoad } from "../../lib/hooks";
+import { member, parseExact } from "../../lib/json";
+import { link } from "../../lib/route";
+import type { Description } from "../../model/interface";
+import { Form, Input } from "../../ui/form";
+import { Await, Button, Card, Empty } from "../../ui/parts";
+import { type Column, Table, useCursors } from "../../ui/table";
+import { Prose, Text } from "../../ui/text";
+import { Methods } from "./call";
+import { usePrefix } from "./prefix";
+
+const TIMERS = "$timers";
+
+interface Entry {
+  key: unknown;
+  value: unknown;
+}
+
+interface Rows {
+  rows: Entry[];
+  cursor: string | null;
+}
+
+interface State {
+  fields: Record<string, unknown>;
+  tables: Record<string, Rows>;
+}
+
+interface Props {
+  keyspace: string;
+  description: Description;
+  chosen: string | null;
+}
+
+export function Objects({ keyspace, description, chosen }: Props) {
+  const [changes, setChanges] = useState(0);
+  const { title, description: about } = description.info;
+  return (
+    <div class="master">
+      <List keyspace={keyspace} chosen={chosen} changes={changes} />
+      <div class="stack" key={chosen}>
+        {chosen ? (
+          <>
+            <Methods
+              keyspace={keyspace}
+              object={chosen}
+              description={description}
+              onChange={() => setChanges((old) => old + 1)}
+            />
+            <ObjectState keyspace={keyspace} object={chosen} changes={changes} />
+          </>
+        ) : (
+          <Card title={<Text of={title} />}>
+            <Empty title="Choose an object, or open a new key">
+              <Prose of={about} /> An object exists from its first successful command.
+            </Empty>
+          </Card>
+        )}
+      </div>
+    </div>
+  );
+}
+
+function List({ keyspace, chosen, changes }: { keyspace: string; chosen: string | null; changes: number }) {
+  const [key, setKey] = useState("");
+  const [searches, setSearches] = useState(0);
+  const prefix = usePrefix(keyspace, "Search", () => setSearches(searches + 1));
+  const { cursor, pager } = useCursors(`${searches}`);
+  const page = useLoad(`${searches} ${cursor} ${changes}`, (signal) => {
+    const call = { headers: rangeHeaders(prefix.bytes, cursor), signal };
+    return json<{ keys: string[]; cursor: string | null }>(path`ks/${keyspace}/objects?limit=${PAGE_ROWS}`, call);
+  });
+  const linkTo = (key: string): string => link(["keyspaces", keyspace], { key });
+  const cell = (key: string) => (
+    <a class="mono line" href={linkTo(key)} aria-current={key === chosen ? "true" : undefined}>
+      <Text of={key} limit={60} />
+    </a>
+  );
+  const empty = <Empty title="No objects found">Open a key, and call a command.</Empty>;
+  return (
+    <Card title="Objects">
+      <div class="padded stack">
+        <Form inline onSubmit={() => location.assign(linkTo(key))}>
+          <Input label="Key" value={key} onChange={setKey} required placeholder="any, also a new one" />
+          <Button>Open</Button>
+        </Form>
+        {prefix.form}
+      </div>
+      <Await on={page}>
+        {({ keys, cursor: next }) => (
+          <>
+            <Table rows={keys} columns={[{ title: "Key", kind: "wide", cell }]} keyOf={(key) => key} empty={empty} />
+            {pager(next)}
+          </>
+        )}
+      </Await>
+    </Card>
+  );
+}
+
+interface Target {
+  keyspace: string;
+  object: string;
+}
+
+/** Null if the object does not exist. */
+async function show({ keyspace, object }: Target, signal: AbortSignal, table = "", cursor = ""): Promise<State | null> {
+  const target = path`ks/${keyspace}/objects/-?limit=${PAGE_ROWS}` + (table && path`&table=${table}`);
+  try {
+    return parseExact(
+      await text(target, { headers: { ...keyHeader(toBytes(object)), "raftkv-cursor": cursor }, signal }),
+    ) as State;
+  } catch (error) {
+    if (error instanceof ApiError && error.status === 404 && error.code !== "unknown_keyspace") return null;
+    throw error;
+  }
+}
+
+const asJson = (value: unknown, limit: number) => (
+  <span class="mono">
+    <Text of={JSON.stringify(value)} limit={limit} />
+  </span>
+);
+
+const columnsOf = (first: string): Column<Entry>[] => [
+  {
+    title: first,
+    cell: ({ key }) =>
+      typeof key === "string" ? (
+        <span class="mono">
+          <Text of={key} limit={60} />
+        </span>
+      ) : (
+        asJson(key, 60)
+      ),
+  },
+  { title: "Value", kind: "wide", cell: ({ value }) => asJson(value, 2000) },
+];
+
+function ObjectState({ changes, ...target }: Target & { changes: number }) {
+  const [reloads, setReloads] = useState(0);
+  const state = useLoad(`${changes} ${reloads}`, (signal) => show(target, signal));
+  const fields = Object.entries(state.data?.fields ?? {}).map(([key, value]) => ({ key, value }));
+  const tables = Object.entries(state.data?.tables ?? {}).sort(
+    ([one], [other]) => Number(one === TIMERS) - Number(other === TIMERS),
+  );
+  const reload = (
+    <Button kind="small" onClick={() => setReloads(reloads + 1)}>
+      Reload
+    </Button>
+  );
+  const empty = state.data ? (
+    <Empty title="No plain fields" />
+  ) : (
+    <Empty title="This object does not exist yet">Its first successful command creates it.</Empty>
+  );
+  return (
+    <>
+      <Card title="State" actions={reload}>
+        <Await on={state}>
+          {() => <Table rows={fields} columns={columnsOf("Field")} keyOf={({ key }) => String(key)} empty={empty} />}
+        </Await>
+      </Card>
+      {tables.map(([name, first]) => (
+        <ObjectTable key={name} target={target} name={name} first={first} />
+      ))}
+    </>
+  );
+}
+
+function ObjectTable({ target, name, first }: { target: Target; name: string; first: Rows }) {
+  const { cursor, pager } = useCursors(name);
+  const page = useLoad(cursor, async (signal) =>
+    cursor ? (member((await show(target, signal, name, cursor))?.tables, name) ?? { rows: [], cursor: null }) : first,
+  );
+  return (
+    <Card title={name === TIMERS ? "Timers" : <Text of={`Table ${name}`} />}>
+      <Await on={page}>
+        {({ rows, cursor: next }) => (
+          <>
+            <Table
+              rows={rows}
+              columns={columnsOf("Key")}
+              keyOf={(_, place) => place}
+              empty={<p class="padded muted">None.</p>}
+            />
+            {pager(next)}
+          </>
+        )}
+      </Await>
+    </Card>
+  );
+}

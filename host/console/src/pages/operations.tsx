@@ -1,0 +1,80 @@
+/** The cluster's running and recent operations. */
+
+import { json, path } from "../api/http";
+import type { Operation } from "../api/types";
+import { duration, moment } from "../lib/format";
+import { link } from "../lib/route";
+import type { View } from "../model/monitor";
+import { unlessAdmin } from "../model/session";
+import { openDialog } from "../ui/dialog";
+import { OperationDialog, Progress, State } from "../ui/operation";
+import { Button, Card, Empty, Page } from "../ui/parts";
+import { type Column, Table } from "../ui/table";
+import { Text } from "../ui/text";
+
+export function Operations({ view }: { view: View }) {
+  return (
+    <Page title="Operations" about="An operation survives the crash of any node, and ends done or rolled back.">
+      <Card title="Running and recent">
+        <OperationTable operations={view.cluster.operations} />
+      </Card>
+    </Page>
+  );
+}
+
+export function OperationTable({ operations }: { operations: Operation[] }) {
+  const empty = (
+    <Empty title="No operations yet">
+      Splits, merges and moves of <a href={link(["shards"])}>shards</a> and changes of{" "}
+      <a href={link(["plugins"])}>plugins</a> appear here.
+    </Empty>
+  );
+  return <Table rows={operations} columns={COLUMNS} keyOf={({ id }) => id} sortedBy="No." empty={empty} />;
+}
+
+const COLUMNS: Column<Operation>[] = [
+  { title: "No.", cell: ({ id }) => id, sort: ({ id }) => id },
+  {
+    title: "Operation",
+    kind: "wide",
+    cell: ({ description, state, step, message }) => (
+      <>
+        <Text of={description} />
+        <small class="muted">
+          <Text of={[state === "running" && `step: ${step}`, message].filter(Boolean).join(" · ")} limit={200} />
+        </small>
+      </>
+    ),
+  },
+  { title: "State", cell: (operation) => <State of={operation} />, sort: ({ state }) => state },
+  { title: "Reason", cell: ({ reason }) => <Text of={reason} limit={40} /> },
+  { title: "Began", cell: (operation) => moment(operation.started_unix_ms) },
+  { title: "Took", kind: "number", cell: (one) => duration((one.ended_unix_ms ?? NaN) - one.started_unix_ms) },
+  {
+    title: "Actions",
+    kind: "actions",
+    cell: (operation) => (
+      <>
+        {operation.state === "running" && (
+          <Button kind="small" refusal={unlessAdmin()} onClick={() => openDialog(<Cancel operation={operation} />)}>
+            Cancel…
+          </Button>
+        )}
+        <Button kind="small" onClick={() => openDialog(<Progress of={operation} />)}>
+          Steps
+        </Button>
+      </>
+    ),
+  },
+];
+
+function Cancel({ operation: { id, description } }: { operation: Operation }) {
+  const begin = () => json<Operation>(path`admin/operation/${id}?timeout=50ms`, { method: "DELETE" });
+  return (
+    <OperationDialog title={`Roll operation ${id} back?`} verb="Roll back" begin={begin} isDestructive>
+      <p>
+        “<Text of={description} />” is undone, if that is still safe.
+      </p>
+    </OperationDialog>
+  );
+}

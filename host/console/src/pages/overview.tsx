@@ -1,0 +1,167 @@
+/** Whether all is well, and why not. */
+
+import type { Node } from "../api/types";
+import { DASH, amount, clock, count, duration, millis, percent, plural, size, sum } from "../lib/format";
+import { member } from "../lib/json";
+import { link } from "../lib/route";
+import { verdict } from "../model/health";
+import type { Point, View } from "../model/monitor";
+import { COLOURS, Chart, RED, type Series } from "../ui/chart";
+import { Badge, Card, Empty, Meter, Page, Stat } from "../ui/parts";
+import { type Column, Table } from "../ui/table";
+import { Text } from "../ui/text";
+import { shardColumns } from "./shards/columns";
+
+const SHOWN_PROBLEMS = 8;
+const SHOWN_SHARDS = 5;
+const THROUGHPUT: Series[] = [
+  { label: "Reads", colour: COLOURS[0]!, isFilled: true, value: (point) => point.reads },
+  { label: "Writes", colour: COLOURS[1]!, isFilled: true, value: (point) => point.writes },
+  { label: "Failed", colour: RED, value: (point) => point.failures },
+];
+const LATENCY: Series[] = [
+  { label: "p50", colour: COLOURS[0]!, isFilled: true, value: (point) => point.p50 },
+  { label: "p99", colour: COLOURS[2]!, value: (point) => point.p99 },
+];
+
+export function Overview({ view }: { view: View }) {
+  const { cluster, history, rates } = view;
+  const load = rates?.cluster;
+  const up = cluster.nodes.filter((node) => node.state === "up");
+  const serving = cluster.shards.filter((shard) => shard.state === "serving");
+  const about = `Cluster ${cluster.cluster_id} · feature level ${cluster.level.level} · read at ${clock(view.at)}`;
+  return (
+    <Page title="Overview" about={about}>
+      <Health view={view} />
+      <div class="stats">
+        <Stat label="Nodes up" value={`${up.length} of ${cluster.nodes.length}`}>
+          balancer {cluster.balancer ? "on" : "off"}
+        </Stat>
+        <Stat label="Shards serving" value={`${count(serving.length)} of ${count(cluster.shards.length)}`}>
+          in {plural(view.keyspaces.length, "keyspace")}
+        </Stat>
+        <Stat label="Operations a second" value={amount(load?.total)}>
+          {load?.total ? `${percent(Math.min(1, load.failures / load.total))} failed` : load ? "idle" : "measuring…"}
+        </Stat>
+        <Stat label="Latency, p99" value={millis(load?.latency(0.99))}>
+          {load?.total ? `median ${millis(load.latency(0.5))}` : "no operations"}
+        </Stat>
+        <Stat label="Disk used" value={size(sum(up.map((node) => node.disk_usage_bytes)))}>
+          {size(Math.min(...up.map((node) => node.disk_free_bytes)))} free on the fullest
+        </Stat>
+      </div>
+      <div class="columns">
+        <Chart title="Operations a second" history={history} series={THROUGHPUT} format={amount} />
+        <Chart title="Latency" history={history} series={LATENCY} format={millis} />
+      </div>
+      <Card title="Nodes">
+        <Table rows={cluster.nodes} columns={nodeColumns(view)} keyOf={(node) => node.node_id} sortedBy="Node" />
+      </Card>
+      <div class="columns">
+        <Chart title="Lag, in entries" history={history} series={perNode(view, "lag")} format={amount} floor={10} />
+        <Chart title="Disk used" history={history} series={perNode(view, "disk")} format={size} isBytes />
+      </div>
+      <Busiest view={view} />
+    </Page>
+  );
+}
+
+function Health({ view: { problems, cluster } }: { view: View }) {
+  const { tone, word } = verdict(problems);
+  const running = cluster.operations.filter((operation) => operation.state === "running").length;
+  return (
+    <section class={`health ${tone}`} aria-label="Health">
+      <header>
+        <h2 aria-live="polite">{word}</h2>
+        {!problems.length && <span>All nodes are up, and all shards serve.</span>}
+        {running > 0 && <a href={link(["operations"])}>{plural(running, "operation")} under way</a>}
+      </header>
+      {problems.length > 0 && (
+        <ul>
+          {problems.slice(0, SHOWN_PROBLEMS).map((problem) => (
+            <li>
+              <a href={problem.link}>
+                <Text of={problem.title} />
+              </a>{" "}
+              <Text of={problem.detail} limit={400} />
+            </li>
+          ))}
+          {problems.length > SHOWN_PROBLEMS && <li>and {count(problems.length - SHOWN_PROBLEMS)} more</li>}
+        </ul>
+      )}
+    </section>
+  );
+}
+
+/** A line for each node, or only the highest if there are too many. */
+function perNode({ cluster }: View, figure: "lag" | "disk"): Series[] {
+  if (cluster.nodes.length > COLOURS.length) {
+    const value = (point: Point) => point[figure] && Math.max(0, ...point[figure].values());
+    return [{ label: "Highest node", colour: COLOURS[0]!, value }];
+  }
+  return cluster.nodes.map(({ node_id }, place) => ({
+    label: node_id,
+    colour: COLOURS[place]!,
+    value: (point) => point[figure]?.get(node_id),
+  }));
+}
+
+function NodeState({ of }: { of: Node }) {
+  if (of.state === "down") return <Badge tone="bad">down</Badge>;
+  if (of.draining || of.catching_up) return <Badge tone="warn">{of.draining ? "draining" : "catching up"}</Badge>;
+  return <Badge tone="good">up</Badge>;
+}
+
+function nodeColumns({ rates, lag, activity }: View): Column<Node>[] {
+  const figure = (title: string, value: (node: Node) => number | null | undefined, format = count): Column<Node> => ({
+    title,
+    kind: "number",
+    cell: (node) => format(value(node)),
+    sort: (node) => value(node) ?? -1,
+  });
+  const disk = ({ state, disk_usage_bytes: used, disk_free_bytes: free }: Node) =>
+    state === "down" ? (
+      DASH
+    ) : (
+      <Meter share={used / (used + free)}>
+        {size(used)} <span class="muted">· {size(free)} free</span>
+      </Meter>
+    );
+  return [
+    {
+      title: "Node",
+      cell: ({ node_id }) => <a href={link(["shards"], { node: node_id })}>{node_id}</a>,
+      sort: (node) => node.node_id,
+    },
+    { title: "State", cell: (node) => <NodeState of={node} />, sort: (node) => node.state },
+    { title: "Address", cell: (node) => <Text of={node.address} /> },
+    figure("Replicas", (node) => node.replicas),
+    figure("Leads", (node) => node.leaders),
+    figure("Ops/s", (node) => rates?.nodes.get(node.node_id)?.total, amount),
+    figure("p99", (node) => rates?.nodes.get(node.node_id)?.latency(0.99), millis),
+    figure("Lag", (node) => lag.get(node.node_id)),
+    { title: "Disk", cell: disk, sort: (node) => node.disk_usage_bytes },
+    figure("Uptime", (node) => member(activity.nodes, node.node_id)?.uptime_ms, duration),
+    { title: "Version", cell: (node) => <Text of={node.version || DASH} /> },
+  ];
+}
+
+function Busiest({ view }: { view: View }) {
+  const rates = view.rates?.shards ?? new Map<string, number>();
+  const busy = view.cluster.shards.filter((shard) => rates.has(shard.shard_id));
+  busy.sort((one, other) => rates.get(other.shard_id)! - rates.get(one.shard_id)!);
+  return (
+    <Card title="Busiest shards" actions={<a href={link(["shards"])}>All shards</a>}>
+      <Table
+        rows={busy.slice(0, SHOWN_SHARDS)}
+        columns={shardColumns(view)}
+        keyOf={(shard) => shard.shard_id}
+        empty={
+          <Empty title="No requests at the moment">
+            Write a key under <a href={link(["keyspaces"])}>Keyspaces</a>, or run <code>raft-kv-benchmark</code>.
+          </Empty>
+        }
+      />
+    </Card>
+  );
+}

@@ -1,0 +1,165 @@
+/** The plugin of one keyspace: its version on each shard, its faults and its log. */
+
+import { useState } from "preact/hooks";
+import { json, path } from "../../api/http";
+import type { PluginLog } from "../../api/types";
+import { DASH, amount, count, moment, plural, some, versionOf } from "../../lib/format";
+import { useLoad } from "../../lib/hooks";
+import { link } from "../../lib/route";
+import type { ShardRun } from "../../model/deployments";
+import type { View } from "../../model/monitor";
+import { isAdminOf, unlessAdmin } from "../../model/session";
+import { openDialog } from "../../ui/dialog";
+import { Check, Input } from "../../ui/form";
+import { Await, Badge, Button, Card, Empty, NeedsRole, Notice, Page, type Tone } from "../../ui/parts";
+import { type Column, Table } from "../../ui/table";
+import { Text } from "../../ui/text";
+import { RollBackButton } from "./actions";
+import { Activate } from "./activate";
+
+const LOG_LINES = 200;
+const LOG_INTERVAL_MS = 5000;
+const TONES: Record<string, Tone> = { error: "bad", warn: "warn", info: "info" };
+
+export function KeyspacePlugin({ keyspace, view }: { keyspace: string; view: View }) {
+  const deployments = view.deployments.filter((one) => one.keyspace === keyspace);
+  const above: [string, string] = ["Plugins", link(["plugins"])];
+  if (!deployments[0]) {
+    return (
+      <Page title={keyspace} above={above}>
+        <Empty title="No keyspace of this name has shards">Choose one from the list of plugins.</Empty>
+      </Page>
+    );
+  }
+  const { plugin } = deployments[0];
+  const about = deployments.map((one) => `${versionOf(one.plugin)} on ${plural(one.runs.length, "shard")}`).join(" · ");
+  const actions = (
+    <>
+      {deployments.map((one) => (
+        <RollBackButton of={one} kind={one.isFailing ? "danger" : undefined} />
+      ))}
+      <Button
+        refusal={unlessAdmin(keyspace)}
+        onClick={() =>
+          openDialog(
+            <Activate
+              view={view}
+              keyspace={keyspace}
+              plugin={view.plugins.findLast((one) => one.name === plugin.name) ?? plugin}
+            />,
+          )
+        }
+      >
+        Activate…
+      </Button>
+    </>
+  );
+  return (
+    <Page title={keyspace} above={above} about={<Text of={about} />} actions={actions}>
+      {deployments
+        .filter((one) => one.isFailing)
+        .map((one) => (
+          <Notice tone="bad">
+            <span>
+              <strong>
+                <Text of={versionOf(one.plugin)} /> failed {count(one.faults)} of {plural(one.calls, "call")}.
+              </strong>{" "}
+              The first: <Text of={one.firstFault ?? ""} />
+            </span>
+          </Notice>
+        ))}
+      <Card
+        title="Versions by shard"
+        actions={<span class="muted">Calls and faults count since the activation, on one replica.</span>}
+      >
+        <Table
+          rows={deployments.flatMap((one) => one.runs)}
+          columns={RUNS}
+          keyOf={({ shard }) => shard.shard_id}
+          sortedBy="Faults"
+        />
+      </Card>
+      {isAdminOf(keyspace) ? (
+        <Log keyspace={keyspace} />
+      ) : (
+        <Card title="Log">
+          <NeedsRole role="admin" what="The log" />
+        </Card>
+      )}
+    </Page>
+  );
+}
+
+const RUNS: Column<ShardRun>[] = [
+  {
+    title: "Shard",
+    cell: ({ shard: { shard_id } }) => <a href={link(["shards", shard_id])}>{shard_id}</a>,
+    sort: ({ shard }) => shard.shard_id,
+  },
+  {
+    title: "Version",
+    cell: ({ shard }) => <Text of={versionOf(shard.plugin)} />,
+    sort: ({ shard }) => versionOf(shard.plugin),
+  },
+  { title: "Before", cell: ({ previous }) => <Text of={previous ? versionOf(previous) : DASH} /> },
+  { title: "Fuel limit", kind: "number", cell: ({ fuelLimit }) => amount(fuelLimit) },
+  { title: "Calls", kind: "number", cell: ({ calls }) => count(calls), sort: ({ calls }) => calls },
+  {
+    title: "Faults",
+    kind: "number",
+    cell: ({ faults }) => <span class={faults ? "wrong" : ""}>{count(faults)}</span>,
+    sort: ({ faults }) => faults,
+  },
+  { title: "First fault", kind: "wide", cell: ({ firstFault }) => <Text of={firstFault ?? DASH} /> },
+];
+
+const LINES: Column<PluginLog["lines"][number]>[] = [
+  { title: "Time", cell: (line) => moment(line.unix_ms) },
+  { title: "Level", cell: ({ level }) => <Badge tone={TONES[level]}>{level}</Badge> },
+  { title: "Version", cell: ({ plugin }) => <Text of={plugin} /> },
+  { title: "Slot", kind: "number", cell: ({ slot }) => slot },
+  {
+    title: "Message",
+    kind: "wide",
+    cell: ({ text }) => (
+      <span class="mono">
+        <Text of={text} />
+      </span>
+    ),
+  },
+];
+
+function Log({ keyspace }: { keyspace: string }) {
+  const [follows, setFollows] = useState(true);
+  const [filter, setFilter] = useState("");
+  const load = (signal: AbortSignal) =>
+    json<PluginLog>(path`ks/${keyspace}/admin/plugin-log?limit=${LOG_LINES}`, { signal });
+  const log = useLoad(keyspace, load, follows ? LOG_INTERVAL_MS : undefined);
+  const actions = (
+    <div class="row inline">
+      <Check label="Follow" value={follows} onChange={setFollows} />
+      <Input label="Filter" value={filter} onChange={setFilter} />
+    </div>
+  );
+  const matches = ({ level, plugin, text }: PluginLog["lines"][number]): boolean =>
+    `${level} ${plugin} ${text}`.toLowerCase().includes(filter.toLowerCase());
+  const empty = (
+    <Empty title={filter ? "No line matches" : "No lines"}>
+      The last {LOG_LINES} lines and faults of the plugin appear here, from all nodes.
+    </Empty>
+  );
+  return (
+    <Card title="Log" actions={actions}>
+      <Await on={log}>
+        {({ lines, missing }) => (
+          <>
+            {Object.keys(missing).length > 0 && (
+              <Notice tone="warn">Without the lines of {some(Object.keys(missing))}.</Notice>
+            )}
+            <Table rows={lines.filter(matches).reverse()} columns={LINES} keyOf={(_, place) => place} empty={empty} />
+          </>
+        )}
+      </Await>
+    </Card>
+  );
+}

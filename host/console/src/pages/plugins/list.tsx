@@ -1,0 +1,152 @@
+/** The versions that run, and all modules that the cluster has. */
+
+import type { Plugin } from "../../api/types";
+import { DASH, amount, count, moment, percent, size, sum, versionOf } from "../../lib/format";
+import { link } from "../../lib/route";
+import type { Deployment } from "../../model/deployments";
+import { type View, loadOf } from "../../model/monitor";
+import { isAdminOf, unlessAdmin } from "../../model/session";
+import { openDialog } from "../../ui/dialog";
+import { Badge, Button, Card, Page } from "../../ui/parts";
+import { type Column, Table } from "../../ui/table";
+import { Text } from "../../ui/text";
+import { Activate } from "./activate";
+import { Delete, RollBackButton, Upload } from "./actions";
+
+export function Plugins({ view }: { view: View }) {
+  const upload = (
+    <Button kind="primary" refusal={unlessAdmin()} onClick={() => openDialog(<Upload />)}>
+      Upload…
+    </Button>
+  );
+  const keyOf = ({ keyspace, plugin }: Deployment): string => `${keyspace} ${plugin.sha256}`;
+  return (
+    <Page
+      title="Plugins"
+      about="Upload a version, try it with a dry run and a canary, and roll it back if it fails."
+      actions={upload}
+    >
+      <Card title="Running">
+        <Table rows={view.deployments} columns={deploymentColumns(view)} keyOf={keyOf} sortedBy="State" />
+      </Card>
+      <Card title="Modules" actions={<span class="muted">Failures and fuel count since the nodes started.</span>}>
+        <Table rows={view.plugins} columns={moduleColumns(view)} keyOf={({ sha256 }) => sha256} sortedBy="Module" />
+      </Card>
+    </Page>
+  );
+}
+
+function deploymentColumns(view: View): Column<Deployment>[] {
+  const load = ({ runs }: Deployment): number => sum(runs.map(({ shard }) => loadOf(view, shard.shard_id) ?? 0));
+  return [
+    {
+      title: "Keyspace",
+      cell: ({ keyspace }) => <a href={link(["plugins", keyspace])}>{keyspace}</a>,
+      sort: ({ keyspace }) => keyspace,
+    },
+    {
+      title: "Version",
+      cell: ({ plugin }) => <Text of={versionOf(plugin)} />,
+      sort: ({ plugin }) => versionOf(plugin),
+    },
+    {
+      title: "State",
+      sort: ({ isFailing }) => Number(isFailing),
+      cell: ({ isFailing }) => <Badge tone={isFailing ? "bad" : "good"}>{isFailing ? "failing" : "working"}</Badge>,
+    },
+    { title: "Shards", kind: "number", cell: ({ runs }) => count(runs.length), sort: ({ runs }) => runs.length },
+    { title: "Ops/s", kind: "number", cell: (one) => amount(view.rates && load(one)), sort: load },
+    {
+      title: "Faults",
+      kind: "number",
+      cell: ({ faults, calls }) => (faults ? `${count(faults)} of ${count(calls)}` : "0"),
+      sort: ({ faults }) => faults,
+    },
+    { title: "First fault", kind: "wide", cell: ({ firstFault }) => <Text of={firstFault ?? DASH} limit={160} /> },
+    {
+      title: "Actions",
+      kind: "actions",
+      cell: (one) => (
+        <>
+          <a href={link(["plugins", one.keyspace])}>Shards and log</a>
+          <RollBackButton of={one} kind="small" />
+        </>
+      ),
+    },
+  ];
+}
+
+/** A version's commands on all nodes. Each replica counts a command, so only ratios mean something. */
+function commandsOf({ activity }: View, plugin: Plugin) {
+  const all = Object.values(activity.nodes).flatMap((node) =>
+    node.plugins.filter((one) => versionOf(one) === versionOf(plugin)),
+  );
+  const results = new Map<string, number>();
+  for (const [result, times] of all.flatMap((one) => Object.entries(one.commands))) {
+    results.set(result, (results.get(result) ?? 0) + times);
+  }
+  const total = sum([...results.values()]);
+  const name = (result: string): string => (result === "failed" ? "refused" : result.replaceAll("_", " "));
+  const failures = [...results]
+    .filter(([result]) => result !== "ok")
+    .map(([result, times]) => `${percent(times / total)} ${name(result)}`);
+  return { failures: failures.join(", ") || (total ? "none" : DASH), fuel: sum(all.map((one) => one.fuel)) / total };
+}
+
+function moduleColumns(view: View): Column<Plugin>[] {
+  const mayActivate = view.keyspaces.some(({ keyspace }) => isAdminOf(keyspace));
+  const nodes = ({ nodes, refusals = {} }: Plugin) => (
+    <>
+      {nodes.length} of {view.cluster.nodes.length}
+      {Object.entries(refusals)
+        .slice(0, 3)
+        .map(([node, reason]) => (
+          <small class="wrong">
+            <Text of={`${node}: ${reason}`} limit={80} />
+          </small>
+        ))}
+    </>
+  );
+  const actions = (plugin: Plugin) => (
+    <>
+      <Button
+        kind="small"
+        label={`Activate ${versionOf(plugin)}`}
+        refusal={mayActivate ? undefined : unlessAdmin()}
+        onClick={() => openDialog(<Activate view={view} plugin={plugin} />)}
+      >
+        Activate…
+      </Button>
+      <Button
+        kind="small"
+        label={`Delete ${versionOf(plugin)}`}
+        refusal={
+          unlessAdmin() ??
+          (plugin.active.length + plugin.previous.length ? "Shards run it, or can roll back to it" : undefined)
+        }
+        onClick={() => openDialog(<Delete plugin={plugin} />)}
+      >
+        Delete…
+      </Button>
+    </>
+  );
+  return [
+    { title: "Module", cell: (plugin) => <Text of={versionOf(plugin)} />, sort: versionOf },
+    {
+      title: "Shards",
+      kind: "number",
+      cell: ({ active }) => count(active.length),
+      sort: ({ active }) => active.length,
+    },
+    { title: "Failed commands", kind: "wide", cell: (plugin) => commandsOf(view, plugin).failures },
+    { title: "Fuel a command", kind: "number", cell: (plugin) => amount(commandsOf(view, plugin).fuel) },
+    { title: "Size", kind: "number", cell: ({ bytes }) => size(bytes) },
+    { title: "On nodes", cell: nodes },
+    {
+      title: "Uploaded",
+      cell: (plugin) => moment(plugin.uploaded_unix_ms || null),
+      sort: (plugin) => plugin.uploaded_unix_ms,
+    },
+    { title: "Actions", kind: "actions", cell: actions },
+  ];
+}

@@ -1,0 +1,62 @@
+/** A plugin of objects without state. Its method `echo` answers with its arguments. */
+
+import loadWabt from "wabt";
+
+const wabt = await loadWabt();
+
+export const PANIC = "<b>overdrawn</b>\x1b[31m";
+
+const argument = (name, required, schema) => ({ name, required, schema });
+const INTERFACE = {
+  format: 1,
+  name: "Echo",
+  layout: 1,
+  methods: [
+    {
+      name: "echo",
+      kind: "command",
+      result: {},
+      arguments: [
+        argument("amount", true, { type: "integer", format: "uint64" }),
+        argument("colour", true, { $ref: "#/$defs/Colour" }),
+        argument("urgent", false, { type: ["boolean", "null"] }),
+        argument("note", false, { type: ["string", "null"] }),
+        argument("lines", true, { type: "array", items: { $ref: "#/$defs/Line" } }),
+      ],
+    },
+  ],
+  $defs: {
+    Colour: { type: "string", enum: ["red", "green"] },
+    Line: { type: "object", properties: { price: { type: "integer" }, next: { $ref: "#/$defs/Line" } } },
+  },
+};
+
+const literal = (text) =>
+  `"${[...Buffer.from(text)].map((byte) => `\\${byte.toString(16).padStart(2, "0")}`).join("")}"`;
+
+/** With `panics`, every command does. */
+export function echoModule(version, { panics = false } = {}) {
+  const empty = '{"keys":[],"more":false,"fields":{},"tables":{}}';
+  const text = `(module
+    (@custom "raftkv" ${literal(`name=echo\nversion=${version}\nabi=1\n`)})
+    (@custom "raftkv.interface" ${literal(JSON.stringify(INTERFACE))})
+    (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
+    (import "raftkv_v1" "respond" (func $respond (param i32 i32)))
+    (import "raftkv_v1" "abort" (func $abort (param i32 i32)))
+    (memory (export "memory") 1)
+    (data (i32.const 0) ${literal(PANIC)})
+    (data (i32.const 128) ${literal(empty)})
+    (func $pull (result i32) (i32.wrap_i64 (call $next (i32.const 1024) (i32.const 4096))))
+    (func (export "apply") (local $length i32)
+      (loop $again
+        (if (i32.lt_s (local.tee $length (call $pull)) (i32.const 0)) (then (return)))
+        ${panics ? `(call $abort (i32.const 0) (i32.const ${PANIC.length}))` : ""}
+        (call $respond (i32.const ${1024 + "echo ".length}) (i32.sub (local.get $length) (i32.const ${"echo ".length})))
+        (br $again)))
+    (func (export "query")
+      (loop $again
+        (if (i32.lt_s (call $pull) (i32.const 0)) (then (return)))
+        (call $respond (i32.const 128) (i32.const ${empty.length}))
+        (br $again))))`;
+  return Buffer.from(wabt.parseWat("echo.wat", text, { annotations: true }).toBinary({}).buffer);
+}

@@ -1,0 +1,39 @@
+/** Nodes that are killed. */
+
+import { test } from "node:test";
+import { button, cluster, go, region, row, screenshot, sees, until, visit } from "./support.js";
+
+export function failureTests() {
+  test("killed nodes are named with their effect, on another node and on their own page", async (t) => {
+    const page = await visit(t, "overview");
+    const health = region(page, "Health");
+    await sees(health, "Healthy");
+    const own = await visit(t, "keyspaces/default/events", { node: 3 });
+    await sees(own, /^live$/);
+
+    await cluster.kill(3);
+    await sees(health, "node3 is down");
+    await sees(health, "Degraded");
+    await row(region(page, "Nodes"), /node3\s*down/).waitFor();
+    await screenshot(page, "node-down");
+    await sees(own, `http://${cluster.addresses[0]}/console/`);
+    await screenshot(own, "own-node-down");
+    await until("a write without node3", async () => (await cluster.ask("PUT /kv/meanwhile", "v")).ok);
+    await go(page, "Keyspaces");
+    await page.getByRole("link", { name: "default" }).click();
+    await page.getByLabel("Prefix").fill("meanwhile");
+    await button(page, "Search").click();
+    await button(page, "meanwhile").waitFor();
+
+    await cluster.launch(3);
+    await row(own, "meanwhile").waitFor();
+    await sees(own.getByRole("complementary"), "Healthy");
+
+    await go(page, "Overview");
+    await Promise.all([cluster.kill(2), cluster.kill(3)]);
+    await sees(health, /its majority is lost: missing are node[23]/);
+    await screenshot(page, "majority-lost");
+    await Promise.all([cluster.launch(2), cluster.launch(3)]);
+    await sees(health, "Healthy");
+  });
+}

@@ -1,0 +1,125 @@
+/** Browsing, editing and following keys. */
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { button, carryOut, cluster, region, row, screenshot, sees, until, visit } from "./support.js";
+
+const MARKUP = '<img src=x onerror="alert(1)"><script>alert(2)</script>';
+
+const valueOf = async (path) => Buffer.from(await (await cluster.ask(`GET ${path}`)).arrayBuffer());
+
+async function search(page, prefix) {
+  await page.getByLabel("Prefix").fill(prefix);
+  await button(page, "Search").click();
+}
+
+async function submit(page, verb = "Save") {
+  await button(page.getByRole("dialog"), verb).click();
+  await page.getByRole("dialog").waitFor({ state: "hidden" });
+}
+
+export function keyTests() {
+  test("a keyspace is created, and its keys are added, paged and deleted after a question", async (t) => {
+    const page = await visit(t, "keyspaces");
+    await button(page, "New keyspace…").click();
+    await page.getByLabel("Name").fill("sessions");
+    await carryOut(page, "Create");
+    await row(page, /sessions\s*serving/).waitFor();
+    await screenshot(page, "keyspaces");
+    await page.getByRole("link", { name: "sessions" }).click();
+    await sees(page, "No keys yet");
+    await button(page, "New key…").click();
+    await page.getByRole("dialog").getByLabel("Key", { exact: true }).fill("..");
+    await page.getByLabel("Value").fill("dots");
+    await submit(page);
+    await row(page, "dots").waitFor();
+
+    const put = (number) => cluster.json(`PUT /ks/sessions/kv/user:${100 + number}`, `{"visits":${number}}`);
+    await Promise.all(Array.from({ length: 60 }, (_, number) => put(number)));
+    await search(page, "user:");
+    await button(page, "Next").click();
+    await button(page, "user:159").click();
+    await button(page, "Delete…").click();
+    await sees(page, "This cannot be undone");
+    assert.equal((await cluster.ask("GET /ks/sessions/kv/user:159")).status, 200);
+    await submit(page, "Delete");
+    await button(page, "user:159").waitFor({ state: "detached" });
+    assert.equal((await cluster.ask("GET /ks/sessions/kv/user:159")).status, 404);
+    await button(page, "Previous").click();
+    await button(page, "user:100").waitFor();
+  });
+
+  test("markup, control characters and any bytes stay text, and an edit changes nothing else", async (t) => {
+    const cases = [
+      [encodeURIComponent(MARKUP), MARKUP, Buffer.from(`${MARKUP}\n\\x41 \\\\`)],
+      ["a%E2%80%AEgpj.exe%1B", "a\\xe2\\x80\\xaegpj.exe\\x1b", Buffer.from("\ufeffwindows\r\nlines\r\n")],
+      ["%FF%00", "\\xff\\x00", Buffer.from(Array.from({ length: 256 }, (_, byte) => byte))],
+      ["l".repeat(20_000), "llllllll", Buffer.from("\nbegins with a line feed")],
+    ];
+    for (const [key, , value] of cases) await cluster.json(`PUT /kv/odd/${key}?ttl=1h`, value);
+    const page = await visit(t, "keyspaces/default");
+    await search(page, "odd/");
+    for (const [key, shown, value] of cases) {
+      await page.locator("button", { hasText: `odd/${shown}` }).click();
+      await page.getByLabel("Value").press("Control+End");
+      await page.keyboard.type("!");
+      if (key === "%FF%00") await screenshot(page, "key");
+      await submit(page);
+      assert.deepEqual(await valueOf(`/kv/odd/${key}`), Buffer.concat([value, Buffer.from("!")]));
+      const ttl = Number((await cluster.ask(`GET /kv/odd/${key}`)).headers.get("raftkv-ttl-ms"));
+      assert.ok(ttl > 3_000_000 && ttl <= 3_660_000, `${ttl}`);
+    }
+    await row(page, `${MARKUP}\\x0a`).waitFor();
+    assert.equal(await page.locator("main img, main script").count(), 0);
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+    await screenshot(page, "keys");
+  });
+
+  test("a long value is not edited, and can be downloaded", async (t) => {
+    const value = Buffer.alloc(1 << 20, "\xff\r", "latin1");
+    await cluster.json("PUT /kv/long", value);
+    const page = await visit(t, "keyspaces/default");
+    await search(page, "long");
+    await button(page, "long").click();
+    const [download] = await Promise.all([page.waitForEvent("download"), button(page, "Download").click()]);
+    assert.ok(readFileSync(await download.path()).equals(value));
+    await page.getByLabel("Time to live").fill("1d");
+    await submit(page);
+    assert.ok((await valueOf("/kv/long")).equals(value));
+  });
+
+  test("an edit does not overwrite another writer unasked, also with versions beyond 2^53", async (t) => {
+    // A restore makes versions skip ahead.
+    await cluster.cli("keyspace create small --slots 1");
+    await cluster.cli("--keyspace small backup create saved");
+    await cluster.cli("--keyspace restored restore saved");
+    const path = "/ks/restored/kv/doc";
+    const { version } = await cluster.json(`PUT ${path}`, "first");
+    assert.ok(BigInt(version) > 2n ** 53n, version);
+    const page = await visit(t, "keyspaces/restored");
+    await button(row(page, version), "doc").click();
+    await page.getByLabel("Value").fill("mine");
+    const theirs = await cluster.json(`PUT ${path}`, "theirs");
+    await button(page, "Save").click();
+    await sees(page, `Nothing was written: the key now has version ${theirs.version}`);
+    assert.equal(`${await valueOf(path)}`, "theirs");
+    await screenshot(page, "conflict");
+    await submit(page, "Overwrite");
+    assert.equal(`${await valueOf(path)}`, "mine");
+  });
+
+  test("events appear as they happen, and only the last 500 are kept", async (t) => {
+    const page = await visit(t, "keyspaces/default/events");
+    await sees(region(page, /^Events/), /^live$/);
+    await cluster.json(`PUT /kv/${encodeURIComponent(MARKUP)}`, "hello");
+    await cluster.json(`DELETE /kv/${encodeURIComponent(MARKUP)}`);
+    await row(page, /delete\s*<img src=x/).waitFor();
+    await row(page, /put\s*<img src=x.*hello/).waitFor();
+    await screenshot(page, "events");
+    const operations = Array.from({ length: 100 }, (_, number) => ({ put: { key: `{many}${number}`, value: "v" } }));
+    for (let round = 0; round < 6; round++) await cluster.json("POST /kv-atomic", { operations });
+    await until("all events", async () => /the last 500 of 60\d/.test(await region(page, /^Events/).innerText()));
+    await sees(page, "1 to 50 of 500");
+  });
+}

@@ -1,0 +1,24 @@
+/** All tests run in one process, so that they share the cluster and the browser. */
+
+import { after, before, describe } from "node:test";
+import { start, stop } from "./support.js";
+import { bytesTests, ratesTests } from "./units.js";
+import { accessTests } from "./access.js";
+import { failureTests } from "./failures.js";
+import { keyTests } from "./keys.js";
+import { objectTests } from "./objects.js";
+import { pluginTests } from "./plugins.js";
+import { shardTests } from "./shards.js";
+
+describe("bytes", bytesTests);
+describe("rates", ratesTests);
+describe("the console", () => {
+  before(() => start(4));
+  after(stop);
+  describe("access", accessTests);
+  describe("shards", shardTests);
+  describe("keys", keyTests);
+  describe("objects", objectTests);
+  describe("plugins", pluginTests);
+  describe("failures", failureTests);
+});

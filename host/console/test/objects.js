@@ -1,0 +1,77 @@
+/** Objects, and calls of plugins. */
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { echoModule } from "./echo.js";
+import { button, cluster, region, row, screenshot, sees, visit } from "./support.js";
+
+const answer = (page) => page.getByRole("status", { name: "Answer" }).locator("pre").innerText();
+
+async function open(page, key) {
+  await region(page, "Objects").getByLabel("Key").fill(key);
+  await button(page, "Open").click();
+}
+
+export function objectTests() {
+  test("an author calls methods from forms, and sees state, errors and events", async (t) => {
+    await cluster.json("POST /admin/plugin", readFileSync(process.env.SEATS));
+    await cluster.json("POST /admin/keyspace", { keyspace: "shows", plugin: "seats" });
+    const events = await visit(t, "keyspaces/shows/events");
+    await sees(events, /^live$/);
+    const page = await visit(t, "keyspaces/shows");
+    await sees(page, "No objects found");
+    await open(page, "hamlet/<i>1?");
+    await sees(page, "This object does not exist yet");
+    await page.getByLabel("Method").selectOption("hold");
+    await page.getByLabel("seat", { exact: true }).fill("A1");
+    await page.getByLabel("who").fill("Ada");
+    await button(page, "Run command").click();
+    const token = JSON.parse(await answer(page));
+    await row(region(page, "Table seats"), token).waitFor();
+    await row(region(page, "Timers"), "release").waitFor();
+    await page.getByRole("link", { name: "hamlet/<i>1?" }).waitFor();
+    await screenshot(page, "objects");
+    await row(events, /hamlet\/<i>1\?.*"held"/).waitFor();
+
+    await button(page, "Run command").click();
+    await sees(page.getByRole("alert"), /^taken: /);
+    await page.getByLabel("Method").selectOption("taken");
+    await button(page, "Run query").click();
+    assert.deepEqual(JSON.parse(await answer(page)), ["A1"]);
+  });
+
+  test("arguments of each type arrive as typed, and 64-bit numbers are not rounded", async (t) => {
+    await cluster.json("POST /admin/plugin", echoModule("0.1.0"));
+    await cluster.json("POST /admin/keyspace", { keyspace: "mirror", plugin: "echo", version: "0.1.0" });
+    const page = await visit(t, "keyspaces/mirror?key=a");
+    await page.getByLabel("amount").fill("1.5");
+    await button(page, "Run command").click();
+    await sees(page.getByRole("alert"), "amount has to be a whole number");
+    await page.getByLabel("amount").fill("18446744073709551615");
+    await page.getByLabel("colour").selectOption('"green"');
+    await page.getByLabel("urgent").selectOption("false");
+    assert.match(await page.getByLabel("lines").inputValue(), /^\[\{"next":/);
+    await page.getByLabel("lines").fill('[{"price": 9007199254740993}]');
+    await button(page, "Run command").click();
+    const expected =
+      '{"amount":18446744073709551615,"colour":"green","lines":[{"price":9007199254740993}],"urgent":false}';
+    assert.equal((await answer(page)).replace(/\s/g, ""), expected);
+    await screenshot(page, "form");
+  });
+
+  test("a plugin without an interface takes raw requests, and a command whose answer is lost runs once", async (t) => {
+    await cluster.json("POST /admin/keyspace", { keyspace: "jobs", plugin: "queue" });
+    const page = await visit(t, "keyspaces/jobs");
+    await page.getByLabel("Key", { exact: true }).fill("mail");
+    await page.getByLabel("Request").fill('{"op": "send", "body": "hello"}');
+    await page.getByLabel("Send it as a command").check();
+    await page.route("**/apply/", async (route) => (await route.fetch(), route.abort()), { times: 1 });
+    await button(page, "Run command").click();
+    await sees(page.getByRole("alert"), "may have taken effect");
+    await button(page, "Run command").click();
+    assert.match(await answer(page), /^\{"id":/);
+    await screenshot(page, "call");
+    assert.equal((await cluster.json("POST /ks/jobs/query/mail", { op: "status" })).messages, 1);
+  });
+}

@@ -1,0 +1,108 @@
+/** The life of a plugin's versions. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { echoModule } from "./echo.js";
+import { button, carryOut, cluster, region, row, screenshot, sees, visit } from "./support.js";
+
+const SHOWN_PANIC = "<b>overdrawn</b>\\x1b[31m";
+
+async function versionsIn(keyspace) {
+  const { shards } = await cluster.json("GET /admin/shard");
+  return shards.filter((shard) => shard.keyspace === keyspace).map((shard) => shard.plugin.version);
+}
+
+async function echoKeyspace(t, keyspace, version) {
+  await cluster.json("POST /admin/plugin", echoModule(version));
+  await cluster.json("POST /admin/keyspace", { keyspace, plugin: "echo", version, shards: 2 });
+  cluster.load(t, (count) => [`POST /ks/${keyspace}/objects/k${count % 16}/echo`, "{}"], 40);
+}
+
+async function upload(page, buffer) {
+  await page
+    .getByLabel("Module", { exact: true })
+    .setInputFiles({ name: "echo.wasm", mimeType: "application/wasm", buffer });
+}
+
+export function pluginTests() {
+  test("an upload is tried by a dry run, and its canary is rolled back if it fails", async (t) => {
+    await echoKeyspace(t, "trial", "1.0.0");
+    const page = await visit(t, "plugins");
+    const dialog = page.getByRole("dialog");
+    await button(page, "Upload…").click();
+    await upload(dialog, Buffer.from("no module"));
+    await button(dialog, "Upload").click();
+    await dialog.getByRole("alert").waitFor();
+    await upload(dialog, echoModule("1.1.0", { panics: true }));
+    await carryOut(page, "Upload");
+
+    await button(page, "Activate echo 1.1.0").click();
+    await dialog.getByLabel("Keyspace").selectOption("trial");
+    await dialog.getByLabel("Canary").selectOption("trial.1");
+    await button(dialog, "Dry run").click();
+    await row(dialog, /trial.0\s*would switch/).waitFor();
+    await screenshot(page, "activate");
+    await button(dialog, "Activate").click();
+    await sees(dialog.getByRole("listitem"), "Rolled back");
+    await sees(dialog, SHOWN_PANIC);
+    await screenshot(page, "canary");
+    await button(dialog, "Close").click();
+    assert.deepEqual(await versionsIn("trial"), ["1.0.0", "1.0.0"]);
+
+    // A second upload of a module changes nothing.
+    await cluster.json("POST /admin/plugin", echoModule("1.2.0"));
+    await button(page, "Upload…").click();
+    await upload(dialog, echoModule("1.2.0"));
+    await carryOut(page, "Upload");
+    await button(page, "Activate echo 1.2.0").click();
+    await dialog.getByLabel("Keyspace").selectOption("trial");
+    await dialog.getByLabel("Canary").selectOption("trial.1");
+    await dialog.getByLabel("Watch it for").fill("3s");
+    await carryOut(page, "Activate");
+    assert.deepEqual(await versionsIn("trial"), ["1.2.0", "1.2.0"]);
+    await button(page, "Delete echo 1.1.0").click();
+    await button(dialog, "Delete").click();
+    await button(page, "Delete echo 1.1.0").waitFor({ state: "detached" });
+  });
+
+  test("a running operation shows its step, and is cancelled after a question", async (t) => {
+    await echoKeyspace(t, "slow", "1.8.0");
+    await cluster.json("POST /admin/plugin", echoModule("1.9.0"));
+    const terms = JSON.stringify({ version: "1.9.0", canary: "slow.0", canary_time: "1h" });
+    assert.equal((await cluster.ask("POST /ks/slow/admin/plugin/echo/activate?timeout=1ms", terms)).status, 202);
+    const page = await visit(t, "operations");
+    const running = row(page, /echo 1.9.0 on all shards of slow.*running/);
+    await button(running, "Steps").click();
+    await sees(page.locator("[aria-current=step]"), "Watch the canary");
+    await screenshot(page, "steps");
+    await button(page, "Close").click();
+    await button(running, "Cancel…").click();
+    await carryOut(page, "Roll back", /^Rolled back/);
+    assert.deepEqual(await versionsIn("slow"), ["1.8.0", "1.8.0"]);
+  });
+
+  test("an operator finds a failing version and rolls it back", async (t) => {
+    await echoKeyspace(t, "orders", "2.0.0");
+    await cluster.json("POST /admin/plugin", echoModule("2.1.0", { panics: true }));
+    await cluster.json("POST /ks/orders/admin/plugin/echo/activate", { version: "2.1.0" });
+
+    const page = await visit(t, "");
+    await sees(region(page, "Health"), SHOWN_PANIC);
+    await screenshot(page, "overview-failing");
+    await region(page, "Health").getByRole("link", { name: "echo 2.1.0 fails in orders" }).click();
+    await row(region(page, "Versions by shard"), /orders.0\s*echo 2.1.0\s*echo 2.0.0/).waitFor();
+    await row(region(page, "Log"), SHOWN_PANIC).first().waitFor();
+    assert.equal(await page.locator("main td b").count(), 0);
+    await screenshot(page, "plugin");
+    await page.getByRole("heading").getByRole("link", { name: "Plugins" }).click();
+    await row(region(page, "Modules"), /echo 2.1.0.*100 % panic/).waitFor();
+    await screenshot(page, "plugins");
+
+    await button(row(region(page, "Running"), "failing"), "Roll back…").click();
+    await sees(page.getByRole("dialog"), "2 shards will run echo 2.0.0 again");
+    await carryOut(page, "Roll back");
+    assert.deepEqual(await versionsIn("orders"), ["2.0.0", "2.0.0"]);
+    assert.ok(await button(row(region(page, "Running"), /orders\s*echo 2.0.0\s*working/), "Roll back…").isDisabled());
+    await sees(page.getByRole("complementary"), "Healthy");
+  });
+}

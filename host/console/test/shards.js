@@ -1,0 +1,104 @@
+/** Shards and their operations. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { button, carryOut, cluster, go, region, row, screenshot, sees, until, visit } from "./support.js";
+
+const shard = (name) => cluster.json(`GET /admin/shard/${name}`);
+
+export function shardTests() {
+  test("an operator finds the hot shard and splits it", async (t) => {
+    const indexes = async () => (await cluster.json("GET /admin/shard")).shards;
+    const before = await indexes();
+    for (let count = 0; count < 20; count++) await cluster.json("PUT /kv/{hot}", "v");
+    const hot = (await indexes()).find((one, place) => one.applied_index >= before[place].applied_index + 20).shard_id;
+    // The page's own node gets only a third of it.
+    cluster.load(t, (count) => (count % 10 ? [`GET /kv/{hot}`] : [`PUT /kv/cold/${count % 40}`, "v"]), 5);
+
+    const page = await visit(t, "");
+    await sees(region(page, "Health"), "Healthy");
+    const found = row(region(page, "Busiest shards"), "hot");
+    assert.equal(await found.getByRole("link").innerText(), hot);
+    for (const node of ["node1", "node2", "node3"]) {
+      assert.match(await row(region(page, "Nodes"), node).innerText(), /\sup\s.*\d ms\s/s);
+    }
+    await screenshot(page, "overview");
+    await go(page, "Shards");
+    await row(region(page, "All shards"), "hot").waitFor();
+    assert.match(await row(region(page, "All shards"), /./).first().innerText(), new RegExp(`^${hot} hot`));
+    await screenshot(page, "shards");
+
+    await button(page, `Split ${hot}`).click();
+    const dialog = page.getByRole("dialog");
+    await dialog.getByLabel("Name of the new shard").fill("no good");
+    await button(dialog, "Split").click();
+    await dialog.getByRole("alert").waitFor();
+    await screenshot(page, "split");
+    await dialog.getByLabel("Name of the new shard").fill("half");
+    await button(dialog, "Split").click();
+    await sees(dialog, /^Done in/);
+    await sees(dialog, "Hand half of the slots to the new shard");
+    await screenshot(page, "split-done");
+    await button(dialog, "Close").click();
+    await page.getByRole("link", { name: "half" }).waitFor();
+    assert.equal((await shard("half")).keyspace, "default");
+    await page.getByRole("link", { name: hot }).click();
+    await row(region(page, "Operations"), "done").waitFor();
+    await screenshot(page, "shard");
+  });
+
+  test("a replica is moved, a leader changed, and a shard merged after a question", async (t) => {
+    await cluster.json("POST /admin/shard/shard_0/split", { new_shards: ["shard_0", "guest"] });
+    const page = await visit(t, "shards/guest");
+    await button(row(page, "node1"), "Move…").click();
+    await sees(page, "No node can take this replica");
+    await button(page, "Close").click();
+
+    await cluster.json("DELETE /admin/shard/guest/replica/node3");
+    await page.reload();
+    await button(row(region(page, "Replicas"), "node2"), "Move…").click();
+    await carryOut(page, "Move");
+    assert.deepEqual((await shard("guest")).replicas.sort(), ["node1", "node3"]);
+
+    await row(region(page, "Replicas"), "node2").waitFor({ state: "detached" });
+    await sees(page.locator(".page-head"), "serving");
+    const follower = row(region(page, "Replicas"), "follower");
+    const name = await follower.locator("td").first().innerText();
+    await button(follower, "Make leader…").click();
+    await button(page, "Transfer").click();
+    await until("the new leader", async () => (await shard("guest")).leader === name);
+
+    await button(page, "Merge…").click();
+    await button(page, "Cancel").click();
+    await button(page, "Merge…").click();
+    await page.getByLabel("Into").selectOption("shard_0");
+    await carryOut(page, "Merge");
+    await sees(page, "There is no such shard");
+    await go(page, "Operations");
+    assert.equal(await row(page, /merge .*guest/).count(), 1);
+    await screenshot(page, "operations");
+  });
+
+  test("a thousand shards are paged, filtered and drawn with a bounded number of elements", async (t) => {
+    const page = await visit(t, "shards");
+    // The real answer, with copies of a shard: `check.sh cost` runs real ones.
+    await page.route("**/admin/cluster", async (route) => {
+      const json = await cluster.json("GET /admin/cluster");
+      json.shards = Array.from({ length: 1000 }, (_, place) => ({
+        ...json.shards[place % 4],
+        shard_id: `s${place}`,
+        bytes: place,
+      }));
+      await route.fulfill({ json });
+    });
+    await sees(page, "1 to 50 of 1,000");
+    assert.ok((await page.locator("main *").count()) < 3000);
+    await button(region(page, "All shards"), /^Size/).click();
+    await page.getByRole("link", { name: "s999" }).waitFor();
+    await button(page, "Next").click();
+    await page.getByRole("link", { name: "s949" }).waitFor();
+    await page.getByLabel("Filter").fill("s123");
+    await until("one row", async () => (await row(region(page, "All shards"), /./).count()) === 1);
+    await page.unrouteAll({ behavior: "wait" });
+  });
+}

@@ -1,0 +1,207 @@
+# Each rule fires for its fault, and neither too early nor for the harmless series beside it.
+rule_files: [alerts.yml]
+tests:
+  - name: a node that is down, and not one that restarts
+    interval: 1m
+    input_series:
+      - { series: 'up{job="raftkv", instance="a"}', values: 0x30 }
+      - { series: 'up{job="raftkv", instance="b"}', values: 1x17 0 1x10 }
+    alert_rule_test:
+      - { alertname: RaftKVNodeDown, eval_time: 0m }
+      - alertname: RaftKVNodeDown
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a is down. Start it, or check the network and Prometheus's token."
+  - name: a node that stays unready
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_ready{job="raftkv", instance="a"}', values: 0x30 }
+      - { series: 'raftkv_ready{job="raftkv", instance="b"}', values: 1x30 }
+    alert_rule_test:
+      - { alertname: RaftKVNodeNotReady, eval_time: 0m }
+      - alertname: RaftKVNodeNotReady
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a is not ready. Its /readyz has the reason."
+  - name: shards without a leader, once for the cluster
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_shards_unavailable{job="raftkv", instance="a", state="no_leader"}', values: 2x30 }
+      - { series: 'raftkv_shards_unavailable{job="raftkv", instance="b", state="no_leader"}', values: 2x30 }
+      - { series: 'raftkv_shards_unavailable{job="raftkv", instance="a", state="frozen"}', values: 0x19 1 }
+    alert_rule_test:
+      - { alertname: RaftKVShardsUnavailable, eval_time: 0m }
+      - alertname: RaftKVShardsUnavailable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, state: no_leader, severity: critical }
+            exp_annotations:
+              summary: "Shards that cannot serve (no_leader): 2. /readyz?verbose has the reasons."
+  - name: shards that lack a replica
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_shards_under_replicated{job="raftkv", instance="a"}', values: 4x30 }
+      - { series: 'raftkv_shards_under_replicated{job="raftkv", instance="b"}', values: 0x30 }
+    alert_rule_test:
+      - { alertname: RaftKVShardsUnderReplicated, eval_time: 9m }
+      - alertname: RaftKVShardsUnderReplicated
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, severity: warning }
+            exp_annotations:
+              summary: "Shards that lack a replica: 4. Stop no other node."
+  - name: a replica that stands still, and not one that is a moment behind
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_raft_commit_index{job="raftkv", instance="c", shard="s"}', values: 1000+100x30 }
+      - { series: 'raftkv_raft_applied_index{job="raftkv", instance="b", shard="s"}', values: 950+100x30 }
+      - { series: 'raftkv_raft_applied_index{job="raftkv", instance="a", shard="s"}', values: 1000x30 }
+    alert_rule_test:
+      - { alertname: RaftKVReplicaLags, eval_time: 0m }
+      - alertname: RaftKVReplicaLags
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "Replicas on a that are minutes behind: 1. Check its disk and network."
+  - name: failures, and not the clients' mistakes
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_operations_total{job="raftkv", instance="a"}', values: 0+1000x30 }
+      - { series: 'raftkv_operation_errors_total{job="raftkv", instance="a", cause="plugin_refused"}', values: 0+500x30 }
+      - { series: 'raftkv_operation_errors_total{job="raftkv", instance="a", cause="not_leader"}', values: 0x10 20+20x20 }
+    alert_rule_test:
+      - { alertname: RaftKVOperationsFail, eval_time: 10m }
+      - alertname: RaftKVOperationsFail
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { job: raftkv, severity: critical }
+            exp_annotations:
+              summary: "More than 1 % of the operations fail. raftkv_operation_errors_total has the causes."
+  - name: a version that panics, and not one that refuses commands
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_plugin_commands_total{job="raftkv", instance="a", plugin="p", version="2.0.0", result="panic"}', values: 0+10x30 }
+      - { series: 'raftkv_plugin_commands_total{job="raftkv", instance="a", plugin="p", version="2.0.0", result="ok"}', values: 0+90x30 }
+      - { series: 'raftkv_plugin_commands_total{job="raftkv", instance="a", plugin="p", version="1.0.0", result="failed"}', values: 0+90x30 }
+    alert_rule_test:
+      - { alertname: RaftKVPluginFails, eval_time: 0m }
+      - alertname: RaftKVPluginFails
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, plugin: p, version: 2.0.0, severity: critical }
+            exp_annotations:
+              summary: "p 2.0.0 fails more than 1 % of its commands. Read its log, or roll it back."
+  - name: a queue near its limit
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_queue_bytes{job="raftkv", instance="a", queue="requests"}', values: 90x30 }
+      - { series: 'raftkv_queue_limit_bytes{job="raftkv", instance="a", queue="requests"}', values: 100x30 }
+      - { series: 'raftkv_queue_bytes{job="raftkv", instance="a", queue="answers"}', values: 90x30 }
+      - { series: 'raftkv_queue_limit_bytes{job="raftkv", instance="a", queue="answers"}', values: 200x30 }
+    alert_rule_test:
+      - { alertname: RaftKVQueueNearlyFull, eval_time: 0m }
+      - alertname: RaftKVQueueNearlyFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, queue: requests, severity: warning }
+            exp_annotations:
+              summary: "The queue requests of a is nearly full. Reduce the load, or add nodes."
+  - name: slow fsyncs
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_raft_fsync_duration_seconds_bucket{job="raftkv", instance="a", le="0.1"}', values: 0+90x30 }
+      - { series: 'raftkv_raft_fsync_duration_seconds_bucket{job="raftkv", instance="a", le="1"}', values: 0+100x30 }
+      - { series: 'raftkv_raft_fsync_duration_seconds_bucket{job="raftkv", instance="a", le="+Inf"}', values: 0+100x30 }
+      - { series: 'raftkv_raft_fsync_duration_seconds_bucket{job="raftkv", instance="b", le="0.1"}', values: 0+100x30 }
+      - { series: 'raftkv_raft_fsync_duration_seconds_bucket{job="raftkv", instance="b", le="+Inf"}', values: 0+100x30 }
+    alert_rule_test:
+      - { alertname: RaftKVSlowDisk, eval_time: 0m }
+      - alertname: RaftKVSlowDisk
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "One fsync in 100 takes over 100 ms on a. Check its disk."
+  - name: a disk that will be full soon
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_storage_disk_room_bytes{job="raftkv", instance="a"}', values: 3000-10x60 }
+      - { series: 'raftkv_storage_disk_room_bytes{job="raftkv", instance="b"}', values: 3000-1x60 }
+    alert_rule_test:
+      - { alertname: RaftKVDiskFillsUp, eval_time: 20m }
+      - alertname: RaftKVDiskFillsUp
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a will refuse writes within 6 hours. Make room, or move replicas."
+  - name: a full disk
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_storage_disk_nearly_full{job="raftkv", instance="a"}', values: 0x19 1 }
+      - { series: 'raftkv_storage_disk_nearly_full{job="raftkv", instance="b"}', values: 0x20 }
+    alert_rule_test:
+      - { alertname: RaftKVDiskNearlyFull, eval_time: 19m }
+      - alertname: RaftKVDiskNearlyFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, severity: critical }
+            exp_annotations:
+              summary: "The shards on a refuse writes. Make room, or move replicas."
+  - name: a keyspace over its quota
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_keyspace_full{job="raftkv", instance="a", keyspace="jobs"}', values: 1x30 }
+      - { series: 'raftkv_keyspace_full{job="raftkv", instance="a", keyspace="default"}', values: 0x30 }
+    alert_rule_test:
+      - { alertname: RaftKVKeyspaceOverQuota, eval_time: 0m }
+      - alertname: RaftKVKeyspaceOverQuota
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, keyspace: jobs, severity: warning }
+            exp_annotations:
+              summary: "The keyspace jobs refuses writes. Delete data, or raise its quota."
+  - name: a clock that is behind
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_clock_offset_seconds{job="raftkv", instance="a"}', values: -2x30 }
+      - { series: 'raftkv_clock_offset_seconds{job="raftkv", instance="b"}', values: 0.1x30 }
+    alert_rule_test:
+      - { alertname: RaftKVClockSkew, eval_time: 0m }
+      - alertname: RaftKVClockSkew
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "The clock of a is off by 2 s. Check its time service."
+  - name: an operation that stays stuck while its driver changes
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_operations_stuck{job="raftkv", instance="a"}', values: 0x6 1x7 0x10 }
+      - { series: 'raftkv_operations_stuck{job="raftkv", instance="b"}', values: 0x14 1x10 }
+    alert_rule_test:
+      - { alertname: RaftKVOperationStuck, eval_time: 15m }
+      - alertname: RaftKVOperationStuck
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, severity: warning }
+            exp_annotations:
+              summary: "A cluster operation makes no progress. `raft-kv-client operation list` says what it waits for."
+  - name: a users file that cannot be used
+    interval: 1m
+    input_series:
+      - { series: 'raftkv_auth_file_stale{job="raftkv", instance="a"}', values: 1x30 }
+      - { series: 'raftkv_auth_file_stale{job="raftkv", instance="b"}', values: 0x30 }
+    alert_rule_test:
+      - { alertname: RaftKVUsersFileStale, eval_time: 0m }
+      - alertname: RaftKVUsersFileStale
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: raftkv, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a cannot use its users file, so revocations are not in force. Its log has the fault."

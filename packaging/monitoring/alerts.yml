@@ -1,0 +1,102 @@
+# Prometheus alert rules for RaftKV. They expect one job for each cluster, with a name that begins with "raftkv".
+# `promtool test rules alerts.test.yml` tests them.
+groups:
+  - name: raftkv
+    rules:
+      - alert: RaftKVNodeDown
+        expr: up{job=~"raftkv.*"} == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is down. Start it, or check the network and Prometheus's token."
+      - alert: RaftKVNodeNotReady
+        expr: raftkv_ready == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is not ready. Its /readyz has the reason."
+      - alert: RaftKVShardsUnavailable
+        expr: max by (job, state) (raftkv_shards_unavailable) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Shards that cannot serve ({{ $labels.state }}): {{ $value }}. /readyz?verbose has the reasons."
+      - alert: RaftKVShardsUnderReplicated
+        expr: max by (job) (raftkv_shards_under_replicated) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Shards that lack a replica: {{ $value }}. Stop no other node."
+      - alert: RaftKVReplicaLags
+        # It has not applied what another replica had committed two minutes ago.
+        expr: >-
+          count by (job, instance) (raftkv_raft_applied_index
+          < on (job, shard) group_left max by (job, shard) (raftkv_raft_commit_index offset 2m))
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Replicas on {{ $labels.instance }} that are minutes behind: {{ $value }}. Check its disk and network."
+      - alert: RaftKVOperationsFail
+        expr: >-
+          sum by (job) (rate(raftkv_operation_errors_total{cause!~"invalid_argument|permission_denied|plugin_refused"}[5m]))
+          > 0.01 * sum by (job) (rate(raftkv_operations_total[5m]))
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "More than 1 % of the operations fail. raftkv_operation_errors_total has the causes."
+      - alert: RaftKVPluginFails
+        # The result `failed` is the plugin's own refusal of a command.
+        expr: >-
+          sum by (job, plugin, version) (rate(raftkv_plugin_commands_total{result!~"ok|failed"}[5m]))
+          > 0.01 * sum by (job, plugin, version) (rate(raftkv_plugin_commands_total[5m]))
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.plugin }} {{ $labels.version }} fails more than 1 % of its commands. Read its log, or roll it back."
+      - alert: RaftKVQueueNearlyFull
+        expr: raftkv_queue_bytes > 0.8 * raftkv_queue_limit_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The queue {{ $labels.queue }} of {{ $labels.instance }} is nearly full. Reduce the load, or add nodes."
+      - alert: RaftKVSlowDisk
+        expr: histogram_quantile(0.99, rate(raftkv_raft_fsync_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "One fsync in 100 takes over 100 ms on {{ $labels.instance }}. Check its disk."
+      - alert: RaftKVDiskFillsUp
+        expr: predict_linear(raftkv_storage_disk_room_bytes[1h], 6 * 3600) < 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} will refuse writes within 6 hours. Make room, or move replicas."
+      - alert: RaftKVDiskNearlyFull
+        expr: raftkv_storage_disk_nearly_full == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The shards on {{ $labels.instance }} refuse writes. Make room, or move replicas."
+      - alert: RaftKVKeyspaceOverQuota
+        expr: max by (job, keyspace) (raftkv_keyspace_full) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The keyspace {{ $labels.keyspace }} refuses writes. Delete data, or raise its quota."
+      - alert: RaftKVClockSkew
+        expr: abs(raftkv_clock_offset_seconds) > 0.5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is off by {{ $value }} s. Check its time service."
+      - alert: RaftKVOperationStuck
+        expr: max by (job) (raftkv_operations_stuck) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A cluster operation makes no progress. `raft-kv-client operation list` says what it waits for."
+      - alert: RaftKVUsersFileStale
+        expr: raftkv_auth_file_stale == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its users file, so revocations are not in force. Its log has the fault."

@@ -1,0 +1,128 @@
+//! The console's files, and the endpoints that it has of its own. `host/console/check.sh` drives the page.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+use std::{collections::BTreeSet, fs, process::Command, time::Duration};
+
+use raft_kv_tests::{Cluster, ClusterOptions, Metrics, Node, NodeOptions, wait_for, workspace};
+use serde_json::{Value, json};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Logs each command, but traps if it begins with `!`.
+const LOUD: &str = r#"(module
+    (@custom "raftkv" "name=loud\nversion=1.0.0\nabi=1\n")
+    (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
+    (import "raftkv_v1" "log" (func $log (param i32 i32 i32)))
+    (memory (export "memory") 1)
+    (func (export "apply") (local $bytes i32)
+        (loop $again
+            (local.set $bytes (i32.wrap_i64 (call $next (i32.const 0) (i32.const 4096))))
+            (if (i32.lt_s (local.get $bytes) (i32.const 0)) (then (return)))
+            (if (i32.eq (i32.load8_u (i32.const 0)) (i32.const 33)) (then (unreachable)))
+            (call $log (i32.const 2) (i32.const 0) (local.get $bytes))
+            (br $again)))
+    (func (export "query")))"#;
+
+#[test]
+fn the_built_console_is_not_stale() {
+    let script = workspace().join("host/console/check.sh");
+    let ran = Command::new(script).arg("fresh").output().unwrap();
+    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+}
+
+#[test]
+fn a_node_names_its_console_and_serves_its_files_under_a_strict_policy() {
+    let node = Node::start();
+    let line = format!("the console is at {}/console/", node.endpoint());
+    wait_for("the address", PATIENCE, || node.stderr().contains(&line).then_some(()));
+    let mut bytes = 0;
+    for file in fs::read_dir(workspace().join("host/console/dist")).unwrap() {
+        let file = file.unwrap();
+        let target = match file.file_name().to_str().unwrap() {
+            "checksum" => continue,
+            "index.html" => "/console/".to_owned(),
+            name => format!("/console/{name}"),
+        };
+        let answer = node.http().get(&target).unwrap();
+        assert_eq!(answer.text(), fs::read_to_string(file.path()).unwrap(), "{target}");
+        bytes += answer.text().len();
+        let policy = answer.header("content-security-policy").unwrap();
+        assert!(policy.starts_with("default-src 'none';") && !policy.contains("unsafe"));
+        assert!(policy.contains("connect-src 'self';") && policy.contains("ancestors 'none'"));
+        assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
+        let known = [("if-none-match", answer.header("etag").unwrap())];
+        let again = node.http().request_with_headers("HEAD", &target, &known, b"").unwrap();
+        assert_eq!(again.status, 304, "{target}");
+    }
+    assert!((1..1 << 19).contains(&bytes), "the files have {bytes} bytes");
+    assert_eq!(node.http().get("/console").unwrap().header("location"), Some("console/"));
+    assert_eq!(node.http().get("/console/../status").unwrap().error().0, "unknown_path");
+    assert_eq!(node.http().request("PUT", "/console/", b"").unwrap().status, 405);
+}
+
+fn texts(cluster: &Cluster, target: &str) -> Vec<String> {
+    let log = cluster.request(0, "GET", target, "").json();
+    let lines = log["lines"].as_array().unwrap().iter();
+    lines.map(|line| line["text"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn one_node_gives_the_counters_and_the_plugin_log_of_all_and_names_those_that_are_missing() {
+    let node = NodeOptions::new().shards(1).plugin_module(wat::parse_str(LOUD).unwrap());
+    let mut cluster = ClusterOptions::new().node(node).start();
+    for (place, command, status) in [(1, "one", 200), (2, "two", 200), (2, "!", 500)] {
+        assert_eq!(cluster.request(place, "POST", "/apply/k", command).status, status);
+    }
+    let activity = |cluster: &Cluster| cluster.request(0, "GET", "/admin/activity", "").json();
+    let nodes = wait_for("all replicas to apply", PATIENCE, || {
+        let nodes = activity(&cluster)["nodes"].take();
+        let has_failed = |node: &&Value| node["replicas"]["shard_0"]["faults"] == 1;
+        (nodes.as_object()?.values().filter(has_failed).count() == 3).then_some(nodes)
+    });
+    let loads = ["node1", "node2", "node3"].map(|node| &nodes[node]["load"]["shard_0"]);
+    assert_eq!(json!(loads), json!([null, 1, 2]));
+    let third = &nodes["node3"];
+    let buckets = third["operations"][0]["buckets"].as_array().unwrap();
+    assert_eq!(buckets.iter().filter_map(Value::as_u64).sum::<u64>(), 2);
+    assert_eq!(buckets.len(), third["bucket_micros"].as_array().unwrap().len() + 1);
+    assert_eq!(third["errors"], json!({"plugin_fault": 1}));
+    let mut plugins = third["plugins"].as_array().unwrap().iter();
+    let loud = plugins.find(|plugin| plugin["name"] == "loud").unwrap();
+    assert_eq!(loud["commands"], json!({"ok": 2, "trap": 1}));
+
+    let lines = texts(&cluster, "/admin/plugin-log");
+    assert!(
+        lines.len() == 3 && lines[..2] == ["one", "two"] && lines[2].contains("trap"),
+        "{lines:?}"
+    );
+    assert_eq!(texts(&cluster, "/admin/plugin-log?limit=2"), lines[1..]);
+    assert_eq!(cluster.request(0, "POST", "/admin/keyspace", r#"{"keyspace":"b"}"#).status, 200);
+    assert_eq!(texts(&cluster, "/ks/b/admin/plugin-log"), [""; 0]);
+
+    cluster.kill(2);
+    let without = activity(&cluster);
+    assert!(without["missing"]["node3"].is_string() && without["nodes"]["node3"].is_null());
+    assert_eq!(texts(&cluster, "/admin/plugin-log"), lines);
+}
+
+/// The names of metrics in a text: its words with the prefix of one.
+fn metrics_in(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    words.filter(|word| word.starts_with("raftkv_") || word.starts_with("process_")).collect()
+}
+
+#[test]
+fn every_metric_of_the_dashboard_and_the_alerts_exists() {
+    let node = Node::start();
+    assert_eq!(node.http().request("PUT", "/kv/k", b"v").unwrap().status, 200);
+    let metrics = Metrics::of(&node);
+    let samples = metrics.text().lines().filter_map(|line| line.split(['{', ' ']).next());
+    let served: BTreeSet<&str> = samples.collect();
+    for file in ["grafana-dashboard.json", "alerts.yml"] {
+        let text = fs::read_to_string(workspace().join("packaging/monitoring").join(file)).unwrap();
+        let used = metrics_in(&text);
+        assert!(used.len() > 10, "{file}: {used:?}");
+        assert_eq!(Vec::from_iter(used.difference(&served)), [&""; 0], "{file}");
+    }
+}
