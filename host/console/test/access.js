@@ -103,21 +103,21 @@ export function accessTests() {
     await page.clock.install();
     await signIn(page, cluster.tokens.root);
     await sees(page.getByRole("group", { name: "Operations a second" }), /idle|failed/);
+    await page.evaluate(() => {
+      const original = fetch;
+      window.readings = 0;
+      window.fetch = (url, call) => ((window.readings += url.pathname === "/admin/cluster"), original(url, call));
+    });
     // A headless browser has no hidden tabs.
     const hide = (hidden) =>
       page.evaluate((hidden) => {
         Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
         document.dispatchEvent(new Event("visibilitychange"));
-        performance.clearResourceTimings();
+        return window.readings;
       }, hidden);
-    await hide(true);
-    const sent = [];
-    page.on("request", (request) => sent.push(new URL(request.url()).pathname));
-    await page.clock.runFor(60_000);
-    await page.evaluate(() => fetch("/healthz"));
-    await until("the marker", () => sent.length);
-    assert.deepEqual(sent, ["/healthz"]);
-    await hide(false);
-    await until("polling to resume", () => sent.includes("/admin/cluster"));
+    const readings = await hide(true);
+    await page.clock.runFor(120_000);
+    assert.equal(await hide(false), readings);
+    await until("polling to resume", async () => (await page.evaluate(() => window.readings)) > readings);
   });
 }

@@ -7,8 +7,8 @@ import { browser, cluster, region, screenshot, start, stop, visit } from "./supp
 const SHARDS = Number(process.env.SHARDS ?? 4);
 const SECONDS = Number(process.env.DURATION ?? 60);
 const ROUNDS = Number(process.env.ROUNDS ?? 2);
-/** The first readings come sooner than the later ones. */
-const SETTLE_MS = Math.max(12_000, 65 * SHARDS);
+/** A page is read less often after a minute without input. */
+const SETTLE_MS = 60_000;
 
 /** From the scheduler's nanoseconds, since clock ticks are too coarse. */
 function cpuSeconds(pid) {
@@ -22,8 +22,8 @@ function cpuSeconds(pid) {
   return new Map(readdirSync(`/proc/${pid}/task`).map((thread) => [thread, ofThread(thread)]));
 }
 
-async function percentOfCore(session, isBlank) {
-  await sleep(isBlank ? 10_000 : SETTLE_MS);
+async function percentOfCore(session, settleMs) {
+  await sleep(settleMs);
   const { processInfo } = await session.send("SystemInfo.getProcessInfo");
   const groups = [processInfo.map(({ id }) => id), cluster.nodes.map(({ pid }) => pid)];
   const read = () => groups.map((pids) => new Map(pids.flatMap((pid) => [...cpuSeconds(pid)])));
@@ -44,7 +44,7 @@ try {
   for (let round = 0; round < ROUNDS; round++) {
     for (const name of ["blank", "overview", "shards"]) {
       await page.goto(name === "blank" ? `${home}licences.txt` : `${home}#/${name}`);
-      const [inBrowser, inNodes] = await percentOfCore(session, name === "blank");
+      const [inBrowser, inNodes] = await percentOfCore(session, name === "overview" ? SETTLE_MS : 10_000);
       results.push({ page: name, browser: inBrowser, "three nodes": inNodes });
     }
   }

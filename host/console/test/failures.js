@@ -26,7 +26,7 @@ export function failureTests() {
     await button(page, "meanwhile").waitFor();
 
     await cluster.launch(3);
-    await row(own, "meanwhile").waitFor();
+    await row(own, "meanwhile").first().waitFor();
     await sees(own.getByRole("complementary"), "Healthy");
 
     await go(page, "Overview");

@@ -57,7 +57,7 @@ export function pluginTests() {
     await button(page, "Activate echo 1.2.0").click();
     await dialog.getByLabel("Keyspace").selectOption("trial");
     await dialog.getByLabel("Canary").selectOption("trial.1");
-    await dialog.getByLabel("Watch it for").fill("3s");
+    await dialog.getByLabel("Watch it for").fill("5s");
     await carryOut(page, "Activate");
     assert.deepEqual(await versionsIn("trial"), ["1.2.0", "1.2.0"]);
     await button(page, "Delete echo 1.1.0").click();

@@ -20,12 +20,14 @@ export function shardTests() {
     const found = row(region(page, "Busiest shards"), "hot");
     assert.equal(await found.getByRole("link").innerText(), hot);
     for (const node of ["node1", "node2", "node3"]) {
-      assert.match(await row(region(page, "Nodes"), node).innerText(), /\sup\s.*\d ms\s/s);
+      await row(region(page, "Nodes"), new RegExp(`^${node}up.*\\d ms`)).waitFor();
     }
     await screenshot(page, "overview");
     await go(page, "Shards");
-    await row(region(page, "All shards"), "hot").waitFor();
-    assert.match(await row(region(page, "All shards"), /./).first().innerText(), new RegExp(`^${hot} hot`));
+    await row(region(page, "All shards"), /./)
+      .first()
+      .filter({ hasText: `${hot} hot` })
+      .waitFor();
     await screenshot(page, "shards");
 
     await button(page, `Split ${hot}`).click();

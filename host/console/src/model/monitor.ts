@@ -11,7 +11,9 @@ import { identify } from "./session";
 
 const INTERVAL_MS = 5000;
 /** A reading costs in proportion to the shards, so a large cluster is read less often. */
-const INTERVAL_PER_SHARD_MS = 30;
+const INTERVAL_PER_SHARD_MS = 15;
+/** A page that has had no input for this long is read half as often. */
+const UNATTENDED_MS = 60_000;
 const LONGEST_INTERVAL_MS = 60_000;
 /** Rates need two readings, and those that are closer than this would be noise. */
 const SHORTEST_SPAN_MS = 1000;
@@ -66,6 +68,16 @@ export function refresh(): void {
   wake.abort();
 }
 
+let lastInput = performance.now();
+for (const input of ["pointermove", "keydown"]) addEventListener(input, () => (lastInput = performance.now()));
+
+function intervalAfter({ rates, cluster, history }: View): number {
+  if (!rates) return 0;
+  const usual = Math.max(INTERVAL_MS, INTERVAL_PER_SHARD_MS * cluster.shards.length);
+  const factor = history.length < QUICK_READINGS ? 0.25 : performance.now() - lastInput > UNATTENDED_MS ? 2 : 1;
+  return Math.min(factor * usual, LONGEST_INTERVAL_MS);
+}
+
 export async function keepMonitoring(signal: AbortSignal): Promise<void> {
   let history: Point[] = [];
   await repeat(async () => {
@@ -77,9 +89,7 @@ export async function keepMonitoring(signal: AbortSignal): Promise<void> {
       if (signal.aborted) return null;
       history = view.history;
       monitor.set({ view });
-      const usual = Math.max(INTERVAL_MS, INTERVAL_PER_SHARD_MS * view.cluster.shards.length);
-      interval = view.rates ? Math.min(usual, LONGEST_INTERVAL_MS) : 0;
-      if (history.length < QUICK_READINGS) interval /= 4;
+      interval = intervalAfter(view);
     } catch (error) {
       if (signal.aborted) return null;
       history = [...recent(history), { at: Date.now() }];
