@@ -104,6 +104,7 @@ make_tree() {
     install -m 644 "$root/packaging/raft-kv.toml" "$doc/examples/"
     sed 's|^ExecStart=/usr/|&local/|' "$root/packaging/raft-kv.service" >"$doc/examples/raft-kv.service"
     install -D -m 644 -t "$tree/share/raft-kv" "$root/plugins/dist/kv.wasm"
+    install -D -m 644 -t "$tree/share/raft-kv/monitoring" "$root"/packaging/monitoring/{alerts.yml,grafana-dashboard.json}
     client_sources python LICENSE pyproject.toml
     client_sources typescript .npmrc package.json package-lock.json tsconfig.json
     ((${#shared[@]} == ${#names[@]})) || static=(--static)

@@ -3,8 +3,8 @@
 
 Usage: scripts/sbom.py [--static] SBOM.json LICENCES.txt
 
-Cargo's tools know only crates. This also lists the C and C++ inside them, Rust's standard library and, with
---static, the system's C and C++ libraries. Build tools, macros and test code are not linked, and are left out.
+Cargo's tools know only crates. This also lists the C and C++ inside them, Rust's standard library, the console's
+libraries and, with --static, the system's C and C++ libraries. Build tools, macros and test code are left out.
 It fails if a component has no licence text, or if a crate with native code is missing from BUNDLED.
 """
 
@@ -155,6 +155,16 @@ def runtimes(rust_version, is_static):
         yield system_library("libstdc++ and libgcc", "libstdc++6", "GPL-3.0-or-later WITH GCC-exception-3.1", "GPL-3")
 
 
+def console_libraries():
+    """The npm packages in the console's bundle. Its build puts all their licence texts into one file."""
+    folder = ROOT / "host/console"
+    for path, package in json.loads((folder / "package-lock.json").read_text())["packages"].items():
+        if path and not package.get("dev"):
+            name, version = path.removeprefix("node_modules/"), package["version"]
+            source = f"pkg:npm/{quote(name)}@{version}"
+            yield Component(name, version, package["license"], source, [folder / "dist/licences.txt"])
+
+
 def sbom(components, version, direct):
     def entry(component):
         found = {"type": "library", "bom-ref": component.purl, "name": component.name, "version": component.version}
@@ -193,7 +203,7 @@ def main(arguments):
     if len(arguments) != 2 + is_static or "SOURCE_DATE_EPOCH" not in os.environ:
         sys.exit("usage: SOURCE_DATE_EPOCH=SECONDS scripts/sbom.py [--static] SBOM.json LICENCES.txt")
     rustc = dict(line.split(": ", 1) for line in run("rustc", "-vV").splitlines()[1:])
-    below = list(runtimes(rustc["release"], is_static))
+    below = [*runtimes(rustc["release"], is_static), *console_libraries()]
     components = sorted([*crates(rustc["host"]), *below], key=lambda component: component.purl)
     if bare := [component.name for component in components if not component.texts]:
         sys.exit(f"sbom: no licence text was found for {', '.join(bare)}")

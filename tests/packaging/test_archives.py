@@ -45,6 +45,9 @@ def test_the_tarball_has_stripped_programs_with_their_pages(dist, tmp_path):
         assert rb"\-\-help" in gzip.decompress((tmp_path / f"share/man/man1/{name}.1.gz").read_bytes())
     run("bash", "-n", tmp_path / "share/bash-completion/completions/raft-kv-client")
     assert (tmp_path / "share/raft-kv/kv.wasm").read_bytes() == (ROOT / "plugins/dist/kv.wasm").read_bytes()
+    for name in ["alerts.yml", "grafana-dashboard.json"]:
+        packed = tmp_path / "share/raft-kv/monitoring" / name
+        assert packed.read_bytes() == (ROOT / "packaging/monitoring" / name).read_bytes()
     for language, source in [("python", "src/raftkv/__init__.py"), ("typescript", "src/index.ts")]:
         with tarfile.open(tmp_path / f"share/raft-kv/raftkv-{language}.tar.gz") as archive:
             assert f"raftkv-{language}/{source}" in archive.getnames()
@@ -92,6 +95,7 @@ def test_the_sbom_is_valid_and_lists_linked_code_only(dist):
     sbom = json.loads(file.read_text())
     names = {component["name"] for component in sbom["components"]}
     assert {"RocksDB", "LZ4", "mimalloc (C)", "wasmtime", "ring", "raft-engine", "clap_mangen"} <= names
+    assert {"preact", "uplot"} <= names and not {"esbuild", "playwright-core"} & names
     assert not {"bindgen", "criterion", "serde_derive", "raft-lite-sim", "async-nats"} & names
     references = {component["bom-ref"] for component in sbom["components"]}
     assert {need for entry in sbom["dependencies"] for need in entry["dependsOn"]} == references

@@ -7,6 +7,7 @@ use std::{
 };
 
 use raft_kv_tests::{Cluster, Metrics, ReservedPort, http, wait_for, workspace};
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::stdout_of;
@@ -49,11 +50,29 @@ fn promtool_finds_nothing_wrong_with_the_metrics() {
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
-fn promtool_accepts_the_documented_alerts() {
-    let page = fs::read_to_string(workspace().join("docs/metrics.md")).unwrap();
-    let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
-    let rules = blocks.find(|block| block.starts_with("groups:")).unwrap();
-    promtool(&["check", "rules", "/dev/stdin"], rules);
+fn each_packaged_alert_fires_for_its_fault() {
+    let folder = workspace().join("packaging/monitoring");
+    stdout_of(
+        Command::new("promtool").args(["test", "rules", "alerts.test.yml"]).current_dir(&folder),
+    );
+    let [rules, tests] = ["alerts.yml", "alerts.test.yml"]
+        .map(|file| fs::read_to_string(folder.join(file)).unwrap());
+    for name in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
+        assert!(tests.contains(&format!("alertname: {name}\n")), "{name} has no test");
+    }
+}
+
+/// The queries of the Grafana dashboard, with values for its variables.
+fn dashboard_queries() -> Vec<String> {
+    let file = workspace().join("packaging/monitoring/grafana-dashboard.json");
+    let dashboard: Value = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
+    let panels = dashboard["panels"].as_array().unwrap().iter();
+    let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();
+    let query = |target: &Value| {
+        let query = target["expr"].as_str().unwrap().replace("$__rate_interval", "1m");
+        query.replace("$job", "raftkv").replace("$instance", ".*")
+    };
+    targets.map(query).collect()
 }
 
 /// A Prometheus server. Dropping it ends the process.
@@ -119,6 +138,11 @@ fn prometheus_scrapes_a_cluster_and_sees_a_node_fail() {
     prometheus.wait_until(r#"sum(raftkv_operations_total{op="put",result="ok"})"#, PUTS.into());
     let median = "histogram_quantile(0.5, sum by (le) (raftkv_operation_duration_seconds_bucket))";
     prometheus.wait_until(&format!("count({median} > 0)"), 1.0);
+    for query in dashboard_queries() {
+        // The panels of errors hide series that are 0.
+        let query = format!("count({})", query.trim_end_matches(" > 0"));
+        wait_for(&query, SCRAPED_WITHIN, || prometheus.value(&query));
+    }
     cluster.kill(2);
     prometheus.wait_until("sum(up)", 2.0);
     prometheus.wait_until("min(raftkv_shards_under_replicated)", 4.0);
