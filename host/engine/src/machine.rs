@@ -109,7 +109,7 @@ use signal::Signal;
 use sizes::{Size, Sizes};
 use snapshots::Snapshots;
 use tally::SharedTally;
-pub use tally::Tally;
+pub use tally::{Tally, UNREADABLE};
 pub use wakes::{Wake, WakeCost, WakeTimes};
 
 /// A shard's replica on this node.

@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::wasm::{FailureKind, PluginFailure, PluginResult, QueryResult};
 
 /// The SDK's code for stored data that the plugin cannot read (`codes::UNREADABLE`).
-const UNREADABLE: u32 = 1_000_002;
+pub const UNREADABLE: u32 = 1_000_002;
 /// Failure codes that are told apart.
 const MAX_CODES: usize = 64;
 /// Characters of a fault that are quoted. Every report of the replica carries them.

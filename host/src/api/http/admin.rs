@@ -17,7 +17,7 @@ use axum::{
     extract::State,
     response::{IntoResponse, Response},
 };
-use http::StatusCode;
+use http::{StatusCode, request::Parts};
 use serde::Serialize;
 use tokio::{sync::Semaphore, time::timeout};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
@@ -26,6 +26,7 @@ use super::{
     super::operation::{self, DEFAULT_WAIT},
     Answer, AtAdmin,
     error::ApiError,
+    extract::call_of,
     routes::Routes,
 };
 use crate::{
@@ -98,8 +99,9 @@ async fn cluster(State(admin): AtAdmin) -> Answer {
     get, path = "/admin/activity", tag = "admin",
     responses((status = 200, body = ClusterActivity))
 )]
-async fn activity(State(admin): AtAdmin) -> Answer {
-    Ok(Json(admin.activity().await).into_response())
+async fn activity(State(admin): AtAdmin, head: Parts) -> Answer {
+    let caller = call_of(&head.extensions).caller;
+    Ok(Json(admin.activity(caller).await).into_response())
 }
 
 /// Lists the shards.

@@ -1,8 +1,9 @@
 //! What the console asks without a token, and about its user.
 
+use raft_kv_tests::{NodeOptions, wait_for};
 use serde_json::json;
 
-use super::{Users, send};
+use super::{PATIENCE, Users, send};
 
 #[test]
 fn the_console_is_open_and_a_user_learns_its_own_roles_and_reads_only_its_own_plugin_log() {
@@ -28,4 +29,36 @@ fn the_console_is_open_and_a_user_learns_its_own_roles_and_reads_only_its_own_pl
     assert_eq!(created.status, 200, "{}", created.text());
     assert_eq!(send(&node, &owner, "GET /admin/plugin-log", "").status, 200);
     assert_eq!(send(&node, &owner, "GET /ks/default/admin/plugin-log", "").status, 403);
+}
+
+/// Panics with its command as the message.
+const TELLING: &str = r#"(module
+    (@custom "raftkv" "name=telling\nversion=1.0.0\nabi=1\n")
+    (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
+    (import "raftkv_v1" "abort" (func $abort (param i32 i32)))
+    (memory (export "memory") 1)
+    (func (export "apply") (local $bytes i32)
+        (local.set $bytes (i32.wrap_i64 (call $next (i32.const 0) (i32.const 4096))))
+        (if (i32.lt_s (local.get $bytes) (i32.const 0)) (then (return)))
+        (call $abort (i32.const 0) (local.get $bytes)))
+    (func (export "query")))"#;
+
+#[test]
+fn only_an_admin_of_its_keyspace_reads_the_text_of_a_fault() {
+    let users = Users::new();
+    let owner = users.edit("add owner --keyspace default --admin");
+    let other = users.edit("add other --keyspace jobs --admin");
+    let watcher = users.edit("add watcher --monitor");
+    let options = NodeOptions::new().shards(1).plugin_module(wat::parse_str(TELLING).unwrap());
+    let node = options.arg("--auth-file").arg(users.file()).start();
+    assert_eq!(send(&node, &users.root, "POST /apply/k", "alice@example.com").status, 500);
+    for (token, may_read) in
+        [(&users.root, true), (&owner, true), (&other, false), (&watcher, false)]
+    {
+        let activity = wait_for("the fault to be counted", PATIENCE, || {
+            let text = send(&node, token, "GET /admin/activity", "").text();
+            text.contains(r#""faults":1"#).then_some(text)
+        });
+        assert_eq!(activity.contains("alice@example.com"), may_read, "{activity}");
+    }
 }

@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 
 use raft_kv_proto::v1::ActivityOrder;
+use raft_kv_users::Role;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::AdminFront;
-use crate::service::agent::ask_all;
+use crate::service::{Caller, KeyspaceId, agent::ask_all};
 
 /// The counters of a cluster.
 #[derive(Debug, Serialize, ToSchema)]
@@ -79,10 +80,13 @@ pub struct ReplicaActivity {
     /// Those that failed by the plugin's fault.
     #[prost(uint64, tag = "4")]
     pub faults: u64,
-    /// The kind and message of the first of them.
+    /// The kind and message of the first of them; only for an admin of the shard's keyspace.
     #[prost(string, tag = "5")]
     #[serde(skip_serializing_if = "String::is_empty")]
     pub first_fault: String,
+    #[prost(uint64, tag = "6")]
+    #[serde(skip)]
+    pub(in crate::service) keyspace: u64,
 }
 
 /// The counters of a version of a plugin. Every replica runs every command.
@@ -107,8 +111,19 @@ pub struct PluginActivity {
 
 impl AdminFront {
     /// Asks all nodes. None of them reads its disk for this.
-    pub async fn activity(&self) -> ClusterActivity {
-        let (nodes, missing) = ask_all(&self.agent, ActivityOrder {}).await;
+    ///
+    /// A fault's text can have keys and values, so it requires the same role as the plugin's log.
+    pub async fn activity(&self, caller: Option<Caller>) -> ClusterActivity {
+        let (mut nodes, missing) = ask_all::<NodeActivity>(&self.agent, ActivityOrder {}).await;
+        if let Some(roles) = caller.map(Caller::roles) {
+            let table = self.routing.table();
+            for replica in nodes.values_mut().flat_map(|node| node.replicas.values_mut()) {
+                let keyspace = table.keyspace(KeyspaceId(replica.keyspace));
+                if !keyspace.is_ok_and(|keyspace| roles.allow(&keyspace.name, Role::Admin, b"")) {
+                    replica.first_fault.clear();
+                }
+            }
+        }
         ClusterActivity { nodes, missing }
     }
 }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::{Admission, RequestLimits};
 use crate::{
+    machine::UNREADABLE,
     metrics::{Cause, OperationKind, ShardMetrics},
     service::{FailureKind, Reply, ServiceError, routing::ShardRoute},
 };
@@ -30,7 +31,9 @@ fn cause_of(error: &ServiceError) -> Cause {
         ServiceError::ShardUnavailable { .. } | ServiceError::Frozen { .. } => {
             Cause::ShardUnavailable
         }
-        ServiceError::Plugin { kind: FailureKind::Failed, .. } => Cause::PluginRefused,
+        ServiceError::Plugin { kind: FailureKind::Failed, code, .. } if *code != UNREADABLE => {
+            Cause::PluginRefused
+        }
         ServiceError::Plugin { .. } => Cause::PluginFault,
         ServiceError::ResourceExhausted { .. }
         | ServiceError::CallerLimit { .. }

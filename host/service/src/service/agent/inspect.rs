@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use futures::future::join_all;
 use prost::Message;
-use raft_kv_controller::ANSWER_WITHIN;
+use raft_kv_controller::{ANSWER_WITHIN, Call};
 use raft_kv_proto::v1::PluginLogOrder;
-use tokio::time::timeout;
 
-use super::NodeAgent;
+use super::{NodeAgent, port::order_all};
 use crate::{
     metrics::{BUCKETS_MICROS, PluginFigures},
-    network::Call,
+    network,
     service::{
         MAX_LOG_LINES, NodeActivity, OperationActivity, PluginActivity, PluginKeeper,
         ReplicaActivity, admin::NodeLog,
@@ -26,21 +24,16 @@ const MAX_SHARDS: usize = 10_000;
 /// The answers by node, and for each other node the reason why it gave none.
 pub(in crate::service) async fn ask_all<View: Message + Default>(
     agent: &NodeAgent,
-    order: impl Call<Reply = Bytes>,
+    order: impl network::Call<Reply = Bytes>,
 ) -> (BTreeMap<String, View>, BTreeMap<String, String>) {
-    let order = &order.into_order();
+    let kind = order.into_order().kind.expect("an order is made from its kind");
     let nodes: Vec<String> = agent.meta.copy().nodes.keys().cloned().collect();
-    let asked = nodes.into_iter().map(|node| async move {
-        let answer = timeout(ANSWER_WITHIN, agent.order(node_number(&node), order.clone())).await;
-        let view = match answer {
-            Ok(Ok(response)) => View::decode(response.view).map_err(|error| error.to_string()),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("no answer in time".to_owned()),
-        };
-        (node, view)
-    });
+    let call = |node: &String| Call::Order { node: node_number(node), kind: kind.clone() };
+    let calls = nodes.iter().map(call).collect();
+    let responses = order_all(agent, calls, ANSWER_WITHIN).await;
     let (mut views, mut missing) = (BTreeMap::new(), BTreeMap::new());
-    for (node, view) in join_all(asked).await {
+    for (node, response) in nodes.into_iter().zip(responses) {
+        let view = response.and_then(|one| View::decode(one.view).map_err(|why| why.to_string()));
         match view {
             Ok(view) => drop(views.insert(node, view)),
             Err(reason) => drop(missing.insert(node, reason)),
@@ -63,6 +56,7 @@ pub(super) fn activity_here(agent: &NodeAgent) -> Bytes {
             calls: tally.commands() + tally.queries(),
             faults: tally.faults(),
             first_fault: tally.first_fault().to_owned(),
+            keyspace: route.keyspace.0,
         };
         Some((route.name.to_string(), replica))
     });

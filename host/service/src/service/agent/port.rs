@@ -86,18 +86,22 @@ async fn perform_kind(agent: &NodeAgent, call: Call) -> Result<Answer, ControlEr
     })
 }
 
-/// The responses to concurrent orders; `None` for one that fails or takes longer.
-async fn order_all(
+/// The responses to concurrent orders, or the reason for one that fails or takes longer.
+pub(super) async fn order_all(
     agent: &NodeAgent,
     calls: Vec<Call>,
     within: Duration,
-) -> Vec<Option<OrderResponse>> {
+) -> Vec<Result<OrderResponse, String>> {
     let mut asked = Vec::new();
     for call in calls {
         asked.push(timeout(within, agent.perform(call)));
     }
     let answers = join_all(asked).await;
-    answers.into_iter().map(|answer| answer.ok()?.ok()?.into_response().ok()).collect()
+    let responses = answers.into_iter().map(|answer| match answer {
+        Ok(answer) => answer.and_then(Answer::into_response).map_err(|error| error.cause()),
+        Err(_) => Err("no answer in time".to_owned()),
+    });
+    responses.collect()
 }
 
 /// The reports of the nodes that answer within this time.
@@ -110,7 +114,7 @@ pub(in crate::service) async fn reports_within(
     let calls = nodes.iter().map(|node| Call::report(node_number(node))).collect();
     let responses = order_all(agent, calls, within).await;
     let answered = nodes.into_iter().zip(responses);
-    answered.filter_map(|(node, response)| Some((node, response?.report?))).collect()
+    answered.filter_map(|(node, response)| Some((node, response.ok()?.report?))).collect()
 }
 
 /// The state of each replica of a shard; `None` if there is no such shard.
@@ -121,7 +125,7 @@ pub(in crate::service) async fn survey(
 ) -> Option<Survey> {
     let shard = copy.shards.get(&group)?;
     let responses = order_all(agent, Survey::calls(shard), ANSWER_WITHIN).await;
-    Some(Survey::of(copy, shard, responses))
+    Some(Survey::of(copy, shard, responses.into_iter().map(Result::ok)))
 }
 
 /// Changes a shard at its current epoch; `None` if its leader does not answer.
